@@ -16,10 +16,6 @@
     reason = "a benchmark"
 )]
 
-#[allow(dead_code, unreachable_pub, reason = "not all of it is used here")]
-#[path = "../tests/support/nodes.rs"]
-mod nodes;
-
 use std::{
     env,
     sync::{
@@ -34,10 +30,9 @@ use meshstore::{
     client::{Declaration, Event, Filter, IndexSpec, KeyFilter, Keys, Kv, Operator, Set, SortField, Target, Value},
     registry::{ContractFilter, Push, Registry, StorageBackend},
 };
+use meshstore_test_support::nodes::Nodes;
 use serde_json::{Value as Json, json};
 use tokio::{sync::watch, task::JoinSet, time::Instant};
-
-use self::nodes::Nodes;
 
 /// As in the command.
 #[global_allocator]

@@ -13,11 +13,9 @@ use meshstore::{
     state::{Applied, Base, Meta, State, session::Sessions},
     storage::codec,
 };
+use meshstore_test_support::state_machine::{Pairs, logged};
 
-use super::{
-    input::Input,
-    store::{Pairs, logged},
-};
+use super::input::Input;
 
 pub fn run(data: &[u8]) {
     let mut input = Input::new(data);

@@ -19,15 +19,15 @@ use meshstore::{
     state::Meta,
     storage::{
         Archive,
-        codec::{self, DecodeError, HEADER_BYTES, Kind},
+        codec::{
+            DecodeError, HEADER_BYTES, Kind, {self},
+        },
     },
 };
+use meshstore_test_support::sim_disk::SimDisk;
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{
-    sim_disk::SimDisk,
-    world::{HandClock, environment},
-};
+use super::world::{HandClock, environment};
 
 pub fn run(data: &[u8]) {
     let Some((choice, payload)) = data.split_first() else { return };

@@ -15,14 +15,17 @@ use meshstore::{
     model::Position,
     storage::{
         Checkpoint,
-        codec::{self, Kind},
+        codec::{
+            Kind, {self},
+        },
         file::{Encoder, FileKind, Header, Reader},
     },
 };
+use meshstore_test_support::sim_disk::SimDisk;
 use xxhash_rust::xxh3::Xxh3;
 use zstd::bulk::Compressor;
 
-use super::{input::Input, sim_disk::SimDisk};
+use super::input::Input;
 
 const PATH: &str = "/data/00000001.base";
 const CLUSTER: u128 = 7;

@@ -28,11 +28,6 @@ pub mod topology;
 mod wire;
 mod world;
 
-#[path = "../../tests/support/sim_disk.rs"]
-mod sim_disk;
-#[path = "../../tests/state/store.rs"]
-mod store;
-
 /// A target: its name, and what runs a case.
 pub type Target = (&'static str, fn(&[u8]));
 

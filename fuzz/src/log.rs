@@ -28,12 +28,14 @@ use meshstore::{
         log::{Log, Options},
         types::{LogEntry, StoredVote},
     },
-    storage::codec::{self, HEADER_BYTES, Kind},
+    storage::codec::{
+        HEADER_BYTES, Kind, {self},
+    },
 };
+use meshstore_test_support::sim_disk::SimDisk;
 
 use super::{
     input::Input,
-    sim_disk::SimDisk,
     world::{CHANCE, HandClock, environment},
 };
 

@@ -9,7 +9,9 @@ use meshstore::{
         network::identity::{from_hex, hex},
         wire,
     },
-    storage::codec::{self, DecodeError, Kind},
+    storage::codec::{
+        DecodeError, Kind, {self},
+    },
 };
 use prost::Message;
 

@@ -13,8 +13,7 @@ use meshstore::{
     },
     state::{Commit, Meta, State, View, view::Source},
 };
-
-use super::store::{Pairs, logged};
+use meshstore_test_support::state_machine::{Pairs, logged};
 
 /// A state machine and its pairs. Copying it is cheap until it is written to.
 #[derive(Clone, Default)]

@@ -24,7 +24,9 @@ use meshstore::{
     proto::{convert, error_from_status, v1},
     rpc,
     state::View,
-    storage::codec::{self, Kind},
+    storage::codec::{
+        Kind, {self},
+    },
 };
 use tonic::{Code, Request, Status};
 

@@ -15,7 +15,9 @@ use meshstore::{
     Error,
     layers::{
         Decided, Write,
-        topology::{self as layer, Draft, applied, confirm, history, show},
+        topology::{
+            Draft, applied, confirm, history, show, {self as layer},
+        },
     },
     model::{
         Outcome,
@@ -23,7 +25,9 @@ use meshstore::{
         proposal::Action,
         topology::{Applied, Cause, Change, Edit, HistoryEntry, Item, ItemKind, Kept, MeshTopology, Pending, Selector},
     },
-    proto::{self, v1},
+    proto::{
+        v1, {self},
+    },
     state::View,
 };
 

@@ -9,8 +9,7 @@ use std::{
 };
 
 use meshstore::environment::{Clock, Environment, executor::Threads, net::RealNet};
-
-use super::sim_disk::SimDisk;
+use meshstore_test_support::sim_disk::SimDisk;
 
 /// The random id of everything that asks for one.
 pub const CHANCE: u128 = 0x1234_5678_9abc_def0;

@@ -10,13 +10,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use meshstore_test_support::workloads;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use super::{
     nemesis::Nemesis,
     report,
-    run::{self, Plan, available},
-    workloads,
+    run::{
+        Plan, available, {self},
+    },
 };
 
 fn text(name: &str) -> Option<String> {

@@ -7,12 +7,12 @@ use std::{
 };
 
 use meshstore::{Client, client::Status};
+use meshstore_test_support::ports::addresses;
 use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::time::Instant;
 
 use super::{
-    harness::addresses,
     network::Network,
     node::Node,
     volume::{FileSystem, Volume},
@@ -307,7 +307,7 @@ fn brief(status: &Status) -> String {
 
 /// Copies a directory with everything in it.
 pub fn copy(from: &Path, to: &Path) {
-    super::harness::copy(from, to);
+    meshstore_test_support::processes::copy(from, to);
 }
 
 /// Creates an empty directory for the results of a run.

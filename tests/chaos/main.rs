@@ -7,7 +7,7 @@
 //! are short samples of this. The ignored ones are started by `scripts/chaos`, `scripts/failover` and others, which pass their
 //! options in `CHAOS_*`.
 //!
-//! Tests that need root, or a program that is not installed, are skipped with a message.
+//! Tests that need root, or a program that is not installed, are reported as skipped.
 
 #![cfg(feature = "cli")]
 #![allow(
@@ -28,11 +28,6 @@ mod cycles;
 mod damage;
 mod failover;
 mod greedy;
-#[allow(dead_code, reason = "the cluster tests use more of it")]
-#[path = "../cluster/harness.rs"]
-mod harness;
-#[path = "../support/history/mod.rs"]
-mod history;
 mod joining;
 mod nemesis;
 mod network;
@@ -41,13 +36,12 @@ mod report;
 mod run;
 mod tools;
 mod volume;
-#[path = "../support/workloads/mod.rs"]
-mod workloads;
 mod writers;
 
 use std::time::Duration;
 
 use campaign::{number, out};
+use meshstore_test_support::skip;
 use run::Plan;
 
 /// Seconds of faults in a short run.
@@ -56,8 +50,8 @@ const SHORT: u64 = 8;
 async fn short_history(seed: u64, nodes: u64, workloads: &[&str], nemeses: &[&str]) {
     let names: Vec<String> = nemeses.iter().map(|name| (*name).to_owned()).collect();
     let (nemeses, skipped) = run::available(&names, false);
-    if !skipped.is_empty() {
-        println!("left out: {}", skipped.join("; "));
+    for reason in skipped {
+        skip(&format!("the fault {reason}"));
     }
     let workloads = workloads.iter().map(|name| (*name).to_owned()).collect();
     let plan = Plan { seed, seconds: SHORT, nodes, workloads, nemeses, other_binary: None, out: out().join("slice") };
@@ -101,8 +95,7 @@ async fn short_history_of_sessions_and_counters_with_processes_that_come_and_go(
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_a_quarter_of_a_second_apart_form_a_cluster() {
     if let Some(why) = network::Network::missing() {
-        println!("skipped: {why}");
-        return;
+        return skip(&why);
     }
     let cluster = failover::apart(Duration::from_millis(250), &cluster::fresh(out().join("slice/apart"))).await;
     let client = cluster.client(cluster::LIMIT);
@@ -126,8 +119,7 @@ async fn twenty_kills_lose_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn twenty_power_cuts_lose_nothing() {
     if let Some(why) = volume::Volume::missing() {
-        println!("skipped: {why}");
-        return;
+        return skip(&why);
     }
     judge(&cycles::power_cuts(14, false, 1, &out().join("slice/one")).await);
     judge(&cycles::power_cuts(6, true, 1, &out().join("slice/all")).await);
@@ -136,8 +128,7 @@ async fn twenty_power_cuts_lose_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_that_lies_loses_acknowledged_writes() {
     if let Some(why) = volume::Volume::missing().or(tools::missing(true, &["strace"])) {
-        println!("skipped: {why}");
-        return;
+        return skip(&why);
     }
     let lost = cycles::control(&out().join("slice")).await;
     println!("{lost} acknowledged writes were lost on a disk that lies");

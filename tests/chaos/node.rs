@@ -1,7 +1,9 @@
 //! A node: its process, and the faults that can be injected into it. With root, it has a namespace and a volume of its own.
 
 use std::{
-    fs::{self, File},
+    fs::{
+        File, {self},
+    },
     os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
@@ -9,10 +11,13 @@ use std::{
 };
 
 use meshstore::{Client, client::Status};
+use meshstore_test_support::{
+    ports::listed,
+    processes::{binary, http_get},
+};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{
-    harness::{http_get, listed},
     tools::{faketime, must},
     volume::Volume,
 };
@@ -287,9 +292,4 @@ impl Drop for Node {
             eprintln!("{error}");
         }
     }
-}
-
-/// The binary named by `MESHSTORE_BINARY`, or else the one that cargo built for the tests.
-pub fn binary() -> PathBuf {
-    std::env::var_os("MESHSTORE_BINARY").map_or_else(|| env!("CARGO_BIN_EXE_meshstore").into(), Into::into)
 }

@@ -2,10 +2,11 @@
 
 use std::{collections::BTreeMap, fmt::Write as _, fs, path::PathBuf};
 
+use meshstore_test_support::history::Verdict;
+
 use super::{
     chart,
     cluster::Settings,
-    history::Verdict,
     nemesis::ALL,
     run::{Fault, Plan},
 };

@@ -7,6 +7,9 @@ use std::{
 };
 
 use meshstore::Client;
+use meshstore_test_support::workloads::{
+    Seat, Stage, Workload, {self},
+};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::task::JoinSet;
 use tonic::transport::{Channel, Endpoint};
@@ -14,8 +17,9 @@ use tonic::transport::{Channel, Endpoint};
 use super::{
     cluster::{Cluster, Settings, fresh},
     nemesis::{ALL, Nemesis, World},
-    report::{self, Report},
-    workloads::{self, Seat, Stage, Workload},
+    report::{
+        Report, {self},
+    },
 };
 
 /// The plan of a run. The same plan makes the same choices, but not the same run, since processes and the kernel are not

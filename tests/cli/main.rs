@@ -1,4 +1,4 @@
-//! Tests of the configuration, and of commands that need no node.
+//! Tests of commands that need no node.
 #![cfg(feature = "cli")]
 #![allow(
     clippy::unwrap_used,
@@ -10,5 +10,4 @@
 )]
 
 mod command;
-mod config;
 mod security;

@@ -9,13 +9,11 @@ use std::{
 };
 
 use meshstore::client::{AuditFilter, AuditOutcome, Declaration, Documents, Verified};
+use meshstore_test_support::processes::{Cluster, Settings, until};
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::{
-    harness::{Cluster, Settings, until},
-    proof::settle,
-};
+use crate::proof::settle;
 
 const WRITERS: usize = 8;
 

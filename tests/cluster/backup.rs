@@ -5,12 +5,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use meshstore_test_support::processes::{Cluster, EAGER, assert_unchanged, contents, json, run, text, until};
 use serde_json::Value;
 
-use crate::{
-    harness::{Cluster, EAGER, assert_unchanged, contents, json, run, text, until},
-    load::Load,
-};
+use crate::load::Load;
 
 const BYTES: usize = 300;
 

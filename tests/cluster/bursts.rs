@@ -1,6 +1,6 @@
 //! Writes that follow each other without a pause: what the leader saves then costs neither durability nor freshness.
 
-use crate::harness::{Cluster, Settings};
+use meshstore_test_support::processes::{Cluster, Settings};
 
 const PUTS: u64 = 500;
 

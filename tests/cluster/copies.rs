@@ -2,8 +2,9 @@
 
 use std::fs;
 
+use meshstore_test_support::processes::{Cluster, Node, Settings, copy, run, until};
+
 use crate::{
-    harness::{Cluster, Node, Settings, copy, run, until},
     load::{Ledger, Load},
     proof::prove,
 };

@@ -6,8 +6,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use meshstore_test_support::processes::{Cluster, EAGER, contents, until};
+
 use crate::{
-    harness::{Cluster, EAGER, contents, until},
     load::{Ledger, Load},
     proof::prove,
 };

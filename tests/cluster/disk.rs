@@ -3,7 +3,9 @@
 //! Mounting needs root. Without it, these tests are skipped, and say so.
 
 use std::{
-    fs::{self, File},
+    fs::{
+        File, {self},
+    },
     io::Write,
     path::{Path, PathBuf},
     process::Command,
@@ -11,11 +13,14 @@ use std::{
 };
 
 use meshstore::{Error, client::Status};
+use meshstore_test_support::{
+    processes::{Cluster, Node, Settings, http_get, until},
+    skip,
+};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use tempfile::TempDir;
 
 use crate::{
-    harness::{Cluster, Node, Settings, http_get, until},
     load::{Load, content},
     proof::prove,
 };
@@ -38,7 +43,7 @@ impl Mount {
         match mount.output() {
             Ok(output) if output.status.success() => Some(Self(directory)),
             other => {
-                eprintln!("left out: this process cannot mount a file system ({other:?})");
+                skip(&format!("this user cannot mount a file system ({other:?})"));
                 None
             }
         }

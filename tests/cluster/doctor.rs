@@ -8,12 +8,10 @@ use std::{
 };
 
 use meshstore::security::issue::Authority;
+use meshstore_test_support::processes::{Cluster, Settings, json, run, text, until};
 use serde_json::Value;
 
-use crate::{
-    harness::{Cluster, Settings, json, run, text, until},
-    security::Secured,
-};
+use crate::security::Secured;
 
 /// Runs the doctor. Returns its exit code, and each finding as `level topic: seen`.
 pub fn doctor(arguments: &[&str]) -> (i32, String) {

@@ -3,9 +3,8 @@
 use std::{collections::BTreeMap, fs};
 
 use meshstore::client::{Declaration, Event, IndexSpec, Keys, Set, SortField, Target, Value, Watch, Watched};
+use meshstore_test_support::processes::{Cluster, EAGER, json, run, text, until};
 use serde_json::json;
-
-use crate::harness::{Cluster, EAGER, json, run, text, until};
 
 fn target(namespace: &str) -> Target {
     Target::Values { namespace: namespace.into(), keys: Keys::All, attributes: false }

@@ -9,17 +9,14 @@ use meshstore::{
     error::Fault,
     server,
 };
+use meshstore_test_support::{failing_disk::FailingDisk, ports::addresses};
 use tempfile::TempDir;
-
-use crate::support::failing_disk::FailingDisk;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Runs a single node on this disk, and writes until it stops. Returns the fault.
 async fn run(disk: &FailingDisk, home: &Path) -> Fault {
-    let ports: Vec<_> = (0..3).map(|_| std::net::TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    let [client, peer, http] = [0, 1, 2].map(|port: usize| ports[port].local_addr().unwrap().to_string());
-    drop(ports);
+    let [client, peer, http] = addresses();
     let text = format!(
         "[cluster]\nname = \"test\"\n[storage]\nengine = \"memory\"\nflush_after_s = 1\n[[node]]\nid = 1\n\
          client = \"{client}\"\npeer = \"{peer}\"\nhttp = \"{http}\"\n"

@@ -1,10 +1,8 @@
 //! Nodes that are killed or paused under load.
 
-use crate::{
-    harness::{Cluster, Settings, until},
-    load::Load,
-    proof::prove,
-};
+use meshstore_test_support::processes::{Cluster, Settings, until};
+
+use crate::{load::Load, proof::prove};
 
 /// Bytes of each value.
 const BYTES: usize = 200;

@@ -1,10 +1,10 @@
 //! Disks that another program fills completely: reads and deletes must still work, also after a kill, without any repair.
 
 use meshstore::{Client, Error};
+use meshstore_test_support::processes::{Cluster, Settings, until};
 
 use crate::{
     disk::{cluster_on, short, status_where},
-    harness::{Cluster, Settings, until},
     load::{Load, content},
     proof::prove,
 };

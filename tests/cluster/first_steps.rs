@@ -1,17 +1,21 @@
 //! A new user's way: one node without a file that grows to five, `init` and `config check`.
 
 use std::{
-    fs::{self, File},
+    fs::{
+        File, {self},
+    },
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
 };
 
+use meshstore_test_support::{
+    ports::addresses,
+    processes::{binary, http_get, json, run, text, until},
+    skip,
+};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::{
-    doctor::doctor,
-    harness::{addresses, binary, http_get, json, run, text, until},
-};
+use crate::doctor::doctor;
 
 /// A `meshstore serve` in a directory. It is killed when it is dropped.
 struct Served {
@@ -110,7 +114,7 @@ fn the_first_node_without_its_data_forms_no_second_cluster() {
         command.arg(binary()).current_dir(home.path()).output()
     };
     if !apart("ip link set lo up").is_ok_and(|output| output.status.success()) {
-        return println!("skipped: this user cannot make a network namespace");
+        return skip("this user cannot make a network namespace");
     }
     let output = apart(
         r#"ip link set lo up

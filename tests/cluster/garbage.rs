@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use meshstore::proto::v1::{GetStateRequest, PutStateRequest, mesh_client::MeshClient};
+use meshstore_test_support::processes::{Cluster, EAGER, Settings, until};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -12,11 +13,7 @@ use tokio::{
 };
 use tonic::Code;
 
-use crate::{
-    harness::{Cluster, EAGER, Settings, until},
-    load::Load,
-    proof::prove,
-};
+use crate::{load::Load, proof::prove};
 
 const BYTES: usize = 100;
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

@@ -7,6 +7,7 @@ use meshstore::{
     client::ReadMode,
     proto::v1::{GetStateRequest, PutStateRequest, mesh_client::MeshClient},
 };
+use meshstore_test_support::processes::{Cluster, Settings, http_get, until};
 use serde_json::Value;
 use tokio_stream::StreamExt;
 use tonic::{Request, transport::Channel};
@@ -19,8 +20,6 @@ use tonic_reflection::pb::{
     },
     v1alpha,
 };
-
-use crate::harness::{Cluster, Settings, http_get, until};
 
 const MESH: &str = "meshstore.v1.Mesh";
 

@@ -1,12 +1,10 @@
 //! Indexes are built correctly while documents are written and leaders are killed.
 
 use meshstore::client::{CollectionIndex, Declaration, Documents, IndexSpec, IndexState};
+use meshstore_test_support::processes::{Cluster, Settings, until};
 use serde_json::{Value as Json, json};
 
-use crate::{
-    harness::{Cluster, Settings, until},
-    proof::settle,
-};
+use crate::proof::settle;
 
 const DOCUMENTS: usize = 20_000;
 /// Number of different values in the indexed field.

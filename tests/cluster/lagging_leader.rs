@@ -8,16 +8,18 @@ use meshstore::{
     config::{Config, Flags},
     environment::Environment,
     model::transaction::Transaction,
-    node::{self, Faults, Parts, Request},
+    node::{
+        Faults, Parts, Request, {self},
+    },
+};
+use meshstore_test_support::{
+    lag::Lag,
+    processes::{Cluster, Settings, until},
 };
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::{
-    harness::{Cluster, Settings, until},
-    lag::Lag,
-    stalls::Inside,
-};
+use crate::stalls::Inside;
 
 /// Time limit of the calls that wait for the leader's apply meanwhile.
 const PATIENT: Duration = Duration::from_secs(60);

@@ -13,8 +13,7 @@ use meshstore::{
     Error,
     client::{Client, Message, Stored},
 };
-
-use crate::harness::{Cluster, Settings, until};
+use meshstore_test_support::processes::{Cluster, Settings, until};
 
 const MIB: usize = 1 << 20;
 const UPLOADS: usize = 3;

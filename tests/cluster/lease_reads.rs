@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use meshstore::Error;
-
-use crate::harness::{Cluster, Settings, until};
+use meshstore_test_support::processes::{Cluster, Settings, until};
 
 /// How many rounds to a quorum a node has made for reads.
 const ROUNDS: &str = "read_index_seconds_count";

@@ -13,13 +13,12 @@ use meshstore::{
     Client, Error,
     client::{Message, Set, Value},
 };
+use meshstore_test_support::processes::Cluster;
 use tokio::{
     sync::watch,
     task::JoinSet,
     time::{Instant, timeout},
 };
-
-use crate::harness::Cluster;
 
 /// Number of concurrent writers, each with its own session.
 const WRITERS: usize = 8;

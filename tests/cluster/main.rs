@@ -2,7 +2,6 @@
 //!
 //! | helper | purpose |
 //! |---|---|
-//! | `harness` | starts and stops the processes |
 //! | `load` | writes continuously, and records the outcome of each write |
 //! | `proof` | compares the data of each node with these records |
 //! | `bucket` | an object store for backups |
@@ -13,7 +12,7 @@
 //! | `quiet` | what goes as planned logs no alarm |
 //! | `refusals`, `damage` | situations in which a node must refuse to start |
 //! | `garbage`, `doors` | invalid input from the network; the limits of memory, time and credentials at every door |
-//! | `disk`, `filled` | full disks |
+//! | `disk`, `filled`, `failed_syncs` | full and failing disks |
 //! | `repair`, `recover` | storage restored from a peer, and the command `recover` |
 //! | `copies`, `membership`, `upgrade` | copied or moved data directories, members that join and leave, mixed versions |
 //! | `security`, `health`, `stalls` | TLS, monitoring, nodes that run but make no progress |
@@ -47,15 +46,13 @@ mod disk;
 mod doctor;
 mod doors;
 mod extract;
+mod failed_syncs;
 mod faults;
 mod filled;
 mod first_steps;
 mod garbage;
-mod harness;
 mod health;
 mod indexes;
-#[path = "../support/lag.rs"]
-mod lag;
 mod lagging_leader;
 mod large;
 mod lease_reads;

@@ -2,14 +2,13 @@
 
 use std::{fs, net::TcpListener, process::Stdio, time::Duration};
 
+use meshstore_test_support::processes::{Cluster, Settings, binary, json, run, text, until};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, BufReader},
     process::{Child, Command},
     time::timeout,
 };
-
-use crate::harness::{Cluster, Settings, binary, json, run, text, until};
 
 fn start(cluster: &Cluster, arguments: &[&str]) -> Child {
     let mut command = Command::new(binary());

@@ -14,11 +14,14 @@ use meshstore::{
     proto::v1::{IdentifyRequest, JoinRequest, peer_client::PeerClient},
     raft::network::identity::{Identity, from_hex, hex},
 };
+use meshstore_test_support::{
+    ports::addresses,
+    processes::{Cluster, EAGER, Settings, until},
+};
 use tokio::{sync::watch, task::JoinSet};
 use tonic::{Code, transport::Endpoint};
 
 use crate::{
-    harness::{Cluster, EAGER, Settings, addresses, until},
     load::{Load, content},
     proof::{prove, settle},
 };

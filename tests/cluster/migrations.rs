@@ -7,12 +7,10 @@ use meshstore::{
     client::{Declaration, Documents, IndexSpec},
     model::migration::{Migration, MigrationState, NewMigration},
 };
+use meshstore_test_support::processes::{Cluster, Settings, run, text, until};
 use serde_json::{Value as Json, json};
 
-use crate::{
-    harness::{Cluster, Settings, run, text, until},
-    proof::settle,
-};
+use crate::proof::settle;
 
 const DOCUMENTS: usize = 12_000;
 

@@ -2,10 +2,9 @@
 
 use std::{fs, io::Write};
 
-use crate::{
-    harness::{Cluster, Settings, http_get, run, text, until},
-    security::Secured,
-};
+use meshstore_test_support::processes::{Cluster, Settings, http_get, run, text, until};
+
+use crate::security::Secured;
 
 #[track_caller]
 fn assert_says(arguments: &[&str], part: &str) {

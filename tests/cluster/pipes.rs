@@ -6,11 +6,9 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::{
-    harness::{Cluster, Settings, binary},
-    restore::key,
-    security::Secured,
-};
+use meshstore_test_support::processes::{Cluster, Settings, binary};
+
+use crate::{restore::key, security::Secured};
 
 /// Runs a shell script in a directory, with `m` as the command. Returns its exit code, and all that it printed.
 fn shell(cluster: &Cluster, home: &Path, script: &str) -> (i32, String) {

@@ -3,11 +3,9 @@
 use std::{collections::BTreeMap, fmt::Debug};
 
 use meshstore::client::{MessageFilter, ReadMode, Status, Stored};
+use meshstore_test_support::processes::{Cluster, until};
 
-use crate::{
-    harness::{Cluster, until},
-    load::{Ledger, Told, content, message},
-};
+use crate::load::{Ledger, Told, content, message};
 
 /// Waits until all nodes have applied the same log completely, and compares the hashes of their states.
 pub async fn settle(cluster: &Cluster) -> Vec<Status> {

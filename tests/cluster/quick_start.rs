@@ -2,12 +2,10 @@
 
 use std::fs;
 
+use meshstore_test_support::processes::{Cluster, EAGER, Settings, until};
 use rand::{RngCore, SeedableRng, rngs::StdRng};
 
-use crate::{
-    harness::{Cluster, EAGER, Settings, until},
-    proof::settle,
-};
+use crate::proof::settle;
 
 const KEYS: u64 = 200;
 

@@ -2,10 +2,9 @@
 
 use std::fs;
 
-use crate::{
-    harness::{Cluster, EAGER, Node, Settings, until},
-    load::Load,
-};
+use meshstore_test_support::processes::{Cluster, EAGER, Node, Settings, until};
+
+use crate::load::Load;
 
 /// Checks the log of the node's current or last run. Warnings of slowness are allowed, since the machine may be busy.
 fn check(node: &Node) {

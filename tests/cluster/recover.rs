@@ -7,14 +7,16 @@ use std::{
 };
 
 use meshstore::Client;
+use meshstore_test_support::{
+    ports::{addresses, listed},
+    processes::{
+        Cluster, EAGER, Settings, assert_unchanged, binary, contents, copy, text, until, {self},
+    },
+    skip,
+};
 use serde_json::Value;
 
-use crate::{
-    harness::{
-        self, Cluster, EAGER, Settings, addresses, assert_unchanged, binary, contents, copy, listed, text, until,
-    },
-    load::{Ledger, Load, Told, content},
-};
+use crate::load::{Ledger, Load, Told, content};
 
 const BYTES: usize = 300;
 /// Added to the revision when a cluster is recovered. More revisions than a cluster ever writes in one epoch, so that the new
@@ -23,11 +25,11 @@ const LEAP: u64 = 1 << 32;
 
 /// Runs `meshstore recover`. Returns the exit code, standard output and standard error.
 fn recover(arguments: &[&str]) -> (i32, String, String) {
-    harness::run(&[&["recover"], arguments].concat())
+    processes::run(&[&["recover"], arguments].concat())
 }
 
 fn json(arguments: &[&str]) -> Value {
-    harness::json(&[&["recover"], arguments].concat())
+    processes::json(&[&["recover"], arguments].concat())
 }
 
 /// Starts a cluster, writes some data, and kills all nodes.
@@ -165,8 +167,7 @@ async fn an_apply_that_is_cut_off_leaves_the_old_or_the_new() {
         strace.args(["-f", "-q", "-o", "/dev/null", "-e", "trace=rename", "-e", &inject]).arg(binary());
         strace.args(["recover", "apply", "--data", text(&copied), "--config", text(&toml), "--confirm", &id]);
         let Ok(output) = strace.stdin(Stdio::null()).output() else {
-            eprintln!("left out: no strace");
-            return;
+            return skip("strace is not installed");
         };
         let done = output.status.success();
         // The next command either completes the interrupted recovery, or finds the old state.

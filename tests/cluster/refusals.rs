@@ -3,11 +3,9 @@
 
 use std::{fs, net::TcpListener};
 
-use crate::{
-    harness::{Cluster, Settings, assert_unchanged, contents, copy},
-    load::Load,
-    proof::prove,
-};
+use meshstore_test_support::processes::{Cluster, Settings, assert_unchanged, contents, copy};
+
+use crate::{load::Load, proof::prove};
 
 const BYTES: usize = 100;
 

@@ -3,12 +3,15 @@
 
 use std::{fs, path::Path, process::Command};
 
+use meshstore_test_support::has_program;
+
 #[test]
 fn what_a_release_promised_is_kept() {
-    if Command::new("python3").arg("--version").output().is_err() {
-        println!("left out: there is no python3");
+    if !has_program("python3") {
         return;
     }
+    // Without it the checks compare everything but the gRPC API.
+    has_program("protoc");
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let releases: Vec<_> =
         fs::read_dir(root.join("tests/released")).unwrap().map(|entry| entry.unwrap().path()).collect();

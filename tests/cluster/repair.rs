@@ -7,13 +7,13 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
+use meshstore_test_support::{
+    processes::{Cluster, EAGER, Settings, until},
+    skip,
+};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::{
-    harness::{Cluster, EAGER, Settings, until},
-    load::Load,
-    proof::prove,
-};
+use crate::{load::Load, proof::prove};
 
 const BYTES: usize = 500;
 /// Flushes often, and purges the log after each flush, so that the storage cannot be rebuilt from the log.
@@ -205,7 +205,7 @@ impl Strace {
         match strace.spawn() {
             Ok(child) => Some(Self(child)),
             Err(error) => {
-                eprintln!("left out: no strace ({error})");
+                skip(&format!("strace cannot be started: {error}"));
                 None
             }
         }

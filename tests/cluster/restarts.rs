@@ -1,12 +1,9 @@
 //! Nodes that are stopped gracefully and started again.
 
 use meshstore::client::{NamespaceSettings, Set, Value};
+use meshstore_test_support::processes::{Cluster, EAGER, Settings, until};
 
-use crate::{
-    harness::{Cluster, EAGER, Settings, until},
-    load::Load,
-    proof::prove,
-};
+use crate::{load::Load, proof::prove};
 
 /// Bytes of each value.
 const BYTES: usize = 200;

@@ -9,11 +9,14 @@ use std::{
 
 use age::secrecy::ExposeSecret;
 use meshstore::{Client, Error, client::Target};
+use meshstore_test_support::{
+    processes::{Cluster, EAGER, Node, assert_unchanged, binary, contents, json, run, text, until},
+    skip,
+};
 use serde_json::Value;
 
 use crate::{
     bucket::Bucket,
-    harness::{Cluster, EAGER, Node, assert_unchanged, binary, contents, json, run, text, until},
     load::{Load, content},
 };
 
@@ -352,7 +355,7 @@ async fn what_root_restores_belongs_to_the_owner_of_the_directory() {
     let of_service = home.path().join("service");
     fs::create_dir(&of_service).unwrap();
     if chown(&of_service, Some(SERVICE), Some(SERVICE)).is_err() {
-        return println!("skipped: only root can give files away");
+        return skip("only root can give files away");
     }
     json(&["backup", "create", text(&backup), "--endpoints", &cluster.nodes[0].client]);
     let restore = |backup: &Path, data: &Path| {

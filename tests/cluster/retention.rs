@@ -7,13 +7,10 @@ use std::{
 };
 
 use meshstore::client::{Declaration, DocumentRetention, Documents};
+use meshstore_test_support::processes::{Cluster, Settings, json as answered, run, text, until};
 use serde_json::{Value as Json, json, value::RawValue};
 
-use crate::{
-    bucket::Bucket,
-    harness::{Cluster, Settings, json as answered, run, text, until},
-    restore::key,
-};
+use crate::{bucket::Bucket, restore::key};
 
 /// A place for backups next to `cluster.toml`, shared by all nodes.
 const KEPT: Settings = Settings { storage: "", raft: "[backup]\nplace = \"kept\"\ntrial_every = 0\n" };

@@ -6,11 +6,11 @@ use meshstore::{
     Error,
     client::{Declaration, DocumentRetention, Documents, IndexState},
 };
+use meshstore_test_support::processes::{Cluster, Settings, binary, http_get, json as answered, run, until};
 use serde_json::json;
 
-use crate::{
-    disk::{self, short},
-    harness::{Cluster, Settings, binary, http_get, json as answered, run, until},
+use crate::disk::{
+    short, {self},
 };
 
 /// Runs a command from the documentation, or one that another command suggested, in a shell.

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, process::Command};
 
-use crate::harness::{Cluster, Settings, binary, text};
+use meshstore_test_support::processes::{Cluster, Settings, binary, text};
 
 const MANIFEST: &str = "\
 # What the service needs

@@ -3,11 +3,9 @@
 use std::{fs, path::PathBuf};
 
 use meshstore::client::ScheduledBackups;
+use meshstore_test_support::processes::{Cluster, EAGER, Settings, json, run, text, until};
 
-use crate::{
-    harness::{Cluster, EAGER, Settings, json, run, text, until},
-    restore::key,
-};
+use crate::restore::key;
 
 /// Makes a backup every second, next to `cluster.toml`, and restores every second one on trial.
 const OFTEN: Settings = Settings {

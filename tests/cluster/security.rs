@@ -1,7 +1,9 @@
 //! Clusters with TLS: keys and tokens made by `meshstore security`, access with the command line, and replaced files.
 
 use std::{
-    fs::{self, OpenOptions},
+    fs::{
+        OpenOptions, {self},
+    },
     io::Write,
     path::{Path, PathBuf},
     process::Command,
@@ -13,6 +15,7 @@ use meshstore::{
     client::{Keys, Target, Tls},
     proto::v1::{GetStateRequest, IdentifyRequest, mesh_client::MeshClient, peer_client::PeerClient},
 };
+use meshstore_test_support::processes::{Cluster, Settings, binary, until};
 use rustix::process::Signal;
 use tonic::{
     Code,
@@ -20,10 +23,7 @@ use tonic::{
 };
 use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
 
-use crate::{
-    harness::{Cluster, Settings, binary, until},
-    health::channel,
-};
+use crate::health::channel;
 
 /// A cluster with TLS, and the directory of its certificate authority.
 pub struct Secured {

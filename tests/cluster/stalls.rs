@@ -21,16 +21,14 @@ use meshstore::{
     server,
     state::Commit,
 };
+use meshstore_test_support::processes::{Cluster, Settings, http_get, until};
 use tokio::{
     runtime::{Builder, Handle, Runtime},
     sync::oneshot,
     task::{JoinHandle, JoinSet},
 };
 
-use crate::{
-    harness::{Cluster, Settings, http_get, until},
-    health::{ServingStatus, channel, health},
-};
+use crate::health::{ServingStatus, channel, health};
 
 /// Blocks callers of `pass` while it is shut.
 #[derive(Clone, Default)]

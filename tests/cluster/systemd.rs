@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use meshstore_test_support::processes::{Cluster, Settings};
 use tokio::{net::UnixDatagram, time::timeout};
-
-use crate::harness::{Cluster, Settings};
 
 /// The messages up to and including the first one that begins with this text.
 async fn told_until(socket: &UnixDatagram, wanted: &str) -> Vec<String> {

@@ -6,8 +6,7 @@ use meshstore::{
     Client,
     client::topology::{Cause, JoinPolicy, MeshChange, MeshTopology, NodeChange, NodeSpec, Spec},
 };
-
-use crate::harness::{Cluster, EAGER, until};
+use meshstore_test_support::processes::{Cluster, EAGER, until};
 
 /// Time for the confirmation: long enough to kill and replace a leader.
 const WITHIN: Duration = Duration::from_secs(5);

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use meshstore_test_support::processes::{Cluster, Settings, binary, until};
 use opentelemetry_proto::tonic::{
     collector::trace::v1::{
         ExportTraceServiceRequest, ExportTraceServiceResponse,
@@ -18,8 +19,6 @@ use tokio::{
 };
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::{Certificate, Identity, Server, ServerTlsConfig};
-
-use crate::harness::{Cluster, Settings, binary, until};
 
 const ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
 const PUT: &str = "meshstore.v1.Mesh/PutState";

@@ -6,8 +6,7 @@ use meshstore::{
     Client, Error, Result,
     client::{HeldTransaction, Isolation, Set, Value},
 };
-
-use crate::harness::{Cluster, Settings};
+use meshstore_test_support::processes::{Cluster, Settings};
 
 const OPEN: Duration = Duration::from_secs(120);
 

@@ -16,9 +16,11 @@ use std::{
     process::{Command, Stdio},
 };
 
+use meshstore_test_support::{
+    has_program,
+    processes::{Cluster, Settings, binary},
+};
 use regex::Regex;
-
-use crate::harness::{Cluster, Settings, binary};
 
 /// Patterns for values that differ from run to run, and the words that replace them.
 const DIFFERENT: [(&str, &str); 26] = [
@@ -54,9 +56,8 @@ fn transcripts() -> Vec<PathBuf> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/cli");
     let mut found: Vec<_> = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     found.sort();
-    match Command::new("curl").arg("--version").output() {
-        Ok(_) => found.push(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/http.md")),
-        Err(_) => println!("skipped: docs/http.md, since curl is not installed"),
+    if has_program("curl") {
+        found.push(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/http.md"));
     }
     found
 }

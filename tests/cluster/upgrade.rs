@@ -1,5 +1,5 @@
-//! Rolling upgrades, with nodes of two versions in one cluster. `MESHSTORE_OTHER_BINARY` names an old build, which does not know
-//! feature levels, and `MESHSTORE_RELEASED_BINARY` one of the first release.
+//! Rolling upgrades, with nodes of two versions in one cluster. The tests that need the program of an earlier release are run by
+//! `scripts/upgrade`, which builds it.
 
 use std::{
     path::{Path, PathBuf},
@@ -13,22 +13,32 @@ use meshstore::{
     model::features,
     proto::v1::{PutStateRequest, mesh_client::MeshClient},
 };
+use meshstore_etcd::wire::{PutRequest, PutResponse, path};
+use meshstore_test_support::processes::{Cluster, EAGER, Settings, binary, run, until};
+use tonic::{Request, Status, client::Grpc, transport::Channel};
+use tonic_prost::ProstCodec;
 
-use super::{
-    harness::{Cluster, EAGER, Settings, binary, run, until},
-    load::Load,
-    proof::prove,
-};
+use super::{load::Load, proof::prove};
 
 /// Log message of a node after all members have reported their feature level.
-const SAID: &str = "every member supports the features of this program";
+const ALL_REPORTED: &str = "every member supports the features of this program";
+/// The feature levels of 221b1da and of 2c66961.
+const FIRST_RELEASE_LEVEL: u32 = features::DATA_LAYER;
+const LAST_RELEASE_LEVEL: u32 = features::ETCD;
 const RULE: Retention = Retention { max_age_ms: None, max_count: Some(1_000_000) };
 
-async fn refused(client: &Client) -> String {
-    match client.retention().set(Some("n1"), RULE).await {
-        Err(Error::Refused(why)) => why,
-        other => panic!("{other:?}"),
-    }
+/// The program of a release, from the variable that `scripts/upgrade` sets.
+fn release(variable: &str) -> PathBuf {
+    std::env::var_os(variable).unwrap_or_else(|| panic!("{variable} is not set; run scripts/upgrade")).into()
+}
+
+/// Writes through etcd's API at node 1, which needs a feature level that the first release lacks.
+async fn put_through_etcd(cluster: &Cluster) -> Result<PutResponse, Status> {
+    let endpoint = Channel::from_shared(format!("http://{}", cluster.nodes[0].client)).unwrap();
+    let mut grpc = Grpc::new(endpoint.connect().await.unwrap());
+    grpc.ready().await.unwrap();
+    let request = Request::new(PutRequest { key: "key".into(), ..PutRequest::default() });
+    Ok(grpc.unary(request, path::PUT.parse().unwrap(), ProstCodec::default()).await?.into_inner())
 }
 
 /// The first use of a new feature needs only a majority if all members have reported their feature level before.
@@ -36,7 +46,8 @@ async fn refused(client: &Client) -> String {
 async fn what_is_used_first_needs_a_majority() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
     for node in &cluster.nodes {
-        until("all to have said what they know", async || node.log().contains(SAID).then_some(())).await;
+        until("all members to report their feature level", async || node.log().contains(ALL_REPORTED).then_some(()))
+            .await;
     }
     let leader = cluster.leader().await;
     cluster.node(leader).kill();
@@ -67,22 +78,20 @@ async fn what_is_used_first_waits_for_who_has_not_said_what_it_knows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "scripts/upgrade runs it"]
 async fn what_only_newer_builds_can_read_waits_for_all_of_them() {
-    let Some(older) = std::env::var_os("MESHSTORE_OTHER_BINARY") else {
-        println!("skipped: MESHSTORE_OTHER_BINARY names no older build");
-        return;
-    };
+    let older = release("MESHSTORE_RELEASED_BINARY");
     let mut cluster = Cluster::new(3, Settings::default());
     for id in [2, 3] {
-        cluster.node(id).binary = older.clone().into();
+        cluster.node(id).binary = older.clone();
     }
     cluster.start_all().await;
     let mut load = Load::start(&cluster, 256);
     load.more(100).await;
     let client = cluster.client();
     client.cluster().transfer_leadership(1).await.unwrap();
-    let said = refused(&client).await;
-    assert!(said.starts_with("large messages and retention cannot be used until every member"), "{said}");
+    let said = put_through_etcd(&cluster).await.unwrap_err().message().to_owned();
+    assert!(said.contains("etcd's API cannot be used until every member"), "{said}");
     assert!(said.contains("node 2 runs meshstore ") && said.contains("node 3 runs"), "{said}");
     for id in [2, 3] {
         load.more(100).await;
@@ -93,16 +102,16 @@ async fn what_only_newer_builds_can_read_waits_for_all_of_them() {
         node.ready().await;
         client.cluster().transfer_leadership(1).await.unwrap();
         if id == 2 {
-            let said = refused(&client).await;
+            let said = put_through_etcd(&cluster).await.unwrap_err().message().to_owned();
             assert!(!said.contains("node 2") && said.contains("node 3 runs"), "{said}");
         }
     }
-    client.retention().set(Some("n1"), RULE).await.unwrap();
+    put_through_etcd(&cluster).await.unwrap();
     // From now on, a node of the old version cannot join.
     let late = cluster.lay_out(4);
-    late.binary = older.into();
+    late.binary = older;
     let said = late.refusal(1).await;
-    assert!(said.contains("node 4 runs meshstore") && said.contains("has reached level 2"), "{said}");
+    assert!(said.contains("node 4 runs meshstore") && said.contains("has reached level 17"), "{said}");
     cluster.nodes.retain(|node| node.id != 4);
     prove(&cluster, &load.finish().await, 256).await;
 }
@@ -153,32 +162,35 @@ fn fill(program: &Path, cluster: &Cluster, name: &str) -> Vec<String> {
     .into()
 }
 
-/// `scripts/upgrade` builds the release, and runs this.
-#[tokio::test(flavor = "multi_thread")]
-async fn the_first_release_is_upgraded_under_load_and_comes_back() {
-    let Some(old) = std::env::var_os("MESHSTORE_RELEASED_BINARY").map(PathBuf::from) else {
-        println!("skipped: MESHSTORE_RELEASED_BINARY names no build of 221b1da; scripts/upgrade makes one");
-        return;
-    };
+/// Upgrades a cluster of a release under load, goes back, and upgrades it for good. `level` is the release's feature level.
+async fn upgrade_and_go_back(old: &Path, level: u32) {
     let new = binary();
     let mut cluster = Cluster::new(3, EAGER);
-    cluster.nodes.iter_mut().for_each(|node| node.binary = old.clone());
+    cluster.nodes.iter_mut().for_each(|node| node.binary = old.into());
     cluster.start_all().await;
     let mut load = Load::start(&cluster, 256);
-    let mut reads = fill(&old, &cluster, "before");
-    let said = run(&["member", "finish-upgrade", "--endpoints", &cluster.endpoints().join(",")]);
-    assert_ne!(said.0, 0, "{said:?}");
+    let mut reads = fill(old, &cluster, "before");
+    let raises_level = level < features::LEVEL;
+    if level == FIRST_RELEASE_LEVEL {
+        let said = run(&["member", "finish-upgrade", "--endpoints", &cluster.endpoints().join(",")]);
+        assert_ne!(said.0, 0, "{said:?}");
+    }
 
     roll(&mut cluster, &mut load, &new).await;
     for node in &cluster.nodes {
-        until("all to have said what they know", async || node.log().contains(SAID).then_some(())).await;
+        until("all members to report their feature level", async || node.log().contains(ALL_REPORTED).then_some(()))
+            .await;
     }
     reads.extend(fill(&new, &cluster, "between"));
-    let answers = |cluster: &Cluster| reads.iter().map(|read| ask(&old, cluster, read)).collect::<Vec<_>>();
+    let answers = |cluster: &Cluster| reads.iter().map(|read| ask(old, cluster, read)).collect::<Vec<_>>();
     let upgraded = answers(&cluster);
-    assert!(run(&["doctor", "--endpoints", &cluster.nodes[0].client]).1.contains("meshstore member finish-upgrade"));
+    if raises_level {
+        assert!(
+            run(&["doctor", "--endpoints", &cluster.nodes[0].client]).1.contains("meshstore member finish-upgrade")
+        );
+    }
 
-    roll(&mut cluster, &mut load, &old).await;
+    roll(&mut cluster, &mut load, old).await;
     assert_eq!(answers(&cluster), upgraded);
 
     roll(&mut cluster, &mut load, &new).await;
@@ -191,18 +203,33 @@ async fn the_first_release_is_upgraded_under_load_and_comes_back() {
         ask(&new, &cluster, &format!("state delete {name}"));
     }
     prove(&cluster, &ledger, 256).await;
+    if !raises_level {
+        return;
+    }
 
     // Now the old program refuses the data, and leaves it to the new one.
     let node = cluster.node(3);
     assert!(node.terminate().await.success());
-    node.binary = old;
+    node.binary = old.into();
     node.refusal(1).await;
     node.binary = new;
     cluster.start_all().await;
     prove(&cluster, &ledger, 256).await;
 }
 
-/// A cluster with data that was restarted may come from the first release. The test above needs that program, this one does not.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "scripts/upgrade runs it"]
+async fn the_first_release_is_upgraded_under_load_and_comes_back() {
+    upgrade_and_go_back(&release("MESHSTORE_RELEASED_BINARY"), FIRST_RELEASE_LEVEL).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "scripts/upgrade runs it"]
+async fn the_last_release_is_upgraded_under_load_and_comes_back() {
+    upgrade_and_go_back(&release("MESHSTORE_LAST_RELEASED_BINARY"), LAST_RELEASE_LEVEL).await;
+}
+
+/// A restarted cluster that has data may come from the first release, so it does not raise its feature level by itself.
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_operator_ends_the_way_back() {
     let mut cluster = Cluster::start(1, Settings::default()).await;

@@ -11,14 +11,17 @@ use meshstore::{
     client::{Declaration, Event, Keys, ReadMode, Target, Watch, Watched},
     proto::{
         error_from_status,
-        v1::{self, watch_client::WatchClient},
+        v1::{
+            watch_client::WatchClient,
+            {self},
+        },
     },
 };
+use meshstore_test_support::processes::{Cluster, EAGER, Settings, until};
 use serde_json::json;
 use tokio::{sync::watch, task::JoinHandle};
 
 use crate::{
-    harness::{Cluster, EAGER, Settings, until},
     health::channel,
     load::{Ledger, Load, NAMESPACE},
 };

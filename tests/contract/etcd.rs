@@ -9,14 +9,15 @@ use meshstore::{
 };
 use meshstore_etcd::{
     errors,
-    wire::{self, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse, path},
+    wire::{
+        DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse, path, {self},
+    },
 };
+use meshstore_test_support::nodes::Nodes;
 use prost::Message;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::{Request, Status, Streaming, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
-
-use crate::nodes::Nodes;
 
 #[derive(Clone)]
 struct Etcd(Channel);

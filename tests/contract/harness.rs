@@ -4,13 +4,12 @@
 use std::{collections::BTreeMap, sync::Mutex};
 
 use meshstore::Client;
+use meshstore_test_support::nodes::{Access, Nodes};
 use tonic::{
     Request, Status,
     service::{Interceptor, interceptor::InterceptedService},
     transport::{Certificate, Channel, ClientTlsConfig},
 };
-
-use super::nodes::{Access, Nodes};
 
 /// Credentials for the nodes of this process that use TLS, by address.
 static WITH_TLS: Mutex<BTreeMap<String, Access>> = Mutex::new(BTreeMap::new());

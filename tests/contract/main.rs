@@ -19,8 +19,6 @@
 mod cases;
 mod etcd;
 mod harness;
-#[path = "../support/nodes.rs"]
-mod nodes;
 mod patterns;
 mod policy;
 mod registry;
@@ -101,13 +99,12 @@ async fn run_at_once<T: Clone + Send + Sync + 'static>(
     failed
 }
 
-/// Runs the cases against the cluster at `MESHSTORE_ENDPOINTS` (comma-separated `host:port`), if that is set.
+/// Runs the cases against the cluster at `MESHSTORE_ENDPOINTS` (comma-separated `host:port`).
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a running cluster"]
 async fn running() {
-    match std::env::var("MESHSTORE_ENDPOINTS") {
-        Ok(endpoints) => with_cluster(Kind::Running(endpoints), run_all).await,
-        Err(_) => println!("MESHSTORE_ENDPOINTS is not set: there is no running cluster to test"),
-    }
+    let endpoints = std::env::var("MESHSTORE_ENDPOINTS").expect("MESHSTORE_ENDPOINTS must name the cluster");
+    with_cluster(Kind::Running(endpoints), run_all).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,10 +8,16 @@ use meshstore::{
         AuditFilter, Declaration, Granted, Isolation, Keys, Permission, Principal, Quota, ReadMode, Role, Set, Target,
         Transaction, Value, Watch,
     },
-    proto::v1::{self, lock_client::LockClient},
-    rpc::methods::{self, Method},
+    proto::v1::{
+        lock_client::LockClient,
+        {self},
+    },
+    rpc::methods::{
+        Method, {self},
+    },
     security::Access,
 };
+use meshstore_test_support::nodes::Nodes;
 use serde_json::json;
 use tonic::{
     Code, Request,
@@ -20,7 +26,7 @@ use tonic::{
     transport::{Certificate, Channel, ClientTlsConfig},
 };
 
-use super::{harness, nodes::Nodes};
+use super::harness;
 
 const SOON: Duration = Duration::from_secs(10);
 

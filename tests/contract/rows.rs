@@ -14,10 +14,9 @@ use meshstore::{
         Documents, FindAndUpdate, IndexSpec, Modification, Permission,
     },
 };
+use meshstore_test_support::nodes::Nodes;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use serde_json::{Value as Json, json};
-
-use super::nodes::Nodes;
 
 const CASES: u64 = 24;
 const WORDS: [&str; 5] = ["tea", "leaves", "milk", "sugar", "morning"];

@@ -4,9 +4,8 @@ use meshstore::{
     Client, Error,
     client::{Declaration, Isolation, Permission},
 };
+use meshstore_test_support::nodes::Nodes;
 use serde_json::json;
-
-use super::nodes::Nodes;
 
 /// Deletes a user in a transaction, runs `meanwhile`, which must conflict with that, and returns the error of the commit.
 async fn overtaken(shop: &Client, user: &str, isolation: Isolation, meanwhile: impl AsyncFnOnce()) -> String {

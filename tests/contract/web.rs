@@ -4,11 +4,10 @@
 use std::process::Stdio;
 
 use meshstore::{limits, proto::v1};
+use meshstore_test_support::{has_program, nodes::Nodes};
 use prost::Message as _;
 use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt as _, process::Command};
-
-use crate::nodes::Nodes;
 
 const PUT: &str = "Mesh/PutState";
 const GET: &str = "Mesh/GetState";
@@ -81,14 +80,6 @@ impl Curl {
     }
 }
 
-fn has_curl() -> bool {
-    let has = std::process::Command::new("curl").arg("--version").output().is_ok();
-    if !has {
-        println!("skipped: curl is not installed");
-    }
-    has
-}
-
 fn framed(message: impl AsRef<[u8]>) -> Vec<u8> {
     let message = message.as_ref();
     [&[0], u32::try_from(message.len()).unwrap().to_be_bytes().as_slice(), message].concat()
@@ -102,7 +93,7 @@ async fn gzipped(bytes: &[u8]) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_last_index_of_zero_is_not_an_absent_one() {
-    if !has_curl() {
+    if !has_program("curl") {
         return;
     }
     let nodes = Nodes::start(1, "memory").await;
@@ -118,7 +109,7 @@ async fn a_last_index_of_zero_is_not_an_absent_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_takes_every_protocol() {
-    if !has_curl() {
+    if !has_program("curl") {
         return;
     }
     let nodes = Nodes::start(3, "memory").await;
@@ -151,7 +142,7 @@ async fn every_node_takes_every_protocol() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_ends_with_its_outcome() {
-    if !has_curl() {
+    if !has_program("curl") {
         return;
     }
     let nodes = Nodes::start(1, "memory").await;
@@ -186,7 +177,7 @@ async fn a_stream_ends_with_its_outcome() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_requests_are_refused_by_name_and_change_nothing() {
-    if !has_curl() {
+    if !has_program("curl") {
         return;
     }
     let nodes = Nodes::start(1, "memory").await;
@@ -230,7 +221,7 @@ async fn bad_requests_are_refused_by_name_and_change_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_page_of_another_origin_gets_nothing_and_changes_nothing() {
-    if !has_curl() {
+    if !has_program("curl") {
         return;
     }
     let nodes = Nodes::start_with(1, "memory", "[cors]\norigins = [\"https://app.example.com/\"]\n").await;
@@ -264,7 +255,7 @@ async fn a_page_of_another_origin_gets_nothing_and_changes_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn callers_are_checked_as_over_grpc() {
-    if !has_curl() {
+    if !has_program("curl") {
         return;
     }
     let nodes = Nodes::start_with_tls(1, "memory").await;

@@ -5,8 +5,7 @@ use meshstore::model::{
     proposal::{Action, Call},
     transaction::{Operation, Put, ScopeSettings, Transaction},
 };
-
-use crate::store::*;
+use meshstore_test_support::state_machine::*;
 
 /// Log time and operations of each transaction. One of them is refused.
 fn steps() -> Vec<(u64, Vec<Operation>)> {

@@ -1,7 +1,9 @@
 //! Pins the bytes that outlive a version: log entries, records, outcomes, checkpoints, derived pairs and hashes.
 //!
-//! `golden/*.hex` holds one `name: bytes` per line. Lines are never changed or removed. Something new, such as a variant at the
+//! Each `*.hex` holds one `name: bytes` per line. Lines are never changed or removed. Something new, such as a variant at the
 //! end of an enum, gets a new line: run the tests with `MESHSTORE_NEW_GOLDEN=1`, which only adds missing lines.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs, reason = "a test")]
 
 mod history;
 
@@ -9,7 +11,9 @@ use std::{collections::BTreeMap, fmt::Write, path::PathBuf};
 
 use bytes::Bytes;
 use meshstore::{
-    layers::topology::{self, Draft, applied, change},
+    layers::topology::{
+        Draft, applied, change, {self},
+    },
     model::{
         Entry, Key, OperationResult, Outcome, Record, Reference, ReferenceMode, Refusal, ScopeId, keyspace,
         proposal::{Action, Batch, Call, Guards, Proposal},
@@ -21,7 +25,9 @@ use meshstore::{
     },
     raft::divergence::{Check, Checks},
     state::{Meta, View, scope, session, stored, view},
-    storage::codec::{self, Kind},
+    storage::codec::{
+        Kind, {self},
+    },
 };
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -35,8 +41,7 @@ struct Golden {
 
 impl Golden {
     fn open(name: &str) -> Self {
-        let path =
-            PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/state/golden").join(name).with_extension("hex");
+        let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/formats").join(name).with_extension("hex");
         let text = std::fs::read_to_string(&path).unwrap_or_default();
         let lines = text.lines().map(|line| line.split_once(": ").expect("a line is `name: bytes`"));
         let lines = lines.map(|(name, hex)| (name.to_owned(), hex.to_owned())).collect();

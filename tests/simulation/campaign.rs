@@ -24,9 +24,10 @@ use std::{
 };
 
 use indicatif::{ProgressBar, ProgressStyle};
+use meshstore_test_support::workloads;
 use serde::{Deserialize, Serialize};
 
-use super::{number, support::workloads, world::Report};
+use super::{number, world::Report};
 
 /// Prefix of the lines that a worker prints for the campaign.
 const MARK: &str = "campaign: ";

@@ -9,6 +9,7 @@ use std::{
 };
 
 use meshstore::{Client, Error};
+use meshstore_test_support::sim_disk::Loss;
 use rand::{Rng, rngs::StdRng};
 use tokio::sync::Notify;
 
@@ -16,7 +17,6 @@ use super::{
     clients::{Ended, Plan},
     faults::Fault,
     ledger::Event,
-    support::sim_disk::Loss,
 };
 
 /// Pause between two attempts to invite a node.

@@ -13,13 +13,13 @@ use meshstore::{
     Client,
     client::{MemberStatus, Status},
 };
+use meshstore_test_support::workloads::{Seat, Stage, Workload};
 use rand::{SeedableRng, rngs::StdRng};
 use tonic::transport::{Channel, Endpoint};
 
 use super::{
     environment,
     ledger::{Event, Ledger},
-    support::workloads::{Seat, Stage, Workload},
 };
 
 /// What the clients share with the world.

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use meshstore_test_support::sim_disk::Loss;
+
 use super::{
     faults::Fault,
     invariants,
-    support::sim_disk::Loss,
     world::{Script, run_script},
 };
 

@@ -20,10 +20,11 @@ use meshstore::{
     },
     error::Fault,
 };
+use meshstore_test_support::sim_disk::SimDisk;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tonic::transport::{Channel, Endpoint};
 
-use super::{faults::DISK_STEP, support::sim_disk::SimDisk};
+use super::faults::DISK_STEP;
 
 /// 2026-01-01, in milliseconds since 1970.
 const EPOCH_MS: u64 = 1_767_225_600_000;

@@ -3,13 +3,12 @@
 
 use std::time::Duration;
 
+use meshstore_test_support::sim_disk::Loss;
 use rand::{
     Rng,
     rngs::StdRng,
     seq::{IndexedRandom, SliceRandom},
 };
-
-use super::support::sim_disk::Loss;
 
 /// One fault, or its end.
 #[derive(Clone, Debug, PartialEq, Eq)]

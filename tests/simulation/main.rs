@@ -29,12 +29,6 @@ mod environment;
 mod faults;
 mod invariants;
 mod ledger;
-#[path = "../support"]
-mod support {
-    pub mod history;
-    pub mod sim_disk;
-    pub mod workloads;
-}
 mod world;
 
 use std::{process::Command, time::Duration};

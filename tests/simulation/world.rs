@@ -17,26 +17,38 @@ use futures_util::{FutureExt, future::LocalBoxFuture};
 use meshstore::{
     config::{Config, Flags},
     raft::{
-        log::{self, Log},
+        log::{
+            Log, {self},
+        },
         types::position_of,
     },
     server,
+};
+use meshstore_test_support::{
+    history::Verdict,
+    sim_disk::{Loss, SimDisk},
+    workloads::{
+        Stage, Workload, {self},
+    },
 };
 use openraft::entry::RaftEntry;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 use tokio::sync::Notify;
 
 use super::{
-    churn::{self, Coming, Gate},
-    clients::{self, Ended, Plan},
-    environment::{self, Knobs},
-    faults::{self, Fault},
-    ledger::{Event, Ledger},
-    support::{
-        history::Verdict,
-        sim_disk::{Loss, SimDisk},
-        workloads::{self, Stage, Workload},
+    churn::{
+        Coming, Gate, {self},
     },
+    clients::{
+        Ended, Plan, {self},
+    },
+    environment::{
+        Knobs, {self},
+    },
+    faults::{
+        Fault, {self},
+    },
+    ledger::{Event, Ledger},
 };
 
 /// Simulated time after the last fault, after which a run that has not ended counts as stuck.

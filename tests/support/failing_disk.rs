@@ -8,7 +8,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use meshstore::environment::disk::{Disk, File, OpenMode};
+use meshstore_platform::disk::{Disk, File, OpenMode};
 
 /// Wraps another disk. Clones are handles of the same disk.
 #[derive(Clone)]

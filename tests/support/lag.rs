@@ -2,7 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
-use meshstore::{model::Position, raft::state_machine::Observer, state::Commit};
+use meshstore_api::model::Position;
+use meshstore_core::Commit;
+use meshstore_raft::state_machine::Observer;
 
 /// An observer that holds up apply between [`Lag::begin`] and [`Lag::end`].
 #[derive(Default)]

@@ -1,6 +1,37 @@
-//! Modules that several test programs share.
+//! What the tests of several crates share.
+//!
+//! Without features it depends only on the lowest crates, so that their tests do not wait for a server to compile.
 
-#![allow(dead_code, unreachable_pub, reason = "each test program uses a part of it")]
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::disallowed_methods,
+    missing_docs,
+    reason = "test code"
+)]
 
 pub mod failing_disk;
+#[cfg(feature = "cluster")]
+pub mod history;
+#[cfg(feature = "raft")]
+pub mod lag;
+#[cfg(feature = "cluster")]
+pub mod nodes;
+pub mod ports;
+#[cfg(feature = "cluster")]
+pub mod processes;
 pub mod sim_disk;
+mod skip;
+pub mod state_machine;
+#[cfg(feature = "cluster")]
+pub mod workloads;
+
+use std::path::PathBuf;
+
+pub use self::skip::{has_program, skip};
+
+/// The folder of the profile that the running test was built with, such as `target/checked`.
+fn profile_directory() -> PathBuf {
+    std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned()
+}

@@ -1,8 +1,5 @@
 //! Nodes inside the test's process: the real server on real sockets and files.
 
-#[path = "ports.rs"]
-mod ports;
-
 use std::{
     collections::BTreeMap,
     fs,
@@ -22,7 +19,7 @@ use meshstore::{
 use tempfile::TempDir;
 use tokio::{sync::oneshot, task::JoinHandle};
 
-use self::ports::{addresses, listed};
+use crate::ports::{addresses, listed};
 
 /// A cluster that runs inside this process, until it is stopped.
 pub struct Nodes {
@@ -52,7 +49,6 @@ impl Nodes {
     }
 
     /// Starts a cluster with additional lines in its configuration.
-    #[allow(dead_code, reason = "not every program configures more")]
     pub async fn start_with(count: usize, engine: &str, more: &str) -> Self {
         Self::start_in(TempDir::new().unwrap(), configuration(count, engine) + more, None).await
     }
@@ -82,7 +78,6 @@ impl Nodes {
     }
 
     /// Waits until every node listens and follows a leader, for callers that do not retry. Returns a client for all nodes.
-    #[allow(dead_code, reason = "not every program has such callers")]
     pub async fn ready(&self) -> Client {
         let client = self.client().connect().await.unwrap();
         client.state().put("ready", "").await.unwrap();
@@ -93,7 +88,6 @@ impl Nodes {
     }
 
     /// Configures a client for another principal, one of `OTHERS`.
-    #[allow(dead_code, reason = "not every program has others")]
     pub fn client_of(&self, principal: &str) -> Builder {
         let others = &self.access.as_ref().expect("the nodes have TLS").others;
         self.client().token(others[principal].as_str())

@@ -1,9 +1,10 @@
 //! Free addresses for nodes under test, and their lines in `cluster.toml`.
 
 use std::{
-    fs::{self, File},
+    fs::{
+        File, {self},
+    },
     net::TcpListener,
-    path::Path,
     sync::{
         Mutex,
         atomic::{AtomicU16, Ordering},
@@ -16,7 +17,7 @@ use std::{
 fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     static TAKEN: Mutex<Vec<File>> = Mutex::new(Vec::new());
-    let claims = Path::new(env!("CARGO_TARGET_TMPDIR")).join("ports");
+    let claims = crate::profile_directory().with_file_name("tmp").join("ports");
     fs::create_dir_all(&claims).unwrap();
     let range = u16::try_from(std::process::id() % 180).unwrap() * 100;
     loop {

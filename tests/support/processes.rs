@@ -4,11 +4,10 @@
 //! end is printed. The processes are killed when their cluster is dropped. Tests do not sleep for fixed times: [`until`] polls a
 //! condition, and fails the test after a long timeout.
 
-#[path = "../support/ports.rs"]
-mod ports;
-
 use std::{
-    fs::{self, File},
+    fs::{
+        File, {self},
+    },
     io::Write,
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
@@ -25,7 +24,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-pub use self::ports::{addresses, listed};
+use crate::ports::{addresses, listed};
 
 /// Includes openraft's warnings, which contain the answers of peers.
 const LOG_LEVEL: &str = "info,openraft=warn";
@@ -407,8 +406,9 @@ pub async fn http_get(address: &str, path: &str) -> Option<(u16, String)> {
     timeout(Duration::from_secs(2), get).await.ok().flatten()
 }
 
+/// The binary named by `MESHSTORE_BINARY`, or else the one that cargo built for the tests.
 pub fn binary() -> PathBuf {
-    std::env::var_os("MESHSTORE_BINARY").map_or_else(|| env!("CARGO_BIN_EXE_meshstore").into(), Into::into)
+    std::env::var_os("MESHSTORE_BINARY").map_or_else(|| crate::profile_directory().join("meshstore"), Into::into)
 }
 
 /// Runs the command `meshstore`. Returns the exit code, standard output and standard error.

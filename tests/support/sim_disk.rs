@@ -12,12 +12,14 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io::{self, ErrorKind},
+    io::{
+        ErrorKind, {self},
+    },
     path::{Component, Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use meshstore::environment::disk::{Disk, File, OpenMode};
+use meshstore_platform::disk::{Disk, File, OpenMode};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
 /// Unit of atomic writes, in bytes.

@@ -6,30 +6,34 @@
 use std::{collections::BTreeMap, ops::Bound};
 
 use bytes::Bytes;
-use meshstore::{
+use meshstore_api::{
     error::Fault,
     model::{
         Entry, Key, OperationResult, Outcome, Record, Reference, ReferenceMode, Refusal, ScopeId, key, keyspace,
         proposal::{Action, Batch, Call, Guards, Proposal},
         transaction::{Compare, Operation, Put, ScopeSettings, Transaction},
     },
-    state::{
-        Applied, Base, Change, Commit, Meta, State,
-        batch::{self, Requests},
-        integrity::Accounts,
-        scope::Account,
-        stored,
-        view::Source,
+};
+use meshstore_core::{
+    Applied, Base, Change, Commit, Meta, State,
+    batch::{
+        Requests, {self},
     },
-    storage::{
-        codec::{self, Kind},
-        integrity::Auditor,
+    integrity::Accounts,
+    scope::Account,
+    stored,
+    view::Source,
+};
+use meshstore_store::{
+    codec::{
+        Kind, {self},
     },
+    integrity::Auditor,
 };
 
 /// Stored pairs in memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Pairs(pub(crate) BTreeMap<Bytes, Bytes>);
+pub struct Pairs(pub BTreeMap<Bytes, Bytes>);
 
 impl Base for Pairs {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
@@ -55,12 +59,12 @@ impl Base for Pairs {
 
 impl Pairs {
     /// Removes what storage may remove: the pairs of dropped scopes.
-    pub(crate) fn reclaim(&mut self, meta: &Meta) {
+    pub fn reclaim(&mut self, meta: &Meta) {
         self.0.retain(|key, _| meta.is_live(key::scope_of(key).unwrap()));
     }
 
     /// Compares all live pairs with the accounts.
-    pub(crate) fn audit(&self, meta: &Meta) {
+    pub fn audit(&self, meta: &Meta) {
         let audit = Accounts.begin(&meta.encode()).unwrap();
         for (key, value) in &self.0 {
             if audit.is_live(key) {
@@ -73,26 +77,26 @@ impl Pairs {
 
 /// The pairs as the source of a view.
 #[derive(Debug)]
-pub(crate) struct Readable(Pairs);
+pub struct Readable(Pairs);
 
 impl Source for Readable {
-    fn get(&self, key: &[u8]) -> meshstore::Result<Option<Bytes>> {
+    fn get(&self, key: &[u8]) -> meshstore_api::Result<Option<Bytes>> {
         Ok(self.0.0.get(key).cloned())
     }
 
-    fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> meshstore::Result<Vec<(Bytes, Bytes)>> {
+    fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> meshstore_api::Result<Vec<(Bytes, Bytes)>> {
         let bounds = (Bound::Included(start), end.map_or(Bound::Unbounded, Bound::Excluded));
         let pairs = self.0.0.range::<[u8], _>(bounds).take(limit);
         Ok(pairs.map(|(key, value)| (key.clone(), value.clone())).collect())
     }
 
-    fn fault(&self, fault: Fault) -> meshstore::Error {
+    fn fault(&self, fault: Fault) -> meshstore_api::Error {
         panic!("{fault}")
     }
 }
 
 /// Encodes and decodes a batch, as the log does. The hashes of requests are stored after the proposals.
-pub(crate) fn logged(batch: &Batch) -> Batch {
+pub fn logged(batch: &Batch) -> Batch {
     let asked = |(place, proposal): (u32, &Proposal)| Some((place, proposal.call?.request?));
     let requests: Requests = (0..).zip(&batch.proposals).filter_map(asked).collect();
     let mut payload = codec::encode_payload(batch);
@@ -104,25 +108,25 @@ pub(crate) fn logged(batch: &Batch) -> Batch {
 
 /// A store with its log.
 #[derive(Default)]
-pub(crate) struct Store {
-    pub(crate) state: State,
-    pub(crate) pairs: Pairs,
+pub struct Store {
+    pub state: State,
+    pub pairs: Pairs,
     /// The result of the last batch.
-    pub(crate) applied: Applied,
+    pub applied: Applied,
     /// Log time of the next batch.
-    pub(crate) now_ms: u64,
+    pub now_ms: u64,
     /// Wall time of the next batch.
-    pub(crate) wall_ms: u64,
+    pub wall_ms: u64,
     log: Vec<Batch>,
 }
 
 impl Store {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         Self::default()
     }
 
     /// Applies a batch and returns the outcomes.
-    pub(crate) fn apply(&mut self, proposals: Vec<Proposal>) -> Vec<Outcome> {
+    pub fn apply(&mut self, proposals: Vec<Proposal>) -> Vec<Outcome> {
         let batch = Batch { log_time_ms: self.now_ms, wall_ms: self.wall_ms, proposals };
         self.applied = self.state.apply(&mut self.pairs, &batch).unwrap();
         // Large stores are only audited at the end.
@@ -133,23 +137,23 @@ impl Store {
         self.applied.outcomes.clone()
     }
 
-    pub(crate) fn propose(&mut self, proposal: Proposal) -> Outcome {
+    pub fn propose(&mut self, proposal: Proposal) -> Outcome {
         self.apply(vec![proposal]).pop().unwrap()
     }
 
-    pub(crate) fn transact(&mut self, transaction: Transaction) -> Outcome {
+    pub fn transact(&mut self, transaction: Transaction) -> Outcome {
         let proposal = self.proposal(Action::Transact(transaction));
         self.propose(proposal)
     }
 
     /// A proposal that is guarded by the current permissions.
-    pub(crate) fn proposal(&self, action: Action) -> Proposal {
+    pub fn proposal(&self, action: Action) -> Proposal {
         let guards = Guards { security_revision: self.state.meta().security_revision(), ..Guards::default() };
         Proposal { principal: "tester".to_owned(), call: None, guards, action }
     }
 
     /// Executes operations that must succeed, and returns their results.
-    pub(crate) fn done(&mut self, operations: Vec<Operation>) -> Vec<OperationResult> {
+    pub fn done(&mut self, operations: Vec<Operation>) -> Vec<OperationResult> {
         match self.transact(Transaction::blind(operations)) {
             Outcome::Applied { succeeded: true, results, .. } => results,
             other => panic!("not done: {other:?}"),
@@ -157,12 +161,12 @@ impl Store {
     }
 
     /// Executes one operation that must succeed, and returns its result.
-    pub(crate) fn done_one(&mut self, operation: Operation) -> OperationResult {
+    pub fn done_one(&mut self, operation: Operation) -> OperationResult {
         self.done(vec![operation]).pop().unwrap()
     }
 
     /// Tries operations that must be refused without changing anything, and returns the reason.
-    pub(crate) fn refused(&mut self, operations: Vec<Operation>) -> Refusal {
+    pub fn refused(&mut self, operations: Vec<Operation>) -> Refusal {
         let hash = self.hash();
         let pairs = self.pairs.clone();
         match self.transact(Transaction::blind(operations)) {
@@ -177,7 +181,7 @@ impl Store {
     }
 
     /// Whether these compares hold.
-    pub(crate) fn holds(&mut self, compares: Vec<Compare>) -> bool {
+    pub fn holds(&mut self, compares: Vec<Compare>) -> bool {
         let revision = self.revision();
         match self.transact(Transaction { compares, ..Transaction::default() }) {
             Outcome::Applied { succeeded, revision: seen, .. } if seen == revision => succeeded,
@@ -186,54 +190,54 @@ impl Store {
     }
 
     /// Advances log time to `now_ms`, and returns the transactions that this caused.
-    pub(crate) fn pass(&mut self, now_ms: u64) -> Vec<Commit> {
+    pub fn pass(&mut self, now_ms: u64) -> Vec<Commit> {
         self.now_ms = now_ms;
         let tick = self.proposal(Action::Tick);
         self.propose(tick);
         self.applied.commits.clone()
     }
 
-    pub(crate) fn revision(&self) -> u64 {
+    pub fn revision(&self) -> u64 {
         self.state.meta().revision
     }
 
-    pub(crate) fn hash(&self) -> u128 {
+    pub fn hash(&self) -> u128 {
         self.state.meta().state_hash()
     }
 
-    pub(crate) fn record(&self, key: &Key) -> Option<Record> {
+    pub fn record(&self, key: &Key) -> Option<Record> {
         let stored = self.pairs.0.get(key.as_bytes()).filter(|_| self.state.meta().is_live(key.scope()))?;
         Some(stored::decode(key.as_bytes(), stored).unwrap())
     }
 
-    pub(crate) fn value(&self, key: &Key) -> Option<String> {
+    pub fn value(&self, key: &Key) -> Option<String> {
         self.record(key).map(|record| String::from_utf8(record.value.to_vec()).unwrap())
     }
 
-    pub(crate) fn exists(&self, key: &Key) -> bool {
+    pub fn exists(&self, key: &Key) -> bool {
         self.record(key).is_some()
     }
 
-    pub(crate) fn account(&self, scope: ScopeId) -> Account {
+    pub fn account(&self, scope: ScopeId) -> Account {
         self.state.meta().scopes.get(&scope).map(|scope| scope.account).unwrap_or_default()
     }
 
     /// The live pairs of a derived scope: their keys without the scope's prefix, and their values.
-    pub(crate) fn derived(&self, keyspace: u8, scope: u32) -> Vec<(Bytes, Bytes)> {
+    pub fn derived(&self, keyspace: u8, scope: u32) -> Vec<(Bytes, Bytes)> {
         let prefix = ScopeId::new(keyspace, scope).prefix();
         let pairs = self.pairs.0.iter().filter(|(key, _)| key.starts_with(&prefix));
         pairs.map(|(key, value)| (key.slice(key::PREFIX_BYTES..), value.clone())).collect()
     }
 
     /// Creates a scope for records, with the next number.
-    pub(crate) fn new_scope(&mut self, settings: ScopeSettings) -> ScopeId {
+    pub fn new_scope(&mut self, settings: ScopeSettings) -> ScopeId {
         let scope = ScopeId::new(0x40, self.state.meta().last_scope + 1);
         assert_eq!(self.done_one(set_scope(scope, settings)), OperationResult::Changed(true));
         scope
     }
 
     /// Opens a session that lives for a second, and returns its id.
-    pub(crate) fn open_session(&mut self) -> u64 {
+    pub fn open_session(&mut self) -> u64 {
         let open = self.proposal(Action::OpenSession { ttl_ms: 1_000 });
         match self.propose(open) {
             Outcome::Applied { revision, .. } => revision,
@@ -242,20 +246,14 @@ impl Store {
     }
 
     /// The current pairs, as the source of a view.
-    pub(crate) fn readable(&self) -> Readable {
+    pub fn readable(&self) -> Readable {
         let mut pairs = self.pairs.clone();
         pairs.reclaim(self.state.meta());
         Readable(pairs)
     }
 
     /// A call in a session.
-    pub(crate) fn call(
-        &mut self,
-        session: u64,
-        sequence: u64,
-        answered_below: u64,
-        operations: Vec<Operation>,
-    ) -> Outcome {
+    pub fn call(&mut self, session: u64, sequence: u64, answered_below: u64, operations: Vec<Operation>) -> Outcome {
         let mut proposal = self.proposal(Action::Transact(Transaction::blind(operations)));
         proposal.call = Some(Call { session, sequence, answered_below, request: None });
         self.propose(proposal)
@@ -282,98 +280,98 @@ impl Drop for Store {
 }
 
 /// The key of a state value.
-pub(crate) fn key(name: &str) -> Key {
+pub fn key(name: &str) -> Key {
     STATE.key(name.as_bytes())
 }
 
 /// The scope of [`key`].
-pub(crate) const STATE: ScopeId = ScopeId::new(keyspace::STATE, keyspace::NO_SCOPE);
+pub const STATE: ScopeId = ScopeId::new(keyspace::STATE, keyspace::NO_SCOPE);
 
-pub(crate) fn put(key: &Key, value: &str) -> Operation {
+pub fn put(key: &Key, value: &str) -> Operation {
     Operation::Put { key: key.clone(), put: Put::value(value.to_owned()) }
 }
 
 /// Puts a record with entries.
-pub(crate) fn put_entries(key: &Key, entries: Vec<Entry>) -> Operation {
+pub fn put_entries(key: &Key, entries: Vec<Entry>) -> Operation {
     Operation::Put { key: key.clone(), put: Put { entries, ..Put::value("indexed") } }
 }
 
 /// Puts a record with references.
-pub(crate) fn put_references(key: &Key, references: Vec<Reference>) -> Operation {
+pub fn put_references(key: &Key, references: Vec<Reference>) -> Operation {
     Operation::Put { key: key.clone(), put: Put { references, ..Put::value("referrer") } }
 }
 
 /// Puts a record that lives for a while.
-pub(crate) fn put_ttl(key: &Key, ttl_ms: u64, references: Vec<Reference>) -> Operation {
+pub fn put_ttl(key: &Key, ttl_ms: u64, references: Vec<Reference>) -> Operation {
     Operation::Put { key: key.clone(), put: Put { ttl_ms: Some(ttl_ms), references, ..Put::value("mortal") } }
 }
 
-pub(crate) fn delete(key: &Key) -> Operation {
+pub fn delete(key: &Key) -> Operation {
     Operation::Delete { key: key.clone() }
 }
 
 /// Deletes the keys from `start` up to `end` (exclusive) in a scope.
-pub(crate) fn delete_range(scope: ScopeId, start: &str, end: &str) -> Operation {
+pub fn delete_range(scope: ScopeId, start: &str, end: &str) -> Operation {
     let start = scope.key(start.as_bytes());
     let end = scope.key(end.as_bytes());
     Operation::DeleteRange { start, end: end.as_bytes().clone() }
 }
 
 /// Deletes everything in a scope.
-pub(crate) fn delete_all(scope: ScopeId) -> Operation {
+pub fn delete_all(scope: ScopeId) -> Operation {
     Operation::DeleteRange { start: scope.key(b""), end: key::prefix_end(&scope.prefix()).unwrap() }
 }
 
-pub(crate) fn get(key: &Key) -> Operation {
+pub fn get(key: &Key) -> Operation {
     Operation::Get { key: key.clone() }
 }
 
-pub(crate) fn range(scope: ScopeId, start: &str, end: &str, limit: u32) -> Operation {
+pub fn range(scope: ScopeId, start: &str, end: &str, limit: u32) -> Operation {
     let start = scope.key(start.as_bytes());
     let end = scope.key(end.as_bytes());
     Operation::Range { start, end: end.as_bytes().clone(), limit }
 }
 
 /// Reads everything in a scope.
-pub(crate) fn range_all(scope: ScopeId, limit: u32) -> Operation {
+pub fn range_all(scope: ScopeId, limit: u32) -> Operation {
     Operation::Range { start: scope.key(b""), end: key::prefix_end(&scope.prefix()).unwrap(), limit }
 }
 
-pub(crate) fn referrers(key: &Key, limit: u32) -> Operation {
+pub fn referrers(key: &Key, limit: u32) -> Operation {
     Operation::Referrers { key: key.clone(), limit }
 }
 
 /// Adds to a number, without limits.
-pub(crate) fn add(key: &Key, delta: i64) -> Operation {
+pub fn add(key: &Key, delta: i64) -> Operation {
     Operation::Add { key: key.clone(), delta, min: i64::MIN, max: i64::MAX }
 }
 
-pub(crate) fn set_scope(scope: ScopeId, settings: ScopeSettings) -> Operation {
+pub fn set_scope(scope: ScopeId, settings: ScopeSettings) -> Operation {
     Operation::SetScope { scope, settings }
 }
 
-pub(crate) fn drop_scope(scope: ScopeId) -> Operation {
+pub fn drop_scope(scope: ScopeId) -> Operation {
     Operation::DropScope { scope }
 }
 
-pub(crate) fn entry(scope: u32, key: &str, payload: &str) -> Entry {
+pub fn entry(scope: u32, key: &str, payload: &str) -> Entry {
     Entry { scope, key: key.to_owned().into(), payload: payload.to_owned().into(), unique: false }
 }
 
-pub(crate) fn unique(scope: u32, key: &str) -> Entry {
+pub fn unique(scope: u32, key: &str) -> Entry {
     Entry { scope, key: key.to_owned().into(), payload: Bytes::new(), unique: true }
 }
 
-pub(crate) fn cascade(key: &Key) -> Reference {
+pub fn cascade(key: &Key) -> Reference {
     Reference { key: key.clone(), mode: ReferenceMode::Cascade }
 }
 
-pub(crate) fn restrict(key: &Key) -> Reference {
+pub fn restrict(key: &Key) -> Reference {
     Reference { key: key.clone(), mode: ReferenceMode::Restrict }
 }
 
 /// The keys of deleted records in these commits, in order.
-pub(crate) fn deleted(commits: &[Commit]) -> Vec<Key> {
+pub fn deleted(commits: &[Commit]) -> Vec<Key> {
     let changes = commits.iter().flat_map(|commit| &commit.changes);
     let gone = changes.filter_map(|change| match change {
         Change::Record { key, new: None, .. } => Some(key.clone()),

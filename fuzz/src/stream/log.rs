@@ -17,7 +17,9 @@ use meshstore::{
         proposal::{Action, Batch, Guards, Proposal},
     },
     proto::{consensus_log::raft_part, convert::read_header, v1},
-    storage::codec::{self, Kind},
+    storage::codec::{
+        Kind, {self},
+    },
 };
 
 use super::{

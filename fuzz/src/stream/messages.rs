@@ -15,15 +15,21 @@ use meshstore::{
     layers::{
         Write,
         mesh::{
-            large::{self, Assembled, Assembly, Content, Reclaim, UploadId},
+            large::{
+                Assembled, Assembly, Content, Reclaim, UploadId, {self},
+            },
             message,
-            retention::{self, Trim},
+            retention::{
+                Trim, {self},
+            },
         },
     },
     limits,
     model::{
         Outcome, ReadStamp, ScopeId,
-        keyspace::{self, INDEX_MESSAGE_UPLOAD, NO_SCOPE},
+        keyspace::{
+            INDEX_MESSAGE_UPLOAD, NO_SCOPE, {self},
+        },
         mesh::{Announced, Chunk, LargeContent, Message, MessageFilter, Page, PageRequest, Retention, Stored},
         proposal::Action,
         transaction::{Compare, Operation, Transaction},

@@ -5,9 +5,11 @@ use meshstore::{
     layers::{
         Write,
         topology::{
-            self as layer, Draft,
-            change::{self, Ids},
-            check_note, confirm,
+            Draft,
+            change::{
+                Ids, {self},
+            },
+            check_note, confirm, {self as layer},
         },
     },
     model::topology::{Cause, Edit, ItemKind, Kept, MeshChange, NewNode, Note, RegionChange},

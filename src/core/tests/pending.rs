@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use meshstore::{
+use meshstore_api::{
     Error, Result,
     model::{
         Entry, Key, Outcome, Record, ScopeId,
@@ -14,49 +14,47 @@ use meshstore::{
         proposal::{Action, Guards, Proposal},
         transaction::{Compare, Operation, Put, ScopeSettings, Transaction},
     },
-    state::{
-        Pending, View,
-        pending::{Allowed, Ground, Taken},
-        stored,
-        transaction_view::{Noted, Reads, Room, Shown},
-        view::Source,
-    },
+};
+use meshstore_core::{
+    Pending, View,
+    pending::{Allowed, Ground, Taken},
+    stored,
+    transaction_view::{Noted, Reads, Room, Shown},
+    view::Source,
+};
+use meshstore_test_support::state_machine::{
+    STATE, Store, cascade, delete, entry, key as state, put, put_entries, restrict, unique,
 };
 use proptest::prelude::*;
 
-use crate::store::{STATE, Store, cascade, delete, entry, key as state, put, put_entries, restrict, unique};
+/// Buffers operations on top of the current state of this store.
+fn buffer(store: &Store, pending: &mut Pending, operations: &[Operation]) -> Taken {
+    let readable = store.readable();
+    let meta = store.state.meta();
+    let scopes =
+        |wanted: &[ScopeId]| (meta.last_scope, wanted.iter().map(|scope| meta.scopes.get(scope).copied()).collect());
+    let ground = Ground { source: &readable, scopes: &scopes, wall_ms: store.wall_ms };
+    pending.take(&ground, (&[], &[]), operations, Allowed { bytes: usize::MAX, with: &|_| true }).unwrap()
+}
 
-impl Store {
-    /// Buffers operations on top of the current state of this store.
-    fn take(&self, pending: &mut Pending, operations: &[Operation]) -> Taken {
-        let readable = self.readable();
-        let meta = self.state.meta();
-        let scopes = |wanted: &[ScopeId]| {
-            (meta.last_scope, wanted.iter().map(|scope| meta.scopes.get(scope).copied()).collect())
-        };
-        let ground = Ground { source: &readable, scopes: &scopes, wall_ms: self.wall_ms };
-        pending.take(&ground, (&[], &[]), operations, Allowed { bytes: usize::MAX, with: &|_| true }).unwrap()
-    }
+fn view_with(store: &Store, pending: &Pending) -> (View, Noted) {
+    let reads: Noted = Arc::new(Reads::new(Room { compares: 100, bytes: 1 << 20 }).into());
+    let pending = Arc::new(pending.clone());
+    let shown = Shown { ground: Arc::new(store.readable()), pending, reads: Some(Arc::clone(&reads)) };
+    (View::new(store.revision(), Box::new(shown)), reads)
+}
 
-    fn shown(&self, pending: &Pending) -> (View, Noted) {
-        let reads: Noted = Arc::new(Reads::new(Room { compares: 100, bytes: 1 << 20 }).into());
-        let pending = Arc::new(pending.clone());
-        let shown = Shown { ground: Arc::new(self.readable()), pending, reads: Some(Arc::clone(&reads)) };
-        (View::new(self.revision(), Box::new(shown)), reads)
-    }
-
-    /// Whether a proposal that is guarded by these reads is applied.
-    fn relies(&mut self, reads: &Noted, since: u64) -> bool {
-        let reads = reads.lock().unwrap();
-        let compares = reads.records().map(|(key, at)| Compare::written_at(key.clone(), at));
-        let compares = compares.chain(reads.others(since)).collect();
-        let guards = Guards { security_revision: self.state.meta().security_revision(), compares, ..Guards::default() };
-        let action = Action::Transact(Transaction::default());
-        match self.propose(Proposal { principal: "tester".into(), call: None, guards, action }) {
-            Outcome::Applied { .. } => true,
-            Outcome::Raced => false,
-            other => panic!("{other:?}"),
-        }
+/// Whether a proposal that is guarded by these reads is applied.
+fn reads_hold(store: &mut Store, reads: &Noted, since: u64) -> bool {
+    let reads = reads.lock().unwrap();
+    let compares = reads.records().map(|(key, at)| Compare::written_at(key.clone(), at));
+    let compares = compares.chain(reads.others(since)).collect();
+    let guards = Guards { security_revision: store.state.meta().security_revision(), compares, ..Guards::default() };
+    let action = Action::Transact(Transaction::default());
+    match store.propose(Proposal { principal: "tester".into(), call: None, guards, action }) {
+        Outcome::Applied { .. } => true,
+        Outcome::Raced => false,
+        other => panic!("{other:?}"),
     }
 }
 
@@ -183,7 +181,7 @@ proptest! {
         let mut pending = Pending::default();
         for call in &calls {
             let operations: Vec<Operation> = call.iter().map(|wish| wish.operation(scopes, index)).collect();
-            let taken = committed.take(&mut pending, &operations);
+            let taken = buffer(&committed, &mut pending, &operations);
             let outcome = one_by_one.transact(Transaction::blind(operations));
             match (&taken, &outcome) {
                 (Taken::Taken(..), Outcome::Applied { .. }) => {}
@@ -206,7 +204,7 @@ proptest! {
         let mut pending = Pending::default();
         for call in &calls {
             let operations: Vec<Operation> = call.iter().map(|wish| wish.operation(scopes, index)).collect();
-            store.take(&mut pending, &operations);
+            buffer(&store, &mut pending, &operations);
         }
         for call in &meanwhile {
             store.transact(Transaction::blind(call.iter().map(|wish| wish.operation(scopes, index)).collect()));
@@ -254,12 +252,12 @@ fn what_was_looked_at_must_be_as_it_was() {
         for ((how, look), conflict) in look.iter().zip(conflicts) {
             let mut store = Store::new();
             store.done(vec![put(&state("b"), "0"), put(&state("c"), "0"), put(&state("d"), "0")]);
-            let (view, reads) = store.shown(&Pending::default());
+            let (view, reads) = view_with(&store, &Pending::default());
             look(&view);
             let since = store.revision();
-            assert!(store.relies(&reads, since), "{how}: nothing has changed");
+            assert!(reads_hold(&mut store, &reads, since), "{how}: nothing has changed");
             store.done(vec![change.clone()]);
-            assert_eq!(store.relies(&reads, since), !conflict, "{how}, {what}");
+            assert_eq!(reads_hold(&mut store, &reads, since), !conflict, "{how}, {what}");
         }
     }
 }
@@ -271,20 +269,20 @@ fn own_writes_are_looked_at_without_a_look_below() {
     store.done(vec![put(&state("a"), "0"), put(&state("b"), "0")]);
     let mut pending = Pending::default();
     let written = [put(&state("a"), "1"), delete(&state("b")), put(&state("c"), "1")];
-    assert!(matches!(store.take(&mut pending, &written), Taken::Taken(..)));
+    assert!(matches!(buffer(&store, &mut pending, &written), Taken::Taken(..)));
     let since = store.revision();
-    let (view, reads) = store.shown(&pending);
+    let (view, reads) = view_with(&store, &pending);
     assert_eq!(view.record(&state("b")).unwrap(), None);
     assert!(reads.lock().unwrap().is_empty());
     let record = view.record(&state("a")).unwrap().unwrap();
     assert_eq!((record.version, record.create_revision, record.mod_revision), (2, 1, UNCOMMITTED));
-    let (view, listed) = store.shown(&pending);
+    let (view, listed) = view_with(&store, &pending);
     assert_eq!(view.records(STATE, b"", None, 10).unwrap().len(), 2);
     store.done(vec![delete(&state("b"))]);
-    assert!(store.relies(&reads, since));
-    assert!(!store.relies(&listed, since));
+    assert!(reads_hold(&mut store, &reads, since));
+    assert!(!reads_hold(&mut store, &listed, since));
     store.done(vec![put(&state("a"), "2")]);
-    assert!(!store.relies(&reads, since));
+    assert!(!reads_hold(&mut store, &reads, since));
 }
 
 /// The pages of a list become one guarded range. If that is too long for a compare, the whole scope is guarded. Reads that need
@@ -295,7 +293,7 @@ fn reads_are_joined_and_bounded() {
     for hundred in 0..12 {
         store.done((0..100).map(|n| put(&state(&format!("{hundred:02}{n:02}")), "x")).collect());
     }
-    let (view, reads) = store.shown(&Pending::default());
+    let (view, reads) = view_with(&store, &Pending::default());
     let list = |view: &View, end: Option<&[u8]>| {
         let mut start = Vec::new();
         loop {
@@ -312,11 +310,11 @@ fn reads_are_joined_and_bounded() {
         noted.iter().map(of).collect::<Vec<_>>()
     };
     assert_eq!(ranges(&reads), [Some(1_000)], "joined");
-    assert!(store.relies(&reads, since));
+    assert!(reads_hold(&mut store, &reads, since));
     list(&view, None);
     assert_eq!(ranges(&reads), [None], "the scope");
     assert_eq!(reads.lock().unwrap().len(), 1);
-    assert!(store.relies(&reads, since));
+    assert!(reads_hold(&mut store, &reads, since));
     for n in 0..98 {
         view.record(&state(&format!("none{n}"))).unwrap();
     }

@@ -7,17 +7,9 @@ use std::sync::{
 };
 
 use bytes::Bytes;
-use meshstore::{
+use meshstore_api::{
     Error, Result,
     error::Fault,
-    layers::{
-        Write,
-        mesh::{
-            large::{self, Assembled, Assembly, Reclaim, UploadId},
-            message,
-            retention::{self, Trim},
-        },
-    },
     limits,
     model::{
         Outcome, Refusal, ScopeId, keyspace,
@@ -25,14 +17,25 @@ use meshstore::{
         proposal::{Action, Guards, Proposal},
         transaction::Transaction,
     },
-    state::{
-        View,
-        sweep::{Sight, Step, Sweep},
-        view::Source,
+};
+use meshstore_core::{
+    View,
+    sweep::{Sight, Step, Sweep},
+    view::Source,
+};
+use meshstore_domain::{
+    Write,
+    mesh::{
+        large::{
+            Assembled, Assembly, Reclaim, UploadId, {self},
+        },
+        message,
+        retention::{
+            Trim, {self},
+        },
     },
 };
-
-use crate::store::{Pairs, Store, delete_all};
+use meshstore_test_support::state_machine::{Pairs, Store, delete_all};
 
 struct Frozen(Pairs);
 
@@ -42,7 +45,7 @@ impl Source for Frozen {
     }
 
     fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
-        Ok(meshstore::state::Base::range(&self.0, start, end, limit).unwrap())
+        Ok(meshstore_core::Base::range(&self.0, start, end, limit).unwrap())
     }
 
     fn fault(&self, fault: Fault) -> Error {

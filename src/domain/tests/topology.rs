@@ -4,16 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use meshstore::{
+use meshstore_api::{
     Error, Result,
-    layers::{
-        Write,
-        topology::{
-            Draft,
-            change::{self, Ids},
-            show,
-        },
-    },
     model::{
         Outcome,
         proposal::{Action, Guards, Proposal},
@@ -21,11 +13,20 @@ use meshstore::{
             Cause, Item, ItemKind, JoinPolicy, MeshChange, NewNode, NodeChange, Note, RegionChange, RouteChange,
         },
     },
-    state::View,
 };
+use meshstore_core::View;
+use meshstore_domain::{
+    Write,
+    topology::{
+        Draft,
+        change::{
+            Ids, {self},
+        },
+        show,
+    },
+};
+use meshstore_test_support::state_machine::Store;
 use proptest::prelude::*;
-
-use crate::store::Store;
 
 /// Creates consecutive ids.
 #[derive(Default)]

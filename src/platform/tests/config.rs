@@ -1,11 +1,15 @@
+//! Reads `cluster.toml`: defaults, flags, and the error for each mistake.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs, reason = "a test")]
+
 use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
 
-use meshstore::config::{Config, Engine, Flags};
+use meshstore_platform::config::{Config, Engine, Flags};
 
-const FILE: &str = include_str!("../../cluster.toml");
+const FILE: &str = include_str!("../../../cluster.toml");
 
 fn flags() -> Flags {
     Flags { node: Some(1), data_dir: Some("data".into()), ..Flags::default() }

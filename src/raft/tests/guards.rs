@@ -3,30 +3,27 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream};
-use meshstore::{
-    environment::Environment,
-    model::Position,
-    raft::{
-        consensus::{Consensus, Leadership, Timing},
-        freshness::Freshness,
-        log_store::LogStore,
-        network::{PeerNetwork, Peers, identity::Identity},
-        peer::{Consensus as _, Group},
-        snapshot::Receiver,
-        space::Space,
-        state_machine::Machine,
-        types::{LogEntry, LogId, Member, StoredVote, Vote, log_id_of},
-        wire::{Append, Appended, Installed},
-    },
+use meshstore_api::model::Position;
+use meshstore_platform::Environment;
+use meshstore_raft::{
+    consensus::{Consensus, Leadership, Timing},
+    freshness::Freshness,
+    log_store::LogStore,
+    network::{PeerNetwork, Peers, identity::Identity},
+    peer::{Consensus as _, Group},
+    snapshot::Receiver,
+    space::Space,
+    state_machine::Machine,
+    types::{LogEntry, LogId, Member, StoredVote, Vote, log_id_of},
+    wire::{Append, Appended, Installed},
 };
+use meshstore_test_support::{lag::Lag, sim_disk::SimDisk};
 use openraft::storage::RaftLogReader;
 use tokio::task::JoinHandle;
 
 use crate::{
     history::{history, strays, term_of, undisturbed},
-    lag::Lag,
     replica::{CLUSTER, Replica, receive},
-    support::sim_disk::SimDisk,
 };
 
 /// The node under test.

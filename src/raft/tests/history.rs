@@ -3,20 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use meshstore::{
-    model::{
-        Entry, Key, Position, Reference, ReferenceMode, ScopeId, keyspace,
-        proposal::{Action, Batch, Call, Guards, Proposal},
-        transaction::{Compare, Operation, Put, ScopeSettings, Transaction},
-    },
-    raft::types::{Command, LogEntry, Member, Membership, Payload, log_id_of},
-    storage::codec::{self, Kind},
+use meshstore_api::model::{
+    Entry, Key, Position, Reference, ReferenceMode, ScopeId, keyspace,
+    proposal::{Action, Batch, Call, Guards, Proposal},
+    transaction::{Compare, Operation, Put, ScopeSettings, Transaction},
 };
+use meshstore_raft::types::{Command, LogEntry, Member, Membership, Payload, log_id_of};
+use meshstore_store::codec::{
+    Kind, {self},
+};
+use meshstore_test_support::sim_disk::SimDisk;
 use openraft::entry::RaftEntry;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::replica::{Replica, Seen};
-use crate::support::sim_disk::SimDisk;
 
 /// A log from index 0 on: the members, then batches, an empty entry at the beginning of each term, and one change of the members.
 pub fn history(seed: u64, entries: u64) -> Vec<LogEntry> {

@@ -2,18 +2,15 @@
 //! and while it installs a snapshot. Afterwards everything acknowledged must be there, and the state at each index must be the
 //! same as without a kill.
 
-use meshstore::{
-    error::Fault,
-    model::Position,
-    raft::types::{LogEntry, position_of},
-};
+use meshstore_api::{error::Fault, model::Position};
+use meshstore_raft::types::{LogEntry, position_of};
+use meshstore_test_support::sim_disk::{Loss, SimDisk};
 use openraft::entry::RaftEntry;
 
 use super::{
     history::{begins_term, history, strays, term_of, undisturbed},
     replica::{Replica, Seen},
 };
-use crate::support::sim_disk::{Loss, SimDisk};
 
 /// What the replica had acknowledged before the kill.
 #[derive(Clone, Copy, Debug, Default)]

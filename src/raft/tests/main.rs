@@ -1,5 +1,6 @@
 //! Tests log, storage and state machine together, driven as openraft does: its own test suite, restarts after every kind of step,
-//! a kill at every change of the disk, equal states on all paths, and failing syncs. `guards` runs them under openraft itself.
+//! a kill at every change of the disk, and equal states on all paths. `guards` runs them under openraft itself, and `log` tests
+//! the log alone.
 
 #![allow(
     clippy::unwrap_used,
@@ -14,12 +15,8 @@
 mod guards;
 mod history;
 mod kills;
-#[path = "../support/lag.rs"]
-mod lag;
+mod log;
 mod one_state;
 mod reopening;
 mod replica;
 mod suite;
-#[path = "../support/mod.rs"]
-mod support;
-mod syncs;

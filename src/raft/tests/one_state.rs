@@ -1,13 +1,13 @@
 //! The same history leads to the same state, whether it is applied live, replayed from the log, or installed from a snapshot.
 
-use meshstore::model::features;
+use meshstore_api::model::features;
+use meshstore_test_support::sim_disk::{Loss, SimDisk};
 use proptest::prelude::*;
 
 use super::{
     history::{history, put_at, undisturbed},
     replica::Replica,
 };
-use crate::support::sim_disk::{Loss, SimDisk};
 
 /// What happens to the replica after an entry.
 #[derive(Clone, Copy, Debug)]
@@ -101,7 +101,7 @@ fn a_program_that_is_too_old_for_the_log_stops() {
     let other = SimDisk::new(2);
     let mut entries = history(1, 3);
     entries.push(put_at(3, features::key(features::LEVEL + 2)));
-    let told = |done: Result<(), meshstore::error::Fault>| {
+    let told = |done: Result<(), meshstore_api::error::Fault>| {
         let said = done.unwrap_err().to_string();
         assert!(said.contains(&format!("has reached feature level {}", features::LEVEL + 2)), "{said}");
     };

@@ -1,17 +1,15 @@
 //! After every kind of step the replica is closed or crashed, and reopened in the order in which a node starts. Vote, log, state
 //! and members must be as expected.
 
-use meshstore::{
-    model::Position,
-    raft::types::{LogEntry, position_of},
-};
+use meshstore_api::model::Position;
+use meshstore_raft::types::{LogEntry, position_of};
+use meshstore_test_support::sim_disk::{Loss, SimDisk};
 use openraft::entry::RaftEntry;
 
 use super::{
     history::{history, strays, undisturbed},
     replica::{Replica, Seen},
 };
-use crate::support::sim_disk::{Loss, SimDisk};
 
 #[derive(Clone, Copy, Debug)]
 enum Step {

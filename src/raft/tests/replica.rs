@@ -16,31 +16,32 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::stream;
-use meshstore::{
-    environment::{Clock, Environment, Step, Worker, executor::Tasks},
+use meshstore_api::{
     error::Fault,
     model::{Position, key},
-    raft::{
-        divergence::Checks,
-        log::{self, Log},
-        log_store::LogStore,
-        network::snapshot::SnapshotSource,
-        peer::{SnapshotReceiver, SnapshotSink},
-        snapshot::Receiver,
-        state_machine::{Machine, Observer, Snapshot, SnapshotData, SnapshotMeta},
-        types::{LogEntry, StoredMembership, StoredVote, log_id_of, position_of},
-        wire::SnapshotHead,
-    },
-    state::integrity::Accounts,
-    storage::{EngineKind, Options, Store},
 };
+use meshstore_core::integrity::Accounts;
+use meshstore_platform::{Clock, Environment, Step, Worker, executor::Tasks};
+use meshstore_raft::{
+    divergence::Checks,
+    log::{
+        Log, {self},
+    },
+    log_store::LogStore,
+    network::snapshot::SnapshotSource,
+    peer::{SnapshotReceiver, SnapshotSink},
+    snapshot::Receiver,
+    state_machine::{Machine, Observer, Snapshot, SnapshotData, SnapshotMeta},
+    types::{LogEntry, StoredMembership, StoredVote, log_id_of, position_of},
+    wire::SnapshotHead,
+};
+use meshstore_store::{EngineKind, Options, Store};
+use meshstore_test_support::sim_disk::SimDisk;
 use openraft::{
     StorageHelper,
     storage::{RaftLogStorage, RaftStateMachine},
 };
 use tokio::{runtime::Runtime, task::JoinHandle};
-
-use crate::support::sim_disk::SimDisk;
 
 pub const CLUSTER: u128 = 0xC1;
 

@@ -9,19 +9,19 @@
 use std::{io, sync::Arc};
 
 use futures_util::Stream;
-use meshstore::{
-    environment::Environment,
-    model::Position,
-    raft::{
-        divergence::Checks,
-        log::{self, Log},
-        log_store::LogStore,
-        state_machine::{Machine, Snapshot, SnapshotData, SnapshotMeta},
-        types::{CommittedLeaderId, LogId, Member, NodeId, StoredMembership, TypeConfig},
+use meshstore_api::model::Position;
+use meshstore_core::integrity::Accounts;
+use meshstore_platform::Environment;
+use meshstore_raft::{
+    divergence::Checks,
+    log::{
+        Log, {self},
     },
-    state::integrity::Accounts,
-    storage::{EngineKind, Options, Store},
+    log_store::LogStore,
+    state_machine::{Machine, Snapshot, SnapshotData, SnapshotMeta},
+    types::{CommittedLeaderId, LogId, Member, NodeId, StoredMembership, TypeConfig},
 };
+use meshstore_store::{EngineKind, Options, Store};
 use openraft::{
     RaftSnapshotBuilder, StorageError,
     storage::{EntryResponder, RaftStateMachine},

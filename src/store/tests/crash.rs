@@ -3,20 +3,17 @@
 
 use std::{path::Path, sync::Arc};
 
-use meshstore::{
-    environment::disk::{Disk, create_dir_durably},
-    error::Fault,
-    model::Position,
-    storage::{EngineKind, Options},
+use meshstore_api::{error::Fault, model::Position};
+use meshstore_platform::disk::{Disk, create_dir_durably};
+use meshstore_store::{EngineKind, Options};
+use meshstore_test_support::{
+    failing_disk::FailingDisk,
+    sim_disk::{Loss, SimDisk},
 };
 
 use super::{
     harness::{Bench, Model, key, latest, options, value},
     snapshot::{bytes_of, receive},
-};
-use crate::support::{
-    failing_disk::FailingDisk,
-    sim_disk::{Loss, SimDisk},
 };
 
 fn small() -> Options {

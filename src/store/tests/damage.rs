@@ -3,17 +3,15 @@
 
 use std::{path::Path, sync::Arc};
 
-use meshstore::{
-    environment::Disk,
-    error::Fault,
-    storage::{
-        EngineKind, Options,
-        codec::{HEADER_BYTES, Kind, open_any, seal},
-    },
+use meshstore_api::error::Fault;
+use meshstore_platform::Disk;
+use meshstore_store::{
+    EngineKind, Options,
+    codec::{HEADER_BYTES, Kind, open_any, seal},
 };
+use meshstore_test_support::sim_disk::SimDisk;
 
 use super::harness::{Bench, CLUSTER, Model, key, options, value};
-use crate::support::sim_disk::SimDisk;
 
 fn memory() -> Options {
     Options { compact_bytes: 1 << 20, ..options("/data/store", EngineKind::Memory) }
@@ -190,7 +188,7 @@ fn files_that_contradict_their_accounts_are_a_fault() {
 fn leftovers_of_a_crash_are_removed_and_strangers_are_left() {
     let (disk, model) = filled();
     let add = |name: &str| {
-        disk.open(Path::new(name), meshstore::environment::disk::OpenMode::Create).unwrap();
+        disk.open(Path::new(name), meshstore_platform::disk::OpenMode::Create).unwrap();
     };
     for name in ["/data/store/00000099.run", "/data/store/00000098.base", "/data/store/notes.txt"] {
         add(name);

@@ -9,10 +9,8 @@ use std::{
     },
 };
 
-use meshstore::{
-    environment::disk::{Disk, File, OpenMode, RealDisk},
-    storage::EngineKind,
-};
+use meshstore_platform::disk::{Disk, File, OpenMode, RealDisk};
+use meshstore_store::EngineKind;
 
 use super::harness::{Bench, Content, Model, key, options, value};
 

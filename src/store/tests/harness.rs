@@ -11,18 +11,18 @@ use std::{
 };
 
 use bytes::Bytes;
-use meshstore::{
-    environment::{Clock, Disk, Environment, Step, executor::Threads},
+use meshstore_api::{
     error::Fault,
     model::{
         Position,
         key::{PREFIX_BYTES, ScopeId, scope_of},
     },
-    storage::{
-        Checkpoint, EngineKind, NamedWorker, Options, Store, codec,
-        engine::Pair,
-        integrity::{Audit, Auditor},
-    },
+};
+use meshstore_platform::{Clock, Disk, Environment, Step, executor::Threads};
+use meshstore_store::{
+    Checkpoint, EngineKind, NamedWorker, Options, Store, codec,
+    engine::Pair,
+    integrity::{Audit, Auditor},
 };
 use tokio::sync::watch;
 
@@ -182,7 +182,7 @@ impl Bench {
             disk,
             clock: Arc::new(clock.clone()),
             executor: Arc::new(Threads::default()),
-            net: Arc::new(meshstore::environment::net::RealNet),
+            net: Arc::new(meshstore_platform::net::RealNet),
         };
         let durable = watch::Sender::new(u64::MAX);
         let (store, workers) = Store::open(&environment, options, Arc::new(TestAuditor), durable.subscribe())?;

@@ -8,10 +8,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use meshstore::{
-    environment::disk::RealDisk,
-    storage::{EngineKind, Options},
-};
+use meshstore_platform::disk::RealDisk;
+use meshstore_store::{EngineKind, Options};
 
 use super::harness::{Bench, FLUSHER, MERGER, Model, key, latest, options, value};
 

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use meshstore::storage::ViewError;
+use meshstore_store::ViewError;
 
 use super::{
     harness::{Bench, MERGER, Model, key, key_of, value},

@@ -2,14 +2,12 @@
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
-use meshstore::{
-    environment::{Disk, Step, disk::RealDisk},
-    model::key::ScopeId,
-    storage::{EngineKind, Options, ViewError},
-};
+use meshstore_api::model::key::ScopeId;
+use meshstore_platform::{Disk, Step, disk::RealDisk};
+use meshstore_store::{EngineKind, Options, ViewError};
+use meshstore_test_support::sim_disk::SimDisk;
 
 use super::harness::{Bench, FLUSHER, MERGER, Model, key, key_of, latest, options, value};
-use crate::support::sim_disk::SimDisk;
 
 fn open(disk: &SimDisk, options: Options) -> Bench {
     Bench::open(Arc::new(disk.clone()), options, Model::default()).unwrap()

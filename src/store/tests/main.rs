@@ -1,9 +1,19 @@
-//! The storage engine above the log: memtable, files, index, views and snapshots.
+//! The storage engine above the log: memtable, files, index, views and snapshots, on disks that lose data, tear writes, fill up
+//! and flip bits.
 
-#![allow(unreachable_pub, reason = "a test")]
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::print_stdout,
+    missing_docs,
+    unreachable_pub,
+    reason = "a test"
+)]
 
 mod crash;
 mod damage;
+mod disk_space;
 mod harness;
 mod index;
 mod index_in_use;
@@ -12,5 +22,4 @@ mod model;
 mod quick_start;
 mod race;
 mod replace;
-mod room;
 mod snapshot;

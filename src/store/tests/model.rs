@@ -2,14 +2,12 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use meshstore::{
-    environment::{Disk, disk::RealDisk},
-    storage::{EngineKind, Options, View},
-};
+use meshstore_platform::{Disk, disk::RealDisk};
+use meshstore_store::{EngineKind, Options, View};
+use meshstore_test_support::sim_disk::SimDisk;
 use proptest::{collection::vec, prelude::*};
 
 use super::harness::{Bench, Model, key, latest, options, value};
-use crate::support::sim_disk::SimDisk;
 
 #[derive(Clone, Debug)]
 enum Action {

@@ -3,7 +3,7 @@
 use std::{fs, ops::Range, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
-use meshstore::environment::disk::RealDisk;
+use meshstore_platform::disk::RealDisk;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::{

@@ -10,11 +10,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use meshstore::{
-    environment::{Step, disk::RealDisk},
-    model::{Position, key::ScopeId},
-    storage::{EngineKind, Options, Store, ViewError},
-};
+use meshstore_api::model::{Position, key::ScopeId};
+use meshstore_platform::{Step, disk::RealDisk};
+use meshstore_store::{EngineKind, Options, Store, ViewError};
 
 use super::harness::{Bench, Model, key, options, value};
 
@@ -88,7 +86,7 @@ fn race(options: Options, revisions: u64) {
             store.write(revision, pairs(revision));
             if revision % 5 == 0 {
                 let position = Position { term: 1, index: revision };
-                store.freeze(meshstore::storage::Checkpoint { position, revision, ..model.checkpoint() });
+                store.freeze(meshstore_store::Checkpoint { position, revision, ..model.checkpoint() });
             }
             for (key, value) in pairs(revision) {
                 assert_eq!(store.get_latest(&key).unwrap(), value);

@@ -3,19 +3,17 @@
 
 use std::{path::Path, sync::Arc};
 
-use meshstore::{
-    environment::{Disk, Environment},
-    error::Fault,
-    storage::{EngineKind, Options, Prepared, ReceiveError, Replacement},
+use meshstore_api::error::Fault;
+use meshstore_platform::{Disk, Environment};
+use meshstore_store::{EngineKind, Options, Prepared, ReceiveError, Replacement};
+use meshstore_test_support::{
+    failing_disk::FailingDisk,
+    sim_disk::{Loss, SimDisk},
 };
 
 use super::{
     harness::{Bench, CLUSTER, Model, TestAuditor, latest, options},
     snapshot::bytes_of,
-};
-use crate::support::{
-    failing_disk::FailingDisk,
-    sim_disk::{Loss, SimDisk},
 };
 
 const STORE: &str = "/data/store";

@@ -3,14 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meshstore::{
-    environment::Disk,
-    limits,
-    storage::{EngineKind, Options, ReceiveError, Received, Snapshot, Store, ViewError},
-};
+use meshstore_api::limits;
+use meshstore_platform::Disk;
+use meshstore_store::{EngineKind, Options, ReceiveError, Received, Snapshot, Store, ViewError};
+use meshstore_test_support::sim_disk::SimDisk;
 
 use super::harness::{Bench, Model, key, latest, options, value};
-use crate::support::sim_disk::SimDisk;
 
 fn bench(disk: &SimDisk, name: &str) -> Bench {
     let mut options = options(format!("/data/{name}"), EngineKind::Memory);

@@ -11,7 +11,9 @@ use rand::Rng;
 use super::{Nemesis, World};
 use crate::{
     cluster::{copy, within},
-    damage::{self, Kind},
+    damage::{
+        Kind, {self},
+    },
     tools::must,
 };
 

@@ -90,7 +90,8 @@ async fn roll(world: &mut World, other: bool) -> String {
         let node = world.cluster.node(id);
         if let (true, Some(binary)) = (other, &other_binary) {
             // The next upgrade changes back.
-            node.binary = if node.binary == *binary { super::super::node::binary() } else { binary.clone() };
+            node.binary =
+                if node.binary == *binary { meshstore_test_support::processes::binary() } else { binary.clone() };
         }
         node.start();
         // During another fault the node may not find the others. Then `heal` waits for it.

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use meshstore::proto::v1;
-use meshstore_etcd::wire::{self, path};
+use meshstore_etcd::wire::{
+    path, {self},
+};
 use serde_json::json;
 
 use super::door::{Call, Door, base64};

@@ -11,14 +11,13 @@ use http_body_util::{BodyExt as _, StreamBody};
 use hyper::{body::Incoming, client::conn::http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use meshstore::proto::{json, v1};
+use meshstore_test_support::processes::{Node, http_get};
 use prost::Message;
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tonic::{Code, Status, body::Body};
-
-use crate::harness::{Node, http_get};
 
 /// A node may send this much of an answer that is not read.
 const WINDOW: u32 = 8 << 10;

@@ -12,6 +12,7 @@ use flate2::{Compression, write::GzEncoder};
 use futures_util::{StreamExt as _, future::join_all};
 use meshstore::{limits, proto::v1};
 use meshstore_etcd::wire;
+use meshstore_test_support::processes::{EAGER, Node, Settings, http_get, until};
 use prost::Message as _;
 use serde_json::Value;
 use tokio::{
@@ -23,10 +24,7 @@ use tokio::{
 use tonic::Code;
 
 use self::door::{Answer, Call, Caller, Door, Written, connect_tls, tls};
-use crate::{
-    harness::{EAGER, Node, Settings, http_get, until},
-    security::{Secured, done, file},
-};
+use crate::security::{Secured, done, file};
 
 const SETTINGS: Settings = Settings {
     storage: "",

@@ -5,7 +5,11 @@ use std::collections::BTreeSet;
 use meshstore::{
     Client,
     client::{Declaration, Permission},
-    proto::v1::{self, Attempt, broker_client::BrokerClient},
+    proto::v1::{
+        Attempt,
+        broker_client::BrokerClient,
+        {self},
+    },
 };
 use serde_json::json;
 

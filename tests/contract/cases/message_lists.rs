@@ -4,7 +4,10 @@ use meshstore::{
     Client,
     client::{Message, MessageFilter, PageRequest},
     limits,
-    proto::v1::{self, mesh_client::MeshClient},
+    proto::v1::{
+        mesh_client::MeshClient,
+        {self},
+    },
 };
 use prost::Message as _;
 

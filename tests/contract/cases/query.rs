@@ -7,7 +7,11 @@ use meshstore::{
     client::{Access, Entry, Filter, Kv, NamespaceSettings, Operator, ReadMode, Set, SortField, Value},
     proto::{
         error_from_status,
-        v1::{self, StorageQueryRequest, filter, storage_client::StorageClient},
+        v1::{
+            StorageQueryRequest, filter,
+            storage_client::StorageClient,
+            {self},
+        },
     },
 };
 use tokio::task::JoinSet;

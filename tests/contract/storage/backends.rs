@@ -140,7 +140,7 @@ async fn an_embedded_node_keeps_everything_and_is_alone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_has_others_cannot_be_embedded() {
-    let nodes = crate::nodes::Nodes::start(3, "sled").await;
+    let nodes = meshstore_test_support::nodes::Nodes::start(3, "sled").await;
     // Waits until all nodes are ready: one that is stopped while it starts may keep its directory locked for a moment.
     for endpoint in &nodes.endpoints {
         Client::builder().endpoints([endpoint]).deadline(Duration::from_secs(30)).connect().await.unwrap();
@@ -160,7 +160,7 @@ async fn an_embedded_node_can_be_served_and_the_other_way_round() {
     let node = Embedded::open(&data).await.unwrap();
     write(&node).await;
     node.close().await.unwrap();
-    let served = crate::nodes::Nodes::serve(&data).await;
+    let served = meshstore_test_support::nodes::Nodes::serve(&data).await;
     let client = served.client().deadline(Duration::from_secs(30)).connect().await.unwrap();
     let remote = meshstore::contract::Remote::new(client);
     is_kept(&remote).await;

@@ -1,6 +1,6 @@
 //! `examples/tool_library.rs` runs on every backend, and prints the same on each.
 
-use super::super::nodes::Nodes;
+use meshstore_test_support::nodes::Nodes;
 
 #[allow(dead_code, reason = "its main is of no use here")]
 #[path = "../../../examples/tool_library.rs"]

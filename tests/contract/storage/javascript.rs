@@ -10,6 +10,7 @@ mod wire;
 use std::{env, sync::Arc, time::Duration};
 
 use meshstore::{Result, backends::Loopback, contract::*};
+use meshstore_test_support::skip;
 use serde_json::{Value as Json, json};
 
 use self::{child::Package, wire::*};
@@ -18,7 +19,7 @@ use super::backends::run_all;
 async fn run_on(entry: &str, options: Json) {
     match env::var_os("MESHSTORE_JAVASCRIPT") {
         Some(folder) => run_all(Arc::new(Package::start(folder.as_ref(), entry, &options))).await,
-        None => println!("skipped: MESHSTORE_JAVASCRIPT does not name the built npm package"),
+        None => skip("MESHSTORE_JAVASCRIPT does not name the built npm package"),
     }
 }
 

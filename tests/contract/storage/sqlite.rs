@@ -158,8 +158,9 @@ const VICTIM: &str = "MESHSTORE_TEST_SQLITE_VICTIM";
 
 /// Not a test by itself, but the process that is killed. It prints each number after its write was acknowledged.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "run by another test, as a process"]
 async fn the_victim_of_a_kill() {
-    let Ok(path) = env::var(VICTIM) else { return };
+    let path = env::var(VICTIM).unwrap();
     let storage = Sqlite::open(path.as_ref()).unwrap();
     let begin = storage.count("m".into()).await.unwrap_or_default();
     for number in begin.. {
@@ -177,7 +178,7 @@ async fn a_kill_loses_nothing_that_was_acknowledged() {
     let path = home.path().join("store.db");
     for round in 1..=5u64 {
         let mut victim = Command::new(env::current_exe().unwrap())
-            .args(["storage::sqlite::the_victim_of_a_kill", "--exact", "--nocapture"])
+            .args(["storage::sqlite::the_victim_of_a_kill", "--exact", "--ignored", "--nocapture"])
             .env(VICTIM, &path)
             .stdout(Stdio::piped())
             .spawn()

@@ -40,7 +40,9 @@ pub mod topology;
 pub mod watch;
 
 use std::{
-    fmt::{self, Debug, Write as _},
+    fmt::{
+        Debug, Write as _, {self},
+    },
     sync::Mutex,
 };
 

@@ -1,15 +1,12 @@
 //! The checker of sessions that expire.
 
+use meshstore_test_support::history::{
+    Operation, Outcome, Recorder,
+    expiry::{Call, Reply, check},
+};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
-use crate::{
-    accepts_and_rejects,
-    generate::choose,
-    history::{
-        Operation, Outcome, Recorder,
-        expiry::{Call, Reply, check},
-    },
-};
+use crate::{accepts_and_rejects, generate::choose};
 
 type Op = Operation<Call, Reply>;
 

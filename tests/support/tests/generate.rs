@@ -1,9 +1,8 @@
 //! Generates valid histories from a seed. Clients call a fake store, which executes each call at one moment between its start and
 //! its end. Some replies get lost, before or after the call was executed; some calls are refused.
 
+use meshstore_test_support::history::{Operation, Outcome, Recorder};
 use rand::{Rng, SeedableRng, rngs::StdRng};
-
-use crate::history::{Operation, Outcome, Recorder};
 
 /// The parameters of a history.
 pub struct Plan {

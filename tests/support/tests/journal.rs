@@ -1,13 +1,15 @@
 //! The checker of journals.
 
+use meshstore_test_support::history::{
+    Operation, Outcome,
+    journal::{Call, Items, Reply, check},
+};
 use rand::{Rng, rngs::StdRng};
 
 use crate::{
     accepts_and_rejects,
-    generate::{self, USUAL, before, choose, reply_mut},
-    history::{
-        Operation, Outcome,
-        journal::{Call, Items, Reply, check},
+    generate::{
+        USUAL, before, choose, reply_mut, {self},
     },
 };
 

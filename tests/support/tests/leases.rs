@@ -1,16 +1,15 @@
 //! The checkers of leases with their keys, and of locks with their tokens.
 
+use meshstore_test_support::history::{
+    Operation, Outcome, Recorder,
+    lease::{
+        KEYS, {self},
+    },
+    lock,
+};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
-use crate::{
-    accepts_and_rejects,
-    generate::choose,
-    history::{
-        Operation, Outcome, Recorder,
-        lease::{self, KEYS},
-        lock,
-    },
-};
+use crate::{accepts_and_rejects, generate::choose};
 
 const MS: u64 = 1_000_000;
 

@@ -22,8 +22,6 @@ mod constraints;
 mod expiry;
 mod freshness;
 mod generate;
-#[path = "../support/history/mod.rs"]
-mod history;
 mod jobs;
 mod journal;
 mod leases;
@@ -37,7 +35,7 @@ mod sets;
 mod topology;
 mod watches;
 
-use history::{Operation, Verdict};
+use meshstore_test_support::history::{Operation, Verdict};
 use rand::{SeedableRng, rngs::StdRng};
 
 fn seeds() -> std::ops::Range<u64> {

@@ -1,13 +1,15 @@
 //! The checker of messages and their lists.
 
+use meshstore_test_support::history::{
+    Operation, Outcome,
+    messages::{Call, Filter, Listed, Message, Reply, check, text},
+};
 use rand::{Rng, rngs::StdRng};
 
 use crate::{
     accepts_and_rejects,
-    generate::{self, USUAL, before, choose, reply_mut},
-    history::{
-        Operation, Outcome,
-        messages::{Call, Filter, Listed, Message, Reply, check, text},
+    generate::{
+        USUAL, before, choose, reply_mut, {self},
     },
 };
 

@@ -1,13 +1,15 @@
 //! The checker of counters.
 
+use meshstore_test_support::history::{
+    Operation,
+    counter::{Call, Reply, check},
+};
 use rand::{Rng, rngs::StdRng};
 
 use crate::{
     accepts_and_rejects,
-    generate::{self, USUAL, before, choose, reply_mut},
-    history::{
-        Operation,
-        counter::{Call, Reply, check},
+    generate::{
+        USUAL, before, choose, reply_mut, {self},
     },
 };
 

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use meshstore_test_support::history::{
+    Operation,
+    query::{Call, Reply, Row, check},
+};
 use rand::{Rng, rngs::StdRng};
 
 use crate::{
     accepts_and_rejects,
-    generate::{self, USUAL, choose, reply_mut},
-    history::{
-        Operation,
-        query::{Call, Reply, Row, check},
+    generate::{
+        USUAL, choose, reply_mut, {self},
     },
 };
 

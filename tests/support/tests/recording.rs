@@ -1,6 +1,6 @@
 //! Recording of histories, and their format in files.
 
-use crate::history::{Outcome, Recorder, Verdict, json_lines, linearizable, set};
+use meshstore_test_support::history::{Outcome, Recorder, Verdict, json_lines, linearizable, set};
 
 #[test]
 fn a_history_is_a_line_for_each_event_in_order() {

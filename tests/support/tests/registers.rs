@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use meshstore_test_support::history::{
+    Operation, Outcome,
+    linearizable::{Action, Call, Reply, Value, check},
+};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use crate::{
     accepts_and_rejects,
-    generate::{self, Plan, USUAL, before, choose, reply_mut},
-    history::{
-        Operation, Outcome,
-        linearizable::{Action, Call, Reply, Value, check},
+    generate::{
+        Plan, USUAL, before, choose, reply_mut, {self},
     },
 };
 

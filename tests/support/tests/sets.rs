@@ -2,14 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use meshstore_test_support::history::{
+    Operation, Outcome,
+    set::{Call, Reply, check},
+};
 use rand::{Rng, rngs::StdRng};
 
 use crate::{
     accepts_and_rejects,
-    generate::{self, USUAL, before, choose, reply_mut},
-    history::{
-        Operation, Outcome,
-        set::{Call, Reply, check},
+    generate::{
+        USUAL, before, choose, reply_mut, {self},
     },
 };
 

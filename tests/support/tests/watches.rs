@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use meshstore_test_support::history::{
+    Moment, Operation, Outcome,
+    watch::{Call, Change, Event, Reply, Values, check},
+};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use crate::{
     accepts_and_rejects,
-    generate::{self, USUAL, choose},
-    history::{
-        Moment, Operation, Outcome,
-        watch::{Call, Change, Event, Reply, Values, check},
+    generate::{
+        USUAL, choose, {self},
     },
 };
 

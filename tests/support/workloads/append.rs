@@ -14,12 +14,12 @@ use meshstore::{
 };
 use rand::Rng;
 
-use super::{
-    super::history::{
-        Recorder, Verdict,
-        append::{self, Action, Call, Reply},
+use super::{Seat, Workload, answered, lines};
+use crate::history::{
+    Recorder, Verdict,
+    append::{
+        Action, Call, Reply, {self},
     },
-    Seat, Workload, answered, lines,
 };
 
 /// Lists in use at a time.

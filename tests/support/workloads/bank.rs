@@ -9,12 +9,12 @@ use meshstore::{
 };
 use rand::Rng;
 
-use super::{
-    super::history::{
-        Recorder, Verdict,
-        bank::{self, Call, Reply},
+use super::{Seat, Workload, answered, lines, number};
+use crate::history::{
+    Recorder, Verdict,
+    bank::{
+        Call, Reply, {self},
     },
-    Seat, Workload, answered, lines, number,
 };
 
 const ACCOUNTS: u64 = 6;

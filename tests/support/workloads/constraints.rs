@@ -16,12 +16,12 @@ use meshstore::{
 use rand::Rng;
 use serde_json::{Value as Json, json};
 
-use super::{
-    super::history::{
-        Recorder, Verdict,
-        constraints::{self, Call, Person, Reply},
+use super::{Seat, Workload, answered, lines};
+use crate::history::{
+    Recorder, Verdict,
+    constraints::{
+        Call, Person, Reply, {self},
     },
-    Seat, Workload, answered, lines,
 };
 
 const TEAMS: u64 = 6;

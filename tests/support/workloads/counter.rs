@@ -9,12 +9,12 @@ use meshstore::{
 };
 use rand::Rng;
 
-use super::{
-    super::history::{
-        Recorder, Verdict,
-        counter::{self, Call, Reply},
+use super::{Seat, Workload, answered, lines, number};
+use crate::history::{
+    Recorder, Verdict,
+    counter::{
+        Call, Reply, {self},
     },
-    Seat, Workload, answered, lines, number,
 };
 
 const NAME: &str = "counter";

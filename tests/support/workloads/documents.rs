@@ -21,13 +21,12 @@ use meshstore::{
 use rand::Rng;
 use serde_json::{Value as Json, json};
 
-use super::{
-    super::history::{
-        Recorder, Verdict, jobs,
-        query::{self, Call, Reply, Row},
+use super::{Seat, Workload, answered, lines, query::changed};
+use crate::history::{
+    Recorder, Verdict, jobs,
+    query::{
+        Call, Reply, Row, {self},
     },
-    Seat, Workload, answered, lines,
-    query::changed,
 };
 
 const IDS: u64 = 24;

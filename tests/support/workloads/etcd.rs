@@ -14,10 +14,10 @@ use tonic::{client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 
 use super::{
-    super::history::linearizable::Value,
     number,
     wire::{PATIENCE, request},
 };
+use crate::history::linearizable::Value;
 
 /// Only "no leader" says that a write was not applied.
 async fn call<A: Message + Default + 'static>(

@@ -10,12 +10,14 @@ use meshstore::{
 use rand::Rng;
 
 use super::{
-    super::history::{
-        Recorder, Verdict,
-        expiry::{self, Call, Reply},
-    },
     Seat, Workload, answered, lines,
     wire::{opened, request},
+};
+use crate::history::{
+    Recorder, Verdict,
+    expiry::{
+        Call, Reply, {self},
+    },
 };
 
 /// Lifetimes of sessions, in milliseconds; the server allows none shorter than a second.

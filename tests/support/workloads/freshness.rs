@@ -15,12 +15,12 @@ use meshstore::{
 };
 use rand::Rng;
 
-use super::{
-    super::history::{
-        Recorder, Verdict,
-        freshness::{self, Call, Reply},
+use super::{Seat, Workload, answered, lines};
+use crate::history::{
+    Recorder, Verdict,
+    freshness::{
+        Call, Reply, {self},
     },
-    Seat, Workload, answered, lines,
 };
 
 #[derive(Default)]

@@ -9,12 +9,12 @@ use meshstore::{
 };
 use rand::Rng;
 
-use super::{
-    super::history::{
-        Recorder, Verdict,
-        journal::{self, Call, Items, Reply},
+use super::{Seat, Workload, answered, lines, number};
+use crate::history::{
+    Recorder, Verdict,
+    journal::{
+        Call, Items, Reply, {self},
     },
-    Seat, Workload, answered, lines, number,
 };
 
 pub const NAME: &str = "journal";

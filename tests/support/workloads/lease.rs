@@ -12,12 +12,12 @@ use meshstore::{
 };
 use rand::Rng;
 
-use super::{
-    super::history::{
-        Recorder, Verdict,
-        lease::{self, Call, KEYS, Reply},
+use super::{Seat, Workload, answered, lines};
+use crate::history::{
+    Recorder, Verdict,
+    lease::{
+        Call, KEYS, Reply, {self},
     },
-    Seat, Workload, answered, lines,
 };
 
 /// Lifetimes, in milliseconds; the server allows none shorter than a second.

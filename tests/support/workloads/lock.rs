@@ -15,12 +15,12 @@ use meshstore::{
 };
 use rand::Rng;
 
-use super::{
-    super::history::{
-        Recorder, Verdict,
-        lock::{self, Call, Reply},
+use super::{Seat, Workload, answered, lines};
+use crate::history::{
+    Recorder, Verdict,
+    lock::{
+        Call, Reply, {self},
     },
-    Seat, Workload, answered, lines,
 };
 
 const LOCKS: u64 = 2;

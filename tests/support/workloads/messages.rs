@@ -9,16 +9,18 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use meshstore::{
     Error, Result,
-    client::{self, MessageFilter, PageRequest, Stored},
+    client::{
+        MessageFilter, PageRequest, Stored, {self},
+    },
 };
 use rand::Rng;
 
-use super::{
-    super::history::{
-        Recorder, Verdict,
-        messages::{self, Call, Filter, Listed, Message, Reply, text},
+use super::{Seat, Workload, answered, journal, lines, number};
+use crate::history::{
+    Recorder, Verdict,
+    messages::{
+        Call, Filter, Listed, Message, Reply, text, {self},
     },
-    Seat, Workload, answered, journal, lines, number,
 };
 
 const NODES: u64 = 4;

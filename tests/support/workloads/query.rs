@@ -14,12 +14,12 @@ use meshstore::{
 use rand::Rng;
 use serde::Deserialize;
 
-use super::{
-    super::history::{
-        Recorder, Verdict,
-        query::{self, Call, Reply, Row},
+use super::{Seat, Workload, answered, lines};
+use crate::history::{
+    Recorder, Verdict,
+    query::{
+        Call, Reply, Row, {self},
     },
-    Seat, Workload, answered, lines,
 };
 
 const KEYS: u64 = 24;

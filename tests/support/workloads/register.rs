@@ -15,12 +15,12 @@ use meshstore::{
 };
 use rand::Rng;
 
-use super::{
-    super::history::{
-        Recorder, Verdict,
-        linearizable::{self, Action, Call, Reply, Value},
+use super::{Seat, Workload, answered, etcd, lines, number};
+use crate::history::{
+    Recorder, Verdict,
+    linearizable::{
+        Action, Call, Reply, Value, {self},
     },
-    Seat, Workload, answered, etcd, lines, number,
 };
 
 /// Keys in use at a time.

@@ -14,12 +14,14 @@ use meshstore::{
 use rand::Rng;
 
 use super::{
-    super::history::{
-        Recorder, Verdict,
-        session::{self, Call, Reply},
-    },
     Seat, Workload, answered, lines,
     wire::{opened, request},
+};
+use crate::history::{
+    Recorder, Verdict,
+    session::{
+        Call, Reply, {self},
+    },
 };
 
 #[derive(Default)]

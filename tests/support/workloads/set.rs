@@ -9,12 +9,12 @@ use futures_util::future::BoxFuture;
 use meshstore::Result;
 use rand::Rng;
 
-use super::{
-    super::history::{
-        Recorder, Verdict,
-        set::{self, Call, Reply},
+use super::{Seat, Workload, answered, lines, number};
+use crate::history::{
+    Recorder, Verdict,
+    set::{
+        Call, Reply, {self},
     },
-    Seat, Workload, answered, lines, number,
 };
 
 #[derive(Default)]

@@ -16,12 +16,12 @@ use meshstore::{
 };
 use rand::{Rng, seq::IndexedRandom};
 
-use super::{
-    super::history::{
-        Recorder, Verdict,
-        topology::{self, Call, Reply},
+use super::{Seat, Workload, answered, lines};
+use crate::history::{
+    Recorder, Verdict,
+    topology::{
+        Call, Reply, {self},
     },
-    Seat, Workload, answered, lines,
 };
 
 const MESH: &str = "the-mesh";

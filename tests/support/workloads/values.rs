@@ -15,12 +15,12 @@ use meshstore::{
 };
 use rand::Rng;
 
-use super::{
-    super::history::{
-        Outcome, Recorder, Verdict,
-        linearizable::{self, Action, Call, Reply},
+use super::{Seat, Workload, answered, lines};
+use crate::history::{
+    Outcome, Recorder, Verdict,
+    linearizable::{
+        Action, Call, Reply, {self},
     },
-    Seat, Workload, answered, lines,
 };
 
 /// Keys of a namespace.

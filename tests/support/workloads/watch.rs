@@ -13,18 +13,18 @@ use futures_util::future::{BoxFuture, join};
 use meshstore::{
     Error, Result,
     client::{
-        self, Filter, Isolation, Keys, PageRequest, RecordId, Set, Stored, Target, Transaction, Value, Watched,
-        Watching,
+        Filter, Isolation, Keys, PageRequest, RecordId, Set, Stored, Target, Transaction, Value, Watched, Watching,
+        {self},
     },
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
-use super::{
-    super::history::{
-        Outcome, Recorder, Verdict,
-        watch::{self, Call, Change, Event, Reply, Values},
+use super::{Seat, Workload, answered, lines, number};
+use crate::history::{
+    Outcome, Recorder, Verdict,
+    watch::{
+        Call, Change, Event, Reply, Values, {self},
     },
-    Seat, Workload, answered, lines, number,
 };
 
 const NAME: &str = "watch";

@@ -9,14 +9,15 @@ mod script;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use meshstore::{
-    model::{Key, Outcome, Record, ReferenceMode, Refusal, ScopeId, key, keyspace, proposal::Batch},
-    state::{
-        Applied, Meta, State,
-        scope::{self, Account},
-        stored,
+use meshstore_api::model::{Key, Outcome, Record, ReferenceMode, Refusal, ScopeId, key, keyspace, proposal::Batch};
+use meshstore_core::{
+    Applied, Meta, State,
+    scope::{
+        Account, {self},
     },
+    stored,
 };
+use meshstore_test_support::state_machine::{Pairs, logged};
 use proptest::{
     prelude::*,
     test_runner::{FileFailurePersistence, TestRunner},
@@ -26,7 +27,6 @@ use self::{
     naive::{Naive, index_of},
     script::{Round, rounds},
 };
-use crate::store::{Pairs, logged};
 
 #[test]
 fn random_histories() {

@@ -4,14 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use meshstore::{
-    model::{
-        Entry, Key, OperationResult, Outcome, Record, ReferenceMode, Refusal, ScopeId, key, keyspace,
-        proposal::{Action, Batch, Call, Proposal},
-        transaction::{Compare, NumberField, Operation, Put, ScopeField, ScopeSettings},
-    },
-    state::{Change, Commit},
+use meshstore_api::model::{
+    Entry, Key, OperationResult, Outcome, Record, ReferenceMode, Refusal, ScopeId, key, keyspace,
+    proposal::{Action, Batch, Call, Proposal},
+    transaction::{Compare, NumberField, Operation, Put, ScopeField, ScopeSettings},
 };
+use meshstore_core::{Change, Commit};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Session {
@@ -258,7 +256,7 @@ impl Naive {
             }
             Compare::Value { key, relation, to } => match self.records.get(key) {
                 Some(record) => relation.holds(&record.value, to),
-                None => *relation == meshstore::model::transaction::Relation::NotEqual,
+                None => *relation == meshstore_api::model::transaction::Relation::NotEqual,
             },
             Compare::Unchanged { start, end, count, since } if *count > 1_000 => {
                 is_one_scope(start, end) && self.is_live(start.scope()) && self.last_change(start.scope()) <= *since

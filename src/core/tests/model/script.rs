@@ -2,7 +2,7 @@
 //! still makes sense when proptest shrinks it. Positions are resolved against the naive model while the history runs.
 
 use bytes::Bytes;
-use meshstore::model::{
+use meshstore_api::model::{
     Entry, Key, Reference, ReferenceMode, ScopeId, key, keyspace,
     proposal::{Action, Call, Guards, Proposal},
     transaction::{Compare, NumberField, Operation, Put, Relation, ScopeField, ScopeSettings, Transaction},

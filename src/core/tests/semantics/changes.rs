@@ -1,11 +1,8 @@
 //! The stream of changes: what each revision changed, in key order.
 
-use meshstore::{
-    model::transaction::{Operation, ScopeSettings},
-    state::{Change, Commit},
-};
-
-use crate::store::*;
+use meshstore_api::model::transaction::{Operation, ScopeSettings};
+use meshstore_core::{Change, Commit};
+use meshstore_test_support::state_machine::*;
 
 #[test]
 fn a_commit_tells_old_and_new_in_key_order() {
@@ -30,7 +27,7 @@ fn dropped_scopes_come_last() {
     let mut store = Store::new();
     let scope = store.new_scope(ScopeSettings::default());
     store.done(vec![put(&scope.key(b"a"), "")]);
-    let last = meshstore::model::ScopeId::new(0x50, 0).key(b"z");
+    let last = meshstore_api::model::ScopeId::new(0x50, 0).key(b"z");
     store.done(vec![drop_scope(scope), put(&last, "")]);
     let changes =
         vec![Change::Record { key: last.clone(), old: None, new: store.record(&last) }, Change::ScopeDropped { scope }];
@@ -60,8 +57,8 @@ fn proposals_of_one_batch_see_one_another() {
     let mut store = Store::new();
     let a = key("a");
     let one = |value: &str| {
-        let transaction = meshstore::model::transaction::Transaction::blind(vec![put(&key("a"), value)]);
-        Store::new().proposal(meshstore::model::proposal::Action::Transact(transaction))
+        let transaction = meshstore_api::model::transaction::Transaction::blind(vec![put(&key("a"), value)]);
+        Store::new().proposal(meshstore_api::model::proposal::Action::Transact(transaction))
     };
     store.apply(vec![one("1"), one("2")]);
     assert_eq!(store.applied.commits.iter().map(|commit| commit.revision).collect::<Vec<_>>(), [1, 2]);

@@ -1,12 +1,11 @@
 //! What each compare checks.
 
 use bytes::Bytes;
-use meshstore::model::{
+use meshstore_api::model::{
     Key, ScopeId, key as keys,
     transaction::{Compare, NumberField, Operation, Relation, ScopeField, ScopeSettings},
 };
-
-use crate::store::*;
+use meshstore_test_support::state_machine::*;
 
 const RELATIONS: [Relation; 6] = [
     Relation::Equal,

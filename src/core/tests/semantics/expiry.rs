@@ -1,15 +1,12 @@
 //! Expiry is a transaction of its own. A lease is a record that expires, and that other records reference.
 
-use meshstore::{
-    model::{
-        Key, OperationResult, Outcome, keyspace,
-        proposal::Action,
-        transaction::{Compare, Operation, Put, ScopeSettings, Transaction},
-    },
-    state::{Meta, State},
+use meshstore_api::model::{
+    Key, OperationResult, Outcome, keyspace,
+    proposal::Action,
+    transaction::{Compare, Operation, Put, ScopeSettings, Transaction},
 };
-
-use crate::store::*;
+use meshstore_core::{Meta, State};
+use meshstore_test_support::state_machine::*;
 
 #[test]
 fn a_lease_takes_along_what_is_attached_to_it() {

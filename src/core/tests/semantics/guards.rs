@@ -1,12 +1,11 @@
 //! Guards check what the layer relied on. If a guard fails, nothing is changed or recorded.
 
-use meshstore::model::{
+use meshstore_api::model::{
     Outcome, ScopeId, keyspace,
     proposal::{Action, Call, Proposal},
     transaction::{Compare, ScopeSettings, Transaction},
 };
-
-use crate::store::*;
+use meshstore_test_support::state_machine::*;
 
 fn write(store: &Store) -> Proposal {
     store.proposal(Action::Transact(Transaction::blind(vec![put(&key("a"), "written")])))

@@ -1,14 +1,11 @@
 //! Older versions: each scope sets how many are kept.
 
-use meshstore::{
-    model::{
-        Key, ScopeId, keyspace,
-        transaction::{Operation, ScopeSettings},
-    },
-    state::stored,
+use meshstore_api::model::{
+    Key, ScopeId, keyspace,
+    transaction::{Operation, ScopeSettings},
 };
-
-use crate::store::*;
+use meshstore_core::stored;
+use meshstore_test_support::state_machine::*;
 
 const DELETED: &str = "(deleted)";
 
@@ -19,7 +16,7 @@ fn keep(history: u32) -> ScopeSettings {
 /// The older versions of a key, oldest first: revision and value, or a mark where it was deleted.
 fn versions(store: &Store, key: &Key) -> Vec<(u64, String)> {
     let mut front = vec![key.scope().keyspace];
-    meshstore::model::key::escape(&mut front, &key.user_bytes());
+    meshstore_api::model::key::escape(&mut front, &key.user_bytes());
     let pairs = store.derived(keyspace::HISTORY, key.scope().scope).into_iter();
     let pairs = pairs.filter(|(pair_key, _)| pair_key.starts_with(&front));
     pairs

@@ -2,17 +2,14 @@
 //! at once, and again at every start.
 
 use bytes::Bytes;
-use meshstore::{
-    model::{
-        Entry, Key, Outcome, Refusal, ScopeId, keyspace,
-        proposal::{Action, Batch, Call, Guards, Proposal},
-        transaction::{Compare, NumberField, Operation, Put, Relation, ScopeField, ScopeSettings, Transaction},
-    },
-    state::State,
-    storage::codec,
+use meshstore_api::model::{
+    Entry, Key, Outcome, Refusal, ScopeId, keyspace,
+    proposal::{Action, Batch, Call, Guards, Proposal},
+    transaction::{Compare, NumberField, Operation, Put, Relation, ScopeField, ScopeSettings, Transaction},
 };
-
-use crate::store::*;
+use meshstore_core::State;
+use meshstore_store::codec;
+use meshstore_test_support::state_machine::*;
 
 /// A key with arbitrary bytes, as a decoder may produce it.
 fn raw(bytes: &[u8]) -> Key {

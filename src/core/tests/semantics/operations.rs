@@ -1,12 +1,11 @@
 //! The effect and the result of each operation.
 
 use bytes::Bytes;
-use meshstore::model::{
+use meshstore_api::model::{
     Key, OperationResult, Outcome, Record, Refusal, keyspace,
     transaction::{Compare, Operation, Put, ScopeSettings, Transaction},
 };
-
-use crate::store::*;
+use meshstore_test_support::state_machine::*;
 
 #[test]
 fn put_creates_and_overwrites() {

@@ -1,8 +1,7 @@
 //! References are checked after the last operation. A deletion also deletes the records that reference its target by cascade.
 
-use meshstore::model::{OperationResult, Refusal, keyspace, transaction::ScopeSettings};
-
-use crate::store::*;
+use meshstore_api::model::{OperationResult, Refusal, keyspace, transaction::ScopeSettings};
+use meshstore_test_support::state_machine::*;
 
 #[test]
 fn a_referenced_record_must_exist() {

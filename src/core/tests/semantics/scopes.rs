@@ -1,14 +1,11 @@
 //! Scopes: they get new numbers, may have limits, and are dropped at once.
 
-use meshstore::{
-    model::{
-        OperationResult, Refusal, ScopeId, keyspace,
-        transaction::{Operation, ScopeSettings},
-    },
-    state::{Change, scope::Account},
+use meshstore_api::model::{
+    OperationResult, Refusal, ScopeId, keyspace,
+    transaction::{Operation, ScopeSettings},
 };
-
-use crate::store::*;
+use meshstore_core::{Change, scope::Account};
+use meshstore_test_support::state_machine::*;
 
 const NONE: ScopeSettings = ScopeSettings { history: 0, max_keys: 0, max_bytes: 0 };
 

@@ -1,12 +1,11 @@
 //! Sessions: a call that is retried is executed once.
 
-use meshstore::model::{
+use meshstore_api::model::{
     OperationResult, Outcome, Refusal,
     proposal::{Action, Call, Proposal},
     transaction::Transaction,
 };
-
-use crate::store::*;
+use meshstore_test_support::state_machine::*;
 
 fn in_session(mut proposal: Proposal, session: u64, sequence: u64) -> Proposal {
     proposal.call = Some(Call { session, sequence, answered_below: 0, request: None });
@@ -241,8 +240,8 @@ fn a_result_of_one_value_survives_a_checkpoint() {
     let mut store = Store::new();
     let session = store.open_session();
     let first = store.call(session, 1, 0, vec![put(&key("a"), "v"), get(&key("a"))]);
-    let meta = meshstore::state::Meta::decode(&store.state.meta().encode()).unwrap();
-    store.state = meshstore::state::State::from_meta(meta);
+    let meta = meshstore_core::Meta::decode(&store.state.meta().encode()).unwrap();
+    store.state = meshstore_core::State::from_meta(meta);
     assert_eq!(store.call(session, 1, 0, vec![]), first);
     let Outcome::Applied { results, .. } = first else { panic!("{first:?}") };
     assert!(matches!(&results[1], OperationResult::Record(Some(record)) if record.value.as_ref() == b"v"));

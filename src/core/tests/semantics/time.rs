@@ -1,8 +1,7 @@
 //! Log time never goes back: a lower value has no effect. Wall time is only stored in records.
 
-use meshstore::model::{proposal::Action, transaction::Operation};
-
-use crate::store::*;
+use meshstore_api::model::{proposal::Action, transaction::Operation};
+use meshstore_test_support::state_machine::*;
 
 #[test]
 fn log_time_never_goes_back() {

@@ -1,12 +1,11 @@
 //! Unique entries are checked after the last operation.
 
 use bytes::Bytes;
-use meshstore::model::{
+use meshstore_api::model::{
     Entry, Refusal, ScopeId, keyspace,
     transaction::{Operation, ScopeSettings},
 };
-
-use crate::store::*;
+use meshstore_test_support::state_machine::*;
 
 const INDEX: u32 = 7;
 

@@ -1,11 +1,10 @@
 //! A transaction may write each key only once.
 
-use meshstore::model::{
+use meshstore_api::model::{
     OperationResult, Refusal, ScopeId,
     transaction::{Operation, ScopeSettings},
 };
-
-use crate::store::*;
+use meshstore_test_support::state_machine::*;
 
 #[test]
 fn two_writes_of_one_key_are_refused_whichever_they_are() {

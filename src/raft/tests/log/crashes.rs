@@ -1,12 +1,12 @@
 //! Crashes of the log: at random moments, and at every single change of the disk.
 
+use meshstore_test_support::sim_disk::{Loss, SimDisk};
 use proptest::prelude::*;
 
 use super::{
     Stepped, entries,
     model::{Action, Run},
 };
-use crate::support::sim_disk::{Loss, SimDisk};
 
 fn loss() -> impl Strategy<Value = Loss> {
     prop_oneof![Just(Loss::Everything), Just(Loss::Nothing), Just(Loss::Torn), Just(Loss::Torn)]
@@ -151,7 +151,7 @@ fn bytes_that_a_failed_sync_left_in_the_cache_are_written_again() {
     assert!(log.append(entries(1, 4..5, 0)).is_err(), "nothing is accepted any more");
     assert!(log.log.truncate_after(None).is_err());
     let handle = log.log.clone();
-    let vote = meshstore::raft::types::StoredVote { term: 9, node: 1, committed: false };
+    let vote = meshstore_raft::types::StoredVote { term: 9, node: 1, committed: false };
     assert!(log.finish(handle.save_vote(vote)).is_err());
     assert!(log.finish(handle.close()).is_err());
     drop(log);

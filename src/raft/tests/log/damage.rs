@@ -1,13 +1,13 @@
 //! Damage causes a fault that names file and offset. A torn end is cut off, and what was cut off never reappears.
 
-use meshstore::{
-    error::Fault,
-    raft::types::{StoredVote, log_id_of},
-    storage::codec::{self, Kind},
+use meshstore_api::error::Fault;
+use meshstore_raft::types::{StoredVote, log_id_of};
+use meshstore_store::codec::{
+    Kind, {self},
 };
+use meshstore_test_support::sim_disk::{Loss, PAGE, SimDisk};
 
 use super::{SMALL, Stepped, entries, entry, segments};
-use crate::support::sim_disk::{Loss, PAGE, SimDisk};
 
 /// A closed log of several segments, and the indexes of its entries.
 fn closed() -> (SimDisk, Vec<u64>) {
@@ -177,7 +177,7 @@ fn a_missing_segment_is_named() {
     assert!(all.len() > 4);
     for (missing, path) in all.iter().enumerate().take(all.len() - 1) {
         let copy = disk.fork();
-        meshstore::environment::Disk::remove_file(&copy, path).unwrap();
+        meshstore_platform::Disk::remove_file(&copy, path).unwrap();
         let fault = open(&copy).unwrap_err().to_string();
         assert!(fault.contains(&format!("log segment {:08} is missing", missing + 1)), "{fault}");
     }

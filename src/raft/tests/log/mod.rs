@@ -18,18 +18,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use meshstore::{
-    environment::{Clock, Disk, Environment, Step, Worker, executor::Tasks},
-    error::Fault,
-    model::Position,
-    raft::{
-        log::{Log, Options},
-        types::{Command, LogEntry, Payload, log_id_of},
-    },
+use meshstore_api::{error::Fault, model::Position};
+use meshstore_platform::{Clock, Disk, Environment, Step, Worker, executor::Tasks};
+use meshstore_raft::{
+    log::{Log, Options},
+    types::{Command, LogEntry, Payload, log_id_of},
 };
+use meshstore_test_support::sim_disk::SimDisk;
 use openraft::entry::RaftEntry;
-
-use crate::support::sim_disk::SimDisk;
 
 pub const DIRECTORY: &str = "/data/mesh_consensus_log";
 

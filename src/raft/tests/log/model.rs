@@ -1,18 +1,15 @@
 //! Compares the log with a model. After any crash, the log must equal its state after some prefix of the changes, and that prefix
 //! must include every acknowledged change.
 
-use meshstore::{
-    error::Fault,
-    model::Position,
-    raft::{
-        log::Options,
-        types::{LogEntry, StoredVote},
-    },
+use meshstore_api::{error::Fault, model::Position};
+use meshstore_raft::{
+    log::Options,
+    types::{LogEntry, StoredVote},
 };
+use meshstore_test_support::sim_disk::{Loss, SimDisk};
 use openraft::entry::RaftEntry;
 
 use super::{SMALL, Stepped, Told, at, entry};
-use crate::support::sim_disk::{Loss, SimDisk};
 
 /// An action on the log.
 #[derive(Clone, Debug)]

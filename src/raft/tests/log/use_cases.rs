@@ -2,22 +2,20 @@
 
 use std::{path::Path, sync::Arc};
 
-use meshstore::{
-    environment::{Disk, Environment, Step, clock::RealClock, disk::RealDisk, executor::Tasks},
-    limits,
-    raft::{
-        log::{Log, Options},
-        log_store::LogStore,
-        types::{StoredVote, Vote, log_id_of},
-    },
+use meshstore_api::limits;
+use meshstore_platform::{Disk, Environment, Step, clock::RealClock, disk::RealDisk, executor::Tasks};
+use meshstore_raft::{
+    log::{Log, Options},
+    log_store::LogStore,
+    types::{StoredVote, Vote, log_id_of},
 };
+use meshstore_test_support::sim_disk::SimDisk;
 use openraft::{
     entry::RaftEntry,
     storage::{IOFlushed, RaftLogReader, RaftLogStorage, RaftLogStorageExt},
 };
 
 use super::{SMALL, Stepped, at, entries, entry, segments};
-use crate::support::sim_disk::SimDisk;
 
 fn stepped() -> (SimDisk, Stepped) {
     let disk = SimDisk::new(1);
@@ -225,8 +223,8 @@ fn whoever_waits_when_the_writer_goes_is_told() {
 
 struct Nothing;
 
-impl meshstore::environment::Worker for Nothing {
-    fn step(&mut self) -> Result<Step, meshstore::error::Fault> {
+impl meshstore_platform::Worker for Nothing {
+    fn step(&mut self) -> Result<Step, meshstore_api::error::Fault> {
         Ok(Step::Done)
     }
 }

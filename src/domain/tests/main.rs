@@ -1,0 +1,7 @@
+//! Runs layers on the real core: `messages` the cleanup that the message layer leaves to the leader, `topology` conflicting
+//! changes of a mesh.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs, reason = "a test")]
+
+mod messages;
+mod topology;

@@ -1,0 +1,32 @@
+//! Reports tests that this machine cannot run.
+//!
+//! Rust's test runners know only tests that pass or fail. So a test that gives up writes a line to the file that
+//! `MESHSTORE_SKIPPED` names, from which `scripts/test` makes its summary. `checks.sh` writes the same lines for scripts.
+
+use std::{
+    env,
+    fs::File,
+    io::{self, Write},
+    process::Command,
+    thread,
+};
+
+/// Reports that the running test, or a part of it, is skipped. Call it on the test's own thread, which has the test's name.
+pub fn skip(reason: &str) {
+    let reason = reason.split_whitespace().collect::<Vec<_>>().join(" ");
+    let line = format!("{}: {reason}\n", thread::current().name().unwrap_or("a test"));
+    // One write, since other tests append at the same time. `eprintln!` would be hidden for a test that does not fail.
+    match env::var_os("MESHSTORE_SKIPPED") {
+        Some(path) => File::options().create(true).append(true).open(path).unwrap().write_all(line.as_bytes()).unwrap(),
+        None => write!(io::stderr(), "SKIPPED {line}").unwrap(),
+    }
+}
+
+/// Whether a program is installed. If it is not, the running test is reported as skipped.
+pub fn has_program(name: &str) -> bool {
+    let is_installed = Command::new(name).arg("--version").output().is_ok();
+    if !is_installed {
+        skip(&format!("{name} is not installed"));
+    }
+    is_installed
+}

@@ -1,5 +1,7 @@
 """Runs the test suites of three clients of etcd against a real etcd and against us, and lists the tests that fail.
 
+It fails if a test passes with etcd but not with us, unless `EXPECTED_FAILURES` names it.
+
     tests/etcd/clients [--rust DIRECTORY] [--python DIRECTORY --interpreter PYTHON] [--npm DIRECTORY]
 
 Start it through `tests/etcd/clients`, which says where the suites come from. They expect a server at 127.0.0.1:2379, delete its
@@ -38,6 +40,13 @@ class Lenient:
             test._hypothesis_internal_use_settings = now
 sys.exit(pytest.main(sys.argv[1:], plugins=[Lenient()]))
 """
+
+# Patterns for the tests of what we refuse: users and roles, snapshots, alarms that clients raise, and names of members.
+EXPECTED_FAILURES = {
+    "rust": r"^test_(auth|auth_refresh_token\w*|role|user|snapshot)$",
+    "python": r"\.test_(user_pwd_auth|snapshot|create_alarm_\w+|list_alarms|disarm_alarm|member_list)$",
+    "npm": r"\b(management|users|password auth)\b|emits an error if a watcher is cancelled upon creation",
+}
 
 # By the name of a test: None if it has passed, else why not. Skipped tests are left out.
 Results = dict[str, str | None]
@@ -194,6 +203,21 @@ def compare(suite: str, theirs: Results, ours: Results) -> None:
                 print(f"      {store}: {' '.join(reason.split())[:200]}")
 
 
+def unexpected_failures(suite: str, theirs: Results, ours: Results) -> list[str]:
+    passing = [name for name, reason in theirs.items() if reason is None]
+    if not passing:
+        raise SystemExit(f"no test of the suite for {suite} passes with etcd, so it proves nothing")
+    failing = [name for name in passing if ours.get(name, "not run") is not None]
+    return [f"{suite}: {name}" for name in failing if not re.search(EXPECTED_FAILURES[suite], name)]
+
+
+def report_skip(reason: str) -> None:
+    """Adds a line to the summary of scripts/test."""
+    print(f"SKIPPED {reason}")
+    with open(os.environ.get("MESHSTORE_SKIPPED", os.devnull), "a") as file:
+        print(reason, file=file)
+
+
 def main() -> None:
     parser = servers.command_line(__doc__)
     for suite in SUITES:
@@ -210,9 +234,17 @@ def main() -> None:
         run_inside(given)
         return
     given.results.mkdir(parents=True, exist_ok=True)
+    failures = []
     for suite in SUITES:
-        if getattr(given, suite):
-            compare(suite, *(results_of(given, suite, store) for store in STORES))
+        if not getattr(given, suite):
+            report_skip(f"the suite for {suite}: no --{suite} names its sources")
+            continue
+        theirs = results_of(given, suite, "etcd")
+        ours = results_of(given, suite, "meshstore")
+        compare(suite, theirs, ours)
+        failures += unexpected_failures(suite, theirs, ours)
+    if failures:
+        raise SystemExit(f"these tests pass with etcd, and should pass with meshstore: {', '.join(failures)}")
 
 
 if __name__ == "__main__":

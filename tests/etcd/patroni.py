@@ -4,7 +4,7 @@
     tests/etcd/patroni.py --dcs meshstore --minutes 10
 
 It fails if two primaries accept commits, if an acknowledged commit is lost, or if the database does not come back. It prints for
-how long each fault stopped the commits. It needs Debian's postgresql, patroni and python3-etcd, and is not part of CI.
+how long each fault stopped the commits. It needs Debian's postgresql, patroni and python3-etcd.
 """
 
 import argparse

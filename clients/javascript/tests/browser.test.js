@@ -9,8 +9,6 @@ import { against, examples } from './support/markdown.js';
 import { EXPECTED, PROTOCOLS } from './support/stock.js';
 import { tour } from './support/tour.js';
 
-if (!executablePath) console.log('skipped: the tests in a browser, since chromium is not on the PATH');
-
 test('the browser entry needs nothing of Node.js', async () => {
   expect(await bundle("export * from 'meshstore'; export * from 'meshstore/keyv';")).toContain('IndexedDbBackend');
 });

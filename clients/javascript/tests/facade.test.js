@@ -10,9 +10,11 @@ import { tour } from './support/tour.js';
 const tourInMemory = await tour(await open({ backend: 'memory' }));
 
 onBackends((store, backend) => {
-  test.skipIf(backend === 'memory')('the answers are those of the backend memory', async () => {
-    expect(await tour(store())).toEqual(tourInMemory);
-  });
+  if (backend !== 'memory') {
+    test('the answers are those of the backend memory', async () => {
+      expect(await tour(store())).toEqual(tourInMemory);
+    });
+  }
 
   test('the store has the properties of the contract', () => {
     const isCluster = backend === 'native' || backend === 'connect';

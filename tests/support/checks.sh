@@ -1,0 +1,102 @@
+# shellcheck shell=bash
+# What the scripts that check meshstore share: skipping, installing tools, and assertions.
+
+# Downloads and builds that are kept between runs, outside of the clone.
+# shellcheck disable=SC2034
+cache=${MESHSTORE_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/meshstore-ci}
+
+# The exit code of a check that this machine cannot run, as in Automake and Meson.
+EXIT_SKIPPED=77
+
+# report_skip REASON: reports that something is left out, and goes on. scripts/test collects these lines, and those of skip.rs.
+report_skip() {
+    echo "SKIPPED $*" >&2
+    [ -z "${MESHSTORE_SKIPPED:-}" ] || echo "$*" >>"$MESHSTORE_SKIPPED"
+}
+
+# skip REASON: gives up the rest of the check.
+skip() {
+    report_skip "$@"
+    exit $EXIT_SKIPPED
+}
+
+fail() {
+    echo "failed: $*" >&2
+    exit 1
+}
+
+# same WHAT EXPECTED FOUND
+same() { [ "$2" = "$3" ] || fail "$1: expected '$2', found '$3'"; }
+
+# contains WHAT PART TEXT
+contains() { [[ $3 == *"$2"* ]] || fail "$1: no '$2' in: $3"; }
+
+# need PROGRAM...: skips the check unless all are installed.
+need() {
+    local program
+    for program; do command -v "$program" >/dev/null || skip "$program is not installed"; done
+}
+
+need_node() {
+    need node npm
+    node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)' || skip "Node.js is older than version 20"
+}
+
+# need_python MINOR: PYTHON, or else python3, must be at least version 3.MINOR.
+need_python() {
+    "${PYTHON:-python3}" -c "import ensurepip, sys; assert sys.version_info >= (3, $1)" 2>/dev/null ||
+        skip "${PYTHON:-python3} is not Python 3.$1 or newer with the module venv"
+}
+
+# isolated COMMAND...: runs it in new namespaces, with which all its ports, mounts and processes end.
+isolated() {
+    local unshare=(unshare --net --mount --pid --fork --kill-child --mount-proc)
+    "${unshare[@]}" true || skip "this user cannot make namespaces"
+    "${unshare[@]}" "$@"
+}
+
+# install_debian PACKAGE...: installs those that are missing, if this is root on a machine with apt. It never fails: whatever needs
+# a package reports its absence. The lock is for checks that run side by side.
+install_debian() (
+    [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null || exit 0
+    absent=()
+    for package; do
+        [ "$(dpkg-query --show --showformat '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] || absent+=("$package")
+    done
+    [ ${#absent[@]} -gt 0 ] || exit 0
+    echo "installing ${absent[*]}"
+    DEBIAN_FRONTEND=noninteractive flock --close /var/cache/apt \
+        sh -c 'apt-get update -qq && apt-get install -y -qq --no-install-recommends "$@"' - "${absent[@]}" >/dev/null || true
+)
+
+# install_conda DIRECTORY PACKAGE...: installs programs of conda-forge in DIRECTORY/programs/bin, or skips the check.
+install_conda() {
+    local directory=$1 specs=("${@:2}")
+    [ "$(cat "$directory/programs/complete" 2>/dev/null)" != "${specs[*]}" ] || return 0
+    command -v micromamba >/dev/null || skip "there is no micromamba to install ${specs[*]}"
+    rm -rf "$directory/programs"
+    CONDA_PKGS_DIRS=$directory/packages XDG_CACHE_HOME=$directory/packages micromamba create --quiet --yes \
+        --root-prefix "$directory/mamba" --prefix "$directory/programs" --channel conda-forge "${specs[@]}" ||
+        skip "micromamba cannot install ${specs[*]} on this machine"
+    rm -rf "$directory/packages"
+    echo "${specs[*]}" >"$directory/programs/complete"
+}
+
+# use_venv DIRECTORY REQUIREMENTS: puts a virtual environment with the packages of that file on the PATH.
+use_venv() {
+    local requirements
+    requirements=$(<"$2")
+    if [ "$requirements" != "$(cat "$1/venv/requirements.txt" 2>/dev/null)" ]; then
+        "${PYTHON:-python3}" -m venv --clear "$1/venv"
+        "$1/venv/bin/pip" install --quiet --disable-pip-version-check --no-compile --requirement <(echo "$requirements")
+        echo "$requirements" >"$1/venv/requirements.txt"
+    fi
+    export PATH=$1/venv/bin:$PATH PYTHONPYCACHEPREFIX=$1/bytecode MYPY_CACHE_DIR=$1/mypy
+}
+
+# Lints and type-checks the current directory, as its pyproject.toml says.
+lint_python() {
+    ruff check --quiet --no-cache
+    ruff format --quiet --no-cache --diff
+    mypy
+}

@@ -1,0 +1,99 @@
+# shellcheck shell=bash
+# Runs the parts of scripts/test, and sums them up. A part is a function `part_NAME`. It leaves three files in $results: NAME.log,
+# NAME.skipped with a line for each thing that it left out, and NAME.result with its exit code and its seconds.
+
+# begin_run DIRECTORY
+begin_run() {
+    results=$1
+    started=()
+    rm -rf "$results"
+    mkdir -p "$results"
+}
+
+minutes() { printf '%d:%02d' $(($1 / 60)) $(($1 % 60)); }
+
+# record PART COMMAND...: runs the command as that part. Its output is left to the caller.
+record() {
+    local part=$1 begun=$SECONDS
+    : >"$results/$part.skipped"
+    # Not in a condition, where bash would ignore `set -e` in the whole part.
+    set +e
+    (set -e; MESHSTORE_SKIPPED=$results/$part.skipped "${@:2}")
+    echo "$? $((SECONDS - begun))" >"$results/$part.result"
+    set -e
+}
+
+# run_in_foreground PART COMMAND...
+run_in_foreground() {
+    started+=("$1")
+    record "$@"
+}
+
+run_part() {
+    echo "$(minutes $SECONDS) $1: started"
+    record "$1" "part_$1" >"$results/$1.log" 2>&1 </dev/null
+    echo "$(minutes $SECONDS) $1: $(verdict "$1")"
+    grep -aE '[1-9][0-9]* passed' "$results/$1.log" || true
+}
+
+# run_lanes LANE...: a lane is a list of parts that run one after the other. The lanes run side by side.
+run_lanes() {
+    local lane part
+    groups=()
+    trap 'kill -- "${groups[@]}" 2>/dev/null; wait; exit 130' INT TERM HUP
+    # With job control each lane is a process group that can be ended as a whole, and its programs do not ignore SIGINT.
+    set -m
+    for lane; do
+        for part in $lane; do started+=("$part"); done
+        (for part in $lane; do run_part "$part"; done) &
+        groups+=("-$!")
+    done
+    set +m
+    wait
+}
+
+# verdict PART: passed, incomplete (passed, but left something out), skipped, or FAILED.
+verdict() {
+    local code=none
+    [ ! -f "$results/$1.result" ] || read -r code _ <"$results/$1.result"
+    if [ -s "$results/$1.skipped" ]; then
+        case $code in 0) echo incomplete ;; "$EXIT_SKIPPED") echo skipped ;; *) echo FAILED ;; esac
+    else
+        case $code in 0) echo passed ;; *) echo FAILED ;; esac
+    fi
+}
+
+show_failure() {
+    [ -f "$results/$1.log" ] || return 0
+    printf '\n== %s failed. The end of %s:\n' "$1" "$results/$1.log"
+    tail -n 150 "$results/$1.log"
+    # The logs of nodes can push the messages of failed Rust tests far up.
+    grep -a -A 4 -m 20 'panicked at' "$results/$1.log" | cut -c 1-400 || true
+}
+
+# summarise ALLOWED: fails if a part has failed, or, under CI=true, if a skip matches no pattern of the file ALLOWED.
+summarise() {
+    local part seconds reason passed=0 failed=0 skipped=0
+    for part in "${started[@]}"; do [ "$(verdict "$part")" != FAILED ] || show_failure "$part"; done
+
+    printf '\n== summary, after %s\n' "$(minutes $SECONDS)"
+    for part in "${started[@]}"; do
+        read -r _ seconds <"$results/$part.result" || seconds=0
+        printf '%-14s %-11s %6s\n' "$part" "$(verdict "$part")" "$(minutes "$seconds")"
+        case $(verdict "$part") in
+        passed) passed=$((passed + 1)) ;;
+        FAILED) failed=$((failed + 1)) ;;
+        esac
+        while read -r reason; do
+            if [ "${CI:-}" = true ] && ! grep -qxEf <(grep -v '^#' "$1") <<<"$part: $reason"; then
+                echo "    skipped, which $1 does not allow in CI: $reason"
+                failed=$((failed + 1))
+            else
+                echo "    skipped: $reason"
+                skipped=$((skipped + 1))
+            fi
+        done < <(sort -u "$results/$part.skipped")
+    done
+    echo "$passed passed, $failed failed, $skipped skipped"
+    [ $failed = 0 ]
+}

@@ -31,9 +31,9 @@ pub use meshstore_store as storage;
 mod examples {
     #[doc = include_str!("../README.md")]
     mod readme {}
-    #[doc = include_str!("../docs/rust.md")]
+    #[doc = include_str!("../docs/guides/rust.md")]
     mod rust {}
-    #[doc = include_str!("../docs/registry.md")]
+    #[doc = include_str!("../docs/guides/registry.md")]
     mod registry {}
     /// What programs were told when 221b1da was released must go on compiling.
     #[doc = include_str!("../tests/released/221b1da/rust.md")]

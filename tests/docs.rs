@@ -1,4 +1,4 @@
-//! Checks the numbers and names in `docs/` that readers rely on against the code.
+//! Checks the numbers, names and links in `docs/` that readers rely on against the code.
 //!
 //! Each row of `limits.md` ends with a comment that names its constants, in the order in which their values appear in the row:
 //! `<!-- VALUE_BYTES domain/json.rs:DEPTH SCOPES/2 -->`. Names without a file refer to `api/limits.rs`.
@@ -6,6 +6,8 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs, reason = "a test")]
 
 use std::{collections::BTreeSet, fs, path::Path};
+
+use regex::{Match, Regex};
 
 /// Internal limits, which no caller can reach. They need not be in `limits.md`.
 const INNER: &[&str] = &[
@@ -138,7 +140,7 @@ fn behind<'a>(text: &'a str, any: &[String]) -> Option<&'a str> {
 
 #[test]
 fn limits_are_written_down_as_they_are() {
-    let page = read("docs/limits.md");
+    let page = read("docs/reference/limits.md");
     let mut named = BTreeSet::new();
     for line in page.lines() {
         let Some((row, names)) = line.split_once(" <!-- ") else { continue };
@@ -150,7 +152,7 @@ fn limits_are_written_down_as_they_are() {
             }
             let any = written(expression, value(file, expression));
             rest = behind(rest, &any)
-                .unwrap_or_else(|| panic!("{item} is {any:?}, which docs/limits.md does not say: {row}"));
+                .unwrap_or_else(|| panic!("{item} is {any:?}, which docs/reference/limits.md does not say: {row}"));
         }
     }
     let source = read("src/api/limits.rs");
@@ -160,14 +162,14 @@ fn limits_are_written_down_as_they_are() {
         let is_inner = INNER.contains(&name);
         assert!(
             is_named != is_inner,
-            "{name} of src/api/limits.rs must stand in docs/limits.md, or be one of INNER here"
+            "{name} of src/api/limits.rs must stand in docs/reference/limits.md, or be one of INNER here"
         );
     }
 }
 
 #[test]
 fn every_operation_of_the_audit_trail_is_written_down() {
-    let page = read("docs/audit.md");
+    let page = read("docs/guides/audit.md");
     let source = read("src/api/model/security/audit.rs");
     let names =
         |text: &str, mark: char| text.split(mark).skip(1).step_by(2).map(str::to_owned).collect::<BTreeSet<_>>();
@@ -175,4 +177,62 @@ fn every_operation_of_the_audit_trail_is_written_down() {
     let cells: String = table.lines().filter_map(|row| row.strip_prefix('|')?.split('|').next()).collect();
     let list = source.split_once("pub const OPERATIONS").unwrap().1.split_once("];\n").unwrap().0;
     assert_eq!(names(&cells, '`'), names(list, '"'));
+}
+
+/// The pages in a folder and below it, as paths from the root.
+fn pages(folder: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)).unwrap().map(Result::unwrap) {
+        let path = format!("{folder}/{}", entry.file_name().display());
+        if entry.path().is_dir() {
+            found.extend(pages(&path));
+        } else if path.ends_with(".md") {
+            found.push(path);
+        }
+    }
+    found
+}
+
+/// The anchor that a forge gives to a heading.
+fn anchor(heading: &str) -> String {
+    let words = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+    words.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()
+}
+
+#[test]
+fn links_and_paths_lead_somewhere() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let link = Regex::new(r"\]\(([^)#:\s]*)(?:#([^)\s]+))?\)").unwrap();
+    let quoted_path = Regex::new(r"`((?:src|tests|scripts|docs|benches|packaging)/[\w./-]+)[` ]").unwrap();
+    let source_file = Regex::new(r"`(\w+/[\w/]+\.rs)`").unwrap();
+    let mut broken = Vec::new();
+    let top = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md"].map(str::to_owned);
+    for page in pages("docs").into_iter().chain(top) {
+        let text = read(&page);
+        for found in link.captures_iter(&text) {
+            let target =
+                if found[1].is_empty() { root.join(&page) } else { root.join(&page).with_file_name(&found[1]) };
+            let has_heading = |name: Match| {
+                let target = fs::read_to_string(&target).unwrap();
+                target.lines().any(|line| line.starts_with('#') && anchor(line) == name.as_str())
+            };
+            if !target.exists() || !found.get(2).is_none_or(has_heading) {
+                broken.push(format!("{page}: {}", &found[0]));
+            }
+        }
+        for found in quoted_path.captures_iter(&text).chain(source_file.captures_iter(&text)) {
+            if !root.join(&found[1]).exists() && !root.join("src").join(&found[1]).exists() {
+                broken.push(format!("{page}: {}", &found[1]));
+            }
+        }
+    }
+    assert!(broken.is_empty(), "these lead nowhere:\n{}", broken.join("\n"));
+}
+
+#[test]
+fn every_page_of_the_four_groups_is_in_the_index() {
+    let index = read("docs/README.md");
+    for page in pages("docs").iter().filter(|page| page.matches('/').count() == 2) {
+        assert!(index.contains(&format!("({})", &page["docs/".len()..])), "docs/README.md does not link to {page}");
+    }
 }

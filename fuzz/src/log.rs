@@ -1,6 +1,6 @@
 //! The write-ahead log on a disk in memory. Three kinds of cases:
 //!
-//! * *raw damage* to a log in which everything was synced. What `docs/formats.md` promises is written down here a
+//! * *raw damage* to a log in which everything was synced. What `docs/internals/formats.md` promises is written down here a
 //!   second time ([`verdict`]): damage is refused, unless it cannot be told from the torn end of the last batch, which
 //!   is cut, and then the log is what it was before that batch. Never less, never something else.
 //! * *hostile records* with right checksums behind a valid log, in a batch of their own.
@@ -395,7 +395,7 @@ enum Verdict {
     Unclear,
 }
 
-/// The rule of `docs/formats.md`, "What cannot be read at start".
+/// The rule of `docs/internals/formats.md`, "What cannot be read at start".
 fn verdict(built: &Built, paths: &[PathBuf], before: &[Vec<u8>], now: &[Vec<u8>]) -> Verdict {
     let gone = built.batches.range(..(paths[0].clone(), 0)).next_back();
     let mut said = gone.map(|(_, (_, said))| said.clone()).unwrap_or_default();

@@ -1,4 +1,4 @@
-# Nodes read cluster.toml when they start. Keep the [[node]] tables last: docs/kubernetes.md appends to this file.
+# Nodes read cluster.toml when they start. Keep the [[node]] tables last: docs/guides/kubernetes.md appends to this file.
 apiVersion: v1
 kind: ConfigMap
 metadata:

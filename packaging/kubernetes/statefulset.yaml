@@ -1,4 +1,4 @@
-# Pod meshstore-N runs node N. Read docs/kubernetes.md before you change `replicas` or `start`: a node id is never used twice.
+# Pod meshstore-N runs node N. Read docs/guides/kubernetes.md before you change `replicas` or `start`: a node id is never used twice.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

@@ -1,4 +1,4 @@
-# Alert rules for meshstore; docs/alerts.md says how to install them.
+# Alert rules for meshstore; docs/reference/alerts.md says how to install them.
 #
 # The name of the scrape job must contain "meshstore". Targets with the same labels job, namespace and cluster are one cluster;
 # the last two are optional. `runbook` is a path in meshstore's source tree.
@@ -38,7 +38,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No node of {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }} is seen to lead with a quorum.
-          runbook: docs/operations/connection-lost.md
+          runbook: docs/guides/runbooks/connection-lost.md
 
       - alert: MeshstoreQuorumAtRisk
         expr: meshstore:ready_nodes <= meshstore:members / 2 + 1 and meshstore:members > 1
@@ -48,7 +48,7 @@ groups:
           summary: >-
             Only {{ $value }} nodes of {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }} are ready. One more
             failure stops the cluster.
-          runbook: docs/operations/connection-lost.md
+          runbook: docs/guides/runbooks/connection-lost.md
 
       - alert: MeshstoreNodeDown
         expr: up{job=~".*meshstore.*"} == 0
@@ -56,7 +56,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not answer Prometheus."
-          runbook: docs/operations/connection-lost.md
+          runbook: docs/guides/runbooks/connection-lost.md
 
       - alert: MeshstoreNodeMissing
         # The range remembers a leader that has vanished: its successor does not list it.
@@ -67,7 +67,7 @@ groups:
           summary: >-
             Prometheus has no target for {{ $value }} of the members of {{ $labels.job }} {{ $labels.namespace }}
             {{ $labels.cluster }}.
-          runbook: docs/alerts.md#a-node-is-missing
+          runbook: docs/reference/alerts.md#a-node-is-missing
 
       - alert: MeshstoreNotScraped
         expr: absent(meshstore:targets)
@@ -75,7 +75,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: No job with "meshstore" in its name has a target.
-          runbook: docs/alerts.md#a-node-is-missing
+          runbook: docs/reference/alerts.md#a-node-is-missing
 
       - alert: MeshstoreNodeNotReady
         expr: meshstore_ready == 0
@@ -83,7 +83,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} runs but cannot serve calls; its /readyz says why."
-          runbook: docs/operations.md#health
+          runbook: docs/guides/monitoring.md#health
 
       - alert: MeshstoreFrequentElections
         # Counts changes, not terms, since a new node jumps to the cluster's term. A rolling restart of five nodes makes up to five.
@@ -92,7 +92,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }} had at least {{ $value }} elections in ten minutes.
-          runbook: docs/alerts.md#frequent-elections
+          runbook: docs/reference/alerts.md#frequent-elections
 
       - alert: MeshstoreMemberBehind
         expr: meshstore_member_lag_entries > scalar(meshstore:keep_entries) / 2
@@ -100,7 +100,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Node {{ $labels.member }} is {{ $value }} entries behind its leader {{ $labels.instance }}.
-          runbook: docs/alerts.md#a-member-is-behind
+          runbook: docs/reference/alerts.md#a-member-is-behind
 
       - alert: MeshstoreStateDiverged
         # The range keeps the alert while the node restarts to rebuild itself, and across a change of the leader.
@@ -108,7 +108,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has found that replicas hold different data."
-          runbook: docs/alerts.md#replicas-differ
+          runbook: docs/reference/alerts.md#replicas-differ
 
       - alert: MeshstoreWritesRefused
         expr: max by (job, namespace, cluster) (meshstore_writes_refused) > 0
@@ -118,7 +118,7 @@ groups:
           summary: >-
             {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }} lacks disk space, and refuses writes that grow the
             data.
-          runbook: docs/operations/out-of-space.md
+          runbook: docs/guides/runbooks/out-of-space.md
 
       - alert: MeshstoreDiskShort
         expr: meshstore_disk_alarm > 0
@@ -126,7 +126,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The disk of {{ $labels.instance }} is {{ if eq $value 2.0 }}full{{ else }}short of space{{ end }}.
-          runbook: docs/operations/out-of-space.md
+          runbook: docs/guides/runbooks/out-of-space.md
 
       - alert: MeshstoreDiskSlow
         expr: histogram_quantile(0.99, rate(meshstore_log_sync_seconds_bucket[5m])) > 0.1
@@ -134,7 +134,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: One in 100 syncs of the log on {{ $labels.instance }} takes {{ $value | humanizeDuration }} or longer.
-          runbook: docs/alerts.md#a-slow-disk
+          runbook: docs/reference/alerts.md#a-slow-disk
 
       # All nodes report on backups, from the replicated state. Only the leader's report is sure to be current.
       - alert: MeshstoreBackupFailing
@@ -143,7 +143,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Scheduled backups of {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }} fail.
-          runbook: docs/alerts.md#backups
+          runbook: docs/reference/alerts.md#backups
 
       - alert: MeshstoreBackupTooOld
         expr: min by (job, namespace, cluster) (meshstore_backup_age_seconds) > 2 * scalar(meshstore:backup_every_seconds)
@@ -153,7 +153,7 @@ groups:
           summary: >-
             {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }} has made no backup for
             {{ $value | humanizeDuration }}.
-          runbook: docs/alerts.md#backups
+          runbook: docs/reference/alerts.md#backups
 
       - alert: MeshstoreBackupDamaged
         expr: max by (job, namespace, cluster) (meshstore_backup_trial_failed and meshstore:leads) > 0
@@ -161,7 +161,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A backup of {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }} could not be restored in a trial.
-          runbook: docs/alerts.md#backups
+          runbook: docs/reference/alerts.md#backups
 
       - alert: MeshstoreBackupNotTried
         expr: max by (job, namespace, cluster) (meshstore_backup_trial_hindered and meshstore:leads) > 0
@@ -169,7 +169,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The last trial restore of {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }} could not be run.
-          runbook: docs/alerts.md#backups
+          runbook: docs/reference/alerts.md#backups
 
       - alert: MeshstoreCertificateExpiring
         expr: meshstore_certificate_expiry_seconds < 14 * 86400
@@ -177,4 +177,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.
-          runbook: docs/security.md#changing-certificates-and-tokens
+          runbook: docs/guides/security.md#changing-certificates-and-tokens

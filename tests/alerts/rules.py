@@ -1,4 +1,4 @@
-"""Reads the alert rules. As a program, checks that each alert has a runbook that exists, and a row in docs/alerts.md."""
+"""Reads the alert rules. As a program, checks that each alert has a runbook that exists, and a row in the manual."""
 
 import re
 from pathlib import Path
@@ -36,15 +36,15 @@ def resolves(link: str) -> bool:
 
 def main() -> None:
     assert len(ALERTS) == TEXT.count("- alert:")
-    assert not resolves("docs/alerts.md#no-such-heading")
-    manual = (ROOT / "docs/alerts.md").read_text()
+    assert not resolves("docs/reference/alerts.md#no-such-heading")
+    manual = (ROOT / "docs/reference/alerts.md").read_text()
     assert set(re.findall(r"^\| \[`Meshstore(\w+)`", manual, re.MULTILINE)) == set(ALERTS)
     for name, text in ALERTS.items():
         fields = dict(re.findall(r"\b(runbook|severity|for): ([^\s}]+)", text))
         assert resolves(fields["runbook"]), f"{name}: there is no {fields['runbook']}"
-        link = fields["runbook"].removeprefix("docs/").removeprefix("alerts.md")
+        link = fields["runbook"].removeprefix("docs/reference/alerts.md").replace("docs/", "../")
         row = f"| [`Meshstore{name}`]({link}) | {fields['severity']} | {fields.get('for', 'at once')} |"
-        assert row in manual, f"docs/alerts.md lacks {row}"
+        assert row in manual, f"docs/reference/alerts.md lacks {row}"
 
 
 if __name__ == "__main__":

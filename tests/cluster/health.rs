@@ -135,16 +135,19 @@ async fn what_the_dashboard_and_the_documents_name_is_measured() {
     }
     // Histograms are documented by their name without suffix.
     let is_shown = |name: &str| shown.contains(name) || shown.contains(format!("{name}_count").as_str());
-    let document = include_str!("../../docs/operations.md");
+    let document = include_str!("../../docs/guides/monitoring.md");
     // Metrics of backups exist only if the cluster makes backups; `schedule` tests that. `first_steps` tests the one for TLS.
     let always = |name: &&str| !name.starts_with("meshstore_backup_") && !name.starts_with("meshstore_certificate_");
     for name in metrics_in(document).into_iter().filter(always) {
-        assert!(is_shown(name), "docs/operations.md names {name}, which no node shows");
+        assert!(is_shown(name), "docs/guides/monitoring.md names {name}, which no node shows");
     }
     let documented = metrics_in(document);
     for name in shown {
         let whole = ["_bucket", "_count", "_sum"].iter().find_map(|end| name.strip_suffix(end)).unwrap_or(name);
-        assert!(documented.contains(name) || documented.contains(whole), "docs/operations.md does not name {name}");
+        assert!(
+            documented.contains(name) || documented.contains(whole),
+            "docs/guides/monitoring.md does not name {name}"
+        );
     }
     for line in [
         "meshstore_ready 1",

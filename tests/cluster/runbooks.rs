@@ -1,4 +1,4 @@
-//! Follows the runbooks of `docs/operations.md` step by step.
+//! Follows the runbooks of `docs/guides/runbooks` step by step.
 
 use std::process::{Command, Stdio};
 

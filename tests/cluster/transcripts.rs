@@ -1,10 +1,10 @@
-//! Runs every command that `docs/cli/*.md` and `docs/http.md` show, on a new cluster for each page, and compares the output
-//! with the page.
+//! Runs every command that the tutorial, `docs/reference/cli/*.md` and `docs/guides/http.md` show, on a new cluster for each page,
+//! and compares the output with the page.
 //!
 //! In a `console` block, a line that begins with `$ ` is given to a shell (`> ` continues it). The lines after it are the
 //! expected output of stdout and stderr, and `(exit code N)` if it fails. Values that differ from run to run are replaced by
-//! words in capitals. Comments control the cluster: `<!-- nodes: 3 -->` sets the number of nodes, `<!-- stop -->` stops them, and
-//! `<!-- backups -->` gives them a place for backups.
+//! words in capitals. Comments control the cluster: `<!-- nodes: 3 -->` sets the number of nodes, `<!-- stop -->` stops them,
+//! `<!-- backups -->` gives them a place for backups, and `<!-- scripts/cluster -->` leaves starting them to the page.
 //!
 //! After changing the output of a command, run the test with `MESHSTORE_NEW_TRANSCRIPTS=1` to update the pages, and review the
 //! diff.
@@ -12,6 +12,7 @@
 use std::{
     collections::BTreeSet,
     env, fs,
+    os::unix::fs::symlink,
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
@@ -53,11 +54,11 @@ const DIFFERENT: [(&str, &str); 26] = [
 ];
 
 fn transcripts() -> Vec<PathBuf> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/cli");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/cli");
     let mut found: Vec<_> = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     found.sort();
     if has_program("curl") {
-        found.push(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/http.md"));
+        found.push(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/guides/http.md"));
     }
     found
 }
@@ -65,6 +66,8 @@ fn transcripts() -> Vec<PathBuf> {
 /// One run of a page, with its cluster.
 struct Run {
     cluster: Cluster,
+    /// Whether the page starts the nodes itself.
+    uses_script: bool,
     home: tempfile::TempDir,
     different: Vec<(Regex, &'static str)>,
 }
@@ -74,9 +77,17 @@ impl Run {
         let nodes = text.split_once("<!-- nodes: ").and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
         let place = "[backup]\nplace = \"kept\"\ntrial_every = 0\n";
         let raft = if text.contains("<!-- backups -->") { place } else { "" };
-        let cluster = Cluster::start(nodes.unwrap_or(1), Settings { storage: "", raft }).await;
+        let mut cluster = Cluster::new(nodes.unwrap_or(1), Settings { storage: "", raft });
+        let home = tempfile::tempdir().unwrap();
+        let uses_script = text.contains("<!-- scripts/cluster -->");
+        if uses_script {
+            symlink(Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts"), home.path().join("scripts")).unwrap();
+            fs::copy(&cluster.nodes[0].toml, home.path().join("cluster.toml")).unwrap();
+        } else {
+            cluster.start_all().await;
+        }
         let different = DIFFERENT.iter().map(|(pattern, word)| (Regex::new(pattern).unwrap(), *word)).collect();
-        Self { cluster, home: tempfile::tempdir().unwrap(), different }
+        Self { cluster, uses_script, home, different }
     }
 
     /// Runs a command in a shell. Returns its output, and the exit code if it fails.
@@ -85,7 +96,7 @@ impl Run {
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!("exec 2>&1\n{command}")]).current_dir(self.home.path()).stdin(Stdio::null());
         shell.env("PATH", path).env("MESHSTORE_ENDPOINTS", self.cluster.endpoints().join(","));
-        shell.env("NODE", &self.cluster.endpoints()[0]).env("no_proxy", "*");
+        shell.env("NODE", &self.cluster.endpoints()[0]).env("no_proxy", "*").env("MESHSTORE_BINARY", binary());
         for node in &self.cluster.nodes {
             shell.env(format!("DATA_{}", node.id), &node.data).env(format!("PEER_{}", node.id), &node.peer);
         }
@@ -97,6 +108,10 @@ impl Run {
         said = said.replace(self.home.path().to_str().unwrap(), "HOME");
         for (pattern, word) in &self.different {
             said = pattern.replace_all(&said, *word).into_owned();
+        }
+        if self.uses_script {
+            // Any node may win an election.
+            said = Regex::new(r"leader: node \d").unwrap().replace_all(&said, "leader: node N").into_owned();
         }
         let lines: Vec<&str> = said.lines().map(str::trim_end).collect();
         said = lines.join("\n");
@@ -138,21 +153,36 @@ impl Run {
     }
 }
 
+impl Drop for Run {
+    fn drop(&mut self) {
+        if self.uses_script {
+            self.say("scripts/cluster down");
+        }
+    }
+}
+
+async fn check_page(path: &Path) {
+    let text = fs::read_to_string(path).unwrap();
+    let actual = Run::start(&text).await.write(&text).await;
+    if env::var_os("MESHSTORE_NEW_TRANSCRIPTS").is_some() {
+        return fs::write(path, actual).unwrap();
+    }
+    for (number, (actual, expected)) in actual.lines().zip(text.lines()).enumerate() {
+        assert_eq!(actual, expected, "{}:{}: the command says otherwise now (left)", path.display(), number + 1);
+    }
+    assert_eq!(actual, text, "{}", path.display());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_command_says_what_its_transcripts_show() {
-    let new = env::var_os("MESHSTORE_NEW_TRANSCRIPTS").is_some();
     for path in transcripts() {
-        let text = fs::read_to_string(&path).unwrap();
-        let now = Run::start(&text).await.write(&text).await;
-        if new {
-            fs::write(&path, now).unwrap();
-            continue;
-        }
-        for (number, (now, then)) in now.lines().zip(text.lines()).enumerate() {
-            assert_eq!(now, then, "{}:{}: the command says otherwise now (left)", path.display(), number + 1);
-        }
-        assert_eq!(now, text, "{}", path.display());
+        check_page(&path).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_tutorial_works() {
+    check_page(&Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/start/tutorial.md")).await;
 }
 
 /// All commands without subcommands, from the output of `--help`.
@@ -174,5 +204,5 @@ fn every_command_is_in_a_transcript() {
         let text = fs::read_to_string(&path).unwrap();
         missing.retain(|command| !text.contains(&format!("meshstore {command}")));
     }
-    assert!(missing.is_empty(), "no transcript in docs/cli shows: {missing:?}");
+    assert!(missing.is_empty(), "no transcript in docs/reference/cli shows: {missing:?}");
 }

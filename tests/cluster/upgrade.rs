@@ -116,7 +116,7 @@ async fn what_only_newer_builds_can_read_waits_for_all_of_them() {
     prove(&cluster, &load.finish().await, 256).await;
 }
 
-/// Restarts the nodes with a program as `docs/operations.md` says: one by one, the leader last.
+/// Restarts the nodes with a program as `docs/guides/upgrading.md` says: one by one, the leader last.
 async fn roll(cluster: &mut Cluster, load: &mut Load, program: &Path) {
     let leader = cluster.leader().await;
     for id in (1..=3).filter(|id| *id != leader).chain([leader]) {

@@ -1,6 +1,6 @@
 //! Runs every kept fuzzing case again: the corpora, and the inputs that once found a bug.
 //!
-//! The fuzz targets are in `fuzz/src`; `scripts/fuzz` searches for new cases. See `docs/testing.md`.
+//! The fuzz targets are in `fuzz/src`; `scripts/fuzz` searches for new cases. See `docs/internals/testing.md`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs, reason = "a test")]
 

@@ -1,4 +1,4 @@
-"""The life of one cluster, by the commands of docs/kubernetes.md. Run by `check`: story.py BINARY EMPTY-DIRECTORY"""
+"""The life of one cluster, by the commands of docs/guides/kubernetes.md. Run by `check`: story.py BINARY EMPTY-DIRECTORY"""
 
 import base64
 import json
@@ -14,7 +14,7 @@ from control_plane import NAMESPACE, PATIENCE, PROGRAMS, by_name, call, get, run
 from kubelet import Kubelet, lasting
 
 ROOT = Path(__file__).resolve().parents[2]
-MANUAL = (ROOT / "docs/kubernetes.md").read_text()
+MANUAL = (ROOT / "docs/guides/kubernetes.md").read_text()
 FUNCTIONS = "".join(re.findall(r"^\w+\(\) \{(?: [^\n]*\}|\n.*?\n\})\n", MANUAL, re.MULTILINE | re.DOTALL))
 # `kubectl exec` needs a real kubelet. As with a container runtime, standard input is a pipe that belongs to the pod's user.
 KUBECTL = """#!/bin/bash

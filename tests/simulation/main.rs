@@ -1,6 +1,6 @@
 //! Deterministic simulation: complete nodes (the real Raft, log, memtable, flush and gRPC code) on turmoil's network and clock,
 //! with disks that lose unsynced data. A seed chooses topology, settings, workloads and faults, and gives the same trace every
-//! time. `docs/testing.md` explains how to extend it.
+//! time. `docs/internals/testing.md` explains how to extend it.
 //!
 //! The tests here run a few fixed seeds and some that each commit chooses anew; `scripts/simulate` runs as many as you like
 //! ([`campaign`]). A failure prints the seed, the faults and the events of the nodes, and writes the histories to a file.

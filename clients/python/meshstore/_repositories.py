@@ -1,6 +1,6 @@
 """The repositories of the contract registry.
 
-Items other than contracts are dicts; docs/registry.md lists their members and filters. Reading an item that does not exist
+Items other than contracts are dicts; docs/guides/registry.md lists their members and filters. Reading an item that does not exist
 returns None, and changing it raises `NotFound`. A list returns the requested part and the total number.
 """
 

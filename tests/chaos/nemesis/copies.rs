@@ -1,7 +1,7 @@
 //! Copies of a node's directory, started while the original runs, as somebody might do to look into them.
 //!
 //! Only the original may keep running: the copy must stop and say why. The copy is made and started in one step, and only next to
-//! an original that answers. A copy that starts while its original is down would take its place, as `docs/recovery.md` explains.
+//! an original that answers. A copy that starts while its original is down would take its place, as `docs/guides/recovery.md` explains.
 
 use std::{fs, time::Duration};
 

@@ -14,7 +14,7 @@ function codeBlocks(file, language) {
 
 /** The examples of the README and the manual. Those for browsers are marked `ts browser`. */
 export function examples() {
-  const files = ['../../README.md', '../../../../docs/javascript.md'];
+  const files = ['../../README.md', '../../../../docs/guides/javascript.md'];
   return files.flatMap((file) => codeBlocks(new URL(file, import.meta.url), 'ts'));
 }
 

@@ -82,7 +82,6 @@ impl Run {
         let uses_script = text.contains("<!-- scripts/cluster -->");
         if uses_script {
             symlink(Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts"), home.path().join("scripts")).unwrap();
-            fs::copy(&cluster.nodes[0].toml, home.path().join("cluster.toml")).unwrap();
         } else {
             cluster.start_all().await;
         }
@@ -97,6 +96,8 @@ impl Run {
         shell.args(["-c", &format!("exec 2>&1\n{command}")]).current_dir(self.home.path()).stdin(Stdio::null());
         shell.env("PATH", path).env("MESHSTORE_ENDPOINTS", self.cluster.endpoints().join(","));
         shell.env("NODE", &self.cluster.endpoints()[0]).env("no_proxy", "*").env("MESHSTORE_BINARY", binary());
+        shell.env("MESHSTORE_CLUSTER_TOML", &self.cluster.nodes[0].toml);
+        shell.env("MESHSTORE_CLUSTER_DIR", self.home.path().join(".cluster"));
         for node in &self.cluster.nodes {
             shell.env(format!("DATA_{}", node.id), &node.data).env(format!("PEER_{}", node.id), &node.peer);
         }

@@ -12,24 +12,7 @@ pub(crate) async fn all<T, F>(fetch_page: impl Fn(PageRequest) -> F) -> Result<V
 where
     F: Future<Output = Result<Page<T>>>,
 {
-    collect(usize::MAX, MAX_STARTS, fetch_page).await
-}
-
-/// Reads the first items of a list, at most `max_items`, at one revision.
-pub(crate) async fn first<T, F>(max_items: usize, fetch_page: impl Fn(PageRequest) -> F) -> Result<Vec<T>>
-where
-    F: Future<Output = Result<Page<T>>>,
-{
-    collect(max_items, MAX_STARTS, fetch_page).await
-}
-
-/// Reads all items after a cursor. Such a list cannot be restarted at a newer revision, since the items before the cursor are
-/// not part of it.
-pub(crate) async fn remaining<T, F>(fetch_page: impl Fn(PageRequest) -> F) -> Result<Vec<T>>
-where
-    F: Future<Output = Result<Page<T>>>,
-{
-    collect(usize::MAX, 1, fetch_page).await
+    collect(String::new(), usize::MAX, fetch_page).await
 }
 
 /// Reads a page with as many items as were requested, if there are enough. A single response may hold fewer if they are large.
@@ -48,13 +31,18 @@ where
     Ok(page)
 }
 
-/// Reads up to `max_items` items. Restarts after `ViewTooOld`, for `max_attempts` attempts in all.
-async fn collect<T, F>(max_items: usize, max_attempts: u32, fetch_page: impl Fn(PageRequest) -> F) -> Result<Vec<T>>
+/// Reads up to `max_items` items after `cursor`, at one revision. Only a list that is read from its start (an empty cursor) is
+/// restarted after `ViewTooOld`, since a cursor belongs to its revision.
+pub(crate) async fn collect<T, F>(
+    mut cursor: String,
+    max_items: usize,
+    fetch_page: impl Fn(PageRequest) -> F,
+) -> Result<Vec<T>>
 where
     F: Future<Output = Result<Page<T>>>,
 {
     let mut items = Vec::new();
-    let mut cursor = String::new();
+    let max_attempts = if cursor.is_empty() { MAX_STARTS } else { 1 };
     let mut attempts = 1;
     loop {
         // A response may hold fewer items than requested.

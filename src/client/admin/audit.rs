@@ -45,7 +45,7 @@ impl Audit {
             let request = v1::ListAuditRequest::of(filter.clone(), (page, true));
             async move { self.0.read(request).await?.try_into() }
         };
-        let mut last = if limit == 0 { vec![] } else { pages::first(limit, page).await? };
+        let mut last = if limit == 0 { vec![] } else { pages::collect(String::new(), limit, page).await? };
         last.reverse();
         Ok(last)
     }

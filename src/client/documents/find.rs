@@ -134,16 +134,14 @@ impl Find {
     ///
     /// Errors: as for [`page`](Self::page).
     pub async fn all(self) -> Result<Vec<Document>> {
-        let from_start = self.query.cursor.is_empty();
-        let page = |request| self.for_page(request).fetch();
-        if from_start { pages::all(page).await } else { pages::remaining(page).await }
+        self.first(usize::MAX).await
     }
 
     /// Returns the first results, at most `limit`, at one revision. They must fit into memory.
     ///
     /// Errors: as for [`page`](Self::page).
     pub async fn first(self, limit: usize) -> Result<Vec<Document>> {
-        pages::first(limit, |request| self.for_page(request).fetch()).await
+        pages::collect(self.query.cursor.clone(), limit, |request| self.for_page(request).fetch()).await
     }
 
     /// Returns the results page by page, all at one revision, for results that do not fit into memory. A page may have fewer

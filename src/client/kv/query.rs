@@ -184,9 +184,7 @@ impl KvQuery {
     /// Errors: as for [`page`](Self::page); `ViewTooOld` if the query continues after an earlier page whose revision can no
     /// longer be read.
     pub async fn all(self) -> Result<Vec<Entry>> {
-        let from_start = self.query.cursor.is_empty();
-        let page = |request| self.for_page(request).fetch();
-        if from_start { pages::all(page).await } else { pages::remaining(page).await }
+        pages::collect(self.query.cursor.clone(), usize::MAX, |request| self.for_page(request).fetch()).await
     }
 
     /// Runs the query, and returns a page and the query plan.

@@ -266,6 +266,10 @@ pub async fn a_cursor_shows_one_revision_while_others_write(client: &Client) {
         assert_eq!(seen.iter().filter(|id| id.starts_with('e')).count(), if sorted { 26 } else { 30 });
     }
     let cursor = events.find(&json!({})).unwrap().limit(1).page().await.unwrap().next_cursor;
+    let everything = events.find(&json!({})).unwrap();
+    let all = everything.clone().all().await.unwrap();
+    assert_eq!(ids(&everything.clone().cursor(&cursor).all().await.unwrap()), ids(&all[1..]));
+    assert_eq!(ids(&everything.cursor(&cursor).first(2).await.unwrap()), ids(&all[1..3]));
     let other = events.find(&json!({"at": 1})).unwrap().cursor(&cursor).page().await;
     assert_eq!(invalid_field(other), "cursor");
     assert_eq!(invalid_field(events.find(&json!({})).unwrap().cursor(cursor).skip(1).page().await), "skip");

@@ -376,6 +376,7 @@ pub async fn bad_queries_are_refused(client: &Client) {
     let query = kv.query(Filter::default()).sort_by("age").limit(1);
     let cursor = query.clone().page().await.unwrap().next_cursor;
     query.clone().cursor(&cursor).page().await.unwrap();
+    assert_eq!(query.clone().cursor(&cursor).all().await.unwrap(), query.clone().all().await.unwrap()[1..]);
     for other in [query.clone().sort_by("name"), kv.query(Filter::default()), kv.query(one.clone()).sort_by("age")] {
         assert_eq!(invalid_field(other.cursor(&cursor).page().await), "cursor");
     }

@@ -152,6 +152,8 @@ fn broker() -> Vec<(&'static str, Case)> {
         schemas::what_does_not_fit_is_refused_with_its_field,
         schemas::defaults_and_primary_keys_make_new_documents_whole,
         schemas::null_is_nothing,
+        schemas::an_optional_unique_field_may_have_any_name,
+        schemas::the_limit_of_a_cascade_does_not_count_the_documents_that_the_filter_selects,
         schemas::documents_that_expire_take_with_them_what_refers_to_them,
         schemas::what_refers_to_others_holds_them_goes_with_them_or_lets_go,
         schemas::relations_are_followed_both_ways,

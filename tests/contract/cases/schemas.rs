@@ -305,3 +305,23 @@ pub async fn of_many_at_once_none_breaks_a_constraint(client: &Client) {
     let members = people.count(&json!({"team": "red"})).await.unwrap();
     assert!(red == 1 || members == 0, "{members} people are in a team that is not there");
 }
+
+pub async fn the_limit_of_a_cascade_does_not_count_the_documents_that_the_filter_selects(client: &Client) {
+    let owner = service();
+    let users = declared(client, &owner, "users", json!({})).await;
+    declared(client, &owner, "posts", json!({"fields": {"by": {"references": "users"}}})).await;
+    for _ in 0..5 {
+        users.insert_many(vec![json!({}); 201]).await.unwrap();
+    }
+    users.delete(&json!({})).await.unwrap();
+    assert_eq!(users.count(&json!({})).await.unwrap(), 0);
+}
+
+pub async fn an_optional_unique_field_may_have_any_name(client: &Client) {
+    let schema = json!({"fields": {"a\"b": {"unique": true}, "c\\.d": {"unique": true}}});
+    let users = declared(client, &service(), "users", schema).await;
+    for document in [json!({"a\"b": 1}), json!({"c.d": 1})] {
+        users.insert(&document).await.unwrap();
+        assert!(matches!(users.insert(&document).await, Err(Error::AlreadyExists { .. })), "{document}");
+    }
+}

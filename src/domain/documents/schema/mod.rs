@@ -157,7 +157,11 @@ impl Schema {
             name: format!("{UNIQUE_INDEX_PREFIX}{name}"),
             fields: vec![SortField { field: name.clone(), descending: false }],
             unique: true,
-            filter: if rules.required { String::new() } else { format!(r#"{{"{name}":{{"$ne":null}}}}"#) },
+            filter: if rules.required {
+                String::new()
+            } else {
+                serde_json::json!({ name: { "$ne": null } }).to_string()
+            },
             text: None,
         };
         unique.map(spec).collect()

@@ -31,8 +31,6 @@ use crate::documents::{
 };
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::RELATIONS, NO_SCOPE);
-/// Maximum number of collections that refer to the same one.
-const MAX_SOURCES: usize = 256;
 /// Maximum number of documents that are deleted or changed because of a deletion.
 const MAX_AFFECTED: usize = 1_000;
 
@@ -79,10 +77,10 @@ pub(in crate::documents) fn update_relation_records(
     deleted.chain(new).collect()
 }
 
-/// The other collections that refer to a collection.
+/// All other collections that refer to a collection. None may be left out: a deletion would cascade into it unchecked.
 pub(in crate::documents) fn direct_referrers(view: &View, target: &str) -> Result<Vec<String>> {
     let start = key_prefix(target);
-    let records = view.records(SCOPE, &start, prefix_end(&start).as_deref(), MAX_SOURCES)?;
+    let records = view.records(SCOPE, &start, prefix_end(&start).as_deref(), limits::SCOPES as usize)?;
     let name = |(key, _): (Key, Record)| {
         key.user_bytes().get(start.len()..).map(|name| String::from_utf8_lossy(name).into_owned())
     };
@@ -199,7 +197,7 @@ pub(in crate::documents) fn deletion_effects(
                 _ => {}
             }
         }
-        if deleted.len() + nulled.len() > MAX_AFFECTED {
+        if deleted.len() + nulled.len() > roots.len() + MAX_AFFECTED {
             let rule = format!(
                 "more than {MAX_AFFECTED} documents refer to the deleted ones; delete or change some of them first"
             );

@@ -12,6 +12,7 @@ use meshstore_api::{
 use serde_json::json;
 
 use super::{COLLECTION, Store, explain, shop, wrong_field};
+use crate::documents::schema::{StoredRelation, direct_referrers, update_relation_records};
 use crate::documents::{
     access::{self, Actor},
     collection,
@@ -176,4 +177,14 @@ fn a_bound_that_differs_in_its_last_digit_is_another() {
     };
     let changes = ["12345678901234567890.1", "12345678901234567890.1", "12345678901234567890.2"].map(&mut declare);
     assert_eq!(changes, [true, false, true]);
+}
+
+#[test]
+fn every_collection_that_refers_to_another_is_found() {
+    let mut store = Store::default();
+    let relations = [StoredRelation { field: "by".into(), collection: "shop.users".into(), scope: 1 }];
+    for number in 0..300 {
+        store.0.apply(update_relation_records(&format!("shop.posts{number}"), &[], &relations));
+    }
+    assert_eq!(direct_referrers(&store.0.view(9), "shop.users").unwrap().len(), 300);
 }

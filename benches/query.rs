@@ -145,7 +145,7 @@ fn evaluation(criterion: &mut Criterion) {
             r#"[{"field":"age","operator":"gte","value":18},{"or":[{"field":"tags","operator":"contains","value":"x"},{"field":"name","operator":"startsWith","value":"p"}]}]"#,
         ),
     ] {
-        let matcher = Matcher::of(&Filter::parse(filter).unwrap()).unwrap();
+        let matcher = Matcher::compile(&Filter::parse(filter).unwrap()).unwrap();
         group.bench_function(name, |bencher| bencher.iter(|| black_box(matcher.matches(&document))));
     }
     group.finish();

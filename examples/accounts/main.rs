@@ -59,7 +59,7 @@ async fn migrate(client: &Client, versions: usize) -> Done {
         migrations
             .begin(NewMigration { version, name: name.into(), after: at as u64, text: text.into() }, false)
             .await?;
-        let ended = migrations.ended(version, |_| {}).await?;
+        let ended = migrations.wait(version, |_| {}).await?;
         if ended.state != MigrationState::Applied {
             return Err(ended.failed.into());
         }
@@ -103,7 +103,7 @@ pub async fn run(client: &Client, out: &mut (dyn Write + Send)) -> Done {
     // Two apps write into one collection, and each sees only its own documents: the schema has an `ownerField`.
     let data = broker.collection("data");
     for app in ["web", "phone"] {
-        data.grant(app, Permission::Write, ("keeps what its users do", None)).await?;
+        data.grant_access(app, Permission::Write, "keeps what its users do", None).await?;
         let own: TypedDocuments<Data> = client.broker(app).collection("accounts.data").typed();
         let note = Data { user: "ada".into(), title: format!("from the {app}"), ..Data::default() };
         own.insert(&note).await?;
@@ -115,7 +115,7 @@ pub async fn run(client: &Client, out: &mut (dyn Write + Send)) -> Done {
     writeln!(out, "dates: {}", refused(data.typed::<Data>().insert(&late).await))?;
 
     // A transaction inserts a user and a first note, both or neither.
-    let transaction = client.begin_held(Isolation::Serializable).await?;
+    let transaction = client.begin_interactive(Isolation::Serializable).await?;
     let inside = transaction.client().broker(SERVICE);
     let bob = Users { email: "bob@example.org".into(), name: "Bob".into(), ..ada };
     let user = inside.collection("users").typed::<Users>().insert(&bob).await?;

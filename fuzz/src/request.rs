@@ -251,7 +251,7 @@ fn decide(write: Result<Write>) -> Result<(Decided, View)> {
     assert!(bytes <= limits::CLIENT_DECODE_BYTES * 2, "a transaction of {bytes} bytes");
     let outcome = replica.apply(Action::Transact(transaction));
     assert!(matches!(outcome, Outcome::Applied { .. }), "what a layer made was refused: {outcome:?}");
-    Ok((meaning.of(outcome, None)?, replica.view()))
+    Ok((meaning.translate(outcome, None)?, replica.view()))
 }
 
 // Lists.

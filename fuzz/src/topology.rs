@@ -240,7 +240,7 @@ impl Case {
             );
             return self.unchanged();
         }
-        let Decided { revision, succeeded } = write.meaning.of(outcome, None).expect("what a layer made is done");
+        let Decided { revision, succeeded } = write.meaning.translate(outcome, None).expect("what a layer made is done");
         assert!(succeeded && revision == before.0 + 1 && after.0 == revision && commits.len() == 1);
         let view = self.replica.view();
         let items = self.seen(&view);
@@ -440,7 +440,7 @@ impl Case {
         };
         let (outcome, _) = self.replica.propose(write.guards, Action::Transact(write.transaction));
         let there = matches!(self.items.get(node_id), Some(Item::Node(_)));
-        match write.meaning.of(outcome, None) {
+        match write.meaning.translate(outcome, None) {
             Ok(_) => assert!(there),
             Err(error) => {
                 assert!(!there && matches!(error, Error::NotFound { .. }), "{error:?}");

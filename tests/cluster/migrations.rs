@@ -72,7 +72,7 @@ async fn a_migration_takes_effect_as_a_whole_though_leaders_are_killed_in_it() {
         cluster.node(leader).start();
         cluster.node(leader).ready().await;
     }
-    let ended = migrations.ended(1, |_| {}).await.unwrap();
+    let ended = migrations.wait(1, |_| {}).await.unwrap();
     assert_eq!((ended.state, ended.failed.as_str()), (MigrationState::Applied, ""));
     assert_eq!(kinds(&users).await, (0, total));
     // The indexes of the migration find all documents.

@@ -11,7 +11,7 @@ use meshstore_test_support::processes::{Cluster, Settings};
 const OPEN: Duration = Duration::from_secs(120);
 
 async fn begin(client: &Client) -> HeldTransaction {
-    let open = client.begin_held_for(Isolation::Serializable, OPEN).await.unwrap();
+    let open = client.begin_interactive_for(Isolation::Serializable, OPEN).await.unwrap();
     open.kv("held").set(Set::new("key", Value::Json("1".into()))).await.unwrap();
     open.state().put("key", "1").await.unwrap();
     open
@@ -26,7 +26,7 @@ fn is_lost<T: Debug>(answer: Result<T>) {
 async fn lost(client: &Client, open: HeldTransaction) {
     is_lost(open.state().get("key").await);
     is_lost(open.kv("held").set(Set::new("other", Value::Json("2".into()))).await);
-    is_lost(client.rollback_held(open.id()).await);
+    is_lost(client.rollback_interactive(open.id()).await);
     is_lost(open.commit().await);
     assert!(matches!(client.state().get("key").await, Err(Error::NotFound { .. })));
     assert!(matches!(client.namespaces().show("held").await, Err(Error::NotFound { .. })));

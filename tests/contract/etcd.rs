@@ -125,7 +125,7 @@ async fn both_apis_share_the_namespace_and_its_transactions() {
     let revision = etcd.put(put("a", "1")).await.unwrap();
     let entry = client.kv("etcd").get("a").await.unwrap();
     assert_eq!((entry.value, entry.metadata.mod_revision.cast_signed()), (Value::Bytes("1".into()), revision));
-    let open = client.begin_held(Isolation::Serializable).await.unwrap();
+    let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
     open.kv("etcd").set(Set::new("b", Value::json(&[2]).unwrap())).await.unwrap();
     open.kv("etcd").delete("a").await.unwrap();
     open.config().save("beside", &true).await.unwrap();

@@ -78,7 +78,7 @@ async fn a_cache_answers_as_long_as_its_collection_may_be_read() {
             let some = (0..750).map(|n| json!({"_id": format!("p{part}{n:03}"), "n": n}));
             prices.insert_many(some).await.unwrap();
         }
-        prices.grant("reports", Permission::Read, ("", None)).await.unwrap();
+        prices.grant_access("reports", Permission::Read, "", None).await.unwrap();
         let of_reports = client.broker("reports").collection("shop.prices").typed::<Value>();
         let cached = of_reports.cached(&json!({"n": {"$lt": 700}})).await.unwrap();
         assert_eq!(cached.all().unwrap().len(), 1_400);

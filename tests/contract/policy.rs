@@ -39,7 +39,7 @@ fn granted(text: &str) -> Granted {
 }
 
 async fn grant(admin: &Client, to: &str, text: &str) {
-    admin.policy().grant(to, granted(text), ("a test", None)).await.unwrap();
+    admin.policy().add_grant(to, granted(text), "a test", None).await.unwrap();
 }
 
 #[track_caller]
@@ -275,7 +275,7 @@ async fn nothing_outlives_the_grant_that_allowed_it() {
     denied(billing.watch(Target::State(Keys::All)).start().await.map(drop));
     let watching = billing.watch(Target::State(Keys::Prefix("jobs/".into())));
     let watch = watching.progress(Duration::from_millis(50)).start().await.unwrap();
-    let open = billing.begin_held(Isolation::Serializable).await.unwrap();
+    let open = billing.begin_interactive(Isolation::Serializable).await.unwrap();
     open.state().put("jobs/2", "b").await.unwrap();
     denied(open.state().put("others/2", "b").await);
     let revision = admin.state().put("others/1", "a").await.unwrap().revision;
@@ -300,7 +300,7 @@ async fn nothing_outlives_the_grant_that_allowed_it() {
 
     // A grant can have a time limit.
     let for_a_second = ("a test", Some(Duration::from_secs(1)));
-    admin.policy().grant("service/billing", granted("write state"), for_a_second).await.unwrap();
+    admin.policy().add_grant("service/billing", granted("write state"), for_a_second).await.unwrap();
     billing.state().put("jobs/3", "c").await.unwrap();
     while billing.state().put("jobs/3", "c").await.is_ok() {
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -317,10 +317,10 @@ async fn who_administers_something_allows_it_to_others() {
     let ada = cluster.client("person/ada").await;
     let billing = cluster.client("service/billing").await;
     grant(admin, "person/ada", "admin namespace:shop*").await;
-    ada.policy().grant("service/billing", granted("write namespace:shop-1"), ("", None)).await.unwrap();
+    ada.policy().add_grant("service/billing", granted("write namespace:shop-1"), "", None).await.unwrap();
     billing.kv("shop-1").set(set("k", 1)).await.unwrap();
-    denied(ada.policy().grant("service/billing", granted("read namespace"), ("", None)).await);
-    denied(ada.policy().grant("person/ada", granted("role admin"), ("", None)).await);
+    denied(ada.policy().add_grant("service/billing", granted("read namespace"), "", None).await);
+    denied(ada.policy().add_grant("person/ada", granted("role admin"), "", None).await);
     denied(ada.policy().grants("", Default::default()).await);
     let rules = vec!["write lock:till/*".parse().unwrap(), "write lease".parse().unwrap()];
     let till = Role { name: "till".into(), rules, ..Role::default() };
@@ -382,7 +382,7 @@ async fn collections_are_open_to_owners_grants_and_rules() {
     denied(count(&stranger).await);
     denied(count(&ada).await);
     denied(ada.broker("billing").collection("bills").count(&json!({})).await);
-    own.grant("stranger", Permission::Read, ("", None)).await.unwrap();
+    own.grant_access("stranger", Permission::Read, "", None).await.unwrap();
     assert_eq!(count(&stranger).await.unwrap(), 1);
     denied(bills(&stranger).insert(&json!({})).await);
 

@@ -146,10 +146,10 @@ impl World<'_> {
 
     async fn grant(&self, name: &str, permission: Permission) {
         match self.plan.who.split_once('/').unwrap() {
-            ("service", who) => drop(self.collection(name).grant(who, permission, ("", None)).await.unwrap()),
+            ("service", who) => drop(self.collection(name).grant_access(who, permission, "", None).await.unwrap()),
             _ => {
                 let rule = format!("{permission} collection:{}.{name}", self.service).parse().unwrap();
-                self.owner.policy().grant(self.plan.who, rule, ("", None)).await.unwrap();
+                self.owner.policy().add_grant(self.plan.who, rule, "", None).await.unwrap();
             }
         }
     }
@@ -290,9 +290,9 @@ async fn a_service_and_a_person_of_one_name_are_two() {
     let admin = nodes.client().connect().await.unwrap();
     let notes = admin.broker("shop").collection("notes");
     notes.declare(Declaration::new().schema(&json!({"ownerField": "by"}))).await.unwrap();
-    notes.grant("bob", Permission::Write, ("", None)).await.unwrap();
+    notes.grant_access("bob", Permission::Write, "", None).await.unwrap();
     let rule = "write collection:shop.notes".parse().unwrap();
-    admin.policy().grant("person/bob", rule, ("", None)).await.unwrap();
+    admin.policy().add_grant("person/bob", rule, "", None).await.unwrap();
     let of = async |who: &str| nodes.client_of(who).connect().await.unwrap().broker("").collection("shop.notes");
     let service = of("service/bob").await;
     let person = of("person/bob").await;
@@ -354,7 +354,7 @@ async fn a_deletion_reaches_what_whoever_deletes_may_change() {
     let orders = admin.broker("billing").collection("orders");
     let visits = admin.broker("shop").collection("visits");
     users.declare(Declaration::new()).await.unwrap();
-    users.grant("billing", Permission::Write, ("to refer to them", None)).await.unwrap();
+    users.grant_access("billing", Permission::Write, "to refer to them", None).await.unwrap();
     let refers = |how: &str| json!({"fields": {"user": {"references": "shop.users", "onDelete": how}}});
     orders.declare(Declaration::new().schema(&refers("cascade"))).await.unwrap();
     visits.declare(Declaration::new().schema(&refers("setNull"))).await.unwrap();
@@ -364,21 +364,21 @@ async fn a_deletion_reaches_what_whoever_deletes_may_change() {
         orders.insert_many([json!({"user": user}), json!({"user": user})]).await.unwrap();
     }
     users.insert(&json!({"_id": "alone"})).await.unwrap();
-    users.grant("stranger", Permission::Write, ("", None)).await.unwrap();
+    users.grant_access("stranger", Permission::Write, "", None).await.unwrap();
     let stranger = nodes.client_of("service/stranger").connect().await.unwrap();
     let theirs = stranger.broker("").collection("shop.users");
     let delete = async |id: &str| theirs.delete(&json!({"_id": id})).await;
     assert_eq!(delete("alone").await, Ok(1));
     let hidden = "the document a cannot be deleted: another document refers to it";
     assert_eq!(delete("a").await, Err(Error::Refused(hidden.into())));
-    orders.grant("stranger", Permission::Read, ("", None)).await.unwrap();
-    visits.grant("stranger", Permission::Write, ("", None)).await.unwrap();
+    orders.grant_access("stranger", Permission::Read, "", None).await.unwrap();
+    visits.grant_access("stranger", Permission::Write, "", None).await.unwrap();
     let denied = delete("a").await;
     assert!(
         matches!(&denied, Err(Error::PermissionDenied(why)) if why.contains("`write` on billing.orders")),
         "{denied:?}"
     );
-    orders.grant("stranger", Permission::Write, ("", None)).await.unwrap();
+    orders.grant_access("stranger", Permission::Write, "", None).await.unwrap();
     assert_eq!(delete("a").await, Ok(3), "with two orders");
     // `billing` declared that its orders are deleted along with the users of `shop`. The count returned to `shop` does not
     // include them.

@@ -9,7 +9,7 @@ use serde_json::json;
 
 /// Deletes a user in a transaction, runs `meanwhile`, which must conflict with that, and returns the error of the commit.
 async fn overtaken(shop: &Client, user: &str, isolation: Isolation, meanwhile: impl AsyncFnOnce()) -> String {
-    let open = shop.begin_held(isolation).await.unwrap();
+    let open = shop.begin_interactive(isolation).await.unwrap();
     let users = open.client().broker("").collection("shop.users");
     assert_eq!(users.delete(&json!({"_id": user})).await, Ok(1));
     meanwhile().await;
@@ -27,7 +27,7 @@ async fn a_conflict_names_no_document_that_may_not_be_read() {
     let billing = admin.broker("billing");
     let users = shop.collection("users");
     users.declare(Declaration::new()).await.unwrap();
-    users.grant("billing", Permission::Write, ("to refer to them", None)).await.unwrap();
+    users.grant_access("billing", Permission::Write, "to refer to them", None).await.unwrap();
     let service = nodes.client_of("service/shop").connect().await.unwrap();
     for how in ["cascade", "setNull", "restrict"] {
         let orders = billing.collection(how);

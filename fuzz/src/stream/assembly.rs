@@ -33,7 +33,7 @@ pub(super) fn run(input: &mut Input<'_>) {
         Ok(assembly) => assembly,
         Err(error) => return refused(&error),
     };
-    assert_eq!(assembly.keeps(), announced.size <= limits::VALUE_BYTES as u64);
+    assert_eq!(assembly.is_buffered(), announced.size <= limits::VALUE_BYTES as u64);
     let mut arrived: BTreeMap<u32, Bytes> = BTreeMap::new();
     while !input.is_empty() && arrived.len() < 24 {
         let Some(chunk) = chunk(input, &announced, &arrived) else { continue };

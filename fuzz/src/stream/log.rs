@@ -83,7 +83,7 @@ impl Case {
         let before = (self.replica.revision(), self.replica.meta().state_hash());
         let (outcome, _) = self.replica.propose(write.guards, Action::Transact(write.transaction));
         assert!(matches!(outcome, Outcome::Applied { .. }), "what a layer made was refused: {outcome:?}");
-        let decided = write.meaning.of(outcome, None);
+        let decided = write.meaning.translate(outcome, None);
         if decided.is_err() {
             assert_eq!((self.replica.revision(), self.replica.meta().state_hash()), before);
         }

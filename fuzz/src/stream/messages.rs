@@ -174,7 +174,7 @@ impl Case {
     fn done(&mut self, write: Write) -> Result<u64> {
         let before = self.stands();
         let (outcome, _) = self.replica.propose(write.guards, Action::Transact(write.transaction));
-        let decided = write.meaning.of(outcome, None);
+        let decided = write.meaning.translate(outcome, None);
         if let Err(error) = &decided {
             assert_eq!(self.stands(), before);
             told(error);

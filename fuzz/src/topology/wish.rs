@@ -271,14 +271,14 @@ impl Wish {
             }
             Self::AddRoute(v1::AddRouteRequest { mesh_id, source_node_id, target_node_id, fields, .. }) => {
                 let fields = fields.unwrap_or_default().try_into()?;
-                change::add_route(draft, made, &mesh_id, (&source_node_id, &target_node_id), fields).map(Some)
+                change::create_route(draft, made, &mesh_id, &source_node_id, &target_node_id, fields).map(Some)
             }
             Self::ModifyRoute(v1::ModifyRouteRequest { mesh_id, source_node_id, target_node_id, fields, .. }) => {
                 let fields = fields.unwrap_or_default().try_into()?;
-                change::modify_route(draft, &mesh_id, (&source_node_id, &target_node_id), fields).map(|()| None)
+                change::update_route(draft, &mesh_id, &source_node_id, &target_node_id, fields).map(|()| None)
             }
             Self::DeleteRoute(v1::DeleteMeshRouteRequest { mesh_id, source_node_id, target_node_id, .. }) => {
-                change::delete_route(draft, &mesh_id, (&source_node_id, &target_node_id)).map(|()| None)
+                change::remove_route(draft, &mesh_id, &source_node_id, &target_node_id).map(|()| None)
             }
             Self::AddRegion(v1::AddRegionRequest { fields, .. }) => {
                 let mut fields: RegionChange = fields.unwrap_or_default().try_into()?;

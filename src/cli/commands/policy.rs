@@ -198,7 +198,7 @@ impl Command {
         let out = &session.out;
         match self {
             Self::Grant { to, args, reason, ttl } => {
-                out.written(session.writer()?.policy().grant(&to, args.granted()?, (&reason, ttl)).await?)
+                out.written(session.writer()?.policy().add_grant(&to, args.granted()?, &reason, ttl).await?)
             }
             Self::Revoke { to, args } => out.written(session.writer()?.policy().revoke(&to, args.granted()?).await?),
             Self::List { to, paging } => {

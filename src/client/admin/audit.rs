@@ -34,7 +34,7 @@ impl Audit {
     ///
     /// Errors: `InvalidArgument`; `PermissionDenied`; `ViewTooOld` if the revision of an earlier page can no longer be read.
     pub async fn list(&self, filter: &AuditFilter, page: PageRequest) -> Result<Page<Audited>> {
-        self.0.read(v1::ListAuditRequest::of(filter.clone(), (page, false))).await?.try_into()
+        self.0.read(v1::ListAuditRequest::new(filter.clone(), page, false)).await?.try_into()
     }
 
     /// The latest audit entries, at most `limit`, in the order in which they were recorded.
@@ -42,7 +42,7 @@ impl Audit {
     /// Errors: as for [`list`](Self::list).
     pub async fn last(&self, filter: &AuditFilter, limit: usize) -> Result<Vec<Audited>> {
         let page = |page| {
-            let request = v1::ListAuditRequest::of(filter.clone(), (page, true));
+            let request = v1::ListAuditRequest::new(filter.clone(), page, true);
             async move { self.0.read(request).await?.try_into() }
         };
         let mut last = if limit == 0 { vec![] } else { pages::collect(String::new(), limit, page).await? };

@@ -107,7 +107,7 @@ impl Documents {
         if let Some(settings) = declaration.settings.as_mut().filter(|settings| settings.is_partial()) {
             *settings = settings.or(self.current_settings().await?);
         }
-        self.client().execute(v1::RequestCollectionRequest::of(self.names(), declaration, drop_other_indexes)).await
+        self.client().execute(v1::RequestCollectionRequest::new(self.names(), declaration, drop_other_indexes)).await
     }
 
     /// Like [`declare`](Self::declare), and waits until the new indexes are built. Only then do queries use them, and only then
@@ -334,7 +334,7 @@ impl Documents {
     /// Errors: as for [`update`](Self::update); `ConditionFailed` if a document does not have the revision that the options
     /// demand.
     pub async fn modify(&self, modification: Modification) -> Result<Modified> {
-        let response = self.client().execute(v1::UpdateRequest::of(self.names(), modification)).await?;
+        let response = self.client().execute(v1::UpdateRequest::new(self.names(), modification)).await?;
         let v1::UpdateResponse { matched, modified, upserted_id, .. } = response;
         Ok(Modified { matched, modified, upserted_id })
     }
@@ -344,7 +344,7 @@ impl Documents {
     ///
     /// Errors: as for [`modify`](Self::modify).
     pub async fn find_and_update(&self, options: FindAndUpdate) -> Result<Option<Document>> {
-        let response = self.client().execute(v1::FindAndUpdateRequest::of(self.names(), options)).await?;
+        let response = self.client().execute(v1::FindAndUpdateRequest::new(self.names(), options)).await?;
         Ok(response.document.map(Into::into))
     }
 

@@ -34,7 +34,7 @@ fn buffer(store: &Store, pending: &mut Pending, operations: &[Operation]) -> Tak
     let scopes =
         |wanted: &[ScopeId]| (meta.last_scope, wanted.iter().map(|scope| meta.scopes.get(scope).copied()).collect());
     let ground = Ground { source: &readable, scopes: &scopes, wall_ms: store.wall_ms };
-    pending.take(&ground, (&[], &[]), operations, Allowed { bytes: usize::MAX, with: &|_| true }).unwrap()
+    pending.stage(&ground, &[], &[], operations, Allowed { bytes: usize::MAX, with: &|_| true }).unwrap()
 }
 
 fn view_with(store: &Store, pending: &Pending) -> (View, Noted) {

@@ -177,7 +177,7 @@ impl List {
             for (key, record) in seals {
                 // A damaged seal says nothing about times.
                 let Some(seal) = StoredSeal::decode(&record) else { return Ok(start) };
-                if self.filter.meets(seal.times()) {
+                if self.filter.overlaps(seal.times()) {
                     return Ok(start);
                 }
                 start = successor(&key.user_bytes());

@@ -65,7 +65,7 @@ fn propose(store: &mut Store, guards: Guards, transaction: Transaction) -> Outco
 fn write(store: &mut Store, write: Write) -> Result<bool> {
     let guards = Guards { compares: write.guards, ..Guards::default() };
     let outcome = propose(store, guards, write.transaction);
-    write.meaning.of(outcome, None).map(|decided| decided.succeeded)
+    write.meaning.translate(outcome, None).map(|decided| decided.succeeded)
 }
 
 /// Runs the sweep until it rests. Returns the number of transactions that it proposed.

@@ -125,11 +125,11 @@ impl Mesh {
             }
             Wish::AddRoute { ends: (from, to) } => {
                 let ends = (node(*from), node(*to));
-                change::add_route(&mut draft, ids, mesh, (&ends.0, &ends.1), RouteChange::default())?;
+                change::create_route(&mut draft, ids, mesh, &ends.0, &ends.1, RouteChange::default())?;
             }
             Wish::DeleteRoute { ends: (from, to) } => {
                 let ends = (node(*from), node(*to));
-                change::delete_route(&mut draft, mesh, (&ends.0, &ends.1))?;
+                change::remove_route(&mut draft, mesh, &ends.0, &ends.1)?;
             }
             Wish::AddRegion { name } => {
                 regions.push(change::add_region(&mut draft, ids, format!("r{name}"), RegionChange::default())?);

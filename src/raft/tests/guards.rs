@@ -63,7 +63,7 @@ impl Node {
         let machine = replica.machine.clone();
         let start = async {
             let network = PeerNetwork::new(&environment, peers);
-            let consensus = Consensus::build(OWN, ("guards", timing), 0, log, machine, network).await.unwrap();
+            let consensus = Consensus::recover(OWN, "guards", timing, 0, log, machine, network).await.unwrap();
             consensus.set_stands_for_election(false);
             consensus.run(0).await;
             consensus

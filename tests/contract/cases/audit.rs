@@ -52,7 +52,7 @@ pub async fn every_operation_is_written_down(client: &Client) {
     events.replace("b", &json!({"n": 5})).await.unwrap();
     events.delete(&json!({"_id": "b"})).await.unwrap();
     events.show().await.unwrap();
-    events.grant(&other, Permission::Read, ("", None)).await.unwrap();
+    events.grant_access(&other, Permission::Read, "", None).await.unwrap();
     let theirs = client.broker(&other).collection(format!("{owner}.events"));
     theirs.find(&json!({})).unwrap().page().await.unwrap();
     denied(theirs.insert(&json!({})).await);

@@ -122,14 +122,14 @@ pub async fn a_collection_is_shared_as_far_as_was_granted(client: &Client) {
     denied(query().page().await);
     denied(theirs.show().await);
     assert!(client.broker(&reader).all_collections(&owner).await.unwrap().is_empty());
-    metrics.grant(&reader, Permission::Read, ("a report", None)).await.unwrap();
+    metrics.grant_access(&reader, Permission::Read, "a report", None).await.unwrap();
     assert_eq!(query().page().await.unwrap().items.len(), 10);
     let why = denied(theirs.insert(&json!({"value": 1})).await);
     assert!(why.contains(&format!("its grant allows only read; {owner} can grant write")), "{why}");
     denied(theirs.update(&json!({}), &json!({"a": 1})).await);
     denied(theirs.delete(&json!({})).await);
-    denied(theirs.grant("third", Permission::Read, ("", None)).await);
-    metrics.grant(&reader, Permission::Write, ("a job", None)).await.unwrap();
+    denied(theirs.grant_access("third", Permission::Read, "", None).await);
+    metrics.grant_access(&reader, Permission::Write, "a job", None).await.unwrap();
     let id = theirs.insert(&json!({"value": 99})).await.unwrap();
     assert_eq!(metrics.get(&id).await.unwrap().owner, reader);
     denied(theirs.drop().await);
@@ -141,7 +141,7 @@ pub async fn a_collection_is_shared_as_far_as_was_granted(client: &Client) {
     denied(query().page().await);
     assert!(matches!(metrics.revoke(&reader).await, Err(Error::NotFound { kind: "grant", .. })));
     // A grant with a time limit.
-    metrics.grant(&reader, Permission::Read, ("", Some(Duration::from_secs(1)))).await.unwrap();
+    metrics.grant_access(&reader, Permission::Read, "", Some(Duration::from_secs(1))).await.unwrap();
     query().page().await.unwrap();
     for _ in 0..600 {
         if query().page().await.is_err() {
@@ -541,9 +541,9 @@ pub async fn names_documents_and_filters_are_checked(client: &Client) {
     }
     assert_eq!(invalid_field(events.find(&json!({})).unwrap().only(["$a"]).page().await), "projection.include");
     assert_eq!(invalid_field(events.find(&json!({})).unwrap().limit(1_001).page().await), "limit");
-    assert_eq!(invalid_field(events.grant("a/b", Permission::Read, ("", None)).await), "service");
+    assert_eq!(invalid_field(events.grant_access("a/b", Permission::Read, "", None).await), "service");
     let short = Some(Duration::from_millis(5));
-    assert_eq!(invalid_field(events.grant("b", Permission::Read, ("", short)).await), "ttl_ms");
+    assert_eq!(invalid_field(events.grant_access("b", Permission::Read, "", short).await), "ttl_ms");
     let many = events.show().await.unwrap();
     assert_eq!(many.documents, 0);
 }
@@ -551,7 +551,7 @@ pub async fn names_documents_and_filters_are_checked(client: &Client) {
 pub async fn what_is_dropped_is_gone_at_once(client: &Client) {
     let (service, events) = collection(client, Declaration::new().index(IndexSpec::ascending("n").unique())).await;
     events.insert_many((0..100).map(|n| json!({"n": n}))).await.unwrap();
-    events.grant("reader", Permission::Read, ("", None)).await.unwrap();
+    events.grant_access("reader", Permission::Read, "", None).await.unwrap();
     events.drop().await.unwrap();
     assert_missing(events.count(&json!({})).await, "collection", &format!("{service}.events"));
     events.declare(Declaration::new()).await.unwrap();

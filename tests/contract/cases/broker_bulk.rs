@@ -93,7 +93,7 @@ pub async fn any_number_is_changed_and_deleted_in_batches(client: &Client) {
     assert!(done.behind.as_str() < "e02500" && until.as_str() >= "e02500", "{done:?} {until}");
     assert_eq!(events.count(&json!({"n": 2})).await.unwrap(), done.modified);
     events.replace("e02500", &json!({"n": 1, "even": true})).await.unwrap();
-    let rest = even().behind(done.behind).update(&add, |_| {}).await.unwrap();
+    let rest = even().after(done.behind).update(&add, |_| {}).await.unwrap();
     assert_eq!(done.modified + rest.modified, many / 2);
     assert_eq!(events.count(&json!({"n": 2, "even": true})).await.unwrap(), many / 2);
 

@@ -157,14 +157,14 @@ pub async fn a_watch_ends_when_its_grant_is_revoked(client: &Client) {
     let reader = service();
     let theirs = client.broker(&reader).collection(format!("{owner}.events"));
     denied(theirs.watch(&json!({})).unwrap().start().await.map(|_| ()));
-    events.grant(&reader, Permission::Write, ("to test", None)).await.unwrap();
+    events.grant_access(&reader, Permission::Write, "to test", None).await.unwrap();
     // Progress events are so rare here that only the revocation itself can end the watch in time.
     let rarely = Duration::from_millis(limits::WATCH_PROGRESS_MAX_MS);
     let mut watch = theirs.watch(&json!({})).unwrap().progress(rarely).start().await.unwrap();
     put(&events, "a", "new").await;
     assert_eq!(changes(&mut watch).await.len(), 1);
     // Reducing the grant to `Read` does not end the watch.
-    events.grant(&reader, Permission::Read, ("to test", None)).await.unwrap();
+    events.grant_access(&reader, Permission::Read, "to test", None).await.unwrap();
     put(&events, "b", "new").await;
     assert_eq!(changes(&mut watch).await.len(), 1);
     let mut own = begun(events.watch(&json!({})).unwrap()).await;

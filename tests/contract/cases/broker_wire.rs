@@ -123,7 +123,7 @@ pub async fn what_was_revoked_is_not_read_as_it_was(client: &Client) {
     let (owner, events) = collection(client, Declaration::new()).await;
     events.insert(&json!({"_id": "secret"})).await.unwrap();
     let reader = service();
-    events.grant(&reader, Permission::Read, ("", None)).await.unwrap();
+    events.grant_access(&reader, Permission::Read, "", None).await.unwrap();
     let theirs = client.broker(&reader).collection(format!("{owner}.events"));
     let page = theirs.find(&json!({})).unwrap().limit(1).page().await.unwrap();
     events.insert(&json!({"_id": "z"})).await.unwrap();

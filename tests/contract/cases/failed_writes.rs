@@ -29,7 +29,7 @@ async fn assert_not_committed<F: Future<Output = ()>>(
 ) {
     let key = &unique("first");
     let fail = &fail;
-    let committed = client.transact_held(Isolation::Serializable, |open| async move {
+    let committed = client.transact_interactive(Isolation::Serializable, |open| async move {
         open.state().put(key, "half").await?;
         fail(open).await;
         Ok(())

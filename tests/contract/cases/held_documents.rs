@@ -61,7 +61,7 @@ impl Accounts {
 pub async fn documents_of_several_collections_are_written_together(client: &Client) {
     for isolation in LEVELS {
         let accounts = Accounts::new(client).await;
-        let open = client.begin_held(isolation).await.unwrap();
+        let open = client.begin_interactive(isolation).await.unwrap();
         let (users, profiles) = accounts.inside(&open);
         let ada = users.insert(&json!({"email": "ada@x", "n": 1})).await.unwrap();
         profiles.insert(&json!({"_id": "p", "user": ada, "name": "Ada"})).await.unwrap();
@@ -95,7 +95,7 @@ pub async fn documents_of_several_collections_are_written_together(client: &Clie
 pub async fn a_document_is_changed_and_shown_in_a_transaction(client: &Client) {
     let accounts = Accounts::new(client).await;
     accounts.users.insert(&json!({"_id": "a", "email": "a", "n": 1})).await.unwrap();
-    let open = client.begin_held(Isolation::Serializable).await.unwrap();
+    let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
     let (users, _) = accounts.inside(&open);
     let wanted = |filter: Json, before: bool, upsert: bool| {
         let filter = filter.to_string();
@@ -126,7 +126,7 @@ pub async fn a_document_is_changed_and_shown_in_a_transaction(client: &Client) {
 pub async fn a_rollback_leaves_no_document(client: &Client) {
     let accounts = Accounts::new(client).await;
     accounts.users.insert(&json!({"_id": "old", "email": "old"})).await.unwrap();
-    let open = client.begin_held(Isolation::Serializable).await.unwrap();
+    let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
     let (users, profiles) = accounts.inside(&open);
     users.insert(&json!({"_id": "a", "email": "a"})).await.unwrap();
     profiles.insert(&json!({"user": "a"})).await.unwrap();
@@ -162,7 +162,7 @@ pub async fn what_others_changed_of_documents_aborts(client: &Client) {
     }
     let add = json!({"$inc": {"n": 1}});
     for isolation in [Isolation::Serializable, Isolation::ReadCommitted] {
-        let open = client.begin_held(isolation).await.unwrap();
+        let open = client.begin_interactive(isolation).await.unwrap();
         let (inside, _) = accounts.inside(&open);
         inside.update(&json!({"_id": "a"}), &add).await.unwrap();
         users.update(&json!({"_id": "a"}), &add).await.unwrap();
@@ -170,7 +170,7 @@ pub async fn what_others_changed_of_documents_aborts(client: &Client) {
         assert!(why.contains(&format!("the document a in {service}.users was changed by others")), "{why}");
     }
     // Changes of other documents cause no conflict, even if they are in the same indexes.
-    let open = client.begin_held(Isolation::Serializable).await.unwrap();
+    let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
     let (inside, _) = accounts.inside(&open);
     assert_eq!(read(&inside, "a").await["n"], 2);
     inside.update(&json!({"_id": "b"}), &add).await.unwrap();
@@ -178,7 +178,7 @@ pub async fn what_others_changed_of_documents_aborts(client: &Client) {
     users.update(&json!({"_id": "c"}), &add).await.unwrap();
     open.commit().await.unwrap();
     // A new document that matches the filter is a conflict as well (a phantom).
-    let open = client.begin_held(Isolation::Serializable).await.unwrap();
+    let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
     let (inside, _) = accounts.inside(&open);
     inside.update(&json!({"n": 1}), &json!({"found": true})).await.unwrap();
     users.insert(&json!({"_id": "e", "email": "e", "n": 1})).await.unwrap();
@@ -186,12 +186,12 @@ pub async fn what_others_changed_of_documents_aborts(client: &Client) {
     assert_eq!(users.count(&json!({"found": true})).await.unwrap(), 0);
     // A revoked grant, and a changed declaration of the collection.
     let reader = service_of_another(&accounts).await;
-    let open = client.begin_held(Isolation::Serializable).await.unwrap();
+    let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
     let theirs = open.client().broker(&reader).collection(format!("{service}.users"));
     theirs.update(&json!({"_id": "a"}), &add).await.unwrap();
     users.revoke(&reader).await.unwrap();
     aborted(open.commit().await);
-    let open = client.begin_held(Isolation::ReadCommitted).await.unwrap();
+    let open = client.begin_interactive(Isolation::ReadCommitted).await.unwrap();
     accounts.inside(&open).0.update(&json!({"_id": "a"}), &add).await.unwrap();
     users.declare(Declaration::new().index(IndexSpec::ascending("n"))).await.unwrap();
     let why = aborted(open.commit().await);
@@ -201,7 +201,7 @@ pub async fn what_others_changed_of_documents_aborts(client: &Client) {
 
 async fn service_of_another(accounts: &Accounts) -> String {
     let other = service();
-    accounts.users.grant(&other, Permission::Write, ("", None)).await.unwrap();
+    accounts.users.grant_access(&other, Permission::Write, "", None).await.unwrap();
     other
 }
 
@@ -210,7 +210,7 @@ pub async fn constraints_hold_across_collections(client: &Client) {
     let accounts = Accounts::new(client).await;
     let users = &accounts.users;
     let profiles = &accounts.profiles;
-    let open = client.begin_held(Isolation::Serializable).await.unwrap();
+    let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
     let (inside, of_inside) = accounts.inside(&open);
     let missing = of_inside.insert(&json!({"user": "a"})).await;
     assert!(matches!(&missing, Err(Error::InvalidArgument { field, .. }) if field == "document.user"), "{missing:?}");
@@ -227,7 +227,7 @@ pub async fn constraints_hold_across_collections(client: &Client) {
     assert_eq!((ids(users, &json!({})).await, ids(profiles, &json!({})).await), (vec!["a".into()], vec!["p".into()]));
 
     // Another caller has taken the unique value meanwhile: the commit fails, names the document, and writes nothing.
-    let open = client.begin_held(Isolation::Serializable).await.unwrap();
+    let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
     let (inside, of_inside) = accounts.inside(&open);
     inside.insert(&json!({"_id": "late", "email": "b"})).await.unwrap();
     of_inside.insert(&json!({"user": "late"})).await.unwrap();
@@ -236,13 +236,13 @@ pub async fn constraints_hold_across_collections(client: &Client) {
     let expected = "b, which has the same in the unique index email_1";
     assert!(matches!(&taken, Err(Error::AlreadyExists { name, .. }) if name.starts_with(expected)), "{taken:?}");
     // The user of a new profile was deleted meanwhile: the commit fails.
-    let open = client.begin_held(Isolation::Serializable).await.unwrap();
+    let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
     accounts.inside(&open).1.insert(&json!({"user": "b"})).await.unwrap();
     users.delete(&json!({"_id": "b"})).await.unwrap();
     assert!(open.commit().await.is_err());
     assert_eq!((users.count(&json!({})).await.unwrap(), profiles.count(&json!({})).await.unwrap()), (1, 1));
     // A `DataClient` can be used in a transaction, too.
-    let open = client.begin_held(Isolation::Serializable).await.unwrap();
+    let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
     let data = DataClient::new(open.client().clone(), &accounts.service);
     data.insert("users", &json!({"email": "x"})).await.unwrap();
     assert_eq!(data.query("users", DataQuery::default()).await.unwrap().len(), 2);
@@ -264,7 +264,7 @@ pub async fn a_document_that_belongs_to_another_by_now_stays(client: &Client) {
             .await
             .unwrap();
         accounts.profiles.insert(&json!({"_id": "p", "user": "a"})).await.unwrap();
-        let open = client.begin_held(isolation).await.unwrap();
+        let open = client.begin_interactive(isolation).await.unwrap();
         let (users, profiles) = accounts.inside(&open);
         assert_eq!(users.delete(&json!({"_id": "a"})).await.unwrap(), 2, "with the profile");
         assert_eq!(profiles.count(&json!({})).await.unwrap(), 0);
@@ -283,7 +283,7 @@ pub async fn what_a_refusal_has_shown_must_still_be_so(client: &Client) {
             .insert_many([json!({"_id": "a", "email": "e"}), json!({"_id": "b", "email": "f"})])
             .await
             .unwrap();
-        let open = client.begin_held(Isolation::Serializable).await.unwrap();
+        let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
         let (users, profiles) = accounts.inside(&open);
         if each {
             let told = users.insert_each([json!({"_id": "a"}), json!({"_id": "c", "email": "c"})]).await.unwrap();

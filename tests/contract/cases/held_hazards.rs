@@ -58,8 +58,8 @@ pub async fn an_index_that_is_dropped_meanwhile_harms_nobody(client: &Client) {
     let kv = client.kv(&name);
     kv.set_many(vec![job("a", "new"), job("b", "new")]).await.unwrap();
     indexed(client, &name).await;
-    let before = client.begin_held(Isolation::Serializable).await.unwrap();
-    let after = client.begin_held(Isolation::Serializable).await.unwrap();
+    let before = client.begin_interactive(Isolation::Serializable).await.unwrap();
+    let after = client.begin_interactive(Isolation::Serializable).await.unwrap();
     before.kv(&name).delete("a").await.unwrap();
     kv.drop_index("status").await.unwrap();
     after.kv(&name).delete("a").await.unwrap();
@@ -80,7 +80,7 @@ pub async fn a_namespace_that_others_change_ends_what_stands_on_it(client: &Clie
     let name = unique("hazard");
     client.kv(&name).set(job("a", "new")).await.unwrap();
     indexed(client, &name).await;
-    let open = client.begin_held(Isolation::ReadCommitted).await.unwrap();
+    let open = client.begin_interactive(Isolation::ReadCommitted).await.unwrap();
     let change = NamespaceChange { max_entries: Some(100), ..NamespaceChange::default() };
     open.namespaces().modify(&name, change).await.unwrap();
     client.kv(&name).drop_index("status").await.unwrap();
@@ -90,7 +90,7 @@ pub async fn a_namespace_that_others_change_ends_what_stands_on_it(client: &Clie
     // Two transactions that create a namespace are given the same internal number for it; only one can be committed.
     let mine = unique("hazard");
     let other = unique("hazard");
-    let open = client.begin_held(Isolation::ReadCommitted).await.unwrap();
+    let open = client.begin_interactive(Isolation::ReadCommitted).await.unwrap();
     open.kv(&mine).set(set("x", 1)).await.unwrap();
     client.kv(&other).set_many(vec![set("y", 1), set("z", 1)]).await.unwrap();
     aborted(open.kv(&mine).list_all("*").await);
@@ -106,7 +106,7 @@ pub async fn pages_go_on_behind_what_was_changed(client: &Client) {
             indexed(client, &name).await;
         }
         for deletes in [true, false] {
-            let open = client.begin_held(isolation).await.unwrap();
+            let open = client.begin_interactive(isolation).await.unwrap();
             let kv = open.kv(&name);
             let mut seen = Vec::new();
             let mut cursor = String::new();
@@ -129,7 +129,7 @@ pub async fn pages_go_on_behind_what_was_changed(client: &Client) {
             open.rollback().await.unwrap();
         }
         // If the query is sorted by the changed field, the position of the cursor is lost, and the next page is refused.
-        let open = client.begin_held(isolation).await.unwrap();
+        let open = client.begin_interactive(isolation).await.unwrap();
         let kv = open.kv(&name);
         let page = kv.query(Filter::default()).sort_by("status").limit(10).page().await.unwrap();
         let last = page.items.last().unwrap().key.clone();
@@ -149,7 +149,7 @@ pub async fn a_late_attempt_overwrites_nothing(client: &Client) {
     let wire = leader(client).await;
     let session = session(&wire).await;
     let mut storage = StorageClient::new(wire);
-    let open = client.begin_held(Isolation::Serializable).await.unwrap();
+    let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
     let mut send = async |sequence, answered_below, attempt, number| {
         let attempt = Some(Attempt { session, sequence, answered_below, attempt });
         let request = StorageSetRequest { attempt, namespace: name.clone(), set: Some(set("x", number).into()) };
@@ -172,7 +172,7 @@ pub async fn attributes_of_what_was_deleted_do_not_come_back(client: &Client) {
         let name = unique("hazard");
         let kv = client.kv(&name);
         kv.set(set("v", 1)).await.unwrap();
-        let open = client.begin_held(isolation).await.unwrap();
+        let open = client.begin_interactive(isolation).await.unwrap();
         open.kv(&name).delete("v").await.unwrap();
         kv.set_metadata("v", r#"{"of":"old"}"#, false).await.unwrap();
         let written = open.kv(&name).set(set("v", 2)).await;
@@ -181,7 +181,7 @@ pub async fn attributes_of_what_was_deleted_do_not_come_back(client: &Client) {
             other => panic!("{other:?}"),
         }
         assert_eq!(kv.get("v").await.unwrap().metadata.attributes.as_deref(), Some(r#"{"of":"old"}"#));
-        let open = client.begin_held(isolation).await.unwrap();
+        let open = client.begin_interactive(isolation).await.unwrap();
         open.kv(&name).delete("v").await.unwrap();
         open.kv(&name).set(set("v", 3)).await.unwrap();
         open.commit().await.unwrap();
@@ -194,7 +194,7 @@ pub async fn what_is_not_committed_was_at_no_revision(client: &Client) {
     let settings = NamespaceSettings { history: 3, ..NamespaceSettings::default() };
     client.namespaces().create(&name, "{}", settings).await.unwrap();
     client.kv(&name).set(set("x", 1)).await.unwrap();
-    let open = client.begin_held(Isolation::Serializable).await.unwrap();
+    let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
     let kv = open.kv(&name);
     let began = open.revision();
     kv.set(set("x", 2)).await.unwrap();
@@ -212,7 +212,7 @@ pub async fn fences_are_looked_at_when_the_call_is_made(client: &Client) {
         let lock = unique("lock");
         let key = unique("hazard");
         client.kv(&key).set(set("x", 0)).await.unwrap();
-        let begin = async || client.begin_held(isolation).await.unwrap();
+        let begin = async || client.begin_interactive(isolation).await.unwrap();
         let first = begin().await;
         let second = begin().await;
         let held = client.lock(&lock).acquire(Duration::from_secs(60)).await.unwrap();
@@ -244,8 +244,8 @@ pub async fn a_long_list_counts_as_its_namespace(client: &Client) {
     for part in 0..3 {
         kv.set_many((0..500).map(|n| set(&format!("{part}/{n:03}"), 0)).collect()).await.unwrap();
     }
-    let whole = client.begin_held(Isolation::Serializable).await.unwrap();
-    let part = client.begin_held(Isolation::Serializable).await.unwrap();
+    let whole = client.begin_interactive(Isolation::Serializable).await.unwrap();
+    let part = client.begin_interactive(Isolation::Serializable).await.unwrap();
     assert_eq!(whole.kv(&name).count().await.unwrap(), 1_500);
     assert_eq!(part.kv(&name).list_all("1/*").await.unwrap().len(), 500);
     for open in [&whole, &part] {
@@ -254,7 +254,7 @@ pub async fn a_long_list_counts_as_its_namespace(client: &Client) {
     kv.set(set("2/999", 1)).await.unwrap();
     part.commit().await.expect("what it read is as it was");
     assert!(aborted(whole.commit().await).contains("in namespace"));
-    let open = client.begin_held(Isolation::Serializable).await.unwrap();
+    let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
     assert_eq!(open.kv(&name).count().await.unwrap(), 1_501);
     open.kv(&name).set(set("2/999", 2)).await.unwrap();
     open.commit().await.expect("its own write is none of others");
@@ -270,7 +270,7 @@ pub async fn what_could_not_be_committed_is_refused_before(client: &Client) {
         let sets = keys(part).map(|key| if part == 3 { set(&key, 0).attributes(r#"{"a":1}"#) } else { set(&key, 0) });
         kv.set_many(sets.collect()).await.unwrap();
     }
-    let open = client.begin_held(Isolation::ReadCommitted).await.unwrap();
+    let open = client.begin_interactive(Isolation::ReadCommitted).await.unwrap();
     for part in 0..3 {
         assert_eq!(open.kv(&name).delete_many(keys(part).collect()).await.unwrap().len(), 1_024);
     }
@@ -280,7 +280,7 @@ pub async fn what_could_not_be_committed_is_refused_before(client: &Client) {
     open.commit().await.unwrap();
     assert_eq!(kv.count().await.unwrap(), 1_024);
     // A read that exceeds the limit is refused, and the transaction can continue.
-    let open = client.begin_held(Isolation::Serializable).await.unwrap();
+    let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
     let read = async |part: usize| open.kv(&name).get_many((0..1_000).map(|n| format!("{part}-{n}")).collect()).await;
     let mut refusal = None;
     for part in 0..6 {

@@ -35,7 +35,7 @@ async fn number(kv: &Kv, key: &str) -> i64 {
 }
 
 async fn begin(client: &Client) -> HeldTransaction {
-    client.begin_held(Isolation::Serializable).await.unwrap()
+    client.begin_interactive(Isolation::Serializable).await.unwrap()
 }
 
 /// Why a transaction was aborted.
@@ -67,7 +67,7 @@ fn message(id: &str, to: &str) -> Message {
 pub async fn its_own_writes_are_read_and_committed_at_one_revision(client: &Client) {
     for isolation in LEVELS {
         let name = unique("held");
-        let open = client.begin_held(isolation).await.unwrap();
+        let open = client.begin_interactive(isolation).await.unwrap();
         let kv = open.kv(&name);
         let outside = client.kv(&name);
         assert_eq!(kv.set(set("b", 2).attributes("{\"by\":1}")).await.unwrap().version, 0);
@@ -119,7 +119,7 @@ pub async fn writes_follow_each_other_as_outside(client: &Client) {
         client.namespaces().create(&name, "{}", NamespaceSettings { history: 5, ..Default::default() }).await.unwrap();
         outside.set(set("old", 1).attributes("{\"kept\":true}")).await.unwrap();
         outside.set(set("gone", 1).attributes("{}")).await.unwrap();
-        let open = client.begin_held(isolation).await.unwrap();
+        let open = client.begin_interactive(isolation).await.unwrap();
         let kv = open.kv(&name);
 
         kv.set(set("new", 1).create()).await.unwrap();
@@ -214,7 +214,7 @@ pub async fn a_namespace_that_others_filled_refuses_the_commit(client: &Client) 
         matches!(&refused, Err(Error::ResourceExhausted { reason, .. }) if reason.contains(&name) && reason.contains("1 values")),
         "{refused:?}"
     );
-    assert!(aborted(client.commit_held(&id).await).contains("refused"));
+    assert!(aborted(client.commit_interactive(&id).await).contains("refused"));
     assert!(!client.kv(&name).has("mine").await.unwrap());
 }
 
@@ -344,8 +344,8 @@ pub async fn read_committed_checks_what_writes_were_decided_on(client: &Client) 
         let name = unique("held");
         let kv = client.kv(&name);
         kv.set_many(vec![set("x", 1), set("y", 1)]).await.unwrap();
-        let left = client.begin_held(isolation).await.unwrap();
-        let right = client.begin_held(isolation).await.unwrap();
+        let left = client.begin_interactive(isolation).await.unwrap();
+        let right = client.begin_interactive(isolation).await.unwrap();
         left.kv(&name).set(set("x", 5)).await.unwrap();
         assert_eq!(number(&right.kv(&name), "x").await, 1, "what is not committed is not seen");
         left.commit().await.unwrap();
@@ -360,8 +360,8 @@ pub async fn read_committed_checks_what_writes_were_decided_on(client: &Client) 
         right.commit().await.unwrap();
         assert_eq!(number(&kv, "x").await, 6, "an update was lost, as this isolation allows");
 
-        let left = client.begin_held(isolation).await.unwrap();
-        let right = client.begin_held(isolation).await.unwrap();
+        let left = client.begin_interactive(isolation).await.unwrap();
+        let right = client.begin_interactive(isolation).await.unwrap();
         for (open, key) in [(&left, "x"), (&right, "y")] {
             number(&open.kv(&name), "x").await;
             number(&open.kv(&name), "y").await;
@@ -370,16 +370,16 @@ pub async fn read_committed_checks_what_writes_were_decided_on(client: &Client) 
         left.commit().await.unwrap();
         right.commit().await.expect("write skew, as this isolation allows");
 
-        let open = client.begin_held(isolation).await.unwrap();
+        let open = client.begin_interactive(isolation).await.unwrap();
         let at = open.kv(&name).get("x").await.unwrap().metadata.mod_revision;
         open.kv(&name).set(set("x", 8).only_if(Condition::ModRevision(at))).await.unwrap();
         kv.set(set("x", 9)).await.unwrap();
         assert!(aborted(open.commit().await).contains(&format!("x in namespace {name}")), "a condition");
-        let open = client.begin_held(isolation).await.unwrap();
+        let open = client.begin_interactive(isolation).await.unwrap();
         open.kv(&name).set(set("fresh", 1).create()).await.unwrap();
         kv.set(set("fresh", 2)).await.unwrap();
         assert!(aborted(open.commit().await).contains(&format!("fresh in namespace {name}")), "a creation");
-        let open = client.begin_held(isolation).await.unwrap();
+        let open = client.begin_interactive(isolation).await.unwrap();
         open.messages().store(message(&name, &name)).await.unwrap();
         client.messages().store(message(&name, "another")).await.unwrap();
         let to = |name: &str| MessageFilter { to: Some(name.into()), ..MessageFilter::default() };
@@ -402,10 +402,10 @@ pub async fn a_rollback_leaves_nothing(client: &Client) {
     let id = open.id().to_owned();
     let kv = open.kv(&name);
     open.rollback().await.unwrap();
-    client.rollback_held(&id).await.expect("asked twice it is as rolled back");
+    client.rollback_interactive(&id).await.expect("asked twice it is as rolled back");
     assert!(no_transaction(kv.set(set("x", 1)).await).contains("it has been rolled back"));
     assert!(no_transaction(kv.get("x").await).contains("it has been rolled back"));
-    assert!(no_transaction(client.commit_held(&id).await).contains("it has been rolled back"));
+    assert!(no_transaction(client.commit_interactive(&id).await).contains("it has been rolled back"));
     let open = begin(client).await;
     open.state().put(&name, "x").await.unwrap();
     drop(open);
@@ -424,15 +424,15 @@ pub async fn names_that_mean_nothing_are_refused(client: &Client) {
     let committed = format!("Invalid transaction id: it has been committed, at revision {revision}");
     assert_eq!(no_transaction(kv.set(set("x", 2)).await), committed);
     assert_eq!(no_transaction(kv.get("x").await), committed);
-    assert_eq!(no_transaction(client.commit_held(&id).await), committed);
-    assert_eq!(no_transaction(client.rollback_held(&id).await), committed);
+    assert_eq!(no_transaction(client.commit_interactive(&id).await), committed);
+    assert_eq!(no_transaction(client.rollback_interactive(&id).await), committed);
     assert_eq!(number(&client.kv(&name), "x").await, 1);
 
     let other = format!("{}{}", &id[..id.len() - 4], if id.ends_with("0000") { "1111" } else { "0000" });
     for id in [other.as_str(), "nothing", "", "tx-1-1-xyz"] {
         for answer in [
-            client.commit_held(id).await.map(drop),
-            client.rollback_held(id).await,
+            client.commit_interactive(id).await.map(drop),
+            client.rollback_interactive(id).await,
             client.inside(id).unwrap().state().put(&name, "x").await.map(drop),
         ] {
             assert!(no_transaction(answer).starts_with("Invalid transaction id"), "{id}");
@@ -478,7 +478,7 @@ pub async fn calls_that_cannot_belong_are_refused_by_name(client: &Client) {
 /// A transaction ends after its timeout, and writes nothing then.
 pub async fn a_transaction_ends_when_its_time_is_over(client: &Client) {
     let name = unique("held");
-    let open = client.begin_held_for(Isolation::Serializable, Duration::from_millis(100)).await.unwrap();
+    let open = client.begin_interactive_for(Isolation::Serializable, Duration::from_millis(100)).await.unwrap();
     assert_eq!(open.expires_in(), Duration::from_millis(100));
     let why = loop {
         match open.state().put(&name, "x").await {
@@ -489,7 +489,7 @@ pub async fn a_transaction_ends_when_its_time_is_over(client: &Client) {
     };
     assert_eq!(why, "it timed out after 100 ms; nothing of it was written");
     assert_eq!(aborted(open.state().get(&name).await), why);
-    assert_eq!(aborted(open.clone().commit_whole().await), why);
+    assert_eq!(aborted(open.clone().commit_strict().await), why);
     assert_missing(client.state().get(&name).await, "state", &name);
     assert_eq!(begin(client).await.expires_in(), Duration::from_secs(30));
 }
@@ -525,7 +525,7 @@ pub async fn what_a_transaction_holds_is_bounded(client: &Client) {
     kv.set(Set::new("3", large())).await.expect("written again it takes no more");
     kv.set(Set::new("4", Value::Bytes(vec![7; limits::VALUE_BYTES - 8_000].into()))).await.unwrap();
     assert_eq!(invalid_field(kv.set(Set::new("5", large())).await), "transaction");
-    let by_accident = open.clone().commit_whole().await;
+    let by_accident = open.clone().commit_strict().await;
     assert!(matches!(&by_accident, Err(Error::Refused(why)) if why.contains("Storage/Set")), "{by_accident:?}");
     open.commit().await.unwrap();
     assert_eq!(client.kv(&name).count().await.unwrap(), 4);
@@ -638,7 +638,7 @@ pub async fn a_transaction_is_reached_through_every_node(client: &Client) {
         assert!(pinned.state().get(&format!("{name}{key}")).await.is_ok());
     }
     assert_missing(client.namespaces().show(&name).await, "namespace", &name);
-    client.clone().pin(&members[0].client_address).unwrap().commit_held(open.id()).await.unwrap();
+    client.clone().pin(&members[0].client_address).unwrap().commit_interactive(open.id()).await.unwrap();
     assert_eq!(client.kv(&name).count().await.unwrap(), members.len() as u64);
 }
 
@@ -678,7 +678,7 @@ pub async fn many_transfers_at_once_keep_the_sum(client: &Client) {
     let transfers = (0..12).map(|n| {
         let name = &name;
         let account = &account;
-        client.transact_held(Isolation::Serializable, move |open| async move {
+        client.transact_interactive(Isolation::Serializable, move |open| async move {
             let kv = open.kv(name);
             let amount = 1 + n as i64;
             let from = kv.get(&account(n)).await?.value.parse::<i64>()?;
@@ -688,7 +688,7 @@ pub async fn many_transfers_at_once_keep_the_sum(client: &Client) {
             Ok(())
         })
     });
-    let readers = (0..4).map(|_| client.transact_held(Isolation::Serializable, |open| async move { sum(&open).await }));
+    let readers = (0..4).map(|_| client.transact_interactive(Isolation::Serializable, |open| async move { sum(&open).await }));
     let (moved, seen) = tokio::join!(join_all(transfers), join_all(readers));
     assert!(moved.into_iter().all(|moved| moved.is_ok()));
     assert!(seen.into_iter().all(|seen| seen == Ok(400)));
@@ -749,17 +749,17 @@ pub async fn a_commit_heeds_its_fence(client: &Client) {
     let key = unique("held");
     let held = client.lock(&lock).acquire(Duration::from_secs(60)).await.unwrap();
     let fence = held.fence();
-    let begun = || client.begin_held_id(Isolation::Serializable, Duration::from_secs(30));
+    let begun = || client.begin_interactive_id(Isolation::Serializable, Duration::from_secs(30));
     let kept = begun().await.unwrap().id;
     let late = begun().await.unwrap().id;
     let empty = begun().await.unwrap().id;
     client.inside(&kept).unwrap().state().put(&key, "1").await.unwrap();
-    client.with_fence(fence.clone()).commit_held(&kept).await.unwrap();
+    client.with_fence(fence.clone()).commit_interactive(&kept).await.unwrap();
     client.inside(&late).unwrap().state().put(&key, "2").await.unwrap();
     held.release().await.unwrap();
-    let lost = client.with_fence(fence.clone()).commit_held(&late).await;
+    let lost = client.with_fence(fence.clone()).commit_interactive(&late).await;
     assert!(matches!(lost, Err(Error::Fenced { .. })), "{lost:?}");
-    let lost = client.with_fence(fence).commit_held(&empty).await;
+    let lost = client.with_fence(fence).commit_interactive(&empty).await;
     assert!(matches!(lost, Err(Error::Fenced { .. })), "{lost:?}");
     assert_eq!(client.state().get(&key).await.unwrap().value, "1");
 }

@@ -53,7 +53,7 @@ pub async fn queries_are_remembered_without_their_values(client: &Client) {
     events.find(&json!({"who": {"$like": 1}})).unwrap().page().await.unwrap_err();
     assert!(shape(client, &owner, ("find", r#"{"who":{"$like":?}}"#)).await.is_none());
     let guest = service();
-    events.grant(&guest, Permission::Write, ("", None)).await.unwrap();
+    events.grant_access(&guest, Permission::Write, "", None).await.unwrap();
     assert!(client.broker(&guest).queries(&owner).await.unwrap().found.shapes.is_empty());
 }
 
@@ -185,7 +185,7 @@ pub async fn what_cannot_be_kept_is_refused(client: &Client) {
     assert_missing(missing.set_retention(year.clone()).await, "collection", &format!("{owner}.none"));
     assert!(matches!(events.clear_retention().await, Err(Error::NotFound { .. })));
     let guest = service();
-    events.grant(&guest, Permission::Write, ("", None)).await.unwrap();
+    events.grant_access(&guest, Permission::Write, "", None).await.unwrap();
     let theirs = client.broker(&guest).collection(format!("{owner}.events"));
     denied(theirs.set_retention(year.clone()).await);
     assert!(matches!(theirs.retention().await, Err(Error::NotFound { .. })), "who may read may ask");

@@ -370,7 +370,7 @@ pub async fn keys_are_attached_in_transactions(client: &Client) {
     let name = unique("attached");
     let id = client.leases().grant_only(MINUTE, None).await.unwrap();
     client.with_lease(id).state().put(&name, "0").await.unwrap();
-    let open = client.begin_held(Isolation::Serializable).await.unwrap();
+    let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
     for key in ["a", "b", "a"] {
         open.client().with_lease(id).kv(&name).set(Set::new(key, json("1"))).await.unwrap();
     }
@@ -378,14 +378,14 @@ pub async fn keys_are_attached_in_transactions(client: &Client) {
     assert_eq!(client.leases().show(id).await.unwrap().1.len(), 1);
     open.commit().await.unwrap();
     assert_eq!(client.leases().show(id).await.unwrap().1.len(), 4);
-    let open = client.begin_held(Isolation::Serializable).await.unwrap();
+    let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
     open.client().with_lease(id).kv(&name).set(Set::new("c", json("1"))).await.unwrap();
     client.with_lease(id).state().put(&unique("attached"), "0").await.unwrap();
     assert!(matches!(open.commit().await, Err(Error::TransactionAborted(_))));
     client.leases().revoke(id).await.unwrap();
     assert_eq!(client.kv(&name).count().await.unwrap(), 0);
     assert_missing(client.config().get(&name).await, "config", &name);
-    let open = client.begin_held(Isolation::Serializable).await.unwrap();
+    let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
     let gone = open.client().with_lease(id).kv(&name).set(Set::new("d", json("1"))).await;
     assert_missing(gone, "lease", &id.to_string());
 }

@@ -1,5 +1,6 @@
 //! Manifests, with which services declare collections and request access, and the `DataClient`.
 
+use meshstore::client::ManifestOptions;
 use meshstore::{
     Client, Error,
     client::{AccessRequest, DataClient, DataClientError, DataQuery, IndexSpec, Permission, RequestState},
@@ -22,7 +23,7 @@ fn manifest(service: &str, data: &Json) -> String {
 }
 
 async fn pending(client: &Client, owner: &str, denied: bool) -> Vec<AccessRequest> {
-    client.broker(owner).all_access_requests(("", denied)).await.unwrap()
+    client.broker(owner).list_all_access_requests("", denied).await.unwrap()
 }
 
 pub async fn a_manifest_declares_collections_and_asks_for_access(client: &Client) {
@@ -36,19 +37,19 @@ pub async fn a_manifest_declares_collections_and_asks_for_access(client: &Client
     let requests = json!([{"collection": format!("{owner}.orders"), "permission": "read", "reason": "a report"}]);
     let text = manifest(&asker, &json!({"enabled": true, "collections": collections, "accessRequests": requests}));
     let broker = client.broker(&asker);
-    let planned = broker.apply_manifest(&text, (true, true)).await.unwrap();
+    let planned = broker.apply(&text, ManifestOptions { strict: true, dry_run: true }).await.unwrap();
     assert!(planned.collections.iter().all(|one| one.created && one.error.is_empty()));
     assert!(broker.all_collections(&asker).await.unwrap().is_empty(), "a plan changes nothing");
-    let applied = broker.apply_manifest(&text, (true, false)).await.unwrap();
+    let applied = broker.apply(&text, ManifestOptions { strict: true, dry_run: false }).await.unwrap();
     assert_eq!(applied, planned);
     assert_eq!(applied.collections[1].added_indexes, ["a_1_b_1", "n_1"]);
     assert_eq!(applied.requests[0].state, RequestState::Pending);
-    let again = broker.apply_manifest(&text, (true, false)).await.unwrap();
+    let again = broker.apply(&text, ManifestOptions { strict: true, dry_run: false }).await.unwrap();
     assert!(again.collections.iter().all(|one| !one.created && !one.changed && one.added_indexes.is_empty()));
     // Applying a changed manifest drops the indexes that it does not declare any more.
     let other = json!([{"name": "metrics", "description": "numbers", "indexes": [{"fields": ["n"]}]}]);
     let text = manifest(&asker, &json!({"enabled": true, "collections": other, "accessRequests": requests}));
-    let metrics = &broker.apply_manifest(&text, (false, false)).await.unwrap().collections[0];
+    let metrics = &broker.apply(&text, ManifestOptions { strict: false, dry_run: false }).await.unwrap().collections[0];
     assert!(metrics.changed && !metrics.created);
     assert_eq!((metrics.dropped_indexes.len(), metrics.added_indexes.as_slice()), (2, ["n_1".to_owned()].as_slice()));
     built(&broker.collection("metrics")).await;
@@ -63,15 +64,15 @@ pub async fn a_manifest_declares_collections_and_asks_for_access(client: &Client
     orders.deny(&asker).await.unwrap();
     assert!(pending(client, &owner, false).await.is_empty());
     assert_eq!(pending(client, &owner, true).await[0].denied_by, owner);
-    assert_eq!(broker.apply_manifest(&text, (false, false)).await.unwrap().requests[0].state, RequestState::Denied);
+    assert_eq!(broker.apply(&text, ManifestOptions { strict: false, dry_run: false }).await.unwrap().requests[0].state, RequestState::Denied);
     orders.approve(&asker, None, None).await.unwrap();
     assert_eq!(theirs.count(&json!({})).await.unwrap(), 0);
     assert!(pending(client, &owner, true).await.is_empty());
-    assert_eq!(broker.apply_manifest(&text, (false, false)).await.unwrap().requests[0].state, RequestState::Granted);
+    assert_eq!(broker.apply(&text, ManifestOptions { strict: false, dry_run: false }).await.unwrap().requests[0].state, RequestState::Granted);
     assert!(matches!(orders.approve(&asker, None, None).await, Err(Error::NotFound { kind: "access request", .. })));
     // A manifest that needs more than was granted creates a new request.
     let more = text.replace("\"read\"", "\"write\"");
-    assert_eq!(broker.apply_manifest(&more, (false, false)).await.unwrap().requests[0].state, RequestState::Pending);
+    assert_eq!(broker.apply(&more, ManifestOptions { strict: false, dry_run: false }).await.unwrap().requests[0].state, RequestState::Pending);
     denied(theirs.approve(&asker, None, None).await);
     orders.approve(&asker, Some(Permission::Read), None).await.unwrap();
     denied(theirs.insert(&json!({})).await);
@@ -84,14 +85,14 @@ pub async fn what_a_manifest_cannot_have_is_told_and_the_rest_is_done(client: &C
     let collections = json!([{"name": "good"}, {"name": "bad", "indexes": [{"fields": fields, "type": "compound"}]}]);
     let requests = json!([{"collection": format!("{name}.good"), "permission": "read"}]);
     let text = manifest(&name, &json!({"enabled": true, "collections": collections, "accessRequests": requests}));
-    let applied = broker.apply_manifest(&text, (false, false)).await.unwrap();
+    let applied = broker.apply(&text, ManifestOptions { strict: false, dry_run: false }).await.unwrap();
     assert!(applied.collections[0].created && applied.collections[1].error.contains("indexes[0].fields"));
     assert!(applied.requests[0].error.contains("is owned by the service itself"));
     assert_eq!(broker.all_collections(&name).await.unwrap().len(), 1);
     for wrong in ["kind: Pod", "{", "", "[]", &text.replace("\"enabled\":true", "\"enabled\":1")] {
-        assert_eq!(invalid_field(broker.apply_manifest(wrong, (false, false)).await), "manifest", "{wrong}");
+        assert_eq!(invalid_field(broker.apply(wrong, ManifestOptions { strict: false, dry_run: false }).await), "manifest", "{wrong}");
     }
-    denied(client.broker(service()).apply_manifest(&text, (false, false)).await);
+    denied(client.broker(service()).apply(&text, ManifestOptions { strict: false, dry_run: false }).await);
 }
 
 pub async fn a_data_client_does_what_services_know_it_for(client: &Client) {

@@ -16,7 +16,7 @@ fn new(version: u64, up: &Json, down: &Json) -> NewMigration {
 
 async fn migrated(migrations: &Migrations, version: u64, up: &Json, down: &Json) -> Migration {
     migrations.begin(new(version, up, down), false).await.unwrap();
-    migrations.ended(version, |_| {}).await.unwrap()
+    migrations.wait(version, |_| {}).await.unwrap()
 }
 
 async fn filled(client: &Client, owner: &str, count: usize) -> Documents {
@@ -51,7 +51,7 @@ pub async fn all_documents_change_at_one_revision(client: &Client) {
             break;
         }
     }
-    let ended = migrations.ended(1, |_| {}).await.unwrap();
+    let ended = migrations.wait(1, |_| {}).await.unwrap();
     assert_eq!((ended.state, ended.version, ended.name.as_str()), (MigrationState::Applied, 1, "m1"));
     let found = users.find(&json!({"n": 77})).unwrap().explain().await.unwrap();
     assert_eq!(found.explanation.keys_examined, 1, "{found:?}");
@@ -61,7 +61,7 @@ pub async fn all_documents_change_at_one_revision(client: &Client) {
     assert_eq!(seen.parse::<Json>().unwrap()["n"], 1);
     users.replace_if("u0001", &json!({"n": 1001}), seen.revision).await.unwrap();
     migrations.undo(1, false).await.unwrap();
-    assert_eq!(migrations.ended(1, |_| {}).await.unwrap().state, MigrationState::Withdrawn);
+    assert_eq!(migrations.wait(1, |_| {}).await.unwrap().state, MigrationState::Withdrawn);
     assert_eq!(users.count(&texts).await.unwrap(), 600);
     let stale = users.replace_if("u0002", &json!({"n": "x"}), seen.revision).await;
     assert!(matches!(stale, Err(Error::ConditionFailed(_))), "{stale:?}");
@@ -136,7 +136,7 @@ pub async fn references_come_and_go(client: &Client) {
     assert!(matches!(notes.insert(&json!({"user": "nobody"})).await, Err(Error::InvalidArgument { .. })));
     idle(&migrations).await;
     migrations.undo(1, false).await.unwrap();
-    assert_eq!(migrations.ended(1, |_| {}).await.unwrap().state, MigrationState::Withdrawn);
+    assert_eq!(migrations.wait(1, |_| {}).await.unwrap().state, MigrationState::Withdrawn);
     idle(&migrations).await;
     assert_eq!(users.delete(&json!({"_id": "u0001"})).await.unwrap(), 1);
     assert_eq!(notes.count(&json!({})).await.unwrap(), 2);
@@ -164,7 +164,7 @@ pub async fn what_cannot_be_is_said_and_changes_nothing(client: &Client) {
     }
     assert!(matches!(migrations.undo(1, false).await, Err(Error::Refused(_))));
     assert!(matches!(migrations.steer(Steer::Pause).await, Err(Error::Refused(_))));
-    assert!(matches!(migrations.ended(1, |_| {}).await, Err(Error::NotFound { .. })));
+    assert!(matches!(migrations.wait(1, |_| {}).await, Err(Error::NotFound { .. })));
     let up = json!([{"addField": {"collection": "users", "field": "n", "rules": {"unique": true}}}]);
     users.update(&json!({}), &json!({"$set": {"n": "same"}})).await.unwrap();
     let failed = migrated(&migrations, 1, &up, &json!("irreversible")).await;

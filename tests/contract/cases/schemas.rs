@@ -204,7 +204,7 @@ pub async fn relations_are_followed_both_ways(client: &Client) {
     // Read access to a collection does not include the collections that refer to it.
     let guest = service();
     let owner = teams.show().await.unwrap().owner;
-    teams.grant(&guest, Permission::Read, ("", None)).await.unwrap();
+    teams.grant_access(&guest, Permission::Read, "", None).await.unwrap();
     let seen = client.broker(&guest).collection(format!("{owner}.teams"));
     let led = seen.find(&json!({})).unwrap().with_related(["people.team"]).page().await;
     assert!(matches!(led, Err(Error::PermissionDenied(_))), "{led:?}");
@@ -225,7 +225,7 @@ pub async fn who_does_not_administer_sees_his_own_rows(client: &Client) {
     let owner = service();
     let guest = service();
     let notes = declared(client, &owner, "notes", json!({"ownerField": "by"})).await;
-    notes.grant(&guest, Permission::Write, ("", None)).await.unwrap();
+    notes.grant_access(&guest, Permission::Write, "", None).await.unwrap();
     notes.insert(&json!({"_id": "theirs", "by": "somebody"})).await.unwrap();
     let theirs = client.broker(&guest).collection(format!("{owner}.notes"));
     theirs.insert(&json!({"_id": "mine", "text": "hello"})).await.unwrap();

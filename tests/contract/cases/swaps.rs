@@ -19,7 +19,7 @@ pub async fn two_collections_change_places_at_one_revision(client: &Client) {
     let before = broker.collection("before");
     orders.declare(Declaration::new().index(IndexSpec::ascending("n").unique())).await.unwrap();
     before.declare(Declaration::new().schema(&json!({"fields": {"n": {"type": "integer"}}}))).await.unwrap();
-    orders.grant(&guest, Permission::Read, ("", None)).await.unwrap();
+    orders.grant_access(&guest, Permission::Read, "", None).await.unwrap();
     orders.insert_many([json!({"_id": "a", "n": "1"}), json!({"_id": "b", "n": "2"})]).await.unwrap();
     before.insert_many([json!({"_id": "b", "n": 3}), json!({"_id": "c", "n": 4})]).await.unwrap();
     let seen = other.collection(format!("{owner}.orders"));
@@ -73,7 +73,7 @@ pub async fn what_cannot_change_places_is_said_and_stays(client: &Client) {
     client.broker(&guest).collection("own").declare(Declaration::new()).await.unwrap();
     assert_eq!(invalid_field(spare.swap(&format!("{guest}.own")).await), "other");
     assert!(matches!(spare.swap("nothing").await, Err(Error::NotFound { .. })));
-    people.grant(&guest, Permission::Admin, ("", None)).await.unwrap();
+    people.grant_access(&guest, Permission::Admin, "", None).await.unwrap();
     let half = client.broker(&guest).collection(format!("{owner}.people")).swap(&format!("{owner}.spare")).await;
     assert!(matches!(half, Err(Error::PermissionDenied(_))), "{half:?}");
     // A collection with references to others can be swapped. The references then belong to its new name.

@@ -26,7 +26,7 @@ fn node(name: &str) -> NodeChange {
 }
 
 async fn seeded(topology: &Topology) -> (String, String) {
-    topology.seed_mesh(&unique("mesh"), open(), node(&unique("node"))).await.unwrap()
+    topology.create_mesh(&unique("mesh"), open(), node(&unique("node"))).await.unwrap()
 }
 
 async fn history(topology: &Topology, since: u64) -> Vec<HistoryEntry> {
@@ -34,7 +34,7 @@ async fn history(topology: &Topology, since: u64) -> Vec<HistoryEntry> {
 }
 
 async fn begin(client: &Client, isolation: Isolation) -> HeldTransaction {
-    client.begin_held(isolation).await.unwrap()
+    client.begin_interactive(isolation).await.unwrap()
 }
 
 fn refusal<T: std::fmt::Debug>(answer: Result<T>) -> String {
@@ -49,7 +49,7 @@ pub async fn changes_of_the_topology_go_with_other_records(client: &Client) {
         let transaction = begin(client, isolation).await;
         let topology = transaction.topology().by("ops", "together");
         let name = unique("together");
-        let (mesh_id, first) = topology.seed_mesh(&name, open(), node(&unique("node"))).await.unwrap();
+        let (mesh_id, first) = topology.create_mesh(&name, open(), node(&unique("node"))).await.unwrap();
         let second = topology.join_mesh(&mesh_id, None, node(&unique("node"))).await.unwrap();
         let route = topology.add_route(&mesh_id, &first, &second, RouteChange::default()).await.unwrap();
         transaction.state().put(&name, "wired").await.unwrap();

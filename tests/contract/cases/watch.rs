@@ -492,7 +492,7 @@ pub async fn attributes_that_go_with_a_deletion_are_told(client: &Client) {
     kv.set(Set::new("a", Value::Json("1".into())).attributes("{\"of\":\"old\"}")).await.unwrap();
     let target = Target::Values { namespace: name.clone(), keys: Keys::All, attributes: true };
     let mut watch = client.watch(target).start().await.unwrap();
-    let open = client.begin_held(Isolation::Serializable).await.unwrap();
+    let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
     open.kv(&name).delete("a").await.unwrap();
     open.kv(&name).set(Set::new("a", Value::Json("2".into()))).await.unwrap();
     let revision = open.commit().await.unwrap().revision;

@@ -7,7 +7,7 @@ use meshstore::{
     backends::Memory,
     contract::{
         SetEntry, SetManyOptions, SetMetadataOptions, Value,
-        transfer::{Exported, Failure, IfExists, Imported, copy, export, import},
+        transfer::{Exported, Failure, IfExists, Imported, copy_namespace, export, import},
     },
     limits,
 };
@@ -234,16 +234,16 @@ pub async fn a_namespace_moves_from_one_backend_to_another(Through(storage): &Th
     }
     let memory = Memory::new().unwrap();
     let mut seen = Vec::new();
-    let done = copy((storage, &from), (&memory, "elsewhere"), IfExists::Fail, &mut |told| seen.push(told)).await;
+    let done = copy_namespace(storage, &from, &memory, "elsewhere", IfExists::Fail, &mut |told| seen.push(told)).await;
     assert_eq!(done.unwrap(), Imported { written: 9, skipped: 0 });
     let last = seen.last().unwrap();
     assert_eq!((last.done, last.of, seen.is_sorted_by_key(|told| told.done)), (9, 9, true));
-    copy((&memory, "elsewhere"), (storage, &to), IfExists::Fail, &mut |_| ()).await.unwrap();
+    copy_namespace(&memory, "elsewhere", storage, &to, IfExists::Fail, &mut |_| ()).await.unwrap();
     assert_eq!(held(storage, &to).await, held(storage, &from).await);
-    let again = copy((&memory, "elsewhere"), (storage, &to), IfExists::Skip, &mut |_| ()).await;
+    let again = copy_namespace(&memory, "elsewhere", storage, &to, IfExists::Skip, &mut |_| ()).await;
     assert_eq!(again.unwrap(), Imported { written: 0, skipped: 9 });
     let one = SetManyOptions { overwrite: true, ..SetManyOptions::from("elsewhere") };
     memory.set_many(vec![SetEntry::new("null", json("1"))], one).await.unwrap();
-    let stops = copy((&memory, "elsewhere"), (storage, &to), IfExists::Fail, &mut |_| ()).await;
+    let stops = copy_namespace(&memory, "elsewhere", storage, &to, IfExists::Fail, &mut |_| ()).await;
     assert!(matches!(stops, Err(Failure::Value { .. })), "{stops:?}");
 }

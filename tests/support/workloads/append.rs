@@ -130,7 +130,7 @@ fn put(open: &OpenTransaction, key: u64, list: &[u64]) -> Result<()> {
 async fn perform(client: &Client, held: bool, actions: &[Action]) -> Result<Option<Reply>> {
     let run = async {
         let open = match held {
-            true => Open::Held(client.begin_held(Isolation::Serializable).await?),
+            true => Open::Held(client.begin_interactive(Isolation::Serializable).await?),
             false => Open::Here(client.begin()),
         };
         let mut reply = Vec::new();

@@ -237,7 +237,7 @@ async fn write_state(client: &client::Client, write: &Write) -> Result<u64> {
 }
 
 async fn write_values(client: &client::Client, write: &Write) -> Result<u64> {
-    let open = client.begin_held(Isolation::Serializable).await?;
+    let open = client.begin_interactive(Isolation::Serializable).await?;
     let values = open.kv(NAME);
     for (key, value) in write {
         match value {

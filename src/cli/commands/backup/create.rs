@@ -108,7 +108,7 @@ async fn into_place(
     });
     let chunks = chunks.inspect(|chunk| bar.inc(chunk.as_ref().map_or(0, |chunk| chunk.len() as u64)));
     let now_ms = environment.clock.wall_ms();
-    let (name, description) = backup::make(&place, recipients, (now_ms, estimated_bytes), chunks.boxed()).await?;
+    let (name, description) = backup::upload(&place, recipients, now_ms, estimated_bytes, chunks.boxed()).await?;
     bar.finish_and_clear();
     let json = list::description_json(&name, &description);
     session.out.answer(&json, || {

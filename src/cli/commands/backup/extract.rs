@@ -66,7 +66,7 @@ impl Extract {
             (Some(name), _, None) => {
                 let from = Remote::new(from);
                 let live = Remote::new(session.reader()?);
-                print_difference(session, name, &transfer::compare((&live, name), (&from, name)).await?)
+                print_difference(session, name, &transfer::compare_namespaces(&live, name, &from, name).await?)
             }
             (Some(name), _, Some(to)) => {
                 let from = Remote::new(from);
@@ -84,7 +84,7 @@ impl Extract {
                 };
                 let source = (&from as _, name.as_str());
                 let target = Remote::new(live);
-                let copied = transfer::copy(source, (&target, to), transfer::IfExists::Fail, &mut progress).await;
+                let copied = transfer::copy_namespace(source, &target, to, transfer::IfExists::Fail, &mut progress).await;
                 let copied = copied.map_err(|error| Failure::Failed(error.to_string()))?;
                 bar.finish_and_clear();
                 print_copied(session, name, to, copied.written)

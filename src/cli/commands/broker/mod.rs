@@ -4,6 +4,7 @@ mod declare;
 mod grants;
 mod validate;
 
+use meshstore_client::ManifestOptions;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -173,13 +174,13 @@ impl Broker {
             Command::Drop { collection } => out.written(write(collection)?.drop().await?),
             Command::Swap { collection, other } => out.written(write(collection)?.swap(&other).await?),
             Command::Grant { collection, target, permission, reason, ttl } => {
-                out.written(write(collection)?.grant(&target, permission, (&reason, ttl)).await?)
+                out.written(write(collection)?.grant_access(&target, permission, &reason, ttl).await?)
             }
             Command::Revoke { collection, target } => out.written(write(collection)?.revoke(&target).await?),
             Command::Grants(command) => command.run(session, &service).await,
             Command::Apply { file, dry_run, strict, no_wait } => {
                 let text = input::file_text(&file, limits::VALUE_BYTES)?;
-                let applied = session.writer()?.broker(&service).apply_manifest(&text, (strict, dry_run)).await;
+                let applied = session.writer()?.broker(&service).apply(&text, ManifestOptions { strict, dry_run }).await;
                 let applied = applied.map_err(|error| Failure::from(error).in_file(&file))?;
                 out.answer(&applied_object(&applied), || applied_lines(&applied, dry_run))?;
                 if !dry_run && !no_wait {

@@ -1,5 +1,6 @@
 //! `meshstore data check` and `validate`.
 
+use meshstore_client::ManifestOptions;
 use std::path::Path;
 
 use indicatif::{ProgressBar, ProgressStyle};
@@ -99,7 +100,7 @@ pub(super) async fn run(
     checks.push(Check { name: "documents fit their schemas", problems: found.into_iter().map(describe).collect() });
     if let Some(manifest) = manifest {
         let text = input::file_text(&manifest.to_string_lossy(), meshstore_api::limits::VALUE_BYTES)?;
-        let applied = broker.apply_manifest(&text, (false, true)).await?;
+        let applied = broker.apply(&text, ManifestOptions { strict: false, dry_run: true }).await?;
         let differing = applied.collections.into_iter().filter(|entry| {
             entry.created
                 || entry.changed

@@ -58,7 +58,7 @@ pub(super) async fn wait_for_completion(migrations: &Migrations, version: u64, b
         bar.set_length(all);
         bar.set_position(done);
     };
-    let migration = migrations.ended(version, show).await;
+    let migration = migrations.wait(version, show).await;
     bar.finish_and_clear();
     let migration = migration?;
     let expected = if back { MigrationState::Withdrawn } else { MigrationState::Applied };

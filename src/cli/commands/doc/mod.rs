@@ -282,7 +282,7 @@ impl Doc {
                 insert::insert(session, &write(target)?, documents, lines, each).await
             }
             Command::Get { target, id, projection, raw } => {
-                let document = read(target)?.get_as(&id, (projection.only, projection.without)).await?;
+                let document = read(target)?.get_fields(&id, projection.only, projection.without).await?;
                 match raw {
                     true => session.out.line(&document.json),
                     false => session.out.answer(&object(&document), || lines_of(&document)),
@@ -334,7 +334,7 @@ impl Doc {
             }
             Command::Replace { target, id, document, upsert, if_revision } => {
                 let document = input::object(&input::or_stdin(document)?)?;
-                session.out.written(write(target)?.replace_text(&id, document, (if_revision, upsert)).await?)
+                session.out.written(write(target)?.replace_json(&id, document, if_revision, upsert).await?)
             }
             Command::Delete { target, filter, limit, if_revision, batches } => {
                 delete(session, &write(target)?, input::object(&filter)?, limit, if_revision, batches).await
@@ -350,7 +350,7 @@ async fn update(
     batches: Batches,
 ) -> Result<(), Failure> {
     if batches.in_batches {
-        let all = documents.in_batches_text(&modification.filter)?.behind(batches.behind);
+        let all = documents.in_batches_text(&modification.filter)?.after(batches.behind);
         let change = |progress| all.update_text(&modification.update, progress);
         return bulk::in_batches(session, "changed", change).await;
     }
@@ -371,10 +371,10 @@ async fn delete(
     batches: Batches,
 ) -> Result<(), Failure> {
     if batches.in_batches {
-        let all = documents.in_batches_text(&filter)?.behind(batches.behind);
+        let all = documents.in_batches_text(&filter)?.after(batches.behind);
         return bulk::in_batches(session, "deleted", |progress| all.delete(progress)).await;
     }
-    let deleted = documents.delete_text(filter, (limit, if_revision)).await?;
+    let deleted = documents.delete_json(filter, limit, if_revision).await?;
     session.out.answer(&json!({ "deleted": deleted }), || format!("{deleted} deleted"))
 }
 

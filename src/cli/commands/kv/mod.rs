@@ -360,7 +360,7 @@ impl Command {
                 render::history(session, &versions)
             }
             Self::Restore { key, as_of, target, precondition } => {
-                print_saved(session, target.write(session)?.restore_as(&key, (as_of, precondition.condition())).await?)
+                print_saved(session, target.write(session)?.restore_version(&key, as_of, precondition.condition()).await?)
             }
             Self::Clear { namespace, .. } => clear(session, namespace).await,
             Self::Export(export) => export.run(session).await,

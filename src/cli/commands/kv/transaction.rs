@@ -53,7 +53,7 @@ impl Begin {
             Level::ReadCommitted => Isolation::ReadCommitted,
             Level::ReadUncommitted => Isolation::ReadUncommitted,
         };
-        let Begun { id, revision, expires_in } = session.plain_client()?.begin_held_id(isolation, self.time).await?;
+        let Begun { id, revision, expires_in } = session.plain_client()?.begin_interactive_id(isolation, self.time).await?;
         let json = json!({ "transaction": id, "revision": revision, "expires_in_ms": expires_in.as_millis() });
         session.out.answer(&json, || id)
     }
@@ -64,8 +64,8 @@ pub(super) async fn commit(session: &Session, id: Option<String>, despite_refusa
     let id = session.transaction(id)?;
     let client = session.plain_client()?;
     let committed = match despite_refusals {
-        true => client.commit_held(&id).await,
-        false => client.commit_held_whole(&id).await,
+        true => client.commit_interactive(&id).await,
+        false => client.commit_interactive_strict(&id).await,
     };
     let revision = committed?.revision;
     session.out.answer(&json!({ "revision": revision }), || format!("committed at revision {revision}"))
@@ -73,6 +73,6 @@ pub(super) async fn commit(session: &Session, id: Option<String>, despite_refusa
 
 /// Rolls the transaction back.
 pub(super) async fn rollback(session: &Session, id: Option<String>) -> Result<(), Failure> {
-    session.plain_client()?.rollback_held(&session.transaction(id)?).await?;
+    session.plain_client()?.rollback_interactive(&session.transaction(id)?).await?;
     session.out.answer(&json!({ "rolled_back": true }), || "rolled back".into())
 }

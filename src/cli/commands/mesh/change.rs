@@ -197,7 +197,7 @@ impl Change {
                 let topology = writer(session, attribution)?;
                 let join_key = key(join_key)?;
                 let fields = new.fields(&topology, &node).await?;
-                let (mesh_id, node_id) = topology.seed_mesh(&mesh, (change, join_key), fields).await?;
+                let (mesh_id, node_id) = topology.create_mesh(&mesh, change, join_key, fields).await?;
                 let json = json!({ "mesh_id": mesh_id, "node_id": node_id });
                 session.out.answer(&json, || {
                     format!("mesh {mesh} has ID {mesh_id}, and its first node {node} has ID {node_id}")

@@ -16,7 +16,7 @@ const MAX_RETRIES: u32 = 16;
 pub(super) async fn run(client: &Client, plan: &Plan) -> Result<Written, Failure> {
     let mut retries = 0;
     loop {
-        let transaction = client.begin_held(Isolation::Serializable).await?;
+        let transaction = client.begin_interactive(Isolation::Serializable).await?;
         match attempt(transaction, plan).await {
             Err(Failure::Api(Error::TransactionAborted(_))) if retries < MAX_RETRIES => retries += 1,
             result => return result,
@@ -97,10 +97,10 @@ async fn execute(transaction: &HeldTransaction, client: &Client, step: &Operatio
             documents(collection).modify(modification.clone()).await.map(drop)
         }
         Operation::Replace { place: DocumentPlace { collection, id }, document } => {
-            documents(collection).replace_text(id, document.clone(), (None, false)).await.map(drop)
+            documents(collection).replace_json(id, document.clone(), None, false).await.map(drop)
         }
         Operation::DeleteDocuments { collection, filter } => {
-            documents(collection).delete_text(filter.clone(), (0, None)).await.map(drop)
+            documents(collection).delete_json(filter.clone(), 0, None).await.map(drop)
         }
     }
 }

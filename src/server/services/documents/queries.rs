@@ -142,7 +142,7 @@ impl<'b> QueryCall<'b> {
         let collection = request.collection.clone();
         let v1::Projection { include, exclude } = request.projection.take().unwrap_or_default();
         let store = self.begin_change().await?;
-        let update = request.wanted(self.broker.new_id());
+        let update = request.into_update(self.broker.new_id());
         let caller = self.call.caller(attempt)?;
         operations::find_and_update(&store, caller, &self.actor, &collection, &update, &include, &exclude).await
     }

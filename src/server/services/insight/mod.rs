@@ -156,7 +156,7 @@ impl handlers::Insight for Insight {
         request: Request<v1::SetDocumentRetentionRequest>,
     ) -> Answer<v1::WriteResponse> {
         let (call, actor, request) = open(request).await?;
-        let settings = request.said()?;
+        let settings = request.required_retention()?;
         if settings.archive {
             self.archives()?;
         }

@@ -69,7 +69,7 @@ impl handlers::Migrations for Migrations {
     ) -> Answer<v1::WriteResponse> {
         let (call, actor, request) = open(request).await?;
         let actor = actor.within(&request.service)?;
-        let steer = request.wanted()?;
+        let steer = request.action()?;
         call.change(&self.0, request.attempt, |view: &View| migration::steer(view, &actor, steer)).await
     }
 

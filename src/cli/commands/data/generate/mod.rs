@@ -5,6 +5,7 @@
 mod diff;
 mod hints;
 
+use meshstore_client::ManifestOptions;
 use std::{io::Write, path::Path};
 
 use meshstore_api::{
@@ -59,7 +60,7 @@ async fn declared_collections(service: &str, manifest: &Path) -> Result<Vec<Coll
         let node = Loopback::open(&directory).await?;
         let read = async {
             let broker = Client::connect([node.endpoint()]).await?.broker(service);
-            let applied = broker.apply_manifest(&text, (false, false)).await?;
+            let applied = broker.apply(&text, ManifestOptions { strict: false, dry_run: false }).await?;
             match applied.collections.iter().find(|one| !one.error.is_empty()) {
                 Some(one) => Err(Failure::usage(format!("{}: {}", one.name, one.error))),
                 None => Ok(broker.all_collections(service).await?),
@@ -105,8 +106,8 @@ async fn migration_texts(
     let mut declared = declared_collections(service, manifest).await?;
     let mut hints = Hints::default();
     for one in existing.iter_mut().chain(&mut declared) {
-        one.schema = hints.digits.held(&one.schema);
-        one.indexes.iter_mut().for_each(|index| index.spec.filter = hints.digits.held(&index.spec.filter));
+        one.schema = hints.digits.insert_placeholders(&one.schema);
+        one.indexes.iter_mut().for_each(|index| index.spec.filter = hints.digits.insert_placeholders(&index.spec.filter));
     }
     let open = hints::find_renames(&existing, &declared, request.renames, &mut hints, !session.out.json)?;
     hints::find_populated(&broker, &existing, &declared, &mut hints).await?;

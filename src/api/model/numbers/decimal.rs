@@ -69,7 +69,7 @@ impl Decimal {
         }
         let exponent: i64 = exponent.map_or(Some(0), |exponent| exponent.parse().ok())?;
         let point = i64::try_from(whole.len()).ok()? - i64::try_from(zeros).ok()?;
-        let exponent = exponent.checked_add(point).filter(|exponent| exponent.abs() < MAX_EXPONENT)?;
+        let exponent = exponent.checked_add(point).filter(|exponent| exponent.saturating_abs() < MAX_EXPONENT)?;
         Some(Self { negative, exponent, digits })
     }
 
@@ -392,6 +392,11 @@ mod tests {
         ] {
             assert_eq!(decimal(number).is_multiple_of(&decimal(of)), is_multiple, "{number} of {of}");
         }
+    }
+
+    #[test]
+    fn the_lowest_exponent_is_refused() {
+        assert!(Decimal::parse("0.1e-9223372036854775808").is_none());
     }
 
     #[test]

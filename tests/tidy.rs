@@ -1,5 +1,5 @@
-//! Checks the house rules that the compiler does not: which module may import which, where each crate may be used, how long a
-//! file may be, and that no unfinished code is merged. Every message names file, line and rule.
+//! Checks the house rules that the compiler does not: which module may import which, where each crate may be used, how
+//! modules are laid out, and that no unfinished code is merged. Every message names file, line and rule.
 //!
 //! Paths are found in the text: comments and strings are blanked out, and `use` trees are expanded. Everything from the first
 //! unit test of a file on is ignored, since tests may use what they like.
@@ -33,7 +33,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("object_store", &["src/server/backup/bucket.rs", "src/server/backup/location.rs"]),
     ("age", &["src/server/backup/encryption.rs"]),
     ("rcgen", &["src/platform/security/"]),
-    ("serde_saphyr", &["src/domain/yaml.rs", "src/domain/yaml/"]),
+    ("serde_saphyr", &["src/domain/yaml/"]),
     ("jsonschema", &["src/domain/registry/", "src/domain/documents/schema/"]),
     // Seals of the audit trail are SHA-256.
     ("ring", &["src/platform/security/", "src/domain/audit/"]),
@@ -49,8 +49,13 @@ const BANNED: &[(&str, &[&str], &str)] = &[
     ("meshstore_api::limits", &["src/core/"], "a limit may change with a release, what apply does may not"),
     ("tonic", &["src/api/model/"], "the model is plain data"),
     ("tokio", &["src/api/model/"], "the model is plain data"),
-    ("crate::rpc", &["src/server/service/", "src/server/backup/"], "the edge stands on the services, not they on it"),
+    ("tonic", &["src/server/execution/"], "it also serves stores that have no network"),
+    ("crate::rpc", &["src/server/"], "it only keeps released paths"),
+    ("crate::operations", &["src/server/"], "it only keeps released paths"),
 ];
+
+/// The folders of the server. Each may import only those after it.
+const SERVER_FOLDERS: &[&str] = &["supervisor", "edges", "services", "door", "protocol", "backup", "execution"];
 
 /// Words that mark unfinished code. They are forbidden in comments, too.
 const UNFINISHED: &[&str] = &["todo!", "unimplemented!", "simplified", "for now"];
@@ -237,7 +242,7 @@ fn begins(path: &str, with: &str) -> bool {
     path.strip_prefix(with).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
 }
 
-fn tell(broken: &[String]) {
+fn assert_none_broken(broken: &[String]) {
     assert!(broken.is_empty(), "\n{}\n", broken.join("\n"));
 }
 
@@ -262,11 +267,11 @@ fn crates_stay_at_home() {
             }
         }
     }
-    tell(&broken);
+    assert_none_broken(&broken);
 }
 
 #[test]
-fn nothing_unfinished_and_nothing_endless() {
+fn every_file_is_finished_and_says_what_it_is() {
     let mut broken = Vec::new();
     for Source { path, text, .. } in &sources() {
         for (line, content) in (1..).zip(text.lines()) {
@@ -278,7 +283,50 @@ fn nothing_unfinished_and_nothing_endless() {
             broken.push(format!("{path}:1: begins without its story (`//! ...`: what, why so, its invariants)"));
         }
     }
-    tell(&broken);
+    assert_none_broken(&broken);
+}
+
+/// A rule about a folder that was renamed would hold for ever.
+#[test]
+fn every_place_of_a_rule_exists() {
+    let sources = sources();
+    let homes = HOMES.iter().flat_map(|(_, places)| *places);
+    let banned = BANNED.iter().flat_map(|(_, places, _)| *places);
+    let server = SERVER_FOLDERS.iter().map(|folder| format!("src/server/{folder}"));
+    let places = homes.chain(banned).map(ToString::to_string).chain(server);
+    let gone = places.filter(|place| !sources.iter().any(|source| source.path.starts_with(place)));
+    assert_none_broken(
+        &gone.map(|place| format!("tests/tidy.rs names {place}, which does not exist")).collect::<Vec<_>>(),
+    );
+}
+
+#[test]
+fn imports_in_the_server_run_one_way() {
+    let mut broken = Vec::new();
+    for source in sources().iter().filter(|source| !is_test(&source.path)) {
+        let is_home = |folder: &&str| source.path.starts_with(&format!("src/server/{folder}"));
+        let Some(level) = SERVER_FOLDERS.iter().position(is_home) else { continue };
+        for (line, path) in paths(&source.code, "crate") {
+            if SERVER_FOLDERS[..level].iter().any(|above| begins(&path, &format!("crate::{above}"))) {
+                broken.push(format!("{}:{line}: `{path}` is above this folder", source.path));
+            }
+        }
+    }
+    assert_none_broken(&broken);
+}
+
+#[test]
+fn modules_have_one_style() {
+    let mut broken = Vec::new();
+    for Source { path, .. } in &sources() {
+        let file = root().join(path);
+        if file.with_extension("").is_dir() {
+            broken.push(format!("{path}: a module with children is the `mod.rs` of its folder"));
+        } else if file.ends_with("mod.rs") && fs::read_dir(file.parent().unwrap()).unwrap().count() == 1 {
+            broken.push(format!("{path}: a module without children needs no folder"));
+        }
+    }
+    assert_none_broken(&broken);
 }
 
 /// Each dependency must have a comment, on the line before it or at the end of its own line.
@@ -302,7 +350,7 @@ fn every_dependency_is_explained() {
         }
         before = line;
     }
-    tell(&broken);
+    assert_none_broken(&broken);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use meshstore::{
     },
     node::identity::Directory,
     raft::{
-        divergence::Check,
+        monitor::divergence::Check,
         types::{LogEntry, StoredMembers, StoredMembershipAt, StoredVote},
     },
     state::Meta,

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use meshstore::{
     Error, Result,
     layers::{
-        Decided, Write, consensus_log, lease,
+        Write, WriteResult, consensus_log, lease,
         mesh::{config, message, node_state, route, state, transaction},
     },
     limits,
@@ -188,7 +188,7 @@ fn transact(bytes: &[u8]) {
     };
     assert_eq!(Transaction::try_from(v1::TransactRequest::from(transaction.clone())).as_ref(), Ok(&transaction));
     let changes = transaction.changes.clone();
-    let Ok((Decided { succeeded: true, .. }, view)) = decide(transaction::write(transaction)) else { return };
+    let Ok((WriteResult { succeeded: true, .. }, view)) = decide(transaction::write(transaction)) else { return };
     for change in changes {
         use meshstore::model::mesh::Change;
         let found = match change {
@@ -244,9 +244,9 @@ fn written(write: Result<Write>) -> Option<View> {
 }
 
 /// Applies what a layer made to the fixture, audits the store, and asks the layer what it means.
-fn decide(write: Result<Write>) -> Result<(Decided, View)> {
+fn decide(write: Result<Write>) -> Result<(WriteResult, View)> {
     let mut replica = small().clone();
-    let Write { transaction, guards: _, meaning, .. } = lease::noted(&replica.view(), write?)?;
+    let Write { transaction, guards: _, meaning, .. } = lease::update_counters(&replica.view(), write?)?;
     let bytes = codec::encode_payload(&transaction).len();
     assert!(bytes <= limits::CLIENT_DECODE_BYTES * 2, "a transaction of {bytes} bytes");
     let outcome = replica.apply(Action::Transact(transaction));
@@ -424,7 +424,7 @@ fn deadline(value: &[u8]) {
     let mut request = Request::new(());
     let Ok(value) = tonic::metadata::MetadataValue::try_from(value) else { return };
     request.metadata_mut().insert("grpc-timeout", value);
-    if let Ok(deadline) = rpc::deadline(&request) {
+    if let Ok(deadline) = meshstore::server::door::call::deadline(&request) {
         let left = deadline.saturating_duration_since(tokio::time::Instant::now());
         assert!(left <= Duration::from_millis(limits::DEADLINE_MAX_MS), "{left:?}");
     }

@@ -13,7 +13,7 @@ use meshstore::{
     model::{
         ReadStamp,
         consensus_log::StoredEntry,
-        mesh::{Announced, Chunk, Message, Page, Retention, Stored},
+        mesh::{Chunk, Message, Page, Retention, Stored, UploadHeader},
     },
     node,
     proto::{large as frames, v1},
@@ -91,7 +91,7 @@ fn header(bytes: &[u8]) {
 }
 
 fn announced(header: v1::LargeMessageHeader) {
-    match Announced::try_from(header.clone()) {
+    match UploadHeader::try_from(header.clone()) {
         Ok(announced) => {
             assert_eq!(v1::LargeMessageHeader::from(announced), v1::LargeMessageHeader { attempt: None, ..header });
         }
@@ -175,7 +175,13 @@ fn listed(input: &mut Input<'_>) {
     let leader_id = input.number();
     let term = input.number();
     let last_log_index = input.number();
-    let wire = meshstore::rpc::members_message(node::Listed { members, removed, leader_id, term, last_log_index });
+    let wire = meshstore::server::services::cluster::members_message(node::MemberList {
+        members,
+        removed,
+        leader_id,
+        term,
+        last_log_index,
+    });
     assert_eq!(sent(&wire), wire);
     assert_eq!(
         (wire.leader_id, wire.term, wire.last_log_index, wire.removed.len()),
@@ -201,7 +207,7 @@ fn status(input: &mut Input<'_>) {
         feature_level: input.flag().then(|| input.byte().into()),
         ..node::Status::default()
     };
-    let wire = meshstore::rpc::status_message(known);
+    let wire = meshstore::server::services::cluster::status_message(known);
     assert_eq!(sent(&wire), wire);
     let told = u128::from_str_radix(&wire.cluster_id, 16).ok();
     assert_eq!(told, cluster);

@@ -14,16 +14,18 @@ use std::{collections::BTreeMap, rc::Rc};
 use meshstore::{
     Error,
     layers::{
-        Decided, Write,
+        Write, WriteResult,
         topology::{
-            Draft, applied, confirm, history, show, {self as layer},
+            Draft, applied, confirm, history, read, {self as layer},
         },
     },
     model::{
         Outcome,
         mesh::PageRequest,
         proposal::Action,
-        topology::{Applied, Cause, Change, Edit, HistoryEntry, Item, ItemKind, Kept, MeshTopology, Pending, Selector},
+        topology::{
+            Applied, Cause, Change, Edit, HistoryEntry, Item, ItemKind, KeepExisting, MeshTopology, Pending, Selector,
+        },
     },
     proto::{
         v1, {self},
@@ -240,7 +242,8 @@ impl Case {
             );
             return self.unchanged();
         }
-        let Decided { revision, succeeded } = write.meaning.translate(outcome, None).expect("what a layer made is done");
+        let WriteResult { revision, succeeded } =
+            write.meaning.translate(outcome, None).expect("what a layer made is done");
         assert!(succeeded && revision == before.0 + 1 && after.0 == revision && commits.len() == 1);
         let view = self.replica.view();
         let items = self.seen(&view);
@@ -307,7 +310,7 @@ impl Case {
         assert_eq!(whole(pages(100, read)), vec![entry.clone()]);
         assert_eq!(history::diff(view, revision - 1, revision).as_ref(), Ok(&entry.change.edits));
         assert_eq!(history::diff(view, 0, 0), Ok(difference(&Items::default(), &self.items)));
-        assert_eq!(show::changed_revision(view), Ok(revision));
+        assert_eq!(read::changed_revision(view), Ok(revision));
         told_entry(entry);
         let pending = confirm::pending(view).expect("it can be read");
         let waiting = self.waiting.as_ref().map(|waiting| (waiting.revision, waiting.pending.clone()));
@@ -319,8 +322,8 @@ impl Case {
 
     /// That a specification that was applied is what is, and applied again is no change.
     fn is_so(&self, view: &View, spec: &meshstore::model::topology::Spec) {
-        let mesh = show::by_name(view, ItemKind::Mesh, &spec.mesh).expect("it was applied");
-        let MeshTopology { nodes, routes, .. } = show::topology(view, mesh.value.id()).expect("it is there");
+        let mesh = read::by_name(view, ItemKind::Mesh, &spec.mesh).expect("it was applied");
+        let MeshTopology { nodes, routes, .. } = read::topology(view, mesh.value.id()).expect("it is there");
         let mut wanted: Vec<&str> = spec.nodes.iter().map(|node| node.name.as_str()).collect();
         wanted.sort_unstable();
         assert_eq!(nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>(), wanted);
@@ -338,14 +341,14 @@ impl Case {
         }
         assert_eq!((again, key), (expected, None));
         let mut draft = Draft::open_anyway(view).expect("it can be read");
-        layer::apply(&mut draft, &mut Made::default(), spec, Kept::default()).expect("it was so already");
+        layer::apply(&mut draft, &mut Made::default(), spec, KeepExisting::default()).expect("it was so already");
         assert_eq!(draft.edits(), Ok(vec![]), "what is so already is a change");
     }
 
     /// A mesh is applied as it is shown, but for what is left out, and in another order.
     fn vary(&mut self, input: &mut Input<'_>) {
         let mesh_id = self.choice(input).id(ItemKind::Mesh);
-        let Ok(topology) = show::topology(&self.replica.view(), &mesh_id) else { return };
+        let Ok(topology) = read::topology(&self.replica.view(), &mesh_id) else { return };
         let mut spec = export(topology);
         let without = input.byte();
         let confirm = input.byte();
@@ -423,7 +426,7 @@ impl Case {
         }
         let view = self.replica.view();
         assert_eq!(
-            show::local_identity(&view, storage_node).as_ref(),
+            read::local_identity(&view, storage_node).as_ref(),
             Ok(&self.identities.get(&storage_node).cloned())
         );
     }
@@ -510,31 +513,31 @@ impl Case {
         let id = self.choice(input).id(kind);
         let view = self.replica.view();
         let expected = self.items.get(&id).filter(|item| item.kind() == kind);
-        match show::get(&view, "id", kind, &id) {
+        match read::get(&view, "id", kind, &id) {
             Ok(found) => assert_eq!(Some(&found.value), expected),
             Err(error) => {
                 assert_eq!(expected, None);
                 refused(&error);
             }
         }
-        for read in [show::topology(&view, &id).map(drop), show::routes_for_node(&view, &id).map(drop)] {
+        for read in [read::topology(&view, &id).map(drop), read::routes_for_node(&view, &id).map(drop)] {
             if let Err(error) = read {
                 refused(&error);
             }
         }
         let name = String::from_utf8_lossy(input.bytes(4)).into_owned();
         let named = self.items.values().find(|item| item.kind() == kind && item.name() == Some(&name));
-        assert_eq!(show::by_name(&view, kind, &name).ok().map(|found| found.value).as_ref(), named);
+        assert_eq!(read::by_name(&view, kind, &name).ok().map(|found| found.value).as_ref(), named);
     }
 
     /// A cursor of one list is of no use to another, and one that is damaged to none.
     fn cursor(&mut self, input: &mut Input<'_>) {
         let view = self.replica.view();
         let one = PageRequest { limit: 1, cursor: String::new() };
-        let mut given = show::list(ItemKind::Mesh, &one).expect("a list").read(&view).expect("a page").next_cursor;
+        let mut given = read::list(ItemKind::Mesh, &one).expect("a list").read(&view).expect("a page").next_cursor;
         let foreign = PageRequest { limit: 1, cursor: given.clone() };
         if !given.is_empty() {
-            refused(&show::list(ItemKind::Region, &foreign).expect_err("a cursor of another list"));
+            refused(&read::list(ItemKind::Region, &foreign).expect_err("a cursor of another list"));
             refused(&history::list(0, &foreign).expect_err("a cursor of another list"));
         }
         let at = input.below(64);
@@ -545,7 +548,7 @@ impl Case {
             given = String::from_utf8_lossy(input.bytes(40)).into_owned();
         }
         let forged = PageRequest { limit: 1_000, cursor: given };
-        match show::list(ItemKind::Mesh, &forged).and_then(|list| list.read(&view)) {
+        match read::list(ItemKind::Mesh, &forged).and_then(|list| list.read(&view)) {
             Ok(page) => assert!(page.items.iter().all(|stored| self.items.contains_key(stored.value.id()))),
             Err(error) => refused(&error),
         }
@@ -564,7 +567,7 @@ impl Case {
                 let version = (stored.create_revision, stored.mod_revision, stored.version);
                 assert_eq!(self.versions.get(stored.value.id()), Some(&version));
                 if let Some(name) = stored.value.name() {
-                    assert_eq!(show::by_name(&view, kind, name), Ok(stored.clone()));
+                    assert_eq!(read::by_name(&view, kind, name), Ok(stored.clone()));
                 }
             }
         }
@@ -577,7 +580,7 @@ impl Case {
                         matches!(item, Item::Route(route) if route.source_node_id == node.id
                             || route.bidirectional && route.target_node_id == node.id)
                     };
-                    let routes = show::routes_for_node(&view, &node.id).expect("a node");
+                    let routes = read::routes_for_node(&view, &node.id).expect("a node");
                     let routes: Vec<Item> = routes.into_iter().map(|route| route.value).collect();
                     assert_eq!(routes.iter().collect::<Vec<_>>(), self.items.values().filter(from).collect::<Vec<_>>());
                 }
@@ -585,13 +588,13 @@ impl Case {
             }
         }
         for (storage_node, node_id) in &self.identities {
-            assert_eq!(show::local_identity(&view, *storage_node).as_ref(), Ok(&Some(node_id.clone())));
+            assert_eq!(read::local_identity(&view, *storage_node).as_ref(), Ok(&Some(node_id.clone())));
         }
     }
 
     fn mesh(&self, view: &View, mesh_id: &str) {
         let topology = shown(view, &self.items, mesh_id);
-        let read = |page: &PageRequest| show::list_nodes(mesh_id, page).expect("a list").read(view).expect("a page");
+        let read = |page: &PageRequest| read::list_nodes(mesh_id, page).expect("a list").read(view).expect("a page");
         let nodes: Vec<Item> = pages(self.limit, read).into_iter().map(|stored| stored.value).collect();
         assert_eq!(nodes, topology.nodes.iter().cloned().map(Item::Node).collect::<Vec<_>>());
         self.changes_nothing(view, export(items::told(topology)));

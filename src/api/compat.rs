@@ -1,4 +1,4 @@
-//! Released signatures that have a successor. Each forwards to it; nothing in this crate uses them.
+//! Released signatures that have a successor. Each forwards to it.
 #![allow(missing_docs, reason = "each deprecation names the documented successor")]
 
 use crate::{

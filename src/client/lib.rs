@@ -87,7 +87,9 @@ use meshstore_api::{Result, limits, proto::v1};
 pub use meshstore_api::{
     model::{
         ReadMode,
-        audit::{AuditFilter, Audited, Entry as AuditEntry, Flaw as AuditFlaw, Outcome as AuditOutcome, Verified},
+        audit::{
+            AuditFilter, AuditVerification, Audited, Entry as AuditEntry, Flaw as AuditFlaw, Outcome as AuditOutcome,
+        },
         consensus_log::{EntryId, LogEntry},
         document::{
             AccessRequest, AppliedManifest, Collection, CollectionIndex, CollectionSettings, Declaration,
@@ -96,19 +98,20 @@ pub use meshstore_api::{
         },
         filter::{Comparison, Filter, Operator},
         insight::{
-            Archive, CollectionSize, DocumentRetention, IndexUse, PastSize, Queries, Retained, Shape, ShapeUse, Times,
+            Archive, CollectionSize, DocumentRetention, IndexUse, PastSize, Queries, RetentionStatus, Shape, ShapeUse,
+            Times,
         },
-        isolation::{Begun, Isolation},
+        isolation::{Isolation, TransactionStart},
         kv::{
             DeleteResult, Deletion, Entry, KeyFilter, Metadata, Namespace, NamespaceChange, NamespaceSettings, Saved,
             Set, SetResult, StorageStatus, Value, Version,
         },
-        lease::{AttachedKey, Fence, Holder, Kept, Lease},
+        lease::{AttachedKey, Fence, Holder, Lease, Renewals},
         mesh::{
             Change, Condition, Extent, LargeContent, Listed, Message, MessageFilter, Page, PageRequest, RecordId,
             Retention, Stored, Transaction,
         },
-        policy::{Explained, Granted, Held, PolicyGrant, Quota, Resource, Role, Rule, Surface},
+        policy::{EffectiveRule, Granted, PolicyExplanation, PolicyGrant, Quota, Resource, Role, Rule, Surface},
         principal::Principal,
         query::{Access, Explanation, Found, Index, SortField},
         watch::{Change as Watched, Changed, Keys, NamespaceEvent, Target},
@@ -119,6 +122,26 @@ pub use meshstore_api::{
     },
 };
 
+#[doc(hidden)] // Released name.
+pub use self::{
+    AuditVerification as Verified, EffectiveRule as Held, PolicyExplanation as Explained, Renewals as Kept,
+    RetentionStatus as Retained, TransactionStart as Begun,
+};
+
+#[doc(hidden)] // Released name.
+pub use self::ArchiveLocation as KeptArchive;
+#[doc(hidden)] // Released name.
+pub use self::BatchError as Unfinished;
+#[doc(hidden)] // Released name.
+pub use self::BatchProgress as Batched;
+#[doc(hidden)] // Released name.
+pub use self::ClusterWide as OfAll;
+#[doc(hidden)] // Released name.
+pub use self::InteractiveTransaction as HeldTransaction;
+#[doc(hidden)] // Released name.
+pub use self::LeaseHandle as KeptLease;
+#[doc(hidden)] // Released name.
+pub use self::WatchBuilder as Watching;
 pub use self::{
     admin::{
         audit::Audit,
@@ -133,7 +156,9 @@ pub use self::{
     },
     documents::{
         Documents,
-        batches::{self, BatchError, BatchProgress, InBatches},
+        batches::{
+            BatchError, BatchProgress, InBatches, {self},
+        },
         broker::{Broker, ManifestOptions},
         cache::Cached,
         data_client::{DataClient, DataClientError, DataQuery},
@@ -149,14 +174,18 @@ pub use self::{
     },
     mesh::{
         config::Config,
-        consensus_log::{self, GroupLog, RaftLog},
+        consensus_log::{
+            GroupLog, RaftLog, {self},
+        },
         large_messages::{LargeMessage, Progress},
         messages::Messages,
         node_state::NodeStates,
         retention::Retentions,
         routes::Routes,
         state::State,
-        topology::{self, Topology},
+        topology::{
+            Topology, {self},
+        },
     },
     transaction::{InteractiveTransaction, OpenTransaction},
     transport::tls::Tls,
@@ -165,12 +194,6 @@ pub use self::{
 use self::{
     shared::Shared,
     transport::endpoints::{Endpoint, Preference},
-};
-
-#[doc(hidden)] // Released name.
-pub use self::{
-    ArchiveLocation as KeptArchive, BatchError as Unfinished, BatchProgress as Batched, ClusterWide as OfAll,
-    InteractiveTransaction as HeldTransaction, LeaseHandle as KeptLease, WatchBuilder as Watching,
 };
 
 /// A handle on a cluster. Clones share connections and the session. The session is kept alive until the last clone is dropped.

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use meshstore_api::{Error, Result, model::json::told_in};
+use meshstore_api::{Error, Result, model::json::describe_error_in};
 use serde::{
     Deserialize, Deserializer,
     de::{IgnoredAny, MapAccess, SeqAccess, Visitor},
@@ -23,7 +23,9 @@ pub fn check(field: &str, text: &str) -> Result<()> {
     check_depth(field, text)?;
     match serde_json::from_str::<IgnoredAny>(text) {
         Ok(_) => Ok(()),
-        Err(error) => Err(Error::invalid(field, "", format!("must be one JSON value: {}", told_in(text, &error)))),
+        Err(error) => {
+            Err(Error::invalid(field, "", format!("must be one JSON value: {}", describe_error_in(text, &error))))
+        }
     }
 }
 
@@ -111,8 +113,9 @@ pub fn merge(field: &str, old: &str, new: &str) -> Result<String> {
 }
 
 fn members<'a>(field: &str, text: &'a str) -> Result<BTreeMap<String, &'a RawValue>> {
-    serde_json::from_str(text)
-        .map_err(|error| Error::invalid(field, "", format!("must be a JSON object: {}", told_in(text, &error))))
+    serde_json::from_str(text).map_err(|error| {
+        Error::invalid(field, "", format!("must be a JSON object: {}", describe_error_in(text, &error)))
+    })
 }
 
 /// The deepest nesting of brackets outside of strings; exact for valid JSON.

@@ -2,8 +2,6 @@
 //!
 //! Inside a node such an error is an [`Error::Refused`] with its text, which survives forwarding. [`status`] makes the answer.
 
-#[doc(hidden)] // Released name.
-pub use self::EtcdError as Known;
 use meshstore_api::{Error, model::kind};
 use tonic::{Code, Status};
 

@@ -19,8 +19,6 @@ use meshstore_api::{
 use meshstore_core::{View, constants::UNCHANGED_KEYS};
 use meshstore_domain::kv::raw;
 
-#[doc(hidden)] // Released name.
-pub use self::{KeyRef as Found, decode as open};
 use crate::{NAMESPACE, wire::KeyValue};
 
 /// How many records are in memory at once while a range is read.

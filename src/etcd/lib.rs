@@ -10,7 +10,6 @@
 //!
 //! Like the other layers this one is pure. The server's etcd edge serves it.
 
-mod compat;
 pub mod errors;
 pub mod history;
 pub mod keys;
@@ -18,9 +17,6 @@ pub mod range;
 pub mod txn;
 pub mod watch;
 pub mod wire;
-
-#[doc(hidden)] // Released name.
-pub use self::history as past;
 
 /// The namespace that holds etcd's keys.
 pub const NAMESPACE: &str = "etcd";

@@ -6,8 +6,6 @@ use bytes::Bytes;
 use meshstore_api::{Error, Result};
 use prost::Message as _;
 
-#[doc(hidden)] // Released name.
-pub use self::ResponseBudget as Room;
 use crate::{
     errors::{EMPTY_KEY, INVALID_SORT},
     history::{History, keys_at},

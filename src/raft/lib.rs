@@ -7,7 +7,7 @@
 //! * No other module names openraft, and openraft's own types are never serialised: we use an alpha version, whose types may
 //!   change between releases. (0.9, the stable line, waits for the disk once for each client write, so it cannot group
 //!   commits, and it has neither pre-vote nor leadership transfer.)
-//! * Where openraft has a known defect, our guard stands beside the call. `docs/testing.md` lists them, with their tests.
+//! * Where openraft has a known defect, our guard stands beside the call. `docs/internals/testing.md` lists them, with their tests.
 //! * Votes and entries go through one writer, in order. Nothing is reported as durable before it is synced, and the first
 //!   write or sync that fails ends the log.
 

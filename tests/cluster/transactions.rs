@@ -4,13 +4,13 @@ use std::{fmt::Debug, time::Duration};
 
 use meshstore::{
     Client, Error, Result,
-    client::{HeldTransaction, Isolation, Set, Value},
+    client::{InteractiveTransaction, Isolation, Set, Value},
 };
 use meshstore_test_support::processes::{Cluster, Settings};
 
 const OPEN: Duration = Duration::from_secs(120);
 
-async fn begin(client: &Client) -> HeldTransaction {
+async fn begin(client: &Client) -> InteractiveTransaction {
     let open = client.begin_interactive_for(Isolation::Serializable, OPEN).await.unwrap();
     open.kv("held").set(Set::new("key", Value::Json("1".into()))).await.unwrap();
     open.state().put("key", "1").await.unwrap();
@@ -23,7 +23,7 @@ fn is_lost<T: Debug>(answer: Result<T>) {
 }
 
 /// Checks that a transaction is lost: all its calls say so, and it has written nothing.
-async fn lost(client: &Client, open: HeldTransaction) {
+async fn lost(client: &Client, open: InteractiveTransaction) {
     is_lost(open.state().get("key").await);
     is_lost(open.kv("held").set(Set::new("other", Value::Json("2".into()))).await);
     is_lost(client.rollback_interactive(open.id()).await);

@@ -12,10 +12,8 @@ use meshstore::{
         lock_client::LockClient,
         {self},
     },
-    rpc::methods::{
-        Method, {self},
-    },
     security::Access,
+    server::protocol::{methods, methods::Method},
 };
 use meshstore_test_support::nodes::Nodes;
 use serde_json::json;

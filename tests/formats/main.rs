@@ -18,12 +18,12 @@ use meshstore::{
         Entry, Key, OperationResult, Outcome, Record, Reference, ReferenceMode, Refusal, ScopeId, keyspace,
         proposal::{Action, Batch, Call, Guards, Proposal},
         topology::{
-            Cause, ItemKind, JoinPolicy, Kept, MeshChange, NodeChange, NodeSpec, Note, RegionChange, RouteChange,
-            RouteSpec, Spec, Status,
+            Cause, ItemKind, JoinPolicy, KeepExisting, MeshChange, NodeChange, NodeSpec, Note, RegionChange,
+            RouteChange, RouteSpec, Spec, Status,
         },
         transaction::{Compare, NumberField, Operation, Put, Relation, ScopeField, ScopeSettings, Transaction},
     },
-    raft::divergence::{Check, Checks},
+    raft::monitor::divergence::{Check, Checks},
     state::{Meta, View, scope, session, stored, view},
     storage::codec::{
         Kind, {self},
@@ -389,10 +389,10 @@ fn outcomes() {
     pin("session_expired", Outcome::SessionExpired);
     // If the hash of the request is known, it is stored with the outcome; otherwise the outcome is stored as it is.
     for (name, request) in [("kept", Some(0x0123_4567_89ab_cdef)), ("raced", None)] {
-        let kept = session::Kept { request, outcome: Outcome::Raced };
+        let kept = session::RememberedCall { request, outcome: Outcome::Raced };
         let bytes = codec::encode_payload(&kept);
         golden.pin(name, &bytes);
-        assert_eq!(codec::decode_payload::<session::Kept>(&bytes).unwrap(), kept);
+        assert_eq!(codec::decode_payload::<session::RememberedCall>(&bytes).unwrap(), kept);
     }
 }
 
@@ -483,7 +483,7 @@ fn the_topology() {
         }],
     };
     let mut draft = Draft::open(&view).unwrap();
-    topology::apply(&mut draft, &mut FixedIds(9), spec, Kept::default()).unwrap();
+    topology::apply(&mut draft, &mut FixedIds(9), spec, KeepExisting::default()).unwrap();
     let note = Note { author: "ops".into(), reason: "why not".into() };
     let write = draft.finish(note, Cause::ApplyUnconfirmed(60_000)).unwrap().unwrap();
     golden.pin("transaction", &codec::encode_payload(&(write.transaction, write.guards)));

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use meshstore::{
     layers::mesh::large::{Assembled, Assembly},
     limits,
-    model::mesh::{Announced, Chunk, LargeContent, Message},
+    model::mesh::{Chunk, LargeContent, Message, UploadHeader},
     proto::v1,
 };
 
@@ -26,7 +26,7 @@ fn data() -> &'static Bytes {
 
 pub(super) fn run(input: &mut Input<'_>) {
     let announced = announced(input);
-    assert_eq!(Announced::try_from(sent(&v1::LargeMessageHeader::from(announced.clone()))), Ok(announced.clone()));
+    assert_eq!(UploadHeader::try_from(sent(&v1::LargeMessageHeader::from(announced.clone()))), Ok(announced.clone()));
     let begun = Assembly::begin(announced.clone());
     assert_eq!(begun.is_ok(), is_sound(&announced), "{announced:?}: {begun:?}");
     let mut assembly = match begun {
@@ -57,8 +57,8 @@ pub(super) fn run(input: &mut Input<'_>) {
     end(assembly, announced, &arrived);
 }
 
-fn end(assembly: Assembly, announced: Announced, arrived: &BTreeMap<u32, Bytes>) {
-    let Announced { message, size, chunks, crc32c: expected } = announced;
+fn end(assembly: Assembly, announced: UploadHeader, arrived: &BTreeMap<u32, Bytes>) {
+    let UploadHeader { message, size, chunks, crc32c: expected } = announced;
     let bytes: usize = arrived.values().map(Bytes::len).sum();
     let sum = arrived.values().fold(0, |sum, data| crc32c::crc32c_append(sum, data));
     let whole =
@@ -80,8 +80,8 @@ fn end(assembly: Assembly, announced: Announced, arrived: &BTreeMap<u32, Bytes>)
     }
 }
 
-fn is_sound(announced: &Announced) -> bool {
-    let Announced { message: Message { id, from, to, content, large, .. }, size, chunks, .. } = announced;
+fn is_sound(announced: &UploadHeader) -> bool {
+    let UploadHeader { message: Message { id, from, to, content, large, .. }, size, chunks, .. } = announced;
     let named = [id, from, to].into_iter().all(|name| (1..=limits::ID_BYTES).contains(&name.len()));
     let chunks = u64::from(*chunks);
     let least = size.div_ceil(limits::MESSAGE_CHUNK_BYTES as u64);
@@ -93,11 +93,11 @@ fn is_sound(announced: &Announced) -> bool {
         && (least..=most).contains(&chunks)
 }
 
-fn announced(input: &mut Input<'_>) -> Announced {
+fn announced(input: &mut Input<'_>) -> UploadHeader {
     let shape = input.byte();
     if shape == 255 {
         let header: Option<v1::LargeMessageHeader> = decode(input.bytes(80));
-        if let Some(Ok(announced)) = header.map(Announced::try_from) {
+        if let Some(Ok(announced)) = header.map(UploadHeader::try_from) {
             return announced;
         }
     }
@@ -113,11 +113,11 @@ fn announced(input: &mut Input<'_>) -> Announced {
     };
     let crc32c = (shape & 128 == 128).then(|| u32::from_le_bytes(std::array::from_fn(|_| input.byte())));
     let message = Message { id: "i".into(), from: "f".into(), to: "t".into(), ..Message::default() };
-    Announced { message, size, chunks, crc32c }
+    UploadHeader { message, size, chunks, crc32c }
 }
 
 /// A chunk: mostly the one that is missing first, with about its share.
-fn chunk(input: &mut Input<'_>, announced: &Announced, arrived: &BTreeMap<u32, Bytes>) -> Option<Chunk> {
+fn chunk(input: &mut Input<'_>, announced: &UploadHeader, arrived: &BTreeMap<u32, Bytes>) -> Option<Chunk> {
     let shape = input.byte();
     if shape >= 240 {
         let frame: v1::MessageChunk = decode(input.bytes(40))?;

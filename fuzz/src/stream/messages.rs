@@ -30,14 +30,14 @@ use meshstore::{
         keyspace::{
             INDEX_MESSAGE_UPLOAD, NO_SCOPE, {self},
         },
-        mesh::{Announced, Chunk, LargeContent, Message, MessageFilter, Page, PageRequest, Retention, Stored},
+        mesh::{Chunk, LargeContent, Message, MessageFilter, Page, PageRequest, Retention, Stored, UploadHeader},
         proposal::Action,
         transaction::{Compare, Operation, Transaction},
     },
     proto::{convert::read_header, large as frames, v1},
     state::{
         Change, View,
-        sweep::{Sight, Step, Sweep},
+        sweep::{Step, Sweep, SweepContext},
     },
 };
 
@@ -127,7 +127,7 @@ impl Case {
             let message = Message { id, from: "f".into(), to, timestamp: TIMES[at & 1], ..Message::default() };
             let size = 2 + at as u64;
             let chunks = 1 + at as u32 % 3;
-            let announced = Announced { message, size, chunks, crc32c: None };
+            let announced = UploadHeader { message, size, chunks, crc32c: None };
             self.open(
                 UploadId(1 << 120 | self.uploads.len() as u128),
                 Assembly::begin(announced).expect("it is valid"),
@@ -225,13 +225,16 @@ impl Case {
         if shape == 255 && self.uploads.len() < limits::OPEN_UPLOADS as usize {
             return self.begin_many();
         }
-        let announced = Announced {
+        let announced = UploadHeader {
             message: self.message(input),
             size: 1 + u64::from(shape & 7),
             chunks: u32::from(shape >> 3 & 3),
             crc32c: None,
         };
-        assert_eq!(Announced::try_from(sent(&v1::LargeMessageHeader::from(announced.clone()))), Ok(announced.clone()));
+        assert_eq!(
+            UploadHeader::try_from(sent(&v1::LargeMessageHeader::from(announced.clone()))),
+            Ok(announced.clone())
+        );
         let assembly = match Assembly::begin(announced) {
             Ok(assembly) => assembly,
             Err(error) => return refused(&error),
@@ -253,7 +256,7 @@ impl Case {
     fn begin_many(&mut self) {
         let message = Message { id: "m".into(), from: "f".into(), to: "t".into(), ..Message::default() };
         for _ in 0..=limits::OPEN_UPLOADS {
-            let announced = Announced { message: message.clone(), size: 2, chunks: 2, crc32c: None };
+            let announced = UploadHeader { message: message.clone(), size: 2, chunks: 2, crc32c: None };
             let id = UploadId(self.uploads.len() as u128);
             self.open(id, Assembly::begin(announced).expect("it is valid"));
         }
@@ -320,7 +323,7 @@ impl Case {
     /// The chunk that is missing first, so that all come to what was announced.
     fn wanted(&self, at: usize) -> Option<(u32, Bytes)> {
         let upload = &self.uploads[at];
-        let Announced { size, chunks, .. } = upload.assembly.as_ref()?.announced();
+        let UploadHeader { size, chunks, .. } = upload.assembly.as_ref()?.announced();
         let number = (0..*chunks).find(|number| !upload.arrived.contains_key(number))?;
         let arrived: usize = upload.arrived.values().map(Bytes::len).sum();
         let last = upload.arrived.len() + 1 == *chunks as usize;

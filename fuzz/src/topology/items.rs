@@ -6,7 +6,7 @@ use std::{
 };
 
 use meshstore::{
-    layers::topology::show,
+    layers::topology::read,
     model::{
         mesh::{Page, PageRequest, Stored},
         topology::{
@@ -40,7 +40,7 @@ pub(super) fn pages<T>(limit: u32, read: impl Fn(&PageRequest) -> Page<T>) -> Ve
 
 /// All items of a kind, as they are listed: in order of their ids.
 pub(super) fn listed(view: &View, kind: ItemKind, limit: u32) -> Vec<Stored<Item>> {
-    let read = |page: &PageRequest| show::list(kind, page).expect("a list").read(view).expect("a page");
+    let read = |page: &PageRequest| read::list(kind, page).expect("a list").read(view).expect("a page");
     let listed = pages(limit, read);
     assert!(listed.is_sorted_by(|a, b| a.value.id() < b.value.id()));
     assert!(listed.iter().all(|stored| stored.value.kind() == kind));
@@ -87,7 +87,7 @@ pub(super) fn sound(items: &Items) {
 
 /// A mesh with all that belongs to it, as the store shows it; it must be just what is there.
 pub(super) fn shown(view: &View, items: &Items, mesh_id: &str) -> MeshTopology {
-    let topology = show::topology(view, mesh_id).expect("a mesh");
+    let topology = read::topology(view, mesh_id).expect("a mesh");
     assert_eq!(items.get(mesh_id), Some(&Item::Mesh(topology.mesh.clone())));
     let of_mesh = |id: &str| matches!(items.get(id), Some(Item::Node(node)) if node.mesh_id == mesh_id);
     let belongs = |item: &&Item| {

@@ -12,7 +12,7 @@ use meshstore::{
             check_note, confirm, {self as layer},
         },
     },
-    model::topology::{Cause, Edit, ItemKind, Kept, MeshChange, NewNode, Note, RegionChange},
+    model::topology::{Cause, Edit, ItemKind, KeepExisting, MeshChange, NewNode, Note, RegionChange},
     proto::{convert::required, topology::spec, v1},
     state::View,
 };
@@ -232,7 +232,7 @@ impl Wish {
             Cause::ApplyUnconfirmed(*confirm_within_ms)
         };
         let mut draft = Draft::open(view)?;
-        layer::apply(&mut draft, made, wanted.clone(), Kept::default())?;
+        layer::apply(&mut draft, made, wanted.clone(), KeepExisting::default())?;
         let edits = Some(draft.edits()?);
         let write = draft.finish(note.clone(), cause.clone())?;
         let revision = view.revision();

@@ -156,7 +156,7 @@ impl Command {
     }
 }
 
-/// An audit entry as JSON. `docs/audit.md` explains the members.
+/// An audit entry as JSON. `docs/guides/audit.md` explains the members.
 fn object(operation: &Audited) -> Json {
     let Audited { recorded, ordinal, part, entry } = operation;
     json!({

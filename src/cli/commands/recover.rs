@@ -5,8 +5,10 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use meshstore_api::model::Position;
 use meshstore_node::{
-    identity::Held,
-    recover::{self, Made, Survey, Survivor},
+    identity::LockedDirectory,
+    recover::{
+        NewCluster, Survey, Survivor, {self},
+    },
 };
 use meshstore_platform::{Environment, config::Config};
 use serde_json::{Value, json};
@@ -14,7 +16,11 @@ use serde_json::{Value, json};
 use super::serve::{NodeArgs, Setup};
 use crate::{
     failure::Failure,
-    output::{self, Output, ownership::Owner, table},
+    output::{
+        Output,
+        ownership::Owner,
+        table, {self},
+    },
 };
 
 #[derive(Debug, Subcommand)]
@@ -202,7 +208,7 @@ fn apply(
     let owner = Owner::of(&data)?;
     // The directory says which node it is.
     let node = {
-        let directory = Held::hold(environment, &data)?;
+        let directory = LockedDirectory::hold(environment, &data)?;
         let Some((node, ..)) = directory.identity() else {
             let why = directory.damage.map_or_else(|| "its file IDENTITY is missing".into(), |fault| fault.to_string());
             return Err(Failure::Failed(format!("{} cannot be recovered: {why}", data.display())));
@@ -232,7 +238,7 @@ fn apply(
 }
 
 /// The next steps for the first node of a new cluster.
-pub(crate) fn next_steps(setup: &Setup, config: &Config, made: &Made) -> Vec<String> {
+pub(crate) fn next_steps(setup: &Setup, config: &Config, made: &NewCluster) -> Vec<String> {
     let node = &config.node;
     let before = made
         .before
@@ -251,7 +257,7 @@ pub(crate) fn next_steps(setup: &Setup, config: &Config, made: &Made) -> Vec<Str
 }
 
 fn node(environment: &Environment, out: &Output, data: &std::path::Path, confirm: bool) -> Result<(), Failure> {
-    let directory = Held::hold(environment, data)?;
+    let directory = LockedDirectory::hold(environment, data)?;
     let damage = directory.damage.as_ref().map(ToString::to_string);
     let (node, cluster) = directory.identity().map_or((None, None), |(node, _, cluster)| (Some(node), cluster));
     let aside = confirm.then(|| directory.set_aside(environment.disk.as_ref())).transpose()?;

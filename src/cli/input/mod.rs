@@ -23,8 +23,10 @@ use meshstore_api::{
     limits,
     model::{
         file_kind::FileKind,
-        json::told_in,
-        text_file::{self, Utf8, Values},
+        json::describe_error_in,
+        text_file::{
+            Utf8, Values, {self},
+        },
     },
 };
 use meshstore_domain::yaml;
@@ -132,7 +134,7 @@ pub(crate) fn json(argument: &str) -> Result<String, Failure> {
     let text = text(argument)?;
     let Err(error) = serde_json::from_str::<IgnoredAny>(&text) else { return Ok(text) };
     if let Some(path) = file_argument(argument)? {
-        let why = if text.trim().is_empty() { "it is empty".into() } else { told_in(&text, &error) };
+        let why = if text.trim().is_empty() { "it is empty".into() } else { describe_error_in(&text, &error) };
         return Err(Failure::usage(format!("is not JSON: {why}")).in_file(path));
     }
     if Path::new(&text).is_file() {
@@ -140,7 +142,7 @@ pub(crate) fn json(argument: &str) -> Result<String, Failure> {
     }
     let escaped = output::cell(&output::visible(&text));
     let why = match text.trim_start().starts_with(['{', '[', '"']) {
-        true => told_in(&text, &error),
+        true => describe_error_in(&text, &error),
         false => format!("write text as '\"{escaped}\"'"),
     };
     Err(Failure::usage(format!("{escaped} is not JSON: {why}")))
@@ -234,7 +236,7 @@ fn deserialize_with_location<T: DeserializeOwned>(original: &str, json: &str) ->
         };
         let line = yaml::document(original).ok().map(|document| document.place(path));
         let line = line.map(|(line, column)| format!("line {line}, column {column}: ")).unwrap_or_default();
-        Failure::usage(format!("{line}{place}{}", told_in(json, error.inner())))
+        Failure::usage(format!("{line}{place}{}", describe_error_in(json, error.inner())))
     })
 }
 

@@ -9,7 +9,9 @@ use clap::{Args, Subcommand};
 use meshstore_api::model::text_file;
 use meshstore_client::{
     Builder, Client, Fence, ReadMode, Tls,
-    connection_string::{self, SCHEME},
+    connection_string::{
+        SCHEME, {self},
+    },
 };
 use meshstore_platform::{Clock, clock::RealClock};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
@@ -144,7 +146,7 @@ pub(crate) fn file(flag: &str, path: &Path) -> Result<Vec<u8>, Failure> {
 /// Parses a duration: `10s`, `500ms`, `2m`, `1h`, `30d`, `2w`, or `0` without a unit.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let none = (text == "0").then_some(Duration::ZERO);
-    none.or_else(|| connection_string::time(text))
+    none.or_else(|| connection_string::parse_duration(text))
         .ok_or_else(|| "write a time like 500ms, 10s, 2m, 1h or 30d".to_owned())
 }
 

@@ -2,7 +2,7 @@
 
 use meshstore_api::{
     Result,
-    model::audit::{AuditFilter, Audited, Verified},
+    model::audit::{AuditFilter, AuditVerification, Audited},
     proto::v1,
 };
 
@@ -61,8 +61,12 @@ impl Audit {
     /// outside the cluster and must occur in the trail. `progress` is called after each part with the result so far.
     ///
     /// Errors: `InvalidArgument`; `PermissionDenied`; `ViewTooOld` if a part took too long.
-    pub async fn verify(&self, known_seal: &str, mut progress: impl FnMut(&Verified)) -> Result<Verified> {
-        let mut all = Verified::default();
+    pub async fn verify(
+        &self,
+        known_seal: &str,
+        mut progress: impl FnMut(&AuditVerification),
+    ) -> Result<AuditVerification> {
+        let mut all = AuditVerification::default();
         loop {
             let cursor = std::mem::take(&mut all.next_cursor);
             let known_seal = known_seal.to_owned();

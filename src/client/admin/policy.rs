@@ -6,7 +6,7 @@ use meshstore_api::{
     Result,
     model::{
         Principal,
-        policy::{Explained, Granted, PolicyGrant, Quota, Role, Rule},
+        policy::{Granted, PolicyExplanation, PolicyGrant, Quota, Role, Rule},
     },
     proto::v1,
 };
@@ -115,7 +115,7 @@ impl Policy {
     /// Explains whether a principal may do something, and lists its rules.
     ///
     /// Errors: `PermissionDenied`.
-    pub async fn explain(&self, principal: &Principal, needed: &Rule) -> Result<Explained> {
+    pub async fn explain(&self, principal: &Principal, needed: &Rule) -> Result<PolicyExplanation> {
         let principal = principal.to_string();
         let needed = needed.to_string();
         self.0.read(v1::ExplainPolicyRequest { read: None, principal, needed }).await?.try_into()

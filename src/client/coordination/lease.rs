@@ -11,7 +11,7 @@ use meshstore_api::{
     Error, Result,
     model::{
         kind,
-        lease::{AttachedKey, Kept, Lease},
+        lease::{AttachedKey, Lease, Renewals},
     },
     proto::v1,
 };
@@ -94,7 +94,7 @@ impl Leases {
     /// Renews up to 1,000 leases at one revision. Returns which of them were renewed, and which have expired.
     ///
     /// Errors: `NotFound` if all of them have expired.
-    pub async fn keep_all_alive(&self, ids: Vec<u64>) -> Result<Kept> {
+    pub async fn keep_all_alive(&self, ids: Vec<u64>) -> Result<Renewals> {
         Ok(self.client.call(Preference::Leader, v1::KeepAliveRequest { ids }).await?.into())
     }
 

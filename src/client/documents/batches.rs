@@ -10,17 +10,18 @@ use std::{collections::BTreeMap, fmt};
 use meshstore_api::{
     Error, Result, limits,
     model::{
-        document::{Inserted, Modification, Modified, check_said},
+        document::{Inserted, Modification, Modified, check_filter_given},
         isolation::Isolation,
     },
 };
 use serde::Serialize;
 use serde_json::{json, value::RawValue};
 
-use super::{CollectionName, Documents};
-
 #[doc(hidden)] // Released name.
-pub use self::{BatchError as Unfinished, BatchProgress as Batched};
+pub use self::BatchError as Unfinished;
+#[doc(hidden)] // Released name.
+pub use self::BatchProgress as Batched;
+use super::{CollectionName, Documents};
 
 /// How many documents are changed in one transaction, if they are small enough.
 const BATCH_SIZE: u32 = 1_000;
@@ -101,7 +102,7 @@ impl Documents {
 
     /// Like [`in_batches`](Self::in_batches), with the filter as JSON text.
     pub fn in_batches_text(&self, filter: &str) -> Result<InBatches> {
-        check_said(filter)?;
+        check_filter_given(filter)?;
         restrict_to_ids(filter, "", None)?;
         Ok(InBatches { documents: self.linearizable(), filter: filter.to_owned(), after: String::new() })
     }

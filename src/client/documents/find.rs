@@ -127,7 +127,8 @@ impl Find {
     /// Makes one request, whose response may hold fewer documents than the limit.
     async fn fetch(self) -> Result<Page<Document>> {
         let Self { documents, query } = self;
-        documents.client().read(v1::FindRequest::new(documents.names(), query, false)).await?.try_into()
+        let (service, collection) = documents.names();
+        documents.client().read(v1::FindRequest::new(service, collection, query, false)).await?.try_into()
     }
 
     /// Returns all results from the cursor on, at one revision, whatever the page size. They must fit into memory.
@@ -173,6 +174,7 @@ impl Find {
     /// Errors: as for [`page`](Self::page).
     pub async fn explain(self) -> Result<FoundDocuments> {
         let Self { documents, query } = self;
-        documents.client().read(v1::FindRequest::new(documents.names(), query, true)).await?.try_into()
+        let (service, collection) = documents.names();
+        documents.client().read(v1::FindRequest::new(service, collection, query, true)).await?.try_into()
     }
 }

@@ -107,7 +107,10 @@ impl Documents {
         if let Some(settings) = declaration.settings.as_mut().filter(|settings| settings.is_partial()) {
             *settings = settings.or(self.current_settings().await?);
         }
-        self.client().execute(v1::RequestCollectionRequest::new(self.names(), declaration, drop_other_indexes)).await
+        let (service, collection) = self.names();
+        self.client()
+            .execute(v1::RequestCollectionRequest::new(service, collection, declaration, drop_other_indexes))
+            .await
     }
 
     /// Like [`declare`](Self::declare), and waits until the new indexes are built. Only then do queries use them, and only then
@@ -334,7 +337,8 @@ impl Documents {
     /// Errors: as for [`update`](Self::update); `ConditionFailed` if a document does not have the revision that the options
     /// demand.
     pub async fn modify(&self, modification: Modification) -> Result<Modified> {
-        let response = self.client().execute(v1::UpdateRequest::new(self.names(), modification)).await?;
+        let (service, collection) = self.names();
+        let response = self.client().execute(v1::UpdateRequest::new(service, collection, modification)).await?;
         let v1::UpdateResponse { matched, modified, upserted_id, .. } = response;
         Ok(Modified { matched, modified, upserted_id })
     }
@@ -344,7 +348,8 @@ impl Documents {
     ///
     /// Errors: as for [`modify`](Self::modify).
     pub async fn find_and_update(&self, options: FindAndUpdate) -> Result<Option<Document>> {
-        let response = self.client().execute(v1::FindAndUpdateRequest::new(self.names(), options)).await?;
+        let (service, collection) = self.names();
+        let response = self.client().execute(v1::FindAndUpdateRequest::new(service, collection, options)).await?;
         Ok(response.document.map(Into::into))
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use meshstore_api::{
     Result,
-    model::insight::{Archive, DocumentRetention, Retained},
+    model::insight::{Archive, DocumentRetention, RetentionStatus},
     proto::{query::fields, v1},
 };
 
@@ -58,7 +58,7 @@ impl Documents {
     /// How long documents are kept, and how many have been removed or archived.
     ///
     /// Errors: `NotFound` if there is no limit; `PermissionDenied`.
-    pub async fn retention(&self) -> Result<Retained> {
+    pub async fn retention(&self) -> Result<RetentionStatus> {
         let CollectionName { service, collection } = self.name();
         self.client().read(v1::ShowDocumentRetentionRequest { read: None, service, collection }).await?.try_into()
     }

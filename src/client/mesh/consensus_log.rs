@@ -9,11 +9,14 @@ use meshstore_api::{
     proto::v1,
 };
 pub use meshstore_api::{
-    model::consensus_log::{IndexRange, Indexes, Placed},
+    model::consensus_log::{IndexRange, Indexes, ProposalPosition},
     proto::v1::{
         RaftEntry, RaftOperation, RaftProposal, ReadRaftResponse as RaftPart, raft_entry::Payload as RaftPayload,
     },
 };
+
+#[doc(hidden)] // Released name.
+pub use self::ProposalPosition as Placed;
 
 use crate::{
     Client, Json, Page, PageRequest, ReadMode, Stored, Written, json, pages, transport::endpoints::Preference,
@@ -33,9 +36,9 @@ impl RaftLog {
     /// Appends an entry of the application: JSON text, which is stored byte for byte. Returns its position in the log.
     ///
     /// Errors: `InvalidArgument` if it is not JSON, or larger than 1 MiB.
-    pub async fn append(&self, entry_json: &str) -> Result<Placed> {
+    pub async fn append(&self, entry_json: &str) -> Result<ProposalPosition> {
         let request = v1::AppendToRaftRequest { attempt: None, entry_json: entry_json.into() };
-        self.client.execute(request).await.map(|response| Placed::from(&response))
+        self.client.execute(request).await.map(|response| ProposalPosition::from(&response))
     }
 
     /// Reads committed entries: at most `limit` (100 if it is 0), or fewer if they are large. They come from the log of the

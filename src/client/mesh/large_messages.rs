@@ -14,7 +14,7 @@ use bytes::{Bytes, BytesMut};
 use meshstore_api::{
     Error, Result, limits,
     model::{
-        mesh::{Announced, Chunk, LargeContent},
+        mesh::{Chunk, LargeContent, UploadHeader},
         session::Attempt,
     },
     proto::{error_from_status, large, v1},
@@ -71,7 +71,7 @@ impl Messages {
             let rule = format!("must be at most {} bytes long, is {}", limits::LARGE_MESSAGE_BYTES, content.len());
             return Err(Error::invalid("content", "", rule));
         }
-        let announced = Announced {
+        let announced = UploadHeader {
             message,
             size: content.len() as u64,
             chunks: u32::try_from(content.len().div_ceil(CHUNK_BYTES)).unwrap_or(u32::MAX),
@@ -143,7 +143,7 @@ impl Messages {
 
 /// A message that is being sent.
 struct Upload {
-    announced: Announced,
+    announced: UploadHeader,
     content: Bytes,
     progress: Progress,
 }

@@ -3,9 +3,13 @@
 use std::time::Duration;
 
 pub use meshstore_api::model::topology::{
-    Applied, Cause, Change, Edit, HistoryEntry, Item, ItemKind, JoinPolicy, Kept, Mesh, MeshChange, MeshTopology, Node,
-    NodeChange, NodeSpec, Note, Pending, Region, RegionChange, Route, RouteChange, RouteSpec, Selector, Spec, Status,
+    Applied, Cause, Change, Edit, HistoryEntry, Item, ItemKind, JoinPolicy, KeepExisting, Mesh, MeshChange,
+    MeshTopology, Node, NodeChange, NodeSpec, Note, Pending, Region, RegionChange, Route, RouteChange, RouteSpec,
+    Selector, Spec, Status,
 };
+
+#[doc(hidden)] // Released name.
+pub use self::KeepExisting as Kept;
 use meshstore_api::{
     Result,
     proto::{
@@ -28,7 +32,7 @@ const MAX_WAIT: Duration = Duration::from_secs(300);
 pub struct Topology {
     client: Client,
     note: Note,
-    keep: Kept,
+    keep: KeepExisting,
 }
 
 /// The outcome of a change of many items.
@@ -60,7 +64,7 @@ impl From<v1::ShowAppliedResponse> for Convergence {
 
 impl Topology {
     pub(crate) fn new(client: Client) -> Self {
-        Self { client, note: Note::default(), keep: Kept::default() }
+        Self { client, note: Note::default(), keep: KeepExisting::default() }
     }
 
     /// Returns this handle with another read mode.
@@ -78,7 +82,7 @@ impl Topology {
     /// Makes [`apply`](Self::apply) keep existing nodes or routes that a specification does not contain, instead of deleting
     /// them.
     #[must_use]
-    pub fn keeping(self, keep: Kept) -> Self {
+    pub fn keeping(self, keep: KeepExisting) -> Self {
         Self { keep, ..self }
     }
 
@@ -273,11 +277,11 @@ impl Topology {
     ) -> Result<Changed> {
         let spec = Some(spec_message(spec, join_key));
         let confirm_within_ms = u64::try_from(confirm_within.as_millis()).unwrap_or(u64::MAX);
-        let Kept { nodes: keep_nodes, routes: keep_routes } = self.keep;
+        let KeepExisting { nodes: keep_nodes, routes: keep_routes } = self.keep;
         let note = self.note();
         let request =
             v1::ApplyRequest { attempt: None, note, spec, dry_run, confirm_within_ms, keep_nodes, keep_routes };
-        if self.keep != Kept::default() {
+        if self.keep != KeepExisting::default() {
             // An older node ignores the fields `keep_nodes` and `keep_routes`, and would delete those nodes and routes. So the
             // plan is checked first.
             let plan = v1::ApplyRequest { dry_run: true, confirm_within_ms: 0, ..request.clone() };

@@ -11,14 +11,20 @@ use std::{
 use hyper_util::rt::TokioIo;
 use meshstore_api::{
     Error,
-    model::{features, watch::Told},
+    model::{features, watch::WatchMessage},
     proto::v1::{
-        self, broker_server::BrokerServer, calls_server::CallsServer, cluster_server::ClusterServer,
-        lease_server::LeaseServer, lock_server::LockServer, mesh_server::MeshServer, session_server::SessionServer,
+        broker_server::BrokerServer,
+        calls_server::CallsServer,
+        cluster_server::ClusterServer,
+        lease_server::LeaseServer,
+        lock_server::LockServer,
+        mesh_server::MeshServer,
+        session_server::SessionServer,
         watch_server::WatchServer,
+        {self},
     },
 };
-use meshstore_server::rpc::multiplex::Multiplex;
+use meshstore_server::edges::multiplex::Multiplex;
 use tokio::{
     io::DuplexStream,
     sync::{Notify, mpsc, watch},
@@ -365,7 +371,8 @@ impl v1::watch_server::Watch for Node {
     /// Opens a stream without any events.
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let revision = self.act("watch", request.metadata(), None).await?;
-        let started: Result<v1::WatchResponse, Status> = Ok(Told::Started { node_id: self.id, revision }.into());
+        let started: Result<v1::WatchResponse, Status> =
+            Ok(WatchMessage::Started { node_id: self.id, revision }.into());
         Ok(Response::new(Box::pin(tokio_stream::once(started).chain(tokio_stream::pending()))))
     }
 }

@@ -17,7 +17,7 @@ use meshstore_api::{
     Error, Result,
     model::{
         ReadMode,
-        isolation::{Begun, Isolation},
+        isolation::{Isolation, TransactionStart},
     },
     proto::v1,
 };
@@ -44,7 +44,7 @@ pub struct InteractiveTransaction {
 struct Inner {
     /// A client whose calls are part of the transaction.
     client: Client,
-    begun: Begun,
+    begun: TransactionStart,
     /// Whether a commit or rollback was sent, so that dropping the last handle need not roll back.
     ended: AtomicBool,
 }
@@ -88,17 +88,17 @@ impl Client {
     /// the transaction back when it is dropped.
     ///
     /// Errors: as for [`begin_interactive_for`](Self::begin_interactive_for).
-    pub async fn begin_interactive_id(&self, isolation: Isolation, timeout: Duration) -> Result<Begun> {
+    pub async fn begin_interactive_id(&self, isolation: Isolation, timeout: Duration) -> Result<TransactionStart> {
         self.send_begin(isolation, u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX).max(1)).await
     }
 
-    async fn send_begin(&self, isolation: Isolation, timeout_ms: u64) -> Result<Begun> {
+    async fn send_begin(&self, isolation: Isolation, timeout_ms: u64) -> Result<TransactionStart> {
         let isolation = v1::Isolation::from(isolation) as i32;
         let request = v1::BeginTransactionRequest { isolation, timeout_ms };
         Ok(self.outside().call(Preference::Leader, request).await?.into())
     }
 
-    fn transaction_handle(&self, begun: Begun) -> Result<InteractiveTransaction> {
+    fn transaction_handle(&self, begun: TransactionStart) -> Result<InteractiveTransaction> {
         let client = self.inside(&begun.id)?;
         Ok(InteractiveTransaction { inner: Arc::new(Inner { client, begun, ended: AtomicBool::new(false) }) })
     }

@@ -21,13 +21,15 @@ use meshstore_api::{
     proto::{
         error_from_status,
         lease::{FENCE, fence_header},
-        status::{CA, ENDPOINT, is_of_address},
+        status::{CA, ENDPOINT, is_endpoint_error},
     },
     telemetry,
 };
 use opentelemetry::{
     Context, KeyValue,
-    trace::{self, SpanBuilder, SpanKind, TraceContextExt},
+    trace::{
+        SpanBuilder, SpanKind, TraceContextExt, {self},
+    },
 };
 use prost::Message;
 use tokio::time::Instant;
@@ -305,7 +307,7 @@ impl<'a> Call<'a> {
                     || self.stale_responses >= self.client.shared.endpoints.all().len()
             }
             // The error is about the address that was called, so another address may work.
-            error if is_of_address(error) => {
+            error if is_endpoint_error(error) => {
                 matches!(self.preference, Preference::Only(_))
                     || self.failures.all_misconfigured(&self.client.shared.endpoints.all())
             }

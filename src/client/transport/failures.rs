@@ -4,7 +4,7 @@
 
 use std::{fmt, sync::Arc};
 
-use meshstore_api::{Error, proto::status::is_of_address};
+use meshstore_api::{Error, proto::status::is_endpoint_error};
 
 use super::endpoints::Endpoint;
 
@@ -63,7 +63,7 @@ impl FailedAttempts {
 
     /// Whether every one of these endpoints failed because of its address or its TLS settings, so that retrying cannot help.
     pub(crate) fn all_misconfigured(&self, all: &[Arc<Endpoint>]) -> bool {
-        let is_misconfigured = |failures: &AddressFailures| is_of_address(&failures.last);
+        let is_misconfigured = |failures: &AddressFailures| is_endpoint_error(&failures.last);
         all.iter().all(|endpoint| {
             self.addresses.iter().any(|failed| failed.address == endpoint.address && is_misconfigured(failed))
         })

@@ -6,9 +6,9 @@ use meshstore_api::{
     Error, Result,
     model::{
         ReadMode,
-        watch::{Change, Start, Target, Told, WatchRequest},
+        watch::{Change, Start, Target, WatchMessage, WatchRequest},
     },
-    proto::{error_from_status, status::is_of_address},
+    proto::{error_from_status, status::is_endpoint_error},
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -182,7 +182,7 @@ impl Watch {
     async fn step(&mut self) {
         let Some(stream) = &mut self.stream else { return self.connect().await };
         let message = match timeout_at(stream.last_message_at + self.idle_timeout, stream.messages.message()).await {
-            Ok(Ok(Some(message))) => Told::try_from(message),
+            Ok(Ok(Some(message))) => WatchMessage::try_from(message),
             Ok(Ok(None)) => Err(Error::Unknown("the node ended the watch".into())),
             Ok(Err(status)) => Err(error_from_status(&status)),
             Err(_) => Err(Error::Unknown(format!("{} sent nothing for too long", stream.endpoint.address))),
@@ -267,7 +267,7 @@ impl Watch {
                 failover.restarts += 1;
                 failover.failures += 1;
             }
-            error if error.is_retryable() || is_of_address(error) => {
+            error if error.is_retryable() || is_endpoint_error(error) => {
                 failover.failures += 1;
                 // For an interrupted stream it is not known whether it ran out of time; it is counted as if it had.
                 let kind =
@@ -323,22 +323,22 @@ impl Watch {
         self.failover = Failover::default();
     }
 
-    fn on_message(&mut self, message: Told) {
-        if !matches!(message, Told::Started { .. }) {
+    fn on_message(&mut self, message: WatchMessage) {
+        if !matches!(message, WatchMessage::Started { .. }) {
             // A node that sends events works, so the failover is over.
             self.failover = Failover { restarts: self.failover.restarts, ..Failover::default() };
         }
         match message {
-            Told::Started { revision, .. } => {
+            WatchMessage::Started { revision, .. } => {
                 if !self.started && matches!(self.phase, Phase::Changes) {
                     self.revision = revision;
                 }
                 // An open stream does not end the failover yet: the node may still be unable to send anything.
                 self.started = true;
             }
-            Told::Content { revision, records, last } => self.on_content(revision, records, last),
-            Told::Changes { revision, changes, more } => self.on_changes(revision, changes, more),
-            Told::Progress { revision, age_ms } => {
+            WatchMessage::Content { revision, records, last } => self.on_content(revision, records, last),
+            WatchMessage::Changes { revision, changes, more } => self.on_changes(revision, changes, more),
+            WatchMessage::Progress { revision, age_ms } => {
                 self.revision = self.revision.max(revision);
                 self.ready.push_back(Event::Progress { revision: self.revision });
                 self.leave_if_stale(age_ms);
@@ -395,8 +395,8 @@ impl Watch {
 
 /// Passes on a message, unless it says that the node's data is older than the read mode allows. The node does not check that if the
 /// stream was opened with a linearizable read of the content. Errors: `TooStale`.
-fn check_freshness(message: Told, mode: ReadMode) -> Result<Told> {
-    if let Told::Progress { age_ms, .. } = &message
+fn check_freshness(message: WatchMessage, mode: ReadMode) -> Result<WatchMessage> {
+    if let WatchMessage::Progress { age_ms, .. } = &message
         && let ReadMode::Stale(max_age) = mode
     {
         let max_age_ms = u64::try_from(max_age.as_millis()).unwrap_or(u64::MAX);
@@ -424,8 +424,8 @@ mod tests {
         Change::Config(Changed { key: key.into(), now: None, before: None })
     }
 
-    fn changes(revision: u64, keys: &[&str], more: bool) -> Told {
-        Told::Changes { revision, changes: keys.iter().map(|key| record(key, revision)).collect(), more }
+    fn changes(revision: u64, keys: &[&str], more: bool) -> WatchMessage {
+        WatchMessage::Changes { revision, changes: keys.iter().map(|key| record(key, revision)).collect(), more }
     }
 
     fn events(watch: &mut Watch) -> Vec<Event> {
@@ -450,12 +450,12 @@ mod tests {
     #[tokio::test]
     async fn an_interrupted_transaction_is_delivered_exactly_once() {
         let mut watch = watch(Start::Now);
-        watch.on_message(Told::Started { node_id: 1, revision: 4 });
+        watch.on_message(WatchMessage::Started { node_id: 1, revision: 4 });
         watch.on_message(changes(5, &["a"], false));
         watch.on_message(changes(6, &["b"], true));
         fail_next(&mut watch, broken());
         assert_eq!(watch.revision(), 5);
-        watch.on_message(Told::Started { node_id: 2, revision: 5 });
+        watch.on_message(WatchMessage::Started { node_id: 2, revision: 5 });
         watch.on_message(changes(5, &["a"], false));
         watch.on_message(changes(6, &["b"], true));
         watch.on_message(changes(6, &["c"], false));
@@ -465,15 +465,15 @@ mod tests {
             resynced: false,
         };
         assert_eq!(events(&mut watch), [event(5, &["a"]), event(6, &["b", "c"])]);
-        watch.on_message(Told::Progress { revision: 9, age_ms: 0 });
-        watch.on_message(Told::Progress { revision: 7, age_ms: 0 });
+        watch.on_message(WatchMessage::Progress { revision: 9, age_ms: 0 });
+        watch.on_message(WatchMessage::Progress { revision: 7, age_ms: 0 });
         assert_eq!(events(&mut watch), [Event::Progress { revision: 9 }, Event::Progress { revision: 9 }]);
     }
 
     #[tokio::test]
     async fn every_node_is_tried_before_a_resync() {
         let mut watch = watch(Start::Now);
-        watch.on_message(Told::Started { node_id: 1, revision: 4 });
+        watch.on_message(WatchMessage::Started { node_id: 1, revision: 4 });
         watch.on_message(changes(5, &["a", "b"], false));
         events(&mut watch);
         // A node that does not answer is tried again.
@@ -491,8 +491,12 @@ mod tests {
             [Event::Reset { after: 5, complete: false }],
             "its reader may have more from elsewhere"
         );
-        watch.on_message(Told::Started { node_id: 1, revision: 9 });
-        watch.on_message(Told::Content { revision: 9, records: vec![record("b", 5), record("c", 7)], last: true });
+        watch.on_message(WatchMessage::Started { node_id: 1, revision: 9 });
+        watch.on_message(WatchMessage::Content {
+            revision: 9,
+            records: vec![record("b", 5), record("c", 7)],
+            last: true,
+        });
         let difference = vec![deletion("a"), record("c", 7)];
         let expected =
             [Event::Changes { revision: 9, changes: difference, resynced: true }, Event::Current { revision: 9 }];
@@ -503,13 +507,13 @@ mod tests {
     #[tokio::test]
     async fn a_node_without_the_history_is_not_tried_again() {
         let mut watch = watch(Start::Now);
-        watch.on_message(Told::Started { node_id: 1, revision: 4 });
+        watch.on_message(WatchMessage::Started { node_id: 1, revision: 4 });
         watch.on_message(changes(5, &["a"], false));
         let mut addresses = Vec::new();
         while let Some(address) = fail_next(&mut watch, not_covered()) {
             addresses.push(address);
             assert!(addresses.len() <= 3, "{addresses:?}");
-            watch.on_message(Told::Started { node_id: 1, revision: 5 });
+            watch.on_message(WatchMessage::Started { node_id: 1, revision: 5 });
         }
         addresses.sort();
         assert_eq!(addresses, ["a:1", "b:1", "c:1"]);
@@ -540,7 +544,7 @@ mod tests {
     async fn an_unknown_revision_resets_only_a_running_watch() {
         let unknown = || Error::invalid("after_revision", "5", "must be at most 2");
         let mut running = watch(Start::Now);
-        running.on_message(Told::Started { node_id: 1, revision: 5 });
+        running.on_message(WatchMessage::Started { node_id: 1, revision: 5 });
         fail_next(&mut running, unknown());
         assert_eq!(events(&mut running), [Event::Reset { after: 5, complete: false }]);
         let mut unstarted = watch(Start::After(5));
@@ -551,15 +555,19 @@ mod tests {
     #[tokio::test]
     async fn interrupted_content_continues_as_a_resync() {
         let mut watch = watch(Start::Current);
-        watch.on_message(Told::Started { node_id: 1, revision: 4 });
+        watch.on_message(WatchMessage::Started { node_id: 1, revision: 4 });
         // Nothing has been delivered yet, so this is not a reset.
         fail_next(&mut watch, broken());
-        watch.on_message(Told::Started { node_id: 2, revision: 4 });
+        watch.on_message(WatchMessage::Started { node_id: 2, revision: 4 });
         let page = vec![record("a", 1), record("b", 2)];
-        watch.on_message(Told::Content { revision: 4, records: page.clone(), last: false });
+        watch.on_message(WatchMessage::Content { revision: 4, records: page.clone(), last: false });
         fail_next(&mut watch, Error::ViewTooOld { revision: 4, oldest: 5 });
-        watch.on_message(Told::Started { node_id: 2, revision: 6 });
-        watch.on_message(Told::Content { revision: 6, records: vec![record("b", 2), record("c", 6)], last: true });
+        watch.on_message(WatchMessage::Started { node_id: 2, revision: 6 });
+        watch.on_message(WatchMessage::Content {
+            revision: 6,
+            records: vec![record("b", 2), record("c", 6)],
+            last: true,
+        });
         let difference = vec![deletion("a"), record("c", 6)];
         let expected = [
             Event::Content { revision: 4, records: page },
@@ -574,7 +582,7 @@ mod tests {
     #[tokio::test]
     async fn a_permanent_error_ends_the_watch() {
         let mut watch = watch(Start::Now);
-        watch.on_message(Told::Started { node_id: 1, revision: 5 });
+        watch.on_message(WatchMessage::Started { node_id: 1, revision: 5 });
         fail_next(&mut watch, Error::PermissionDenied("no".into()));
         assert_eq!(watch.next().await, Err(Error::PermissionDenied("no".into())));
         assert_eq!(watch.next().await, Err(Error::PermissionDenied("no".into())));
@@ -583,14 +591,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn data_that_is_too_old_is_reported_once_no_node_has_had_fresher_for_a_deadline() {
         let mode = ReadMode::Stale(Duration::from_secs(2));
-        assert!(check_freshness(Told::Progress { revision: 5, age_ms: 2_000 }, mode).is_ok());
-        let too_stale = check_freshness(Told::Progress { revision: 5, age_ms: 2_001 }, mode).unwrap_err();
+        assert!(check_freshness(WatchMessage::Progress { revision: 5, age_ms: 2_000 }, mode).is_ok());
+        let too_stale = check_freshness(WatchMessage::Progress { revision: 5, age_ms: 2_001 }, mode).unwrap_err();
         let mut watch = watch(Start::Now);
-        watch.on_message(Told::Started { node_id: 1, revision: 4 });
+        watch.on_message(WatchMessage::Started { node_id: 1, revision: 4 });
         let stale_node = fail_next(&mut watch, too_stale.clone());
         assert_ne!(watch.next_endpoint().map(|next| next.address.clone()), stale_node);
         // A fresh node ends the search.
-        watch.on_message(Told::Progress { revision: 5, age_ms: 0 });
+        watch.on_message(WatchMessage::Progress { revision: 5, age_ms: 0 });
         tokio::time::advance(watch.client.deadline).await;
         fail_next(&mut watch, too_stale.clone());
         assert_eq!(watch.fatal_error, None);

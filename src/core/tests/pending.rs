@@ -17,9 +17,9 @@ use meshstore_api::{
 };
 use meshstore_core::{
     Pending, View,
-    pending::{Allowed, Ground, Taken},
+    pending::{CommittedState, StageOutcome, WriteLimits},
     stored,
-    transaction_view::{Noted, Reads, Room, Shown},
+    transaction_view::{ReadLimits, Reads, SharedReads, TransactionView},
     view::Source,
 };
 use meshstore_test_support::state_machine::{
@@ -28,24 +28,24 @@ use meshstore_test_support::state_machine::{
 use proptest::prelude::*;
 
 /// Buffers operations on top of the current state of this store.
-fn buffer(store: &Store, pending: &mut Pending, operations: &[Operation]) -> Taken {
+fn buffer(store: &Store, pending: &mut Pending, operations: &[Operation]) -> StageOutcome {
     let readable = store.readable();
     let meta = store.state.meta();
     let scopes =
         |wanted: &[ScopeId]| (meta.last_scope, wanted.iter().map(|scope| meta.scopes.get(scope).copied()).collect());
-    let ground = Ground { source: &readable, scopes: &scopes, wall_ms: store.wall_ms };
-    pending.stage(&ground, &[], &[], operations, Allowed { bytes: usize::MAX, with: &|_| true }).unwrap()
+    let ground = CommittedState { source: &readable, scopes: &scopes, wall_ms: store.wall_ms };
+    pending.stage(&ground, &[], &[], operations, WriteLimits { bytes: usize::MAX, with: &|_| true }).unwrap()
 }
 
-fn view_with(store: &Store, pending: &Pending) -> (View, Noted) {
-    let reads: Noted = Arc::new(Reads::new(Room { compares: 100, bytes: 1 << 20 }).into());
+fn view_with(store: &Store, pending: &Pending) -> (View, SharedReads) {
+    let reads: SharedReads = Arc::new(Reads::new(ReadLimits { compares: 100, bytes: 1 << 20 }).into());
     let pending = Arc::new(pending.clone());
-    let shown = Shown { ground: Arc::new(store.readable()), pending, reads: Some(Arc::clone(&reads)) };
+    let shown = TransactionView { ground: Arc::new(store.readable()), pending, reads: Some(Arc::clone(&reads)) };
     (View::new(store.revision(), Box::new(shown)), reads)
 }
 
 /// Whether a proposal that is guarded by these reads is applied.
-fn reads_hold(store: &mut Store, reads: &Noted, since: u64) -> bool {
+fn reads_hold(store: &mut Store, reads: &SharedReads, since: u64) -> bool {
     let reads = reads.lock().unwrap();
     let compares = reads.records().map(|(key, at)| Compare::written_at(key.clone(), at));
     let compares = compares.chain(reads.others(since)).collect();
@@ -167,8 +167,8 @@ fn left(all: BTreeMap<Bytes, Option<Record>>) -> BTreeMap<Bytes, Option<Record>>
     timeless.collect()
 }
 
-fn unnoted(store: &Store, pending: &Pending) -> Shown {
-    Shown { ground: Arc::new(store.readable()), pending: Arc::new(pending.clone()), reads: None }
+fn unnoted(store: &Store, pending: &Pending) -> TransactionView {
+    TransactionView { ground: Arc::new(store.readable()), pending: Arc::new(pending.clone()), reads: None }
 }
 
 proptest! {
@@ -184,8 +184,8 @@ proptest! {
             let taken = buffer(&committed, &mut pending, &operations);
             let outcome = one_by_one.transact(Transaction::blind(operations));
             match (&taken, &outcome) {
-                (Taken::Taken(..), Outcome::Applied { .. }) => {}
-                (Taken::Refused(why), Outcome::Refused { refusal, .. }) => prop_assert_eq!(why, refusal),
+                (StageOutcome::Taken(..), Outcome::Applied { .. }) => {}
+                (StageOutcome::Refused(why), Outcome::Refused { refusal, .. }) => prop_assert_eq!(why, refusal),
                 _ => prop_assert!(false, "{:?} and {:?}", taken, outcome),
             }
         }
@@ -213,7 +213,7 @@ proptest! {
         let last = store.state.meta().last_scope;
         let known = store.state.meta().scopes.clone();
         let scopes = |wanted: &[ScopeId]| (last, wanted.iter().map(|scope| known.get(scope).copied()).collect());
-        let ground = Ground { source: &readable, scopes: &scopes, wall_ms: store.wall_ms };
+        let ground = CommittedState { source: &readable, scopes: &scopes, wall_ms: store.wall_ms };
         let laid = pending.laid_over(&ground).unwrap();
         let revision = store.revision() + 1;
         let shown = laid.map(|laid| all(&unnoted(&store, &laid), revision));
@@ -269,7 +269,7 @@ fn own_writes_are_looked_at_without_a_look_below() {
     store.done(vec![put(&state("a"), "0"), put(&state("b"), "0")]);
     let mut pending = Pending::default();
     let written = [put(&state("a"), "1"), delete(&state("b")), put(&state("c"), "1")];
-    assert!(matches!(buffer(&store, &mut pending, &written), Taken::Taken(..)));
+    assert!(matches!(buffer(&store, &mut pending, &written), StageOutcome::Taken(..)));
     let since = store.revision();
     let (view, reads) = view_with(&store, &pending);
     assert_eq!(view.record(&state("b")).unwrap(), None);
@@ -304,7 +304,7 @@ fn reads_are_joined_and_bounded() {
     };
     list(&view, Some(b"10"));
     let since = store.revision();
-    let ranges = |reads: &Noted| {
+    let ranges = |reads: &SharedReads| {
         let noted: Vec<Compare> = reads.lock().unwrap().others(since).collect();
         let of = |compare: &Compare| if let Compare::Unchanged { count, .. } = compare { Some(*count) } else { None };
         noted.iter().map(of).collect::<Vec<_>>()

@@ -177,7 +177,8 @@ impl List {
             for (key, record) in seals {
                 // A damaged seal says nothing about times.
                 let Some(seal) = StoredSeal::decode(&record) else { return Ok(start) };
-                if self.filter.overlaps(seal.times()) {
+                let (first_ms, last_ms) = seal.times();
+                if self.filter.overlaps(first_ms, last_ms) {
                     return Ok(start);
                 }
                 start = successor(&key.user_bytes());

@@ -3,7 +3,7 @@
 use meshstore_api::{
     Error,
     model::{
-        audit::{AuditFilter, Audited, Outcome as AuditOutcome, Reads, Rules, Verified},
+        audit::{AuditFilter, AuditVerification, Audited, Outcome as AuditOutcome, Reads, Rules},
         mesh::PageRequest,
     },
 };
@@ -65,7 +65,7 @@ impl Store {
         }
     }
 
-    fn verify(&self) -> Verified {
+    fn verify(&self) -> AuditVerification {
         verify::part("", "").unwrap().verify(&self.view()).unwrap()
     }
 

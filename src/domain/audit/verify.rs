@@ -6,7 +6,7 @@ use meshstore_api::{
     Error, Result,
     model::{
         Key, Record,
-        audit::{Flaw, Verified},
+        audit::{AuditVerification, Flaw},
         keyspace,
     },
 };
@@ -14,7 +14,9 @@ use meshstore_core::View;
 
 use super::{
     RECORDS, SEALS, decode_position, entries,
-    seal::{self, Checksum, ContentHasher, StoredSeal},
+    seal::{
+        Checksum, ContentHasher, StoredSeal, {self},
+    },
 };
 use crate::list::{Cursor, fingerprint, successor};
 
@@ -84,14 +86,14 @@ impl Part {
     }
 
     /// Verifies the part. Errors: `InvalidArgument` for a cursor that this store did not make.
-    pub fn verify(&self, view: &View) -> Result<Verified> {
+    pub fn verify(&self, view: &View) -> Result<AuditVerification> {
         let mut previous = PreviousSeal::default();
         if let Some(cursor) = &self.after {
             cursor.check_revision(view)?;
             previous.position = cursor.position.to_vec();
             previous.seal = view.record(&SEALS.key(&previous.position))?.as_ref().and_then(StoredSeal::decode);
         }
-        let mut report = Report(Verified { revision: view.revision(), ..Verified::default() });
+        let mut report = Report(AuditVerification { revision: view.revision(), ..AuditVerification::default() });
         loop {
             let seals = view.records(SEALS, &successor(&previous.position), None, READ_BATCH)?;
             let ended = seals.len() < READ_BATCH;
@@ -115,7 +117,7 @@ impl Part {
 }
 
 /// What the verification of a part has found so far.
-struct Report(Verified);
+struct Report(AuditVerification);
 
 impl Report {
     fn add_flaw(&mut self, id: RecordId, what: impl Into<String>) {

@@ -5,23 +5,32 @@ use meshstore_api::{
     model::{
         Outcome,
         document::{Declaration, Document, NewDocument, Permission},
-        insight::Retained,
+        insight::RetentionStatus,
     },
 };
 use meshstore_core::View;
 
 use super::{
     access::{
-        self, Actor,
-        requests::{self, Decision},
+        Actor,
+        requests::{
+            Decision, {self},
+        },
+        {self},
     },
-    collection::{self, Declared},
+    collection::{
+        Declared, {self},
+    },
     read,
     retention::{
         Policy,
-        expiry::{self, ScanResult},
+        expiry::{
+            ScanResult, {self},
+        },
     },
-    write::{self, Inserts, Replacement},
+    write::{
+        Inserts, Replacement, {self},
+    },
 };
 use crate::Write;
 
@@ -151,7 +160,7 @@ impl Policy {
 
     /// Forwards to [`Policy::record_findings`].
     #[deprecated(note = "use `record_findings`")]
-    pub fn noted(&self, view: &View, found: Retained) -> Result<Option<Write>> {
+    pub fn noted(&self, view: &View, found: RetentionStatus) -> Result<Option<Write>> {
         self.record_findings(view, found)
     }
 }

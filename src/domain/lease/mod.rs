@@ -24,18 +24,24 @@ use meshstore_api::{
     limits,
     model::{
         Key, Record, Reference, ReferenceMode, ScopeId, keyspace, kind,
-        lease::{AttachedKey, Kept, Lease},
+        lease::{AttachedKey, Lease, Renewals},
         mesh::{Page, PageRequest},
         transaction::{Compare, NumberField, Operation, Put, Relation},
     },
 };
 use meshstore_core::View;
-use meshstore_store::codec::{self, Kind};
+use meshstore_store::codec::{
+    Kind, {self},
+};
 use serde::{Deserialize, Serialize};
 pub(super) use weight::count_by_weight;
 
 #[doc(hidden)] // Released name.
-pub use self::{find_foreign as foreign, generate_id as id_from, update_counters as noted};
+pub use self::find_foreign as foreign;
+#[doc(hidden)] // Released name.
+pub use self::generate_id as id_from;
+#[doc(hidden)] // Released name.
+pub use self::update_counters as noted;
 use super::{
     Write,
     check::check_some,
@@ -121,11 +127,11 @@ fn put(key: Key, stored: &StoredLease) -> Operation {
 }
 
 /// Resets the remaining time of leases to their full time to live. Errors: `InvalidArgument`; `NotFound` if none of them exists.
-pub fn keep_alive(view: &View, ids: &[u64]) -> Result<(Write, Kept)> {
+pub fn keep_alive(view: &View, ids: &[u64]) -> Result<(Write, Renewals)> {
     check_some("ids", ids.len(), limits::LEASES)?;
     let mut guards = vec![];
     let mut operations = vec![];
-    let mut response = Kept::default();
+    let mut response = Renewals::default();
     let mut absent = vec![];
     for id in ids.iter().copied().collect::<BTreeSet<_>>() {
         check_id("ids", id)?;

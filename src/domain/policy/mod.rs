@@ -16,16 +16,22 @@ use meshstore_api::{
     model::{
         Key, Principal, Record, Reference, ReferenceMode, ScopeId,
         document::Permission,
-        key::{self, prefix_end},
-        keyspace::{self, NO_SCOPE},
+        key::{
+            prefix_end, {self},
+        },
+        keyspace::{
+            NO_SCOPE, {self},
+        },
         kind,
         mesh::{Page, PageRequest},
-        policy::{Granted, Held, PolicyGrant, Resource, Role, Rule, check_grantee, grantees},
+        policy::{EffectiveRule, Granted, PolicyGrant, Resource, Role, Rule, check_grantee, grantees},
         transaction::{Compare, Operation, Put},
     },
 };
 use meshstore_core::View;
-use meshstore_store::codec::{self, Kind};
+use meshstore_store::codec::{
+    Kind, {self},
+};
 use serde::{Deserialize, Serialize};
 
 #[doc(hidden)] // Released name.
@@ -278,10 +284,10 @@ pub fn unchanged(view: &View) -> Compare {
 }
 
 /// The rules that apply to a principal, and the role or grant from which each comes.
-pub fn effective_rules(view: &View, principal: &Principal) -> Result<Vec<Held>> {
+pub fn effective_rules(view: &View, principal: &Principal) -> Result<Vec<EffectiveRule>> {
     if is_operator(principal) {
         let rule = Rule { permission: Permission::Admin, resource: Resource::everything() };
-        return Ok(vec![Held { rule, through: "operator".into(), to: principal.to_string() }]);
+        return Ok(vec![EffectiveRule { rule, through: "operator".into(), to: principal.to_string() }]);
     }
     let mut effective = Vec::new();
     for to in grantees(principal) {
@@ -289,11 +295,11 @@ pub fn effective_rules(view: &View, principal: &Principal) -> Result<Vec<Held>> 
         for (key, record) in view.records(SCOPE, &start, prefix_end(&start).as_deref(), MAX_GRANTS)? {
             let grant = decode_grant(view, &key, &record)?;
             match grant.granted {
-                Granted::Rule(rule) => effective.push(Held { rule, through: "grant".into(), to: to.clone() }),
+                Granted::Rule(rule) => effective.push(EffectiveRule { rule, through: "grant".into(), to: to.clone() }),
                 Granted::Role(name) => {
                     let rules = role(view, &name)?.map(|role| role.rules).unwrap_or_default();
                     let through = format!("role {name}");
-                    effective.extend(rules.into_iter().map(|rule| Held {
+                    effective.extend(rules.into_iter().map(|rule| EffectiveRule {
                         rule,
                         through: through.clone(),
                         to: to.clone(),

@@ -13,14 +13,14 @@ use meshstore_api::{
     limits,
     model::{
         Outcome, Refusal, ScopeId, keyspace,
-        mesh::{Announced, Chunk, Message, MessageFilter, PageRequest, Retention},
+        mesh::{Chunk, Message, MessageFilter, PageRequest, Retention, UploadHeader},
         proposal::{Action, Guards, Proposal},
         transaction::Transaction,
     },
 };
 use meshstore_core::{
     View,
-    sweep::{Sight, Step, Sweep},
+    sweep::{Step, Sweep, SweepContext},
     view::Source,
 };
 use meshstore_domain::{
@@ -72,7 +72,8 @@ fn write(store: &mut Store, write: Write) -> Result<bool> {
 fn sweep(store: &mut Store, sweep: &mut impl Sweep) -> usize {
     let mut proposed = 0;
     for _ in 0..100_000 {
-        let sight = Sight { view: &|| Ok(view(store)), wall_ms: store.wall_ms, account: &|scope| store.account(scope) };
+        let sight =
+            SweepContext { view: &|| Ok(view(store)), wall_ms: store.wall_ms, account: &|scope| store.account(scope) };
         match sweep.step(&sight).unwrap() {
             Step::Rest(_) => return proposed,
             Step::Next => {}
@@ -106,7 +107,7 @@ fn chunk(number: u32) -> Chunk {
 
 /// Uploads `arrive` chunks of a message that has `of`.
 fn upload(store: &mut Store, id: u128, message: Message, (arrive, of): (u32, u32)) -> Result<Assembly> {
-    let announced = Announced { message, size: u64::from(of) * CHUNK as u64, chunks: of, crc32c: None };
+    let announced = UploadHeader { message, size: u64::from(of) * CHUNK as u64, chunks: of, crc32c: None };
     let mut assembly = Assembly::begin(announced)?;
     write(store, large::begin(UploadId(id), assembly.announced()))?;
     for number in 0..arrive {
@@ -165,7 +166,7 @@ fn a_message_is_not_finished_before_all_its_bytes_are_there() {
 #[test]
 fn only_so_many_uploads_are_open() {
     let mut store = Store::new();
-    let announced = Announced { message: message("m", "t", 1), size: 2 << 20, chunks: 2, crc32c: None };
+    let announced = UploadHeader { message: message("m", "t", 1), size: 2 << 20, chunks: 2, crc32c: None };
     for id in 0..limits::OPEN_UPLOADS {
         write(&mut store, large::begin(UploadId(id.into()), &announced)).unwrap();
     }
@@ -312,7 +313,7 @@ fn a_full_mailbox_is_not_read_again_for_each_new_message() {
     let reads = Arc::new(AtomicUsize::new(0));
     let counting = || Box::new(Counting(Frozen(store.pairs.clone()), Arc::clone(&reads)));
     let view = || Ok(View::new(store.state.meta().revision, counting()));
-    let sight = Sight { view: &view, wall_ms: 0, account: &|scope| store.account(scope) };
+    let sight = SweepContext { view: &view, wall_ms: 0, account: &|scope| store.account(scope) };
     assert!((0..20).any(|_| matches!(trim.step(&sight).unwrap(), Step::Propose(..))));
     assert_eq!(reads.load(Relaxed), 1);
 }
@@ -326,7 +327,7 @@ fn a_receiver_that_takes_the_oldest_does_not_hold_up_the_trimming() {
     rule(&mut store, "t", None, Some(10));
     // The pass begins, opens the mailbox, and counts its messages.
     for _ in 0..3 {
-        let sight = Sight { view: &|| Ok(view(&store)), wall_ms: 0, account: &|scope| store.account(scope) };
+        let sight = SweepContext { view: &|| Ok(view(&store)), wall_ms: 0, account: &|scope| store.account(scope) };
         assert_eq!(trim.step(&sight).unwrap(), Step::Next);
     }
     write(&mut store, message::delete("t0").unwrap()).unwrap();
@@ -343,7 +344,7 @@ fn no_more_go_than_were_too_many() {
     rule(&mut store, "t", None, Some(10));
     let step = |store: &Store, trim: &mut Trim| {
         let account = |scope| store.account(scope);
-        trim.step(&Sight { view: &|| Ok(view(store)), wall_ms: 0, account: &account }).unwrap()
+        trim.step(&SweepContext { view: &|| Ok(view(store)), wall_ms: 0, account: &account }).unwrap()
     };
     // The pass begins, opens the mailbox, and counts its messages.
     for _ in 0..3 {

@@ -22,7 +22,7 @@ use meshstore_domain::{
         change::{
             Ids, {self},
         },
-        show,
+        read,
     },
 };
 use meshstore_test_support::state_machine::Store;
@@ -155,7 +155,7 @@ impl Mesh {
     /// Checks that everything that is referenced exists, and that names are unique.
     fn check(&self) {
         let view = self.view();
-        let shown = show::topology(&view, &self.mesh).unwrap();
+        let shown = read::topology(&view, &self.mesh).unwrap();
         let members: BTreeSet<&str> = shown.nodes.iter().map(|node| node.id.as_str()).collect();
         let names: BTreeSet<&str> = shown.nodes.iter().map(|node| node.name.as_str()).collect();
         assert_eq!((members.len(), names.len()), (shown.nodes.len(), shown.nodes.len()), "a name is there twice");
@@ -167,7 +167,7 @@ impl Mesh {
             shown.routes.iter().map(|route| (&route.source_node_id, &route.target_node_id)).collect();
         assert_eq!(ends.len(), shown.routes.len(), "a route is there twice");
         for id in shown.nodes.iter().filter_map(|node| node.region_id.as_ref()) {
-            let region = show::get(&view, "region_id", ItemKind::Region, id).unwrap();
+            let region = read::get(&view, "region_id", ItemKind::Region, id).unwrap();
             assert!(matches!(&region.value, Item::Region(region) if region.id == *id));
         }
     }

@@ -4,17 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meshstore_api::{
     Error, Result,
-    model::topology::{Item, ItemKind, Kept, NewNode, Node, NodeChange, NodeSpec, RouteSpec, Spec},
+    model::topology::{Item, ItemKind, KeepExisting, NewNode, Node, NodeChange, NodeSpec, RouteSpec, Spec},
 };
 
 use super::{
-    change::{self, Ids},
+    change::{
+        Ids, {self},
+    },
     draft::Draft,
 };
 
 /// Makes a mesh match its specification. `kept`: whether nodes and routes that it does not mention stay. Errors:
 /// `InvalidArgument` with the place in the specification, like `nodes[3].port`; `Refused` if a name belongs to another mesh.
-pub fn apply(draft: &mut Draft<'_>, ids: &mut dyn Ids, spec: Spec, kept: Kept) -> Result<()> {
+pub fn apply(draft: &mut Draft<'_>, ids: &mut dyn Ids, spec: Spec, kept: KeepExisting) -> Result<()> {
     let Spec { mesh, mesh_change, regions, nodes, routes } = spec;
     let mesh_id = match draft.find_by_name(ItemKind::Mesh, &mesh)? {
         Some(existing) => {

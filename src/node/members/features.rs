@@ -24,7 +24,9 @@ use std::{
 use meshstore_api::{
     error::{Error, Fault, Result},
     model::{
-        features::{self, brought},
+        features::{
+            describe_level, {self},
+        },
         keyspace,
         transaction::{Compare, Relation, ScopeField},
     },
@@ -32,7 +34,9 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 use meshstore_raft::types::{Member, NodeId};
-use meshstore_store::codec::{self, Kind};
+use meshstore_store::codec::{
+    Kind, {self},
+};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -179,10 +183,10 @@ impl Node {
             Ok(None) => self.record_level(level, view.revision()).await,
             Ok(Some(older)) => Err(Error::Refused(format!(
                 "{} cannot be used until every member supports feature level {level}: {older}; upgrade it, or remove it",
-                brought(level)
+                describe_level(level)
             ))),
             Err(silent) => {
-                let brought = brought(level);
+                let brought = describe_level(level);
                 let reason =
                     format!("cannot tell whether every member supports feature level {level} ({brought}): {silent}");
                 Err(Error::Unavailable { reason, leader: None })
@@ -227,7 +231,7 @@ impl Node {
             let reason = "the members of the cluster have just changed".into();
             return Err(Error::Unavailable { reason, leader: None });
         }
-        tracing::info!(level, brought = brought(level), "every member supports a new feature level");
+        tracing::info!(level, brought = describe_level(level), "every member supports a new feature level");
         Ok(())
     }
 

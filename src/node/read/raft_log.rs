@@ -5,7 +5,7 @@ use meshstore_api::{
     limits,
     model::{
         Outcome,
-        consensus_log::{Indexes, Placed, RaftEntry, RaftPart, RaftPayload},
+        consensus_log::{Indexes, ProposalPosition, RaftEntry, RaftPart, RaftPayload},
         kind,
         proposal::{Call, Proposal},
     },
@@ -50,7 +50,7 @@ impl Node {
     /// Proposes as [`Node::propose`] does, and says where in the log it landed.
     ///
     /// Errors: those of [`Node::propose`]; `NotFound` if it was made by an earlier attempt and has been purged since.
-    pub async fn propose_placed(&self, request: Request, deadline: Instant) -> Result<(Outcome, Placed)> {
+    pub async fn propose_placed(&self, request: Request, deadline: Instant) -> Result<(Outcome, ProposalPosition)> {
         let earlier = request.attempt.filter(|attempt| attempt.attempt > 1).map(Call::from);
         let Receipt { outcome, placed } = self.propose_for_receipt(request, None, deadline).await?;
         match earlier {
@@ -61,7 +61,7 @@ impl Node {
     }
 
     /// The first place of a call in the log.
-    async fn find(&self, call: Call, last_index: u64) -> Result<Placed> {
+    async fn find(&self, call: Call, last_index: u64) -> Result<ProposalPosition> {
         let mut first = self.shared.log.first_index();
         while first <= last_index {
             let indexes = Indexes { first, last: (first + SEARCH_BATCH).min(last_index) };
@@ -73,7 +73,7 @@ impl Node {
                 };
                 if let Some(ordinal) = batch.proposals.iter().position(same) {
                     let ordinal = u32::try_from(ordinal).unwrap_or(u32::MAX);
-                    return Ok(Placed { position: entry.position, ordinal });
+                    return Ok(ProposalPosition { position: entry.position, ordinal });
                 }
             }
             match part.entries.last() {

@@ -16,12 +16,16 @@ use futures_util::FutureExt;
 use meshstore_api::{
     error::{Error, Result},
     limits,
-    model::{Outcome, consensus_log::Placed, proposal::Proposal},
+    model::{Outcome, consensus_log::ProposalPosition, proposal::Proposal},
 };
-use meshstore_core::batch::{self, Requests};
+use meshstore_core::batch::{
+    Requests, {self},
+};
 use meshstore_platform::Clock;
 use meshstore_raft::consensus::{Consensus, Leadership, quorum_wait::is_no_quorum};
-use meshstore_store::codec::{self, Kind};
+use meshstore_store::codec::{
+    Kind, {self},
+};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot},
     time::Instant,
@@ -53,7 +57,7 @@ pub(crate) struct Proposer {
 #[derive(Clone, Debug)]
 pub(crate) struct Receipt {
     pub(crate) outcome: Outcome,
-    pub(crate) placed: Placed,
+    pub(crate) placed: ProposalPosition,
 }
 
 /// An encoded proposal.
@@ -146,7 +150,7 @@ impl Proposer {
                 may_have_applied: true,
             })
         });
-        if let Ok(Receipt { placed: Placed { position, ordinal }, .. }) = &answer {
+        if let Ok(Receipt { placed: ProposalPosition { position, ordinal }, .. }) = &answer {
             // Connects a call with what the followers log about its entry.
             tracing::debug!(entry = %position, ordinal, "proposed, and applied here");
         }
@@ -288,7 +292,7 @@ impl Appender {
         self.measures.commit.note(encoded.created_at.elapsed());
         let outcome = outcomes.into_iter().next();
         let outcome = outcome.ok_or_else(|| Error::Unknown("an entry was applied without an outcome".into()))?;
-        Ok(Receipt { outcome, placed: Placed { position, ordinal: 0 } })
+        Ok(Receipt { outcome, placed: ProposalPosition { position, ordinal: 0 } })
     }
 
     /// Appends an entry, waits until it is applied, and hands each caller its outcome.
@@ -303,7 +307,7 @@ impl Appender {
                 for (ordinal, (pending, outcome)) in (0..).zip(batch.into_iter().zip(outcomes)) {
                     self.measures.commit.note(now.saturating_duration_since(pending.encoded.created_at));
                     // Fails if the caller has given up. It was told that its outcome is unknown.
-                    let _ = pending.reply.send(Ok(Receipt { outcome, placed: Placed { position, ordinal } }));
+                    let _ = pending.reply.send(Ok(Receipt { outcome, placed: ProposalPosition { position, ordinal } }));
                 }
             }
             Err(error) => {

@@ -13,7 +13,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use meshstore_api::error::says_full;
+use meshstore_api::error::is_disk_full;
 
 use super::{Disk, File, OpenMode};
 
@@ -52,7 +52,7 @@ impl Reserve {
         while more > 0 && more >= missing.min(MIN_REFILL_BYTES) {
             match disk.allocate(file, reserved + more) {
                 // The file system needs some space for itself, or other programs have taken it.
-                Err(error) if says_full(&error) => more /= 2,
+                Err(error) if is_disk_full(&error) => more /= 2,
                 Err(error) if error.kind() == io::ErrorKind::Unsupported => break,
                 done => return done,
             }
@@ -80,7 +80,7 @@ impl ReserveFile {
     fn retry_on_full<T>(&self, mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         loop {
             match attempt() {
-                Err(error) if says_full(&error) && self.release(0) => {}
+                Err(error) if is_disk_full(&error) && self.release(0) => {}
                 done => return done,
             }
         }
@@ -277,7 +277,7 @@ mod tests {
         // Files that are not written through this disk get at most a quarter.
         assert!(disk.give_way(here) && !disk.give_way(here));
         assert_eq!(small.allocated("reserve".as_ref()).unwrap(), 12 * MIB);
-        assert!(says_full(&file.write_all_at(&vec![0; 17 << 20], 0).unwrap_err()));
+        assert!(is_disk_full(&file.write_all_at(&vec![0; 17 << 20], 0).unwrap_err()));
         assert_eq!(small.allocated("reserve".as_ref()).unwrap(), 0);
         // The reserve takes back what it can.
         small.resize("file".as_ref(), 9 * MIB).unwrap();

@@ -7,13 +7,11 @@ use meshstore_api::model::Position;
 use meshstore_platform::Environment;
 use meshstore_raft::{
     consensus::{Consensus, Leadership, Timing},
-    freshness::Freshness,
-    log_store::LogStore,
+    log::adapter::LogStore,
+    monitor::{freshness::Freshness, space::Space},
     network::{PeerNetwork, Peers, identity::Identity},
     peer::{Consensus as _, Group},
-    snapshot::Receiver,
-    space::Space,
-    state_machine::Machine,
+    state_machine::{Machine, snapshot::Receiver},
     types::{LogEntry, LogId, Member, StoredVote, Vote, log_id_of},
     wire::{Append, Appended, Installed},
 };

@@ -23,15 +23,15 @@ use meshstore_api::{
 use meshstore_core::integrity::Accounts;
 use meshstore_platform::{Clock, Environment, Step, Worker, executor::Tasks};
 use meshstore_raft::{
-    divergence::Checks,
     log::{
-        Log, {self},
+        Log,
+        adapter::LogStore,
+        {self},
     },
-    log_store::LogStore,
+    monitor::divergence::Checks,
     network::snapshot::SnapshotSource,
     peer::{SnapshotReceiver, SnapshotSink},
-    snapshot::Receiver,
-    state_machine::{Machine, Observer, Snapshot, SnapshotData, SnapshotMeta},
+    state_machine::{Machine, Observer, Snapshot, SnapshotData, SnapshotMeta, snapshot::Receiver},
     types::{LogEntry, StoredMembership, StoredVote, log_id_of, position_of},
     wire::SnapshotHead,
 };

@@ -13,11 +13,12 @@ use meshstore_api::model::Position;
 use meshstore_core::integrity::Accounts;
 use meshstore_platform::Environment;
 use meshstore_raft::{
-    divergence::Checks,
     log::{
-        Log, {self},
+        Log,
+        adapter::LogStore,
+        {self},
     },
-    log_store::LogStore,
+    monitor::divergence::Checks,
     state_machine::{Machine, Snapshot, SnapshotData, SnapshotMeta},
     types::{CommittedLeaderId, LogId, Member, NodeId, StoredMembership, TypeConfig},
 };

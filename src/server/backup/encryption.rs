@@ -3,7 +3,9 @@
 //! The node that makes backups needs public keys only, so somebody who breaks into it cannot read old backups.
 
 use std::{
-    io::{self, Read, Seek, SeekFrom, Write},
+    io::{
+        Read, Seek, SeekFrom, Write, {self},
+    },
     mem,
     path::Path,
     sync::{Arc, Mutex, PoisonError},
@@ -11,7 +13,7 @@ use std::{
 
 use age::{DecryptError, Decryptor, Encryptor, IdentityFile, pq, stream, x25519};
 use bytes::Bytes;
-use meshstore_api::error::{Fault, says_damage};
+use meshstore_api::error::{Fault, is_corruption};
 use meshstore_platform::{
     Disk,
     disk::{File, OpenMode},
@@ -175,7 +177,7 @@ pub(super) fn open(file: Box<dyn File>, path: &Path, key: Option<&Key>) -> Resul
         return Err(Fault::new(format!("{path} {what}")));
     };
     let length = file.len().map_err(|error| Fault::new(format!("looking into {path}: {error}")))?;
-    let unreadable = |error: &io::Error| match says_damage(error) {
+    let unreadable = |error: &io::Error| match is_corruption(error) {
         true => Fault::damage(format!("{path} is damaged, or cut short: {error}")),
         false => Fault::new(format!("reading {path}: {error}")),
     };

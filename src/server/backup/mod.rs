@@ -30,7 +30,7 @@ use std::{
 };
 
 use meshstore_api::error::Fault;
-use meshstore_node::backup::Kept;
+use meshstore_node::backup::BackupFile;
 use meshstore_platform::{
     Disk,
     disk::{File, OpenMode},
@@ -139,7 +139,7 @@ impl BackupSource {
     /// the runtime needs another thread than the one that reads.
     ///
     /// Errors: it cannot be read; it is encrypted, and `key` does not open it.
-    pub fn open(&self, disk: &Arc<dyn Disk>, key: Option<&Key>, on_progress: OnProgress) -> Result<Kept, Fault> {
+    pub fn open(&self, disk: &Arc<dyn Disk>, key: Option<&Key>, on_progress: OnProgress) -> Result<BackupFile, Fault> {
         let path = PathBuf::from(self.title());
         let file = match self {
             Self::File(path) => disk.open(path, OpenMode::Read).map_err(|error| Fault::io("opening", path, &error))?,
@@ -159,17 +159,27 @@ impl BackupSource {
 }
 
 /// As [`BackupSource::open`], for a file that is open already. `path` is its name in messages.
-pub fn open(file: Box<dyn File>, path: PathBuf, key: Option<&Key>, on_progress: OnProgress) -> Result<Kept, Fault> {
+pub fn open(
+    file: Box<dyn File>,
+    path: PathBuf,
+    key: Option<&Key>,
+    on_progress: OnProgress,
+) -> Result<BackupFile, Fault> {
     let file =
         encryption::open(Box::new(remote::ReadOnlyFile(remote::ProgressFile { file, on_progress })), &path, key)?;
-    Ok(Kept { file, path })
+    Ok(BackupFile { file, path })
 }
 
 /// A progress callback: gets the bytes read so far, and the total.
 pub type OnProgress = Arc<dyn Fn(u64, u64) + Send + Sync>;
 
 #[doc(hidden)] // Released name.
-pub use crate::compat::backup::*;
-
+pub use self::BackupSource as Named;
 #[doc(hidden)] // Released name.
-pub use self::{BackupSource as Named, DocumentExpiry as Retirement, Location as Place, OnProgress as Told};
+pub use self::DocumentExpiry as Retirement;
+#[doc(hidden)] // Released name.
+pub use self::Location as Place;
+#[doc(hidden)] // Released name.
+pub use self::OnProgress as Told;
+#[doc(hidden)] // Released name.
+pub use crate::compat::backup::*;

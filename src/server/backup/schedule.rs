@@ -23,12 +23,16 @@ use meshstore_api::{
 };
 use meshstore_domain::{
     Write,
-    backups::{self, CLAIM_MS, Due, Failed, Ledger, Made, Trial},
+    backups::{
+        Backup, CLAIM_MS, Due, Failures, Ledger, Trial, {self},
+    },
 };
 use meshstore_node::{Node, Request, recover};
 use meshstore_platform::{
     Environment,
-    config::{self, Config},
+    config::{
+        Config, {self},
+    },
 };
 use tokio::{
     runtime::Handle,
@@ -90,7 +94,7 @@ impl Backups {
     }
 
     /// Notes what keeps the first backup from being made. Returns whether that is new.
-    fn record_blocker(&self, since: Ledger, failed: Failed) -> bool {
+    fn record_blocker(&self, since: Ledger, failed: Failures) -> bool {
         let mut status = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         let before = status.take();
         let is_new =
@@ -137,7 +141,7 @@ impl Schedule {
             match result {
                 Ok(()) => self.status.clear_blocker(),
                 Err(error) => {
-                    let failed = Failed { times: 1, at_ms: node.wall_ms(), node: node.id(), why: error.to_string() };
+                    let failed = Failures { times: 1, at_ms: node.wall_ms(), node: node.id(), why: error.to_string() };
                     if self.status.record_blocker(self.empty_ledger(&node), failed) {
                         tracing::warn!(%error, "a scheduled backup could not be made; trying again");
                     }
@@ -195,7 +199,7 @@ impl Schedule {
         let times = ledger.failed.take().map_or(0, |failed| failed.times);
         let failed = |times, fault: Fault| {
             tracing::warn!(%fault, "a scheduled backup failed");
-            Failed { times, at_ms: node.wall_ms(), node: node.id(), why: fault.to_string() }
+            Failures { times, at_ms: node.wall_ms(), node: node.id(), why: fault.to_string() }
         };
         match self.make(node, at_ms).await {
             Ok((place, name, Description { bytes, revision, .. })) => {
@@ -203,7 +207,7 @@ impl Schedule {
                 let backup = format!("{place}/{name}.backup");
                 tracing::info!(backup, revision, bytes, took_ms, "made a backup");
                 ledger.made += 1;
-                ledger.last = Some(Made { backup, at_ms, took_ms, revision, bytes, node: node.id() });
+                ledger.last = Some(Backup { backup, at_ms, took_ms, revision, bytes, node: node.id() });
                 // While new backups cannot be restored, no old ones are deleted.
                 let sound = ledger.trial.as_ref().is_none_or(|trial| !trial.has_failed());
                 ledger.failed = match sound {

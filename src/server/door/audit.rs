@@ -13,7 +13,7 @@ use meshstore_api::{
         trace::{TRACEPARENT, TraceParent},
     },
 };
-use meshstore_domain::{audit::cut, documents::access::Actor};
+use meshstore_domain::{audit::truncate, documents::access::Actor};
 use meshstore_node::Node;
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
@@ -38,7 +38,7 @@ pub(crate) struct Subject {
 
 impl Subject {
     pub(crate) fn new(service: &str, collection: &str, filter: &str) -> Self {
-        Self { service: cut(service), collection: cut(collection), filter: cut(filter) }
+        Self { service: truncate(service), collection: truncate(collection), filter: truncate(filter) }
     }
 
     /// For a call on etcd's keys, with the first key that it names.

@@ -20,10 +20,10 @@ use meshstore_api::{
         proposal::Guards,
         session::Attempt,
     },
-    proto::{convert::read_header, lease::fence, v1},
+    proto::{ReadResponse, convert::read_header, lease::fence, v1},
 };
 use meshstore_core::View;
-use meshstore_domain::{Decided, Meaning, Write, lock};
+use meshstore_domain::{Meaning, Write, WriteResult, lock};
 use meshstore_node::Node;
 use meshstore_platform::{executor::Executor, security::Access};
 use tokio::time::Instant;
@@ -38,11 +38,12 @@ use super::{
 };
 use crate::{
     execution::{
-        self, Caller, Core, Decision,
+        Caller, Core, Decision,
         audit::PendingEntry,
         permissions::{Permit, proposal_permit},
         searches::{INLINE_SEARCH_BYTES, Purpose, Searches, try_inline},
         transactions::{Home, Target, Transactions},
+        {self},
     },
     protocol::timeout::time_allowed,
 };
@@ -173,7 +174,7 @@ impl Call {
         attempt: Option<v1::Attempt>,
         write: Write,
     ) -> Result<Response<v1::WriteResponse>, Status> {
-        let Decided { revision, .. } = self.decide(node, attempt, write).await?;
+        let WriteResult { revision, .. } = self.decide(node, attempt, write).await?;
         Ok(write_response(node, revision))
     }
 
@@ -189,7 +190,7 @@ impl Call {
     }
 
     /// Makes a change and returns its result. Only the leader gets an outcome for its proposal, so this node was the leader.
-    pub(crate) async fn decide(self, node: &Node, attempt: Option<v1::Attempt>, write: Write) -> Result<Decided> {
+    pub(crate) async fn decide(self, node: &Node, attempt: Option<v1::Attempt>, write: Write) -> Result<WriteResult> {
         let target = self.enter(node).await?;
         if !write.attached.is_empty() {
             let decide = |_: &View| Ok(Decision { write: Some(write.clone()), found: () });
@@ -220,7 +221,7 @@ impl Call {
 
     /// Reads, and answers with a header. `revision` is that of the previous pages, if any. The first page has shown that it was
     /// applied, so the read mode demands nothing more.
-    pub(crate) async fn read<T, A: From<(v1::ReadHeader, T)>>(
+    pub(crate) async fn read<T, A: ReadResponse<Body = T>>(
         self,
         node: &Node,
         options: Option<v1::ReadOptions>,
@@ -231,7 +232,7 @@ impl Call {
         let (view, stamp) = self.view(&target, options, revision).await?;
         self.reserve_answer(limits::ANSWER_BYTES).await?;
         let answer = read(&view)?;
-        Ok(Response::new(A::from((read_header(stamp, node.id()), answer))))
+        Ok(Response::new(A::with_header(read_header(stamp, node.id()), answer)))
     }
 
     /// Opens the view that the call reads. `revision` is that of the previous pages, if any.
@@ -258,7 +259,7 @@ impl Call {
     }
 
     /// Reads one page, and keeps its revision readable if there is a next one. `revision` is that of the previous pages, if any.
-    pub(crate) async fn list<T, A: From<(v1::ReadHeader, Page<T>)>>(
+    pub(crate) async fn list<T, A: ReadResponse<Body = Page<T>>>(
         self,
         node: &Node,
         options: Option<v1::ReadOptions>,
@@ -274,7 +275,7 @@ impl Call {
             node.keep_for_pages(&view);
         }
         let header = page_header(read_header(stamp, node.id()), page.items.len(), limit, &page.next_cursor);
-        Ok(Response::new(A::from((header, page))))
+        Ok(Response::new(A::with_header(header, page)))
     }
 
     /// A read that may examine much data, and so takes turns with other searches.

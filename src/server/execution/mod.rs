@@ -27,7 +27,9 @@ use meshstore_api::{
     model::{Outcome, ReadMode, ReadStamp, ScopeId, lease::Fence, proposal::Guards, session::Attempt},
 };
 use meshstore_core::{View, scope::Account};
-use meshstore_domain::{Decided, Meaning, Write, audit::without, lease as leases, lock as fences, policy::unchanged};
+use meshstore_domain::{
+    Meaning, Write, WriteResult, audit::strip_result, lease as leases, lock as fences, policy::unchanged,
+};
 use meshstore_node::{Node, Request};
 use tokio::{
     runtime::{Handle, RuntimeFlavor},
@@ -177,12 +179,12 @@ impl Caller {
         let Decision { mut write, found } = decide(view)?;
         if let Some(write) = &mut write
             && let Some(permit) = &self.permit
-            && let Some((id, owner)) = leases::foreign(view, &self.principal, write)?
+            && let Some((id, owner)) = leases::find_foreign(view, &self.principal, write)?
         {
             permit.check_lease(id, &owner)?;
             write.guards.push(unchanged(view));
         }
-        let mut write = write.map(|write| leases::noted(view, write)).transpose()?;
+        let mut write = write.map(|write| leases::update_counters(view, write)).transpose()?;
         if let Some(write) = &mut write
             && let Some(fence) = &self.fence
         {
@@ -200,7 +202,7 @@ impl Caller {
         if matches!(outcome, Outcome::Applied { .. } | Outcome::AppliedEarlier { .. }) {
             core.written_down(slip);
         }
-        without(outcome)
+        strip_result(outcome)
     }
 }
 
@@ -230,12 +232,12 @@ pub struct Done<T> {
 
 impl<T> Done<T> {
     /// Whether the compares of the transaction held, and at which revision.
-    pub fn decided(&self) -> Decided {
+    pub fn decided(&self) -> WriteResult {
         let succeeded = match &self.outcome {
             Some(Outcome::Applied { succeeded, .. } | Outcome::AppliedEarlier { succeeded, .. }) => *succeeded,
             _ => true,
         };
-        Decided { revision: self.revision, succeeded }
+        WriteResult { revision: self.revision, succeeded }
     }
 }
 
@@ -336,7 +338,7 @@ pub(crate) async fn change_depending<C: Core, T>(
                 None => return decision.map(|decision| decision.unchanged(current_revision)),
             },
         };
-        let Decided { revision, .. } = meaning.translate(outcome.clone(), session)?;
+        let WriteResult { revision, .. } = meaning.translate(outcome.clone(), session)?;
         return Ok(Done { revision, outcome: Some(outcome), found });
     }
 }

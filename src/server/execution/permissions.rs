@@ -20,13 +20,15 @@ use meshstore_api::{
     model::{
         Principal, ReadMode,
         document::Permission,
-        policy::{Explained, Held, Resource, Rule, Surface, decide},
+        policy::{EffectiveRule, PolicyExplanation, Resource, Rule, Surface, decide},
     },
 };
 use meshstore_core::View;
 use meshstore_domain::{
     documents::access,
-    policy::{self, quota},
+    policy::{
+        quota, {self},
+    },
 };
 use meshstore_node::Node;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -123,8 +125,8 @@ impl Authority {
         // This state may be newer than `revision`. Then a proposal that relies on it is refused by apply, and the permission is
         // checked again.
         let view = self.node.local_view()?;
-        let rules = policy::held(&view, principal)?.into_iter().map(|held| held.rule).collect();
-        let calls_per_second = quota::of(&view, principal)?.map_or(0, |quota| quota.calls_per_second);
+        let rules = policy::effective_rules(&view, principal)?.into_iter().map(|held| held.rule).collect();
+        let calls_per_second = quota::for_principal(&view, principal)?.map_or(0, |quota| quota.calls_per_second);
         let caller = Arc::new(CallerRules { rules, calls_per_second });
         let mut cache = lock(&self.cache);
         if cache.revision < revision || cache.callers.len() >= MAX_CALLERS {
@@ -224,14 +226,19 @@ impl Permit {
     /// use its own collections, and those to which the owner has granted it access; the layer checks that.
     pub async fn or_owner(self, own: &str, needed: Rule, deadline: Instant) -> Result<(Self, bool)> {
         use meshstore_node::Permit as _;
-        let covers = |held: &[Held]| held.iter().any(|held| held.rule.covers(&needed));
-        if covers(&[access::owned(own)]) {
+        let covers = |held: &[EffectiveRule]| held.iter().any(|held| held.rule.covers(&needed));
+        if covers(&[access::owner_permission(own)]) {
             return Ok((self, false));
         }
         let mut extended = self.clone();
         extended.needed.insert(needed.clone());
-        let granted =
-            || Ok::<_, Error>(covers(&access::held(&self.authority.node.local_view()?, own, &needed.resource)?));
+        let granted = || {
+            Ok::<_, Error>(covers(&access::service_permissions(
+                &self.authority.node.local_view()?,
+                own,
+                &needed.resource,
+            )?))
+        };
         let by_rule = extended.check().is_ok() || (!granted()? && extended.check_on_newest(deadline).await.is_ok());
         Ok((if by_rule { extended } else { self }, by_rule))
     }
@@ -308,13 +315,13 @@ pub fn proposal_permit(permit: Option<&Permit>) -> Option<Arc<dyn meshstore_node
 }
 
 /// Whether a principal may do something, and all rules that apply to it. Errors: those of a read.
-pub fn explain(view: &View, principal: &Principal, needed: &Rule) -> Result<Explained> {
-    let mut held = policy::held(view, principal)?;
+pub fn explain(view: &View, principal: &Principal, needed: &Rule) -> Result<PolicyExplanation> {
+    let mut held = policy::effective_rules(view, principal)?;
     if let Principal::Service(service) = principal {
-        held.extend(access::held(view, service, &needed.resource)?);
+        held.extend(access::service_permissions(view, service, &needed.resource)?);
     }
-    let allowed = held.iter().any(|Held { rule, .. }| rule.covers(needed));
-    Ok(Explained { allowed, held })
+    let allowed = held.iter().any(|EffectiveRule { rule, .. }| rule.covers(needed));
+    Ok(PolicyExplanation { allowed, held })
 }
 
 #[cfg(test)]

@@ -295,7 +295,7 @@ impl Allowance {
         let in_time = Instant::now() < self.until;
         let left = if in_time { self.left.load(Ordering::Relaxed).saturating_sub(used) } else { 0 };
         self.left.store(left, Ordering::Relaxed);
-        if left == 0 { Err(Error::Unexpected("the search continues on another node".into())) } else { Ok(()) }
+        if left == 0 { Err(Error::Unexpected("the search continues on another thread".into())) } else { Ok(()) }
     }
 
     fn charge_range(&self, read: Result<Vec<(Bytes, Bytes)>>) -> Result<Vec<(Bytes, Bytes)>> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use meshstore_api::{
     model::mesh::PageRequest,
-    proto::{convert::read_header, v1},
+    proto::{ReadResponse, convert::read_header, v1},
 };
 use meshstore_core::View;
 use meshstore_domain::audit::{list, verify};
@@ -51,6 +51,6 @@ impl handlers::Audit for Audit {
         let (view, stamp) = call.view(&target, options, part.revision()).await?;
         let read = move |view: &View| part.verify(view);
         let found = call.search_page(&self.node, &self.searches, view, read, |found| &found.next_cursor).await?;
-        Ok(Response::new((read_header(stamp, self.node.id()), found).into()))
+        Ok(Response::new(ReadResponse::with_header(read_header(stamp, self.node.id()), found)))
     }
 }

@@ -4,20 +4,24 @@ use std::sync::Arc;
 
 use futures_util::{
     StreamExt, TryFutureExt,
-    stream::{self, BoxStream, Stream},
+    stream::{
+        BoxStream, Stream, {self},
+    },
 };
 use meshstore_api::{
     Error, Result as Answer,
     model::{features, keyspace},
     proto::v1::{
-        self, AddMemberRequest, BackupFailure, BackupPart, BackupRequest, BackupTrial, KeyspaceStatus,
-        ListMembersRequest, ListMembersResponse, Member, MemberResponse, PromoteMemberRequest, RemoveMemberRequest,
-        RunningBackup, ScheduledBackup, ScheduledBackups, StatusRequest, StatusResponse, TransferLeadershipRequest,
-        UpdateMemberRequest, backup_part::Part,
+        AddMemberRequest, BackupFailure, BackupPart, BackupRequest, BackupTrial, KeyspaceStatus, ListMembersRequest,
+        ListMembersResponse, Member, MemberResponse, PromoteMemberRequest, RemoveMemberRequest, RunningBackup,
+        ScheduledBackup, ScheduledBackups, StatusRequest, StatusResponse, TransferLeadershipRequest,
+        UpdateMemberRequest,
+        backup_part::Part,
+        {self},
     },
 };
-use meshstore_domain::backups::{Failed, Ledger, Made, Trial};
-use meshstore_node::{Asked, MemberStatus, NewAddresses, Node, backup};
+use meshstore_domain::backups::{Backup, Failures, Ledger, Trial};
+use meshstore_node::{ChangeContext, MemberStatus, NewAddresses, Node, backup};
 use tonic::{Request, Response, Status};
 
 use super::handlers;
@@ -49,7 +53,7 @@ impl Cluster {
 }
 
 /// The caller and the request id of a change. Errors: `InvalidArgument`.
-fn change_context(call: Call, request_id: &str) -> Answer<Asked> {
+fn change_context(call: Call, request_id: &str) -> Answer<ChangeContext> {
     let request = match request_id {
         "" => 0,
         text => Some(text)
@@ -58,7 +62,7 @@ fn change_context(call: Call, request_id: &str) -> Answer<Asked> {
             .ok_or_else(|| Error::invalid("request_id", text, "must be 32 hex digits, or empty"))?,
     };
     let permit = proposal_permit(call.permit.as_ref());
-    Ok(Asked { by: call.principal, request, deadline: call.deadline, permit })
+    Ok(ChangeContext { by: call.principal, request, deadline: call.deadline, permit })
 }
 
 /// Checks a node id from a request. Errors: `InvalidArgument`.
@@ -175,7 +179,7 @@ fn parts(outgoing: backup::Outgoing) -> impl Stream<Item = Result<BackupPart, St
 }
 
 /// Converts the members to a message.
-pub fn members_message(listed: meshstore_node::Listed) -> ListMembersResponse {
+pub fn members_message(listed: meshstore_node::MemberList) -> ListMembersResponse {
     let one = |member: meshstore_node::ListedMember| {
         let (version, unreachable) = match member.version {
             Ok(version) => (version, String::new()),
@@ -256,7 +260,7 @@ fn keyspace_status(number: u8, records: u64, bytes: u64) -> KeyspaceStatus {
 /// Converts the results of scheduled backups to a message.
 fn backups_message(ledger: Ledger, running: Option<RunningBackup>, now_ms: u64) -> ScheduledBackups {
     let alarm = ledger.alarm(now_ms).unwrap_or_default();
-    let last = |Made { backup, at_ms, took_ms, revision, bytes, node: node_id }| ScheduledBackup {
+    let last = |Backup { backup, at_ms, took_ms, revision, bytes, node: node_id }| ScheduledBackup {
         backup,
         at_ms,
         took_ms,
@@ -264,7 +268,8 @@ fn backups_message(ledger: Ledger, running: Option<RunningBackup>, now_ms: u64) 
         bytes,
         node_id,
     };
-    let failure = |Failed { times, at_ms, node: node_id, why: reason }| BackupFailure { times, at_ms, node_id, reason };
+    let failure =
+        |Failures { times, at_ms, node: node_id, why: reason }| BackupFailure { times, at_ms, node_id, reason };
     let trial = |trial: Trial| {
         let failed = trial.has_failed();
         let hindered = trial.was_hindered();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshstore::{
     Client, Error,
-    client::{Batched, DataClient, DataQuery, Declaration, Documents, IndexSpec, Unfinished},
+    client::{BatchError, BatchProgress, DataClient, DataQuery, Declaration, Documents, IndexSpec},
     limits,
 };
 use serde_json::{Value as Json, json};
@@ -81,14 +81,14 @@ pub async fn any_number_is_changed_and_deleted_in_batches(client: &Client) {
     let all = events.in_batches(&json!({"n": {"$gte": 0}})).unwrap();
     let done = all.update(&add, |so_far| told.push(so_far.matched)).await.unwrap();
     let many = MANY as u64;
-    assert_eq!(done, Batched { matched: many, modified: many, behind: format!("e{:05}", MANY - 1) });
+    assert_eq!(done, BatchProgress { matched: many, modified: many, behind: format!("e{:05}", MANY - 1) });
     assert!(told.len() > 4 && told.is_sorted() && told.last() == Some(&many), "{told:?}");
     assert_eq!(events.count(&json!({"n": 1})).await.unwrap(), many, "each once");
 
     // The update fails for one document in the middle.
     events.replace("e02500", &json!({"n": "text", "even": true})).await.unwrap();
     let even = || events.in_batches(&json!({"even": true})).unwrap();
-    let Unfinished { done, until, error } = even().update(&add, |_| {}).await.unwrap_err();
+    let BatchError { done, until, error } = even().update(&add, |_| {}).await.unwrap_err();
     assert!(matches!(&error, Error::InvalidArgument { field, .. } if field == "update.n"), "{error:?}");
     assert!(done.behind.as_str() < "e02500" && until.as_str() >= "e02500", "{done:?} {until}");
     assert_eq!(events.count(&json!({"n": 2})).await.unwrap(), done.modified);

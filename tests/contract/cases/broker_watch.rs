@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshstore::{
     Client, Error,
-    client::{Declaration, Documents, Event, Permission, Watch, Watched, Watching},
+    client::{Declaration, Documents, Event, Permission, Watch, WatchBuilder, Watched},
     limits,
 };
 use serde_json::{Value as Json, json};
@@ -18,7 +18,7 @@ use super::{
 /// A document after and before a change, as JSON.
 type Sides = (Option<Json>, Option<Json>);
 
-async fn begun(watching: Watching) -> Watch {
+async fn begun(watching: WatchBuilder) -> Watch {
     watching.progress(Duration::from_millis(limits::WATCH_PROGRESS_MIN_MS)).start().await.unwrap()
 }
 

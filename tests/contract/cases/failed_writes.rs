@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt::Debug};
 use futures_util::FutureExt;
 use meshstore::{
     Client, Error, Result,
-    client::{HeldTransaction, Isolation, NamespaceChange, Set, Value},
+    client::{InteractiveTransaction, Isolation, NamespaceChange, Set, Value},
     proto::v1,
 };
 use prost::Message;
@@ -25,7 +25,7 @@ fn assert_refused<T: Debug>(answer: Result<T>, reason: &str) {
 async fn assert_not_committed<F: Future<Output = ()>>(
     client: &Client,
     reason: &str,
-    fail: impl Fn(HeldTransaction) -> F,
+    fail: impl Fn(InteractiveTransaction) -> F,
 ) {
     let key = &unique("first");
     let fail = &fail;

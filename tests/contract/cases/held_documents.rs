@@ -5,8 +5,8 @@ use std::fmt::Debug;
 use meshstore::{
     Client, Error, Result,
     client::{
-        AuditFilter, AuditOutcome, DataClient, DataQuery, Declaration, Documents, FindAndUpdate, HeldTransaction,
-        IndexSpec, Isolation, Modification, Permission,
+        AuditFilter, AuditOutcome, DataClient, DataQuery, Declaration, Documents, FindAndUpdate, IndexSpec,
+        InteractiveTransaction, Isolation, Modification, Permission,
     },
 };
 use serde_json::{Value as Json, json};
@@ -52,7 +52,7 @@ impl Accounts {
         (broker.collection("users"), broker.collection("profiles"))
     }
 
-    fn inside(&self, open: &HeldTransaction) -> (Documents, Documents) {
+    fn inside(&self, open: &InteractiveTransaction) -> (Documents, Documents) {
         Self::of(open.client(), &self.service)
     }
 }

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use meshstore::{
     Client, Error, Result,
     client::{
-        Condition, Filter, HeldTransaction, Isolation, KeyFilter, Kv, Message, MessageFilter, NamespaceChange,
+        Condition, Filter, InteractiveTransaction, Isolation, KeyFilter, Kv, Message, MessageFilter, NamespaceChange,
         NamespaceSettings, PageRequest, ReadMode, Set, SortField, Value, Version,
     },
     limits,
@@ -34,7 +34,7 @@ async fn number(kv: &Kv, key: &str) -> i64 {
     kv.get(key).await.unwrap().value.parse().unwrap()
 }
 
-async fn begin(client: &Client) -> HeldTransaction {
+async fn begin(client: &Client) -> InteractiveTransaction {
     client.begin_interactive(Isolation::Serializable).await.unwrap()
 }
 
@@ -666,7 +666,7 @@ pub async fn many_transfers_at_once_keep_the_sum(client: &Client) {
     let name = unique("held");
     let account = |n: usize| format!("account/{}", n % ACCOUNTS);
     client.kv(&name).set_many((0..ACCOUNTS).map(|n| set(&account(n), 100)).collect()).await.unwrap();
-    let sum = async |open: &HeldTransaction| {
+    let sum = async |open: &InteractiveTransaction| {
         let kv = open.kv(&name);
         let mut sum = 0;
         for key in kv.list_all("account/*").await? {
@@ -688,7 +688,8 @@ pub async fn many_transfers_at_once_keep_the_sum(client: &Client) {
             Ok(())
         })
     });
-    let readers = (0..4).map(|_| client.transact_interactive(Isolation::Serializable, |open| async move { sum(&open).await }));
+    let readers =
+        (0..4).map(|_| client.transact_interactive(Isolation::Serializable, |open| async move { sum(&open).await }));
     let (moved, seen) = tokio::join!(join_all(transfers), join_all(readers));
     assert!(moved.into_iter().all(|moved| moved.is_ok()));
     assert!(seen.into_iter().all(|seen| seen == Ok(400)));

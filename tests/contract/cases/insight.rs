@@ -4,7 +4,9 @@ use std::{fmt::Debug, time::Duration};
 
 use meshstore::{
     Client, Error,
-    client::{Declaration, DocumentRetention, Documents, IndexSpec, OfAll, Permission, Retained, ShapeUse, SortField},
+    client::{
+        ClusterWide, Declaration, DocumentRetention, Documents, IndexSpec, Permission, Retained, ShapeUse, SortField,
+    },
 };
 use serde_json::json;
 
@@ -18,7 +20,7 @@ const YEAR_MS: u64 = 365 * 86_400_000;
 
 /// The statistics of all nodes for an operation with this filter shape.
 async fn shape(client: &Client, owner: &str, (operation, filter): (&str, &str)) -> Option<ShapeUse> {
-    let OfAll { found, silent, .. } = client.broker(owner).queries("").await.unwrap();
+    let ClusterWide { found, silent, .. } = client.broker(owner).queries("").await.unwrap();
     assert!(silent.is_empty(), "{silent:?}");
     found.shapes.into_iter().find(|one| one.shape.operation == operation && one.shape.filter == filter)
 }

@@ -6,7 +6,7 @@ use meshstore::{
     Client, Error, Result,
     client::{Change, LargeContent, Message, MessageFilter, RecordId, Transaction},
     limits,
-    model::mesh::{Announced, Chunk},
+    model::mesh::{Chunk, UploadHeader},
     proto::{
         error_from_status,
         v1::{
@@ -55,7 +55,7 @@ async fn settles(client: &Client, expected: [u64; 3]) {
 fn frames(message: Message, parts: &[Bytes]) -> Vec<StoreLargeMessageRequest> {
     let size = parts.iter().map(|part| part.len() as u64).sum();
     let message = Message { content: Bytes::new(), ..message };
-    let announced = Announced { message, size, chunks: parts.len() as u32, crc32c: None };
+    let announced = UploadHeader { message, size, chunks: parts.len() as u32, crc32c: None };
     let chunks = (0..).zip(parts).map(|(number, part)| chunk(number, part.clone()));
     [LargeMessageHeader::from(announced).into()].into_iter().chain(chunks).collect()
 }
@@ -146,8 +146,8 @@ fn mistakes(id: &str) -> Vec<(Vec<StoreLargeMessageRequest>, &'static str, &'sta
         change(&mut frames);
         frames
     };
-    let header = |change: fn(&mut Announced)| {
-        let mut announced = Announced { message: message("x", "a", "b", 1), size: 3 << 20, chunks: 3, crc32c: None };
+    let header = |change: fn(&mut UploadHeader)| {
+        let mut announced = UploadHeader { message: message("x", "a", "b", 1), size: 3 << 20, chunks: 3, crc32c: None };
         announced.message.content = Bytes::new();
         change(&mut announced);
         vec![LargeMessageHeader::from(announced).into()]
@@ -198,8 +198,8 @@ pub async fn each_mistake_has_its_own_error_and_changes_nothing(client: &Client)
     }
     let parts = [content(MIB), content(MIB)];
     let mut frames = frames(message(&id, "a", "b", 1), &parts);
-    let announced = Announced { message: message(&id, "a", "b", 1), size: 2 << 20, chunks: 2, crc32c: Some(1) };
-    frames[0] = LargeMessageHeader::from(Announced {
+    let announced = UploadHeader { message: message(&id, "a", "b", 1), size: 2 << 20, chunks: 2, crc32c: Some(1) };
+    frames[0] = LargeMessageHeader::from(UploadHeader {
         message: Message { content: Bytes::new(), ..announced.message },
         ..announced
     })
@@ -275,9 +275,9 @@ pub async fn a_repeated_upload_is_answered_as_the_first(client: &Client) {
     let session = sessions.open_session(OpenSessionRequest { ttl_ms: 0 }).await.unwrap().into_inner().session;
     let id = unique("repeated");
     let attempt = |attempt| {
-        let announced = Announced { message: message(&id, "a", "b", 1), size: 2 << 20, chunks: 2, crc32c: None };
+        let announced = UploadHeader { message: message(&id, "a", "b", 1), size: 2 << 20, chunks: 2, crc32c: None };
         let message = Message { content: Bytes::new(), ..announced.message };
-        let mut header = LargeMessageHeader::from(Announced { message, ..announced });
+        let mut header = LargeMessageHeader::from(UploadHeader { message, ..announced });
         header.attempt = Some(Attempt { session, sequence: 1, answered_below: 1, attempt });
         vec![header.into(), chunk(1, content(MIB)), chunk(0, content(MIB))]
     };

@@ -1,9 +1,10 @@
 //! Manifests, with which services declare collections and request access, and the `DataClient`.
 
-use meshstore::client::ManifestOptions;
 use meshstore::{
     Client, Error,
-    client::{AccessRequest, DataClient, DataClientError, DataQuery, IndexSpec, Permission, RequestState},
+    client::{
+        AccessRequest, DataClient, DataClientError, DataQuery, IndexSpec, ManifestOptions, Permission, RequestState,
+    },
 };
 use serde_json::{Value as Json, json};
 
@@ -64,15 +65,24 @@ pub async fn a_manifest_declares_collections_and_asks_for_access(client: &Client
     orders.deny(&asker).await.unwrap();
     assert!(pending(client, &owner, false).await.is_empty());
     assert_eq!(pending(client, &owner, true).await[0].denied_by, owner);
-    assert_eq!(broker.apply(&text, ManifestOptions { strict: false, dry_run: false }).await.unwrap().requests[0].state, RequestState::Denied);
+    assert_eq!(
+        broker.apply(&text, ManifestOptions { strict: false, dry_run: false }).await.unwrap().requests[0].state,
+        RequestState::Denied
+    );
     orders.approve(&asker, None, None).await.unwrap();
     assert_eq!(theirs.count(&json!({})).await.unwrap(), 0);
     assert!(pending(client, &owner, true).await.is_empty());
-    assert_eq!(broker.apply(&text, ManifestOptions { strict: false, dry_run: false }).await.unwrap().requests[0].state, RequestState::Granted);
+    assert_eq!(
+        broker.apply(&text, ManifestOptions { strict: false, dry_run: false }).await.unwrap().requests[0].state,
+        RequestState::Granted
+    );
     assert!(matches!(orders.approve(&asker, None, None).await, Err(Error::NotFound { kind: "access request", .. })));
     // A manifest that needs more than was granted creates a new request.
     let more = text.replace("\"read\"", "\"write\"");
-    assert_eq!(broker.apply(&more, ManifestOptions { strict: false, dry_run: false }).await.unwrap().requests[0].state, RequestState::Pending);
+    assert_eq!(
+        broker.apply(&more, ManifestOptions { strict: false, dry_run: false }).await.unwrap().requests[0].state,
+        RequestState::Pending
+    );
     denied(theirs.approve(&asker, None, None).await);
     orders.approve(&asker, Some(Permission::Read), None).await.unwrap();
     denied(theirs.insert(&json!({})).await);
@@ -90,7 +100,11 @@ pub async fn what_a_manifest_cannot_have_is_told_and_the_rest_is_done(client: &C
     assert!(applied.requests[0].error.contains("is owned by the service itself"));
     assert_eq!(broker.all_collections(&name).await.unwrap().len(), 1);
     for wrong in ["kind: Pod", "{", "", "[]", &text.replace("\"enabled\":true", "\"enabled\":1")] {
-        assert_eq!(invalid_field(broker.apply(wrong, ManifestOptions { strict: false, dry_run: false }).await), "manifest", "{wrong}");
+        assert_eq!(
+            invalid_field(broker.apply(wrong, ManifestOptions { strict: false, dry_run: false }).await),
+            "manifest",
+            "{wrong}"
+        );
     }
     denied(client.broker(service()).apply(&text, ManifestOptions { strict: false, dry_run: false }).await);
 }

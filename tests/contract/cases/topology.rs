@@ -103,7 +103,8 @@ pub async fn who_may_join_is_the_mesh_s_to_say(client: &Client) {
         invalid_field(topology.create_mesh(&unique("mesh"), keyed(None), node(&unique("node"))).await),
         "join_key"
     );
-    let (mesh_id, _) = topology.create_mesh(&unique("mesh"), keyed(Some("sesame")), node(&unique("node"))).await.unwrap();
+    let (mesh_id, _) =
+        topology.create_mesh(&unique("mesh"), keyed(Some("sesame")), node(&unique("node"))).await.unwrap();
     for wrong in [None, Some("open"), Some("")] {
         let refused = topology.join_mesh(&mesh_id, wrong, node(&unique("node"))).await;
         assert!(matches!(refused, Err(Error::PermissionDenied(_))), "{refused:?}");

@@ -5,7 +5,7 @@ use std::time::Duration;
 use meshstore::{
     Client, Error, Result,
     client::{
-        HeldTransaction, Isolation, PageRequest, Set, Value,
+        InteractiveTransaction, Isolation, PageRequest, Set, Value,
         topology::{
             Edit, HistoryEntry, Item, JoinPolicy, MeshChange, NodeChange, NodeSpec, RouteChange, RouteSpec, Spec,
             Topology,
@@ -33,7 +33,7 @@ async fn history(topology: &Topology, since: u64) -> Vec<HistoryEntry> {
     topology.history(since, PageRequest { limit: 1_000, ..PageRequest::default() }).await.unwrap().items
 }
 
-async fn begin(client: &Client, isolation: Isolation) -> HeldTransaction {
+async fn begin(client: &Client, isolation: Isolation) -> InteractiveTransaction {
     client.begin_interactive(isolation).await.unwrap()
 }
 

@@ -6,7 +6,7 @@ use meshstore::{
     Client, Error,
     client::{
         Changed, Event, Isolation, Keys, Kv, Message, NamespaceSettings, Set, Stored, Target, Transaction, Value,
-        Watch, Watched, Watching,
+        Watch, WatchBuilder, Watched,
     },
     limits,
     proto::{
@@ -28,7 +28,7 @@ fn values(namespace: &str, keys: Keys) -> Target {
 }
 
 /// Requests frequent progress events, so that tests need not wait long.
-fn often(watching: Watching) -> Watching {
+fn often(watching: WatchBuilder) -> WatchBuilder {
     watching.progress(Duration::from_millis(limits::WATCH_PROGRESS_MIN_MS))
 }
 
@@ -390,7 +390,7 @@ pub async fn progress_tells_up_to_where_all_is_known(client: &Client) {
 pub async fn what_cannot_be_watched_is_refused(client: &Client) {
     let name = unique("watched");
     set(&client.kv(&name), "a", "1").await;
-    let field = async |watching: Watching| invalid_field(watching.start().await.map(|_| ()));
+    let field = async |watching: WatchBuilder| invalid_field(watching.start().await.map(|_| ()));
     let long_key = "k".repeat(limits::KEY_BYTES + 1);
     let long_id = "i".repeat(limits::ID_BYTES + 1);
     for (target, named) in [

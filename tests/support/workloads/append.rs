@@ -10,7 +10,7 @@ use std::sync::{
 use futures_util::future::BoxFuture;
 use meshstore::{
     Client, Error, Result,
-    client::{HeldTransaction, Isolation, KeyFilter, OpenTransaction, Set, Value},
+    client::{InteractiveTransaction, Isolation, KeyFilter, OpenTransaction, Set, Value},
 };
 use rand::Rng;
 
@@ -46,7 +46,7 @@ const NAMESPACE: &str = "append";
 /// An open transaction: buffered in the client, or held by the leader.
 enum Open {
     Here(OpenTransaction),
-    Held(HeldTransaction),
+    Held(InteractiveTransaction),
 }
 
 impl Open {
@@ -80,7 +80,7 @@ fn held_name(key: u64) -> String {
     format!("held/{key:08}")
 }
 
-async fn get_held(open: &HeldTransaction, key: u64) -> Result<Vec<u64>> {
+async fn get_held(open: &InteractiveTransaction, key: u64) -> Result<Vec<u64>> {
     let name = held_name(key);
     let values = open.kv(NAMESPACE);
     match key % LIVE {
@@ -94,7 +94,7 @@ async fn get_held(open: &HeldTransaction, key: u64) -> Result<Vec<u64>> {
     }
 }
 
-async fn put_held(open: &HeldTransaction, key: u64, list: &[u64]) -> Result<()> {
+async fn put_held(open: &InteractiveTransaction, key: u64, list: &[u64]) -> Result<()> {
     let name = held_name(key);
     match key % LIVE {
         0 => open.kv(NAMESPACE).set(Set::new(name, Value::json(list)?)).await.map(drop),

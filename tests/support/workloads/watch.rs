@@ -13,7 +13,7 @@ use futures_util::future::{BoxFuture, join};
 use meshstore::{
     Error, Result,
     client::{
-        Filter, Isolation, Keys, PageRequest, RecordId, Set, Stored, Target, Transaction, Value, Watched, Watching,
+        Filter, Isolation, Keys, PageRequest, RecordId, Set, Stored, Target, Transaction, Value, WatchBuilder, Watched,
         {self},
     },
 };
@@ -100,7 +100,7 @@ fn event(event: client::Event) -> Event {
 }
 
 impl Place {
-    fn watching(&self, seat: &Seat) -> Watching {
+    fn watching(&self, seat: &Seat) -> WatchBuilder {
         let target = match self.home {
             Home::State => Target::State(Keys::Prefix(format!("{NAME}/"))),
             Home::Namespace => Target::Values { namespace: NAME.into(), keys: Keys::All, attributes: false },

@@ -1,15 +1,19 @@
 //! `meshstore backup create`.
 
 use std::{
-    io::{self, IsTerminal, Write},
+    io::{
+        IsTerminal, Write, {self},
+    },
     path::Path,
 };
 
 use futures_util::{StreamExt, stream};
 use meshstore_client::Backup;
-use meshstore_node::backup::Kept;
+use meshstore_node::backup::BackupFile;
 use meshstore_platform::{Environment, disk::OpenMode};
-use meshstore_server::backup::{self, Place, Recipients, Sealing};
+use meshstore_server::backup::{
+    Location, Recipients, Sealing, {self},
+};
 use serde_json::json;
 
 use super::{bar, inspect, list};
@@ -35,7 +39,7 @@ pub(super) async fn create(session: &Session, to: &str, recipients: &[String]) -
     if recipients.names().is_empty() {
         let check = |file: &Path| {
             let opened = environment.disk.open(file, OpenMode::Read)?;
-            Ok(Kept { file: opened, path: file.into() }.inspect()?)
+            Ok(BackupFile { file: opened, path: file.into() }.inspect()?)
         };
         let (contents, pairs, bytes) = out.commit(check)?;
         return inspect::print_contents(&session.out, to, &contents, pairs, bytes);
@@ -86,10 +90,14 @@ async fn fetch(session: &Session, out: &mut impl Write, recipients: &Recipients)
 }
 
 /// Writes an unencrypted backup to a temporary file, and opens it.
-pub(crate) async fn fetch_to_file(session: &Session, environment: &Environment, file: &Path) -> Result<Kept, Failure> {
+pub(crate) async fn fetch_to_file(
+    session: &Session,
+    environment: &Environment,
+    file: &Path,
+) -> Result<BackupFile, Failure> {
     let mut out = std::fs::File::create_new(file)?;
     fetch(session, &mut out, &Recipients::parse(&[])?).await?;
-    Ok(Kept { file: environment.disk.open(file, OpenMode::Read)?, path: file.into() })
+    Ok(BackupFile { file: environment.disk.open(file, OpenMode::Read)?, path: file.into() })
 }
 
 async fn into_place(
@@ -98,7 +106,7 @@ async fn into_place(
     to: &str,
     recipients: &Recipients,
 ) -> Result<(), Failure> {
-    let place = Place::make(&environment.disk, to)?;
+    let place = Location::make(&environment.disk, to)?;
     let backup = session.reader()?.cluster().backup().await?;
     let estimated_bytes = backup.about_bytes();
     let bar = bar(estimated_bytes, "about ");

@@ -21,13 +21,13 @@ use meshstore_embedded::Loopback;
 use meshstore_platform::Environment;
 use serde_json::json;
 
-use super::{BackupSource, bar, with_private_dir};
+use super::{SourceArgs, bar, with_private_dir};
 use crate::{failure::Failure, output::visible, session::Session};
 
 #[derive(Args, Debug)]
 pub(crate) struct Extract {
     #[command(flatten)]
-    source: BackupSource,
+    source: SourceArgs,
     /// Namespace in the backup
     #[arg(long, value_name = "NAME", required_unless_present = "collection", conflicts_with = "collection")]
     namespace: Option<String>,

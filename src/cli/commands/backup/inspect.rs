@@ -5,13 +5,13 @@ use meshstore_node::backup::Contents;
 use meshstore_platform::Environment;
 use serde_json::{Value, json};
 
-use super::BackupSource;
+use super::SourceArgs;
 use crate::{
     failure::Failure,
     output::{Output, fields, table, visible},
 };
 
-pub(super) async fn inspect(out: &Output, source: &BackupSource) -> Result<(), Failure> {
+pub(super) async fn inspect(out: &Output, source: &SourceArgs) -> Result<(), Failure> {
     let backup = source.open(&Environment::real(), &std::env::temp_dir()).await?;
     let title = backup.path.display().to_string();
     let (contents, pairs, bytes) = backup.inspect()?;

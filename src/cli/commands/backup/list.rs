@@ -1,7 +1,7 @@
 //! `meshstore backup list`: the backups in a directory or bucket.
 
 use meshstore_platform::Environment;
-use meshstore_server::backup::{Description, Name, Place};
+use meshstore_server::backup::{Description, Location, Name};
 use serde_json::{Value, json};
 
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
 };
 
 pub(super) async fn list(out: &Output, place: &str) -> Result<(), Failure> {
-    let place = Place::open(&Environment::real().disk, place)?;
+    let place = Location::open(&Environment::real().disk, place)?;
     let mut found = Vec::new();
     let mut unreadable = Vec::new();
     for name in place.names().await? {

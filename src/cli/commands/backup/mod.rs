@@ -20,9 +20,9 @@ use std::{
 use clap::Subcommand;
 use indicatif::{ProgressBar, ProgressStyle};
 use meshstore_platform::Environment;
-use meshstore_server::backup::{Keep, Told};
+use meshstore_server::backup::{Keep, OnProgress};
 
-use self::source::BackupSource;
+use self::source::SourceArgs;
 pub(super) use self::{create::fetch_to_file, source::private_key};
 use crate::{failure::Failure, output::atomic_file::file_error, session::Session};
 
@@ -72,7 +72,7 @@ pub(crate) enum Command {
             {PLACES}\n\n\
             Example:\n  \
             meshstore backup inspect monday.backup"))]
-    Inspect(BackupSource),
+    Inspect(SourceArgs),
     /// Check a backup: all checksums and totals, and with --restore that it can be restored
     #[command(
         after_help = format!("\
@@ -84,7 +84,7 @@ pub(crate) enum Command {
     )]
     Verify {
         #[command(flatten)]
-        source: BackupSource,
+        source: SourceArgs,
         /// Also restore the backup, into a temporary directory that is removed afterwards
         #[arg(long)]
         restore: bool,
@@ -200,7 +200,7 @@ fn bar(bytes: u64, qualifier: &str) -> ProgressBar {
 }
 
 /// Shows the progress of reading a backup.
-fn read_progress() -> Told {
+fn read_progress() -> OnProgress {
     let bar = bar(0, "");
     Arc::new(move |read, total| {
         bar.set_length(total);

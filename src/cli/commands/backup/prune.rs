@@ -1,13 +1,13 @@
 //! `meshstore backup prune`: deletes the backups that the retention rules do not keep.
 
 use meshstore_platform::Environment;
-use meshstore_server::backup::{Keep, Place, expendable};
+use meshstore_server::backup::{Keep, Location, expendable};
 use serde_json::json;
 
 use crate::{failure::Failure, output::Output};
 
 pub(super) async fn prune(out: &Output, place: &str, keep: Keep, dry_run: bool) -> Result<(), Failure> {
-    let place = Place::open(&Environment::real().disk, place)?;
+    let place = Location::open(&Environment::real().disk, place)?;
     let names = place.names().await?;
     let expired = expendable(&names, keep);
     for name in expired.iter().filter(|_| !dry_run) {

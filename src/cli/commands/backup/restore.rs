@@ -5,7 +5,7 @@ use meshstore_node::recover::{self, Restored};
 use meshstore_platform::Environment;
 use serde_json::json;
 
-use super::BackupSource;
+use super::SourceArgs;
 use crate::{
     commands::{
         recover::next_steps,
@@ -22,7 +22,7 @@ use crate::{
 #[derive(Args, Debug)]
 pub(crate) struct Restore {
     #[command(flatten)]
-    source: BackupSource,
+    source: SourceArgs,
     #[command(flatten)]
     node: NodeArgs,
     /// If the directory already holds a node's data, move it to old-epoch-N inside the directory

@@ -1,28 +1,36 @@
 //! The backup that a command reads: in a file, in a place, or from a pipe.
 
 use std::{
-    fs::{self, File},
-    io::{self, IsTerminal, Read},
+    fs::{
+        File, {self},
+    },
+    io::{
+        IsTerminal, Read, {self},
+    },
     os::unix::fs::FileTypeExt,
     path::{Path, PathBuf},
 };
 
 use clap::Args;
-use meshstore_node::backup::Kept;
+use meshstore_node::backup::BackupFile;
 use meshstore_platform::{Environment, disk::OpenMode};
-use meshstore_server::backup::{self, Key, Named};
+use meshstore_server::backup::{
+    BackupSource, Key, {self},
+};
 
 use super::read_progress;
 use crate::{
     failure::Failure,
     input::{
-        self,
-        pipe::{self, STANDARD_INPUT},
+        pipe::{
+            STANDARD_INPUT, {self},
+        },
+        {self},
     },
 };
 
 #[derive(Args, Debug)]
-pub(crate) struct BackupSource {
+pub(crate) struct SourceArgs {
     /// Backup to read: a file, - for standard input, PLACE/NAME.backup, or PLACE for the newest one in it
     backup: String,
     /// Cluster whose newest backup to read, if the place has backups of several: its ID, as `backup list` shows it
@@ -33,23 +41,28 @@ pub(crate) struct BackupSource {
     pub(super) identity: Option<PathBuf>,
 }
 
-impl BackupSource {
+impl SourceArgs {
     /// Finds the backup. A pipe is found as a file.
-    pub(super) async fn find(&self, environment: &Environment) -> Result<Named, Failure> {
+    pub(super) async fn find(&self, environment: &Environment) -> Result<BackupSource, Failure> {
         // `-` means standard input, even if a directory has that name.
         if pipe::is_dash(&self.backup) && self.cluster.is_none() {
-            return Ok(Named::File(self.backup.clone().into()));
+            return Ok(BackupSource::File(self.backup.clone().into()));
         }
         Ok(backup::find_of_cluster(&environment.disk, &self.backup, self.cluster.as_deref()).await?)
     }
 
     /// Finds the backup and opens it. One from a pipe is copied to a temporary file in `room`.
-    pub(super) async fn open(&self, environment: &Environment, room: &Path) -> Result<Kept, Failure> {
+    pub(super) async fn open(&self, environment: &Environment, room: &Path) -> Result<BackupFile, Failure> {
         self.open_found(environment, &self.find(environment).await?, room)
     }
 
     /// Opens a backup that [`Self::find`] has located.
-    pub(super) fn open_found(&self, environment: &Environment, named: &Named, room: &Path) -> Result<Kept, Failure> {
+    pub(super) fn open_found(
+        &self,
+        environment: &Environment,
+        named: &BackupSource,
+        room: &Path,
+    ) -> Result<BackupFile, Failure> {
         let key = self.identity.as_deref().map(private_key).transpose()?;
         let Some(mut pipe) = self.pipe()? else {
             return Ok(named.open(&environment.disk, key.as_ref(), read_progress())?);

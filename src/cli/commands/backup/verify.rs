@@ -4,20 +4,20 @@ use std::path::PathBuf;
 
 use meshstore_node::recover;
 use meshstore_platform::Environment;
-use meshstore_server::backup::Named;
+use meshstore_server::backup::BackupSource;
 use serde_json::json;
 
-use super::{BackupSource, read_progress, with_private_dir};
+use super::{SourceArgs, read_progress, with_private_dir};
 use crate::{
     failure::Failure,
     output::{Output, visible},
 };
 
 /// Checks a backup; with `room`, also by restoring it in that directory.
-pub(super) async fn verify(out: &Output, source: &BackupSource, room: Option<PathBuf>) -> Result<(), Failure> {
+pub(super) async fn verify(out: &Output, source: &SourceArgs, room: Option<PathBuf>) -> Result<(), Failure> {
     let environment = Environment::real();
     let named = source.find(&environment).await?;
-    if let Named::Stored(_, _, description) = &named
+    if let BackupSource::Stored(_, _, description) = &named
         && source.identity.is_none()
         && room.is_none()
         && !description.recipients.is_empty()

@@ -4,18 +4,20 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressDrawTarget};
-use meshstore_api::model::{file_kind::FileKind, json::told_in};
+use meshstore_api::model::{file_kind::FileKind, json::describe_error_in};
 use meshstore_client::{Collection, CollectionSettings, Declaration, Documents, IndexSpec, IndexState, TextIndex};
 use serde_json::{json, value::RawValue};
 
 use crate::{
     failure::Failure,
     input::{
-        self,
         options::duration,
         sort_order::{format_fields, parse_fields},
+        {self},
     },
-    output::{self, progress},
+    output::{
+        progress, {self},
+    },
     session::Session,
 };
 
@@ -87,7 +89,7 @@ fn parse_index(text: &str) -> Result<IndexSpec, Failure> {
             language: String,
             weights: Vec<u32>,
         }
-        let parsed: Written = serde_json::from_str(text).map_err(|error| wrong(&told_in(text, &error)))?;
+        let parsed: Written = serde_json::from_str(text).map_err(|error| wrong(&describe_error_in(text, &error)))?;
         let Written { name, fields: columns, unique, filter, text } = parsed;
         let text = text.map(|WrittenText { language, weights }| TextIndex { language, weights });
         let filter = filter.map_or(String::new(), |filter| filter.get().to_owned());

@@ -4,26 +4,27 @@ mod declare;
 mod grants;
 mod validate;
 
-use meshstore_client::ManifestOptions;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use meshstore_api::limits;
 use meshstore_client::{
-    AppliedManifest, Collection, CollectionIndex, CollectionSettings, DeclaredCollection, IndexState, Permission,
-    RequestState, RequestedAccess, TextIndex,
+    AppliedManifest, Collection, CollectionIndex, CollectionSettings, DeclaredCollection, IndexState, ManifestOptions,
+    Permission, RequestState, RequestedAccess, TextIndex,
 };
 use serde_json::{Value as Json, json};
 
 use crate::{
     failure::Failure,
     input::{
-        self,
         options::duration,
         paging::{Listing, Paging},
         sort_order::format_fields,
+        {self},
     },
-    output::{self, List, time},
+    output::{
+        List, time, {self},
+    },
     session::Session,
 };
 
@@ -180,7 +181,8 @@ impl Broker {
             Command::Grants(command) => command.run(session, &service).await,
             Command::Apply { file, dry_run, strict, no_wait } => {
                 let text = input::file_text(&file, limits::VALUE_BYTES)?;
-                let applied = session.writer()?.broker(&service).apply(&text, ManifestOptions { strict, dry_run }).await;
+                let applied =
+                    session.writer()?.broker(&service).apply(&text, ManifestOptions { strict, dry_run }).await;
                 let applied = applied.map_err(|error| Failure::from(error).in_file(&file))?;
                 out.answer(&applied_object(&applied), || applied_lines(&applied, dry_run))?;
                 if !dry_run && !no_wait {

@@ -1,7 +1,7 @@
 //! `meshstore data analyze`: statistics of queries from all nodes, the growth of collections, and suggestions.
 
 use clap::{Args, ValueEnum};
-use meshstore_client::{CollectionSize, OfAll, PastSize, Queries, ShapeUse};
+use meshstore_client::{ClusterWide, CollectionSize, PastSize, Queries, ShapeUse};
 use meshstore_platform::Environment;
 use serde_json::{Value as Json, json};
 
@@ -45,7 +45,7 @@ pub(crate) struct Analyze {
 
 /// Everything that `data analyze` prints.
 struct Analysis {
-    queries: OfAll<Queries>,
+    queries: ClusterWide<Queries>,
     sizes: Vec<CollectionSize>,
     unused: Vec<UnusedIndex>,
     suggestions: Vec<Suggestion>,
@@ -68,7 +68,7 @@ impl Analyze {
 
 impl Analysis {
     fn object(&self) -> Json {
-        let OfAll { found: Queries { since_ms, shapes, forgotten, .. }, nodes, silent } = &self.queries;
+        let ClusterWide { found: Queries { since_ms, shapes, forgotten, .. }, nodes, silent } = &self.queries;
         let silent: Vec<&str> = silent.iter().map(|(address, _)| address.as_str()).collect();
         let collections: Vec<Json> = self.sizes.iter().map(size_object).collect();
         let unused = self
@@ -85,7 +85,7 @@ impl Analysis {
     }
 
     fn text(&self) -> String {
-        let OfAll { found: Queries { since_ms, shapes, forgotten, .. }, nodes, silent } = &self.queries;
+        let ClusterWide { found: Queries { since_ms, shapes, forgotten, .. }, nodes, silent } = &self.queries;
         let nodes = if *nodes == 1 { "1 node".into() } else { format!("{nodes} nodes") };
         let mut parts = vec![match shapes.is_empty() {
             true => format!("No queries since {} ({nodes})", time(*since_ms)),

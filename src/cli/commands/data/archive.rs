@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use meshstore_client::{Documents, KeptArchive, OfAll};
+use meshstore_client::{ArchiveLocation, ClusterWide, Documents};
 use meshstore_server::backup::archive::documents;
 use serde_json::json;
 
@@ -48,9 +48,9 @@ pub(crate) struct ArchiveArgs {
 
 impl ArchiveArgs {
     /// Finds the archives. Nodes that do not answer are reported, since some archives may be only there.
-    async fn find(self, session: &Session, service: &str) -> Result<(Documents, Vec<KeptArchive>), Failure> {
+    async fn find(self, session: &Session, service: &str) -> Result<(Documents, Vec<ArchiveLocation>), Failure> {
         let documents = session.reader()?.broker(service).collection(self.collection);
-        let OfAll { found, silent, .. } = documents.archives(&self.cluster).await?;
+        let ClusterWide { found, silent, .. } = documents.archives(&self.cluster).await?;
         for (address, error) in silent {
             eprintln!("{}", visible(&format!("cannot list the archives of {address}: {error}")));
         }
@@ -63,13 +63,13 @@ impl Command {
         match self {
             Self::List(args) => {
                 let (_, found) = args.find(session, service).await?;
-                let item = |KeptArchive { archive, address, .. }: &KeptArchive| {
+                let item = |ArchiveLocation { archive, address, .. }: &ArchiveLocation| {
                     json!({
                         "name": archive.name, "at_ms": archive.at_ms, "documents": archive.documents, "bytes": archive.bytes,
                         "endpoint": address,
                     })
                 };
-                let row = |KeptArchive { archive, .. }: &KeptArchive| {
+                let row = |ArchiveLocation { archive, .. }: &ArchiveLocation| {
                     vec![
                         visible(&archive.name).into_owned(),
                         time(archive.at_ms),

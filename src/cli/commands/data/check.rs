@@ -1,11 +1,10 @@
 //! `meshstore data check` and `validate`.
 
-use meshstore_client::ManifestOptions;
 use std::path::Path;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use meshstore_api::model::{migration::MigrationState, schema::Misfit};
-use meshstore_client::{Broker, IndexState};
+use meshstore_client::{Broker, IndexState, ManifestOptions};
 use serde_json::json;
 
 use super::migration_file;

@@ -5,7 +5,7 @@ use meshstore_api::{
     limits,
     model::{json::one_line, text_file::Unreadable},
 };
-use meshstore_client::{Batched, Find, Unfinished};
+use meshstore_client::{BatchError, BatchProgress, Find};
 use serde_json::json;
 
 use crate::{failure::Failure, output::progress, session::Session};
@@ -76,22 +76,22 @@ impl From<Unreadable> for Failure {
 pub(super) async fn in_batches<F>(
     session: &Session,
     changed: &str,
-    change: impl FnOnce(Box<dyn FnMut(&Batched)>) -> F,
+    change: impl FnOnce(Box<dyn FnMut(&BatchProgress)>) -> F,
 ) -> Result<(), Failure>
 where
-    F: Future<Output = Result<Batched, Unfinished>>,
+    F: Future<Output = Result<BatchProgress, BatchError>>,
 {
     let bar = counter();
     let shown = bar.clone();
     let done = change(Box::new(move |so_far| shown.set_position(so_far.matched))).await;
     bar.finish_and_clear();
-    let Batched { matched, modified, behind } = done?;
+    let BatchProgress { matched, modified, behind } = done?;
     let json = json!({ "matched": matched, "modified": modified, "behind": behind });
     session.out.answer(&json, || format!("{matched} matched, {modified} {changed}"))
 }
 
-impl From<Unfinished> for Failure {
-    fn from(unfinished: Unfinished) -> Self {
+impl From<BatchError> for Failure {
+    fn from(unfinished: BatchError) -> Self {
         let resume_hint = match unfinished.done.behind.as_str() {
             "" => String::new(),
             behind => format!("\ncontinue with --behind '{behind}'"),

@@ -8,7 +8,7 @@ use std::{
 use futures_util::future::join_all;
 use meshstore_api::{
     Error,
-    proto::{status::is_of_address, v1::ExamineResponse},
+    proto::{status::is_endpoint_error, v1::ExamineResponse},
 };
 use meshstore_client::{Client, Status};
 use meshstore_platform::{Clock, clock::RealClock};
@@ -16,8 +16,12 @@ use meshstore_platform::{Clock, clock::RealClock};
 use super::{
     Finding, Level,
     quorum::{Quorum, reason},
-    rules::{self, SyncLatency, format_duration},
-    tls::{self, TlsEndpoint},
+    rules::{
+        SyncLatency, format_duration, {self},
+    },
+    tls::{
+        TlsEndpoint, {self},
+    },
 };
 use crate::{failure::Failure, output::visible, session::Session};
 
@@ -124,7 +128,7 @@ fn endpoints(answers: &Answers, newest: &Status) -> Vec<Finding> {
     }
     for (address, answer) in answers {
         let is_member = newest.members.iter().any(|member| member.client_address.eq_ignore_ascii_case(address));
-        if let Some(error) = answer.as_ref().err().filter(|error| is_of_address(error) && !is_member) {
+        if let Some(error) = answer.as_ref().err().filter(|error| is_endpoint_error(error) && !is_member) {
             findings.push(Finding::ok("ports", error.to_string()).warning("correct this address in --endpoints"));
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use meshstore_api::{Error, proto::status::is_of_address};
+use meshstore_api::{Error, proto::status::is_endpoint_error};
 use meshstore_client::Member;
 
 use super::{Finding, Level, rules};
@@ -74,7 +74,7 @@ impl Quorum {
             .problem("copy the current ca.crt and tokens.toml to all nodes, which need no restart");
         }
         let seen = Finding::ok("ports", format!("node {node_id} does not answer clients at {client_address}{why}"));
-        seen.problem(if error.is_some_and(is_of_address) {
+        seen.problem(if error.is_some_and(is_endpoint_error) {
             "check its certificate and its addresses with `meshstore doctor machine` on its machine".into()
         } else if self.running.contains(node_id) {
             "other nodes reach it, so it runs: open this port for clients, or renew its certificate if that has expired"

@@ -3,7 +3,7 @@
 use clap::Args;
 use meshstore_api::{
     limits,
-    model::{file_kind::FileKind, json::told_of_line_in, text_file::Values},
+    model::{file_kind::FileKind, json::locate_error_in, text_file::Values},
 };
 use meshstore_client::{Condition, DeleteResult, Set, Value};
 use serde::Deserialize;
@@ -13,7 +13,9 @@ use super::{NamespaceArg, render};
 use crate::{
     failure::Failure,
     input,
-    output::{self, List},
+    output::{
+        List, {self},
+    },
     session::Session,
 };
 
@@ -93,7 +95,7 @@ fn parse_sets(text: &str) -> Result<Vec<Set>, Failure> {
     while let Some((begin, text)) = values.next_value()? {
         let wrong = |line: u64, what: &str| Failure::usage(format!("line {line}: {what}"));
         let line: Line<'_> = serde_json::from_str(text).map_err(|error| {
-            let (line, what) = told_of_line_in(text, &error);
+            let (line, what) = locate_error_in(text, &error);
             wrong(begin + line - 1, &what)
         })?;
         let Line { key, value, metadata, create, if_version, if_revision, lease } = line;

@@ -359,9 +359,10 @@ impl Command {
                 let versions = target.read(session)?.history(&key).await?;
                 render::history(session, &versions)
             }
-            Self::Restore { key, as_of, target, precondition } => {
-                print_saved(session, target.write(session)?.restore_version(&key, as_of, precondition.condition()).await?)
-            }
+            Self::Restore { key, as_of, target, precondition } => print_saved(
+                session,
+                target.write(session)?.restore_version(&key, as_of, precondition.condition()).await?,
+            ),
             Self::Clear { namespace, .. } => clear(session, namespace).await,
             Self::Export(export) => export.run(session).await,
             Self::Import(import) => import.run(session).await,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use meshstore_api::model::isolation::Begun;
+use meshstore_api::model::isolation::TransactionStart;
 use meshstore_client::Isolation;
 use serde_json::json;
 
@@ -53,7 +53,8 @@ impl Begin {
             Level::ReadCommitted => Isolation::ReadCommitted,
             Level::ReadUncommitted => Isolation::ReadUncommitted,
         };
-        let Begun { id, revision, expires_in } = session.plain_client()?.begin_interactive_id(isolation, self.time).await?;
+        let TransactionStart { id, revision, expires_in } =
+            session.plain_client()?.begin_interactive_id(isolation, self.time).await?;
         let json = json!({ "transaction": id, "revision": revision, "expires_in_ms": expires_in.as_millis() });
         session.out.answer(&json, || id)
     }

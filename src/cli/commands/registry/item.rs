@@ -12,7 +12,7 @@ use crate::{
     session::Session,
 };
 
-const KINDS: &str = "docs/registry.md lists the members, filters and actions of each kind of item.";
+const KINDS: &str = "docs/guides/registry.md lists the members, filters and actions of each kind of item.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -68,7 +68,7 @@ impl Serialize for Ordered<'_> {
 
 /// The text of a contract file.
 pub(super) fn of(contract: &Value) -> Result<String, Failure> {
-    yaml::written(&Ordered(contract)).map_err(Failure::Failed)
+    yaml::to_string(&Ordered(contract)).map_err(Failure::Failed)
 }
 
 #[cfg(test)]

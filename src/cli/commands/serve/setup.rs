@@ -14,12 +14,14 @@ use clap::{Args, builder::BoolishValueParser};
 use meshstore_platform::{
     Environment,
     config::{Cluster, Config, Flags},
-    listen_at::ListenAt,
+    net::listen_at::ListenAt,
 };
 
 use crate::{
     failure::Failure,
-    input::pipe::{self, STANDARD_INPUT},
+    input::pipe::{
+        STANDARD_INPUT, {self},
+    },
 };
 
 /// The configuration file, unless another is named.

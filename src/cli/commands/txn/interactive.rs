@@ -1,7 +1,7 @@
 //! Runs a `txn` file with values or documents as an interactive transaction.
 
 use meshstore_api::{Error, Result};
-use meshstore_client::{Change, Client, Condition, HeldTransaction, Isolation, RecordId, Written};
+use meshstore_client::{Change, Client, Condition, InteractiveTransaction, Isolation, RecordId, Written};
 
 use super::{
     file::{DocumentPlace, Operation, Plan, Target, ValuePlace},
@@ -24,7 +24,7 @@ pub(super) async fn run(client: &Client, plan: &Plan) -> Result<Written, Failure
     }
 }
 
-async fn attempt(transaction: HeldTransaction, plan: &Plan) -> Result<Written, Failure> {
+async fn attempt(transaction: InteractiveTransaction, plan: &Plan) -> Result<Written, Failure> {
     for (index, (target, condition)) in plan.required.iter().enumerate() {
         let current = current_version(&transaction, target).await?;
         if !holds(*condition, current) {
@@ -54,7 +54,7 @@ fn holds(condition: Condition, current: Option<(u64, u64)>) -> bool {
 }
 
 /// The target's version and the revision of its last write; `None` if it does not exist.
-async fn current_version(transaction: &HeldTransaction, target: &Target) -> Result<Option<(u64, u64)>> {
+async fn current_version(transaction: &InteractiveTransaction, target: &Target) -> Result<Option<(u64, u64)>> {
     let found = match target {
         Target::Value(ValuePlace { namespace, key }) => {
             let entry = transaction.kv(namespace).get(key).await;
@@ -83,7 +83,7 @@ async fn current_version(transaction: &HeldTransaction, target: &Target) -> Resu
     }
 }
 
-async fn execute(transaction: &HeldTransaction, client: &Client, step: &Operation) -> Result<()> {
+async fn execute(transaction: &InteractiveTransaction, client: &Client, step: &Operation) -> Result<()> {
     let documents = |collection: &str| transaction.broker("").collection(collection);
     match step {
         Operation::Change(Change::Delete(record)) => delete(transaction, record).await,
@@ -123,7 +123,7 @@ async fn write(client: &Client, change: &Change) -> Result<()> {
 }
 
 /// Deletes a record, if there is one.
-async fn delete(transaction: &HeldTransaction, record: &RecordId) -> Result<()> {
+async fn delete(transaction: &InteractiveTransaction, record: &RecordId) -> Result<()> {
     if current_version(transaction, &Target::Record(record.clone())).await?.is_none() {
         return Ok(());
     }

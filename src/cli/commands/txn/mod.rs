@@ -7,7 +7,7 @@ mod interactive;
 
 use clap::Args;
 use meshstore_api::limits;
-use meshstore_client::{Transacted, Written, transaction::Unmet};
+use meshstore_client::{Transacted, Written, transaction::UnmetPrecondition};
 
 use self::file::{Request, read};
 use crate::{failure::Failure, input, session::Session};
@@ -71,7 +71,7 @@ impl Txn {
         if !succeeded {
             let unmet = client.first_unmet(&required, revision).await;
             return Err(Failure::Unmet(match unmet.ok().flatten() {
-                Some(Unmet { index, there: current }) => unmet_text(index, revision, current),
+                Some(UnmetPrecondition { index, there: current }) => unmet_text(index, revision, current),
                 // For example, that revision is no longer readable.
                 None => format!("a condition under `require` did not hold at revision {revision}: nothing was changed"),
             }));

@@ -5,20 +5,29 @@
 mod handler;
 
 use std::{
-    io::{self, IsTerminal},
+    io::{
+        IsTerminal, {self},
+    },
     time::Duration,
 };
 
 use clap::{Args, Subcommand};
-use meshstore_client::{Changed, Document, Event, Keys, Message, NamespaceEvent, Stored, Target, Watched, Watching};
+use meshstore_client::{
+    Changed, Document, Event, Keys, Message, NamespaceEvent, Stored, Target, WatchBuilder, Watched,
+};
 use serde_json::{Map, Value, json};
 
 use self::handler::HELP;
 use super::{doc, kv, mesh, message, state};
 use crate::{
     failure::Failure,
-    input::{self, options::duration},
-    output::{self, Output, cell, display_bytes, parsed, visible},
+    input::{
+        options::duration,
+        {self},
+    },
+    output::{
+        Output, cell, display_bytes, parsed, visible, {self},
+    },
     session::Session,
 };
 
@@ -214,7 +223,7 @@ fn arguments_of_documents(collection: Option<String>, filter: String, words: &mu
     }
 }
 
-async fn show(session: &Session, watching: Watching, args: &WatchArgs) -> Result<(), Failure> {
+async fn show(session: &Session, watching: WatchBuilder, args: &WatchArgs) -> Result<(), Failure> {
     let out = &session.out;
     let mut watch = watching.start().await?;
     let mut count = 0;

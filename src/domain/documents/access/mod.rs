@@ -15,21 +15,31 @@ use meshstore_api::{
     model::{
         Key, Principal, Record, ScopeId,
         document::{Grant, Permission},
-        key::{self, prefix_end},
-        keyspace::{self, NO_SCOPE},
+        key::{
+            prefix_end, {self},
+        },
+        keyspace::{
+            NO_SCOPE, {self},
+        },
         kind,
         mesh::{Page, PageRequest},
-        policy::{Held, Resource, Rule, Surface},
+        policy::{EffectiveRule, Resource, Rule, Surface},
         transaction::{Compare, Operation, Put},
     },
 };
 use meshstore_core::View;
-use meshstore_store::codec::{self, Kind};
+use meshstore_store::codec::{
+    Kind, {self},
+};
 use serde::{Deserialize, Serialize};
 
 #[doc(hidden)] // Released name.
-pub use self::{owner_permission as owned, service_permissions as held};
-use super::collection::{self, Collection};
+pub use self::owner_permission as owned;
+#[doc(hidden)] // Released name.
+pub use self::service_permissions as held;
+use super::collection::{
+    Collection, {self},
+};
 #[expect(deprecated, reason = "keeps the released paths")]
 #[doc(hidden)] // Released name.
 pub use super::compat::revoke;
@@ -333,22 +343,22 @@ pub(super) fn granted_permission(
 }
 
 /// The `admin` permission that every service has on its own collections.
-pub fn owner_permission(service: &str) -> Held {
+pub fn owner_permission(service: &str) -> EffectiveRule {
     let resource = Resource::beginning(Surface::Collections, &format!("{service}."));
     let to = Principal::Service(service.into()).to_string();
-    Held { rule: Rule { permission: Permission::Admin, resource }, through: "owner".into(), to }
+    EffectiveRule { rule: Rule { permission: Permission::Admin, resource }, through: "owner".into(), to }
 }
 
 /// The permissions that a service has on collections besides the cluster's rules: those on its own, and what it was granted
 /// on the one that `resource` names.
-pub fn service_permissions(view: &View, service: &str, resource: &Resource) -> Result<Vec<Held>> {
+pub fn service_permissions(view: &View, service: &str, resource: &Resource) -> Result<Vec<EffectiveRule>> {
     let own = owner_permission(service);
     let to = own.to.clone();
     let mut permissions = vec![own];
     if let Some(name) = resource.named(Surface::Collections) {
         let granted = granted_permission(view, name, service)?.0;
         let rule = granted.map(|permission| Rule { permission, resource: resource.clone() });
-        permissions.extend(rule.map(|rule| Held { rule, through: "grant of its owner".into(), to }));
+        permissions.extend(rule.map(|rule| EffectiveRule { rule, through: "grant of its owner".into(), to }));
     }
     Ok(permissions)
 }

@@ -25,7 +25,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use meshstore_api::{Error, Result, limits, model::json::told_in};
+use meshstore_api::{Error, Result, limits, model::json::describe_error_in};
 use serde_json::value::RawValue;
 
 pub(super) use self::condition::ElementMatcher;
@@ -59,8 +59,9 @@ enum Node {
 
 /// Splits a JSON object into its members. Errors: `InvalidArgument` naming `location`.
 pub(super) fn members<'a>(location: &str, text: &'a str) -> Result<BTreeMap<String, &'a RawValue>> {
-    serde_json::from_str(text)
-        .map_err(|error| Error::invalid(location, "", format!("must be a JSON object: {}", told_in(text, &error))))
+    serde_json::from_str(text).map_err(|error| {
+        Error::invalid(location, "", format!("must be a JSON object: {}", describe_error_in(text, &error)))
+    })
 }
 
 impl Matcher {

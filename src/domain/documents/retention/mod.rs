@@ -18,22 +18,34 @@ use meshstore_api::{
     model::{
         Key, Record, ScopeId,
         document::Permission,
-        insight::{DocumentRetention, Retained},
-        keyspace::{self, NO_SCOPE},
+        insight::{DocumentRetention, RetentionStatus},
+        keyspace::{
+            NO_SCOPE, {self},
+        },
         kind,
         transaction::{Compare, Operation, Put},
     },
 };
 use meshstore_core::View;
-use meshstore_store::codec::{self, Kind};
+use meshstore_store::codec::{
+    Kind, {self},
+};
 use serde::{Deserialize, Serialize};
 
 #[doc(hidden)] // Released name.
-pub use self::{authorize_archive_access as archived_of, expiry as due};
+pub use self::authorize_archive_access as archived_of;
+#[doc(hidden)] // Released name.
+pub use self::expiry as due;
 use super::{
-    access::{self, Actor, row_level},
-    collection::{self, Collection},
-    json::path::{self, BuiltinField, Path},
+    access::{
+        Actor, row_level, {self},
+    },
+    collection::{
+        Collection, {self},
+    },
+    json::path::{
+        BuiltinField, Path, {self},
+    },
 };
 use crate::{Write, list::successor};
 
@@ -42,7 +54,7 @@ pub const SCOPE: ScopeId = ScopeId::new(keyspace::DOCUMENT_RETENTION, NO_SCOPE);
 /// Longest time to keep documents, in milliseconds: a hundred years.
 const AFTER_MAX_MS: u64 = 3_155_760_000_000;
 
-/// A policy and its counts; see [`Retained`] for their meaning. Frozen (kind `DocumentRetention`, version 1).
+/// A policy and its counts; see [`RetentionStatus`] for their meaning. Frozen (kind `DocumentRetention`, version 1).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Stored {
     after_ms: u64,
@@ -61,7 +73,7 @@ struct Stored {
 #[derive(Clone, Debug)]
 pub struct Policy {
     /// The policy, and the counts of what happened to the documents.
-    pub retained: Retained,
+    pub retained: RetentionStatus,
     /// The revision at which it was last written.
     revision: u64,
 }
@@ -76,7 +88,7 @@ fn decode_policy(view: &View, collection: &str, record: &Record) -> Result<Polic
         codec::decode(Kind::DocumentRetention, &record.value).map_err(corrupt)?;
     let retention = DocumentRetention { after_ms, field, archive };
     let collection = collection.into();
-    let retained = Retained { collection, retention, deleted, archived, held, held_by, undated, problem };
+    let retained = RetentionStatus { collection, retention, deleted, archived, held, held_by, undated, problem };
     Ok(Policy { retained, revision: record.mod_revision })
 }
 
@@ -113,7 +125,8 @@ impl Policy {
 
     /// Writes the policy. The collection must exist.
     fn put(&self, collection: &Collection) -> Operation {
-        let Retained { retention, deleted, archived, held, held_by, undated, problem, .. } = self.retained.clone();
+        let RetentionStatus { retention, deleted, archived, held, held_by, undated, problem, .. } =
+            self.retained.clone();
         let DocumentRetention { after_ms, field, archive } = retention;
         let stored = Stored { after_ms, field, archive, deleted, archived, held, held_by, undated, problem };
         let value = codec::encode(Kind::DocumentRetention, &stored);
@@ -129,7 +142,7 @@ impl Policy {
     }
 
     /// Stores the findings of a pass through the documents. `None` if there is nothing new, or the collection is gone.
-    pub fn record_findings(&self, view: &View, found: Retained) -> Result<Option<Write>> {
+    pub fn record_findings(&self, view: &View, found: RetentionStatus) -> Result<Option<Write>> {
         let Some(collection) = Collection::find(view, &self.retained.collection)? else { return Ok(None) };
         if found == self.retained {
             return Ok(None);
@@ -168,12 +181,12 @@ pub fn set(view: &View, actor: &Actor, name: &str, retention: &DocumentRetention
     let (collection, mut guards) = open_as_admin(view, actor, name)?;
     let before = find(view, collection.name())?;
     let revision = before.as_ref().map_or(0, |policy| policy.revision);
-    let retained = Retained {
+    let retained = RetentionStatus {
         collection: collection.name().into(),
         retention: retention.clone(),
         deleted: before.as_ref().map_or(0, |policy| policy.retained.deleted),
         archived: before.as_ref().map_or(0, |policy| policy.retained.archived),
-        ..Retained::default()
+        ..RetentionStatus::default()
     };
     let policy = Policy { retained, revision };
     guards.push(policy.guard());
@@ -191,9 +204,9 @@ pub fn clear(view: &View, actor: &Actor, name: &str) -> Result<Write> {
 }
 
 /// The policy of a collection, and what happened to its documents. Errors: see [`clear`].
-pub fn show(view: &View, actor: &Actor, name: &str) -> Result<Retained> {
+pub fn show(view: &View, actor: &Actor, name: &str) -> Result<RetentionStatus> {
     let (collection, _) = access::open_for(view, actor, &actor.full_name(name)?, Permission::Read)?;
-    let Retained { collection: name, retention, .. } = match find(view, collection.name())? {
+    let RetentionStatus { collection: name, retention, .. } = match find(view, collection.name())? {
         None => return Err(no_policy(&collection)),
         Some(Policy { retained, .. }) if row_level::row_filter(view, actor, &collection)?.is_none() => {
             return Ok(retained);
@@ -201,7 +214,7 @@ pub fn show(view: &View, actor: &Actor, name: &str) -> Result<Retained> {
         Some(Policy { retained, .. }) => retained,
     };
     // Hide the counts from a caller with a row filter: they include documents of other owners.
-    Ok(Retained { collection: name, retention, ..Retained::default() })
+    Ok(RetentionStatus { collection: name, retention, ..RetentionStatus::default() })
 }
 
 fn no_policy(collection: &Collection) -> Error {

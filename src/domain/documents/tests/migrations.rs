@@ -11,7 +11,7 @@ use meshstore_api::{
 };
 use meshstore_core::{
     scope::Account,
-    sweep::{Sight, Step, Sweep},
+    sweep::{Step, Sweep, SweepContext},
 };
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
@@ -21,7 +21,9 @@ use crate::{
     Write,
     documents::{
         collection,
-        migration::{self, Rules},
+        migration::{
+            Rules, {self},
+        },
         write,
     },
 };
@@ -58,7 +60,7 @@ impl Store {
         let view = || Ok(self.0.view(9));
         (0..4).for_each(|_| job.begin_anew());
         let account = |_| Account { last_revision: 5, ..Account::default() };
-        match job.step(&Sight { view: &view, wall_ms: 0, account: &account }).unwrap() {
+        match job.step(&SweepContext { view: &view, wall_ms: 0, account: &account }).unwrap() {
             Step::Propose(_, transaction) => self.0.apply(transaction.then),
             Step::Next => {}
             Step::Rest(_) => return false,

@@ -22,7 +22,7 @@ use meshstore_api::{
 };
 use meshstore_core::{
     scope::Account,
-    sweep::{Sight, Step, Sweep},
+    sweep::{Step, Sweep, SweepContext},
 };
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
@@ -30,7 +30,9 @@ use serde_json::{Value as Json, json};
 use super::{
     access::Actor,
     collection, index,
-    read::{self, search},
+    read::{
+        search, {self},
+    },
     write,
 };
 use crate::testing::Pairs;
@@ -77,7 +79,7 @@ impl Store {
         loop {
             let view = || Ok(self.0.view(9));
             let account = |_| Account { last_revision: 5, ..Account::default() };
-            match build.step(&Sight { view: &view, wall_ms: 0, account: &account }).unwrap() {
+            match build.step(&SweepContext { view: &view, wall_ms: 0, account: &account }).unwrap() {
                 Step::Propose(_, transaction) => self.0.apply(transaction.then),
                 Step::Next => {}
                 Step::Rest(_) => return,

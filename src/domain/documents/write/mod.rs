@@ -21,7 +21,9 @@ use meshstore_api::{
     limits,
     model::{
         Key, OperationResult, Outcome, Record,
-        document::{self, FindAndUpdate, Inserted, Modification, Modified, NewDocument},
+        document::{
+            FindAndUpdate, Inserted, Modification, Modified, NewDocument, {self},
+        },
         keyspace,
         transaction::{Compare, Operation},
     },
@@ -30,16 +32,29 @@ use meshstore_core::View;
 
 pub(super) use self::delete::expire;
 pub use self::delete::{delete_documents, deleted_count, may_delete_hidden};
+#[doc(hidden)] // Released name.
+pub use self::deleted_count as deleted;
+#[doc(hidden)] // Released name.
+pub use self::may_delete_hidden as hides;
+#[doc(hidden)] // Released name.
+pub use self::modified_from_outcome as modified_before;
 use self::target::{Target, check_id};
 pub(crate) use self::{
     batch::Batch,
     target::{HIDDEN_DOCUMENT, document_id, duplicate_entry, still_referenced},
 };
-#[doc(hidden)] // Released name.
-pub use self::{deleted_count as deleted, may_delete_hidden as hides, modified_from_outcome as modified_before};
 #[expect(deprecated, reason = "keeps the released paths")]
 #[doc(hidden)] // Released name.
-pub use super::compat::{answered, delete, insert, replace};
+pub use super::compat::answered;
+#[expect(deprecated, reason = "keeps the released paths")]
+#[doc(hidden)] // Released name.
+pub use super::compat::delete;
+#[expect(deprecated, reason = "keeps the released paths")]
+#[doc(hidden)] // Released name.
+pub use super::compat::insert;
+#[expect(deprecated, reason = "keeps the released paths")]
+#[doc(hidden)] // Released name.
+pub use super::compat::replace;
 use super::{
     access::Actor,
     collection::Collection,
@@ -47,7 +62,9 @@ use super::{
     filter::Matcher,
     json::{
         extended,
-        path::{self, Document, ID, Metadata, Path},
+        path::{
+            Document, ID, Metadata, Path, {self},
+        },
         tree::{Tree, write_name},
     },
     read::{Documents, Order, not_found, projection::Projection},
@@ -232,7 +249,7 @@ fn find_matches(view: &View, target: &Target, matcher: &Matcher, limit: u64) -> 
 
 /// Parses the filter of the documents that a call changes or deletes. Errors: `InvalidArgument`, also if it is empty.
 fn parse_required_filter(filter: &str) -> Result<Matcher> {
-    document::check_said(filter)?;
+    document::check_filter_given(filter)?;
     Matcher::parse(filter)
 }
 

@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use meshstore_api::{
     Error, Result, limits,
-    model::mesh::{Announced, Chunk, LargeContent, Message},
+    model::mesh::{Chunk, LargeContent, Message, UploadHeader},
 };
 
 use crate::mesh::message;
@@ -14,7 +14,7 @@ const MAX_LISTED_CHUNKS: usize = 5;
 /// A message that is being received. Content that fits into a record is collected here; larger content is uploaded as it arrives.
 #[derive(Debug)]
 pub struct Assembly {
-    announced: Announced,
+    announced: UploadHeader,
     /// Length and checksum of each chunk that has arrived.
     arrived: Vec<Option<(usize, u32)>>,
     bytes: u64,
@@ -32,8 +32,8 @@ pub enum Assembled {
 
 impl Assembly {
     /// Begins to receive a message. Errors: `InvalidArgument`.
-    pub fn begin(announced: Announced) -> Result<Self> {
-        let Announced { message, size, chunks, .. } = &announced;
+    pub fn begin(announced: UploadHeader) -> Result<Self> {
+        let UploadHeader { message, size, chunks, .. } = &announced;
         message::check(message)?;
         let header_field = |field: &str| format!("header.{field}");
         if !message.content.is_empty() {
@@ -60,7 +60,7 @@ impl Assembly {
     }
 
     /// What the client announced.
-    pub fn announced(&self) -> &Announced {
+    pub fn announced(&self) -> &UploadHeader {
         &self.announced
     }
 
@@ -112,7 +112,7 @@ impl Assembly {
 
     /// Completes the message. Errors: `InvalidArgument` if it is not what was announced.
     pub fn end(self) -> Result<Assembled> {
-        let Self { announced: Announced { message, size, chunks, crc32c: expected }, arrived, bytes, buffer } = self;
+        let Self { announced: UploadHeader { message, size, chunks, crc32c: expected }, arrived, bytes, buffer } = self;
         let missing: Vec<usize> =
             arrived.iter().enumerate().filter(|(_, chunk)| chunk.is_none()).map(|(number, _)| number).collect();
         if !missing.is_empty() {

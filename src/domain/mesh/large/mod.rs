@@ -27,13 +27,17 @@ use meshstore_api::{
     limits,
     model::{
         Entry, Key, ScopeId,
-        keyspace::{self, INDEX_MESSAGE_UPLOAD, NO_SCOPE},
-        mesh::{Announced, Chunk, LargeContent, Message, Stored},
+        keyspace::{
+            INDEX_MESSAGE_UPLOAD, NO_SCOPE, {self},
+        },
+        mesh::{Chunk, LargeContent, Message, Stored, UploadHeader},
         transaction::{Compare, Operation, Put, Relation, ScopeField, Transaction},
     },
 };
 use meshstore_core::View;
-use meshstore_store::codec::{self, Kind};
+use meshstore_store::codec::{
+    Kind, {self},
+};
 use serde::{Deserialize, Serialize};
 
 pub use self::{
@@ -99,8 +103,8 @@ impl UploadId {
 }
 
 /// Begins an upload. Error of the outcome: `ResourceExhausted` if too many are open.
-pub fn begin(upload: UploadId, announced: &Announced) -> Write {
-    let Announced { message, size, chunks, .. } = announced;
+pub fn begin(upload: UploadId, announced: &UploadHeader) -> Write {
+    let UploadHeader { message, size, chunks, .. } = announced;
     let stored = Upload { message_id: message.id.clone(), size: *size, chunks: *chunks };
     let open = Put { ttl_ms: Some(limits::UPLOAD_TTL_MS), ..Put::value(encode_counter(0)) };
     let then = vec![
@@ -236,7 +240,7 @@ mod tests {
     #[test]
     fn what_is_stored_has_exactly_these_bytes() {
         let message = Message { id: "i".into(), from: "f".into(), to: "t".into(), timestamp: -2, ..Message::default() };
-        let announced = Announced { message: message.clone(), size: 1_000, chunks: 2, crc32c: None };
+        let announced = UploadHeader { message: message.clone(), size: 1_000, chunks: 2, crc32c: None };
         let id = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
         let key = |front: &[u8], behind: &[u8]| Bytes::from([front, &id, behind].concat());
         let upload =

@@ -5,8 +5,7 @@ use std::{path::Path, sync::Arc};
 use meshstore_api::limits;
 use meshstore_platform::{Disk, Environment, Step, clock::RealClock, disk::RealDisk, executor::Tasks};
 use meshstore_raft::{
-    log::{Log, Options},
-    log_store::LogStore,
+    log::{Log, Options, adapter::LogStore},
     types::{StoredVote, Vote, log_id_of},
 };
 use meshstore_test_support::sim_disk::SimDisk;

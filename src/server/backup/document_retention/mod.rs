@@ -27,15 +27,15 @@ use meshstore_api::{
         Outcome,
         audit::{Entry, Rules, is_operation},
         features,
-        insight::{DocumentRetention, Retained},
+        insight::{DocumentRetention, RetentionStatus},
     },
 };
 use meshstore_domain::{
     Write,
     documents::retention::{
-        self, Policy,
-        due::{Due, Part, TOGETHER, delete},
-        expiry::scan,
+        Policy,
+        expiry::{ExpiredDocument, MAX_BATCH, ScanResult, delete, scan},
+        {self},
     },
     refusal,
 };
@@ -107,7 +107,7 @@ impl DocumentExpiry {
         let policies = retention::all(&node.local_view()?)?;
         known.retain(|name, _| policies.iter().any(|policy| policy.retained.collection == *name));
         for policy in policies {
-            let Retained { collection, retention, .. } = policy.retained.clone();
+            let RetentionStatus { collection, retention, .. } = policy.retained.clone();
             let declared = policy.collection_revision(&node.local_view()?)?;
             let before = known.get(&collection);
             let before = before.filter(|before| before.retention == retention && before.declared == declared);
@@ -149,9 +149,9 @@ impl DocumentExpiry {
         record_findings(
             node,
             match problem.is_empty() {
-                true => Retained { held, held_by, undated, problem, ..before },
+                true => RetentionStatus { held, held_by, undated, problem, ..before },
                 // A pass that has ended early has not counted everything.
-                false => Retained { problem, ..before },
+                false => RetentionStatus { problem, ..before },
             },
         )
         .await?;
@@ -177,7 +177,7 @@ struct Pass<'p> {
     policy: Policy,
     findings: Findings,
     /// The documents to archive and delete next, and their size.
-    batch: Vec<Due>,
+    batch: Vec<ExpiredDocument>,
     bytes: usize,
 }
 
@@ -210,7 +210,7 @@ impl Pass<'_> {
     }
 
     /// Examines the next documents.
-    async fn scan_next(&mut self, behind: Bytes, until: Option<Bytes>) -> Result<Part> {
+    async fn scan_next(&mut self, behind: Bytes, until: Option<Bytes>) -> Result<ScanResult> {
         let view = self.node.local_view()?;
         let now_ms = self.node.wall_ms();
         let policy = self.policy.clone();
@@ -261,7 +261,7 @@ impl Pass<'_> {
         &self,
         archives: &Archives,
         cluster: &str,
-        due: &[Due],
+        due: &[ExpiredDocument],
     ) -> Result<Vec<(String, String)>, PassError> {
         // A document that goes with several others is archived once.
         let going: BTreeMap<_, _> = due.iter().flat_map(|one| &one.going).collect();
@@ -275,9 +275,9 @@ impl Pass<'_> {
     }
 
     /// Deletes documents that have not changed since they were read.
-    async fn delete(&mut self, due: &[Due]) -> Result<(), PassError> {
+    async fn delete(&mut self, due: &[ExpiredDocument]) -> Result<(), PassError> {
         let mut rest = due;
-        let mut max = TOGETHER;
+        let mut max = MAX_BATCH;
         let mut races = 0;
         let before = self.findings.deleted;
         while !rest.is_empty() {
@@ -287,7 +287,7 @@ impl Pass<'_> {
                 match self.propose(write).await? {
                     DeleteOutcome::Applied => {
                         self.findings.deleted += deletion.deleted;
-                        max = (max * 2).min(TOGETHER);
+                        max = (max * 2).min(MAX_BATCH);
                         races = 0;
                     }
                     // The fewer documents are deleted at once, the less likely is a conflict.
@@ -336,7 +336,7 @@ impl Pass<'_> {
         match self.node.propose(request, Instant::now() + PROPOSAL_TIMEOUT).await? {
             Outcome::Applied { .. } => Ok(DeleteOutcome::Applied),
             Outcome::Raced => Ok(DeleteOutcome::Raced),
-            Outcome::Refused { refusal, .. } => Ok(DeleteOutcome::Refused(refusal::described(&refusal))),
+            Outcome::Refused { refusal, .. } => Ok(DeleteOutcome::Refused(refusal::describe(&refusal))),
             outcome => Err(Error::Unexpected(format!("{outcome:?}"))),
         }
     }
@@ -352,14 +352,16 @@ enum DeleteOutcome {
 }
 
 /// Records the findings of a pass, if they are new.
-async fn record_findings(node: &Node, findings: Retained) -> Result<()> {
+async fn record_findings(node: &Node, findings: RetentionStatus) -> Result<()> {
     let view = node.local_view()?;
     let Some(now) = retention::find(&view, &findings.collection)? else { return Ok(()) };
     if now.retained.retention != findings.retention {
         return Ok(());
     }
-    let Retained { deleted, archived, .. } = now.retained;
-    let Some(write) = now.record_findings(&view, Retained { deleted, archived, ..findings })? else { return Ok(()) };
+    let RetentionStatus { deleted, archived, .. } = now.retained;
+    let Some(write) = now.record_findings(&view, RetentionStatus { deleted, archived, ..findings })? else {
+        return Ok(());
+    };
     let request = Request::own(write.guards, write.transaction);
     node.propose(request, Instant::now() + PROPOSAL_TIMEOUT).await.map(drop)
 }

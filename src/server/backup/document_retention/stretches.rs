@@ -6,7 +6,7 @@
 //! nothing is ever quiet, since that field may change to any date.
 
 use bytes::Bytes;
-use meshstore_domain::documents::retention::due::{LOOKED, Part};
+use meshstore_domain::documents::retention::expiry::{MAX_SCANNED, ScanResult};
 
 /// A part of a collection, following the one before it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl Stretches {
     }
 
     /// Adds a part that was read. It ends at `part.behind`, or at `until` if nothing is left before that.
-    pub(super) fn read(&mut self, part: &Part, until: Option<&Bytes>) {
+    pub(super) fn read(&mut self, part: &ScanResult, until: Option<&Bytes>) {
         let until = part.behind.as_ref().or(until).cloned();
         self.push(Stretch { until, quiet_until_ms: part.quiet_until_ms, documents: part.looked });
     }
@@ -50,7 +50,7 @@ impl Stretches {
     pub(super) fn push(&mut self, next: Stretch) {
         if let Some(last) = self.0.last_mut() {
             let documents = last.documents + next.documents;
-            if documents <= LOOKED || (last.quiet_until_ms, next.quiet_until_ms) == (0, 0) {
+            if documents <= MAX_SCANNED || (last.quiet_until_ms, next.quiet_until_ms) == (0, 0) {
                 let quiet_until_ms = last.quiet_until_ms.min(next.quiet_until_ms);
                 *last = Stretch { until: next.until, quiet_until_ms, documents };
                 return;
@@ -64,22 +64,27 @@ impl Stretches {
 mod tests {
     use super::*;
 
-    fn part(behind: Option<&'static str>, looked: usize, quiet_until_ms: u64) -> Part {
-        Part { behind: behind.map(|id| Bytes::from_static(id.as_bytes())), looked, quiet_until_ms, ..Part::default() }
+    fn part(behind: Option<&'static str>, looked: usize, quiet_until_ms: u64) -> ScanResult {
+        ScanResult {
+            behind: behind.map(|id| Bytes::from_static(id.as_bytes())),
+            looked,
+            quiet_until_ms,
+            ..ScanResult::default()
+        }
     }
 
     #[test]
     fn there_are_no_more_stretches_than_documents_are_worth() {
         let mut all = Stretches::none();
         for (behind, looked, quiet_until_ms) in
-            [("b", LOOKED, 9), ("c", 0, 5), ("d", 10, 7), ("e", LOOKED - 10, 8), ("f", LOOKED, 0)]
+            [("b", MAX_SCANNED, 9), ("c", 0, 5), ("d", 10, 7), ("e", MAX_SCANNED - 10, 8), ("f", MAX_SCANNED, 0)]
         {
             all.read(&part(Some(behind), looked, quiet_until_ms), None);
         }
         let last = Bytes::from_static(b"z");
-        all.read(&part(None, LOOKED, 0), Some(&last));
+        all.read(&part(None, MAX_SCANNED, 0), Some(&last));
         let seen: Vec<_> = all.into_iter().map(|one| (one.until.unwrap(), one.documents, one.quiet_until_ms)).collect();
-        let expected = [("c", LOOKED, 5), ("e", LOOKED, 7), ("z", 2 * LOOKED, 0)];
+        let expected = [("c", MAX_SCANNED, 5), ("e", MAX_SCANNED, 7), ("z", 2 * MAX_SCANNED, 0)];
         assert_eq!(seen, expected.map(|(id, documents, ms)| (Bytes::from_static(id.as_bytes()), documents, ms)));
     }
 }

@@ -21,13 +21,12 @@ use meshstore_platform::{
     net::{ChannelOptions, Net, RealNet, channel},
 };
 use meshstore_raft::{
-    freshness::Freshness,
+    monitor::{freshness::Freshness, space::Space},
     network::Identity,
     peer::{
-        IdentityLayer, Standing,
+        IdentityLayer, NodeInfo,
         testing::{Served, bind, serve},
     },
-    space::Space,
 };
 use tokio::sync::Notify;
 use tonic::{Code, metadata::MetadataMap, service::Routes, transport::Server};
@@ -80,7 +79,7 @@ fn room() -> Arc<Space> {
 
 struct NoMembers;
 
-impl Standing for NoMembers {
+impl NodeInfo for NoMembers {
     fn is_empty(&self) -> bool {
         false
     }

@@ -16,7 +16,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use http::HeaderMap;
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use meshstore_api::{Error, Result, limits};
-use meshstore_platform::unread::Unread;
+use meshstore_platform::net::unread::Unread;
 use tonic::{Status, body::Body};
 
 use super::{LoadLimits, Memory, Part};

@@ -16,10 +16,7 @@ use http::{
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use meshstore_api::limits;
-use meshstore_platform::{
-    net::{Connection, Proof},
-    unread::Unread,
-};
+use meshstore_platform::net::{Connection, Proof, unread::Unread};
 use tonic::body::Body;
 
 /// Numbers the connections of all listeners.

@@ -27,7 +27,10 @@ use futures_util::{
 };
 use http::{Extensions, Request, Response};
 use meshstore_api::{Result, limits, model::Principal};
-use meshstore_platform::{net::Connection, security::Access, unread::Unread};
+use meshstore_platform::{
+    net::{Connection, unread::Unread},
+    security::Access,
+};
 use tokio::time::{sleep_until, timeout_at};
 use tonic::{Status, body::Body};
 use tower::{BoxError, Layer, Service};
@@ -41,7 +44,9 @@ use self::{
 use super::{authenticate::Credentials, forward::Forwarded, principal_of};
 use crate::protocol::{
     DirectRequest, DirectResponse,
-    methods::{self, HEALTH_PREFIX, MULTIPLEX_PATH, is_endless},
+    methods::{
+        HEALTH_PREFIX, MULTIPLEX_PATH, is_endless, {self},
+    },
     shape::Shape,
     timeout::Timeout,
 };

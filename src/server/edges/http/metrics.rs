@@ -1,4 +1,4 @@
-//! `/metrics`: everything that a node counts and measures, in Prometheus' text format. `docs/operations.md` explains the metrics;
+//! `/metrics`: everything that a node counts and measures, in Prometheus' text format. `docs/guides/monitoring.md` explains the metrics;
 //! the dashboard in `docs/grafana.json` shows them.
 
 use meshstore_node::{Counts, Node, Status, WatchCounts};

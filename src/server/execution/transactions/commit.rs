@@ -10,7 +10,7 @@ use meshstore_api::{
     Error, Result,
     model::{Outcome, ReadMode, Refusal, ScopeId, lease::Fence, proposal::Guards, transaction::Compare},
 };
-use meshstore_core::{pending::Ground, view::Source};
+use meshstore_core::{pending::CommittedState, view::Source};
 use meshstore_domain::{Meaning, lock as fences, transaction};
 use meshstore_node::Request;
 
@@ -213,7 +213,7 @@ impl Transactions {
         }
         let since = lock(&slot.transaction).revision();
         let scopes = |requested: &[ScopeId]| home.scopes(requested);
-        let base = Ground { source: &view as &dyn Source, scopes: &scopes, wall_ms: 0 };
+        let base = CommittedState { source: &view as &dyn Source, scopes: &scopes, wall_ms: 0 };
         Ok(transaction::describe_conflict(&base, &view, &slot.principal, guards, since)?.map(|why| aborted(&why)))
     }
 

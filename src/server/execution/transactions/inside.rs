@@ -15,9 +15,9 @@ use meshstore_api::{
 };
 use meshstore_core::{
     View,
-    pending::Ground,
+    pending::CommittedState,
     scope::{Account, Scope},
-    transaction_view::Noted,
+    transaction_view::SharedReads,
     view::Source,
 };
 use meshstore_domain::{
@@ -38,7 +38,7 @@ pub struct Inside<'a, H: Home> {
     /// A lock that must still be held when this call's writes are committed.
     fence: Option<Fence>,
     /// Reads since the last write.
-    reads: std::sync::Mutex<Vec<Noted>>,
+    reads: std::sync::Mutex<Vec<SharedReads>>,
     /// Whether these reads count even if a write is decided on them; see [`Core::counts_reads`].
     counts_reads: AtomicBool,
     /// Set if the revision that the transaction reads is no longer kept, which ends the transaction.
@@ -111,9 +111,9 @@ impl<'a, H: Home> Inside<'a, H> {
     }
 
     /// Calls `with` with the committed state in the form that pending writes need.
-    fn with_committed<T>(&self, base: &Arc<View>, with: impl FnOnce(&Ground<'_>) -> T) -> T {
+    fn with_committed<T>(&self, base: &Arc<View>, with: impl FnOnce(&CommittedState<'_>) -> T) -> T {
         let scopes = |requested: &[ScopeId]| self.home.scopes(requested);
-        with(&Ground { source: base.as_ref() as &dyn Source, scopes: &scopes, wall_ms: self.home.id_parts().0 })
+        with(&CommittedState { source: base.as_ref() as &dyn Source, scopes: &scopes, wall_ms: self.home.id_parts().0 })
     }
 
     /// Ends the transaction if the answer says that it cannot go on.

@@ -41,7 +41,7 @@ use meshstore_api::{
     Error, Result, limits,
     model::{
         ReadMode, ScopeId, features,
-        isolation::{Begun, Isolation},
+        isolation::{Isolation, TransactionStart},
         lease::Fence,
     },
 };
@@ -199,7 +199,7 @@ impl Transactions {
         principal: &str,
         Options { isolation, timeout_ms }: Options,
         deadline: Instant,
-    ) -> Result<Begun> {
+    ) -> Result<TransactionStart> {
         let timeout_ms = if timeout_ms == 0 { limits::TRANSACTION_TIMEOUT_DEFAULT_MS } else { timeout_ms };
         if timeout_ms > limits::TRANSACTION_TIMEOUT_MAX_MS {
             let rule = format!("must be at most {}", limits::TRANSACTION_TIMEOUT_MAX_MS);
@@ -245,7 +245,7 @@ impl Transactions {
             table.open.remove(&id);
             return Err(not_leading());
         }
-        Ok(Begun { id: id.to_string(), revision, expires_in: timeout })
+        Ok(TransactionStart { id: id.to_string(), revision, expires_in: timeout })
     }
 
     /// Records that a change inside a transaction was refused, since the other changes alone may not be what the client means to

@@ -14,15 +14,17 @@ use meshstore_api::{
         features,
         mesh::{Page, PageRequest},
     },
-    proto::{documents::permission, v1},
+    proto::{ReadResponse, documents::permission, v1},
 };
 use meshstore_core::View;
-use meshstore_domain::documents::{access, collection, manifest::Manifest, read, requests, write::Replacement};
+use meshstore_domain::documents::{access, access::requests, collection, manifest::Manifest, read, write::Replacement};
 use meshstore_node::Node;
 use tonic::{Request, Response};
 
 use self::{actor::open, queries::QueryCall, query_stats::QueryStats};
-use super::handlers::{self, Answer};
+use super::handlers::{
+    Answer, {self},
+};
 use crate::{
     door::{
         call::{Call, write_response},
@@ -126,7 +128,7 @@ impl handlers::Broker for Broker {
             .await?;
         let Page { items, next_cursor, revision } = page;
         let page = Page { items: operations::with_sizes(self.node.as_ref(), items), next_cursor, revision };
-        Ok(Response::new((header, page).into()))
+        Ok(Response::new(ReadResponse::with_header(header, page)))
     }
 
     async fn validate_collection(
@@ -176,7 +178,7 @@ impl handlers::Broker for Broker {
         let explain = request.explain;
         let collection = request.collection.clone();
         let (header, found) = call.find(options, &collection, &request.query()).await?;
-        Ok(Response::new((header, found, explain).into()))
+        Ok(Response::new(v1::FindResponse::new(header, found, explain)))
     }
 
     async fn count_documents(
@@ -280,7 +282,7 @@ impl handlers::Broker for Broker {
         let caller = call.caller(attempt)?;
         let (revision, applied) =
             operations::apply_manifest(self.node.as_ref(), caller, &actor, &manifest, dry_run).await?;
-        Ok(Response::new((revision, self.node.id(), applied).into()))
+        Ok(Response::new(v1::ApplyManifestResponse::new(revision, self.node.id(), applied)))
     }
 
     async fn list_access_requests(

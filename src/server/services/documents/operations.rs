@@ -19,12 +19,20 @@ use meshstore_domain::{
     Write,
     documents::{
         access::Actor,
-        collection::{self, Declared},
-        manifest::{self, Manifest},
-        read, usage,
-        write::{self, Inserts, Replacement},
+        collection::{
+            Declared, usage, {self},
+        },
+        manifest::{
+            Manifest, {self},
+        },
+        read,
+        write::{
+            Inserts, Replacement, {self},
+        },
     },
-    policy::quota::{self, Usage},
+    policy::quota::{
+        Usage, {self},
+    },
 };
 use tokio::time::{Instant, timeout};
 
@@ -47,7 +55,7 @@ fn required_level(declaration: &Declaration) -> u32 {
 fn needs_datetime_indexes<C: Core>(core: &C, name: &str, declaration: &Declaration) -> bool {
     let declares = declaration.schema.as_ref().is_some_and(|schema| schema.contains("datetime"));
     let is_partial = declaration.indexes.iter().flatten().any(|index| !index.filter.is_empty());
-    let holds = || core.at_hand().and_then(|view| collection::holds_moments(&view, name)).unwrap_or_default();
+    let holds = || core.at_hand().and_then(|view| collection::has_datetime_fields(&view, name)).unwrap_or_default();
     declares || is_partial || declaration.indexes.is_some() && holds()
 }
 
@@ -152,7 +160,7 @@ fn within_quota<C: Core>(
     let name = actor.full_name(name)?;
     let owner = name.split_once('.').map_or("", |(owner, _)| owner);
     let bounds = |quota: &Quota| quota.max_documents > 0 || quota.max_bytes > 0;
-    let Some(quota) = quota::of(view, &Principal::Service(owner.into()))?.filter(bounds) else {
+    let Some(quota) = quota::for_principal(view, &Principal::Service(owner.into()))?.filter(bounds) else {
         return Ok(Some(write));
     };
     let (documents, bytes) = usage::added(view, &write)?;
@@ -220,7 +228,7 @@ pub async fn update<C: Core>(
     })
     .await?;
     let Done { revision, outcome, found } = check_result(done, repeated)?;
-    Ok((revision, found.unwrap_or_else(|| write::modified_before(outcome.as_ref()))))
+    Ok((revision, found.unwrap_or_else(|| write::modified_from_outcome(outcome.as_ref()))))
 }
 
 /// Updates one document and returns it, as the projection demands. Also returns the revision and how many were changed. Errors:
@@ -245,7 +253,7 @@ pub async fn find_and_update<C: Core>(
     .await?;
     let Done { revision, outcome, found } = check_result(done, repeated)?;
     let document = write::returned_document(&core.at_hand()?, actor, name, outcome.as_ref(), include, exclude)?;
-    Ok((revision, found.unwrap_or_else(|| write::modified_before(outcome.as_ref())), document))
+    Ok((revision, found.unwrap_or_else(|| write::modified_from_outcome(outcome.as_ref())), document))
 }
 
 /// Replaces a document. Returns the revision. Errors: those of [`write::replace_document`] and of a write.
@@ -282,9 +290,9 @@ pub async fn delete<C: Core>(
     .await?;
     let Done { revision, outcome, found: hidden } = check_result(done, repeated)?;
     // It is unknown how many documents an earlier attempt deleted that the caller may not see, unless there can be none.
-    let hides = || core.at_hand().and_then(|view| write::hides(&view, actor, name)).unwrap_or(true);
+    let hides = || core.at_hand().and_then(|view| write::may_delete_hidden(&view, actor, name)).unwrap_or(true);
     let hidden = hidden.or_else(|| (!hides()).then_some(0));
-    Ok((revision, write::deleted(outcome.as_ref(), hidden)))
+    Ok((revision, write::deleted_count(outcome.as_ref(), hidden)))
 }
 
 /// Checks on the newest local state that the actor may still read a collection, however old `snapshot` is. `related` are the

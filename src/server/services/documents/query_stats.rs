@@ -25,7 +25,7 @@ use meshstore_api::{
     },
 };
 use meshstore_core::{View, cache::ScopeCache, view::Source};
-use meshstore_domain::documents::query_shape;
+use meshstore_domain::documents::read::query_shape;
 use tokio::time::Instant;
 use tonic::Request;
 
@@ -211,7 +211,7 @@ impl Drop for QueryRecorder {
         }
         let shape = Shape { collection, operation: operation.into(), filter: filter_shape, sort: sort_shape };
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        self.stats.counters().note(shape, &plan, took_us, || query_shape::wanted(filter, sort));
+        self.stats.counters().note(shape, &plan, took_us, || query_shape::suggested_index(filter, sort));
     }
 }
 

@@ -6,9 +6,13 @@ use meshstore_api::{Error, Result};
 use meshstore_etcd::{
     VERSION,
     errors::{BAD_MEMBER_URLS, BAD_TRANSFEREE, MEMBER_NOT_FOUND, NOT_A_LEARNER, PEER_URLS_EXIST},
-    wire::{self, AlarmMember, AlarmType, Member, MembersResponse, alarm_request::AlarmAction},
+    wire::{
+        AlarmMember, AlarmType, Member, MembersResponse,
+        alarm_request::AlarmAction,
+        {self},
+    },
 };
-use meshstore_node::{Asked, MemberStatus, NewAddresses, Status};
+use meshstore_node::{ChangeContext, MemberStatus, NewAddresses, Status};
 use tonic::{Request, Response};
 
 use super::Etcd;
@@ -18,8 +22,13 @@ use crate::{
     services::handlers::Answer,
 };
 
-fn change_context(call: Call) -> Asked {
-    Asked { permit: proposal_permit(call.permit.as_ref()), by: call.principal, request: 0, deadline: call.deadline }
+fn change_context(call: Call) -> ChangeContext {
+    ChangeContext {
+        permit: proposal_permit(call.permit.as_ref()),
+        by: call.principal,
+        request: 0,
+        deadline: call.deadline,
+    }
 }
 
 /// A node has one address for its peers.

@@ -5,9 +5,12 @@ use std::sync::Arc;
 use meshstore_api::Error;
 use meshstore_core::View;
 use meshstore_etcd::{
+    history,
     keys::Keys,
-    past, range,
-    wire::{self, TxnRequest, TxnResponse, response_op},
+    range,
+    wire::{
+        TxnRequest, TxnResponse, response_op, {self},
+    },
 };
 use tonic::{Request, Response};
 
@@ -50,7 +53,7 @@ impl Etcd {
 
     pub(super) async fn compact(self: Arc<Self>, request: Request<wire::CompactionRequest>) -> Answer<wire::Done> {
         let (call, wire::CompactionRequest { revision, .. }) = Call::open(request).await?;
-        let decide = |view: &View| Ok(Decision { write: Some(past::compact(view, revision)?), found: () });
+        let decide = |view: &View| Ok(Decision { write: Some(history::compact(view, revision)?), found: () });
         let done = self.change(call.caller(None)?, DependsOn::View, decide).await?;
         Ok(Response::new(wire::Done { header: self.header(done.revision) }))
     }
@@ -60,7 +63,7 @@ impl Etcd {
         let view = self.view(&call, revision <= 0).await?;
         let hash = blocking(|| range::hash(Keys::new(&view)?, &WatchHistory(&self.node), revision))?;
         let compact_revision =
-            Some(past::compacted(&view)?).filter(|revision| *revision > 0).map_or(-1, u64::cast_signed);
+            Some(history::compacted(&view)?).filter(|revision| *revision > 0).map_or(-1, u64::cast_signed);
         Ok(Response::new(wire::HashKvResponse { header: self.header(view.revision()), hash, compact_revision }))
     }
 }

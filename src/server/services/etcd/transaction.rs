@@ -9,11 +9,15 @@ use meshstore_api::{
 use meshstore_core::{Commit, View};
 use meshstore_domain::lease;
 use meshstore_etcd::{
+    history::History,
     keys::Keys,
-    past::History,
-    range::{self, Room},
+    range::{
+        ResponseBudget, {self},
+    },
     txn,
-    wire::{self, TxnRequest, TxnResponse, request_op, response_op},
+    wire::{
+        TxnRequest, TxnResponse, request_op, response_op, {self},
+    },
 };
 use meshstore_node::Node;
 use prost::Message as _;
@@ -41,7 +45,7 @@ impl Etcd {
         let mut bytes = budgets.next().unwrap_or(max);
         call.reserve_answer(MEMORY_FACTOR * bytes).await?;
         loop {
-            let mut budget = Room::new(bytes);
+            let mut budget = ResponseBudget::new(bytes);
             let read = || range::read(&mut Keys::new(&view)?, &WatchHistory(&self.node), request, &mut budget);
             let answer = run_by_size(reads_one_present_key(request), read);
             if !budget.was_too_small() || bytes == max {

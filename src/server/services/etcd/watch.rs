@@ -7,17 +7,19 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::{
     FutureExt as _, StreamExt as _,
-    stream::{self, BoxStream},
+    stream::{
+        BoxStream, {self},
+    },
 };
 use meshstore_api::{Error, Result, model::ScopeId};
 use meshstore_core::View;
 use meshstore_domain::kv::raw;
 use meshstore_etcd::{
-    FIRST_REVISION, NAMESPACE, errors, past,
+    FIRST_REVISION, NAMESPACE, errors, history,
     watch::{WATCH_BYTES, Watches},
     wire::{ResponseHeader, WatchRequest, WatchResponse, watch_request::RequestUnion},
 };
-use meshstore_node::{Group, Look, Node, Watcher};
+use meshstore_node::{Group, NextChanges, Node, Watcher};
 use tokio::{task::coop::consume_budget, time::Instant};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -192,14 +194,14 @@ impl WatchStream {
 
     /// The changes after `position` in the scope that holds the keys now. Errors: `NoLongerCovered`, also if the keys have moved
     /// to another scope since.
-    fn changes_after(&mut self, view: &View, position: u64) -> Result<Look> {
+    fn changes_after(&mut self, view: &View, position: u64) -> Result<NextChanges> {
         let values = raw::scope(view, NAMESPACE)?;
-        self.watcher.follow(past::scopes(values));
+        self.watcher.follow(history::scopes(values));
         let batch = self.watcher.changes_after(position);
         if !self.is_scope_checked || values != self.values {
             let retained_after =
                 if let Err(Error::NoLongerCovered { oldest, .. }) = batch { oldest.max(position) } else { position };
-            if let Some(oldest) = past::last_replacement(view, &WatchHistory(&self.node), retained_after)? {
+            if let Some(oldest) = history::last_replacement(view, &WatchHistory(&self.node), retained_after)? {
                 return Err(Error::NoLongerCovered { revision: position, oldest });
             }
             self.values = values;

@@ -18,8 +18,12 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 use meshstore_domain::documents::{
-    access::{self, Actor},
-    collection, growth, retention,
+    access::{
+        Actor, {self},
+    },
+    collection,
+    collection::growth,
+    retention,
 };
 use meshstore_node::Node;
 use serde_json::json;
@@ -27,7 +31,9 @@ use tonic::{Request, Response};
 
 use super::{
     documents::{actor::open, operations, query_stats::QueryStats},
-    handlers::{self, Answer},
+    handlers::{
+        Answer, {self},
+    },
 };
 use crate::{
     backup::{Archives, archive::Series},
@@ -81,7 +87,7 @@ impl Insight {
         // The growth of a collection is shown only to those who may see all of its documents.
         let sees_all: Vec<bool> = items.iter().map(|(_, documents)| documents.is_some()).collect();
         let collections = operations::with_sizes(self.node.as_ref(), items).into_iter().zip(sees_all).collect();
-        let page = Page { items: growth::sized(&view, now_ms, collections)?, next_cursor, revision };
+        let page = Page { items: growth::size_history(&view, now_ms, collections)?, next_cursor, revision };
         let header =
             page_header(read_header(stamp, self.node.id()), page.items.len(), page_request.limit, &page.next_cursor);
         Ok((header, page))
@@ -113,7 +119,7 @@ impl Insight {
         collection: &str,
         cluster: &str,
     ) -> Result<(String, String)> {
-        let collection = retention::archived_of(view, actor, collection)?;
+        let collection = retention::authorize_archive_access(view, actor, collection)?;
         let own_cluster = self.node.status(false).cluster.unwrap_or_default() >> 96;
         if cluster.is_empty() {
             return Ok((format!("{own_cluster:08x}"), collection));
@@ -142,7 +148,7 @@ impl handlers::Insight for Insight {
         let is_visible =
             |collection: &str| is_owned(collection) && access::may(&view, &actor, collection, Permission::Admin);
         let snapshot = self.state.queries.snapshot(is_visible);
-        Ok(Response::new((self.node.id(), snapshot).into()))
+        Ok(Response::new(v1::ShowQueriesResponse::new(self.node.id(), snapshot)))
     }
 
     async fn list_sizes(self: Arc<Self>, request: Request<v1::ListSizesRequest>) -> Answer<v1::ListSizesResponse> {

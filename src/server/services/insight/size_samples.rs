@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use meshstore_api::{Result, model::features};
-use meshstore_domain::documents::growth;
+use meshstore_domain::documents::collection::growth;
 use meshstore_node::{Node, Request};
 use tokio::time::{Instant, sleep};
 

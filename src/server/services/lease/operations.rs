@@ -2,7 +2,7 @@
 
 use meshstore_api::{
     Result,
-    model::{OperationResult, Outcome, features, lease::Kept},
+    model::{OperationResult, Outcome, features, lease::Renewals},
 };
 use meshstore_domain::lease;
 
@@ -22,7 +22,7 @@ pub async fn grant<C: Core>(
     core.require(features::LEASES, caller.deadline).await?;
     let principal = caller.principal.clone();
     let done = change(core, caller, |view| {
-        let new_id = id.unwrap_or_else(|| lease::id_from(random()));
+        let new_id = id.unwrap_or_else(|| lease::generate_id(random()));
         Ok(Decision { write: Some(lease::create(view, &principal, new_id, id.is_some(), ttl_ms)?), found: new_id })
     })
     .await?;
@@ -39,7 +39,7 @@ pub async fn grant<C: Core>(
 
 /// Resets leases to their full time to live. Returns the revision, and which leases were renewed and which are missing. Errors:
 /// those of [`lease::keep_alive`] and of a write.
-pub async fn keep_alive<C: Core>(core: &C, caller: Caller, ids: &[u64]) -> Result<(u64, Kept)> {
+pub async fn keep_alive<C: Core>(core: &C, caller: Caller, ids: &[u64]) -> Result<(u64, Renewals)> {
     let done = change(core, caller, |view| {
         let (write, renewal) = lease::keep_alive(view, ids)?;
         Ok(Decision { write: Some(write), found: renewal })

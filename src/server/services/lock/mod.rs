@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use meshstore_api::{
     model::ReadMode,
-    proto::{convert::read_header, v1},
+    proto::{ReadResponse, convert::read_header, v1},
 };
 use meshstore_domain::lock::{self, Claim};
 use meshstore_node::Node;
@@ -52,6 +52,6 @@ impl handlers::Lock for Lock {
         let (status, stamp) =
             operations::observe(&self.node, &name, known_token, ReadMode::from(read), call.deadline).await?;
         call.check_permit()?;
-        Ok(Response::new((read_header(stamp, self.node.id()), status).into()))
+        Ok(Response::new(ReadResponse::with_header(read_header(stamp, self.node.id()), status)))
     }
 }

@@ -11,7 +11,9 @@ use meshstore_api::{
     model::{ReadMode, ReadStamp, lease::Holder},
 };
 use meshstore_core::View;
-use meshstore_domain::lock::{self, Claim, Standing};
+use meshstore_domain::lock::{
+    Claim, ClaimStatus, {self},
+};
 use meshstore_node::Node;
 use tokio::{
     sync::watch,
@@ -59,8 +61,8 @@ pub async fn acquire(node: &Node, caller: Caller, claim: &Claim) -> Result<(u64,
         };
         let done = change(node, caller.clone(), decide).await?;
         match done.found {
-            Some(Standing::Holds(token)) => return Ok((done.revision, Some(token))),
-            Some(Standing::Takes) => return Ok((done.revision, Some(done.revision))),
+            Some(ClaimStatus::Holds(token)) => return Ok((done.revision, Some(token))),
+            Some(ClaimStatus::Takes) => return Ok((done.revision, Some(done.revision))),
             _ if claim.only_if_free => return Ok((done.revision, None)),
             _ => {}
         }

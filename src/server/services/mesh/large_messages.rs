@@ -16,21 +16,25 @@ use meshstore_api::{
     Error, Result, limits,
     model::{
         ReadMode, features,
-        mesh::{Announced, Chunk},
+        mesh::{Chunk, UploadHeader},
         proposal::Guards,
     },
     proto::{
+        ReadResponse,
         convert::{read_header, required},
         v1::{
-            self, ReadLargeMessageRequest, ReadLargeMessageResponse, StoreLargeMessageRequest,
+            ReadLargeMessageRequest, ReadLargeMessageResponse, StoreLargeMessageRequest,
             store_large_message_request::Frame,
+            {self},
         },
     },
 };
 use meshstore_domain::{
     Write,
     mesh::{
-        large::{self, Assembled, Assembly, Content, UploadId},
+        large::{
+            Assembled, Assembly, Content, UploadId, {self},
+        },
         message,
     },
 };
@@ -86,7 +90,7 @@ impl Uploads {
         };
         let attempt = header.attempt.take();
         call.request_hash = required_permissions::request_hash("StoreLargeMessageRequest", &header);
-        let mut assembly = Assembly::begin(Announced::try_from(header)?)?;
+        let mut assembly = Assembly::begin(UploadHeader::try_from(header)?)?;
         let _permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|error| match error {
             TryAcquireError::NoPermits => Error::ResourceExhausted {
                 reason: format!("this node is storing {} large messages, which is the limit", limits::UPLOADS),
@@ -231,7 +235,7 @@ fn chunk_timeout() -> Error {
 struct Upload(Proposer);
 
 impl Upload {
-    async fn begin(node: &Arc<Node>, call: &Call, announced: &Announced) -> Result<Self> {
+    async fn begin(node: &Arc<Node>, call: &Call, announced: &UploadHeader) -> Result<Self> {
         let (_, random) = node.id_parts();
         let node = Arc::clone(node);
         let principal = call.principal.clone();
@@ -282,7 +286,7 @@ pub(super) async fn read(
     call.check_permit()?;
     let (stored, content) = large::get(&view, &id)?;
     let chunks = stored.value.large.map_or(0, |content| content.chunks);
-    let first = ReadLargeMessageResponse::from((read_header(stamp, node.id()), stored));
+    let first = ReadLargeMessageResponse::with_header(read_header(stamp, node.id()), stored);
     let reader = Arc::new(Reader { node: Arc::clone(node), id, content, revision: stamp.revision });
     // Each chunk is read in a view of its own, so a slow reader keeps no old versions in memory.
     let rest = futures_util::stream::iter(0..chunks).then(move |number| {

@@ -12,14 +12,16 @@ use meshstore_api::{
     proto::{convert::required, v1},
 };
 use meshstore_domain::{
-    Decided,
+    WriteResult,
     mesh::{config, message, node_state, retention, route, state, transaction},
 };
 use meshstore_node::Node;
 use tonic::{Request, Response, Streaming};
 
 use self::large_messages::{Frames, Uploads};
-use super::handlers::{self, Answer};
+use super::handlers::{
+    Answer, {self},
+};
 use crate::door::call::Call;
 
 /// The `Mesh` service.
@@ -209,7 +211,7 @@ impl handlers::Mesh for Mesh {
         let (call, mut request) = Call::open(request).await?;
         let attempt = request.attempt.take();
         let write = transaction::write(request.try_into()?)?;
-        let Decided { revision, succeeded } = call.decide(&self.node, attempt, write).await?;
+        let WriteResult { revision, succeeded } = call.decide(&self.node, attempt, write).await?;
         Ok(Response::new(v1::TransactResponse { revision, leader_id: self.node.id(), succeeded }))
     }
 }

@@ -12,6 +12,7 @@ use meshstore_api::{
         policy::{Resource, Rule, Surface},
     },
     proto::{
+        ReadResponse,
         convert::read_header,
         registry::{Commands, Questions},
         v1,
@@ -90,7 +91,7 @@ impl Registry {
         let now_ms = self.node.wall_ms();
         let answer = move |view: &View| operations::answer(view, now_ms, &question);
         let items = call.search(self.node.executor(), &self.searches, view, answer).await?;
-        Ok(Response::new((read_header(stamp, self.node.id()), items).into()))
+        Ok(Response::new(ReadResponse::with_header(read_header(stamp, self.node.id()), items)))
     }
 }
 

@@ -11,10 +11,10 @@ use meshstore_core::View;
 use meshstore_domain::{
     Write,
     registry::{
-        self, Stamp, act, contract, entry,
+        Stamp, action, contract, entry,
         exact::{parsed, written},
         odcs::Odcs,
-        read,
+        read, {self},
     },
 };
 
@@ -44,7 +44,7 @@ pub async fn execute<C: Core>(core: &C, caller: Caller, stamp: &Stamp, command: 
             Command::Create { repository, item } => entry::create_item(view, stamp, *repository, item),
             Command::Act { repository: Repository::Contracts, id, action } => {
                 let action = parsed("action", action)?;
-                let (write, contract) = act::apply(view, stamp, id, &action)?;
+                let (write, contract) = action::apply(view, stamp, id, &action)?;
                 Ok((write, written(&contract)?))
             }
             Command::Act { repository, id, action } => entry::apply_action(view, stamp, *repository, id, action),

@@ -6,14 +6,16 @@ use meshstore_api::{
     Error, Result,
     model::{
         Key, OperationResult, Outcome, ReadMode,
-        topology::{Cause, Edit, ItemKind, Kept, MeshChange, Note, Selector, Spec},
+        topology::{Cause, Edit, ItemKind, KeepExisting, MeshChange, Note, Selector, Spec},
     },
     proto::{convert::read_header, v1},
 };
 use meshstore_core::View;
 use meshstore_domain::{
     Write,
-    topology::{self, Draft, change as rules, confirm, history},
+    topology::{
+        Draft, change as rules, confirm, history, {self},
+    },
 };
 use meshstore_node::Node;
 use tokio::time::Instant;
@@ -22,7 +24,11 @@ use tonic::Response;
 use super::{Answer, NewIds, Topology};
 use crate::{
     door::call::{Call, write_response},
-    execution::{self, Caller, Core, Decision, transactions::Target},
+    execution::{
+        Caller, Core, Decision,
+        transactions::Target,
+        {self},
+    },
 };
 
 /// Pause between two checks of who has applied a revision. Reports arrive often, and each check reads all of them.
@@ -126,7 +132,7 @@ impl Topology {
 
     async fn read_edits(&self, change: &Change<'_>, done: &Done) -> Result<Vec<Edit>> {
         if change.is_in_transaction() {
-            return history::told(&change.view().await?, &done.entries);
+            return history::uncommitted_edits(&change.view().await?, &done.entries);
         }
         let revision = done.revision;
         let (view, _) = self.node.read(ReadMode::AtLeast(revision), None, change.caller.deadline).await?;
@@ -197,7 +203,7 @@ impl Topology {
         change: &Change<'_>,
         mut spec: Spec,
         key: Option<String>,
-        kept: Kept,
+        kept: KeepExisting,
         confirm_within_ms: u64,
         dry_run: bool,
     ) -> Answer<v1::ApplyResponse> {

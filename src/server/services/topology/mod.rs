@@ -11,7 +11,9 @@ use meshstore_api::{
     model::{
         ReadMode,
         mesh::{Page, PageRequest, Stored},
-        topology::{Edit, Item, ItemKind, Kept, NewNode, NodeChange, Note, RegionChange, RouteChange, Selector},
+        topology::{
+            Edit, Item, ItemKind, KeepExisting, NewNode, NodeChange, Note, RegionChange, RouteChange, Selector,
+        },
     },
     proto::{
         convert::required,
@@ -21,19 +23,25 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 use meshstore_domain::topology::{
-    self, Draft,
-    change::{self, Ids},
-    confirm, history, show,
+    Draft,
+    change::{
+        Ids, {self},
+    },
+    confirm, history, read, {self},
 };
 use meshstore_node::Node;
 use tokio::sync::Mutex;
 use tonic::{Request, Response};
 
 use self::{changes::created, join_key::JoinKeys};
-use super::handlers::{self, Answer};
+use super::handlers::{
+    Answer, {self},
+};
 use crate::{
     door::call::{Call, write_response},
-    execution::{self, Decision},
+    execution::{
+        Decision, {self},
+    },
 };
 
 /// The `Topology` service.
@@ -64,8 +72,8 @@ impl Ids for NewIds<'_> {
 fn find(view: &View, kind: ItemKind, field: &str, id: &str, name: &str) -> Result<Stored<Item>> {
     match (id, name) {
         ("", "") => Err(Error::invalid(field, "", "is required, unless the name is given")),
-        ("", name) => show::by_name(view, kind, name),
-        (id, _) => show::get(view, field, kind, id),
+        ("", name) => read::by_name(view, kind, name),
+        (id, _) => read::get(view, field, kind, id),
     }
 }
 
@@ -210,7 +218,7 @@ impl handlers::Topology for Topology {
         let (call, request) = Call::open(request).await?;
         let v1::ApplyRequest { attempt, note, spec: desired, dry_run, confirm_within_ms, keep_nodes, keep_routes } =
             request;
-        let kept = Kept { nodes: keep_nodes, routes: keep_routes };
+        let kept = KeepExisting { nodes: keep_nodes, routes: keep_routes };
         let change = self.begin_change(call, attempt, note).await?;
         let (desired, key) = spec(required("spec", desired)?)?;
         self.apply_spec(&change, desired, key, kept, confirm_within_ms, dry_run).await
@@ -251,7 +259,7 @@ impl handlers::Topology for Topology {
     async fn list_meshes(self: Arc<Self>, request: Request<v1::ListMeshesRequest>) -> Answer<v1::ListMeshesResponse> {
         let (call, v1::ListMeshesRequest { read, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
-        let list = show::list(ItemKind::Mesh, &page)?;
+        let list = read::list(ItemKind::Mesh, &page)?;
         call.list(&self.node, read, list.revision(), page.limit, |view| for_wire::<_, v1::MeshInfo>(list.read(view)?))
             .await
     }
@@ -265,7 +273,7 @@ impl handlers::Topology for Topology {
     async fn list_nodes(self: Arc<Self>, request: Request<v1::ListNodesRequest>) -> Answer<v1::ListNodesResponse> {
         let (call, v1::ListNodesRequest { read, mesh_id, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
-        let list = show::list_nodes(&mesh_id, &page)?;
+        let list = read::list_nodes(&mesh_id, &page)?;
         call.list(&self.node, read, list.revision(), page.limit, |view| for_wire::<_, v1::NodeInfo>(list.read(view)?))
             .await
     }
@@ -275,7 +283,7 @@ impl handlers::Topology for Topology {
         request: Request<v1::ShowTopologyRequest>,
     ) -> Answer<v1::ShowTopologyResponse> {
         let (call, v1::ShowTopologyRequest { read, mesh_id }) = Call::open(request).await?;
-        call.read(&self.node, read, None, |view| show::topology(view, &mesh_id)).await
+        call.read(&self.node, read, None, |view| read::topology(view, &mesh_id)).await
     }
 
     async fn get_routes_for_node(
@@ -284,7 +292,7 @@ impl handlers::Topology for Topology {
     ) -> Answer<v1::GetRoutesForNodeResponse> {
         let (call, v1::GetRoutesForNodeRequest { read, node_id }) = Call::open(request).await?;
         let routes = |view: &View| {
-            let routes = show::routes_for_node(view, &node_id)?;
+            let routes = read::routes_for_node(view, &node_id)?;
             routes.into_iter().map(v1::RouteInfo::try_from).collect::<Result<Vec<_>>>()
         };
         call.read(&self.node, read, None, routes).await
@@ -296,7 +304,7 @@ impl handlers::Topology for Topology {
     ) -> Answer<v1::ListRegionsResponse> {
         let (call, v1::ListRegionsRequest { read, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
-        let list = show::list(ItemKind::Region, &page)?;
+        let list = read::list(ItemKind::Region, &page)?;
         call.list(&self.node, read, list.revision(), page.limit, |view| for_wire::<_, v1::RegionInfo>(list.read(view)?))
             .await
     }
@@ -323,7 +331,7 @@ impl handlers::Topology for Topology {
     ) -> Answer<v1::GetLocalIdentityResponse> {
         let (call, v1::GetLocalIdentityRequest { read, storage_node_id }) = Call::open(request).await?;
         let storage_node = if storage_node_id == 0 { self.node.id() } else { storage_node_id };
-        call.read(&self.node, read, None, |view| Ok((storage_node, show::local_identity(view, storage_node)?))).await
+        call.read(&self.node, read, None, |view| Ok((storage_node, read::local_identity(view, storage_node)?))).await
     }
 
     async fn set_local_identity(

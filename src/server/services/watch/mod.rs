@@ -13,12 +13,17 @@ use std::sync::{
 
 use futures_util::{
     StreamExt,
-    stream::{self, BoxStream},
+    stream::{
+        BoxStream, {self},
+    },
 };
 use meshstore_api::{
     Error, Result, limits,
-    model::{Principal, document::Permission, watch::Told},
-    proto::v1::{self, watch_request::What},
+    model::{Principal, document::Permission, watch::WatchMessage},
+    proto::v1::{
+        watch_request::What,
+        {self},
+    },
 };
 use meshstore_domain::documents::access::Actor;
 use meshstore_node::{Node, Permit as _};
@@ -90,7 +95,7 @@ impl Watch {
         };
         let watch = operations::Watch::open(&self.node, &actor, request.try_into()?, call.deadline).await?;
         let reader = Reader { principal, credentials, permit: call.permit };
-        let encode = |message: Told| framed(&v1::WatchResponse::from(message));
+        let encode = |message: WatchMessage| framed(&v1::WatchResponse::from(message));
         let messages = stream::unfold(Some((watch, reader, slot)), move |open| async move {
             let (mut watch, reader, slot) = open?;
             let messages = match watch.next(encode).await {

@@ -25,15 +25,15 @@ use meshstore_api::{
     Error, Result, limits,
     model::{
         ReadMode,
-        watch::{Change, Start, Told, WatchRequest},
+        watch::{Change, Start, WatchMessage, WatchRequest},
     },
 };
 use meshstore_core::View;
 use meshstore_domain::{
     documents::access::Actor,
-    watch::{Lens, Part, Past},
+    watch::{Part, Subscription, TopologyReplay},
 };
-use meshstore_node::{Group, Node, Piece, Watcher, is_of_another};
+use meshstore_node::{Group, Node, Piece, Watcher, is_from_earlier_epoch};
 use tokio::time::Instant;
 
 /// How many groups of changes are examined before other tasks get the thread.
@@ -48,14 +48,14 @@ enum Phase {
     /// The current content, from this key on.
     Content(View, Vec<u8>),
     /// Stored history, which covers any revision.
-    Past(View, Past),
+    TopologyReplay(View, TopologyReplay),
     /// New changes from the ring.
     Changes,
 }
 
 /// The result of one step.
 enum Step {
-    Send(Told),
+    Send(WatchMessage),
     /// Nothing to send yet; another step may find something. Other tasks get the thread first.
     Again,
     /// Nothing to send until something changes.
@@ -104,7 +104,7 @@ impl AgeLimit {
 pub struct Watch {
     node: Node,
     watcher: Watcher,
-    subscription: Lens,
+    subscription: Subscription,
     /// A view without records, to which faults are reported.
     empty_view: View,
     phase: Phase,
@@ -127,7 +127,7 @@ pub struct Watch {
 }
 
 /// Finds where the watched target is stored in a view. Only a caller who may watch it learns that it does not exist.
-fn resolve(node: &Node, subscription: &mut Lens, view: &View) -> Result<()> {
+fn resolve(node: &Node, subscription: &mut Subscription, view: &View) -> Result<()> {
     let Err(missing) = subscription.resolve(view) else { return Ok(()) };
     subscription.check(|| node.local_view())?;
     Err(missing)
@@ -140,7 +140,7 @@ impl Watch {
     /// `NoLongerCovered`; `ResourceExhausted` if the node serves too many; those of a read.
     pub async fn open(node: &Node, actor: &Actor, request: WatchRequest, deadline: Instant) -> Result<Self> {
         let WatchRequest { target, start, mode, progress_ms, previous } = request;
-        let mut subscription = Lens::open(actor, target, previous)?;
+        let mut subscription = Subscription::open(actor, target, previous)?;
         let mut watcher = node.watches().watcher()?;
         let age_limit = AgeLimit::of(node, mode)?;
         let empty_view = node.empty_view();
@@ -169,12 +169,12 @@ impl Watch {
                     (now, _) = node.read(mode, None, deadline).await?;
                 }
                 if subscription.is_history() {
-                    if revision > 0 && is_of_another(revision, now.revision()) {
+                    if revision > 0 && is_from_earlier_epoch(revision, now.revision()) {
                         // The revision is from before a restored backup, say, so what the watcher knows may never have happened
                         // in this history.
                         return Err(Error::NoLongerCovered { revision, oldest: now.revision() });
                     }
-                    (revision, Phase::Past(node.view_of(now.revision())?, Past::after(revision)))
+                    (revision, Phase::TopologyReplay(node.view_of(now.revision())?, TopologyReplay::after(revision)))
                 } else {
                     resolve_at(&mut subscription, &mut watcher, revision, &now, &empty_view).await?;
                     (revision, Phase::Changes)
@@ -214,7 +214,7 @@ impl Watch {
     ///
     /// Errors: `NoLongerCovered`; `ViewTooOld` if the content was read too slowly; `NotFound` if the target is gone;
     /// `PermissionDenied` if the caller may no longer read it; `TooStale`; `Unavailable` if the node stops.
-    pub async fn next(&mut self, encode: impl Fn(Told) -> Result<Bytes>) -> Result<Bytes> {
+    pub async fn next(&mut self, encode: impl Fn(WatchMessage) -> Result<Bytes>) -> Result<Bytes> {
         loop {
             if let Some(limit) = &mut self.age_limit {
                 limit.check(&self.node)?;
@@ -225,7 +225,7 @@ impl Watch {
             }
             match self.step()? {
                 Step::Send(message) => {
-                    if matches!(message, Told::Content { .. } | Told::Changes { .. }) {
+                    if matches!(message, WatchMessage::Content { .. } | WatchMessage::Changes { .. }) {
                         self.subscription.check(|| self.node.local_view())?;
                     }
                     let bytes = encode(message)?;
@@ -274,7 +274,7 @@ impl Watch {
         }
         if !self.started {
             self.started = true;
-            return Ok(Step::Send(Told::Started { node_id: self.node.id(), revision: self.position }));
+            return Ok(Step::Send(WatchMessage::Started { node_id: self.node.id(), revision: self.position }));
         }
         if !self.rest.is_empty() {
             return Ok(Step::Send(self.next_from_history()));
@@ -292,9 +292,9 @@ impl Watch {
                     return Ok(Step::Again);
                 }
                 self.watcher.count_sent(changes.len());
-                Ok(Step::Send(Told::Content { revision, records: changes, last }))
+                Ok(Step::Send(WatchMessage::Content { revision, records: changes, last }))
             }
-            Phase::Past(view, past) => match past.next(view)? {
+            Phase::TopologyReplay(view, past) => match past.next(view)? {
                 Some((revision, entries)) => {
                     self.position = revision;
                     self.rest.extend(entries);
@@ -320,7 +320,7 @@ impl Watch {
                 // The history is stored completely, so it can be read from there.
                 Err(Error::NoLongerCovered { .. }) if self.subscription.is_history() => {
                     let view = self.node.view_of(self.node.local_view()?.revision())?;
-                    self.phase = Phase::Past(view, Past::after(self.position));
+                    self.phase = Phase::TopologyReplay(view, TopologyReplay::after(self.position));
                     return Ok(Step::Again);
                 }
                 batch => batch?,
@@ -347,13 +347,13 @@ impl Watch {
         Ok(Step::Again)
     }
 
-    fn progress(&mut self) -> Told {
+    fn progress(&mut self) -> WatchMessage {
         self.next_progress = Instant::now() + self.progress_interval;
-        Told::Progress { revision: self.position, age_ms: self.node.age_ms() }
+        WatchMessage::Progress { revision: self.position, age_ms: self.node.age_ms() }
     }
 
     /// The next message of the current group; `None` if nothing is left of it.
-    fn next_from_group(&mut self) -> Result<Option<Told>> {
+    fn next_from_group(&mut self) -> Result<Option<WatchMessage>> {
         while let Some(Cursor { group, commit: at, change }) = &mut self.group {
             let Some(commit) = group.commits().get(*at) else { break };
             let is_continuation = *change > 0;
@@ -374,7 +374,7 @@ impl Watch {
                 let is_whole = after < until && next.is_none() && !is_continuation;
                 self.shareable = is_whole.then(|| Piece { after, until, changes: changes.len(), bytes: Bytes::new() });
                 self.quiet_since = until;
-                return Ok(Some(Told::Changes { revision: until, changes, more: next.is_some() }));
+                return Ok(Some(WatchMessage::Changes { revision: until, changes, more: next.is_some() }));
             }
         }
         self.group = None;
@@ -382,7 +382,7 @@ impl Watch {
     }
 
     /// As many of the remaining history entries as fit into a message.
-    fn next_from_history(&mut self) -> Told {
+    fn next_from_history(&mut self) -> WatchMessage {
         let mut changes = Vec::new();
         let mut bytes = 0;
         while let Some(change) = self.rest.pop_front() {
@@ -393,7 +393,7 @@ impl Watch {
             }
         }
         self.watcher.count_sent(changes.len());
-        Told::Changes { revision: self.position, changes, more: !self.rest.is_empty() }
+        WatchMessage::Changes { revision: self.position, changes, more: !self.rest.is_empty() }
     }
 }
 
@@ -416,7 +416,7 @@ async fn view_at_least(node: &Node, revision: u64, deadline: Instant) -> Result<
 ///
 /// Errors: `NoLongerCovered`; `Unavailable` if the node stops.
 async fn resolve_at(
-    subscription: &mut Lens,
+    subscription: &mut Subscription,
     watcher: &mut Watcher,
     revision: u64,
     now: &View,

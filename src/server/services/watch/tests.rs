@@ -228,8 +228,8 @@ async fn a_message_for_many_is_encoded_once() {
     let node = &single.running.node;
     set(&channel, "shop", "a", "0").await;
     let encoded = AtomicUsize::new(0);
-    let encode = |told: Told| {
-        encoded.fetch_add(usize::from(matches!(told, Told::Changes { .. })), SeqCst);
+    let encode = |told: WatchMessage| {
+        encoded.fetch_add(usize::from(matches!(told, WatchMessage::Changes { .. })), SeqCst);
         framed(&v1::WatchResponse::from(told))
     };
     let mut many = Vec::new();
@@ -265,8 +265,8 @@ async fn open(node: &Node, request: WatchRequest) -> operations::Watch {
 
 /// The encoded changes of a watch, up to the one with this value.
 async fn changes_until(watch: &mut operations::Watch, value: &str) -> Vec<u8> {
-    let encode = |told: Told| match told {
-        Told::Changes { .. } => framed(&v1::WatchResponse::from(told)),
+    let encode = |told: WatchMessage| match told {
+        WatchMessage::Changes { .. } => framed(&v1::WatchResponse::from(told)),
         _ => Ok(Default::default()),
     };
     let mut changes = Vec::new();

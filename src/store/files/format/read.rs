@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
-use meshstore_api::error::{Fault, says_damage};
+use meshstore_api::error::{Fault, is_corruption};
 use meshstore_platform::{
     Disk,
     disk::{File, OpenMode},
@@ -15,7 +15,9 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::{CHUNK_BYTES_MAX, FileKind, Header, StoredTrailer, decode_header, decompress, open_envelope};
 use crate::{
-    codec::{self, DecodeError, Kind},
+    codec::{
+        DecodeError, Kind, {self},
+    },
     index::engine::Pair,
 };
 
@@ -204,7 +206,7 @@ pub(super) fn read_envelope(file: &dyn File, path: &Path, offset: u64, length: u
         Ok(read) if read == part.len() => Ok(()),
         Ok(_) => Err(damaged(DecodeError::Short)),
         // The file is read through another format, such as encryption, which reports damage. A disk never answers this error.
-        Err(error) if says_damage(&error) => Err(damaged(DecodeError::Payload(error.to_string()))),
+        Err(error) if is_corruption(&error) => Err(damaged(DecodeError::Payload(error.to_string()))),
         Err(error) => Err(Fault::io("reading", path, &error)),
     };
     let mut front = [0; codec::HEADER_BYTES];

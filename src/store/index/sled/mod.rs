@@ -37,7 +37,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use meshstore_api::error::{Fault, says_full};
+use meshstore_api::error::{Fault, is_disk_full};
 use sled::{Config, Db, IVec, Mode, Tree};
 
 use self::{
@@ -135,7 +135,7 @@ impl Sled {
 
     fn fault(&self, error: sled::Error) -> Fault {
         match &error {
-            sled::Error::Io(error) if says_full(error) => self.ran_out.store(true, Ordering::Release),
+            sled::Error::Io(error) if is_disk_full(error) => self.ran_out.store(true, Ordering::Release),
             // The disk has failed, unless a file is too short or missing.
             sled::Error::Io(error) if !matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::NotFound) => {}
             _ => self.corrupt.store(true, Ordering::Release),
@@ -153,7 +153,7 @@ impl Sled {
                 .map_err(std::io::Error::from)
         });
         match allocated {
-            Err(error) if says_full(&error) => Err(Fault::io("writing", &self.directory, &error)),
+            Err(error) if is_disk_full(&error) => Err(Fault::io("writing", &self.directory, &error)),
             // Not every file system supports this. On those, a full disk only shows when sled writes.
             _ => Ok(()),
         }

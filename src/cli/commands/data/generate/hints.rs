@@ -145,7 +145,8 @@ pub(super) async fn find_fills(
     let mut lacking = Vec::new();
     for text in options {
         let (name, field, value) = parse_assignment(&pairs, text, "--fill")?;
-        let value = serde_json::from_str(&hints.digits.insert_placeholders(value)).unwrap_or_else(|_| Value::from(value));
+        let value =
+            serde_json::from_str(&hints.digits.insert_placeholders(value)).unwrap_or_else(|_| Value::from(value));
         hints.fills.insert(format!("{name}.{field}"), value);
     }
     for (existing, declared) in pairs {

@@ -5,7 +5,6 @@
 mod diff;
 mod hints;
 
-use meshstore_client::ManifestOptions;
 use std::{io::Write, path::Path};
 
 use meshstore_api::{
@@ -16,7 +15,7 @@ use meshstore_api::{
         migration::{Down, MigrationFile},
     },
 };
-use meshstore_client::Client;
+use meshstore_client::{Client, ManifestOptions};
 use meshstore_domain::yaml;
 use meshstore_embedded::Loopback;
 use meshstore_platform::Environment;
@@ -34,7 +33,7 @@ use crate::{
 };
 
 const TEMPLATE: &str = "\
-# What is done, in this order; docs/migrations.md has all changes.
+# What is done, in this order; docs/guides/migrations.md has all changes.
 up:
   # - createCollection: {name: users, schema: {fields: {email: {type: string, required: true, unique: true}}}}
   # - addField: {collection: users, field: role, rules: {enum: [admin, user], default: user}}
@@ -49,7 +48,7 @@ down:
 /// A part of a file, in YAML.
 fn yaml_section(name: &str, part: &impl Serialize, digits: &Digits) -> Result<String, Failure> {
     let part = parsed(&digits.written(part)?);
-    let text = yaml::written(&json!({ name: part })).map_err(Failure::Failed)?;
+    let text = yaml::to_string(&json!({ name: part })).map_err(Failure::Failed)?;
     Ok(written(&text).into_owned())
 }
 
@@ -107,7 +106,9 @@ async fn migration_texts(
     let mut hints = Hints::default();
     for one in existing.iter_mut().chain(&mut declared) {
         one.schema = hints.digits.insert_placeholders(&one.schema);
-        one.indexes.iter_mut().for_each(|index| index.spec.filter = hints.digits.insert_placeholders(&index.spec.filter));
+        one.indexes
+            .iter_mut()
+            .for_each(|index| index.spec.filter = hints.digits.insert_placeholders(&index.spec.filter));
     }
     let open = hints::find_renames(&existing, &declared, request.renames, &mut hints, !session.out.json)?;
     hints::find_populated(&broker, &existing, &declared, &mut hints).await?;

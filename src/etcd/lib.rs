@@ -1,8 +1,10 @@
 //! etcd's v3 API as a layer: its messages ([`wire`]), its [`errors`], and what its calls mean for the data.
 //!
-//! etcd's keys are the values of the namespace [`NAMESPACE`], and its leases are ours. A record has what an etcd key has: the
-//! revisions of its creation and of its last write, a version, and a lease. So nothing is stored twice, and apply has no code for
-//! etcd. Revisions are those of the whole store: they grow as etcd's do, but with gaps.
+//! etcd's key-value pairs are stored in the namespace [`NAMESPACE`], and its leases are ordinary meshstore leases. A record has
+//! what an etcd key has: the revisions of its creation and of its last write, a version, and a lease. So nothing is stored twice,
+//! and the state machine needs no code for etcd.
+//!
+//! Revisions are those of the whole store: they grow as etcd's do, but with gaps.
 //!
 //! A transaction is evaluated on a view ([`txn`], [`range`]), and proposed as plain writes that are guarded by all that it read
 //! ([`keys`]). Earlier revisions and [`watch`]es come from the changes that a node keeps in memory ([`history`]). What is no longer
@@ -21,7 +23,8 @@ pub mod wire;
 /// The namespace that holds etcd's keys.
 pub const NAMESPACE: &str = "etcd";
 
-/// The revision of an empty store, since clients take 0 for none. Our revision 1 has no keys either: it records a feature level.
+/// The revision of an empty store. It is not 0, which etcd's clients read as "no revision".
+/// Our revision 1 has no keys either: it records a feature level.
 pub const FIRST_REVISION: u64 = 1;
 
 /// The version of etcd that a node claims to be. Clients choose by it which calls they use.

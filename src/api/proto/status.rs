@@ -26,7 +26,7 @@ pub const CA: &str = "ca";
 pub const ENDPOINT: &str = "endpoint";
 /// The advice for a client at the wrong one of a node's ports.
 const CALL_CLIENT_ADDRESS: &str = "call the node's client address (by default port 7401 of node 1)";
-/// When to retry if the server was too busy to say when, in milliseconds.
+/// The retry delay if an overloaded server names none, in milliseconds.
 const RETRY_AFTER_MS: u64 = 100;
 /// Longest status message, in bytes.
 const MESSAGE_BYTES: usize = 512;
@@ -160,7 +160,7 @@ pub fn is_endpoint_error(error: &Error) -> bool {
     matches!(error, Error::InvalidArgument { field, .. } if [CA, ENDPOINT].contains(&field.as_str()))
 }
 
-/// The error for a client that calls a node with TLS in plain text.
+/// The error for a client that connects in plain text to a node that requires TLS.
 pub fn speaks_tls() -> Error {
     Error::invalid(ENDPOINT, "", "the node speaks TLS: give the certificate of the cluster's authority (--ca)")
 }
@@ -231,8 +231,8 @@ fn from_details(info: &ErrorInfo, details: &ErrorDetails) -> Option<Error> {
 
 /// Interprets a status that was not made by a node.
 fn from_transport(status: &Status) -> Error {
-    let tls = if never_connected(status) { from_handshake } else { from_lost_connection };
-    if let Some(error) = sources(status).find_map(tls) {
+    let diagnose = if never_connected(status) { from_handshake } else { from_lost_connection };
+    if let Some(error) = sources(status).find_map(diagnose) {
         return error;
     }
     let text = format!("{:?}: {}", status.code(), status.message());
@@ -306,7 +306,7 @@ fn host_mismatch(presented: &[String]) -> Error {
     Error::invalid(ENDPOINT, "", rule)
 }
 
-/// The reason why a node closed a connection before it read a call. Only h2's text of it is available.
+/// The reason why a node closed a connection before it read a call. The h2 crate exposes it only as error text.
 ///
 /// In TLS 1.3 the client completes its part of the handshake before the node has checked its certificate, so the connection seems
 /// to be established. Plain text is answered by closing the connection, too.
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_that_a_node_does_not_know_is_for_another() {
+    fn an_unimplemented_call_can_be_retried_on_another_node() {
         let error = error_from_status(&Status::unimplemented(""));
         assert!(matches!(&error, Error::Unavailable { reason, .. } if reason.contains("older meshstore")), "{error}");
         assert!(!error.may_have_applied());

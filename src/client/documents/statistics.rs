@@ -10,7 +10,7 @@ use crate::{Broker, ClusterWide, Page, PageRequest, admin::cluster::partition_re
 
 impl Broker {
     /// Statistics of the queries that all nodes have served since they started, for the collections that the service
-    /// administers. If `owner` is not empty, only those of that service.
+    /// administers. If `owner` is not empty, only for the collections that `owner` owns.
     ///
     /// Errors: `PermissionDenied`; `Unavailable` if no node answers.
     pub async fn queries(&self, owner: &str) -> Result<ClusterWide<Queries>> {

@@ -29,8 +29,8 @@ const NAMESPACES: ScopeId = ScopeId::new(keyspace::NAMESPACES, NO_SCOPE);
 pub(crate) struct WatchedNamespace {
     name: String,
     /// The key of the namespace's record.
-    record: Key,
-    attributes: bool,
+    record_key: Key,
+    include_attributes: bool,
     current: Option<Namespace>,
 }
 
@@ -39,12 +39,12 @@ type OldAndNew<'a> = (&'a Option<Record>, &'a Option<Record>);
 
 impl WatchedNamespace {
     /// Prepares a watch on a namespace. Errors: `InvalidArgument` for a malformed name or key.
-    pub(crate) fn open(name: &str, keys: &Keys, attributes: bool) -> Result<Self> {
+    pub(crate) fn open(name: &str, keys: &Keys, include_attributes: bool) -> Result<Self> {
         if let Keys::One(key) = keys {
             check_key(key)?;
         }
         let name = check_name(name)?;
-        Ok(Self { name: name.into(), record: record_key(name), attributes, current: None })
+        Ok(Self { name: name.into(), record_key: record_key(name), include_attributes, current: None })
     }
 
     /// The scope of the records that say where values are stored.
@@ -55,7 +55,7 @@ impl WatchedNamespace {
     pub(crate) fn scopes(&self) -> Vec<ScopeId> {
         let mut scopes = vec![NAMESPACES];
         scopes.extend(self.current.as_ref().map(Namespace::values));
-        scopes.extend(self.current.as_ref().filter(|_| self.attributes).map(Namespace::attributes));
+        scopes.extend(self.current.as_ref().filter(|_| self.include_attributes).map(Namespace::attributes));
         scopes
     }
 
@@ -69,7 +69,7 @@ impl WatchedNamespace {
     pub(crate) fn resolve_before(&mut self, view: &View, commit: &Commit) -> Result<bool> {
         for change in &commit.changes {
             if let meshstore_core::Change::Record { key, old, .. } = change
-                && *key == self.record
+                && *key == self.record_key
             {
                 self.current = self.decode_namespace(view, old)?;
                 return Ok(true);
@@ -85,18 +85,18 @@ impl WatchedNamespace {
     /// Whether a changed record may concern the watcher. A change of attributes is reported with the value if the transaction
     /// changes both.
     pub(crate) fn selects(&self, key: &Key, filter: &Filter, commit: &Commit) -> bool {
-        if *key == self.record {
+        if *key == self.record_key {
             return true;
         }
-        let Some(now) = &self.current else { return false };
+        let Some(namespace) = &self.current else { return false };
         let name = key.user_bytes();
-        if key.scope() == now.values() {
+        if key.scope() == namespace.values() {
             return filter.selects(&name);
         }
-        self.attributes
-            && key.scope() == now.attributes()
+        self.include_attributes
+            && key.scope() == namespace.attributes()
             && filter.selects(&name)
-            && find_change(commit, &now.values().key(&name)).is_none()
+            && find_change(commit, &namespace.values().key(&name)).is_none()
     }
 
     /// Translates the change of a record into a change event. If the namespace itself changes, the watch follows it.
@@ -107,23 +107,23 @@ impl WatchedNamespace {
         old: &Option<Record>,
         new: &Option<Record>,
         commit: &Commit,
-        previous: bool,
+        include_previous: bool,
     ) -> Result<Option<Change>> {
-        if *key == self.record {
+        if *key == self.record_key {
             return self.follow_namespace(view, old, new, commit);
         }
-        let Some(now) = &self.current else { return Ok(None) };
-        let before = if previous { old } else { &None };
+        let Some(namespace) = &self.current else { return Ok(None) };
+        let before = if include_previous { old } else { &None };
         let name = super::key_text(key);
-        if key.scope() == now.values() {
-            let attributes = now.attributes().key(&key.user_bytes());
-            let attributes = find_change(commit, &attributes).filter(|_| self.attributes);
+        if key.scope() == namespace.values() {
+            let attributes_key = namespace.attributes().key(&key.user_bytes());
+            let attributes_change = find_change(commit, &attributes_key).filter(|_| self.include_attributes);
             let entry =
                 |record: &Option<Record>, side: fn(OldAndNew<'_>) -> Option<&Record>| -> Result<Option<Entry>> {
                     let Some(record) = record else { return Ok(None) };
                     let entry = decode(view, name.clone(), record)?;
                     // The transaction changed the attributes as well, so both their states are known.
-                    Ok(Some(match attributes {
+                    Ok(Some(match attributes_change {
                         Some(sides) => with_attributes(view, entry, side(sides))?,
                         None => entry,
                     }))
@@ -141,8 +141,8 @@ impl WatchedNamespace {
 
     /// Follows a change of the namespace's record.
     ///
-    /// Errors: `NoLongerCovered` if the name was given to another namespace by a swap. No change describes the content of that
-    /// one, so the watcher has to read it.
+    /// Errors: `NoLongerCovered` if the name was given to another namespace by a swap. A swap emits no events for the new
+    /// content, so the watcher must reload it.
     fn follow_namespace(
         &mut self,
         view: &View,
@@ -175,7 +175,7 @@ impl WatchedNamespace {
         let Some(namespace) = &self.current else { return Ok(Part::default()) };
         filter.part(view, namespace.values(), from, |key, record| {
             let mut entry = decode(view, super::key_text(&key), &record)?;
-            if self.attributes {
+            if self.include_attributes {
                 let found = view.record(&namespace.attributes().key(&key.user_bytes()))?;
                 entry = with_attributes(view, entry, found.as_ref())?;
             }

@@ -25,19 +25,20 @@ use crate::{
 };
 
 /// The number of records that match; `None` if no index is suited, and the records must be read. An index is suited if it has all
-/// fields of the filter, and narrows the search as much as any other. If the filter narrows the keys, these may be the better way.
+/// fields of the filter, and narrows the search as much as any other.
+/// Also `None` if the filter narrows the range of keys, since scanning that range may be cheaper.
 pub(crate) fn count<S: Searchable>(
     source: &S,
     view: &View,
     indexes: &[SearchIndex],
     matcher: &Matcher,
 ) -> Result<Option<u64>> {
-    let tests = matcher.conjuncts();
+    let conjuncts = matcher.conjuncts();
     let fields = matcher.fields();
-    if narrows_keys(&tests) {
+    if narrows_keys(&conjuncts) {
         return Ok(None);
     }
-    let paths: Vec<_> = indexes.iter().map(|index| IndexPath::new(index, &tests, None)).collect();
+    let paths: Vec<_> = indexes.iter().map(|index| IndexPath::new(index, &conjuncts, None)).collect();
     let best = paths.iter().map(IndexPath::selectivity).max();
     let covers =
         |index: &SearchIndex, field: &Field| *field == Field::Key || index.by.iter().any(|by| by.field == *field);
@@ -67,15 +68,15 @@ impl<S: Searchable> Counter<'_, S> {
     /// Counts the matches in a range of the index.
     fn add(&mut self, Span { start, end }: &Span) -> Result<()> {
         let mut start = start.clone();
-        let asks_for_keys = self.fields.iter().any(|field| **field == Field::Key);
-        // The last entry, and whether it matches. Many records may have the same one.
+        let filters_on_key = self.fields.iter().any(|field| **field == Field::Key);
+        // Caches the verdict on the previous entry key, since consecutive records often have the same indexed values.
         let mut last: Option<(Vec<u8>, bool)> = None;
         loop {
             self.view.check()?;
             let page = self.view.entries(self.index.scope, &start, end.as_deref(), ENTRIES)?;
             let is_last = page.len() < ENTRIES;
             for entry in page {
-                let cached = last.as_ref().filter(|(key, _)| !asks_for_keys && *key == entry.entry_key);
+                let cached = last.as_ref().filter(|(key, _)| !filters_on_key && *key == entry.entry_key);
                 let matches = match cached.map(|(_, matches)| *matches).or_else(|| self.match_entry(&entry)) {
                     Some(matches) => {
                         last = Some((entry.entry_key, matches));

@@ -1,7 +1,7 @@
 //! Chooses what a search reads: a range of keys, or ranges of an index.
 //!
 //! A plan only narrows the search; every record found is checked against the whole filter. So an index may be less exact than the
-//! filter (it has cut texts, and bounds that include their end), and a bad choice costs time but never a wrong answer.
+//! filter (its texts are truncated, and its bounds inclusive), and a bad choice costs time but never a wrong answer.
 //!
 //! An index serves by its first fields: those that must equal a value or one of a list, and after them one field with a lower and
 //! an upper bound. If a record may have several entries in the index, only one of the two bounds is used, since the entry that
@@ -64,7 +64,7 @@ impl Span {
 
     /// The positions of all records with an entry that has this prefix.
     pub(crate) fn beginning(entry: &[u8]) -> Self {
-        let start = position(entry);
+        let start = position_prefix(entry);
         let end = prefix_end(&start);
         Self { start, end }
     }
@@ -158,7 +158,7 @@ pub(crate) fn plan<'a>(
     }
 }
 
-/// Chooses a plan for a count. Since the order does not matter, an index is read as it stands if it has too many keys to sort.
+/// Chooses a plan for a count. Since the order does not matter, an index is read in its own order if it has too many keys to sort.
 pub(crate) fn plan_count<'a>(view: &View, indexes: &'a [SearchIndex], tests: &[&Test]) -> Result<(Plan<'a>, u64)> {
     let (plan, examined) = plan(view, indexes, tests, Some(&[]))?;
     if !matches!(&plan, Plan::Keys(keys) if keys.is_all()) {
@@ -216,8 +216,8 @@ impl<'a> IndexPath<'a> {
             if let Some((low, high)) = bounds(checks(), by.descending, index.multikey) {
                 constrained_fields += 1;
                 let span = |prefix: &Vec<u8>| Span {
-                    start: position(&concat(prefix, &low)),
-                    end: prefix_end(&position(&concat(prefix, &high))),
+                    start: position_prefix(&concat(prefix, &low)),
+                    end: prefix_end(&position_prefix(&concat(prefix, &high))),
                 };
                 spans = Some(prefixes.iter().map(span).collect());
             }
@@ -227,7 +227,7 @@ impl<'a> IndexPath<'a> {
         let spans = spans.unwrap_or_else(|| {
             let whole = |prefix: &Vec<u8>| match prefix.is_empty() {
                 true => Span { start: FIRST_ENTRY.to_vec(), end: None },
-                false => Span { start: position(prefix), end: prefix_end(&position(prefix)) },
+                false => Span { start: position_prefix(prefix), end: prefix_end(&position_prefix(prefix)) },
             };
             prefixes.iter().map(whole).collect()
         });
@@ -237,10 +237,10 @@ impl<'a> IndexPath<'a> {
         let backward = !forward
             && equality_fields + 1 >= index.by.len()
             && matches!((sort, index.by.last()), (Some([requested]), Some(by)) if by.field == requested.field);
-        let is_open = backward && constrained_fields < index.by.len();
+        let includes_missing = backward && constrained_fields < index.by.len();
         let missing_entry =
             || concat(prefixes.first().map_or(&[], Vec::as_slice), &order::component(None, false, None).0);
-        let missing_entry = is_open.then(missing_entry);
+        let missing_entry = includes_missing.then(missing_entry);
         Self {
             index,
             constrained_fields,
@@ -304,7 +304,7 @@ pub(super) fn position_of(entry: &[u8], key: &Key) -> Vec<u8> {
 }
 
 /// The common prefix of the positions of all entries that begin with `entry`.
-fn position(entry: &[u8]) -> Vec<u8> {
+fn position_prefix(entry: &[u8]) -> Vec<u8> {
     let mut position = Vec::with_capacity(entry.len() + 8);
     key::escape(&mut position, entry);
     // The entry continues, so the end marker is removed.

@@ -221,7 +221,7 @@ pub fn last_change_of(view: &View, mesh_id: &str) -> Result<u64> {
             }
         }
         match records.last() {
-            Some((first, _)) if records.len() == READ_BATCH => end = Some(first.user_bytes()),
+            Some((oldest, _)) if records.len() == READ_BATCH => end = Some(oldest.user_bytes()),
             _ => return Ok(0),
         }
     }

@@ -37,7 +37,7 @@ pub(crate) async fn mark_started(shared: Arc<Shared>) {
     }
 }
 
-/// Freezes the memtable when it is old enough, and drops the views that were kept for next pages for long enough.
+/// Freezes the memtable when it is old enough, and drops the expired views of paged reads.
 pub(crate) async fn freeze(shared: Arc<Shared>) {
     let mut ticks = tokio::time::interval(FREEZE_CHECK);
     loop {
@@ -55,7 +55,7 @@ pub(crate) async fn advance_snapshot(shared: Arc<Shared>) {
     let mut flushed = shared.machine.store().flushed();
     let answers_within = shared.elections.max * 2;
     // How much had been written to the log when the wait for a member began.
-    let mut waiting = None;
+    let mut written_at_wait_start = None;
     loop {
         let position = *flushed.borrow_and_update();
         if let Some(position) = position {
@@ -68,9 +68,11 @@ pub(crate) async fn advance_snapshot(shared: Arc<Shared>) {
             let written = shared.log.statistics().bytes;
             let files = shared.machine.store().status();
             let max_extra_bytes = LAGGING_MEMBER_BYTES + files.base_bytes + files.run_bytes;
-            let is_behind = shared.network.installs() || shared.consensus.holds_up(position.index, answers_within);
-            waiting = is_behind.then(|| waiting.unwrap_or(written)).filter(|before| written < before + max_extra_bytes);
-            if waiting.is_none() {
+            let member_lags = shared.network.installs() || shared.consensus.holds_up(position.index, answers_within);
+            written_at_wait_start = member_lags
+                .then(|| written_at_wait_start.unwrap_or(written))
+                .filter(|before| written < before + max_extra_bytes);
+            if written_at_wait_start.is_none() {
                 shared.consensus.snapshot_advanced().await;
                 if let Some(index) = shared.log.excess(shared.disk_layout.keep_bytes) {
                     shared.consensus.purge(index, answers_within).await;
@@ -84,7 +86,7 @@ pub(crate) async fn advance_snapshot(shared: Arc<Shared>) {
                 }
                 shared.measures.flushed(shared.environment.clock.monotonic());
             }
-            () = tokio::time::sleep(LAGGING_MEMBER_CHECK), if waiting.is_some() => {}
+            () = tokio::time::sleep(LAGGING_MEMBER_CHECK), if written_at_wait_start.is_some() => {}
         }
     }
 }
@@ -151,11 +153,12 @@ pub(crate) async fn expire(shared: Arc<Shared>) {
 /// Stops a node whose data directory belongs to another cluster. It is known to be in the right one if it leads now, or hears
 /// a leader; a stored vote from before a restart does not count.
 pub(crate) async fn recognise(shared: Arc<Shared>, nodes: BTreeMap<NodeId, Address>) {
-    let in_place = || {
+    let in_right_cluster = || {
         let leads = matches!(shared.consensus.leadership(), Leadership::Me { .. });
         leads || shared.network.freshness().has_heard()
     };
-    if let Err(fault) = identity::recognise(&shared.directory, &shared.environment.net, &nodes, in_place).await {
+    if let Err(fault) = identity::recognise(&shared.directory, &shared.environment.net, &nodes, in_right_cluster).await
+    {
         shared.faults.report(fault);
     }
 }

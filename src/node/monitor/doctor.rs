@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::Node;
 
-/// Each member is asked this often. The quickest answer counts, since the first may wait for a connection.
+/// How many times each member is probed. The quickest answer counts, since the first may wait for a connection.
 const ROUNDS: usize = 3;
 
 /// The parts of the configuration that `meshstore doctor` checks.
@@ -71,7 +71,8 @@ impl Node {
                 Err(problem) => return RoundTrip { node_id, problem, ..RoundTrip::default() },
             }
         }
-        // Certificates and host names are checked only when a connection opens, and the one above may be months old.
+        // Certificates and host names are checked only when a connection opens, and the connection that was just timed may
+        // be months old. So a new one is opened.
         let reconnect_problem = self.identify_at(&member.peer_address).await.err().unwrap_or_default();
         RoundTrip { node_id, microseconds: microseconds(quickest), problem: String::new(), reconnect_problem }
     }

@@ -47,11 +47,11 @@ pub struct Status {
     pub without_quorum: bool,
     /// What is wrong with the state here, or, on the leader, with that of the replicas.
     pub divergence: Option<String>,
-    /// The feature level that the cluster has reached; `None` if that cannot be read, since the node ends.
+    /// The feature level that the cluster has reached; `None` if that cannot be read, since the node is stopping.
     pub feature_level: Option<u32>,
     /// How far the verification of the storage is, in per cent; `None` when it is done.
     pub verifying_percent: Option<u8>,
-    /// Number, records and bytes of each keyspace that holds records.
+    /// The id, record count and size in bytes of each keyspace that holds records.
     pub keyspaces: Vec<(u8, u64, u64)>,
 }
 
@@ -74,7 +74,7 @@ pub struct MemberStatus {
     pub disk: Option<DiskUsage>,
 }
 
-/// Number, records and bytes of the keyspaces that hold records.
+/// The id, record count and size in bytes of the keyspaces that hold records.
 pub(crate) fn keyspaces(meta: &Meta) -> Vec<(u8, u64, u64)> {
     let mut keyspaces: Vec<(u8, u64, u64)> = Vec::new();
     for (id, scope) in meta.scopes.iter().filter(|(id, _)| id.keyspace <= keyspace::LAST_RECORD) {
@@ -107,7 +107,7 @@ impl Node {
             keyspaces: keyspaces(meta),
             ..Status::default()
         });
-        let longest = shared.elections.lease_duration().as_millis();
+        let longest_election_ms = shared.elections.lease_duration().as_millis();
         let space = shared.network.space();
         let leads = raft.role == "leader";
         let disk = space.own();
@@ -134,7 +134,8 @@ impl Node {
             members: members.collect(),
             disk,
             writes_refused: shared.writes_refused(),
-            without_quorum: leads && shared.consensus.quorum_age_ms().is_some_and(|age| u128::from(age) > longest),
+            without_quorum: leads
+                && shared.consensus.quorum_age_ms().is_some_and(|age| u128::from(age) > longest_election_ms),
             divergence: shared.divergence(),
             feature_level: self.feature_level().ok(),
             verifying_percent: Some(shared.machine.store().status().verified_percent).filter(|percent| *percent < 100),

@@ -37,7 +37,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 const MAX_CALLERS: usize = 10_000;
 /// Pause between two changes of the rules. After each of them all calls under way have to check their permissions again.
 const PAUSE: Duration = Duration::from_millis(50);
-/// When a caller should try again who is changing rules already, in milliseconds.
+/// The retry delay for a caller that gets no turn to change the rules, in milliseconds.
 const RETRY_AFTER_MS: u64 = 100;
 /// How long to wait for the newest state before a caller is refused.
 const NEWEST_STATE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -86,16 +86,16 @@ impl RateLimiter {
             self.0.retain(|_, due| *due > now);
         }
         let due = self.0.get(principal).copied().unwrap_or(now).max(now);
-        let early = due.duration_since(now);
-        let every = Duration::from_secs(1) / rate;
-        if early + every > Duration::from_secs(1) {
-            let wait = early + every - Duration::from_secs(1);
+        let backlog = due.duration_since(now);
+        let interval = Duration::from_secs(1) / rate;
+        if backlog + interval > Duration::from_secs(1) {
+            let wait = backlog + interval - Duration::from_secs(1);
             return Err(Error::ResourceExhausted {
                 reason: format!("{principal} may make at most {rate} calls a second on this node"),
                 retry_after_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).max(1),
             });
         }
-        self.0.insert(principal.clone(), due + every);
+        self.0.insert(principal.clone(), due + interval);
         Ok(())
     }
 }
@@ -138,13 +138,13 @@ impl Authority {
         Ok((revision, caller))
     }
 
-    /// Whether the principal's rules allow this, by the state at hand.
+    /// Whether the principal's rules allow this, by this node's local state.
     pub fn allows(&self, principal: &Principal, needed: &Rule) -> bool {
         self.caller(principal).is_ok_and(|(_, caller)| caller.rules.iter().any(|rule| rule.covers(needed)))
     }
 
-    /// Counts a write on leases or sessions. These have the caller's quota once more for themselves, so that a caller who has
-    /// used it up on data does not lose its locks. Errors: `ResourceExhausted`.
+    /// Counts a write on leases or sessions. These have a separate budget, as large as the caller's quota, so that a
+    /// caller who has used up its quota on data does not lose its locks. Errors: `ResourceExhausted`.
     pub(crate) fn count_upkeep(&self, principal: &Principal) -> Result<()> {
         match self.caller(principal)?.1.calls_per_second {
             0 => Ok(()),
@@ -224,10 +224,10 @@ impl Permit {
 
     /// Adds what a service needs to use a collection, if its rules allow that, and returns whether they do. A service may also
     /// use its own collections, and those to which the owner has granted it access; the layer checks that.
-    pub async fn or_owner(self, own: &str, needed: Rule, deadline: Instant) -> Result<(Self, bool)> {
+    pub async fn or_owner(self, service: &str, needed: Rule, deadline: Instant) -> Result<(Self, bool)> {
         use meshstore_node::Permit as _;
         let covers = |held: &[EffectiveRule]| held.iter().any(|held| held.rule.covers(&needed));
-        if covers(&[access::owner_permission(own)]) {
+        if covers(&[access::owner_permission(service)]) {
             return Ok((self, false));
         }
         let mut extended = self.clone();
@@ -235,7 +235,7 @@ impl Permit {
         let granted = || {
             Ok::<_, Error>(covers(&access::service_permissions(
                 &self.authority.node.local_view()?,
-                own,
+                service,
                 &needed.resource,
             )?))
         };
@@ -243,7 +243,7 @@ impl Permit {
         Ok((if by_rule { extended } else { self }, by_rule))
     }
 
-    /// Whether the caller may administer a whole surface, by the state at hand.
+    /// Whether the caller may administer a whole surface, by this node's local state.
     pub fn administers(&self, surface: Surface) -> bool {
         let needed = Rule { permission: Permission::Admin, resource: Resource::all(surface) };
         self.authority.allows(&self.principal, &needed)
@@ -329,7 +329,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_s_calls_may_come_together_and_no_more() {
+    fn a_burst_is_limited_to_one_second_of_calls() {
         let mut call_rates = RateLimiter::default();
         let begun = Instant::now();
         let billing = Principal::Service("billing".into());

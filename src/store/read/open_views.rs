@@ -23,7 +23,7 @@ impl Token {
     }
 }
 
-/// The open views: for each revision their number and their token.
+/// The open views: for each revision their count and their token.
 pub(crate) struct OpenViews {
     open: BTreeMap<u64, (usize, Arc<Token>)>,
     /// The oldest revision at which a view can be opened.

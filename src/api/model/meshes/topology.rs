@@ -297,7 +297,7 @@ pub struct NewNode {
     pub platform: String,
     /// `1.0.0` if empty.
     pub version: String,
-    /// None if empty.
+    /// Empty if the node is in no region.
     pub region_id: String,
     /// May be empty.
     pub public_key: String,
@@ -406,7 +406,8 @@ pub struct KeepExisting {
 }
 
 impl KeepExisting {
-    /// Checks that planned edits delete nothing that must be kept, as an older leader would. Errors: `Refused`.
+    /// Checks that planned edits delete nothing that must be kept. An older leader ignores these options and may plan such
+    /// deletions. Errors: `Refused`.
     pub fn check(self, edits: &[Edit]) -> Result<()> {
         let deleted = || edits.iter().filter(|edit| edit.after.is_none()).filter_map(|edit| edit.before.as_ref());
         let is_deleted = |id: &String| deleted().any(|item| item.id() == id);
@@ -462,7 +463,7 @@ macro_rules! statuses {
             /// All of them.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            /// The name in texts.
+            /// The name as it is printed and parsed.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => concat!("STATUS_", $name),)*
@@ -515,8 +516,8 @@ statuses! {
 impl Status {
     /// Finds a status by its name, with or without `STATUS_`.
     pub fn named(name: &str) -> Option<Self> {
-        let short = |status: &&Self| status.name() == name || status.name().strip_prefix("STATUS_") == Some(name);
-        Self::ALL.iter().find(short).copied()
+        let has_name = |status: &&Self| status.name() == name || status.name().strip_prefix("STATUS_") == Some(name);
+        Self::ALL.iter().find(has_name).copied()
     }
 }
 
@@ -542,7 +543,7 @@ impl JoinPolicy {
     /// All of them.
     pub const ALL: [Self; 3] = [Self::Open, Self::KeyRequired, Self::Closed];
 
-    /// The name in texts.
+    /// The name as it is printed and parsed.
     pub fn name(self) -> &'static str {
         match self {
             Self::Open => "OPEN",

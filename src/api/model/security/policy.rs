@@ -19,9 +19,9 @@ const NAME_BYTES: usize = 1_024;
 /// Longer names are truncated to this many bytes in messages.
 const MESSAGE_NAME_BYTES: usize = 128;
 /// All authenticated callers; as a resource, everything.
-const EVERYBODY: &str = "*";
+const WILDCARD: &str = "*";
 /// The prefix that distinguishes a role from a rule in the text of a grant.
-const ROLE: &str = "role ";
+const ROLE_PREFIX: &str = "role ";
 
 /// A part of the store for which there are separate rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -84,7 +84,7 @@ impl Surface {
     }
 }
 
-/// The subject of a rule: everything, a whole surface, an item by its name, or all items whose names have a prefix.
+/// What a rule applies to: everything, a whole surface, an item by its name, or all items whose names have a prefix.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Resource {
     /// `None` for everything.
@@ -133,7 +133,7 @@ impl Resource {
 
 impl fmt::Display for Resource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(surface) = self.surface else { return f.write_str(EVERYBODY) };
+        let Some(surface) = self.surface else { return f.write_str(WILDCARD) };
         f.write_str(surface.name())?;
         match (self.name.as_str(), self.is_prefix) {
             ("", true) => Ok(()),
@@ -147,7 +147,7 @@ impl FromStr for Resource {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        if text == EVERYBODY {
+        if text == WILDCARD {
             return Ok(Self::everything());
         }
         let (surface_name, name) =
@@ -204,7 +204,7 @@ impl FromStr for Rule {
     }
 }
 
-/// The subject of a grant: a rule, or all rules of a role.
+/// What a grant gives: a rule, or all rules of a role.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Granted {
     /// A rule.
@@ -217,7 +217,7 @@ impl fmt::Display for Granted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Rule(rule) => rule.fmt(f),
-            Self::Role(name) => write!(f, "{ROLE}{name}"),
+            Self::Role(name) => write!(f, "{ROLE_PREFIX}{name}"),
         }
     }
 }
@@ -226,7 +226,7 @@ impl FromStr for Granted {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match text.strip_prefix(ROLE) {
+        match text.strip_prefix(ROLE_PREFIX) {
             Some(name) => Ok(Self::Role(name.into())),
             None => Ok(Self::Rule(text.parse()?)),
         }
@@ -259,7 +259,7 @@ pub struct PolicyGrant {
     pub granted_by: String,
     /// When it was granted, in milliseconds since 1970.
     pub granted_at_ms: u64,
-    /// How long the grant is valid, in milliseconds; 0 until it is revoked.
+    /// How long the grant is valid, in milliseconds; 0 means that it never expires.
     pub ttl_ms: u64,
 }
 
@@ -303,7 +303,7 @@ pub fn check_grantee(to: &str) -> Result<(), String> {
         format!("{to:?} must be service/NAME, person/NAME, service/*, person/*, or * for every authenticated caller")
     };
     match to {
-        EVERYBODY | "service/*" | "person/*" => Ok(()),
+        WILDCARD | "service/*" | "person/*" => Ok(()),
         to => match to.parse() {
             Ok(Principal::Service(_) | Principal::Person(_)) => Ok(()),
             _ => Err(wrong()),
@@ -318,7 +318,7 @@ pub fn grantees(principal: &Principal) -> Vec<String> {
         Principal::Person(_) => "person/*",
         Principal::Node(_) | Principal::Anonymous => return vec![],
     };
-    vec![principal.to_string(), kind.into(), EVERYBODY.into()]
+    vec![principal.to_string(), kind.into(), WILDCARD.into()]
 }
 
 /// Decides whether a principal with the rules `held` may do what requires the rules `needed`. Errors: the missing rule, and how
@@ -337,7 +337,7 @@ fn denial(principal: &Principal, missing: &Rule) -> String {
     let verb = permission.verb();
     let text = resource.to_string();
     let what = match text.as_str() {
-        EVERYBODY => "everything".to_owned(),
+        WILDCARD => "everything".to_owned(),
         text => shortened(text, MESSAGE_NAME_BYTES).escape_debug().to_string(),
     };
     // Suggests a command only if the name is safe to paste into a shell.
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn things_are_granted_to_who_can_be_known() {
+    fn grantees_are_services_persons_or_wildcards() {
         for to in ["*", "service/*", "person/*", "service/billing", "person/ada@example.org"] {
             assert_eq!(check_grantee(to), Ok(()));
         }

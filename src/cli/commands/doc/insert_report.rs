@@ -1,8 +1,8 @@
 //! Reports which documents were inserted, part by part. Only a bounded number of results is held in memory.
 //!
 //! JSON is one object with a list, to which each part is added as it comes. In text, the ids are shown only if there is a single
-//! part: nobody reads more of them. Then their number is shown, and after it the refused documents. Since the number is known
-//! last, the lines of these documents wait in a temporary file.
+//! part: nobody reads more of them. With several parts, the count is shown, and after it the refused documents. Since the count
+//! is known last, the lines of these documents wait in a temporary file.
 
 use std::io::{self, Seek, SeekFrom, Write};
 
@@ -25,7 +25,7 @@ pub(super) struct Report<W> {
     /// How many were refused, while others were inserted.
     refused: usize,
     /// Text only: the lines of the first part.
-    first: String,
+    first_part_lines: String,
     /// Text only: the lines of the refused documents.
     refused_lines: SpooledTempFile,
     /// The first error of a write. The insertion goes on nevertheless, but nothing more is reported until its end.
@@ -35,7 +35,16 @@ pub(super) struct Report<W> {
 impl<W: Write> Report<W> {
     pub(super) fn new(out: W, json: bool) -> Self {
         let refused_lines = SpooledTempFile::new(IN_MEMORY);
-        Self { out, json, parts: 0, inserted: 0, refused: 0, first: String::new(), refused_lines, error: None }
+        Self {
+            out,
+            json,
+            parts: 0,
+            inserted: 0,
+            refused: 0,
+            first_part_lines: String::new(),
+            refused_lines,
+            error: None,
+        }
     }
 
     /// How many documents were reported.
@@ -79,7 +88,7 @@ impl<W: Write> Report<W> {
                 refused.push_str(&line);
             }
         }
-        self.first = if self.parts == 1 { all } else { String::new() };
+        self.first_part_lines = if self.parts == 1 { all } else { String::new() };
         self.refused_lines.write_all(refused.as_bytes())
     }
 
@@ -106,7 +115,7 @@ impl<W: Write> Report<W> {
         match (self.json, self.parts) {
             (true, _) if self.count() == 0 => writeln!(self.out, "{{\"results\":[]}}")?,
             (true, _) => writeln!(self.out, "]}}")?,
-            (false, 1) => self.out.write_all(self.first.as_bytes())?,
+            (false, 1) => self.out.write_all(self.first_part_lines.as_bytes())?,
             (false, _) => {
                 writeln!(self.out, "{} inserted", self.inserted)?;
                 self.refused_lines.seek(SeekFrom::Start(0))?;
@@ -124,7 +133,7 @@ impl<W: Write> Report<W> {
             return failure;
         }
         if self.json && self.error.is_none() {
-            // The failure is more important than that nobody reads the output.
+            // An output error must not hide the failure of the insertion.
             let _ = self.finish();
         }
         let rest = match &failure {
@@ -241,7 +250,7 @@ mod tests {
             let mut report = Report::new(io::sink(), json);
             for _ in 0..1_000 {
                 report.add(&part);
-                assert!(report.first.capacity() < 64 << 10);
+                assert!(report.first_part_lines.capacity() < 64 << 10);
             }
             assert_eq!((report.count(), report.refused), (1_000_000, 500_000));
             assert_eq!(report.refused_lines.is_rolled(), !json, "the lines are in a file");

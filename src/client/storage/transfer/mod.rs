@@ -11,7 +11,7 @@
 //! An export shows one revision. An import checks the whole file before it writes anything, so a mistake is reported with its
 //! line, and nothing has changed. Then it writes in batches, each at one revision. If it is interrupted it can simply be
 //! repeated: values that were already written are written again with the same result, or skipped. Files that are written by
-//! hand need no first and last line.
+//! hand may omit the header and trailer lines of an export.
 //!
 //! **What is included**: values and their attributes. Times, version numbers and older versions are managed by the store, and
 //! start anew.

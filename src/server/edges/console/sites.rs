@@ -51,7 +51,7 @@ impl Sites {
         *self.consoles.lock().unwrap_or_else(PoisonError::into_inner) = consoles;
     }
 
-    /// Checks `Host` and `Origin`. Returns the consoles of the members, as the page is to call them. Errors: `PermissionDenied`.
+    /// Checks `Host` and `Origin`. Returns the URLs at which the page reaches the members' consoles. Errors: `PermissionDenied`.
     pub(super) fn admit(&self, headers: &HeaderMap) -> Result<Vec<(u64, String)>> {
         let given = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
         let host = given.parse::<Authority>().map(|given| given.host().to_ascii_lowercase()).unwrap_or_default();
@@ -62,34 +62,34 @@ impl Sites {
         }
         let is_own =
             |origin: &HeaderValue| ["http", "https"].iter().any(|scheme| *origin == format!("{scheme}://{given}"));
-        if let Some(origin) = headers.get(ORIGIN).filter(|origin| !is_own(origin) && !self.is_of_member(origin)) {
+        if let Some(origin) = headers.get(ORIGIN).filter(|origin| !is_own(origin) && !self.is_member_origin(origin)) {
             return Err(Error::PermissionDenied(format!("pages of the origin {origin:?} may not call the console")));
         }
         // To a browser `localhost` and `127.0.0.1` are different sites, and it sends no cookie from one to the other.
-        let named = |url: String| if host == "localhost" { by_localhost(&url) } else { url };
+        let named = |url: String| if host == "localhost" { with_localhost(&url) } else { url };
         Ok(self.consoles().into_iter().filter_map(|(id, url)| Some((id, named(url?)))).collect())
     }
 
     /// Lets a page of this origin read an answer, if it is the console of a member.
     pub(super) fn share(&self, origin: HeaderValue, answer: &mut HeaderMap) {
         answer.append(VARY, ORIGIN.into());
-        if self.is_of_member(&origin) {
+        if self.is_member_origin(&origin) {
             answer.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
             answer.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
         }
     }
 
-    fn is_of_member(&self, origin: &HeaderValue) -> bool {
+    fn is_member_origin(&self, origin: &HeaderValue) -> bool {
         let mut urls = self.consoles().into_values().flatten();
-        urls.any(|url| *origin == as_origin(&url) || *origin == as_origin(&by_localhost(&url)))
+        urls.any(|url| *origin == as_origin(&url) || *origin == as_origin(&with_localhost(&url)))
     }
 }
 
-fn by_localhost(url: &str) -> String {
+fn with_localhost(url: &str) -> String {
     url.replacen("//127.0.0.1:", "//localhost:", 1)
 }
 
-/// Browsers leave out the scheme's own port.
+/// The URL as a browser sends it in `Origin`: without the scheme's default port.
 fn as_origin(url: &str) -> &str {
     url.strip_suffix(if url.starts_with("https:") { ":443" } else { ":80" }).unwrap_or(url)
 }

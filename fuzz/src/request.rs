@@ -22,7 +22,6 @@ use meshstore::{
         session::Attempt,
     },
     proto::{convert, error_from_status, v1},
-    rpc,
     state::View,
     storage::codec::{
         Kind, {self},

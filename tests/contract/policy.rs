@@ -297,8 +297,8 @@ async fn nothing_outlives_the_grant_that_allowed_it() {
     assert_eq!(admin.state().list_all("").await.unwrap().len(), 1);
 
     // A grant can have a time limit.
-    let for_a_second = ("a test", Some(Duration::from_secs(1)));
-    admin.policy().add_grant("service/billing", granted("write state"), for_a_second).await.unwrap();
+    let for_a_second = Some(Duration::from_secs(1));
+    admin.policy().add_grant("service/billing", granted("write state"), "a test", for_a_second).await.unwrap();
     billing.state().put("jobs/3", "c").await.unwrap();
     while billing.state().put("jobs/3", "c").await.is_ok() {
         tokio::time::sleep(Duration::from_millis(50)).await;

@@ -18,7 +18,7 @@ pub fn skip(reason: &str) {
     // One write, since other tests append at the same time. `eprintln!` would be hidden for a test that does not fail.
     match env::var_os("MESHSTORE_SKIPPED") {
         Some(path) => File::options().create(true).append(true).open(path).unwrap().write_all(line.as_bytes()).unwrap(),
-        None => write!(io::stderr(), "SKIPPED {line}").unwrap(),
+        None => io::stderr().write_all(format!("SKIPPED {line}").as_bytes()).unwrap(),
     }
 }
 

@@ -21,7 +21,7 @@ use super::draft::{Draft, corrupt};
 use crate::list::{Pager, Range, records, successor};
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::TOPOLOGY_CHANGES, keyspace::NO_SCOPE);
-/// Most bytes of edits in one entry. A larger change has several entries.
+/// The size of edits at which a change continues in another entry. An entry may exceed it by one edit.
 const ENTRY_BYTES: usize = 128 << 10;
 /// How many entries are read at once.
 const READ_BATCH: usize = 64;

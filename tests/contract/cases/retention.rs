@@ -1,4 +1,4 @@
-//! Retention of messages by age and number. The rule for all mailboxes is tested in `tests/state`, since it would delete the
+//! Retention of messages by age and number. The rule for all mailboxes is tested in `src/domain/tests`, since it would delete the
 //! messages of other cases.
 
 use meshstore::{

@@ -21,8 +21,8 @@ use tokio::task::JoinSet;
 
 use super::{assert_missing, invalid_field, leader, session, unique};
 
-fn open() -> (MeshChange, Option<String>) {
-    (MeshChange { join: Some(JoinPolicy::Open), ..MeshChange::default() }, None)
+fn open() -> MeshChange {
+    MeshChange { join: Some(JoinPolicy::Open), ..MeshChange::default() }
 }
 
 fn node(name: &str) -> NodeChange {
@@ -32,7 +32,7 @@ fn node(name: &str) -> NodeChange {
 /// Creates an open mesh with nodes. Returns the id of the mesh and those of the nodes.
 async fn mesh(topology: &Topology, count: usize) -> (String, Vec<String>) {
     let names: Vec<String> = (0..count).map(|_| unique("node")).collect();
-    let (mesh_id, first) = topology.create_mesh(&unique("mesh"), open(), node(&names[0])).await.unwrap();
+    let (mesh_id, first) = topology.create_mesh(&unique("mesh"), open(), None, node(&names[0])).await.unwrap();
     let mut nodes = vec![first];
     for name in &names[1..] {
         nodes.push(topology.join_mesh(&mesh_id, None, node(name)).await.unwrap());
@@ -65,7 +65,7 @@ pub async fn a_seeded_mesh_has_the_defaults_of_the_tables(client: &Client) {
     let topology = client.topology();
     let mesh_name = unique("mesh");
     let node_name = unique("node");
-    let (mesh_id, node_id) = topology.create_mesh(&mesh_name, open(), node(&node_name)).await.unwrap();
+    let (mesh_id, node_id) = topology.create_mesh(&mesh_name, open(), None, node(&node_name)).await.unwrap();
     assert!(is_id(&mesh_id, "mesh_") && is_id(&node_id, "node_"), "{mesh_id} {node_id}");
     let mesh = topology.mesh(&mesh_id).await.unwrap();
     assert_eq!(mesh, topology.mesh_by_name(&mesh_name).await.unwrap());
@@ -84,11 +84,11 @@ pub async fn names_are_unique_and_nothing_changes_if_one_is_taken(client: &Clien
     let topology = client.topology();
     let name = unique("mesh");
     let taken = unique("node");
-    let (mesh_id, _) = topology.create_mesh(&name, open(), node(&taken)).await.unwrap();
+    let (mesh_id, _) = topology.create_mesh(&name, open(), None, node(&taken)).await.unwrap();
     let before = revision(client).await;
-    let why = refusal(topology.create_mesh(&name, open(), node(&unique("node"))).await);
+    let why = refusal(topology.create_mesh(&name, open(), None, node(&unique("node"))).await);
     assert!(why.contains(&format!("a mesh with the name {name:?} already exists")), "{why}");
-    let why = refusal(topology.create_mesh(&unique("mesh"), open(), node(&taken)).await);
+    let why = refusal(topology.create_mesh(&unique("mesh"), open(), None, node(&taken)).await);
     assert!(why.contains("a node with the name"), "{why}");
     let other = topology.join_mesh(&mesh_id, None, node(&unique("node"))).await.unwrap();
     let rename = NodeChange { name: Some(taken), ..NodeChange::default() };
@@ -98,13 +98,14 @@ pub async fn names_are_unique_and_nothing_changes_if_one_is_taken(client: &Clien
 
 pub async fn who_may_join_is_the_mesh_s_to_say(client: &Client) {
     let topology = client.topology();
-    let keyed = |key: Option<&str>| (MeshChange::default(), key.map(str::to_owned));
     assert_eq!(
-        invalid_field(topology.create_mesh(&unique("mesh"), keyed(None), node(&unique("node"))).await),
+        invalid_field(topology.create_mesh(&unique("mesh"), MeshChange::default(), None, node(&unique("node"))).await),
         "join_key"
     );
-    let (mesh_id, _) =
-        topology.create_mesh(&unique("mesh"), keyed(Some("sesame")), node(&unique("node"))).await.unwrap();
+    let (mesh_id, _) = topology
+        .create_mesh(&unique("mesh"), MeshChange::default(), Some("sesame".into()), node(&unique("node")))
+        .await
+        .unwrap();
     for wrong in [None, Some("open"), Some("")] {
         let refused = topology.join_mesh(&mesh_id, wrong, node(&unique("node"))).await;
         assert!(matches!(refused, Err(Error::PermissionDenied(_))), "{refused:?}");
@@ -240,7 +241,7 @@ fn ring(mesh: &str, names: &[String]) -> Spec {
     };
     Spec {
         mesh: mesh.into(),
-        mesh_change: open().0,
+        mesh_change: open(),
         regions: vec![(format!("{mesh}region"), RegionChange::default())],
         nodes: names.iter().map(node).collect(),
         routes: (0..names.len()).map(route).collect(),
@@ -451,7 +452,7 @@ pub async fn while_a_change_waits_others_are_refused(client: &Client) {
     let mesh = unique("mesh");
     let members = names(3);
     let applied = topology.apply_to_confirm(ring(&mesh, &members), None, Duration::from_secs(3_600)).await.unwrap();
-    let why = refusal(topology.create_mesh(&unique("mesh"), open(), node(&unique("node"))).await);
+    let why = refusal(topology.create_mesh(&unique("mesh"), open(), None, node(&unique("node"))).await);
     assert!(why.contains(&format!("at revision {} is waiting to be confirmed", applied.revision)), "{why}");
     refusal(topology.apply(ring(&unique("mesh"), &names(2)), None).await);
     let (_, pending) = topology.mesh_and_pending(&mesh).await.unwrap();

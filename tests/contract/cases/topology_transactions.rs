@@ -17,8 +17,8 @@ use super::{assert_missing, unique};
 
 const LEVELS: [Isolation; 2] = [Isolation::Serializable, Isolation::ReadCommitted];
 
-fn open() -> (MeshChange, Option<String>) {
-    (MeshChange { join: Some(JoinPolicy::Open), ..MeshChange::default() }, None)
+fn open() -> MeshChange {
+    MeshChange { join: Some(JoinPolicy::Open), ..MeshChange::default() }
 }
 
 fn node(name: &str) -> NodeChange {
@@ -26,7 +26,7 @@ fn node(name: &str) -> NodeChange {
 }
 
 async fn seeded(topology: &Topology) -> (String, String) {
-    topology.create_mesh(&unique("mesh"), open(), node(&unique("node"))).await.unwrap()
+    topology.create_mesh(&unique("mesh"), open(), None, node(&unique("node"))).await.unwrap()
 }
 
 async fn history(topology: &Topology, since: u64) -> Vec<HistoryEntry> {
@@ -49,7 +49,7 @@ pub async fn changes_of_the_topology_go_with_other_records(client: &Client) {
         let transaction = begin(client, isolation).await;
         let topology = transaction.topology().by("ops", "together");
         let name = unique("together");
-        let (mesh_id, first) = topology.create_mesh(&name, open(), node(&unique("node"))).await.unwrap();
+        let (mesh_id, first) = topology.create_mesh(&name, open(), None, node(&unique("node"))).await.unwrap();
         let second = topology.join_mesh(&mesh_id, None, node(&unique("node"))).await.unwrap();
         let route = topology.add_route(&mesh_id, &first, &second, RouteChange::default()).await.unwrap();
         transaction.state().put(&name, "wired").await.unwrap();
@@ -104,7 +104,7 @@ pub async fn changes_follow_each_other_in_a_transaction(client: &Client) {
     topology.add_route(&mesh_id, &first, &third, RouteChange::default()).await.unwrap();
     let spec = |cost| Spec {
         mesh: unique("other"),
-        mesh_change: open().0,
+        mesh_change: open(),
         regions: vec![],
         nodes: vec!["a", "b"]
             .into_iter()
@@ -168,7 +168,7 @@ pub async fn what_cannot_wait_for_a_commit_is_refused(client: &Client) {
     let (mesh_id, node_id) = seeded(&outside).await;
     let transaction = begin(client, Isolation::Serializable).await;
     let topology = transaction.topology();
-    let spec = Spec { mesh: unique("mesh"), mesh_change: open().0, regions: vec![], nodes: vec![], routes: vec![] };
+    let spec = Spec { mesh: unique("mesh"), mesh_change: open(), regions: vec![], nodes: vec![], routes: vec![] };
     let why = refusal(topology.apply_to_confirm(spec, None, Duration::from_secs(60)).await);
     assert!(why.contains("cannot be part of a transaction"), "{why}");
     let calls = [

@@ -63,7 +63,7 @@ impl Case {
         let replica = &self.replica;
         let meta = self.replica.meta();
         let account = |id| meta.scopes.get(&id).map(|scope| scope.account).unwrap_or_default();
-        let sight = Sight { view: &|| Ok(replica.view()), wall_ms: replica.wall_ms, account: &account };
+        let sight = SweepContext { view: &|| Ok(replica.view()), wall_ms: replica.wall_ms, account: &account };
         let step = if reclaim { self.reclaim.step(&sight) } else { self.trim.step(&sight) };
         step.expect("what is stored can be read")
     }

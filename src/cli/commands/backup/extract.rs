@@ -82,9 +82,16 @@ impl Extract {
                     bar.set_length(done.of);
                     bar.set_position(done.done);
                 };
-                let source = (&from as _, name.as_str());
                 let target = Remote::new(live);
-                let copied = transfer::copy_namespace(source, &target, to, transfer::IfExists::Fail, &mut progress).await;
+                let copied = transfer::copy_namespace(
+                    &from,
+                    name.as_str(),
+                    &target,
+                    to,
+                    transfer::IfExists::Fail,
+                    &mut progress,
+                )
+                .await;
                 let copied = copied.map_err(|error| Failure::Failed(error.to_string()))?;
                 bar.finish_and_clear();
                 print_copied(session, name, to, copied.written)

@@ -81,10 +81,9 @@ impl Command {
             }
             Self::Pending { owner, denied, paging } => {
                 let broker = session.reader()?.broker(service);
-                let filter = (owner.as_str(), denied);
-                let page = broker.list_access_requests(filter, paging.request());
+                let page = broker.list_access_requests(&owner, denied, paging.request());
                 let Listing { items: found, next_cursor, revision } =
-                    paging.fetch(broker.list_all_access_requests(filter), page).await?;
+                    paging.fetch(broker.list_all_access_requests(&owner, denied), page).await?;
                 let items = found.iter().map(request).collect();
                 let rows = found.iter().map(request_row).collect();
                 let columns = ["collection", "service", "asks for", "since", "denied by", "reason"];

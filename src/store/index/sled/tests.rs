@@ -134,7 +134,7 @@ fn unreliable(home: &Path) -> Option<PathBuf> {
                   && mkfs.ext4 -q -F -m 0 -O ^has_journal memory/image && mount -o loop memory/image disk";
     let made = Command::new("sh").args(["-c", script]).current_dir(home).output().unwrap();
     if !made.status.success() {
-        eprintln!("left out: {}", String::from_utf8_lossy(&made.stderr));
+        meshstore_test_support::skip(&format!("cannot mount a file system: {}", String::from_utf8_lossy(&made.stderr)));
         return None;
     }
     Some(home.join("disk"))

@@ -167,7 +167,10 @@ fn stored(value: &Option<Json>) -> Value {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 512,
+        ..ProptestConfig::with_failure_persistence(prop::test_runner::FileFailurePersistence::Direct("kv/query/tests/regressions.txt"))
+    })]
 
     #[test]
     fn every_answer_is_that_of_an_evaluator_that_reads_all(

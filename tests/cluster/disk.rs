@@ -17,7 +17,7 @@ use meshstore_test_support::{
     processes::{Cluster, Node, Settings, http_get, until},
     skip,
 };
-use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use rustix::fs::{CWD, FallocateFlags, RenameFlags, fallocate, renameat_with, statvfs};
 use tempfile::TempDir;
 
 use crate::{
@@ -82,6 +82,13 @@ impl Mount {
         }
     }
 
+    /// Takes the reserve from a node for good, as if it had been used up: it becomes the ballast, and a directory takes its place.
+    /// If it were deleted instead, the node could be creating it again, and that space would become free at an unknown time.
+    fn spend_reserve(&self, node: &Node) {
+        fs::create_dir(self.ballast()).unwrap();
+        renameat_with(CWD, self.ballast(), CWD, node.data.join("reserve"), RenameFlags::EXCHANGE).unwrap();
+    }
+
     pub fn relieve(&self) {
         fs::remove_file(self.ballast()).unwrap();
     }
@@ -90,15 +97,6 @@ impl Mount {
 impl Drop for Mount {
     fn drop(&mut self) {
         let _ = Command::new("umount").arg("-l").arg(self.path()).status();
-    }
-}
-
-/// Deletes the reserve of a node, and prevents the node from creating it again, as if it had been used up.
-fn spend_reserve(node: &Node) {
-    let reserve = node.data.join("reserve");
-    // A directory in its place occupies no space. The node may create the reserve again in between, hence the loop.
-    while fs::create_dir(&reserve).is_err() {
-        fs::remove_file(&reserve).unwrap();
     }
 }
 
@@ -218,7 +216,7 @@ async fn a_follower_whose_disk_is_full_lags_and_catches_up() {
     load.more(100).await;
     let follower = cluster.follower().await;
     let mount = &mounts[follower as usize - 1];
-    spend_reserve(&cluster.nodes[follower as usize - 1]);
+    mount.spend_reserve(&cluster.nodes[follower as usize - 1]);
     mount.leave(28);
     let full = |status: &Status| status.disk.is_some_and(|disk| disk.full);
     let seen = status_where(&cluster, follower, "a full disk", full).await;
@@ -240,7 +238,7 @@ async fn a_single_node_refuses_all_writes_when_even_the_reserve_goes_and_survive
     let Some((mounts, mut cluster)) = cluster(1).await else { return };
     let client = cluster.client();
     client.state().put("key", content("key", BYTES)).await.unwrap();
-    spend_reserve(&cluster.nodes[0]);
+    mounts[0].spend_reserve(&cluster.nodes[0]);
     mounts[0].leave(28);
     status_where(&cluster, 1, "a full disk", |status| status.disk.is_some_and(|disk| disk.full)).await;
     for error in [

@@ -13,7 +13,7 @@ use meshstore::{
 use serde_json::{Value as Json, json, value::RawValue};
 use tokio::task::JoinSet;
 
-use super::{assert_missing, invalid_field, unique};
+use super::{SHORT_TTL, assert_missing, invalid_field, unique};
 
 /// A unique service name.
 pub(super) fn service() -> String {
@@ -393,7 +393,7 @@ pub async fn a_write_may_ask_for_a_revision(client: &Client) {
 }
 
 pub async fn documents_go_when_their_time_is_over(client: &Client) {
-    let (_, cache) = collection(client, Declaration::new().ttl(Duration::from_secs(1))).await;
+    let (_, cache) = collection(client, Declaration::new().ttl(SHORT_TTL)).await;
     cache.insert(&json!({"_id": "k", "value": 1})).await.unwrap();
     assert_eq!(parsed(&cache.get("k").await.unwrap())["value"], 1);
     for _ in 0..600 {

@@ -15,7 +15,7 @@ use meshstore::{
     },
 };
 
-use super::{assert_missing, invalid_field, leader, locks::hold, session, unique};
+use super::{SHORT_TTL, assert_missing, invalid_field, leader, locks::hold, session, unique};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const SECOND: Duration = Duration::from_secs(1);
@@ -100,8 +100,10 @@ pub async fn a_lease_takes_along_what_is_attached_to_it(client: &Client) {
 pub async fn a_lease_that_nobody_keeps_expires_with_all_its_keys(client: &Client) {
     let leases = client.leases();
     let name = unique("expired");
-    let id = leases.grant_only(SECOND, None).await.unwrap();
+    let renewed = leases.grant(SHORT_TTL).await.unwrap();
+    let id = renewed.id();
     attach_all(client, id, &name).await;
+    drop(renewed);
     until_gone(client, id).await;
     assert_eq!(there(client, &name).await, 0);
     let dead = client.with_lease(id).state().put(&name, "1").await;
@@ -136,7 +138,7 @@ pub async fn a_lease_that_is_kept_outlives_its_time(client: &Client) {
 }
 
 pub async fn whoever_keeps_a_lease_is_told_when_it_is_gone(client: &Client) {
-    let kept = client.leases().grant(SECOND).await.unwrap();
+    let kept = client.leases().grant(SHORT_TTL).await.unwrap();
     client.leases().revoke(kept.id()).await.unwrap();
     kept.lost().await;
     assert!(kept.is_lost());

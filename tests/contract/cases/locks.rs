@@ -17,7 +17,7 @@ use meshstore::{
 use tokio::task::JoinSet;
 use tonic::Request;
 
-use super::{assert_missing, invalid_field, leader, session, unique};
+use super::{SHORT_TTL, assert_missing, invalid_field, leader, session, unique};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const SECOND: Duration = Duration::from_secs(1);
@@ -252,10 +252,10 @@ pub async fn what_is_wrong_with_a_lock_is_named(client: &Client) {
 
 pub async fn a_holder_that_vanishes_is_followed_by_the_next(client: &Client) {
     let name = unique("vanished");
-    let gone = client.leases().grant_only(SECOND, None).await.unwrap();
+    let gone = client.leases().grant_only(SHORT_TTL, None).await.unwrap();
     let old = Fence { lock: name.clone(), token: hold(client, &name, gone).await };
     // The first caller in the queue disappears, too.
-    let waits = client.leases().grant_only(SECOND, None).await.unwrap();
+    let waits = client.leases().grant_only(SHORT_TTL, None).await.unwrap();
     let queued = {
         let client = client.clone();
         let name = name.clone();
@@ -275,7 +275,7 @@ pub async fn a_holder_that_vanishes_is_followed_by_the_next(client: &Client) {
 
 pub async fn a_holder_is_told_that_its_lock_is_lost(client: &Client) {
     let name = unique("lost");
-    let held = client.lock(&name).with_ttl(SECOND).acquire(MINUTE).await.unwrap();
+    let held = client.lock(&name).with_ttl(SHORT_TTL).acquire(MINUTE).await.unwrap();
     client.leases().revoke(held.lease()).await.unwrap();
     held.lost().await;
     assert!(held.is_lost());

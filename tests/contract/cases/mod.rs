@@ -427,6 +427,9 @@ fn topology() -> Vec<(&'static str, Case)> {
     ]
 }
 
+/// A lifetime that a case can wait out, and that still outlasts a few calls on a busy machine.
+const SHORT_TTL: std::time::Duration = std::time::Duration::from_secs(5);
+
 /// A name that no other case and no other run uses, so that cases can share a cluster.
 pub fn unique(name: &str) -> String {
     static NEXT: AtomicU64 = AtomicU64::new(0);

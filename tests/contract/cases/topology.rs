@@ -19,7 +19,7 @@ use meshstore::{
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::task::JoinSet;
 
-use super::{assert_missing, invalid_field, leader, session, unique};
+use super::{SHORT_TTL, assert_missing, invalid_field, leader, session, unique};
 
 fn open() -> MeshChange {
     MeshChange { join: Some(JoinPolicy::Open), ..MeshChange::default() }
@@ -380,7 +380,7 @@ pub async fn an_unconfirmed_change_is_rolled_back(client: &Client) {
     let spec = ring(&mesh, &members);
     let short = topology.apply_to_confirm(spec.clone(), None, Duration::from_millis(5)).await;
     assert_eq!(invalid_field(short), "confirm_within_ms");
-    let applied = topology.apply_to_confirm(spec, None, Duration::from_secs(1)).await.unwrap();
+    let applied = topology.apply_to_confirm(spec, None, SHORT_TTL).await.unwrap();
     assert_eq!(shown(&topology, &mesh).await.nodes.len(), 4, "it is in force");
     let back = loop {
         let found = history(&topology, applied.revision).await.into_iter().next();

@@ -40,7 +40,9 @@ for (const [name, text] of [...(await bundle()), ['licenses.txt', licenses()]]) 
   const path = join(served, name);
   if (existsSync(path) && readFileSync(path, 'utf8') === text) continue;
   if (process.argv.includes('--check')) {
-    console.error(`src/server/edges/console/page/${name} does not match console/src; update it: cd console && npm run build`);
+    console.error(
+      `src/server/edges/console/page/${name} does not match console/src; update it: cd console && npm run build`,
+    );
     process.exit(1);
   }
   writeFileSync(path, text);

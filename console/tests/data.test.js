@@ -28,7 +28,9 @@ import {
   visit,
 } from './support/data.js';
 
-const CARS = JSON.parse(readFileSync(new URL('../../src/domain/documents/tests/data/cars.json', import.meta.url), 'utf8'));
+const CARS = JSON.parse(
+  readFileSync(new URL('../../src/domain/documents/tests/data/cars.json', import.meta.url), 'utf8'),
+);
 const ODD = String.raw`{"_id":"odd","big":9007199254740993,"price":1.10,"text":"\u00e9\/","list":[1,  2e3 ],"7":{"a":1,"a":2},"n":1}`;
 
 afterAll(() => Promise.all([browser.close(), cluster.stop()]));

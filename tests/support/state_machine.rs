@@ -284,7 +284,7 @@ pub fn key(name: &str) -> Key {
     STATE.key(name.as_bytes())
 }
 
-/// The scope of [`key`].
+/// The scope of [`key()`].
 pub const STATE: ScopeId = ScopeId::new(keyspace::STATE, keyspace::NO_SCOPE);
 
 pub fn put(key: &Key, value: &str) -> Operation {

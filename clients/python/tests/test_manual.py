@@ -18,7 +18,9 @@ def test_the_examples_run(page, meshstore_node, tmp_path):
 
 
 def test_the_example_of_the_fixture_passes(tmp_path):
-    [example] = [block for block in blocks(PACKAGE / "../../docs/guides/python.md", "python") if "meshstore_node" in block]
+    [example] = [
+        block for block in blocks(PACKAGE / "../../docs/guides/python.md", "python") if "meshstore_node" in block
+    ]
     (tmp_path / "test_example.py").write_text("import meshstore\n" + example)
     pytest_ = [sys.executable, "-m", "pytest", "-p", "meshstore.pytest_plugin"]
     assert "1 passed" in subprocess.check_output(pytest_, cwd=tmp_path, text=True, timeout=60)

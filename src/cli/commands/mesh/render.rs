@@ -101,18 +101,18 @@ pub(super) fn region_row(region: &Region) -> Vec<String> {
     ]
 }
 
-pub(super) fn topology_json(shown: &MeshTopology) -> Value {
+pub(super) fn topology_json(topology: &MeshTopology) -> Value {
     json!({
-        "mesh": mesh_json(&shown.mesh),
-        "nodes": shown.nodes.iter().map(node_json).collect::<Vec<_>>(),
-        "routes": shown.routes.iter().map(route_json).collect::<Vec<_>>(),
-        "regions": shown.regions.iter().map(region_json).collect::<Vec<_>>(),
-        "changed_revision": shown.changed,
+        "mesh": mesh_json(&topology.mesh),
+        "nodes": topology.nodes.iter().map(node_json).collect::<Vec<_>>(),
+        "routes": topology.routes.iter().map(route_json).collect::<Vec<_>>(),
+        "regions": topology.regions.iter().map(region_json).collect::<Vec<_>>(),
+        "changed_revision": topology.changed,
     })
 }
 
-pub(super) fn topology_text(shown: &MeshTopology) -> String {
-    let MeshTopology { mesh, nodes, routes, regions, changed } = shown;
+pub(super) fn topology_text(topology: &MeshTopology) -> String {
+    let MeshTopology { mesh, nodes, routes, regions, changed } = topology;
     let mut text = output::fields(&[
         ("mesh", output::visible(&mesh.name).into_owned()),
         ("id", mesh.id.clone()),
@@ -177,7 +177,7 @@ pub(super) fn edits_text(edits: &[Edit], names: &Names) -> String {
             known.entry(item.id().to_owned()).or_insert_with(|| name.to_owned());
         }
     }
-    let mut lines: Vec<String> = edits.iter().map(|edit| edit_line(edit, &known)).collect();
+    let mut lines = edit_lines(edits, &known);
     lines.extend(removal_summary(edits));
     lines.join("\n")
 }
@@ -206,6 +206,13 @@ fn label(item: &Item, names: &Names) -> String {
         }
         _ => format!("{kind} {}", output::visible(item.name().unwrap_or_default())),
     }
+}
+
+/// A line for each edit, sorted by kind and name. The store sorts by id, which is random among the items of one change.
+fn edit_lines(edits: &[Edit], names: &Names) -> Vec<String> {
+    let mut sorted: Vec<&Edit> = edits.iter().collect();
+    sorted.sort_by_cached_key(|edit| edit.item().map(|item| (item.kind(), label(item, names))));
+    sorted.into_iter().map(|edit| edit_line(edit, names)).collect()
 }
 
 fn edit_line(edit: &Edit, names: &Names) -> String {
@@ -260,7 +267,7 @@ pub(crate) fn entry_text(entry: &HistoryEntry, names: &Names) -> String {
     if !change.reason.is_empty() {
         text.push_str(&format!("\n    {}", output::visible(&change.reason)));
     }
-    for line in change.edits.iter().map(|edit| edit_line(edit, names)) {
+    for line in edit_lines(&change.edits, names) {
         text.push_str(&format!("\n    {line}"));
     }
     text

@@ -18,7 +18,7 @@ use meshstore_test_support::processes::{Cluster, EAGER, Settings, binary, run, u
 use tonic::{Request, Status, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 
-use super::{load::Load, proof::prove};
+use crate::support::{load::Load, verify::prove};
 
 /// Log message of a node after all members have reported their feature level.
 const ALL_REPORTED: &str = "every member supports the features of this program";

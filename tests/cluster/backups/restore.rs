@@ -1,0 +1,392 @@
+//! Managing backups (list, verify, encrypt, prune), and restoring clusters from them.
+
+use std::{
+    fs,
+    os::unix::fs::{MetadataExt, chown},
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+use age::secrecy::ExposeSecret;
+use meshstore::{Client, Error, client::Target};
+use meshstore_test_support::{
+    processes::{Cluster, EAGER, Node, assert_unchanged, binary, contents, json, run, text, until},
+    skip,
+};
+use serde_json::Value;
+
+use crate::support::{
+    bucket::Bucket,
+    load::{Load, content},
+};
+
+const BYTES: usize = 300;
+/// Added to the revision of the backup when a cluster is restored. More revisions than a cluster ever writes in one epoch, so
+/// that the new ones cannot collide with lost ones.
+const LEAP: u64 = 1 << 32;
+
+/// Runs the command with valid credentials for the bucket. Returns the exit code, standard output and standard error.
+async fn allowed(arguments: &[&str]) -> (i32, String, String) {
+    run_with(arguments, &Bucket::credentials()).await
+}
+
+/// Runs the command with this environment, which must include credentials: otherwise the command would look for those of the
+/// machine.
+pub async fn run_with(arguments: &[&str], environment: &[(&str, &str)]) -> (i32, String, String) {
+    let mut command = Command::new(binary());
+    command.args(arguments).envs(environment.iter().copied()).stdin(Stdio::null());
+    let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    (output.status.code().unwrap_or(-1), text(&output.stdout), text(&output.stderr))
+}
+
+async fn allowed_json(arguments: &[&str]) -> Value {
+    let (code, out, error) = allowed(&[arguments, &["--json"]].concat()).await;
+    assert_eq!(code, 0, "{out}{error}");
+    serde_json::from_str(&out).unwrap()
+}
+
+/// Writes a file with a new private key, like `age-keygen`. Returns the public key.
+#[expect(deprecated, reason = "it is the kind of key that people have")]
+pub fn key(path: &Path) -> String {
+    let key = age::x25519::Identity::generate();
+    fs::write(path, format!("# a key\n{}\n", key.to_string().expose_secret())).unwrap();
+    key.to_public().to_string()
+}
+
+/// Adds an unreadable backup: `backup list` must report it, and still list the others.
+fn listed_beside_another(place: &Path, name: &str) {
+    let other = ["backup", "json"].map(|end| place.join(format!("20200101T000000.000Z-r1-00000000.{end}")));
+    for file in &other {
+        fs::write(file, "nothing").unwrap();
+    }
+    let (code, out, error) = run(&["backup", "list", text(place)]);
+    assert!(code == 1 && out.contains(name) && error.contains("r1-00000000"), "{out} {error}");
+    for file in &other {
+        fs::remove_file(file).unwrap();
+    }
+}
+
+/// Starts a node with this data directory.
+async fn serve(cluster: &mut Cluster, id: u64, data: PathBuf) -> &mut Node {
+    let node = cluster.node(id);
+    node.data = data;
+    node.start();
+    node.ready().await;
+    node
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_made_under_load_becomes_a_new_cluster_that_others_join() {
+    let mut cluster = Cluster::start(3, EAGER).await;
+    let home = tempfile::tempdir().unwrap();
+    let place = home.path().join("kept");
+    fs::create_dir(&place).unwrap();
+    let mut load = Load::start(&cluster, BYTES);
+    let client = cluster.client();
+    load.more(300).await;
+    let before = client.state().put("before", "the backup").await.unwrap().revision;
+    let made = json(&["--endpoints", &cluster.endpoints()[1], "backup", "create", text(&place)]);
+    client.state().put("behind", "the backup").await.unwrap();
+    let ledger = load.finish().await;
+    let old = cluster.nodes[0].status(false).await.unwrap().cluster_id;
+    cluster.kill_all();
+
+    assert_eq!(json(&["backup", "list", text(&place)]), Value::from(vec![made.clone()]));
+    listed_beside_another(&place, made["name"].as_str().unwrap());
+    let tried = json(&["backup", "verify", text(&place), "--restore", "--room", text(home.path())]);
+    assert_eq!((&tried["restored"], &tried["state_hash"]), (&Value::Bool(true), &made["state_hash"]), "{tried}");
+    assert_eq!(fs::read_dir(home.path()).unwrap().count(), 1, "nothing is left of the trial");
+
+    let data = home.path().join("node-2");
+    let toml = cluster.nodes[0].toml.clone();
+    let restored = json(&restore(&place, &toml, "2", &data));
+    assert_ne!(restored["cluster_id"], old.as_str());
+    assert_eq!((&restored["old_cluster_id"], &restored["before"]), (&Value::from(old), &Value::Null), "{restored}");
+    let revision = made["revision"].as_u64().unwrap();
+    let first = restored["revision"].as_u64().unwrap();
+    assert_eq!(first, revision + LEAP);
+
+    // The restored cluster has the data of the backup's revision, and nothing newer.
+    let held = json(&["backup", "inspect", text(&place)]);
+    let node = serve(&mut cluster, 2, data).await;
+    let client = Client::builder().endpoints([&node.client]).connect_lazy().unwrap();
+    assert_eq!(client.state().get("before").await.unwrap().mod_revision, before);
+    assert!(client.state().get("behind").await.is_err());
+    // A watcher that has seen revisions after the backup cannot continue, since those are not part of the new history.
+    let seen = client.watch(Target::Topology).after(revision + 5).start().await;
+    assert!(matches!(seen, Err(Error::NoLongerCovered { .. })), "{:?}", seen.err());
+    let mut found = 1;
+    for key in ledger.states.keys() {
+        if let Ok(value) = client.state().get(key).await {
+            assert!(value.value == content(key, BYTES) && value.mod_revision <= revision, "{key}");
+            found += 1;
+        }
+    }
+    let status = node.status(false).await.unwrap();
+    for name in ["mesh_state", "mesh_messages"] {
+        let held = held["keyspaces"].as_array().unwrap().iter().find(|keyspace| keyspace["name"] == name).unwrap();
+        let kept = status.keyspaces.iter().find(|keyspace| keyspace.name == name).unwrap();
+        assert_eq!(
+            (&held["records"], &held["bytes"]),
+            (&Value::from(kept.records), &Value::from(kept.bytes)),
+            "{name}"
+        );
+        assert!(name != "mesh_state" || kept.records == found, "{found} of {}", kept.records);
+    }
+    assert!(client.state().put("after", "the restore").await.unwrap().revision > first);
+
+    // The other nodes join with empty directories, as the output of the command says.
+    let peer = node.peer.clone();
+    let node = cluster.node(1);
+    (node.data, node.join) = (home.path().join("node-1"), vec![peer]);
+    node.start();
+    cluster.voter(1).await;
+    let pinned = cluster.node(1).pinned();
+    let read = until("the new node to have it", async || pinned.state().get("after").await.ok()).await;
+    assert_eq!(read.value, "the restore");
+
+    // Restoring never overwrites or deletes existing data.
+    let full = cluster.node(3).data.clone();
+    let before = contents(&full);
+    let again = restore(&place, &toml, "3", &full);
+    let (code, _, error) = run(&again);
+    assert!(
+        code == 1 && error.contains("already contains the data of a node") && error.contains("--set-aside"),
+        "{error}"
+    );
+    assert_unchanged(&before, &full);
+    let restored = json(&[&again[..], &["--set-aside"]].concat());
+    assert_eq!(restored["before"], text(&full.join("old-epoch-1")));
+    assert!(full.join("old-epoch-1/IDENTITY").is_file() && full.join("IDENTITY").is_file());
+}
+
+fn restore<'a>(backup: &'a Path, toml: &'a Path, node: &'a str, data: &'a Path) -> [&'a str; 9] {
+    ["backup", "restore", text(backup), "--config", text(toml), "--node", node, "--data", text(data)]
+}
+
+/// Checks that invalid backups are refused with an error, and that the data directory stays empty.
+struct Refusing<'a> {
+    toml: &'a Path,
+    data: &'a Path,
+}
+
+impl Refusing<'_> {
+    fn refuses(&self, backup: &Path, more: &[&str], why: &str) {
+        let restore = restore(backup, self.toml, "1", self.data);
+        for command in [&["backup", "inspect", text(backup)][..], &["backup", "verify", text(backup)], &restore] {
+            let (code, out, error) = run(&[command, more].concat());
+            assert!(code == 1 && error.contains(why), "{command:?}: {code} {out}{error}");
+        }
+        let left = fs::read_dir(self.data).into_iter().flatten().map(|entry| entry.unwrap().file_name());
+        assert_eq!(left.filter(|name| name != "LOCK").count(), 0, "{why}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_cannot_be_restored_says_why_and_changes_nothing() {
+    let cluster = Cluster::start(1, EAGER).await;
+    let mut load = Load::start(&cluster, BYTES);
+    load.more(200).await;
+    load.finish().await;
+    let home = tempfile::tempdir().unwrap();
+    let [place, file, sealed, own, other] =
+        ["place", "file", "sealed", "own", "other"].map(|name| home.path().join(name));
+    let (recipient, _) = (key(&own), key(&other));
+    let endpoints = cluster.endpoints().join(",");
+    let create = |to: &str, more: &[&str]| json(&[&["--endpoints", &endpoints, "backup", "create", to], more].concat());
+    create(text(&file), &[]);
+    create(text(&sealed), &["--recipient", &recipient]);
+    let made = create(&format!("{}/", text(&place)), &["--recipient", &recipient]);
+    let refusing = Refusing { toml: &cluster.nodes[0].toml, data: &home.path().join("data") };
+
+    // Encrypted backups, as a single file and in a place for backups.
+    let held = json(&["backup", "inspect", text(&sealed), "--identity", text(&own)]);
+    assert_eq!(held["state_hash"], json(&["backup", "inspect", text(&file)])["state_hash"]);
+    let held = json(&["backup", "inspect", text(&place), "--identity", text(&own)]);
+    assert_eq!(held["state_hash"], made["state_hash"]);
+    refusing.refuses(&sealed, &[], "is encrypted: name the file that holds its private key with --identity");
+    for backup in [&sealed, &place] {
+        refusing.refuses(backup, &["--identity", text(&other)], "is encrypted for another key");
+    }
+    let known = json(&["backup", "verify", text(&place)]);
+    assert_eq!((&known["whole"], &known["opened"]), (&Value::Bool(true), &Value::Bool(false)), "{known}");
+
+    // Truncated and modified backups, and one of a newer version.
+    let whole = fs::read(&file).unwrap();
+    let damaged = home.path().join("damaged");
+    fs::write(&damaged, &whole[..whole.len() / 2]).unwrap();
+    refusing.refuses(&damaged, &[], "cut short");
+    let mut bytes = whole.clone();
+    bytes[whole.len() / 2] ^= 1;
+    fs::write(&damaged, &bytes).unwrap();
+    refusing.refuses(&damaged, &[], "is damaged at offset");
+    fs::write(&damaged, newer(&whole)).unwrap();
+    refusing.refuses(&damaged, &[], "is newer than this program knows");
+    let mut bytes = fs::read(&sealed).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    fs::write(&damaged, &bytes).unwrap();
+    refusing.refuses(&damaged, &["--identity", text(&own)], text(&damaged));
+    fs::write(&damaged, &bytes[..middle]).unwrap();
+    refusing.refuses(&damaged, &["--identity", text(&own)], "damaged, or cut short");
+
+    // A place for backups also has a description with checksums, so damage is found without the key.
+    let name = made["name"].as_str().unwrap();
+    let kept = place.join(name);
+    let described = place.join(name.replace(".backup", ".json"));
+    let mut bytes = fs::read(&kept).unwrap();
+    bytes[200] ^= 1;
+    fs::write(&kept, &bytes).unwrap();
+    let (code, _, error) = run(&["backup", "verify", text(&place)]);
+    assert!(code == 1 && error.contains("its content is not what was written"), "{error}");
+    let description = fs::read_to_string(&described).unwrap();
+    fs::write(&described, description.replace("\"format\": 1", "\"format\": 2")).unwrap();
+    refusing.refuses(&place, &["--identity", text(&own)], "has a newer format than this program knows");
+    fs::remove_file(&described).unwrap();
+    refusing.refuses(&place, &["--identity", text(&own)], "has no backup");
+}
+
+/// The same backup with the next format version.
+fn newer(backup: &[u8]) -> Vec<u8> {
+    let mut bytes = backup.to_vec();
+    bytes[3] = 2;
+    let length = u32::from_le_bytes(bytes[5..9].try_into().unwrap()) as usize;
+    let checksum = crc32c::crc32c_append(crc32c::crc32c(&bytes[2..9]), &bytes[13..13 + length]);
+    bytes[9..13].copy_from_slice(&checksum.to_le_bytes());
+    bytes
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_object_store_is_a_place_like_any_other() {
+    let bucket = Bucket::start().await;
+    let cluster = Cluster::start(1, EAGER).await;
+    let client = cluster.client();
+    // Large enough for an upload in several parts.
+    for number in 0..12 {
+        let mut seed = number + 1u64;
+        let chance = std::iter::repeat_with(|| {
+            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            (seed >> 40) as u8
+        });
+        client.state().put(&format!("large-{number}"), chance.take(1 << 20).collect::<Vec<u8>>()).await.unwrap();
+    }
+    let home = tempfile::tempdir().unwrap();
+    let own = home.path().join("own");
+    let recipient = key(&own);
+    let place = bucket.place("of/the/mesh");
+    let endpoints = cluster.endpoints().join(",");
+    let create = ["--endpoints", &endpoints, "backup", "create", &place];
+    let plain = allowed_json(&create).await;
+    let sealed = allowed_json(&[&create[..], &["--recipient", &recipient]].concat()).await;
+    assert!(plain["bytes"].as_u64().unwrap() > 12 << 20, "{plain}");
+    assert_eq!(allowed_json(&["backup", "list", &place]).await, Value::from(vec![plain.clone(), sealed.clone()]));
+
+    let named = place.replace('?', &format!("/{}?", plain["name"].as_str().unwrap()));
+    assert_eq!(allowed_json(&["backup", "inspect", &named]).await["state_hash"], plain["state_hash"]);
+    let tried = allowed_json(&["backup", "verify", &place, "--identity", text(&own), "--restore"]).await;
+    assert_eq!((&tried["restored"], &tried["state_hash"]), (&Value::Bool(true), &sealed["state_hash"]), "{tried}");
+    let data = home.path().join("data");
+    let toml = &cluster.nodes[0].toml;
+    let mut command = restore(Path::new(&named), toml, "1", &data);
+    let restored = allowed_json(&command).await;
+    assert_eq!(restored["restored_revision"], plain["revision"]);
+
+    // Invalid credentials, and a path that leaves the bucket.
+    let stranger = [("AWS_ACCESS_KEY_ID", "stranger"), ("AWS_SECRET_ACCESS_KEY", "none")];
+    let (code, _, error) = run_with(&["backup", "list", &format!("{place}&region=x")], &stranger).await;
+    assert!(code == 1 && error.contains("cannot list s3://backups/of/the/mesh"), "{error}");
+    let (code, _, error) = allowed(&["backup", "list", &bucket.place("of/../..")]).await;
+    assert!(code == 1 && error.contains("is not a place for backups"), "{error}");
+    let object = bucket.object(&format!("of/the/mesh/{}", plain["name"].as_str().unwrap()));
+    let bytes = fs::read(&object).unwrap();
+    fs::write(&object, &bytes[..bytes.len() - 1]).unwrap();
+    let elsewhere = home.path().join("elsewhere");
+    command[8] = text(&elsewhere);
+    let (code, _, error) = allowed(&command).await;
+    assert!(code == 1 && !elsewhere.join("IDENTITY").exists(), "{error}");
+
+    let pruned = allowed_json(&["backup", "prune", &place, "--keep-daily", "0", "--keep-monthly", "0"]).await;
+    assert_eq!(pruned["kept"], 2, "both are of the last day");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_place_with_backups_of_several_clusters_needs_a_choice() {
+    let mut cluster = Cluster::start(1, EAGER).await;
+    let home = tempfile::tempdir().unwrap();
+    let place = format!("{}/place/", text(home.path()));
+    let endpoints = cluster.endpoints().join(",");
+    let create = || json(&["backup", "create", &place, "--endpoints", &endpoints]);
+    cluster.client().state().put("precious", "yes").await.unwrap();
+    let precious = create();
+    let id = precious["cluster_id"].as_str().unwrap();
+    cluster.kill_all();
+    serve(&mut cluster, 1, home.path().join("wiped")).await;
+    let empty = create();
+    cluster.kill_all();
+
+    let (_, listed, _) = run(&["backup", "list", &place]);
+    assert!(listed.contains("CLUSTER") && listed.contains(&format!(".backup  {}  ", &id[..8])), "{listed}");
+    let data = home.path().join("restored");
+    let toml = cluster.nodes[0].toml.clone();
+    let restore = ["backup", "restore", &place, "--config", text(&toml), "--data", text(&data)];
+    let (code, _, said) = run(&restore);
+    assert!(
+        code == 1 && said.contains("several clusters") && said.contains(&format!("--cluster {}", &id[..8])),
+        "{said}"
+    );
+    assert!(!data.exists());
+    let one = format!("{place}{}", empty["name"].as_str().unwrap());
+    assert!(run(&["backup", "verify", &one, "--cluster", id]).2.contains("is not a place"));
+
+    let pruned = json(&["backup", "prune", &place, "--keep-daily", "0", "--keep-monthly", "0"]);
+    assert_eq!(pruned["kept"], 2);
+    json(&[&restore[..], &["--cluster", id]].concat());
+    serve(&mut cluster, 1, data).await;
+    assert_eq!(cluster.client().state().get("precious").await.unwrap().value, "yes");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_root_restores_belongs_to_the_owner_of_the_directory() {
+    const SERVICE: u32 = 65_532;
+    let cluster = Cluster::start(1, EAGER).await;
+    let home = tempfile::tempdir().unwrap();
+    let backup = home.path().join("one.backup");
+    let of_service = home.path().join("service");
+    fs::create_dir(&of_service).unwrap();
+    if chown(&of_service, Some(SERVICE), Some(SERVICE)).is_err() {
+        return skip("only root can give files away");
+    }
+    json(&["backup", "create", text(&backup), "--endpoints", &cluster.nodes[0].client]);
+    let restore = |backup: &Path, data: &Path| {
+        run(&[
+            "backup",
+            "restore",
+            text(backup),
+            "--config",
+            text(&cluster.nodes[0].toml),
+            "--data",
+            text(data),
+            "--set-aside",
+        ])
+        .0
+    };
+    let of_root = || {
+        let mut find = Command::new("find");
+        String::from_utf8(find.arg(&of_service).args(["!", "-uid", &SERVICE.to_string()]).output().unwrap().stdout)
+            .unwrap()
+    };
+    let cut = home.path().join("cut.backup");
+    let bytes = fs::read(&backup).unwrap();
+    fs::write(&cut, &bytes[..bytes.len() - 1]).unwrap();
+    assert_eq!((restore(&cut, &of_service), of_root()), (1, String::new()), "also after a failure");
+    for data in [&of_service, &of_service, &of_service.join("new/deeper")] {
+        assert_eq!((restore(&backup, data), of_root()), (0, String::new()));
+    }
+
+    // A directory that is refused keeps its files as they are.
+    let foreign = of_service.join("new/notes");
+    fs::write(&foreign, "").unwrap();
+    assert_eq!(restore(&backup, &of_service.join("new")), 1);
+    assert_eq!(fs::metadata(&foreign).unwrap().uid(), 0);
+}

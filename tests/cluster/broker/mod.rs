@@ -1,0 +1,6 @@
+//! Background work of the data broker while nodes are killed.
+
+mod audit;
+mod indexes;
+mod migrations;
+mod retention;

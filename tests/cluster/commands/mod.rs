@@ -1,0 +1,9 @@
+//! The command line against running nodes, beyond what `transcripts` compares with the manual.
+
+mod connection_errors;
+mod doctor;
+mod file_encodings;
+mod first_steps;
+mod long_running;
+mod pipes;
+mod runbooks;

@@ -1,0 +1,317 @@
+//! Nodes that run but make no progress, because a sync of the disk or an apply does not return; and callers that exceed their
+//! limit meanwhile. The nodes run in the test's process, so that the tests can block these operations.
+
+use std::{
+    io,
+    path::Path,
+    sync::{Arc, Condvar, Mutex, PoisonError},
+    time::Duration,
+};
+
+use meshstore::{
+    Error,
+    config::{Config, Flags},
+    environment::{
+        Environment,
+        disk::{Disk, File, OpenMode},
+    },
+    model::Position,
+    proto::v1::{GetStateRequest, PutStateRequest, mesh_client::MeshClient},
+    raft::state_machine::Observer,
+    server,
+    state::Commit,
+};
+use meshstore_test_support::processes::{Cluster, Settings, http_get, until};
+use tokio::{
+    runtime::{Builder, Handle, Runtime},
+    sync::oneshot,
+    task::{JoinHandle, JoinSet},
+};
+
+use crate::monitoring::health::{ServingStatus, channel, health};
+
+/// Blocks callers of `pass` while it is shut.
+#[derive(Clone, Default)]
+struct Gate(Arc<(Mutex<bool>, Condvar)>);
+
+impl Gate {
+    fn set(&self, shut: bool) {
+        *self.0.0.lock().unwrap_or_else(PoisonError::into_inner) = shut;
+        self.0.1.notify_all();
+    }
+
+    fn pass(&self) {
+        let shut = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
+        drop(self.0.1.wait_while(shut, |shut| *shut).unwrap_or_else(PoisonError::into_inner));
+    }
+}
+
+/// Opens the gate when it is dropped. Otherwise the blocked threads would prevent a failed test from ending.
+struct Opens(Gate);
+
+impl Drop for Opens {
+    fn drop(&mut self) {
+        self.0.set(false);
+    }
+}
+
+/// A disk that blocks syncs of the log while the gate is shut.
+struct Hanging {
+    inner: Arc<dyn Disk>,
+    gate: Gate,
+}
+
+struct HangingFile {
+    inner: Box<dyn File>,
+    gate: Option<Gate>,
+}
+
+impl Disk for Hanging {
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.inner.create_dir_all(path)
+    }
+
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
+        let of_log = path.components().any(|part| part.as_os_str() == "mesh_consensus_log");
+        let gate = of_log.then(|| self.gate.clone());
+        Ok(Box::new(HangingFile { inner: self.inner.open(path, mode)?, gate }))
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<String>> {
+        self.inner.list(path)
+    }
+
+    fn exists(&self, path: &Path) -> io::Result<bool> {
+        self.inner.exists(path)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.inner.rename(from, to)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.inner.remove_file(path)
+    }
+
+    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.inner.remove_dir_all(path)
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.inner.sync_dir(path)
+    }
+
+    fn available_bytes(&self, path: &Path) -> io::Result<u64> {
+        self.inner.available_bytes(path)
+    }
+}
+
+impl File for HangingFile {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.inner.read_at(buffer, offset)
+    }
+
+    fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.inner.write_all_at(bytes, offset)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.inner.len()
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.inner.set_len(len)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        if let Some(gate) = &self.gate {
+            gate.pass();
+        }
+        self.inner.sync()
+    }
+
+    fn try_lock(&self) -> io::Result<bool> {
+        self.inner.try_lock()
+    }
+}
+
+/// Blocks apply while the gate is shut.
+struct Standing(Gate);
+
+impl Observer for Standing {
+    fn committed(&self, _: Position, _: &[Commit]) {
+        self.0.pass();
+    }
+}
+
+/// A cluster whose node 1 runs in this process.
+pub struct Inside {
+    pub cluster: Cluster,
+    stop: oneshot::Sender<()>,
+    serving: JoinHandle<()>,
+    /// Raft has its own runtime, as in a real node, so that blocked threads stop nothing else.
+    raft: Runtime,
+}
+
+impl Inside {
+    /// Starts a cluster of one node, and waits until it is ready.
+    async fn start(environment: Environment, observer: Option<Arc<dyn Observer>>, settings: Settings) -> Self {
+        Self::start_in(Cluster::new(1, settings), environment, observer).await
+    }
+
+    /// Starts node 1 of a cluster whose other nodes run, and waits until it is ready.
+    pub async fn start_in(cluster: Cluster, environment: Environment, observer: Option<Arc<dyn Observer>>) -> Self {
+        let node = &cluster.nodes[0];
+        let flags = Flags { node: Some(1), data_dir: Some(node.data.clone()), ..Flags::default() };
+        let config = Config::load(&node.toml, &flags).unwrap();
+        let (stop, stopped) = oneshot::channel::<()>();
+        let raft = Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+        let handle = raft.handle().clone();
+        let stopped = async move { drop(stopped.await) };
+        let serving = tokio::spawn(async move {
+            server::serve(environment, config, observer, handle, stopped).await.unwrap();
+        });
+        let inside = Self { cluster, stop, serving, raft };
+        inside.says(200, "ready").await;
+        inside
+    }
+
+    /// Waits until `/readyz` returns this status code and reason.
+    async fn says(&self, code: u16, reason: &str) {
+        let node = &self.cluster.nodes[0];
+        let said = async || {
+            let answer = http_get(&node.http, "/readyz").await?;
+            (answer.0 == code && answer.1.contains(reason)).then_some(())
+        };
+        until(&format!("/readyz to say {code}, {reason}"), said).await;
+        let status = if code == 200 { ServingStatus::Serving } else { ServingStatus::NotServing };
+        let agrees = async || health(&node.client, "").await.filter(|health| *health == status);
+        until("gRPC's health service to say the same", agrees).await;
+        assert_eq!(http_get(&node.http, "/livez").await.map(|(code, _)| code), Some(200), "it lives");
+    }
+
+    pub async fn stop(self) {
+        drop(self.stop);
+        self.serving.await.unwrap();
+        self.raft.shutdown_background();
+    }
+}
+
+/// Blocks a write with the gate: the node must report `reason`, and be ready again after the gate is opened.
+async fn stands_still(inside: Inside, gate: &Gate, reason: &str) {
+    let client = inside.cluster.client();
+    client.state().put("before", "1").await.unwrap();
+    gate.set(true);
+    let write = tokio::spawn({
+        let client = client.clone();
+        async move { client.state().put("meanwhile", "2").await }
+    });
+    inside.says(503, reason).await;
+    // These wait for apply. They must not hold up the threads that answer health checks.
+    let mut asking = JoinSet::new();
+    for _ in 0..Handle::current().metrics().num_workers() {
+        let cluster = inside.cluster.client().cluster();
+        let http = inside.cluster.nodes[0].http.clone();
+        asking.spawn(async move { drop(tokio::join!(cluster.status(false), http_get(&http, "/metrics"))) });
+        inside.says(503, reason).await;
+    }
+    gate.set(false);
+    asking.join_all().await;
+    write.await.unwrap().unwrap();
+    inside.says(200, "ready").await;
+    drop(client);
+    inside.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_disk_does_not_sync_says_so() {
+    let gate = Gate::default();
+    let _opens = Opens(gate.clone());
+    let real = Environment::real();
+    let disk = Arc::new(Hanging { inner: real.disk.clone(), gate: gate.clone() });
+    let inside = Inside::start(Environment { disk, ..real }, None, Settings::default()).await;
+    stands_still(inside, &gate, "the disk does not respond").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_waits_for_a_follower_whose_disk_stalls() {
+    let gate = Gate::default();
+    let _opens = Opens(gate.clone());
+    let real = Environment::real();
+    let disk = Arc::new(Hanging { inner: real.disk.clone(), gate: gate.clone() });
+    // Writes wait until the stall has lasted four times `election_max_ms`, which leaves a busy machine enough time.
+    let mut cluster =
+        Cluster::new(2, Settings { storage: "", raft: "election_min_ms = 1000\nelection_max_ms = 4000\n" });
+    cluster.node(2).start();
+    let mut inside = Inside::start_in(cluster, Environment { disk, ..real }, None).await;
+    let client = inside.cluster.client();
+    until("node 2 to lead", async || client.cluster().transfer_leadership(2).await.ok()).await;
+    client.state().put("before", "1").await.unwrap();
+    let leader = inside.cluster.node(2);
+    // Without retries.
+    let put = |key: &str, seconds| {
+        let mut put = tonic::Request::new(PutStateRequest { key: key.into(), ..Default::default() });
+        put.set_timeout(Duration::from_secs(seconds));
+        let mut mesh = MeshClient::new(channel(&leader.client));
+        tokio::spawn(async move { mesh.put_state(put).await.map_err(Error::from) })
+    };
+
+    gate.set(true);
+    let in_the_log = put("in the log", 60);
+    let says_so = async || http_get(&leader.http, "/readyz").await.filter(|(_, why)| why.contains("no quorum answers"));
+    until("the leader to miss its quorum", says_so).await;
+    let patient = put("patient", 60);
+    let refused = put("impatient", 4).await.unwrap().unwrap_err();
+    let Error::Unavailable { reason, .. } = &refused else { panic!("{refused}") };
+    assert_eq!(reason, "this node is leader, but no quorum answers it in time");
+    gate.set(false);
+
+    in_the_log.await.unwrap().unwrap();
+    patient.await.unwrap().unwrap();
+    assert!(matches!(client.state().get("impatient").await, Err(Error::NotFound { .. })));
+    drop(client);
+    inside.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_apply_stands_still_says_so() {
+    let gate = Gate::default();
+    let _opens = Opens(gate.clone());
+    let observer = Arc::new(Standing(gate.clone()));
+    let inside = Inside::start(Environment::real(), Some(observer), Settings::default()).await;
+    stands_still(inside, &gate, "applying the log is stuck: nothing was applied for").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_caller_with_too_many_calls_under_way_is_told_when_to_come_again() {
+    let gate = Gate::default();
+    let _opens = Opens(gate.clone());
+    let observer = Arc::new(Standing(gate.clone()));
+    let settings = Settings { storage: "", raft: "[limits]\ncalls_per_principal = 1\n" };
+    let inside = Inside::start(Environment::real(), Some(observer), settings).await;
+    let client = MeshClient::new(channel(&inside.cluster.nodes[0].client));
+    let put = PutStateRequest { key: "key".into(), value: "value".into(), ..Default::default() };
+    let get = async || {
+        client.clone().get_state(GetStateRequest { key: "key".into(), ..Default::default() }).await.map_err(Error::from)
+    };
+    gate.set(true);
+    let writer = client.clone();
+    let waits = tokio::spawn(until("the write", async move || {
+        match writer.clone().put_state(put.clone()).await.map_err(Error::from) {
+            Ok(_) => Some(()),
+            // A concurrent read has taken the only place.
+            Err(Error::ResourceExhausted { .. }) => None,
+            Err(error) => panic!("{error}"),
+        }
+    }));
+    let refused = until("a second call to be refused", async || {
+        get().await.err().filter(|error| matches!(error, Error::ResourceExhausted { .. }))
+    })
+    .await;
+    let Error::ResourceExhausted { reason, retry_after_ms: 100 } = &refused else { panic!("{refused}") };
+    assert!(reason.contains("anonymous has 1 calls in progress"), "{reason}");
+    gate.set(false);
+    waits.await.unwrap();
+    until("a place", async || get().await.ok()).await;
+    inside.stop().await;
+}

@@ -1,0 +1,5 @@
+//! What the tests share: writers that record each outcome, the final check of the nodes' data, and an object store.
+
+pub mod bucket;
+pub mod load;
+pub mod verify;

@@ -17,6 +17,7 @@
 )]
 
 mod cases;
+mod conflict_privacy;
 mod etcd;
 mod harness;
 mod patterns;
@@ -24,7 +25,6 @@ mod policy;
 mod registry;
 mod rows;
 mod storage;
-mod told;
 mod web;
 
 use std::{pin::Pin, sync::Arc};
@@ -42,16 +42,18 @@ const AT_ONCE: usize = 4;
 const ALONE: &[&str] = &[
     "a_namespace_is_watched_by_its_name",
     "an_index_that_is_created_while_others_write",
-    "held_",
     "insight",
+    "interactive",
     "keys_are_attached_in_transactions",
-    "large_messages",
     "locks_and_queues_outlive_a_change_of_the_leader",
     "members",
+    "messages::large::",
     "retention",
     "status",
     "topology",
-    "transactions::",
+    "transactions::group_logs::",
+    "transactions::one_call::",
+    "transactions::open::",
 ];
 
 /// A test case; `T` is what it runs against.

@@ -1,0 +1,4 @@
+//! Leases, locks and leader elections.
+
+pub mod leases;
+pub mod locks;

@@ -1,0 +1,9 @@
+//! Tables, namespaces, logs and the topology, and the queries and watches on them.
+
+pub mod consensus_log;
+pub mod json;
+pub mod kv;
+pub mod query;
+pub mod tables;
+pub mod topology;
+pub mod watch;

@@ -1,0 +1,82 @@
+//! A transaction in which a write has failed does not commit the rest.
+
+use std::{collections::BTreeMap, fmt::Debug};
+
+use futures_util::FutureExt;
+use meshstore::{
+    Client, Error, Result,
+    client::{InteractiveTransaction, Isolation, NamespaceChange, Set, Value},
+    proto::v1,
+};
+use prost::Message;
+
+use crate::cases::{assert_missing, unique};
+
+/// A value that cannot be serialized: the keys of a JSON object are strings.
+fn no_json() -> BTreeMap<[u8; 1], u8> {
+    BTreeMap::from([([1], 1)])
+}
+
+fn assert_refused<T: Debug>(answer: Result<T>, reason: &str) {
+    assert!(matches!(&answer, Err(Error::Refused(why)) if why.contains(reason)), "{answer:?}");
+}
+
+/// Runs a transaction whose first write succeeds and whose second is `fail`, and checks that nothing was written.
+async fn assert_not_committed<F: Future<Output = ()>>(
+    client: &Client,
+    reason: &str,
+    fail: impl Fn(InteractiveTransaction) -> F,
+) {
+    let key = &unique("first");
+    let fail = &fail;
+    let committed = client.transact_interactive(Isolation::Serializable, |open| async move {
+        open.state().put(key, "half").await?;
+        fail(open).await;
+        Ok(())
+    });
+    assert_refused(committed.await, reason);
+    assert_missing(client.state().get(key).await, "state", key);
+}
+
+pub async fn an_interactive_transaction_is_not_committed_after_a_failure(client: &Client) {
+    assert_not_committed(client, "Mesh/PutState", |open| async move {
+        open.state().put("", "no key").await.unwrap_err();
+    })
+    .await;
+    assert_not_committed(client, "value_json", |open| async move {
+        open.config().save("unsent", &no_json()).await.unwrap_err();
+    })
+    .await;
+    assert_not_committed(client, "serializing", |open| async move {
+        open.kv("unsent").set_json("unsent", &no_json()).await.unwrap_err();
+    })
+    .await;
+    assert_not_committed(client, "cancelled", |open| async move {
+        assert!(open.state().put(&unique("dropped"), "unanswered").now_or_never().is_none());
+    })
+    .await;
+}
+
+/// An encoded call is not watched by the client, so only the leader knows of its refusal, as with a call of another client.
+pub async fn the_leader_remembers_that_there_was_no_room(client: &Client) {
+    let namespace = &unique("full");
+    client.kv(namespace).set(Set::new("only", Value::Json("1".into()))).await.unwrap();
+    let one_value = NamespaceChange { max_entries: Some(1), ..NamespaceChange::default() };
+    client.namespaces().modify(namespace, one_value).await.unwrap();
+    assert_not_committed(client, "storage capacity exceeded", |open| async move {
+        let set = Some(Set::new("more", Value::Json("2".into())).into());
+        let request = v1::StorageSetRequest { namespace: namespace.clone(), set, ..Default::default() };
+        let answer = open.client().call_encoded("/meshstore.v1.Storage/Set", request.encode_to_vec().into()).await;
+        assert!(answer.unwrap_err().is_full());
+    })
+    .await;
+}
+
+pub async fn a_transaction_in_the_client_is_not_committed_after_a_failure(client: &Client) {
+    let key = unique("first");
+    let open = client.begin();
+    open.put_state(&key, "half").unwrap();
+    open.save_config("unsent", &no_json()).unwrap_err();
+    assert_refused(open.commit().await, "value_json");
+    assert_missing(client.state().get(&key).await, "state", &key);
+}

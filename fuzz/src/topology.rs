@@ -7,7 +7,7 @@
 
 mod choose;
 mod items;
-mod wish;
+mod request;
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -36,7 +36,7 @@ use meshstore::{
 use self::{
     choose::Choice,
     items::{Items, difference, export, listed, pages, shown, sound, told_entry, told_item},
-    wish::{Decision, Made, Wish},
+    request::{Decision, Made, Wish},
 };
 use super::{
     input::Input,

@@ -8,7 +8,7 @@ use meshstore::{
 use super::{
     super::{input::Input, wire::sent},
     items::Items,
-    wish::{Made, Wish},
+    request::{Made, Wish},
 };
 
 /// Names that are hard to order, and prefixes of each other.

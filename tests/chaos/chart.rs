@@ -16,8 +16,10 @@ const TOP: f64 = 120.0;
 const PANEL: f64 = 180.0;
 const GAP: f64 = 40.0;
 const SLOT_NS: u64 = 250_000_000;
-/// The latency axis, as powers of ten in milliseconds: from 0.1 ms to 10 s.
-const DECADES: (f64, f64) = (-1.0, 4.0);
+/// The bottom of the latency axis, as a power of ten in milliseconds: 0.1 ms.
+const MIN_DECADE: f64 = -1.0;
+/// The top of the latency axis: 10 s.
+const MAX_DECADE: f64 = 4.0;
 
 struct Slot {
     p50_ms: Option<f64>,
@@ -113,7 +115,7 @@ fn frame(svg: &mut String, top: f64, title: &str) {
 fn latency_panel(svg: &mut String, slots: &[Slot], x: impl Fn(usize) -> f64) {
     frame(svg, TOP, "latency: half of the answers (dark), 99 of 100 (light)");
     let y = |ms: f64| {
-        let part = (ms.max(0.1).log10() - DECADES.0) / (DECADES.1 - DECADES.0);
+        let part = (ms.max(0.1).log10() - MIN_DECADE) / (MAX_DECADE - MIN_DECADE);
         TOP + PANEL * (1.0 - part.clamp(0.0, 1.0))
     };
     for (ms, label) in [(1.0, "1 ms"), (10.0, "10 ms"), (100.0, "100 ms"), (1_000.0, "1 s"), (10_000.0, "10 s")] {

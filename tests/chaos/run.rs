@@ -145,7 +145,7 @@ pub async fn run(plan: &Plan) -> Report {
         world.violations.push(error);
     }
     world.violations.extend(world.cluster.complaints());
-    conclude(plan, &settings, &chosen, world, faults, (begin_ns, now_ns()), &directory)
+    conclude(plan, &settings, &chosen, world, faults, begin_ns..now_ns(), &directory)
 }
 
 async fn prepare(workload: &Arc<dyn Workload>, client: Client) {
@@ -200,7 +200,7 @@ fn conclude(
     chosen: &[Arc<dyn Workload>],
     world: World,
     faults: Vec<Fault>,
-    (begin_ns, end_ns): (u64, u64),
+    period_ns: std::ops::Range<u64>,
     directory: &Path,
 ) -> Report {
     let mut histories = Vec::new();
@@ -215,8 +215,8 @@ fn conclude(
         histories,
         faults,
         violations: world.violations,
-        begin_ns,
-        end_ns,
+        begin_ns: period_ns.start,
+        end_ns: period_ns.end,
         directory: directory.to_owned(),
     };
     report.write();

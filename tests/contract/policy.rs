@@ -79,7 +79,9 @@ impl Cluster {
 
 /// Calls a gRPC method, and returns the status code.
 async fn ask<T: prost::Message + Default + 'static>(
-    (channel, token, path): (&Channel, Option<&str>, &'static str),
+    channel: &Channel,
+    token: Option<&str>,
+    path: &'static str,
     message: T,
 ) -> Code {
     let mut grpc = Grpc::new(channel.clone());
@@ -106,7 +108,7 @@ async fn ask<T: prost::Message + Default + 'static>(
 const OTHERS: &str = "others.things";
 
 /// Calls a method of the data broker with a valid request, so that only missing permissions can make it fail.
-async fn ask_broker(of: (&Channel, Option<&str>, &'static str)) -> Code {
+async fn ask_broker(channel: &Channel, token: Option<&str>, path: &'static str) -> Code {
     let collection = OTHERS.to_owned();
     let target_service = "third".to_owned();
     let id = "a".to_owned();
@@ -115,10 +117,10 @@ async fn ask_broker(of: (&Channel, Option<&str>, &'static str)) -> Code {
     let filter_json = "{}".to_owned();
     macro_rules! ask {
         ($request:ident { $($field:ident $(: $value:expr)?),* }) => {
-            ask(of, v1::$request { $($field $(: $value)?,)* ..Default::default() }).await
+            ask(channel, token, path, v1::$request { $($field $(: $value)?,)* ..Default::default() }).await
         };
     }
-    match of.2.rsplit_once('/').unwrap().1 {
+    match path.rsplit_once('/').unwrap().1 {
         "RequestCollection" => ask!(RequestCollectionRequest { collection, description: "ours".into() }),
         "DropCollection" => ask!(DropCollectionRequest { collection }),
         "SwapCollections" => ask!(SwapCollectionsRequest { other: collection.clone(), collection }),
@@ -201,8 +203,8 @@ async fn every_rpc_is_refused_to_who_may_not_make_it() {
         }
         for (name, token, has) in who {
             let code = match of_broker {
-                true => ask_broker((&channel, token, path)).await,
-                false => ask((&channel, token, path), ()).await,
+                true => ask_broker(&channel, token, path).await,
+                false => ask(&channel, token, path, ()).await,
             };
             if token.is_none() {
                 assert_eq!(code, Code::Unauthenticated, "{path} by {name}");

@@ -97,7 +97,7 @@ async fn measure(shared: &Shared, plan: &Footprint, kind: Kind) -> Result<Found>
     system.fill(plan.records, &value).await?;
     sleep(REST).await;
     let used = system.usage().await?;
-    let mut turn = Turn::new(plan.records, value, (0, 0));
+    let mut turn = Turn::new(plan.records, value, 0, 0);
     let after_stop = system.restart(true, &mut turn).await?.as_secs_f64();
     sleep(REST).await;
     let after_kill = system.restart(false, &mut turn).await?.as_secs_f64();
@@ -119,7 +119,7 @@ async fn overwrite(system: &System, plan: &Footprint, look: u64, times: u64) -> 
     for number in 0..CLIENTS {
         let client = system.client(number).await?;
         let left = left.clone();
-        let mut turn = Turn::new(plan.keys, load::value(plan.value_bytes), (look, number));
+        let mut turn = Turn::new(plan.keys, load::value(plan.value_bytes), look, number);
         loops.spawn(async move {
             while left.fetch_sub(1, Relaxed) > 0 {
                 client.call(Op::Put, &mut turn).await?;

@@ -131,7 +131,7 @@ pub struct Turn {
 
 impl Turn {
     /// The state before the first call of a client in a run.
-    pub fn new(keys: u64, value: Bytes, (run, client): (u64, u32)) -> Self {
+    pub fn new(keys: u64, value: Bytes, run: u64, client: u32) -> Self {
         let rng = StdRng::seed_from_u64(run << 20 | u64::from(client));
         Self { rng, keys, value, client, run, calls: 0, revision: None }
     }
@@ -269,7 +269,7 @@ pub async fn run(system: &System, plan: &Plan) -> Result<Measured> {
 }
 
 fn turn(plan: &Plan, client: u32) -> Turn {
-    Turn::new(plan.keys, plan.value.clone(), (plan.run, client))
+    Turn::new(plan.keys, plan.value.clone(), plan.run, client)
 }
 
 /// Runs `clients` watchers and a few writers. The latency is the time from the start of a write until a watcher receives the

@@ -159,7 +159,8 @@ async fn measure(shared: &Shared, mut speed: Speed) -> Result<()> {
     if speed.quick {
         speed.ops = vec![Op::Put, Op::Get];
         speed.clients = vec![64, 256];
-        (speed.rounds, speed.seconds) = (1, 3);
+        speed.rounds = 1;
+speed.seconds = 3;
     }
     if speed.rounds == 0 || speed.seconds == 0 || speed.clients.contains(&0) || speed.keys == 0 {
         bail!("rounds, seconds, clients and keys must be at least 1");
@@ -170,7 +171,7 @@ async fn measure(shared: &Shared, mut speed: Speed) -> Result<()> {
         order.rotate_left(round as usize % speed.systems.len().max(1));
         for kind in order {
             for bytes in &speed.value_bytes {
-                rows.extend(system(shared, &speed, (kind, *bytes, round)).await?);
+                rows.extend(system(shared, &speed, kind, *bytes, round).await?);
             }
         }
     }
@@ -178,7 +179,7 @@ async fn measure(shared: &Shared, mut speed: Speed) -> Result<()> {
 }
 
 /// Starts a system with empty data, fills it, runs all operations, and stops it.
-async fn system(shared: &Shared, speed: &Speed, (kind, value_bytes, round): (Kind, u32, u32)) -> Result<Vec<Row>> {
+async fn system(shared: &Shared, speed: &Speed, kind: Kind, value_bytes: u32, round: u32) -> Result<Vec<Row>> {
     let ops: Vec<Op> = speed.ops.iter().copied().filter(|op| kind.does(*op)).collect();
     if ops.is_empty() {
         return Ok(Vec::new());
@@ -207,7 +208,7 @@ async fn system(shared: &Shared, speed: &Speed, (kind, value_bytes, round): (Kin
                 warm_up: Duration::from_secs(speed.seconds) / 5,
                 run: u64::from(round) << 32 | rows.len() as u64,
             };
-            rows.push(one(&system, &plan, (kind, round)).await?);
+            rows.push(one(&system, &plan, kind, round).await?);
         }
     }
     system.stop().await;
@@ -215,7 +216,7 @@ async fn system(shared: &Shared, speed: &Speed, (kind, value_bytes, round): (Kin
 }
 
 /// Runs one measurement.
-async fn one(system: &System, plan: &Plan, (kind, round): (Kind, u32)) -> Result<Row> {
+async fn one(system: &System, plan: &Plan, kind: Kind, round: u32) -> Result<Row> {
     let before = system.usage().await?;
     let measured = load::run(system, plan).await.with_context(|| format!("{kind}, {}", plan.op.name()))?;
     let used = system.usage().await?.since(&before);

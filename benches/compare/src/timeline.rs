@@ -88,22 +88,23 @@ pub async fn run(shared: &Shared, plan: &Timeline) -> Result<()> {
     let mut all = Vec::new();
     for number in 0..plan.clients {
         let client = system.client(number).await?;
-        let mut turn = Turn::new(plan.keys, value.clone(), (1, number));
+        let mut turn = Turn::new(plan.keys, value.clone(), 1, number);
         let notes = Arc::new(Notes { puts: Mutex::new(histogram()?), gets: Mutex::new(histogram()?) });
         all.push(notes.clone());
-        let (op, noted) = if number % 4 == 0 { (Op::Put, true) } else { (Op::Get, false) };
+        let is_writer = number % 4 == 0;
+let op = if is_writer { Op::Put } else { Op::Get };
         loops.spawn(async move {
             while Instant::now() < end {
                 let began = Instant::now();
                 client.call(op, &mut turn).await?;
                 let us = began.elapsed().as_micros().max(1) as u64;
-                let histogram = if noted { &notes.puts } else { &notes.gets };
+                let histogram = if is_writer { &notes.puts } else { &notes.gets };
                 histogram.lock().unwrap_or_else(PoisonError::into_inner).saturating_record(us);
             }
             anyhow::Ok(())
         });
     }
-    let looks = look(shared, &system, (&all, end), home.path()).await?;
+    let looks = look(shared, &system, &all, end, home.path()).await?;
     while let Some(ended) = loops.join_next().await {
         ended??;
     }
@@ -119,7 +120,7 @@ pub async fn run(shared: &Shared, plan: &Timeline) -> Result<()> {
 async fn look(
     shared: &Shared,
     system: &System,
-    (all, end): (&[Arc<Notes>], Instant),
+    all: &[Arc<Notes>], end: Instant,
     home: &Path,
 ) -> Result<Vec<Look>> {
     let began = Instant::now();

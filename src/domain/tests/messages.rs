@@ -105,12 +105,12 @@ fn chunk(number: u32) -> Chunk {
     Chunk { number, crc32c: crc32c::crc32c(&data), data }
 }
 
-/// Uploads `arrive` chunks of a message that has `of`.
-fn upload(store: &mut Store, id: u128, message: Message, (arrive, of): (u32, u32)) -> Result<Assembly> {
-    let announced = UploadHeader { message, size: u64::from(of) * CHUNK as u64, chunks: of, crc32c: None };
+/// Uploads the first `sent` chunks of a message that has `total`.
+fn upload(store: &mut Store, id: u128, message: Message, sent: u32, total: u32) -> Result<Assembly> {
+    let announced = UploadHeader { message, size: u64::from(total) * CHUNK as u64, chunks: total, crc32c: None };
     let mut assembly = Assembly::begin(announced)?;
     write(store, large::begin(UploadId(id), assembly.announced()))?;
-    for number in 0..arrive {
+    for number in 0..sent {
         let chunk = assembly.take(chunk(number))?;
         write(store, large::chunk(UploadId(id), chunk))?;
     }
@@ -118,7 +118,7 @@ fn upload(store: &mut Store, id: u128, message: Message, (arrive, of): (u32, u32
 }
 
 fn store_large(store: &mut Store, id: u128, message: Message, chunks: u32) -> Result<()> {
-    match upload(store, id, message, (chunks, chunks))?.end()? {
+    match upload(store, id, message, chunks, chunks)?.end()? {
         Assembled::Upload(message, content) => write(store, large::finish(UploadId(id), message, content)?).map(drop),
         Assembled::Whole(_) => panic!("too small"),
     }
@@ -129,7 +129,7 @@ fn an_upload_that_nobody_ends_expires_and_is_reclaimed() {
     let mut store = Store::new();
     let mut reclaim = Reclaim::default();
     store_large(&mut store, 1, message("kept", "t", 1), 3).unwrap();
-    let left = upload(&mut store, 2, message("left", "t", 1), (2, 3)).unwrap();
+    let left = upload(&mut store, 2, message("left", "t", 1), 2, 3).unwrap();
     assert_eq!(held(&store), [2, 1, 5]);
     assert_eq!(sweep(&mut store, &mut reclaim), 0, "it is under way");
     store.now_ms += limits::UPLOAD_TTL_MS;
@@ -152,7 +152,7 @@ fn an_upload_that_nobody_ends_expires_and_is_reclaimed() {
 #[test]
 fn a_message_is_not_finished_before_all_its_bytes_are_there() {
     let mut store = Store::new();
-    let mut assembly = upload(&mut store, 1, message("m", "t", 1), (2, 3)).unwrap();
+    let mut assembly = upload(&mut store, 1, message("m", "t", 1), 2, 3).unwrap();
     assembly.take(chunk(2)).unwrap();
     // The last chunk was checked but never stored. The core notices that.
     let Ok(Assembled::Upload(whole, content)) = assembly.end() else { panic!("it is whole") };

@@ -192,7 +192,8 @@ async fn what_cannot_be_restored_says_why_and_changes_nothing() {
     let home = tempfile::tempdir().unwrap();
     let [place, file, sealed, own, other] =
         ["place", "file", "sealed", "own", "other"].map(|name| home.path().join(name));
-    let (recipient, _) = (key(&own), key(&other));
+    let recipient = key(&own);
+    key(&other);
     let endpoints = cluster.endpoints().join(",");
     let create = |to: &str, more: &[&str]| json(&[&["--endpoints", &endpoints, "backup", "create", to], more].concat());
     create(text(&file), &[]);

@@ -186,8 +186,9 @@ async fn what_would_lose_the_quorum_is_refused() {
 async fn the_lead_goes_on_as_soon_as_it_has_come() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
     let client = cluster.client();
-    let leader = cluster.leader().await;
-    let (next, mut leader, mut silent) = (leader % 3 + 1, leader, (leader + 1) % 3 + 1);
+    let mut leader = cluster.leader().await;
+    let next = leader % 3 + 1;
+    let mut silent = (leader + 1) % 3 + 1;
     for _ in 0..4 {
         cluster.node(silent).pause();
         client.cluster().transfer_leadership(next).await.unwrap();

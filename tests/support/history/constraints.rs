@@ -52,12 +52,12 @@ impl Removals<'_> {
     }
 
     /// Whether the team may have been removed between the join and the read.
-    fn possible(&self, team: u64, (join, read): (&Op, &Op)) -> bool {
+    fn possible(&self, team: u64, join: &Op, read: &Op) -> bool {
         self.of(team).any(|removal| removal.latest() > join.earliest() && removal.earliest() < read.latest())
     }
 
     /// Whether the team was certainly removed between the join and the read.
-    fn certain(&self, team: u64, (join, read): (&Op, &Op)) -> bool {
+    fn certain(&self, team: u64, join: &Op, read: &Op) -> bool {
         let is_done = |removal: &Op| removal.reply() == Some(&Reply::Done);
         self.of(team)
             .any(|removal| is_done(removal) && removal.earliest() > join.latest() && removal.latest() < read.earliest())
@@ -82,14 +82,15 @@ pub fn check(history: &[Op]) -> Verdict {
             if !missing.is_empty() {
                 problems.add(|| format!("dangling: teams {missing:?} are not there, {}", place(read)));
             }
-            check_read((read, people), &joins, &removals, &mut problems);
+            check_read(read, people, &joins, &removals, &mut problems);
         }
     }
     problems.verdict()
 }
 
 fn check_read(
-    (read, people): (&Op, &[Person]),
+    read: &Op,
+    people: &[Person],
     joins: &BTreeMap<u64, (&Op, &Person)>,
     removals: &Removals<'_>,
     problems: &mut Problems,
@@ -104,21 +105,21 @@ fn check_read(
             problems.add(|| format!("invented: {person} is there, {}", place(read)));
             continue;
         };
-        let let_go = || guest_of.is_none() && joined.guest_of.is_some_and(|team| removals.possible(team, (join, read)));
+        let let_go = || guest_of.is_none() && joined.guest_of.is_some_and(|team| removals.possible(team, join, read));
         if (*team, *seat) != (joined.team, joined.seat) || (*guest_of != joined.guest_of && !let_go()) {
             problems.add(|| format!("changed: {joined:?} became {shown:?}, {}", place(read)));
         }
-        if removals.certain(*team, (join, read)) {
+        if removals.certain(*team, join, read) {
             problems.add(|| format!("left behind: {person} is there without team {team}, {}", place(read)));
         }
-        if let Some(team) = guest_of.filter(|team| removals.certain(*team, (join, read))) {
+        if let Some(team) = guest_of.filter(|team| removals.certain(*team, join, read)) {
             problems.add(|| format!("left behind: {person} is a guest of {team}, which was removed, {}", place(read)));
         }
     }
     let shown: BTreeSet<u64> = people.iter().map(|shown| shown.person).collect();
     for (person, (join, joined)) in joins {
         let is_due = join.reply() == Some(&Reply::Done) && join.latest() < read.earliest();
-        if is_due && !shown.contains(person) && !removals.possible(joined.team, (join, read)) {
+        if is_due && !shown.contains(person) && !removals.possible(joined.team, join, read) {
             problems.add(|| format!("lost: {person} is not there, {}", place(read)));
         }
     }

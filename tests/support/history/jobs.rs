@@ -60,12 +60,12 @@ pub fn check(history: &[Op]) -> Verdict {
     }
     for read in history {
         if let Some(Reply::Jobs(jobs)) = read.reply() {
-            check_read((read, jobs), (&adds, &takes), &mut takers, &mut problems);
+            check_read(read, jobs, &adds, &takes, &mut takers, &mut problems);
         }
     }
     for take in takes.values() {
         if let Some(Reply::Taken(None)) = take.reply() {
-            check_none(take, (&adds, &takes, &takers), &mut problems);
+            check_none(take, &adds, &takes, &takers, &mut problems);
         }
     }
     problems.verdict()
@@ -87,8 +87,10 @@ fn check_adds(adds: &BTreeMap<u64, Vec<&Op>>, problems: &mut Problems) {
 }
 
 fn check_read(
-    (read, jobs): (&Op, &[(u64, Option<u64>)]),
-    (adds, takes): (&BTreeMap<u64, Vec<&Op>>, &BTreeMap<u64, &Op>),
+    read: &Op,
+    jobs: &[(u64, Option<u64>)],
+    adds: &BTreeMap<u64, Vec<&Op>>,
+    takes: &BTreeMap<u64, &Op>,
     takers: &mut BTreeMap<u64, u64>,
     problems: &mut Problems,
 ) {
@@ -132,7 +134,9 @@ fn check_read(
 /// Checks a call that found no job: each job certainly added before may have been taken by then.
 fn check_none(
     none: &Op,
-    (adds, takes, takers): (&BTreeMap<u64, Vec<&Op>>, &BTreeMap<u64, &Op>, &BTreeMap<u64, u64>),
+    adds: &BTreeMap<u64, Vec<&Op>>,
+    takes: &BTreeMap<u64, &Op>,
+    takers: &BTreeMap<u64, u64>,
     problems: &mut Problems,
 ) {
     let unknown = takes.values().any(|take| take.reply().is_none() && take.start < none.end);

@@ -37,6 +37,15 @@ pub struct Row {
 
 type Op = Operation<Call, Reply>;
 
+/// A query with its parameters, and the rows that it found at a revision.
+struct Answer<'h> {
+    query: &'h Op,
+    group: u64,
+    least: u64,
+    revision: u64,
+    rows: &'h [Row],
+}
+
 /// With how many scans before a query, and how many after it, the query is compared.
 const NEXT: usize = 4;
 
@@ -52,11 +61,12 @@ pub fn check(history: &[Op]) -> Verdict {
         if let (Call::Query { group, least }, Some(Reply::Found { revision, rows })) =
             (&operation.call, operation.reply())
         {
-            check_rows(operation, (*group, *least), rows, &mut problems);
+            let answer = Answer { query: operation, group: *group, least: *least, revision: *revision, rows };
+            check_rows(&answer, &mut problems);
             let before = scans.range(..*revision).rev().take(NEXT);
             for (scanned, all) in before.chain(scans.range(revision..).take(NEXT)) {
                 for everything in all {
-                    compare((operation, *revision, rows), (*scanned, everything), (*group, *least), &mut problems);
+                    compare(&answer, *scanned, everything, &mut problems);
                 }
             }
         }
@@ -65,7 +75,8 @@ pub fn check(history: &[Op]) -> Verdict {
 }
 
 /// Checks that the rows match the query, and are sorted.
-fn check_rows(query: &Op, (group, least): (u64, u64), rows: &[Row], problems: &mut Problems) {
+fn check_rows(answer: &Answer<'_>, problems: &mut Problems) {
+    let Answer { query, group, least, rows, .. } = *answer;
     for row in rows {
         if row.group != group || row.number < least {
             problems.add(|| format!("unasked: {row:?} was answered, {}", place(query)));
@@ -79,12 +90,9 @@ fn check_rows(query: &Op, (group, least): (u64, u64), rows: &[Row], problems: &m
     }
 }
 
-fn compare(
-    (query, at, rows): (&Op, u64, &[Row]),
-    (scanned, everything): (u64, &[Row]),
-    (group, least): (u64, u64),
-    problems: &mut Problems,
-) {
+/// Compares the answer to a query with a full scan at the revision `scanned`.
+fn compare(answer: &Answer<'_>, scanned: u64, everything: &[Row], problems: &mut Problems) {
+    let Answer { query, group, least, revision: at, rows } = *answer;
     for row in everything.iter().filter(|row| row.written <= at && scanned >= at) {
         // Written before the query and still there after it: so it was there at the query's revision, too.
         let wanted = row.group == group && row.number >= least;

@@ -148,7 +148,7 @@ pub fn check(history: &[Op]) -> Verdict {
         match (&operation.call, operation.reply()) {
             (Call::Write(write), Some(Reply::Written(revision))) => {
                 for (number, watcher) in watchers.iter().filter(|(_, watcher)| watcher.covers(*revision)) {
-                    whole(write, *revision, watcher.seen.get(revision), (*number, operation), &mut problems);
+                    whole(write, *revision, watcher.seen.get(revision), *number, operation, &mut problems);
                 }
             }
             (Call::Read, Some(Reply::Read { revision, values })) => {
@@ -214,7 +214,8 @@ fn whole(
     write: &BTreeMap<u64, Option<u64>>,
     revision: u64,
     seen: Option<&Vec<Change>>,
-    (watcher, operation): (u64, &Op),
+    watcher: u64,
+    operation: &Op,
     problems: &mut Problems,
 ) {
     let Some(seen) = seen else {

@@ -139,7 +139,8 @@ fn aborted(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
 #[test]
 fn write_skew_is_rejected() {
     let recorder = Recorder::<Call, Reply>::default();
-    let (read, append) = (|key| Action::Read { key }, |key, element| Action::Append { key, element });
+    let read = |key| Action::Read { key };
+    let append = |key, element| Action::Append { key, element };
     let a = recorder.invoke(0, vec![read(1), append(2, 20)], 0);
     let b = recorder.invoke(1, vec![read(2), append(1, 10)], 0);
     recorder.complete(a, Outcome::Ok(vec![Some(vec![]), None]), 1);

@@ -182,7 +182,7 @@ impl Place {
     }
 
     /// Resumes a stopped watcher, and records its events up to a revision.
-    async fn go_on(&self, seat: &Seat, (watcher, after): (u64, u64), until: u64) -> Result<()> {
+    async fn go_on(&self, seat: &Seat, watcher: u64, after: u64, until: u64) -> Result<()> {
         let mut watch = match self.watching(seat).after(after).start().await {
             // The nodes restarted meanwhile and no longer keep these changes. A running watch would have received a reset.
             Err(Error::NoLongerCovered { .. }) => return Ok(()),
@@ -207,7 +207,7 @@ impl Place {
         };
         let stopped = std::mem::take(&mut *self.stopped.lock().unwrap());
         for (watcher, after) in stopped {
-            if let Err(error) = self.go_on(seat, (watcher, after), until).await {
+            if let Err(error) = self.go_on(seat, watcher, after, until).await {
                 self.stopped.lock().unwrap().insert(watcher, after);
                 return Err(error);
             }

@@ -16,7 +16,7 @@ use crate::cases::{assert_missing, invalid_field};
 const YEAR_MS: u64 = 365 * 86_400_000;
 
 /// The statistics of all nodes for an operation with this filter shape.
-async fn shape(client: &Client, owner: &str, (operation, filter): (&str, &str)) -> Option<ShapeUse> {
+async fn shape(client: &Client, owner: &str, operation: &str, filter: &str) -> Option<ShapeUse> {
     let ClusterWide { found, silent, .. } = client.broker(owner).queries("").await.unwrap();
     assert!(silent.is_empty(), "{silent:?}");
     found.shapes.into_iter().find(|one| one.shape.operation == operation && one.shape.filter == filter)
@@ -34,23 +34,23 @@ pub async fn queries_are_remembered_without_their_values(client: &Client) {
     events.distinct("kind", &json!({"who": {"$regex": "^secret1"}})).await.unwrap();
     events.delete(&json!({"$or": [{"who": "secret3"}, {"who": "secret4"}]})).await.unwrap();
 
-    let by_who = shape(client, &owner, ("find", r#"{"n":{"$gte":?},"who":?}"#)).await.unwrap();
+    let by_who = shape(client, &owner, "find", r#"{"n":{"$gte":?},"who":?}"#).await.unwrap();
     assert_eq!((by_who.times.calls(), by_who.scans, by_who.returned, by_who.examined), (3, 3, 2, 600));
     assert_eq!((by_who.shape.sort.as_str(), by_who.shape.collection), ("-n", format!("{owner}.events")));
     assert_eq!(by_who.wanted, [SortField::ascending("who"), SortField::descending("n")]);
-    let by_kind = shape(client, &owner, ("count", r#"{"kind":?}"#)).await.unwrap();
+    let by_kind = shape(client, &owner, "count", r#"{"kind":?}"#).await.unwrap();
     assert_eq!((by_kind.scans, by_kind.index.as_str(), by_kind.returned), (0, "kind_1", 100));
-    for seen in
+    for (operation, filter) in
         [("update", r#"{"who":?}"#), ("distinct", r#"{"who":{"$regex":?}}"#), ("delete", r#"{"$or":[{"who":?}]}"#)]
     {
-        assert!(shape(client, &owner, seen).await.is_some(), "{seen:?}");
+        assert!(shape(client, &owner, operation, filter).await.is_some(), "{operation} {filter}");
     }
     let all = client.broker(&owner).queries(&owner).await.unwrap().found;
     assert!(all.has_used(&format!("{owner}.events"), "kind_1"));
     assert!(!format!("{all:?}").contains("secret"), "{all:?}");
     // Refused queries are not counted, and a service cannot see the queries of others.
     events.find(&json!({"who": {"$like": 1}})).unwrap().page().await.unwrap_err();
-    assert!(shape(client, &owner, ("find", r#"{"who":{"$like":?}}"#)).await.is_none());
+    assert!(shape(client, &owner, "find", r#"{"who":{"$like":?}}"#).await.is_none());
     let guest = service();
     events.grant_access(&guest, Permission::Write, "", None).await.unwrap();
     assert!(client.broker(&guest).queries(&owner).await.unwrap().found.shapes.is_empty());

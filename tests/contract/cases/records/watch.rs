@@ -327,7 +327,8 @@ pub async fn mesh_storage_is_watched_by_table(client: &Client) {
     let deleted = changes(&mut messages).await.1.remove(0);
     let (Watched::Message(stored), Watched::Message(deleted)) = (stored, deleted) else { panic!("no messages") };
     assert_eq!((sides(&stored), sides(&deleted)), ((Some(message.clone()), None), (None, Some(message))));
-    let (_, first) = (changes(&mut states).await, changes(&mut states).await);
+    changes(&mut states).await;
+    let first = changes(&mut states).await;
     let Watched::State(changed) = &first.1[0] else { panic!("{first:?}") };
     assert_eq!(sides(changed), (Some("2".into()), Some("1".into())));
     assert_eq!(changed.now.as_ref().unwrap().mod_revision, first.0);

@@ -65,9 +65,9 @@ struct Opened {
     clock: Arc<HandClock>,
 }
 
-/// All that a log says.
+/// Everything that can be read from a log.
 #[derive(Clone, Default, PartialEq)]
-struct Said {
+struct LogState {
     vote: Option<StoredVote>,
     committed: Option<Position>,
     purged: Option<Position>,
@@ -75,7 +75,7 @@ struct Said {
     entries: Vec<Bytes>,
 }
 
-impl fmt::Debug for Said {
+impl fmt::Debug for LogState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { vote, committed, purged, last, entries } = self;
         let entries = entries.iter().map(|entry| &entry[HEADER_BYTES..entry.len().min(HEADER_BYTES + 8)]);
@@ -116,8 +116,8 @@ impl Opened {
         self.settle();
     }
 
-    /// What it says, all of which can be read.
-    fn said(&self) -> Said {
+    /// Reads the whole log, which must succeed.
+    fn state(&self) -> LogState {
         let log = &self.log;
         let (purged, last) = log.bounds();
         let entries = log.entries(0..u64::MAX, usize::MAX).expect("what it holds can be read");
@@ -140,7 +140,7 @@ impl Opened {
                 "alone it is another"
             );
         }
-        Said { vote: log.vote(), committed: log.committed(), purged, last, entries: sealed }
+        LogState { vote: log.vote(), committed: log.committed(), purged, last, entries: sealed }
     }
 }
 
@@ -167,11 +167,11 @@ struct Model {
 }
 
 impl Model {
-    fn said(&self) -> Said {
+    fn state(&self) -> LogState {
         let index = |position: Option<Position>| position.map(|position| position.index);
         let committed = if index(self.committed) > index(self.last) { self.last } else { self.committed };
         let entries = self.entries.values().map(|(_, sealed)| sealed.clone()).collect();
-        Said { vote: self.vote, committed, purged: self.purged, last: self.last, entries }
+        LogState { vote: self.vote, committed, purged: self.purged, last: self.last, entries }
     }
 
     /// A position of the log, the one in front of it, or none.
@@ -188,7 +188,7 @@ impl Model {
 struct Built {
     disk: SimDisk,
     /// What stands where, and what the log says with it in.
-    batches: BTreeMap<(PathBuf, usize), (usize, Said)>,
+    batches: BTreeMap<(PathBuf, usize), (usize, LogState)>,
     model: Model,
     /// Segments have been removed.
     purged: bool,
@@ -204,7 +204,7 @@ impl Built {
             built.change(&mut opened, &mut term, input);
             built.note();
         }
-        assert_eq!(opened.said(), built.model.said(), "the open log is not what was done to it");
+        assert_eq!(opened.state(), built.model.state(), "the open log is not what was done to it");
         built
     }
 
@@ -268,12 +268,12 @@ impl Built {
 
     /// Notes what new batches stand on the disk, and what the log says with them in.
     fn note(&mut self) {
-        let said = self.model.said();
+        let state = self.model.state();
         let segments = segments(&self.disk);
         // One change writes to the last segment, or to it and a new one.
         for path in segments.iter().rev().take(2) {
             for (place, end) in batches(&self.disk.bytes(path)) {
-                self.batches.entry((path.clone(), place)).or_insert_with(|| (end, said.clone()));
+                self.batches.entry((path.clone(), place)).or_insert_with(|| (end, state.clone()));
             }
         }
         self.purged |= segments.first().map(|path| sequence(&self.disk.bytes(path))) > Some(1);
@@ -348,7 +348,7 @@ fn damaged(input: &mut Input<'_>, write: bool) {
         (Ok(opened), _) => opened,
     };
     match expected {
-        Verdict::Holds(said) | Verdict::HoldsOrMisses(said) => assert_eq!(opened.said(), said),
+        Verdict::Holds(state) | Verdict::HoldsOrMisses(state) => assert_eq!(opened.state(), state),
         Verdict::Unclear | Verdict::Damage => {}
     }
     go_on(&disk, opened, write);
@@ -386,9 +386,9 @@ fn damage(disk: &SimDisk, path: &Path, used: usize, input: &mut Input<'_>) {
 /// What is to be expected of a log.
 enum Verdict {
     /// It holds exactly this.
-    Holds(Said),
-    /// The same; but the segments that a lost batch had let go are missing now.
-    HoldsOrMisses(Said),
+    Holds(LogState),
+    /// Like `Holds`, but segments that a lost batch had purged may be missing.
+    HoldsOrMisses(LogState),
     /// It must be refused.
     Damage,
     /// What was written over a record is a record again: no checksum can tell.
@@ -398,7 +398,7 @@ enum Verdict {
 /// The rule of `docs/internals/formats.md`, "What cannot be read at start".
 fn verdict(built: &Built, paths: &[PathBuf], before: &[Vec<u8>], now: &[Vec<u8>]) -> Verdict {
     let gone = built.batches.range(..(paths[0].clone(), 0)).next_back();
-    let mut said = gone.map(|(_, (_, said))| said.clone()).unwrap_or_default();
+    let mut state = gone.map(|(_, (_, state))| state.clone()).unwrap_or_default();
     for (number, path) in paths.iter().enumerate() {
         let before = &before[number];
         let now = &now[number];
@@ -416,7 +416,7 @@ fn verdict(built: &Built, paths: &[PathBuf], before: &[Vec<u8>], now: &[Vec<u8>]
                 records_of(before, records, *end).find(|(from, to)| changed(*from, *to)).map(|(from, _)| (from, *end))
             };
             let Some((bad, extent)) = bad else {
-                said = built.batches[&(path.clone(), *place)].1.clone();
+                state = built.batches[&(path.clone(), *place)].1.clone();
                 continue;
             };
             if codec::open_any(&now[bad..]).is_ok() {
@@ -428,7 +428,7 @@ fn verdict(built: &Built, paths: &[PathBuf], before: &[Vec<u8>], now: &[Vec<u8>]
             if vouched || !torn(now, bad, extent) {
                 return Verdict::Damage;
             }
-            return if built.purged { Verdict::HoldsOrMisses(said) } else { Verdict::Holds(said) };
+            return if built.purged { Verdict::HoldsOrMisses(state) } else { Verdict::Holds(state) };
         }
         let place = header_place(all.last().map_or(header_end(before), |(_, end)| *end));
         let behind = &now[place.min(now.len())..(place + BATCH_BYTES).min(now.len())];
@@ -436,7 +436,7 @@ fn verdict(built: &Built, paths: &[PathBuf], before: &[Vec<u8>], now: &[Vec<u8>]
             return Verdict::Damage;
         }
     }
-    Verdict::Holds(said)
+    Verdict::Holds(state)
 }
 
 /// The records of a valid batch: where they begin and end.
@@ -462,7 +462,7 @@ fn torn(segment: &[u8], bad: usize, extent: usize) -> bool {
     false
 }
 
-/// A refusal says where.
+/// Asserts that a refusal names the location of the damage.
 fn refusal(fault: &Fault) {
     let text = fault.to_string();
     assert!(text.contains(DIRECTORY), "it does not name the file: {text}");
@@ -471,21 +471,21 @@ fn refusal(fault: &Fault) {
 
 /// A log that was opened is the same when it is opened again, and can be written on.
 fn go_on(disk: &SimDisk, opened: Opened, write: bool) {
-    let said = opened.said();
+    let state = opened.state();
     drop(opened);
     let mut opened = Opened::open(disk).expect("it was opened before");
-    assert_eq!(opened.said(), said, "opened again it is another log");
-    let next = said.last.map_or(0, |last| last.index.saturating_add(1));
+    assert_eq!(opened.state(), state, "opened again it is another log");
+    let next = state.last.map_or(0, |last| last.index.saturating_add(1));
     if next == u64::MAX || !write {
         return;
     }
-    let position = Position { term: said.last.map_or(1, |last| last.term), index: next };
+    let position = Position { term: state.last.map_or(1, |last| last.term), index: next };
     let mut new = entry(position, Some(b"new"));
     opened.append(new.clone());
-    let after = opened.said();
+    let after = opened.state();
     assert_eq!((after.last, after.entries.last()), (Some(position), Some(&new.sealed())));
     drop(opened);
-    assert_eq!(Opened::open(disk).expect("it was just written").said(), after, "what was appended is not there");
+    assert_eq!(Opened::open(disk).expect("it was just written").state(), after, "what was appended is not there");
 }
 
 // Hostile bytes with right checksums.

@@ -27,7 +27,7 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Nothing yet, at these times.
+    /// An empty replica at these times.
     pub fn at(log_time_ms: u64, wall_ms: u64) -> Self {
         Self { log_time_ms, wall_ms, ..Self::default() }
     }
@@ -64,13 +64,13 @@ impl Replica {
     }
 
     pub fn view(&self) -> View {
-        View::new(self.revision(), Box::new(Shown(Arc::clone(&self.pairs))))
+        View::new(self.revision(), Box::new(PairsSource(Arc::clone(&self.pairs))))
     }
 }
 
-struct Shown(Arc<Pairs>);
+struct PairsSource(Arc<Pairs>);
 
-impl Source for Shown {
+impl Source for PairsSource {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
         Ok(self.0.0.get(key).cloned())
     }

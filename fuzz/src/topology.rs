@@ -1,9 +1,8 @@
 //! Changes of the definition of meshes: a case is a script of requests, of time that passes, and of reads.
 //!
-//! Whatever comes, after each step: who was refused has changed nothing; a change is in the history once, with what
-//! really became of each item; what is shown is sound, and what was shown at any revision can be had again; a mesh applied
-//! as it is shown is no change; and all of it comes out of the wire as it went in. A change that was decided on what is no
-//! longer so changes nothing.
+//! Invariants after each step: a refused request changes nothing; each change is in the history once, with its real effect
+//! on each item; the topology is consistent, and every earlier revision can be restored; applying a mesh as it is shown
+//! changes nothing; everything survives encoding and decoding; and a change decided on outdated state has no effect.
 
 mod choose;
 mod items;
@@ -35,8 +34,10 @@ use meshstore::{
 
 use self::{
     choose::Choice,
-    items::{Items, difference, export, listed, pages, shown, sound, told_entry, told_item},
-    request::{Decision, Made, Wish},
+    items::{
+        Items, assert_entry_round_trips, assert_item_round_trips, difference, export, listed, pages, shown, sound,
+    },
+    request::{Decision, IdGenerator, Request},
 };
 use super::{
     input::Input,
@@ -44,7 +45,7 @@ use super::{
     wire::{answer, decoded, sent, told},
 };
 
-/// Steps of a case: more bytes say nothing.
+/// The most steps of a case. Further input is ignored.
 const STEPS: usize = 32;
 
 pub fn run(data: &[u8]) {
@@ -65,7 +66,7 @@ pub fn run(data: &[u8]) {
     }
 }
 
-/// What a change that waits is known to be.
+/// The model of a change that waits for confirmation.
 #[derive(Clone)]
 struct Waiting {
     revision: u64,
@@ -77,7 +78,7 @@ struct Waiting {
 #[derive(Clone, Default)]
 struct Case {
     replica: Replica,
-    made: Made,
+    id_generator: IdGenerator,
     /// Items of a page.
     limit: u32,
     items: Items,
@@ -113,7 +114,7 @@ fn prepare(much: usize) -> Case {
     ];
     for (number, (mesh, nodes, routes)) in changes[much].iter().enumerate() {
         let waits = much == 3 && number == 2;
-        case.grant(&Wish::Apply(described(mesh, nodes, routes, if waits { 1_000 } else { 0 })));
+        case.execute(&Request::Apply(described(mesh, nodes, routes, if waits { 1_000 } else { 0 })));
         assert_eq!((case.entries.len(), case.waiting.is_some()), (number + 1, waits));
     }
     case
@@ -148,14 +149,14 @@ impl Case {
     fn step(&mut self, input: &mut Input<'_>) {
         match input.byte() {
             0..=127 => {
-                let wish = self.choice(input).wish();
-                self.grant(&wish);
+                let request = self.choice(input).request();
+                self.execute(&request);
             }
             128..=159 => {
                 let kind = input.below(18);
                 let bytes = input.bytes(255);
-                if let Some(wish) = Wish::of_bytes(kind, bytes, &self.made) {
-                    self.grant(&wish);
+                if let Some(request) = Request::of_bytes(kind, bytes, &self.id_generator) {
+                    self.execute(&request);
                 }
             }
             160..=183 => self.race(input),
@@ -172,7 +173,7 @@ impl Case {
     }
 
     fn choice<'a, 'b>(&'a self, input: &'a mut Input<'b>) -> Choice<'a, 'b> {
-        Choice { input, items: &self.items, made: &self.made, revision: self.replica.revision() }
+        Choice { input, items: &self.items, id_generator: &self.id_generator, revision: self.replica.revision() }
     }
 
     fn past(&self, revision: u64) -> Items {
@@ -186,42 +187,42 @@ impl Case {
 
     // Changes.
 
-    fn grant(&mut self, wish: &Wish) {
-        if let Some(decision) = self.decide(wish) {
+    fn execute(&mut self, request: &Request) {
+        if let Some(decision) = self.decide(request) {
             self.propose(decision, false);
         }
     }
 
     /// What is decided now; `None`: there is nothing to propose. And whether that is right, where it is known.
-    fn decide(&mut self, wish: &Wish) -> Option<Decision> {
+    fn decide(&mut self, request: &Request) -> Option<Decision> {
         let view = self.replica.view();
         let revision = self.replica.revision();
-        let decision = wish.decide(&view, &mut self.made);
+        let decision = request.decide(&view, &mut self.id_generator);
         if let Err(error) = &decision {
             refused(error);
         }
         let waiting = self.waiting.as_ref();
         let answer = decision.as_ref().map(|decision| decision.write.is_some());
-        match wish {
-            Wish::Confirm(v1::ConfirmRequest { revision, .. }) => {
+        match request {
+            Request::Confirm(v1::ConfirmRequest { revision, .. }) => {
                 let meant = waiting.is_some_and(|waiting| [0, waiting.revision].contains(revision));
-                assert!(answer.is_err() || (meant && !self.is_overdue()), "confirmed: {wish:?}");
-                assert!(answer.is_ok() || !meant || self.is_overdue() || wish.note().is_err(), "{answer:?}");
+                assert!(answer.is_err() || (meant && !self.is_overdue()), "confirmed: {request:?}");
+                assert!(answer.is_ok() || !meant || self.is_overdue() || request.note().is_err(), "{answer:?}");
             }
-            Wish::Rollback(v1::RollbackRequest { revision: to, .. }) => {
+            Request::Rollback(v1::RollbackRequest { revision: to, .. }) => {
                 let different = *to <= revision && (waiting.is_some() || self.past(*to) != self.items);
                 match answer {
-                    Ok(changes) => assert!(*to <= revision && changes == different, "{wish:?}"),
-                    Err(_) => assert!(*to > revision || wish.note().is_err(), "{wish:?}: {answer:?}"),
+                    Ok(changes) => assert!(*to <= revision && changes == different, "{request:?}"),
+                    Err(_) => assert!(*to > revision || request.note().is_err(), "{request:?}: {answer:?}"),
                 }
             }
-            Wish::Overdue => assert_eq!(answer, Ok(self.is_overdue())),
-            _ if waiting.is_some() => assert!(answer.is_err(), "changed while a change waits: {wish:?}"),
+            Request::Overdue => assert_eq!(answer, Ok(self.is_overdue())),
+            _ if waiting.is_some() => assert!(answer.is_err(), "changed while a change waits: {request:?}"),
             _ => {}
         }
         let decision = decision.ok()?;
         if decision.write.is_none() {
-            assert_eq!(decision.edits.clone().unwrap_or_default(), vec![], "{wish:?}");
+            assert_eq!(decision.edits.clone().unwrap_or_default(), vec![], "{request:?}");
             return None;
         }
         Some(decision)
@@ -303,7 +304,7 @@ impl Case {
         Rc::new(all.map(|stored| (stored.value.id().to_owned(), stored.value)).collect())
     }
 
-    /// That the history tells of the last change what became of the items.
+    /// Asserts that the last entry of the history describes the real changes of the items.
     fn check(&self, view: &View, revision: u64) {
         let entry = self.entries.last().expect("a change");
         let read = |page: &PageRequest| history::list(revision - 1, page).expect("a list").read(view).expect("a page");
@@ -311,7 +312,7 @@ impl Case {
         assert_eq!(history::diff(view, revision - 1, revision).as_ref(), Ok(&entry.change.edits));
         assert_eq!(history::diff(view, 0, 0), Ok(difference(&Items::default(), &self.items)));
         assert_eq!(read::changed_revision(view), Ok(revision));
-        told_entry(entry);
+        assert_entry_round_trips(entry);
         let pending = confirm::pending(view).expect("it can be read");
         let waiting = self.waiting.as_ref().map(|waiting| (waiting.revision, waiting.pending.clone()));
         assert_eq!(pending, waiting);
@@ -320,7 +321,7 @@ impl Case {
         }
     }
 
-    /// That a specification that was applied is what is, and applied again is no change.
+    /// Asserts that the topology matches an applied specification, and that applying it again changes nothing.
     fn is_so(&self, view: &View, spec: &meshstore::model::topology::Spec) {
         let mesh = read::by_name(view, ItemKind::Mesh, &spec.mesh).expect("it was applied");
         let MeshTopology { nodes, routes, .. } = read::topology(view, mesh.value.id()).expect("it is there");
@@ -341,7 +342,8 @@ impl Case {
         }
         assert_eq!((again, key), (expected, None));
         let mut draft = Draft::open_anyway(view).expect("it can be read");
-        layer::apply(&mut draft, &mut Made::default(), spec, KeepExisting::default()).expect("it was so already");
+        layer::apply(&mut draft, &mut IdGenerator::default(), spec, KeepExisting::default())
+            .expect("it was so already");
         assert_eq!(draft.edits(), Ok(vec![]), "what is so already is a change");
     }
 
@@ -367,7 +369,11 @@ impl Case {
         }
         let confirm_within_ms = if confirm & 3 == 3 { 1_000 } else { 0 };
         let spec = Some(proto::topology::spec_message(spec, None));
-        self.grant(&Wish::Apply(sent(&v1::ApplyRequest { spec, confirm_within_ms, ..v1::ApplyRequest::default() })));
+        self.execute(&Request::Apply(sent(&v1::ApplyRequest {
+            spec,
+            confirm_within_ms,
+            ..v1::ApplyRequest::default()
+        })));
     }
 
     fn unchanged(&self) {
@@ -377,18 +383,19 @@ impl Case {
     /// Something is decided, then something else happens, then it is proposed.
     fn race(&mut self, input: &mut Input<'_>) {
         let confirm = self.waiting.is_some() && input.flag();
-        let wish = if confirm { Wish::Confirm(v1::ConfirmRequest::default()) } else { self.choice(input).wish() };
-        let Some(decision) = self.decide(&wish) else { return };
+        let request =
+            if confirm { Request::Confirm(v1::ConfirmRequest::default()) } else { self.choice(input).request() };
+        let Some(decision) = self.decide(&request) else { return };
         let changes = self.entries.len();
         match input.below(4) {
             0 => self.report(input),
             1 => self.pass(input),
             _ => {
-                let other = self.choice(input).wish();
-                self.grant(&other);
+                let other = self.choice(input).request();
+                self.execute(&other);
             }
         }
-        let late = matches!(wish, Wish::Confirm(_)) && self.is_overdue();
+        let late = matches!(request, Request::Confirm(_)) && self.is_overdue();
         self.propose(decision, late || self.entries.len() > changes);
     }
 
@@ -406,7 +413,7 @@ impl Case {
     /// Mostly the leader is quick.
     fn grant_if_overdue(&mut self, input: &mut Input<'_>) {
         if input.flag() {
-            self.grant(&Wish::Overdue);
+            self.execute(&Request::Overdue);
         }
     }
 
@@ -554,7 +561,7 @@ impl Case {
         }
     }
 
-    /// What holds of the whole in the end.
+    /// The checks of the whole topology at the end of a case.
     fn end(&self) {
         self.replica.audit();
         let view = self.replica.view();
@@ -563,7 +570,7 @@ impl Case {
         assert_eq!(self.seen(&view), self.items);
         for kind in ItemKind::ALL {
             for stored in listed(&view, kind, 1_000) {
-                told_item(&stored);
+                assert_item_round_trips(&stored);
                 let version = (stored.create_revision, stored.mod_revision, stored.version);
                 assert_eq!(self.versions.get(stored.value.id()), Some(&version));
                 if let Some(name) = stored.value.name() {
@@ -597,7 +604,7 @@ impl Case {
         let read = |page: &PageRequest| read::list_nodes(mesh_id, page).expect("a list").read(view).expect("a page");
         let nodes: Vec<Item> = pages(self.limit, read).into_iter().map(|stored| stored.value).collect();
         assert_eq!(nodes, topology.nodes.iter().cloned().map(Item::Node).collect::<Vec<_>>());
-        self.changes_nothing(view, export(items::told(topology)));
+        self.changes_nothing(view, export(items::round_trip(topology)));
     }
 }
 
@@ -618,7 +625,7 @@ fn whole(entries: Vec<HistoryEntry>) -> Vec<HistoryEntry> {
     whole
 }
 
-/// An answer that is no success, and no sign of a broken node.
+/// Checks a refusal: its error must not indicate a broken node.
 fn refused(error: &Error) {
     let known = matches!(
         error,

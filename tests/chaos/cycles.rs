@@ -9,7 +9,7 @@ use super::{
     cluster::{Cluster, Settings, copy, fresh, within},
     damage::{KINDS, damage, is_clear},
     volume::FileSystem,
-    writers::{Ledger, Told, Writers, check, check_all, count},
+    writers::{Ledger, WriteOutcome, Writers, check, check_all, count},
 };
 
 /// The results of many cycles.
@@ -26,8 +26,8 @@ pub struct Totals {
 
 impl Totals {
     fn add(&mut self, ledger: &Ledger) {
-        self.acknowledged += count(ledger, &Told::Acknowledged);
-        self.unknown += count(ledger, &Told::Unknown);
+        self.acknowledged += count(ledger, &WriteOutcome::Acknowledged);
+        self.unknown += count(ledger, &WriteOutcome::Unknown);
     }
 
     fn note(&mut self, what: impl Into<String>) {
@@ -253,7 +253,7 @@ pub async fn control(out: &Path) -> usize {
     cluster.cut_power(&[1], true).unwrap();
     if start_damaged(&mut cluster).await.is_ok_and(|said| said.is_some()) {
         // The node noticed the loss itself and refused to start.
-        return count(&ledger, &Told::Acknowledged);
+        return count(&ledger, &WriteOutcome::Acknowledged);
     }
     let client = cluster.client(Duration::from_secs(20));
     check(&client, &ledger, 1).await.unwrap().iter().filter(|wrong| wrong.starts_with("LOST")).count()

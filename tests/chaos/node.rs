@@ -194,7 +194,7 @@ impl Node {
         }
     }
 
-    /// The same for the thread with this name only. Returns whether there is one.
+    /// Changes the results of system calls of the thread with this name only. Returns whether there is such a thread.
     pub fn inject_into_thread(&mut self, name: &str, calls: &str, what: &str) -> bool {
         let Some(threads) = self.pid().and_then(|pid| fs::read_dir(format!("/proc/{pid}/task")).ok()) else {
             return false;

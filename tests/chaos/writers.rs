@@ -27,7 +27,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const BYTES: usize = 120;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum WriteOutcome {
     Acknowledged,
     /// It may have been written.
     Unknown,
@@ -36,7 +36,7 @@ pub enum Told {
 }
 
 /// Outcomes of the writes, by the cycle in which they began.
-pub type Ledger = BTreeMap<u64, BTreeMap<String, Told>>;
+pub type Ledger = BTreeMap<u64, BTreeMap<String, WriteOutcome>>;
 
 pub struct Writers {
     ledger: Arc<Mutex<Ledger>>,
@@ -150,11 +150,11 @@ impl Shared {
             let begun = Instant::now();
             let write = Transaction::default().put_state(&a, content(&a)).put_state(&b, content(&b));
             let told = match client.commit(write).await {
-                Ok(_) => Told::Acknowledged,
-                Err(error) if error.may_have_applied() => Told::Unknown,
-                Err(_) => Told::Refused,
+                Ok(_) => WriteOutcome::Acknowledged,
+                Err(error) if error.may_have_applied() => WriteOutcome::Unknown,
+                Err(_) => WriteOutcome::Refused,
             };
-            if told == Told::Acknowledged {
+            if told == WriteOutcome::Acknowledged {
                 self.acknowledged.send_modify(|count| *count += 1);
                 self.newest_start.send_modify(|newest| *newest = (*newest).max(Some(begun)));
                 let mut pause = self.pause.lock().unwrap();
@@ -176,7 +176,7 @@ fn content(key: &str) -> Vec<u8> {
 }
 
 /// Number of writes with this outcome.
-pub fn count(ledger: &Ledger, told: &Told) -> usize {
+pub fn count(ledger: &Ledger, told: &WriteOutcome) -> usize {
     ledger.values().flat_map(BTreeMap::values).filter(|other| *other == told).count()
 }
 
@@ -190,8 +190,10 @@ pub async fn check(client: &Client, ledger: &Ledger, cycle: u64) -> Result<Vec<S
     for (name, told) in told {
         let [a, b] = keys(cycle, name).map(|key| found.get(&key));
         match (told, a, b) {
-            (Told::Acknowledged, None, None) => wrong.push(format!("LOST: {name} of cycle {cycle} was acknowledged")),
-            (Told::Refused, Some(_), _) | (Told::Refused, _, Some(_)) => {
+            (WriteOutcome::Acknowledged, None, None) => {
+                wrong.push(format!("LOST: {name} of cycle {cycle} was acknowledged"))
+            }
+            (WriteOutcome::Refused, Some(_), _) | (WriteOutcome::Refused, _, Some(_)) => {
                 wrong.push(format!("{name} of cycle {cycle} is there, but was refused"));
             }
             (_, Some(a), Some(b)) if a.mod_revision != b.mod_revision => {

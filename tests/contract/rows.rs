@@ -164,12 +164,12 @@ impl World<'_> {
 }
 
 /// The answers that the caller got.
-struct Told {
+struct Transcript {
     service: String,
     answers: Vec<String>,
 }
 
-impl Told {
+impl Transcript {
     fn note<T: Debug>(&mut self, what: &str, answer: Result<T, Error>) {
         let answer = match answer {
             Ok(answer) => format!("{answer:?}"),
@@ -189,7 +189,7 @@ fn measured(of: Collection) -> Collection {
     Collection { created_at_ms: 0, create_revision: 0, ..of }
 }
 
-async fn read(told: &mut Told, client: &Client, world: &World<'_>) {
+async fn read(told: &mut Transcript, client: &Client, world: &World<'_>) {
     let broker = client.broker("");
     for name in ["notes", "answers", "none"] {
         let documents = broker.collection(format!("{}.{name}", world.service));
@@ -230,7 +230,7 @@ async fn read(told: &mut Told, client: &Client, world: &World<'_>) {
     }
 }
 
-async fn write(told: &mut Told, client: &Client, world: &World<'_>) {
+async fn write(told: &mut Transcript, client: &Client, world: &World<'_>) {
     let notes = client.broker("").collection(format!("{}.notes", world.service));
     let taken = json!({"$set": {"tag": "taken"}});
     let first = json!({"_id": "own0"});
@@ -266,7 +266,7 @@ async fn what_is_not_his_changes_nothing_for_somebody_nor_does_he_change_it() {
             let world = World { plan: &plan, service, owner: owner.clone(), has_ghost };
             world.make(&mut StdRng::seed_from_u64(seed << 8 | u64::from(has_ghost))).await;
             let before = world.hidden().await;
-            let mut told = Told { service: world.service.clone(), answers: vec![] };
+            let mut told = Transcript { service: world.service.clone(), answers: vec![] };
             read(&mut told, &client, &world).await;
             write(&mut told, &client, &world).await;
             read(&mut told, &client, &world).await;

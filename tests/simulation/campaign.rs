@@ -34,7 +34,7 @@ const MARK: &str = "campaign: ";
 
 /// A message from a worker.
 #[derive(Serialize, Deserialize)]
-enum Told {
+enum WorkerMessage {
     Begun(u64),
     Ended(Outcome),
 }
@@ -183,10 +183,10 @@ fn follow(mut worker: Child, mut ended: impl FnMut(Outcome) -> bool) {
     for line in BufReader::new(worker.stdout.take().unwrap()).lines() {
         let line = line.unwrap();
         // The test runner may have printed something on the same line.
-        let Some((_, told)) = line.split_once(MARK) else { continue };
-        match serde_json::from_str(told).unwrap() {
-            Told::Begun(seed) => running = Some(seed),
-            Told::Ended(outcome) => {
+        let Some((_, message)) = line.split_once(MARK) else { continue };
+        match serde_json::from_str(message).unwrap() {
+            WorkerMessage::Begun(seed) => running = Some(seed),
+            WorkerMessage::Ended(outcome) => {
                 running = None;
                 if !ended(outcome) {
                     // The worker may have ended already.
@@ -216,22 +216,22 @@ pub fn work() {
     }
     // Prints a short line at once, since the panic may end the whole process. The full message follows with the outcome.
     std::panic::set_hook(Box::new(|panic| {
-        let told = panic.payload_as_str().unwrap_or("a panic without words");
-        let line = told.lines().next().unwrap_or_default();
+        let message = panic.payload_as_str().unwrap_or("a panic without words");
+        let line = message.lines().next().unwrap_or_default();
         let at = panic.location().map_or(String::new(), |place| format!(" ({}:{})", place.file(), place.line()));
         eprintln!("seed {}: {line}{at}", SEED.get());
     }));
     for seed in (0..seeds).map(|number| first + number * every) {
-        tell(&Told::Begun(seed));
+        send_to_parent(&WorkerMessage::Begun(seed));
         // A failed seed may leave state behind in its thread, so each seed gets a new one.
         let ran = thread::spawn(move || one(seed, length(), seed % again == 0)).join();
-        tell(&Told::Ended(ran.unwrap()));
+        send_to_parent(&WorkerMessage::Ended(ran.unwrap()));
     }
 }
 
-fn tell(told: &Told) {
+fn send_to_parent(message: &WorkerMessage) {
     let mut out = std::io::stdout().lock();
-    writeln!(out, "{MARK}{}", serde_json::to_string(told).unwrap()).unwrap();
+    writeln!(out, "{MARK}{}", serde_json::to_string(message).unwrap()).unwrap();
 }
 
 thread_local! {

@@ -48,7 +48,7 @@ pub struct Timeline {
 }
 
 #[derive(Clone, Copy, Serialize)]
-struct Look {
+struct Sample {
     second: u64,
     puts: f64,
     gets: f64,
@@ -64,7 +64,7 @@ struct Look {
 }
 
 /// Latencies of a client since the last measurement, in microseconds.
-struct Notes {
+struct Latencies {
     puts: Mutex<Histogram<u64>>,
     gets: Mutex<Histogram<u64>>,
 }
@@ -89,8 +89,8 @@ pub async fn run(shared: &Shared, plan: &Timeline) -> Result<()> {
     for number in 0..plan.clients {
         let client = system.client(number).await?;
         let mut turn = Turn::new(plan.keys, value.clone(), 1, number);
-        let notes = Arc::new(Notes { puts: Mutex::new(histogram()?), gets: Mutex::new(histogram()?) });
-        all.push(notes.clone());
+        let latencies = Arc::new(Latencies { puts: Mutex::new(histogram()?), gets: Mutex::new(histogram()?) });
+        all.push(latencies.clone());
         let is_writer = number % 4 == 0;
 let op = if is_writer { Op::Put } else { Op::Get };
         loops.spawn(async move {
@@ -98,7 +98,7 @@ let op = if is_writer { Op::Put } else { Op::Get };
                 let began = Instant::now();
                 client.call(op, &mut turn).await?;
                 let us = began.elapsed().as_micros().max(1) as u64;
-                let histogram = if is_writer { &notes.puts } else { &notes.gets };
+                let histogram = if is_writer { &latencies.puts } else { &latencies.gets };
                 histogram.lock().unwrap_or_else(PoisonError::into_inner).saturating_record(us);
             }
             anyhow::Ok(())
@@ -120,11 +120,11 @@ let op = if is_writer { Op::Put } else { Op::Get };
 async fn look(
     shared: &Shared,
     system: &System,
-    all: &[Arc<Notes>], end: Instant,
+    all: &[Arc<Latencies>], end: Instant,
     home: &Path,
-) -> Result<Vec<Look>> {
+) -> Result<Vec<Sample>> {
     let began = Instant::now();
-    let mut looks = Vec::<Look>::new();
+    let mut looks = Vec::<Sample>::new();
     let mut ticks = interval(LOOK);
     let mut backup = None;
     let mut last = Instant::now();
@@ -136,14 +136,14 @@ async fn look(
         last = Instant::now();
         let mut puts = histogram()?;
         let mut gets = histogram()?;
-        for notes in all {
-            puts.add(taken(&notes.puts))?;
-            gets.add(taken(&notes.gets))?;
+        for latencies in all {
+            puts.add(taken(&latencies.puts))?;
+            gets.add(taken(&latencies.gets))?;
         }
         let used = system.usage().await?;
         let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
         let ms = |histogram: &Histogram<u64>, quantile| histogram.value_at_quantile(quantile) as f64 / 1_000.0;
-        let now = Look {
+        let now = Sample {
             second: began.elapsed().as_secs(),
             puts: puts.len() as f64 / took,
             gets: gets.len() as f64 / took,
@@ -182,8 +182,8 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
     values.get(values.len() / 2).copied().unwrap_or_default()
 }
 
-fn plot(plan: &Timeline, looks: &[Look]) -> String {
-    let line = |name, value: fn(&Look) -> f64| Line {
+fn plot(plan: &Timeline, looks: &[Sample]) -> String {
+    let line = |name, value: fn(&Sample) -> f64| Line {
         name,
         points: looks.iter().map(|look| (look.second as f64 / 60.0, value(look))).collect(),
     };
@@ -196,7 +196,7 @@ fn plot(plan: &Timeline, looks: &[Look]) -> String {
     chart::draw(&title, Scale::Even, &panels, "minutes")
 }
 
-fn markdown(plan: &Timeline, looks: &[Look]) -> String {
+fn markdown(plan: &Timeline, looks: &[Sample]) -> String {
     let mut text = format!(
         "# A long run\n\n`{}`\n\n{}\n\n{} clients, of which every fourth overwrites and the others read, linearizable; {} records of {} \
          bytes on three nodes. Medians of looks every {} s; memory is that of the node that holds most, disk that of all three.\n\n\
@@ -209,16 +209,16 @@ fn markdown(plan: &Timeline, looks: &[Look]) -> String {
         plan.value_bytes,
         LOOK.as_secs()
     );
-    let plain: Vec<&Look> = looks.iter().filter(|look| !look.backup).collect();
+    let plain: Vec<&Sample> = looks.iter().filter(|look| !look.backup).collect();
     let third = plain.len() / 3;
-    let parts: [(&str, Vec<&Look>); 4] = [
+    let parts: [(&str, Vec<&Sample>); 4] = [
         ("the first third", plain.iter().take(third).copied().collect()),
         ("the second", plain.iter().skip(third).take(third).copied().collect()),
         ("the last", plain.iter().skip(2 * third).copied().collect()),
         ("while a backup is made", looks.iter().filter(|look| look.backup).collect()),
     ];
     for (name, part) in parts {
-        let of = |value: fn(&Look) -> f64| median(part.iter().map(|look| value(look)));
+        let of = |value: fn(&Sample) -> f64| median(part.iter().map(|look| value(look)));
         let _ = writeln!(
             text,
             "| {name} ({} looks) | {:.0} | {:.0} | {:.2} | {:.2} | {:.2} | {:.0} | {:.0} |",

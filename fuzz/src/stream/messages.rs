@@ -70,7 +70,7 @@ pub(super) fn run(input: &mut Input<'_>) {
 
 /// A message that must be there.
 #[derive(Clone)]
-struct Kept {
+struct ExpectedMessage {
     /// With its content.
     message: Message,
     /// Of what it consists, if it came in chunks.
@@ -82,7 +82,7 @@ struct Kept {
     newer: u64,
 }
 
-impl Kept {
+impl ExpectedMessage {
     /// Its mailbox, and its place in the order of arrival.
     fn place(&self) -> (String, u64, String) {
         let Message { to, id, .. } = &self.message;
@@ -105,7 +105,7 @@ struct Upload {
 #[derive(Default)]
 struct Case {
     replica: Replica,
-    messages: BTreeMap<String, Kept>,
+    messages: BTreeMap<String, ExpectedMessage>,
     uploads: Vec<Upload>,
     rules: BTreeMap<String, Retention>,
     reclaim: Reclaim,
@@ -115,7 +115,7 @@ struct Case {
     /// Whether rules are looked at anew in the end.
     anew: bool,
     /// A message that somebody has begun to read.
-    reading: Option<(Kept, Content)>,
+    reading: Option<(ExpectedMessage, Content)>,
 }
 
 impl Case {
@@ -197,9 +197,9 @@ impl Case {
     fn keep(&mut self, message: Message, upload: Option<UploadId>, chunks: u32, revision: u64) {
         let stored_ms = self.replica.wall_ms;
         let id = message.id.clone();
-        self.messages.insert(id.clone(), Kept { message, upload, chunks, stored_ms, revision, newer: 0 });
+        self.messages.insert(id.clone(), ExpectedMessage { message, upload, chunks, stored_ms, revision, newer: 0 });
         self.whole(&self.replica.view(), &id);
-        let places: Vec<_> = self.messages.values().map(Kept::place).collect();
+        let places: Vec<_> = self.messages.values().map(ExpectedMessage::place).collect();
         for kept in self.messages.values_mut() {
             let place = kept.place();
             let newer = places.iter().filter(|other| other.0 == place.0 && **other > place).count() as u64;

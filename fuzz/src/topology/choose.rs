@@ -1,4 +1,4 @@
-//! Wishes made of choices: mostly of what is there, so that they are likely to be granted.
+//! Generates requests from the fuzzer's input. Most refer to existing items, so that they are likely to succeed.
 
 use meshstore::{
     model::topology::{Item, ItemKind, JoinPolicy, Status},
@@ -8,104 +8,104 @@ use meshstore::{
 use super::{
     super::{input::Input, wire::sent},
     items::Items,
-    request::{Made, Wish},
+    request::{IdGenerator, Request},
 };
 
 /// Names that are hard to order, and prefixes of each other.
 const NAMES: [&str; 8] = ["a", "ab", "a\0", "a\0b", "a/", "b", "\u{1}", "\u{10ffff}"];
 
-/// What choices are made of.
+/// The fuzzer's input, and the state that generated requests refer to.
 pub(super) struct Choice<'a, 'b> {
     pub(super) input: &'a mut Input<'b>,
     pub(super) items: &'a Items,
-    pub(super) made: &'a Made,
+    pub(super) id_generator: &'a IdGenerator,
     pub(super) revision: u64,
 }
 
 impl Choice<'_, '_> {
-    pub(super) fn wish(&mut self) -> Wish {
+    pub(super) fn request(&mut self) -> Request {
         let kind = self.input.below(24);
         match kind {
             0 | 1 => self.seed(),
             2..=4 => self.join(),
             5 => {
                 let (node_id, mesh_id) = self.node_and_mesh();
-                Wish::Leave(sent(&v1::LeaveMeshRequest { attempt: None, note: self.note(), mesh_id, node_id }))
+                Request::Leave(sent(&v1::LeaveMeshRequest { attempt: None, note: self.note(), mesh_id, node_id }))
             }
             6 => {
                 let (node_id, mesh_id) = self.node_and_mesh();
-                Wish::Evict(sent(&v1::EvictNodeRequest { attempt: None, note: self.note(), mesh_id, node_id }))
+                Request::Evict(sent(&v1::EvictNodeRequest { attempt: None, note: self.note(), mesh_id, node_id }))
             }
             7 => {
                 let mesh_id = self.id(ItemKind::Mesh);
                 let fields = Some(self.mesh_fields());
-                Wish::ModifyMesh(sent(&v1::ModifyMeshRequest { attempt: None, note: self.note(), mesh_id, fields }))
+                Request::ModifyMesh(sent(&v1::ModifyMeshRequest { attempt: None, note: self.note(), mesh_id, fields }))
             }
             8 => {
                 let mesh_id = self.id(ItemKind::Mesh);
-                Wish::DeleteMesh(sent(&v1::DeleteMeshRequest { attempt: None, note: self.note(), mesh_id }))
+                Request::DeleteMesh(sent(&v1::DeleteMeshRequest { attempt: None, note: self.note(), mesh_id }))
             }
             9 | 10 => {
                 let (node_id, mesh_id) = self.node_and_mesh();
                 let fields = Some(self.node_fields());
                 let note = self.note();
-                Wish::ModifyNode(sent(&v1::ModifyNodeRequest { attempt: None, note, mesh_id, node_id, fields }))
+                Request::ModifyNode(sent(&v1::ModifyNodeRequest { attempt: None, note, mesh_id, node_id, fields }))
             }
             11..=14 => self.route(kind),
             15 | 16 => {
                 let fields = Some(self.region_fields());
-                Wish::AddRegion(sent(&v1::AddRegionRequest { attempt: None, note: self.note(), fields }))
+                Request::AddRegion(sent(&v1::AddRegionRequest { attempt: None, note: self.note(), fields }))
             }
             17 => {
                 let region_id = self.id(ItemKind::Region);
                 let fields = Some(self.region_fields());
                 let note = self.note();
-                Wish::ModifyRegion(sent(&v1::ModifyRegionRequest { attempt: None, note, region_id, fields }))
+                Request::ModifyRegion(sent(&v1::ModifyRegionRequest { attempt: None, note, region_id, fields }))
             }
             18 => {
                 let region_id = self.id(ItemKind::Region);
-                Wish::DeleteRegion(sent(&v1::DeleteRegionRequest { attempt: None, note: self.note(), region_id }))
+                Request::DeleteRegion(sent(&v1::DeleteRegionRequest { attempt: None, note: self.note(), region_id }))
             }
             19 | 20 => self.apply(),
             21 => {
                 let revision = if self.input.flag() { 0 } else { self.revision() };
-                Wish::Confirm(sent(&v1::ConfirmRequest { attempt: None, note: self.note(), revision }))
+                Request::Confirm(sent(&v1::ConfirmRequest { attempt: None, note: self.note(), revision }))
             }
             22 => {
                 let revision = self.revision();
-                Wish::Rollback(sent(&v1::RollbackRequest {
+                Request::Rollback(sent(&v1::RollbackRequest {
                     attempt: None,
                     note: self.note(),
                     revision,
                     dry_run: false,
                 }))
             }
-            _ => Wish::Overdue,
+            _ => Request::Overdue,
         }
     }
 
-    fn seed(&mut self) -> Wish {
+    fn seed(&mut self) -> Request {
         let mesh_name = Some(self.name());
         let mesh = Some(v1::MeshFields { mesh_name, ..self.mesh_fields() });
         let node = Some(self.new_node());
-        Wish::Seed(sent(&v1::SeedMeshRequest { attempt: None, note: self.note(), mesh, node }))
+        Request::Seed(sent(&v1::SeedMeshRequest { attempt: None, note: self.note(), mesh, node }))
     }
 
-    fn join(&mut self) -> Wish {
+    fn join(&mut self) -> Request {
         let mesh_id = self.id(ItemKind::Mesh);
         let node = Some(self.new_node());
         let join_key = if self.input.below(8) == 7 { "other" } else { "key" };
         let note = self.note();
         let join_key = join_key.into();
-        Wish::Join(sent(&v1::JoinMeshRequest { attempt: None, note, mesh_id, node, join_key }))
+        Request::Join(sent(&v1::JoinMeshRequest { attempt: None, note, mesh_id, node, join_key }))
     }
 
-    fn route(&mut self, kind: usize) -> Wish {
+    fn route(&mut self, kind: usize) -> Request {
         let (mesh_id, source_node_id, target_node_id) = self.ends(kind);
         let fields = Some(self.route_fields());
         let note = self.note();
         match kind {
-            11 | 12 => Wish::AddRoute(sent(&v1::AddRouteRequest {
+            11 | 12 => Request::AddRoute(sent(&v1::AddRouteRequest {
                 attempt: None,
                 note,
                 mesh_id,
@@ -113,7 +113,7 @@ impl Choice<'_, '_> {
                 target_node_id,
                 fields,
             })),
-            13 => Wish::ModifyRoute(sent(&v1::ModifyRouteRequest {
+            13 => Request::ModifyRoute(sent(&v1::ModifyRouteRequest {
                 attempt: None,
                 note,
                 mesh_id,
@@ -121,7 +121,7 @@ impl Choice<'_, '_> {
                 target_node_id,
                 fields,
             })),
-            _ => Wish::DeleteRoute(sent(&v1::DeleteMeshRouteRequest {
+            _ => Request::DeleteRoute(sent(&v1::DeleteMeshRouteRequest {
                 attempt: None,
                 note,
                 mesh_id,
@@ -155,7 +155,7 @@ impl Choice<'_, '_> {
         (mesh_id, source, self.id(ItemKind::Node))
     }
 
-    fn apply(&mut self) -> Wish {
+    fn apply(&mut self) -> Request {
         let mesh_name = Some(match self.input.flag() {
             true => self.live(ItemKind::Mesh).and_then(|mesh| mesh.name().map(Into::into)).unwrap_or_default(),
             false => self.name(),
@@ -175,7 +175,7 @@ impl Choice<'_, '_> {
         });
         let spec = Some(v1::TopologySpec { mesh, regions, nodes, routes: routes.collect() });
         let confirm_within_ms = [0, 0, 0, 1_000, 1_000, 86_400_000, 999, 5_000][self.input.below(8)];
-        Wish::Apply(sent(&v1::ApplyRequest {
+        Request::Apply(sent(&v1::ApplyRequest {
             attempt: None,
             note: self.note(),
             spec,
@@ -186,7 +186,7 @@ impl Choice<'_, '_> {
         }))
     }
 
-    /// A revision that there is, or nearly.
+    /// An existing revision, or one close to it.
     pub(super) fn revision(&mut self) -> u64 {
         match self.input.byte() {
             255 => u64::MAX,
@@ -209,13 +209,13 @@ impl Choice<'_, '_> {
         self.items.values().filter(|item| item.kind() == kind).nth(at)
     }
 
-    /// An id: mostly of what is there.
+    /// An id, usually that of an existing item.
     pub(super) fn id(&mut self, kind: ItemKind) -> String {
         let absent = || format!("{}_{}", kind.prefix(), "Z".repeat(26));
         match self.input.byte() {
             0..=223 => self.live(kind).map_or_else(absent, |item| item.id().to_owned()),
             choice @ 224..=239 => {
-                let ids = &self.made.ids[kind as usize];
+                let ids = &self.id_generator.ids[kind as usize];
                 ids.get(usize::from(choice) % ids.len().max(1)).cloned().unwrap_or_else(absent)
             }
             240..=243 => String::new(),
@@ -223,7 +223,7 @@ impl Choice<'_, '_> {
             248..=251 => {
                 let one = self.input.below(4);
                 let other = self.input.byte();
-                let ids = &self.made.ids[one];
+                let ids = &self.id_generator.ids[one];
                 ids.get(usize::from(other) % ids.len().max(1)).cloned().unwrap_or_default()
             }
             _ => String::from_utf8_lossy(self.input.bytes(40)).into_owned(),

@@ -1,4 +1,4 @@
-//! What the topology holds at a revision: read in pages, compared, found sound, and exported.
+//! The items of the topology at a revision: listing, comparing, checking and exporting them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -47,7 +47,7 @@ pub(super) fn listed(view: &View, kind: ItemKind, limit: u32) -> Vec<Stored<Item
     listed
 }
 
-/// What becomes of one into the other, in the order in which changes tell it.
+/// The edits between two sets of items, in the order in which the history reports them.
 pub(super) fn difference(before: &Items, after: &Items) -> Vec<Edit> {
     let ids: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     let edit = |id| Edit { before: before.get(id).cloned(), after: after.get(id).cloned() };
@@ -56,7 +56,7 @@ pub(super) fn difference(before: &Items, after: &Items) -> Vec<Edit> {
     edits
 }
 
-/// That nothing names what is not there, and that no name, and no way from one node to another, is there twice.
+/// Asserts that no reference dangles, and that names and routes are unique.
 pub(super) fn sound(items: &Items) {
     let mut names = BTreeSet::new();
     let mut ends = BTreeSet::new();
@@ -111,8 +111,8 @@ pub(super) fn shown(view: &View, items: &Items, mesh_id: &str) -> MeshTopology {
     topology
 }
 
-/// The same as it arrives at a client.
-pub(super) fn told(topology: MeshTopology) -> MeshTopology {
+/// Sends a topology over the wire, asserts that only the hash of its join key is lost, and returns what arrives.
+pub(super) fn round_trip(topology: MeshTopology) -> MeshTopology {
     let header = read_header(meshstore::model::ReadStamp { revision: 1, age_ms: 2 }, 3);
     let told = MeshTopology::try_from(sent(&v1::ShowTopologyResponse::from((header, topology.clone()))));
     let told = told.expect("an answer is understood");
@@ -124,7 +124,7 @@ fn without_key(mesh: Mesh) -> Mesh {
     Mesh { join_key_hash: None, ..mesh }
 }
 
-/// What describes a mesh wholly.
+/// The complete specification of a mesh.
 pub(super) fn export(topology: MeshTopology) -> Spec {
     let MeshTopology { mesh, nodes, routes, regions, .. } = topology;
     let names: BTreeMap<String, String> = nodes.iter().map(|node| (node.id.clone(), node.name.clone())).collect();
@@ -187,8 +187,8 @@ fn outside(item: Item) -> Item {
     }
 }
 
-/// That an entry of the history comes out of the wire as it went in.
-pub(super) fn told_entry(entry: &HistoryEntry) {
+/// Asserts that an entry of the history survives encoding and decoding.
+pub(super) fn assert_entry_round_trips(entry: &HistoryEntry) {
     let told = HistoryEntry::try_from(sent(&v1::HistoryEntry::from(entry.clone()))).expect("an answer is understood");
     let mut expected = entry.clone();
     for edit in &mut expected.change.edits {
@@ -198,8 +198,8 @@ pub(super) fn told_entry(entry: &HistoryEntry) {
     assert_eq!(told, expected);
 }
 
-/// That an item comes out of the wire as it went in, with what the store knows of it.
-pub(super) fn told_item(stored: &Stored<Item>) {
+/// Asserts that an item and its metadata survive encoding and decoding.
+pub(super) fn assert_item_round_trips(stored: &Stored<Item>) {
     macro_rules! told {
         ($info:ident, $one:ident, $kind:ident) => {{
             let info = v1::$info::try_from(stored.clone()).expect("it is of this kind");

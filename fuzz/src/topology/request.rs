@@ -1,4 +1,4 @@
-//! Requests that change the topology: made of choices or of the bytes of a message, and decided as the service does.
+//! Requests that change the topology: generated, or decoded from raw bytes, and decided as the service does.
 
 use meshstore::{
     Error, Result,
@@ -19,14 +19,14 @@ use meshstore::{
 
 use super::super::wire::decode;
 
-/// Ids in the order in which they are asked for, which is not that of the ids; and who has got which.
+/// Generates ids whose sort order differs from their order of creation, and remembers them by kind.
 #[derive(Clone, Default)]
-pub(super) struct Made {
+pub(super) struct IdGenerator {
     pub(super) ids: [Vec<String>; 4],
     count: u64,
 }
 
-impl Ids for Made {
+impl Ids for IdGenerator {
     fn next(&mut self, kind: ItemKind) -> String {
         let id = format!("{}_{:026}", kind.prefix(), self.count ^ 5);
         self.count += 1;
@@ -35,8 +35,8 @@ impl Ids for Made {
     }
 }
 
-impl Made {
-    /// One character stands for an id that there was once: a message of bytes can then name one.
+impl IdGenerator {
+    /// Replaces an id of one character with a generated one, so that raw input can refer to real items.
     fn resolve(&self, kind: ItemKind, id: &mut String) {
         let ids = &self.ids[kind as usize];
         let mut chars = id.chars();
@@ -48,9 +48,9 @@ impl Made {
     }
 }
 
-/// What somebody wants.
+/// A request that changes the topology.
 #[derive(Clone, Debug)]
-pub(super) enum Wish {
+pub(super) enum Request {
     Seed(v1::SeedMeshRequest),
     Join(v1::JoinMeshRequest),
     Leave(v1::LeaveMeshRequest),
@@ -67,7 +67,7 @@ pub(super) enum Wish {
     Apply(v1::ApplyRequest),
     Confirm(v1::ConfirmRequest),
     Rollback(v1::RollbackRequest),
-    /// What the leader does of itself.
+    /// The leader's rollback of a change that was not confirmed in time.
     Overdue,
 }
 
@@ -79,11 +79,11 @@ pub(super) struct Decision {
     pub(super) write: Option<Write>,
     pub(super) note: Note,
     pub(super) cause: Cause,
-    /// What it would change, where the layer says so before.
+    /// The edits that it would make, if they are known in advance.
     pub(super) edits: Option<Vec<Edit>>,
     /// The item that it creates and answers with.
     pub(super) created: Option<String>,
-    /// The specification that it makes true.
+    /// The specification that it applies.
     pub(super) applied: Option<meshstore::model::topology::Spec>,
 }
 
@@ -106,10 +106,10 @@ fn mesh_change(fields: v1::MeshFields) -> Result<MeshChange> {
     Ok(MeshChange { join_key_hash: key.map(|key| hash(&key)), ..change })
 }
 
-impl Wish {
-    /// Of the bytes of a message.
-    pub(super) fn of_bytes(kind: usize, bytes: &[u8], made: &Made) -> Option<Self> {
-        let mut wish = match kind {
+impl Request {
+    /// Decodes a request of the given kind from protobuf bytes.
+    pub(super) fn of_bytes(kind: usize, bytes: &[u8], id_generator: &IdGenerator) -> Option<Self> {
+        let mut request = match kind {
             0 => Self::Seed(decode(bytes)?),
             1 => Self::Join(decode(bytes)?),
             2 => Self::Leave(decode(bytes)?),
@@ -127,10 +127,10 @@ impl Wish {
             14 => Self::Rollback(decode(bytes)?),
             _ => Self::Apply(decode(bytes)?),
         };
-        for (kind, id) in wish.ids() {
-            made.resolve(kind, id);
+        for (kind, id) in request.ids() {
+            id_generator.resolve(kind, id);
         }
-        Some(wish)
+        Some(request)
     }
 
     fn ids(&mut self) -> Vec<(ItemKind, &mut String)> {
@@ -185,8 +185,8 @@ impl Wish {
         }
     }
 
-    /// What is to be done, on what a view shows.
-    pub(super) fn decide(&self, view: &View, made: &mut Made) -> Result<Decision> {
+    /// Decides the write for this request, based on a view.
+    pub(super) fn decide(&self, view: &View, id_generator: &mut IdGenerator) -> Result<Decision> {
         let note = self.note()?;
         let revision = view.revision();
         let decision =
@@ -210,10 +210,10 @@ impl Wish {
                 let note = Note { author: "meshstore".into(), reason };
                 Ok(decision(confirm::overdue(view)?, note, Cause::Unconfirmed(before)))
             }
-            Self::Apply(request) => Self::apply(request, view, made, note),
+            Self::Apply(request) => Self::apply(request, view, id_generator, note),
             _ => {
                 let mut draft = Draft::open(view)?;
-                let created = self.edit(&mut draft, made)?;
+                let created = self.edit(&mut draft, id_generator)?;
                 let edits = Some(draft.edits()?);
                 let write = draft.finish(note.clone(), Cause::Edit)?;
                 Ok(Decision { edits, created, ..decision(write, note, Cause::Edit) })
@@ -221,7 +221,7 @@ impl Wish {
         }
     }
 
-    fn apply(request: &v1::ApplyRequest, view: &View, made: &mut Made, note: Note) -> Result<Decision> {
+    fn apply(request: &v1::ApplyRequest, view: &View, id_generator: &mut IdGenerator, note: Note) -> Result<Decision> {
         let v1::ApplyRequest { spec: wanted, confirm_within_ms, .. } = request;
         let (mut wanted, key) = spec(required("spec", wanted.clone())?)?;
         wanted.mesh_change.join_key_hash = key.map(|key| hash(&key));
@@ -232,27 +232,27 @@ impl Wish {
             Cause::ApplyUnconfirmed(*confirm_within_ms)
         };
         let mut draft = Draft::open(view)?;
-        layer::apply(&mut draft, made, wanted.clone(), KeepExisting::default())?;
+        layer::apply(&mut draft, id_generator, wanted.clone(), KeepExisting::default())?;
         let edits = Some(draft.edits()?);
         let write = draft.finish(note.clone(), cause.clone())?;
         let revision = view.revision();
         Ok(Decision { revision, write, note, cause, edits, created: None, applied: Some(wanted) })
     }
 
-    /// A change of single items: the id of what it creates, and answers with.
-    fn edit(&self, draft: &mut Draft<'_>, made: &mut Made) -> Result<Option<String>> {
+    /// Edits single items in the draft. Returns the id of the created item, if any.
+    fn edit(&self, draft: &mut Draft<'_>, id_generator: &mut IdGenerator) -> Result<Option<String>> {
         match self.clone() {
             Self::Seed(v1::SeedMeshRequest { mesh, node, .. }) => {
                 let mut mesh = mesh_change(required("mesh", mesh)?)?;
                 let name = required("mesh_name", mesh.name.take())?;
-                change::seed_mesh(draft, made, name, mesh, NewNode::try_from(required("node", node)?)?)
+                change::seed_mesh(draft, id_generator, name, mesh, NewNode::try_from(required("node", node)?)?)
                     .map(|(_, node_id)| Some(node_id))
             }
             Self::Join(v1::JoinMeshRequest { mesh_id, node, join_key, .. }) => {
                 let node = NewNode::try_from(required("node", node)?)?;
                 match change::join_key_hash(draft, &mesh_id)? {
                     Some(needed) if needed != hash(&join_key) => Err(Error::PermissionDenied("the key".into())),
-                    _ => change::join_mesh(draft, made, &mesh_id, node).map(Some),
+                    _ => change::join_mesh(draft, id_generator, &mesh_id, node).map(Some),
                 }
             }
             Self::Leave(v1::LeaveMeshRequest { mesh_id, node_id, .. })
@@ -271,7 +271,7 @@ impl Wish {
             }
             Self::AddRoute(v1::AddRouteRequest { mesh_id, source_node_id, target_node_id, fields, .. }) => {
                 let fields = fields.unwrap_or_default().try_into()?;
-                change::create_route(draft, made, &mesh_id, &source_node_id, &target_node_id, fields).map(Some)
+                change::create_route(draft, id_generator, &mesh_id, &source_node_id, &target_node_id, fields).map(Some)
             }
             Self::ModifyRoute(v1::ModifyRouteRequest { mesh_id, source_node_id, target_node_id, fields, .. }) => {
                 let fields = fields.unwrap_or_default().try_into()?;
@@ -283,7 +283,7 @@ impl Wish {
             Self::AddRegion(v1::AddRegionRequest { fields, .. }) => {
                 let mut fields: RegionChange = fields.unwrap_or_default().try_into()?;
                 let name = required("region_name", fields.name.take())?;
-                change::add_region(draft, made, name, fields).map(Some)
+                change::add_region(draft, id_generator, name, fields).map(Some)
             }
             Self::ModifyRegion(v1::ModifyRegionRequest { region_id, fields, .. }) => {
                 let fields = fields.unwrap_or_default().try_into()?;

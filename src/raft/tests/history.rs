@@ -16,7 +16,7 @@ use meshstore_test_support::sim_disk::SimDisk;
 use openraft::entry::RaftEntry;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
-use super::replica::{Replica, Seen};
+use super::replica::{ObservedState, Replica};
 
 /// A log from index 0 on: the members, then batches, an empty entry at the beginning of each term, and one change of the members.
 pub fn history(seed: u64, entries: u64) -> Vec<LogEntry> {
@@ -67,7 +67,7 @@ pub fn begins_term(index: u64) -> bool {
 }
 
 /// The state after each entry, of a replica without any faults.
-pub fn undisturbed(history: &[LogEntry]) -> Vec<Seen> {
+pub fn undisturbed(history: &[LogEntry]) -> Vec<ObservedState> {
     let mut replica = Replica::open(&SimDisk::new(0)).unwrap();
     let apply = |entry: &LogEntry| {
         replica.apply(vec![entry.clone()]).unwrap();

@@ -9,7 +9,7 @@ use openraft::entry::RaftEntry;
 
 use super::{
     history::{begins_term, history, strays, term_of, undisturbed},
-    replica::{Replica, Seen},
+    replica::{ObservedState, Replica},
 };
 
 /// What the replica had acknowledged before the kill.
@@ -23,7 +23,7 @@ struct Promise {
 /// The planned history, and the expected state after each entry.
 struct World {
     history: Vec<LogEntry>,
-    states: Vec<Seen>,
+    states: Vec<ObservedState>,
 }
 
 impl World {
@@ -145,7 +145,7 @@ fn kill_everywhere(before: &SimDisk, promised: Promise, life: Life<'_>) {
                 kills.push(1 + at % 23);
             }
             let case = format!("{loss:?} {salt}, killed at {kills:?} of {changes}");
-            let told = Told(case.clone());
+            let told = PrintCaseOnPanic(case.clone());
             for at in kills {
                 disk.fail_at(at);
                 let ended = life(&disk, &mut promise);
@@ -159,9 +159,9 @@ fn kill_everywhere(before: &SimDisk, promised: Promise, life: Life<'_>) {
 }
 
 /// Prints the current case if the test panics.
-struct Told(String);
+struct PrintCaseOnPanic(String);
 
-impl Drop for Told {
+impl Drop for PrintCaseOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
             println!("in the case: {}", self.0);

@@ -8,7 +8,7 @@ use openraft::entry::RaftEntry;
 
 use super::{
     history::{history, strays, undisturbed},
-    replica::{Replica, Seen},
+    replica::{ObservedState, Replica},
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +54,7 @@ struct Expected {
 
 struct World {
     history: Vec<LogEntry>,
-    states: Vec<Seen>,
+    states: Vec<ObservedState>,
 }
 
 impl World {

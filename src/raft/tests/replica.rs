@@ -47,7 +47,7 @@ pub const CLUSTER: u128 = 0xC1;
 
 /// The observable state, which must be equal on all replicas at the same index.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct ObservedState {
     pub applied: Position,
     pub revision: u64,
     pub hash: u128,
@@ -278,12 +278,12 @@ impl Replica {
         self.log.last().map_or(0, |last| last.index + 1)
     }
 
-    pub fn seen(&self) -> Seen {
+    pub fn seen(&self) -> ObservedState {
         let pairs = self.store().range_latest(b"", None, usize::MAX).unwrap();
         self.machine.with_state(|applied, meta| {
             let is_live = |key: &Bytes| key::scope_of(key).is_some_and(|scope| meta.is_live(scope));
             let pairs = pairs.into_iter().filter(|(key, _)| is_live(key)).collect();
-            Seen { applied, revision: meta.revision, hash: meta.state_hash(), pairs }
+            ObservedState { applied, revision: meta.revision, hash: meta.state_hash(), pairs }
         })
     }
 }

@@ -13,12 +13,12 @@ use meshstore_store::{EngineKind, Options};
 
 use super::harness::{Bench, FLUSHER, MERGER, Model, key, latest, options, value};
 
-pub struct Place {
+pub struct StoreDirectory {
     _directory: tempfile::TempDir,
     pub options: Options,
 }
 
-impl Place {
+impl StoreDirectory {
     pub fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let options = options(directory.path().join("store"), EngineKind::Sled);
@@ -108,7 +108,7 @@ pub fn damage(path: &Path) -> Vec<u8> {
 
 #[test]
 fn closed_in_order_it_is_counted_and_reused() {
-    let place = Place::new();
+    let place = StoreDirectory::new();
     let model = place.filled().close().unwrap();
     let before = place.index();
     let bench = place.open(model);
@@ -118,7 +118,7 @@ fn closed_in_order_it_is_counted_and_reused() {
 
 #[test]
 fn after_a_kill_it_is_counted_and_reused() {
-    let place = Place::new();
+    let place = StoreDirectory::new();
     let model = kill(place.filled());
     let before = place.index();
     let bench = place.open(model);
@@ -128,7 +128,7 @@ fn after_a_kill_it_is_counted_and_reused() {
 
 #[test]
 fn however_many_count_it_nothing_is_left_out() {
-    let mut place = Place::new();
+    let mut place = StoreDirectory::new();
     place.options.merge_pairs = 4_096;
     let mut bench = place.open(Model::default());
     // So many that several threads share the verification.
@@ -150,7 +150,7 @@ fn however_many_count_it_nothing_is_left_out() {
 #[test]
 fn after_a_kill_runs_that_it_lacks_are_merged_again() {
     for steps in (0..7).chain(30..34) {
-        let place = Place::new();
+        let place = StoreDirectory::new();
         let mut bench = place.filled();
         let before = place.index();
         bench.write((0..100).map(|number| (key(number * 3), Some(value("the last")))));
@@ -183,7 +183,7 @@ fn whatever_is_wrong_with_it_it_is_rebuilt() {
     // A bit can also flip after a clean stop, so the index is verified then, too. Otherwise half a transaction could be lost
     // unnoticed.
     for ((what, change), clean) in tampering.into_iter().flat_map(|case| [(case, false), (case, true)]) {
-        let (place, model) = Place::stopped(clean);
+        let (place, model) = StoreDirectory::stopped(clean);
         let before = place.index();
         place.tamper(change);
         let bench = place.open(model);
@@ -197,7 +197,7 @@ fn whatever_is_wrong_with_it_it_is_rebuilt() {
 #[test]
 fn although_it_is_whole_damaged_files_are_found() {
     for clean in [true, false] {
-        let (place, model) = Place::stopped(clean);
+        let (place, model) = StoreDirectory::stopped(clean);
         let files = place.files();
         assert!(!files.is_empty());
         for path in files {
@@ -217,7 +217,7 @@ fn although_it_is_whole_damaged_files_are_found() {
 /// Only a run is damaged, so the index must not be discarded.
 #[test]
 fn a_run_that_is_damaged_before_it_is_merged_leaves_it_as_it_is() {
-    let place = Place::new();
+    let place = StoreDirectory::new();
     let mut bench = place.filled();
     let before = place.index();
     bench.write((0..100).map(|number| (key(number * 3), Some(value("the last")))));
@@ -233,7 +233,7 @@ fn a_run_that_is_damaged_before_it_is_merged_leaves_it_as_it_is() {
 #[test]
 fn thrown_away_it_is_rebuilt() {
     for clean in [true, false] {
-        let (place, model) = Place::stopped(clean);
+        let (place, model) = StoreDirectory::stopped(clean);
         fs::remove_dir_all(place.index()).unwrap();
         place.open(model).check_latest();
     }
@@ -241,7 +241,7 @@ fn thrown_away_it_is_rebuilt() {
 
 #[test]
 fn garbled_it_is_rebuilt_or_right() {
-    let place = Place::new();
+    let place = StoreDirectory::new();
     let model = kill(place.filled());
     let copy = tempfile::tempdir().unwrap();
     let copy = copy.path().join("copy");
@@ -267,7 +267,7 @@ fn garbled_it_is_rebuilt_or_right() {
 
 #[test]
 fn values_of_any_size_survive() {
-    let place = Place::new();
+    let place = StoreDirectory::new();
     let mut bench = place.open(Model::default());
     let big = |length: usize, seed: usize| -> Bytes { (0..length).map(|at| ((at * seed) >> 3) as u8).collect() };
     let lengths = [0, 1, 127, 128, 5_120, 10_240, 65_536, 300_000, 1 << 20];
@@ -298,7 +298,7 @@ fn values_of_any_size_survive() {
 
 #[test]
 fn an_engine_can_be_exchanged() {
-    let place = Place::new();
+    let place = StoreDirectory::new();
     let model = place.filled().close().unwrap();
     let memory = Options { engine: EngineKind::Memory, ..place.options.clone() };
     let mut bench = Bench::open(Arc::new(RealDisk), memory, model).unwrap();

@@ -6,7 +6,7 @@ use meshstore_store::ViewError;
 
 use super::{
     harness::{Bench, MERGER, Model, key, key_of, value},
-    index::{Place, flush_only},
+    index::{StoreDirectory, flush_only},
 };
 
 const KEYS: u32 = 12_000;
@@ -33,8 +33,8 @@ fn write(bench: &mut Bench, step: usize) {
 }
 
 /// A running store whose index is larger than its cache.
-fn filled() -> (Place, Bench) {
-    let mut place = Place::new();
+fn filled() -> (StoreDirectory, Bench) {
+    let mut place = StoreDirectory::new();
     place.options.cache_bytes = 64 << 10;
     place.options.merge_pairs = 256;
     let mut bench = place.open(Model::default());
@@ -45,7 +45,7 @@ fn filled() -> (Place, Bench) {
     (place, bench)
 }
 
-fn check_rebuilt(place: &Place, bench: &mut Bench, damaged: &Path) {
+fn check_rebuilt(place: &StoreDirectory, bench: &mut Bench, damaged: &Path) {
     bench.settle().unwrap();
     assert_eq!(bench.store.status().verified_percent, 100);
     assert_ne!(place.index(), damaged);
@@ -118,7 +118,7 @@ fn a_stop_before_the_rebuild_is_no_fault_and_loses_nothing() {
 /// Compaction removes a dropped scope from the files, although the index keeps it for older views.
 #[test]
 fn a_view_that_needs_what_only_the_index_had_is_ended() {
-    let mut place = Place::new();
+    let mut place = StoreDirectory::new();
     place.options.compact_bytes = 1;
     let mut bench = place.open(Model::default());
     let key = key_of(2, 1);

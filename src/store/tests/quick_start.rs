@@ -8,7 +8,7 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::{
     harness::{Bench, COMPACTOR, MERGER, Model, key, key_of, latest, value},
-    index::{Place, damage, flush_only, kill},
+    index::{StoreDirectory, damage, flush_only, kill},
     snapshot::{bytes_of, receive},
 };
 
@@ -21,8 +21,8 @@ fn write(bench: &mut Bench, keys: Range<u32>) {
 }
 
 /// A store that was killed with three large runs and a small one. Its index lacks the last two.
-fn killed() -> (Place, Model) {
-    let mut place = Place::new();
+fn killed() -> (StoreDirectory, Model) {
+    let mut place = StoreDirectory::new();
     (place.options.flush_bytes, place.options.merge_pairs) = (1 << 20, 256);
     let mut bench = place.open(Model::default());
     for keys in [0..6_000, 2_000..3_000] {
@@ -40,7 +40,7 @@ fn verified(bench: &Bench) -> u8 {
     bench.store.status().verified_percent
 }
 
-fn map(place: &Place) -> PathBuf {
+fn map(place: &StoreDirectory) -> PathBuf {
     place.files()[0].with_extension("map")
 }
 
@@ -76,7 +76,7 @@ fn every_step_of_the_verification_shows_the_same_data() {
 
 #[test]
 fn a_file_with_more_chunks_than_are_cached_shows_the_same_data() {
-    let mut place = Place::new();
+    let mut place = StoreDirectory::new();
     place.options.flush_bytes = 1 << 20;
     let mut bench = place.open(Model::default());
     // About 70 chunks in one file.
@@ -147,7 +147,7 @@ fn a_stop_at_any_step_leaves_an_index_that_is_used() {
 
 #[test]
 fn what_the_index_has_lost_is_never_missed() {
-    let losses: [fn(&Place); 3] = [
+    let losses: [fn(&StoreDirectory); 3] = [
         |place| place.tamper(|pairs| drop(pairs.remove(key(5_000)).unwrap().unwrap())),
         |place| fs::write(place.index().join("db"), vec![0xA5; 1 << 20]).unwrap(),
         |place| fs::remove_dir_all(place.index()).unwrap(),
@@ -185,7 +185,7 @@ fn damage_that_is_found_later_fails_the_next_start() {
 
 #[test]
 fn a_map_that_is_missing_damaged_or_foreign_is_made_again() {
-    let mishaps: [fn(&Place); 3] = [
+    let mishaps: [fn(&StoreDirectory); 3] = [
         |place| fs::remove_file(map(place)).unwrap(),
         |place| drop(damage(&map(place))),
         |place| assert!(fs::copy(place.files()[1].with_extension("map"), map(place)).is_ok()),

@@ -248,7 +248,7 @@ async fn what_cannot_be_restored_says_why_and_changes_nothing() {
     refusing.refuses(&place, &["--identity", text(&own)], "has no backup");
 }
 
-/// The same backup with the next format version.
+/// A copy of the backup whose header names the next format version.
 fn newer(backup: &[u8]) -> Vec<u8> {
     let mut bytes = backup.to_vec();
     bytes[3] = 2;

@@ -1,4 +1,4 @@
-//! Commands that go on running, or that run others. The transcripts show the rest.
+//! Commands that run until they are stopped, or that start other programs. `transcripts` tests the other commands.
 
 use std::{fs, net::TcpListener, process::Stdio, time::Duration};
 

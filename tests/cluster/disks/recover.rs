@@ -16,7 +16,7 @@ use meshstore_test_support::{
 };
 use serde_json::Value;
 
-use crate::support::load::{Ledger, Load, Told, content};
+use crate::support::load::{Ledger, Load, WriteOutcome, content};
 
 const BYTES: usize = 300;
 /// Added to the revision when a cluster is recovered. More revisions than a cluster ever writes in one epoch, so that the new
@@ -125,9 +125,9 @@ async fn the_furthest_survivor_becomes_a_new_cluster_that_the_old_members_cannot
     for (key, told) in &ledger.states {
         let found = client.state().get(key).await;
         match told {
-            Told::Acknowledged => assert!(found.unwrap().value == content(key, BYTES), "{key}"),
-            Told::Refused(_) => assert!(found.is_err(), "{key}"),
-            Told::Unknown(_) => {}
+            WriteOutcome::Acknowledged => assert!(found.unwrap().value == content(key, BYTES), "{key}"),
+            WriteOutcome::Refused(_) => assert!(found.is_err(), "{key}"),
+            WriteOutcome::Unknown(_) => {}
         }
     }
     let written = client.state().put("after", content("after", BYTES)).await.unwrap();

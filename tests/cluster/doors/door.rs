@@ -91,12 +91,12 @@ pub struct Written {
 }
 
 impl Written {
-    /// The same without its last byte, and without an end.
+    /// Drops the last byte of the body, and leaves the body open.
     pub fn unfinished(self) -> Self {
         Self { body: self.body.slice(..self.body.len() - 1), ends: false, ..self }
     }
 
-    /// The same with a body that stays open.
+    /// Leaves the body open after its last byte.
     pub fn left_open(self) -> Self {
         Self { ends: false, ..self }
     }

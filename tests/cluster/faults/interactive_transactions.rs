@@ -1,4 +1,4 @@
-//! Held transactions whose leader is killed or hands over.
+//! Interactive transactions whose leader is killed or hands over.
 
 use std::{fmt::Debug, time::Duration};
 

@@ -32,14 +32,14 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 /// The events that a watcher received.
 #[derive(Default)]
-struct Seen {
+struct ReceivedEvents {
     keys: BTreeSet<String>,
     resets: usize,
     resynced: usize,
     last: u64,
 }
 
-impl Seen {
+impl ReceivedEvents {
     fn take(&mut self, event: Event) {
         let told = match event {
             Event::Content { records, .. } => records,
@@ -81,7 +81,7 @@ impl Seen {
 /// A watcher of all records of a kind. It runs until it has received all changes up to the revision in `until`.
 struct Watcher {
     until: watch::Sender<u64>,
-    task: JoinHandle<Seen>,
+    task: JoinHandle<ReceivedEvents>,
 }
 
 impl Watcher {
@@ -90,7 +90,7 @@ impl Watcher {
         let mut watch: Watch = watching.start().await.unwrap();
         let (until, mut told) = watch::channel(0);
         let task = tokio::spawn(async move {
-            let mut seen = Seen::default();
+            let mut seen = ReceivedEvents::default();
             loop {
                 let until = *told.borrow_and_update();
                 if until > 0 && watch.revision() >= until {
@@ -105,7 +105,7 @@ impl Watcher {
         Self { until, task }
     }
 
-    async fn end(self, until: u64) -> Seen {
+    async fn end(self, until: u64) -> ReceivedEvents {
         self.until.send_replace(until);
         tokio::time::timeout(LIMIT, self.task).await.expect("all is told in time").unwrap()
     }
@@ -123,11 +123,11 @@ async fn watchers(cluster: &Cluster) -> [Watcher; 3] {
 }
 
 /// Stops the watchers, and checks that they received all acknowledged writes.
-async fn prove(cluster: &Cluster, [messages, states, values]: [Watcher; 3], ledger: &Ledger) -> [Seen; 3] {
+async fn prove(cluster: &Cluster, [messages, states, values]: [Watcher; 3], ledger: &Ledger) -> [ReceivedEvents; 3] {
     let until = cluster.client().state().put("last", "last").await.unwrap().revision;
     let seen = [messages.end(until).await, states.end(until).await, values.end(until).await];
     for (seen, of) in seen.iter().zip([&ledger.messages, &ledger.states, &ledger.values]) {
-        let acknowledged = of.iter().filter(|(_, told)| **told == crate::support::load::Told::Acknowledged);
+        let acknowledged = of.iter().filter(|(_, told)| **told == crate::support::load::WriteOutcome::Acknowledged);
         let lost: Vec<_> = acknowledged.filter(|(key, _)| !seen.keys.contains(*key)).collect();
         assert!(lost.is_empty(), "{} were not told: {lost:?}", lost.len());
     }
@@ -312,7 +312,9 @@ async fn a_watch_of_fresh_data_ends_when_its_node_is_cut_off() {
     let is_too_stale = |error: &Error| matches!(error, Error::TooStale { max_age_ms: 3_000, .. });
     let ended = loop {
         match stream.message().await {
-            Ok(message) => assert!(!matches!(message.unwrap().told, Some(v1::watch_response::Told::Progress(_)))),
+            Ok(message) => {
+                assert!(!matches!(message.unwrap().told, Some(v1::watch_response::WriteOutcome::Progress(_))))
+            }
             Err(status) => break error_from_status(&status),
         }
     };

@@ -1,4 +1,4 @@
-//! What goes as planned leaves no word of damage or fault in the log.
+//! Normal operation logs no message about damage or faults.
 
 use std::fs;
 

@@ -22,10 +22,10 @@ const KEY: &str = "test-key";
 const SECRET: &str = "test-secret";
 
 /// Access rules: authenticated callers can make all calls but `DeleteObjects`.
-struct Known;
+struct AccessRules;
 
 #[tonic::async_trait]
-impl S3Access for Known {
+impl S3Access for AccessRules {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
         match request.credentials() {
             None => Err(s3_error!(AccessDenied)),
@@ -48,7 +48,7 @@ impl Bucket {
         fs::create_dir(directory.path().join("backups")).unwrap();
         let mut service = S3ServiceBuilder::new(FileSystem::new(directory.path()).unwrap());
         service.set_auth(SimpleAuth::from_single(KEY, SECRET));
-        service.set_access(Known);
+        service.set_access(AccessRules);
         let service = service.build();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());

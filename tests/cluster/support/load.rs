@@ -29,7 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The outcome of a write, as the writer knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum WriteOutcome {
     Acknowledged,
     /// It may have been made.
     Unknown(Error),
@@ -40,10 +40,10 @@ pub enum Told {
 /// The outcomes of all attempted writes, by id or key.
 #[derive(Default)]
 pub struct Ledger {
-    pub messages: BTreeMap<String, Told>,
-    pub states: BTreeMap<String, Told>,
+    pub messages: BTreeMap<String, WriteOutcome>,
+    pub states: BTreeMap<String, WriteOutcome>,
     /// In the namespace [`NAMESPACE`].
-    pub values: BTreeMap<String, Told>,
+    pub values: BTreeMap<String, WriteOutcome>,
 }
 
 /// Namespace of the values.
@@ -71,7 +71,7 @@ impl What {
 }
 
 impl Ledger {
-    fn enter(&mut self, name: String, what: What, told: Told) {
+    fn enter(&mut self, name: String, what: What, told: WriteOutcome) {
         let of = match what {
             What::Message => &mut self.messages,
             What::State => &mut self.states,
@@ -81,12 +81,12 @@ impl Ledger {
     }
 
     /// All writes that were not acknowledged.
-    pub fn failures(&self) -> Vec<(&String, &Told)> {
+    pub fn failures(&self) -> Vec<(&String, &WriteOutcome)> {
         self.messages
             .iter()
             .chain(&self.states)
             .chain(&self.values)
-            .filter(|(_, told)| **told != Told::Acknowledged)
+            .filter(|(_, told)| **told != WriteOutcome::Acknowledged)
             .collect()
     }
 }
@@ -124,11 +124,11 @@ impl Load {
                         _ => What::Message,
                     };
                     let told = match what.write(&client, &name, bytes).await {
-                        Ok(()) => Told::Acknowledged,
-                        Err(error) if error.may_have_applied() => Told::Unknown(error),
-                        Err(error) => Told::Refused(error),
+                        Ok(()) => WriteOutcome::Acknowledged,
+                        Err(error) if error.may_have_applied() => WriteOutcome::Unknown(error),
+                        Err(error) => WriteOutcome::Refused(error),
                     };
-                    if told == Told::Acknowledged {
+                    if told == WriteOutcome::Acknowledged {
                         acknowledge.send_modify(|count| *count += 1);
                     }
                     ledger.lock().unwrap().enter(name, what, told);

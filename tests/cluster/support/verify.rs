@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt::Debug};
 use meshstore::client::{MessageFilter, ReadMode, Status, Stored};
 use meshstore_test_support::processes::{Cluster, until};
 
-use super::load::{Ledger, Told, content, message};
+use super::load::{Ledger, WriteOutcome, content, message};
 
 /// Waits until all nodes have applied the same log completely, and compares the hashes of their states.
 pub async fn settle(cluster: &Cluster) -> Vec<Status> {
@@ -58,14 +58,14 @@ pub async fn prove(cluster: &Cluster, ledger: &Ledger, bytes: usize) {
 
 fn check<T: PartialEq + Debug>(
     place: &str,
-    ledger: &BTreeMap<String, Told>,
+    ledger: &BTreeMap<String, WriteOutcome>,
     found: &BTreeMap<String, Stored<T>>,
     expected: impl Fn(&str) -> T,
 ) {
     for (name, told) in ledger {
         match (told, found.get(name)) {
-            (Told::Acknowledged, None) => panic!("LOST {place}: {name} was acknowledged"),
-            (Told::Refused(error), Some(_)) => panic!("{place}: {name} is there, but was refused: {error}"),
+            (WriteOutcome::Acknowledged, None) => panic!("LOST {place}: {name} was acknowledged"),
+            (WriteOutcome::Refused(error), Some(_)) => panic!("{place}: {name} is there, but was refused: {error}"),
             _ => {}
         }
     }

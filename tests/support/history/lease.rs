@@ -37,7 +37,7 @@ pub enum Reply {
     Attached,
     Kept,
     Revoked,
-    Seen {
+    KeyCount {
         keys: u64,
     },
     /// There is no such lease.
@@ -93,7 +93,7 @@ pub fn check(history: &[Op]) -> Verdict {
                 life.renewed.push(operation);
                 life.alive.push(operation);
             }
-            (Call::Look { lease }, Some(Reply::Seen { keys })) => {
+            (Call::Look { lease }, Some(Reply::KeyCount { keys })) => {
                 lives.entry(lease).or_default().looks.push((operation, keys));
             }
             (Call::Revoke { lease }, Some(Reply::Revoked))

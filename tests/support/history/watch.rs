@@ -52,7 +52,7 @@ pub enum Event {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum Reply {
     Written(u64),
-    Told(Event),
+    Event(Event),
     Read { revision: u64, values: Values },
 }
 
@@ -138,7 +138,7 @@ pub fn check(history: &[Op]) -> Verdict {
     let mut problems = Problems::default();
     let mut watchers = BTreeMap::<u64, Watcher>::new();
     for operation in history {
-        if let (Call::Watch(number), Some(Reply::Told(event))) = (&operation.call, operation.reply()) {
+        if let (Call::Watch(number), Some(Reply::Event(event))) = (&operation.call, operation.reply()) {
             watchers.entry(*number).or_default().take(event, operation, &mut problems);
         }
     }

@@ -61,7 +61,7 @@ fn leases(seed: u64) -> Vec<LeaseOp> {
                     ends_ms = ends_ms.min(at_ms);
                     if gone { Reply::Gone } else { Reply::Revoked }
                 }),
-                _ => call(&mut rng, Call::Look { lease }, &mut |at_ms| Reply::Seen {
+                _ => call(&mut rng, Call::Look { lease }, &mut |at_ms| Reply::KeyCount {
                     keys: if at_ms < ends_ms { KEYS } else { 0 },
                 }),
             };
@@ -97,20 +97,20 @@ fn leases_and_their_keys() {
 }
 
 fn some_keys(history: &mut Vec<LeaseOp>, rng: &mut StdRng) -> Option<()> {
-    let seen = |history: &[LeaseOp], at: usize| history[at].reply() == Some(&lease::Reply::Seen { keys: KEYS });
-    answer(history, rng, lease::Reply::Seen { keys: KEYS - 1 }, seen)
+    let seen = |history: &[LeaseOp], at: usize| history[at].reply() == Some(&lease::Reply::KeyCount { keys: KEYS });
+    answer(history, rng, lease::Reply::KeyCount { keys: KEYS - 1 }, seen)
 }
 
 /// The keys are gone right after the lease was renewed.
 fn gone_early(history: &mut Vec<LeaseOp>, rng: &mut StdRng) -> Option<()> {
     let early = |history: &[LeaseOp], at: usize| {
-        let seen = history[at].reply() == Some(&lease::Reply::Seen { keys: KEYS });
+        let seen = history[at].reply() == Some(&lease::Reply::KeyCount { keys: KEYS });
         let before = at.checked_sub(1).map(|before| &history[before]);
         seen && before.is_some_and(|before| {
             before.reply() == Some(&lease::Reply::Kept) && history[at].end.ns - before.start.ns < 250 * MS
         })
     };
-    answer(history, rng, lease::Reply::Seen { keys: 0 }, early)
+    answer(history, rng, lease::Reply::KeyCount { keys: 0 }, early)
 }
 
 fn of(call: lease::Call) -> Option<u64> {
@@ -130,9 +130,9 @@ fn was_gone(history: &[LeaseOp], at: usize) -> bool {
 
 fn keys_stay(history: &mut Vec<LeaseOp>, rng: &mut StdRng) -> Option<()> {
     let late = |history: &[LeaseOp], at: usize| {
-        history[at].reply() == Some(&lease::Reply::Seen { keys: 0 }) && was_gone(history, at)
+        history[at].reply() == Some(&lease::Reply::KeyCount { keys: 0 }) && was_gone(history, at)
     };
-    answer(history, rng, lease::Reply::Seen { keys: KEYS }, late)
+    answer(history, rng, lease::Reply::KeyCount { keys: KEYS }, late)
 }
 
 fn kept_after(history: &mut Vec<LeaseOp>, rng: &mut StdRng) -> Option<()> {

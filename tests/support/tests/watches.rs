@@ -99,7 +99,7 @@ fn make(seed: u64) -> Vec<Op> {
     };
     for watcher in 0..3 {
         for event in told(&log, &mut rng) {
-            add(100 + watcher, Call::Watch(watcher), Reply::Told(event));
+            add(100 + watcher, Call::Watch(watcher), Reply::Event(event));
         }
     }
     let revision = log[log.len() - 1].0;
@@ -131,7 +131,7 @@ fn watches() {
 
 /// Events that fulfil a condition.
 fn events(history: &[Op], wanted: impl Fn(&Event) -> bool) -> Vec<usize> {
-    let is = |at: &usize| matches!(history[*at].reply(), Some(Reply::Told(event)) if wanted(event));
+    let is = |at: &usize| matches!(history[*at].reply(), Some(Reply::Event(event)) if wanted(event));
     (0..history.len()).filter(is).collect()
 }
 
@@ -141,7 +141,7 @@ fn transactions(history: &[Op], least: usize) -> Vec<usize> {
 
 fn changes(operation: &mut Op) -> &mut Vec<Change> {
     match generate::reply_mut(operation) {
-        Some(Reply::Told(Event::Changes { changes, .. })) => changes,
+        Some(Reply::Event(Event::Changes { changes, .. })) => changes,
         other => panic!("no changes: {other:?}"),
     }
 }
@@ -187,7 +187,7 @@ fn now(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
 
 fn failed(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let shown = |revision: u64| {
-        let shows = |op: &Op| matches!(op.reply(), Some(Reply::Told(Event::Changes { revision: at, resynced: false, .. })) if *at == revision);
+        let shows = |op: &Op| matches!(op.reply(), Some(Reply::Event(Event::Changes { revision: at, resynced: false, .. })) if *at == revision);
         history.iter().any(shows)
     };
     let writes = (0..history.len()).filter(|at| matches!(history[*at].reply(), Some(Reply::Written(at)) if shown(*at)));
@@ -204,7 +204,7 @@ fn invented(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
 
 fn content(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let at = choose(&events(history, |event| matches!(event, Event::Content(values) if !values.is_empty())), rng)?;
-    let Some(Reply::Told(Event::Content(values))) = generate::reply_mut(&mut history[at]) else { return None };
+    let Some(Reply::Event(Event::Content(values))) = generate::reply_mut(&mut history[at]) else { return None };
     values.pop_first();
     Some(())
 }
@@ -225,7 +225,7 @@ fn silent(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
 
 fn back(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let at = choose(&events(history, |event| matches!(event, Event::Reset(_))), rng)?;
-    let Some(Reply::Told(Event::Reset(after))) = generate::reply_mut(&mut history[at]) else { return None };
+    let Some(Reply::Event(Event::Reset(after))) = generate::reply_mut(&mut history[at]) else { return None };
     *after -= 1;
     Some(())
 }

@@ -30,7 +30,7 @@ const TRANSACTIONS: u64 = 150;
 #[derive(Default)]
 pub struct Append {
     /// Whether the leader holds the transactions open.
-    held: bool,
+    interactive: bool,
     recorder: Recorder<Call, Reply>,
     begun: AtomicU64,
     elements: AtomicU64,
@@ -40,20 +40,20 @@ fn name(key: u64) -> String {
     format!("append/{key:08}")
 }
 
-/// Namespace for the lists of held transactions. The client's own transactions cannot read namespaces.
+/// Namespace for the lists of interactive transactions. The client's own transactions cannot read namespaces.
 const NAMESPACE: &str = "append";
 
 /// An open transaction: buffered in the client, or held by the leader.
 enum Open {
-    Here(OpenTransaction),
-    Held(InteractiveTransaction),
+    Buffered(OpenTransaction),
+    Interactive(InteractiveTransaction),
 }
 
 impl Open {
     async fn get(&self, key: u64) -> Result<Vec<u64>> {
         match self {
-            Self::Here(open) => get(open, key).await,
-            Self::Held(open) => match get_held(open, key).await {
+            Self::Buffered(open) => get(open, key).await,
+            Self::Interactive(open) => match get_interactive(open, key).await {
                 Err(Error::NotFound { .. }) => Ok(Vec::new()),
                 found => found,
             },
@@ -62,26 +62,26 @@ impl Open {
 
     async fn put(&self, key: u64, list: &[u64]) -> Result<()> {
         match self {
-            Self::Here(open) => put(open, key, list),
-            Self::Held(open) => put_held(open, key, list).await,
+            Self::Buffered(open) => put(open, key, list),
+            Self::Interactive(open) => put_interactive(open, key, list).await,
         }
     }
 
     async fn commit(self) -> Result<()> {
         match self {
-            Self::Here(open) => open.commit().await.map(drop),
-            Self::Held(open) => open.commit().await.map(drop),
+            Self::Buffered(open) => open.commit().await.map(drop),
+            Self::Interactive(open) => open.commit().await.map(drop),
         }
     }
 }
 
 /// The two workloads use different keys, so that they do not disturb each other.
-fn held_name(key: u64) -> String {
+fn interactive_name(key: u64) -> String {
     format!("held/{key:08}")
 }
 
-async fn get_held(open: &InteractiveTransaction, key: u64) -> Result<Vec<u64>> {
-    let name = held_name(key);
+async fn get_interactive(open: &InteractiveTransaction, key: u64) -> Result<Vec<u64>> {
+    let name = interactive_name(key);
     let values = open.kv(NAMESPACE);
     match key % LIVE {
         0 if (key / LIVE).is_multiple_of(2) => {
@@ -94,8 +94,8 @@ async fn get_held(open: &InteractiveTransaction, key: u64) -> Result<Vec<u64>> {
     }
 }
 
-async fn put_held(open: &InteractiveTransaction, key: u64, list: &[u64]) -> Result<()> {
-    let name = held_name(key);
+async fn put_interactive(open: &InteractiveTransaction, key: u64, list: &[u64]) -> Result<()> {
+    let name = interactive_name(key);
     match key % LIVE {
         0 => open.kv(NAMESPACE).set(Set::new(name, Value::json(list)?)).await.map(drop),
         1 => open.config().save(&name, list).await.map(drop),
@@ -127,11 +127,11 @@ fn put(open: &OpenTransaction, key: u64, list: &[u64]) -> Result<()> {
 }
 
 /// Runs one transaction. `None`: it was aborted because of a conflict.
-async fn perform(client: &Client, held: bool, actions: &[Action]) -> Result<Option<Reply>> {
+async fn perform(client: &Client, interactive: bool, actions: &[Action]) -> Result<Option<Reply>> {
     let run = async {
-        let open = match held {
-            true => Open::Held(client.begin_interactive(Isolation::Serializable).await?),
-            false => Open::Here(client.begin()),
+        let open = match interactive {
+            true => Open::Interactive(client.begin_interactive(Isolation::Serializable).await?),
+            false => Open::Buffered(client.begin()),
         };
         let mut reply = Vec::new();
         for action in actions {
@@ -157,13 +157,13 @@ async fn perform(client: &Client, held: bool, actions: &[Action]) -> Result<Opti
 
 impl Append {
     /// The workload with transactions that the leader holds open.
-    pub fn held() -> Self {
-        Self { held: true, ..Self::default() }
+    pub fn interactive() -> Self {
+        Self { interactive: true, ..Self::default() }
     }
 
     async fn transact(&self, seat: &Seat, actions: Call) -> Option<Reply> {
         let client = seat.client.clone();
-        let run = perform(&client, self.held, &actions);
+        let run = perform(&client, self.interactive, &actions);
         seat.record(&self.recorder, actions.clone(), run).await
     }
 
@@ -174,7 +174,7 @@ impl Append {
 
 impl Workload for Append {
     fn name(&self) -> &'static str {
-        if self.held { "held" } else { "append" }
+        if self.interactive { "held" } else { "append" }
     }
 
     fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {

@@ -78,7 +78,7 @@ impl Leases {
         let state = seat.client.state().with_read(ReadMode::Linearizable);
         let look = async {
             let page = state.list(&prefix(lease), PageRequest::default()).await?;
-            Ok(Some(Reply::Seen { keys: page.items.len() as u64 }))
+            Ok(Some(Reply::KeyCount { keys: page.items.len() as u64 }))
         };
         seat.record(&self.recorder, Call::Look { lease }, look).await
     }
@@ -125,7 +125,7 @@ impl Workload for Leases {
                             break seen;
                         }
                     };
-                    if seen != (Reply::Seen { keys: 0 }) {
+                    if seen != (Reply::KeyCount { keys: 0 }) {
                         stay.push(lease);
                     }
                 }

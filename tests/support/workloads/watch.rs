@@ -41,8 +41,8 @@ enum Home {
     Namespace,
 }
 
-/// One of the two places with its history.
-struct Place {
+/// The keys of one [`Home`], with the history of their writers and watchers.
+struct WatchedKeys {
     home: Home,
     recorder: Recorder<Call, Reply>,
     /// Stopped watchers, and the revision up to which each knows everything.
@@ -50,12 +50,12 @@ struct Place {
 }
 
 pub struct Watch {
-    places: [Place; 2],
+    places: [WatchedKeys; 2],
 }
 
 impl Default for Watch {
     fn default() -> Self {
-        let place = |home| Place { home, recorder: Recorder::default(), stopped: Mutex::default() };
+        let place = |home| WatchedKeys { home, recorder: Recorder::default(), stopped: Mutex::default() };
         Self { places: [Home::State, Home::Namespace].map(place) }
     }
 }
@@ -99,7 +99,7 @@ fn event(event: client::Event) -> Event {
     }
 }
 
-impl Place {
+impl WatchedKeys {
     fn watching(&self, seat: &Seat) -> WatchBuilder {
         let target = match self.home {
             Home::State => Target::State(Keys::Prefix(format!("{NAME}/"))),
@@ -108,10 +108,10 @@ impl Place {
         seat.client.watch(target).progress(LOOK)
     }
 
-    fn told(&self, seat: &Seat, watcher: u64, event: Event) {
+    fn record_event(&self, seat: &Seat, watcher: u64, event: Event) {
         let now = seat.stage.now_ns;
         let number = self.recorder.invoke(seat.process, Call::Watch(watcher), now());
-        self.recorder.complete(number, Outcome::Ok(Reply::Told(event)), now());
+        self.recorder.complete(number, Outcome::Ok(Reply::Event(event)), now());
     }
 
     async fn watch(&self, seat: &mut Seat) {
@@ -126,13 +126,13 @@ impl Place {
                     Ok(Ok(told)) => {
                         let told = event(told);
                         whole = !matches!(told, Event::Reset(_)) && (whole || matches!(told, Event::Current(_)));
-                        self.told(seat, seat.process, told);
+                        self.record_event(seat, seat.process, told);
                     }
                     Ok(Err(error)) => panic!("a watch ended: {error}"),
                     Err(_) => {}
                 }
             }
-            self.told(seat, seat.process, Event::Until(until));
+            self.record_event(seat, seat.process, Event::Until(until));
             // A watch can only be resumed once its initial content, or the difference after a reset, is complete.
             if whole {
                 self.stopped.lock().unwrap().insert(seat.process, watch.revision());
@@ -182,7 +182,7 @@ impl Place {
     }
 
     /// Resumes a stopped watcher, and records its events up to a revision.
-    async fn go_on(&self, seat: &Seat, watcher: u64, after: u64, until: u64) -> Result<()> {
+    async fn resume(&self, seat: &Seat, watcher: u64, after: u64, until: u64) -> Result<()> {
         let mut watch = match self.watching(seat).after(after).start().await {
             // The nodes restarted meanwhile and no longer keep these changes. A running watch would have received a reset.
             Err(Error::NoLongerCovered { .. }) => return Ok(()),
@@ -191,11 +191,11 @@ impl Place {
         while watch.revision() < until {
             match watch.next().await? {
                 client::Event::Progress { .. } => {}
-                told => self.told(seat, watcher, event(told)),
+                told => self.record_event(seat, watcher, event(told)),
             }
         }
         // Up to `until` there are no further changes of these values.
-        self.told(seat, watcher, Event::Until(until));
+        self.record_event(seat, watcher, Event::Until(until));
         Ok(())
     }
 
@@ -207,7 +207,7 @@ impl Place {
         };
         let stopped = std::mem::take(&mut *self.stopped.lock().unwrap());
         for (watcher, after) in stopped {
-            if let Err(error) = self.go_on(seat, watcher, after, until).await {
+            if let Err(error) = self.resume(seat, watcher, after, until).await {
                 self.stopped.lock().unwrap().insert(watcher, after);
                 return Err(error);
             }

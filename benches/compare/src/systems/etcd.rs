@@ -151,7 +151,7 @@ impl Client for Session {
     async fn watch(&self) -> Result<Box<dyn Events>> {
         let options = Some(WatchOptions::new().with_prefix());
         let stream = self.leader.clone().watch("bench/", options).await?;
-        Ok(Box::new(Seen { stream, waiting: Vec::new() }))
+        Ok(Box::new(WatchEvents { stream, waiting: Vec::new() }))
     }
 }
 
@@ -170,14 +170,14 @@ fn found(count: usize, wanted: usize) -> Result<()> {
     Ok(())
 }
 
-struct Seen {
+struct WatchEvents {
     stream: WatchStream,
     /// Received values that were not returned yet, the latest first.
     waiting: Vec<Bytes>,
 }
 
 #[async_trait]
-impl Events for Seen {
+impl Events for WatchEvents {
     async fn next(&mut self) -> Result<Option<Bytes>> {
         loop {
             if let Some(value) = self.waiting.pop() {

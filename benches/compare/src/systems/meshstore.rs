@@ -192,7 +192,7 @@ impl Client for Session {
 
     async fn watch(&self) -> Result<Box<dyn Events>> {
         let target = Target::State(Keys::Prefix("bench/".into()));
-        Ok(Box::new(Seen(self.0.watch(target).without_previous().start().await?, VecDeque::new())))
+        Ok(Box::new(WatchEvents(self.0.watch(target).without_previous().start().await?, VecDeque::new())))
     }
 }
 
@@ -204,10 +204,10 @@ fn done(transacted: Transacted) -> Result<u64> {
     Ok(transacted.revision)
 }
 
-struct Seen(meshstore::client::Watch, VecDeque<Bytes>);
+struct WatchEvents(meshstore::client::Watch, VecDeque<Bytes>);
 
 #[async_trait]
-impl Events for Seen {
+impl Events for WatchEvents {
     async fn next(&mut self) -> Result<Option<Bytes>> {
         loop {
             if let Some(value) = self.1.pop_front() {

@@ -33,7 +33,7 @@ pub enum Kind {
     Unary,
     /// meshstore with three nodes, calls sent through a stream
     Stream,
-    /// The same, with `lease_reads`: the leader answers linearizable reads without asking a quorum
+    /// Like `stream`, with `lease_reads`: the leader answers linearizable reads without asking a quorum
     Lease,
     /// meshstore with three nodes, called by the client of etcd
     #[value(name = "meshstore-etcd")]

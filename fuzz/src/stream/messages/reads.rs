@@ -29,7 +29,7 @@ impl Case {
     }
 
     /// A message as lists show it.
-    pub(super) fn shown(&self, kept: &Kept) -> Message {
+    pub(super) fn shown(&self, kept: &ExpectedMessage) -> Message {
         let content = &kept.message.content;
         let large = LargeContent { size: content.len() as u64, chunks: kept.chunks, crc32c: crc32c::crc32c(content) };
         match kept.upload {

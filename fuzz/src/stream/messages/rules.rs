@@ -158,7 +158,7 @@ impl Case {
 
     /// The messages that the rules keep now.
     pub(super) fn to_be_kept(&self) -> BTreeSet<String> {
-        let mut mailboxes: BTreeMap<&str, Vec<&Kept>> = BTreeMap::new();
+        let mut mailboxes: BTreeMap<&str, Vec<&ExpectedMessage>> = BTreeMap::new();
         for kept in self.messages.values() {
             mailboxes.entry(&kept.message.to).or_default().push(kept);
         }
@@ -174,7 +174,7 @@ impl Case {
     }
 }
 
-fn is_aged(rule: Retention, kept: &Kept, wall_ms: u64) -> bool {
+fn is_aged(rule: Retention, kept: &ExpectedMessage, wall_ms: u64) -> bool {
     rule.max_age_ms.is_some_and(|age_ms| kept.stored_ms.saturating_add(age_ms) <= wall_ms)
 }
 

@@ -12,7 +12,7 @@ use proptest::{collection::vec, option, prelude::*, sample::select};
 use super::naive::Naive;
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Place {
+pub(crate) enum ScopeChoice {
     /// A scope that always exists.
     Permanent(u8),
     /// One of the created scopes, if there are any.
@@ -26,7 +26,7 @@ pub(crate) enum Place {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum KeyAt {
     /// A name within a scope.
-    Named(Place, usize),
+    Named(ScopeChoice, usize),
     /// The key of an existing record, if there is any.
     Existing(u8),
 }
@@ -40,7 +40,7 @@ pub(crate) struct PutAt {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct EntryAt(Place, usize, bool);
+pub(crate) struct EntryAt(ScopeChoice, usize, bool);
 
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
@@ -50,8 +50,8 @@ pub(crate) enum Step {
     Delete(KeyAt),
     DeleteRange(KeyAt, KeyAt),
     Reindex(KeyAt, Vec<EntryAt>),
-    SetScope(Place, Kind, ScopeSettings),
-    DropScope(Place, Kind),
+    SetScope(ScopeChoice, Kind, ScopeSettings),
+    DropScope(ScopeChoice, Kind),
     Get(KeyAt),
     Range(KeyAt, KeyAt, u32),
     Referrers(KeyAt, u32),
@@ -70,7 +70,7 @@ pub(crate) enum Ask {
     Number(KeyAt, NumberField, Relation, u64),
     Value(KeyAt, Relation, usize),
     Unchanged(KeyAt, KeyAt, u64, u64),
-    Scope(Place, ScopeField, Relation, u64),
+    Scope(ScopeChoice, ScopeField, Relation, u64),
 }
 
 #[derive(Clone, Debug)]
@@ -89,7 +89,7 @@ pub(crate) struct Wish {
     somebody_else: bool,
     call: Option<(u8, u64, u64)>,
     stale_permission: bool,
-    incarnation: Option<(Place, bool)>,
+    incarnation: Option<(ScopeChoice, bool)>,
     relied_on: Vec<Ask>,
 }
 
@@ -107,12 +107,12 @@ const NAMES: [&[u8]; 7] = [b"", b"\0", b"\0\x01", b"a", b"a\0", b"b", b"\xFF"];
 const VALUES: [&[u8]; 5] =
     [b"", b"value", b"\0\0\0\0\0\0\0\x05", b"\x7F\xFF\xFF\xFF\xFF\xFF\xFF\xFF", b"longer than the others"];
 
-fn place() -> impl Strategy<Value = Place> {
+fn place() -> impl Strategy<Value = ScopeChoice> {
     prop_oneof![
-        40 => (0..3u8).prop_map(Place::Permanent),
-        40 => any::<u8>().prop_map(Place::Open),
-        1 => Just(Place::Next),
-        1 => (0..8u8).prop_map(Place::Number),
+        40 => (0..3u8).prop_map(ScopeChoice::Permanent),
+        40 => any::<u8>().prop_map(ScopeChoice::Open),
+        1 => Just(ScopeChoice::Next),
+        1 => (0..8u8).prop_map(ScopeChoice::Number),
     ]
 }
 
@@ -163,9 +163,9 @@ fn step() -> impl Strategy<Value = Step> {
         5 => key_at().prop_map(Step::Delete),
         1 => (key_at(), key_at()).prop_map(|(start, end)| Step::DeleteRange(start, end)),
         4 => (key_at(), entries()).prop_map(|(key, entries)| Step::Reindex(key, entries)),
-        4 => (prop_oneof![2 => Just(Place::Next), 1 => place()], kind(), settings())
+        4 => (prop_oneof![2 => Just(ScopeChoice::Next), 1 => place()], kind(), settings())
             .prop_map(|(place, kind, settings)| Step::SetScope(place, kind, settings)),
-        1 => (prop_oneof![9 => any::<u8>().prop_map(Place::Open), 1 => place()], kind()).prop_map(|(place, kind)| Step::DropScope(place, kind)),
+        1 => (prop_oneof![9 => any::<u8>().prop_map(ScopeChoice::Open), 1 => place()], kind()).prop_map(|(place, kind)| Step::DropScope(place, kind)),
         2 => key_at().prop_map(Step::Get),
         3 => (key_at(), key_at(), 0..5u32).prop_map(|(start, end, limit)| Step::Range(start, end, limit)),
         2 => (key_at(), 0..4u32).prop_map(|(key, limit)| Step::Referrers(key, limit)),
@@ -239,7 +239,7 @@ pub(crate) fn rounds() -> impl Strategy<Value = Vec<Round>> {
     vec(round, 1..40)
 }
 
-impl Place {
+impl ScopeChoice {
     fn scope(self, naive: &Naive, kind: Kind) -> ScopeId {
         let keyspace = match kind {
             Kind::Records => 0x40,

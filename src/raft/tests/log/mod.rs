@@ -105,8 +105,8 @@ impl Stepped {
     }
 
     /// Appends entries. The returned value shows what the callback was told, once it is called.
-    pub fn append(&self, entries: Vec<LogEntry>) -> Result<Told, Fault> {
-        let told = Told::default();
+    pub fn append(&self, entries: Vec<LogEntry>) -> Result<AppendResult, Fault> {
+        let told = AppendResult::default();
         let teller = told.clone();
         self.log.append(entries, move |result| *teller.0.lock().unwrap() = Some(result))?;
         Ok(told)
@@ -123,9 +123,9 @@ impl Stepped {
 
 /// The result that an append's callback was given, if it was called.
 #[derive(Clone, Debug, Default)]
-pub struct Told(Arc<Mutex<Option<Result<(), Fault>>>>);
+pub struct AppendResult(Arc<Mutex<Option<Result<(), Fault>>>>);
 
-impl Told {
+impl AppendResult {
     pub fn durable() -> Self {
         Self(Arc::new(Mutex::new(Some(Ok(())))))
     }

@@ -9,7 +9,7 @@ use meshstore_raft::{
 use meshstore_test_support::sim_disk::{Loss, SimDisk};
 use openraft::entry::RaftEntry;
 
-use super::{SMALL, Stepped, Told, at, entry};
+use super::{AppendResult, SMALL, Stepped, at, entry};
 
 /// An action on the log.
 #[derive(Clone, Debug)]
@@ -81,7 +81,7 @@ pub struct Run {
     /// The expected states since the log was opened, one after each change.
     history: Vec<Model>,
     /// Acknowledgements: the number of changes that each includes, and whether it was given.
-    told: Vec<(usize, Told)>,
+    told: Vec<(usize, AppendResult)>,
     term: u64,
     committed: Option<Position>,
     wanted: Option<Position>,
@@ -157,7 +157,7 @@ impl Run {
                 self.history.push(model);
                 let handle = log.log.clone();
                 log.finish(handle.save_vote(vote))?;
-                self.told.push((self.history.len() - 1, Told::durable()));
+                self.told.push((self.history.len() - 1, AppendResult::durable()));
             }
             Action::Truncate(entries) => {
                 self.term += 1;
@@ -236,7 +236,7 @@ impl Run {
                 let committed = log.log.committed();
                 let handle = log.log.clone();
                 log.finish(handle.close())?;
-                self.told.push((self.history.len() - 1, Told::durable()));
+                self.told.push((self.history.len() - 1, AppendResult::durable()));
                 self.open()?;
                 assert_eq!(self.log.as_ref().unwrap().log.committed(), committed, "after a clean stop");
             }

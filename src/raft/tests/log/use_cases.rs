@@ -42,7 +42,7 @@ fn what_queues_together_is_synced_once() {
     let syncs = disk.syncs();
     log.worker.step().unwrap();
     assert_eq!(disk.syncs(), syncs + 1);
-    assert!(told.iter().all(super::Told::is_durable));
+    assert!(told.iter().all(super::AppendResult::is_durable));
     let statistics = log.log.statistics();
     assert_eq!((statistics.batches, statistics.entries, statistics.segments), (1, 20, 1));
 }

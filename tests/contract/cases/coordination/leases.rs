@@ -368,7 +368,7 @@ pub async fn what_is_attached_already_counts_once(client: &Client) {
     assert_eq!(client.kv(&name).count().await.unwrap(), 0);
 }
 
-/// Keys can be attached in held transactions. Others who attach keys to the same lease meanwhile cause a conflict.
+/// Keys can be attached in interactive transactions. Others who attach keys to the same lease meanwhile cause a conflict.
 pub async fn keys_are_attached_in_transactions(client: &Client) {
     let name = unique("attached");
     let id = client.leases().grant_only(MINUTE, None).await.unwrap();

@@ -1,4 +1,4 @@
-//! Held transactions: the leader keeps their writes in memory until the commit.
+//! Interactive transactions: the leader keeps their writes in memory until the commit.
 
 use std::{fmt::Debug, time::Duration};
 

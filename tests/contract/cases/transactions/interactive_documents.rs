@@ -1,4 +1,4 @@
-//! Documents in held transactions: their writes wait on the leader until the commit, which applies all or none of them.
+//! Documents in interactive transactions: their writes wait on the leader until the commit, which applies all or none of them.
 
 use std::fmt::Debug;
 

@@ -1,4 +1,4 @@
-//! Held transactions in unusual situations: others drop indexes or namespaces that they use, or they change their own query
+//! Interactive transactions in unusual situations: others drop indexes or namespaces that they use, or they change their own query
 //! results.
 
 use std::{fmt::Debug, time::Duration};

@@ -1,4 +1,4 @@
-//! Changes of the topology in held transactions.
+//! Changes of the topology in interactive transactions.
 
 use std::time::Duration;
 

@@ -70,12 +70,12 @@ fn place(scopes: [ScopeId; 2], number: usize) -> Key {
 
 /// A write with numbers in place of keys: what it writes, with which references and entries.
 #[derive(Clone, Debug)]
-enum Wish {
+enum WriteSpec {
     Put { key: usize, value: u8, entry: Option<u8>, unique: Option<u8>, of: Option<(usize, bool)> },
     Delete { key: usize },
 }
 
-impl Wish {
+impl WriteSpec {
     fn operation(&self, scopes: [ScopeId; 2], index: u32) -> Operation {
         match self {
             Self::Delete { key } => delete(&place(scopes, *key)),
@@ -97,22 +97,22 @@ impl Wish {
     }
 }
 
-fn wish() -> impl Strategy<Value = Wish> {
+fn write_spec() -> impl Strategy<Value = WriteSpec> {
     let number = 0..KEYS;
     let small = || prop::option::of(0..3u8);
     let written = (number.clone(), 0..9u8, small(), small(), prop::option::of((0..KEYS, any::<bool>())));
     prop_oneof![
-        2 => written.prop_map(|(key, value, entry, unique, of)| Wish::Put { key, value, entry, unique, of }),
-        1 => number.prop_map(|key| Wish::Delete { key }),
+        2 => written.prop_map(|(key, value, entry, unique, of)| WriteSpec::Put { key, value, entry, unique, of }),
+        1 => number.prop_map(|key| WriteSpec::Delete { key }),
     ]
 }
 
-fn calls(most: usize) -> impl Strategy<Value = Vec<Vec<Wish>>> {
-    prop::collection::vec(prop::collection::vec(wish(), 1..4), 0..most)
+fn calls(most: usize) -> impl Strategy<Value = Vec<Vec<WriteSpec>>> {
+    prop::collection::vec(prop::collection::vec(write_spec(), 1..4), 0..most)
 }
 
 /// A store with two scopes (one of which keeps history), an index, and the given earlier writes.
-fn store(before: &[Vec<Wish>]) -> (Store, [ScopeId; 2], u32) {
+fn store(before: &[Vec<WriteSpec>]) -> (Store, [ScopeId; 2], u32) {
     let mut store = Store::new();
     let kept = store.new_scope(ScopeSettings { history: 2, ..ScopeSettings::default() });
     let plain = store.new_scope(ScopeSettings::default());
@@ -120,7 +120,7 @@ fn store(before: &[Vec<Wish>]) -> (Store, [ScopeId; 2], u32) {
     let settings = ScopeSettings::default();
     store.done(vec![Operation::SetScope { scope: ScopeId::new(keyspace::ENTRIES, index), settings }]);
     for call in before {
-        let operations = call.iter().map(|wish| wish.operation([kept, plain], index)).collect();
+        let operations = call.iter().map(|spec| spec.operation([kept, plain], index)).collect();
         store.wall_ms += 10;
         store.transact(Transaction::blind(operations));
     }
@@ -180,7 +180,7 @@ proptest! {
         let (mut one_by_one, ..) = store(&before);
         let mut pending = Pending::default();
         for call in &calls {
-            let operations: Vec<Operation> = call.iter().map(|wish| wish.operation(scopes, index)).collect();
+            let operations: Vec<Operation> = call.iter().map(|spec| spec.operation(scopes, index)).collect();
             let taken = buffer(&committed, &mut pending, &operations);
             let outcome = one_by_one.transact(Transaction::blind(operations));
             match (&taken, &outcome) {
@@ -203,11 +203,11 @@ proptest! {
         let (mut store, scopes, index) = store(&before);
         let mut pending = Pending::default();
         for call in &calls {
-            let operations: Vec<Operation> = call.iter().map(|wish| wish.operation(scopes, index)).collect();
+            let operations: Vec<Operation> = call.iter().map(|spec| spec.operation(scopes, index)).collect();
             buffer(&store, &mut pending, &operations);
         }
         for call in &meanwhile {
-            store.transact(Transaction::blind(call.iter().map(|wish| wish.operation(scopes, index)).collect()));
+            store.transact(Transaction::blind(call.iter().map(|spec| spec.operation(scopes, index)).collect()));
         }
         let readable = store.readable();
         let last = store.state.meta().last_scope;

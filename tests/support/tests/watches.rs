@@ -187,7 +187,10 @@ fn now(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
 
 fn failed(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let shown = |revision: u64| {
-        let shows = |op: &Op| matches!(op.reply(), Some(Reply::Event(Event::Changes { revision: at, resynced: false, .. })) if *at == revision);
+        let shows = |op: &Op| match op.reply() {
+            Some(Reply::Event(Event::Changes { revision: at, resynced: false, .. })) => *at == revision,
+            _ => false,
+        };
         history.iter().any(shows)
     };
     let writes = (0..history.len()).filter(|at| matches!(history[*at].reply(), Some(Reply::Written(at)) if shown(*at)));

@@ -63,8 +63,8 @@ fn run(rounds: &[Round]) {
             proposals: vec![],
         };
         let mut expected = Applied::default();
-        for wish in &round.wishes {
-            let proposal = wish.proposal(&naive);
+        for proposal_spec in &round.proposal_specs {
+            let proposal = proposal_spec.proposal(&naive);
             let (outcome, commits) = naive.apply(&batch, &proposal);
             batch.proposals.push(proposal);
             expected.outcomes.push(outcome);

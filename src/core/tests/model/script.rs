@@ -84,7 +84,7 @@ pub(crate) enum Deed {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Wish {
+pub(crate) struct ProposalSpec {
     deed: Deed,
     somebody_else: bool,
     call: Option<(u8, u64, u64)>,
@@ -100,7 +100,7 @@ pub(crate) struct Round {
     pub(crate) reclaim: bool,
     pub(crate) passes_ms: i64,
     pub(crate) wall_ms: u64,
-    pub(crate) wishes: Vec<Wish>,
+    pub(crate) proposal_specs: Vec<ProposalSpec>,
 }
 
 const NAMES: [&[u8]; 7] = [b"", b"\0", b"\0\x01", b"a", b"a\0", b"b", b"\xFF"];
@@ -165,7 +165,8 @@ fn step() -> impl Strategy<Value = Step> {
         4 => (key_at(), entries()).prop_map(|(key, entries)| Step::Reindex(key, entries)),
         4 => (prop_oneof![2 => Just(ScopeChoice::Next), 1 => place()], kind(), settings())
             .prop_map(|(place, kind, settings)| Step::SetScope(place, kind, settings)),
-        1 => (prop_oneof![9 => any::<u8>().prop_map(ScopeChoice::Open), 1 => place()], kind()).prop_map(|(place, kind)| Step::DropScope(place, kind)),
+        1 => (prop_oneof![9 => any::<u8>().prop_map(ScopeChoice::Open), 1 => place()], kind())
+            .prop_map(|(place, kind)| Step::DropScope(place, kind)),
         2 => key_at().prop_map(Step::Get),
         3 => (key_at(), key_at(), 0..5u32).prop_map(|(start, end, limit)| Step::Range(start, end, limit)),
         2 => (key_at(), 0..4u32).prop_map(|(key, limit)| Step::Referrers(key, limit)),
@@ -213,12 +214,12 @@ fn deed() -> impl Strategy<Value = Deed> {
     ]
 }
 
-fn wish() -> impl Strategy<Value = Wish> {
+fn proposal_spec() -> impl Strategy<Value = ProposalSpec> {
     let call = option::weighted(0.4, (any::<u8>(), 0..9u64, prop_oneof![9 => 0..3u64, 1 => 0..9u64]));
     let incarnation = option::weighted(0.1, (place(), prop::bool::weighted(0.1)));
     let relied_on = prop_oneof![19 => Just(vec![]), 1 => vec(ask(), 1..2)];
     (deed(), prop::bool::weighted(0.02), call, prop::bool::weighted(0.02), incarnation, relied_on).prop_map(
-        |(deed, somebody_else, call, stale_permission, incarnation, relied_on)| Wish {
+        |(deed, somebody_else, call, stale_permission, incarnation, relied_on)| ProposalSpec {
             deed,
             somebody_else,
             call,
@@ -232,10 +233,14 @@ fn wish() -> impl Strategy<Value = Wish> {
 /// Generates a whole history.
 pub(crate) fn rounds() -> impl Strategy<Value = Vec<Round>> {
     let passes = prop_oneof![20 => 0..25i64, 2 => -20..0i64, 1 => Just(60_000)];
-    let round =
-        (prop::bool::weighted(0.2), prop::bool::weighted(0.3), passes, 0..1_000u64, vec(wish(), 1..4)).prop_map(
-            |(restart, reclaim, passes_ms, wall_ms, wishes)| Round { restart, reclaim, passes_ms, wall_ms, wishes },
-        );
+    let round = (prop::bool::weighted(0.2), prop::bool::weighted(0.3), passes, 0..1_000u64, vec(proposal_spec(), 1..4))
+        .prop_map(|(restart, reclaim, passes_ms, wall_ms, proposal_specs)| Round {
+            restart,
+            reclaim,
+            passes_ms,
+            wall_ms,
+            proposal_specs,
+        });
     vec(round, 1..40)
 }
 
@@ -362,7 +367,7 @@ impl Ask {
     }
 }
 
-impl Wish {
+impl ProposalSpec {
     /// The proposal for the current state of the model.
     pub(crate) fn proposal(&self, naive: &Naive) -> Proposal {
         let session = |place: u8| {

@@ -160,7 +160,7 @@ async fn measure(shared: &Shared, mut speed: Speed) -> Result<()> {
         speed.ops = vec![Op::Put, Op::Get];
         speed.clients = vec![64, 256];
         speed.rounds = 1;
-speed.seconds = 3;
+        speed.seconds = 3;
     }
     if speed.rounds == 0 || speed.seconds == 0 || speed.clients.contains(&0) || speed.keys == 0 {
         bail!("rounds, seconds, clients and keys must be at least 1");

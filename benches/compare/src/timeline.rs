@@ -92,7 +92,7 @@ pub async fn run(shared: &Shared, plan: &Timeline) -> Result<()> {
         let latencies = Arc::new(Latencies { puts: Mutex::new(histogram()?), gets: Mutex::new(histogram()?) });
         all.push(latencies.clone());
         let is_writer = number % 4 == 0;
-let op = if is_writer { Op::Put } else { Op::Get };
+        let op = if is_writer { Op::Put } else { Op::Get };
         loops.spawn(async move {
             while Instant::now() < end {
                 let began = Instant::now();
@@ -120,7 +120,8 @@ let op = if is_writer { Op::Put } else { Op::Get };
 async fn look(
     shared: &Shared,
     system: &System,
-    all: &[Arc<Latencies>], end: Instant,
+    all: &[Arc<Latencies>],
+    end: Instant,
     home: &Path,
 ) -> Result<Vec<Sample>> {
     let began = Instant::now();

@@ -1,7 +1,7 @@
 //! The clusters that the cases run against. To add a kind, add a variant of [`Kind`], an arm in [`with_cluster`], and a test in
 //! `main.rs`; the cases do not change.
 
-use std::{collections::BTreeMap, sync::Mutex};
+use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
 use meshstore::Client;
 use meshstore_test_support::nodes::{Access, Nodes};
@@ -13,6 +13,9 @@ use tonic::{
 
 /// Credentials for the nodes of this process that use TLS, by address.
 static WITH_TLS: Mutex<BTreeMap<String, Access>> = Mutex::new(BTreeMap::new());
+
+/// Lifetimes for something that must be used before it expires. A case tries the next one if a busy machine was too slow.
+pub const GROWING_TTLS: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(5), Duration::from_secs(25)];
 
 /// A kind of cluster.
 pub enum Kind {

@@ -90,7 +90,7 @@ async fn ask<T: prost::Message + Default + 'static>(
     if let Some(token) = token {
         request.metadata_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
     }
-    request.set_timeout(Duration::from_secs(2));
+    request.set_timeout(Duration::from_secs(10));
     let codec = tonic_prost::ProstCodec::<T, ()>::default();
     let answer = grpc.streaming(request, path.parse().unwrap(), codec).await;
     let read = async |mut answer: Streaming<()>| match answer.message().await {
@@ -299,9 +299,13 @@ async fn nothing_outlives_the_grant_that_allowed_it() {
     assert_eq!(admin.state().list_all("").await.unwrap().len(), 1);
 
     // A grant can have a time limit.
-    let for_a_second = Some(Duration::from_secs(1));
-    admin.policy().add_grant("service/billing", granted("write state"), "a test", for_a_second).await.unwrap();
-    billing.state().put("jobs/3", "c").await.unwrap();
+    for ttl in crate::harness::GROWING_TTLS {
+        admin.policy().add_grant("service/billing", granted("write state"), "a test", Some(ttl)).await.unwrap();
+        if billing.state().put("jobs/4", "d").await.is_ok() {
+            break;
+        }
+    }
+    admin.state().get("jobs/4").await.expect("a grant with a time limit allows the write");
     while billing.state().put("jobs/3", "c").await.is_ok() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

@@ -13,7 +13,7 @@ const READS: usize = 20;
 async fn the_leader_reads_alone_while_a_quorum_follows_it() {
     let mut cluster = Cluster::start(3, Settings { raft: "lease_reads = true\n", storage: "" }).await;
     let leader = cluster.leader().await;
-    let state = cluster.node(leader).pinned().with_deadline(Duration::from_secs(2)).state();
+    let state = cluster.node(leader).pinned().state();
     state.put("key", "value").await.unwrap();
     let rounds =
         async |cluster: &Cluster| cluster.nodes.iter().find(|node| node.id == leader).unwrap().metric(ROUNDS).await;
@@ -30,6 +30,7 @@ async fn the_leader_reads_alone_while_a_quorum_follows_it() {
         cluster.node(id).pause();
     }
     // The lease ends by itself, and then nobody is left to ask.
+    let state = cluster.node(leader).pinned().with_deadline(Duration::from_secs(2)).state();
     until("the end of the lease", async || match state.get("key").await {
         Ok(_) => None,
         Err(Error::Unavailable { .. } | Error::DeadlineExceeded { .. }) => Some(()),

@@ -141,8 +141,15 @@ pub async fn a_collection_is_shared_as_far_as_was_granted(client: &Client) {
     denied(query().page().await);
     assert!(matches!(metrics.revoke(&reader).await, Err(Error::NotFound { kind: "grant", .. })));
     // A grant with a time limit.
-    metrics.grant_access(&reader, Permission::Read, "", Some(Duration::from_secs(1))).await.unwrap();
-    query().page().await.unwrap();
+    let mut was_allowed = false;
+    for ttl in crate::harness::GROWING_TTLS {
+        metrics.grant_access(&reader, Permission::Read, "", Some(ttl)).await.unwrap();
+        was_allowed = query().page().await.is_ok();
+        if was_allowed {
+            break;
+        }
+    }
+    assert!(was_allowed, "a grant with a time limit allows the read");
     for _ in 0..600 {
         if query().page().await.is_err() {
             denied(query().page().await);

@@ -67,6 +67,7 @@ fn plan(seed: u64, nemeses: &[Nemesis], chosen: bool) -> Plan {
         workloads: kinds,
         nemeses: mix,
         other_binary: text("MESHSTORE_OTHER_BINARY").map(PathBuf::from),
+        injects_all: false,
         out: out(),
     }
 }
@@ -75,13 +76,11 @@ fn plan(seed: u64, nemeses: &[Nemesis], chosen: bool) -> Plan {
 pub async fn run() {
     super::tools::sweep();
     let wanted = names("CHAOS_NEMESIS");
-    if let Some(unknown) = wanted.iter().find(|name| Nemesis::by_name(name).is_none()) {
-        panic!("there is no nemesis {unknown}; there are:\n{}", report::list());
-    }
     let (nemeses, skipped) = available(&wanted, text("MESHSTORE_OTHER_BINARY").is_some());
     for why in &skipped {
         eprintln!("left out: {why}");
     }
+    assert!(!nemeses.is_empty(), "this machine can inject none of these faults");
     let runs = number("CHAOS_RUNS").unwrap_or(1);
     let first = seed();
     let mut failures = Vec::new();
@@ -115,7 +114,7 @@ pub async fn regress() {
         let of = |names: &str| names.split(',').map(str::to_owned).collect::<Vec<_>>();
         let (nemeses, skipped) = available(&of(faults), false);
         if !skipped.is_empty() {
-            println!("skipped ({}): {found}", skipped.join("; "));
+            meshstore_test_support::skip(&format!("schedule {seed}: the fault {}", skipped.join("; ")));
             continue;
         }
         let report = run::run(&Plan {
@@ -124,6 +123,7 @@ pub async fn regress() {
             nodes: nodes.parse().unwrap(),
             workloads: of(kinds),
             nemeses,
+            injects_all: false,
             other_binary: None,
             out: out(),
         })

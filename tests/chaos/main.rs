@@ -44,7 +44,7 @@ use campaign::{number, out};
 use meshstore_test_support::skip;
 use run::Plan;
 
-/// Seconds of faults in a short run.
+/// A short run has faults for at least this many seconds.
 const SHORT: u64 = 8;
 
 async fn short_history(seed: u64, nodes: u64, workloads: &[&str], nemeses: &[&str]) {
@@ -54,7 +54,8 @@ async fn short_history(seed: u64, nodes: u64, workloads: &[&str], nemeses: &[&st
         skip(&format!("the fault {reason}"));
     }
     let workloads = workloads.iter().map(|name| (*name).to_owned()).collect();
-    let plan = Plan { seed, seconds: SHORT, nodes, workloads, nemeses, other_binary: None, out: out().join("slice") };
+    let out = out().join("slice");
+    let plan = Plan { seed, seconds: SHORT, nodes, workloads, nemeses, injects_all: true, other_binary: None, out };
     let report = run::run(&plan).await;
     println!("{}", report.line());
     if let Some(failure) = report.failure() {
@@ -142,7 +143,7 @@ async fn campaign_of_histories() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "scripts/chaos runs it"]
+#[ignore = "`scripts/test all` and scripts/chaos run it"]
 async fn what_once_found_a_bug() {
     campaign::regress().await;
 }

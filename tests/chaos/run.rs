@@ -32,6 +32,8 @@ pub struct Plan {
     /// Names of the workloads, which run concurrently.
     pub workloads: Vec<String>,
     pub nemeses: Vec<Nemesis>,
+    /// Takes the faults in turn instead of at random, and goes on until each was injected.
+    pub injects_all: bool,
     /// Another build, for upgrades.
     pub other_binary: Option<PathBuf>,
     /// The directory in which the run creates its own.
@@ -170,7 +172,7 @@ async fn torment(plan: &Plan, world: &mut World, begin_ns: u64) -> Vec<Fault> {
     let end_ns = begin_ns + plan.seconds * 1_000_000_000;
     // Longer runs have longer faults.
     let (rest, hold) = if plan.seconds < 20 { (400..1_200, 600..2_000) } else { (1_000..3_000, 1_500..6_000) };
-    while now_ns() < end_ns {
+    while now_ns() < end_ns || plan.injects_all && faults.len() < plan.nemeses.len() {
         tokio::time::sleep(Duration::from_millis(world.rng.random_range(rest.clone()))).await;
         if plan.nemeses.is_empty() {
             continue;
@@ -178,7 +180,10 @@ async fn torment(plan: &Plan, world: &mut World, begin_ns: u64) -> Vec<Fault> {
         let count = if world.rng.random_bool(0.25) { 2 } else { 1 };
         let first = faults.len();
         for _ in 0..count {
-            let nemesis = plan.nemeses[world.rng.random_range(0..plan.nemeses.len())];
+            let nemesis = match plan.injects_all {
+                true => plan.nemeses[faults.len() % plan.nemeses.len()],
+                false => plan.nemeses[world.rng.random_range(0..plan.nemeses.len())],
+            };
             world.watch();
             let from_ns = now_ns();
             let what = nemesis.inject(world).await;
@@ -237,6 +242,9 @@ fn conclude(
 /// Splits the faults with these names (or all, if there are none) into those that are possible here, and reasons why others are
 /// not.
 pub fn available(names: &[String], other_binary: bool) -> (Vec<Nemesis>, Vec<String>) {
+    if let Some(unknown) = names.iter().find(|name| Nemesis::by_name(name).is_none()) {
+        panic!("there is no nemesis {unknown}; there are:\n{}", report::list());
+    }
     let mut there = Vec::new();
     let mut skipped = Vec::new();
     for (nemesis, name, ..) in ALL {

@@ -164,12 +164,14 @@ impl Drop for Run {
 
 async fn check_page(path: &Path) {
     let text = fs::read_to_string(path).unwrap();
+    assert!(text.contains("```console\n$ "), "{} has no command to run", path.display());
     let actual = Run::start(&text).await.write(&text).await;
     if env::var_os("MESHSTORE_NEW_TRANSCRIPTS").is_some() {
+        meshstore_test_support::skip("MESHSTORE_NEW_TRANSCRIPTS rewrites the pages, and compares nothing");
         return fs::write(path, actual).unwrap();
     }
     for (number, (actual, expected)) in actual.lines().zip(text.lines()).enumerate() {
-        assert_eq!(actual, expected, "{}:{}: the command says otherwise now (left)", path.display(), number + 1);
+        assert_eq!(actual, expected, "{}:{}: the output (left) differs from the page", path.display(), number + 1);
     }
     assert_eq!(actual, text, "{}", path.display());
 }

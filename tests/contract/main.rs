@@ -82,6 +82,9 @@ async fn run_at_once<T: Clone + Send + Sync + 'static>(
     at_once: usize,
 ) -> Vec<String> {
     let only = std::env::var("MESHSTORE_CASE").unwrap_or_default();
+    if !only.is_empty() {
+        meshstore_test_support::skip(&format!("MESHSTORE_CASE leaves out the cases whose names lack {only:?}"));
+    }
     let mut running = JoinSet::new();
     let mut failed = Vec::new();
     for (name, case) in cases.into_iter().filter(|(name, _)| name.contains(&only)) {

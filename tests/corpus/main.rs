@@ -95,6 +95,7 @@ fn every_target_is_known_everywhere() {
     assert_eq!(names, fuzz::TARGETS.iter().map(|(name, _)| *name).collect::<Vec<_>>());
     let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
     for name in names {
+        assert!(include_str!("main.rs").contains(&format!("replay(\"{name}\")")), "no test here replays {name}");
         assert!(manifest.contains(&format!("\nname = \"{name}\"\n")), "fuzz/Cargo.toml does not name {name}");
     }
 }

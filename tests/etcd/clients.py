@@ -205,8 +205,8 @@ def compare(suite: str, theirs: Results, ours: Results) -> None:
 
 def unexpected_failures(suite: str, theirs: Results, ours: Results) -> list[str]:
     passing = [name for name, reason in theirs.items() if reason is None]
-    if not passing:
-        raise SystemExit(f"no test of the suite for {suite} passes with etcd, so it proves nothing")
+    if 2 * len(passing) <= len(theirs):
+        raise SystemExit(f"only {len(passing)} of {len(theirs)} tests for {suite} pass with etcd, so they prove little")
     failing = [name for name in passing if ours.get(name, "not run") is not None]
     return [f"{suite}: {name}" for name in failing if not re.search(EXPECTED_FAILURES[suite], name)]
 

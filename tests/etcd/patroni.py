@@ -155,12 +155,12 @@ def running(dcs: servers.Cluster, directory: Path) -> Iterator[Database]:
 
 
 def torment(database: Database, minutes: float) -> list[Outage]:
-    """Causes the faults in turn, while two writers try each machine."""
+    """Causes the faults in turn, each at least once, while two writers try each machine."""
     writers = [Writer(machine, waits, database.commits) for machine in database.machines for waits in (True, False)]
     for writer in writers:
         writer.start()
     outages, began, faults = [], time.monotonic(), itertools.cycle(FAULTS)
-    while time.monotonic() < began + 60 * minutes:
+    while time.monotonic() < began + 60 * minutes or len(outages) < len(FAULTS):
         outages.append(outage := database.suffer(next(faults)))
         promotion = ", promotion" if outage.promoted else ""
         print(f"{time.monotonic() - began:4.0f} s  {outage.fault}: {outage.seconds:.1f} s{promotion}", flush=True)

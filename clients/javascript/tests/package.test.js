@@ -41,6 +41,10 @@ afterAll(async () => {
   home.remove();
 });
 
+test('every example is of a kind that a test runs, and every kind has one', () => {
+  expect(new Set(examples().map(({ words }) => words.join(' ')))).toEqual(new Set(['', 'tls', 'browser']));
+});
+
 test.each(examples().filter(({ words }) => words.length === 0))(
   'the example $heading prints what it says',
   async ({ code }) => {

@@ -2,6 +2,7 @@
 
 pub mod file_kind;
 pub mod json;
+mod json_errors;
 pub mod lookalike;
 pub mod stored_json;
 pub mod text;

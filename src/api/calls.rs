@@ -1,5 +1,6 @@
 //! Generates code from the option that each `rpc` in `proto/` has. `options.proto` defines what it can say: who may make the
-//! call, whether only the leader serves it, whether it may be part of a transaction, and whether it may be repeated.
+//! call, whether only the leader serves it, whether it may be part of a transaction, and whether it is idempotent
+//! (`repeatable`).
 //!
 //! * `methods.rs`, for `src/server/protocol/methods.rs`: a table of all calls.
 //! * `needs.rs`, for `src/server/door/required_permissions.rs`: the permissions that each request needs.
@@ -141,7 +142,9 @@ pub(crate) fn code(pool: &DescriptorPool) -> Result<[(&'static str, String); 6],
 fn write_method(call: &Call, code: &mut String) -> Result<(), Box<dyn Error>> {
     let path = call.path();
     let access = call.access();
-    let [leader, transaction, waits] = ["leader", "transaction", "waits"].map(|field| call.flag(field));
+    let leader = call.flag("leader");
+    let transaction = call.flag("transaction");
+    let waits = call.flag("waits");
     writeln!(
         code,
         "Method {{ path: {path:?}, access: {access}, is_leaders: {leader}, is_transactional: {transaction}, waits: {waits} }},"
@@ -196,27 +199,30 @@ fn write_client_call(call: &Call, code: &mut String, paths: &mut String) -> Resu
     }
     let request = call.method.input();
     let response = call.method.output();
-    let changes = call.is_write();
-    let reads = !call.flag("leader");
+    let is_write = call.is_write();
+    let is_read = !call.flag("leader");
     let is_fenced = call.flag("leader") && matches!(call.enum_value("needs").as_deref(), Some("Write" | "Admin"));
     let path = call.path();
     let name = call.function_name();
-    let kind = format!("Kind {{ changes: {changes}, fenced: {is_fenced}, reads: {reads} }}");
+    let kind = format!("Kind {{ is_write: {is_write}, is_fenced: {is_fenced}, is_read: {is_read} }}");
     writeln!(code, "rpc!({path:?}, {name}({}) -> {}, {kind});", request.name(), response.name())?;
-    let way = if changes && let Some(attempt) = request.get_field_by_name("attempt") {
+    let injected_field = if is_write && let Some(attempt) = request.get_field_by_name("attempt") {
         check_first_fields(&response, &["revision", "leader_id"])?;
         writeln!(code, "write!({} -> {});", request.name(), response.name())?;
-        format!("Write({})", attempt.number())
+        format!("Attempt({})", attempt.number())
     } else if has_field(&response, "header")
         && let Some(read) = request.get_field_by_name("read")
     {
         check_first_fields(&response, &["header"])?;
         writeln!(code, "read!({} -> {});", request.name(), response.name())?;
-        format!("Read({})", read.number())
+        format!("ReadOptions({})", read.number())
     } else {
-        "Ask".into()
+        "None".into()
     };
-    writeln!(paths, "Method {{ path: {path:?}, name: {name:?}, kind: {kind}, way: Way::{way} }},")?;
+    writeln!(
+        paths,
+        "Method {{ path: {path:?}, name: {name:?}, kind: {kind}, injected_field: InjectedField::{injected_field} }},"
+    )?;
     Ok(())
 }
 
@@ -289,7 +295,7 @@ fn storage_calls(pool: &DescriptorPool) -> Result<String, Box<dyn Error>> {
     }
     Ok(format!(
         "/// Invokes the given macro with a line `kind name(Request) -> Response, \"path\";` for each call of the service `Storage`.\n\
-         /// The kind is `read`, `write` or `repeatable`.\n\
+         /// The kind is `read`, `write` or `repeatable` (an idempotent call to the leader).\n\
          #[macro_export]\n\
          macro_rules! with_storage_calls {{ ($callback:ident) => {{ $callback! {{\n{lines}}} }}; }}\n"
     ))

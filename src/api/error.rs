@@ -187,7 +187,7 @@ impl Error {
         )
     }
 
-    /// Whether something is full until an operator makes room. No call should wait for that.
+    /// Whether a resource stays exhausted until an operator frees it, such as a full disk. Retrying does not help.
     pub fn is_full(&self) -> bool {
         matches!(self, Self::ResourceExhausted { retry_after_ms, .. } if *retry_after_ms >= limits::DEADLINE_MAX_MS)
     }
@@ -232,7 +232,7 @@ enum FaultKind {
     Closed,
     /// The disk needs more free space.
     Full,
-    /// Nothing can: the node was removed from its cluster.
+    /// It cannot be started again: the node was removed from its cluster.
     Removed,
 }
 

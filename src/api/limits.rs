@@ -55,7 +55,7 @@ pub const INDEXES: usize = 16;
 pub const INDEX_FIELDS: usize = 4;
 /// Most ranges of an index that a query reads.
 pub const INDEX_RANGES: usize = 256;
-/// Most index entries by which a query selects values one by one. If more match, it scans the values.
+/// Most index entries for which a query does point lookups of the values. If more match, it scans the values.
 pub const INDEX_PICKED: usize = 16_384;
 /// Largest encoded transaction, in bytes.
 pub const TRANSACTION_BYTES: usize = 4 << 20;
@@ -110,21 +110,21 @@ pub const WATCH_PROGRESS_MIN_MS: u64 = 50;
 pub const WATCH_PROGRESS_MAX_MS: u64 = 60_000;
 /// Interval between progress reports of a watch if none is requested, in milliseconds.
 pub const WATCH_PROGRESS_DEFAULT_MS: u64 = 5_000;
-/// Most calls of one principal under way on a node, unless the configuration has another limit.
+/// The default limit for the in-flight calls of one principal on a node.
 pub const CALLS_PER_PRINCIPAL: usize = 10_000;
 /// Size of the pieces in which answers are passed to a connection, in bytes.
 pub const PIECE_BYTES: usize = 32 << 10;
-/// Most bytes that all calls hold on a node, unless the configuration has another limit.
+/// The default memory budget of all calls on a node, in bytes.
 pub const MEMORY_BYTES: usize = 1 << 30;
 /// The part of [`MEMORY_BYTES`] that the large calls of one principal can fill, for example with answers that it does not read.
 pub const UNREAD_BYTES: usize = MEMORY_BYTES / 4;
-/// Most bytes that the calls without credentials of one connection hold.
+/// Most bytes of memory that the unauthenticated calls of one connection can reserve.
 pub const STRANGER_BYTES: usize = 128 << 10;
 /// Most connections of a listener on which nobody has authenticated. Beyond this, the oldest is closed.
 pub const STRANGERS: usize = 1_024;
 /// Longest time in which a caller may send nothing in the middle of a request, in milliseconds.
 pub const SILENCE_MS: u64 = 30_000;
-/// Most proposals that wait to be put into a log entry. Beyond this, new ones are refused.
+/// Most proposals that wait to be put into a log entry. Beyond this, new ones are refused (backpressure).
 pub const QUEUED_PROPOSALS: usize = 16_384;
 /// Most bytes of proposals that wait to be put into a log entry. Beyond this, new ones are refused.
 pub const QUEUED_BYTES: usize = 64 << 20;

@@ -5,7 +5,7 @@ use meshstore_api::{Error, Result, limits};
 use crate::{Page, PageRequest};
 
 /// Limit on the attempts to read a list. It is restarted when its revision expires (`ViewTooOld`) before the last page.
-pub(crate) const MAX_STARTS: u32 = 3;
+pub(crate) const MAX_LIST_ATTEMPTS: u32 = 3;
 
 /// Reads all items of a list, at one revision. `fetch_page` reads one page.
 pub(crate) async fn all<T, F>(fetch_page: impl Fn(PageRequest) -> F) -> Result<Vec<T>>
@@ -42,7 +42,7 @@ where
     F: Future<Output = Result<Page<T>>>,
 {
     let mut items = Vec::new();
-    let max_attempts = if cursor.is_empty() { MAX_STARTS } else { 1 };
+    let max_attempts = if cursor.is_empty() { MAX_LIST_ATTEMPTS } else { 1 };
     let mut attempts = 1;
     loop {
         // A response may hold fewer items than requested.

@@ -62,11 +62,10 @@ impl Shared {
         }
         let interval_ms =
             if self.endpoints.all().len() < FEW_ENDPOINTS { FAST_REFRESH_INTERVAL_MS } else { REFRESH_INTERVAL_MS };
-        if self
-            .next_refresh_ms
-            .compare_exchange(due_ms, now_ms + interval_ms, Ordering::Relaxed, Ordering::Relaxed)
-            .is_ok()
-        {
+        // Of concurrent callers, only the one that moves the due time starts the refresh.
+        let claim =
+            self.next_refresh_ms.compare_exchange(due_ms, now_ms + interval_ms, Ordering::Relaxed, Ordering::Relaxed);
+        if claim.is_ok() {
             self.spawn_member_refresh();
         }
     }

@@ -70,7 +70,7 @@ impl From<Status> for Error {
 
 /// Converts an error to a status.
 pub fn status_from_error(error: &Error) -> Status {
-    let (code, reason, fields) = parts(error);
+    let (code, reason, fields) = code_reason_and_fields(error);
     let metadata: HashMap<_, _> =
         fields.into_iter().map(|(name, text)| (name.into(), shortened(&text, DETAIL_BYTES))).collect();
     let mut details = ErrorDetails::with_error_info(reason, DOMAIN, metadata);
@@ -90,7 +90,7 @@ pub fn status_from_error(error: &Error) -> Status {
 }
 
 /// The code, the reason, and the fields that no standard detail holds exactly.
-fn parts(error: &Error) -> (Code, &'static str, Vec<(&'static str, String)>) {
+fn code_reason_and_fields(error: &Error) -> (Code, &'static str, Vec<(&'static str, String)>) {
     match error {
         Error::InvalidArgument { value, .. } => {
             (Code::InvalidArgument, reason::INVALID_ARGUMENT, vec![("value", value.clone())])
@@ -237,17 +237,17 @@ fn from_transport(status: &Status) -> Error {
     }
     let text = format!("{:?}: {}", status.code(), status.message());
     // A status without a source came over the wire, so a server or proxy is running.
-    let answered = status.source().is_none();
+    let sent_by_server = status.source().is_none();
     match status.code() {
         // Without a connection the call was never sent. Only then is it certain that nothing happened.
         Code::Unavailable if never_connected(status) => Error::Unavailable { reason: text, leader: None },
         // Load shedding and size limits come before the handlers, so nothing was executed.
-        Code::ResourceExhausted if answered => {
+        Code::ResourceExhausted if sent_by_server => {
             Error::ResourceExhausted { reason: text, retry_after_ms: RETRY_AFTER_MS }
         }
-        Code::InvalidArgument | Code::OutOfRange if answered => Error::invalid("request", "", text),
-        Code::PermissionDenied if answered => Error::PermissionDenied(text),
-        Code::Unauthenticated if answered => Error::Unauthenticated(text),
+        Code::InvalidArgument | Code::OutOfRange if sent_by_server => Error::invalid("request", "", text),
+        Code::PermissionDenied if sent_by_server => Error::PermissionDenied(text),
+        Code::Unauthenticated if sent_by_server => Error::Unauthenticated(text),
         // Another node may know the call, for example during a rolling upgrade, or if this endpoint is not a node.
         Code::Unimplemented => {
             let reason =
@@ -333,8 +333,8 @@ fn from_lost_connection(error: &(dyn std::error::Error + 'static)) -> Option<Err
     }
     // Only alerts of the handshake count. Others may occur during a call.
     let is_certificate_alert = ["AccessDenied", "UnknownCA", "UnsupportedCertificate"].contains(&alert);
-    let refused = is_certificate_alert || alert.starts_with("Certificate") || alert == "BadCertificate";
-    refused.then(|| Error::Unauthenticated(format!("the node refuses the client's certificate: {alert}")))
+    let rejects_certificate = is_certificate_alert || alert.starts_with("Certificate") || alert == "BadCertificate";
+    rejects_certificate.then(|| Error::Unauthenticated(format!("the node refuses the client's certificate: {alert}")))
 }
 
 fn sources(status: &Status) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {

@@ -1,4 +1,4 @@
-//! The cluster itself: its status, its members, and backups.
+//! The cluster itself: its status, membership changes, leadership transfer, and backups.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -79,8 +79,7 @@ impl Cluster {
     /// # }
     /// ```
     ///
-    /// Errors: `InvalidArgument`; `Refused`, with the
-    /// reason.
+    /// Errors: `InvalidArgument`; `Refused`, with the reason.
     pub async fn add(&self, node_id: u64, peer_address: impl Into<String>, learner: bool) -> Result<Written> {
         let peer_address = peer_address.into();
         let request_id = self.request_id();
@@ -159,6 +158,7 @@ impl Cluster {
             let known = self.client.shared.endpoints.all().into_iter().find(|endpoint| endpoint.address == address);
             let Some(endpoint) = known else { continue };
             match status {
+                // The same node at another address.
                 Ok(status) if !node_ids.insert(status.node_id) => {}
                 Ok(_) => {
                     let client = self.client.clone();
@@ -178,7 +178,7 @@ impl Cluster {
         Ok(Written { revision, leader_id })
     }
 
-    /// A unique id by which the cluster recognizes a repeated request.
+    /// An idempotency key: a unique id by which the cluster recognizes a retried request.
     fn request_id(&self) -> String {
         let jitter = &self.client.shared.jitter;
         format!("{:016x}{:016x}", jitter.next(), jitter.next())

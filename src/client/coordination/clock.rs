@@ -1,6 +1,6 @@
 //! Timestamps for the expiry of leases, which stay correct if the machine was suspended.
 //!
-//! Timers stand still while the machine is suspended, but leases expire. So a timestamp is kept twice: by a timer, which wakes
+//! Timers do not advance while the machine is suspended, but leases expire. So a timestamp is kept twice: by a timer, which wakes
 //! the waiting task, and by a clock that also counts suspended time, which decides whether the timestamp has passed.
 
 use std::{sync::Arc, time::Duration};
@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 /// Returns the time since a fixed moment, including the time in which the machine was suspended.
 pub(crate) type Clock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
-/// How often waiting tasks check the clock, in case the timers stood still.
+/// How often waiting tasks check the clock, in case the machine was suspended.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The machine's clock.

@@ -1,4 +1,4 @@
-//! Locks with fencing tokens.
+//! Distributed locks with fencing tokens.
 //!
 //! Each acquired lock has a lease of its own, which is granted before the lock is taken and revoked with it. So releasing a
 //! lock is a single transaction, and a caller that stops waiting, for whatever reason, leaves nothing behind: the lease is
@@ -376,7 +376,8 @@ impl Observer {
             self.revision = expected("header", response.header)?.revision.max(self.revision);
             let (holder, _) = <(Option<Holder>, u64)>::from(response);
             let token = holder.as_ref().map_or(0, |holder| holder.token);
-            if self.last_token.replace(token) != Some(token) {
+            if self.last_token != Some(token) {
+                self.last_token = Some(token);
                 return Ok(holder);
             }
         }

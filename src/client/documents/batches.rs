@@ -1,4 +1,4 @@
-//! Changes any number of documents, in batches: one transaction for each, since a single transaction is limited in size.
+//! Bulk inserts, updates and deletions, in batches: one transaction for each, since a single transaction is limited in size.
 //!
 //! Updates and deletions go through the documents in the order of their ids, which never change, and each batch covers the next
 //! range of ids. So each document is changed once, whatever is written in the meantime, and whichever calls are repeated. **The
@@ -136,8 +136,8 @@ impl Documents {
         let inserted = trial.broker(service).collection(collection).insert_texts(texts.to_vec(), true).await;
         // If this call is lost, the transaction ends by its timeout.
         let _ = trial.rollback().await;
-        let refused = inserted.ok()?.into_iter().enumerate().find(|(_, result)| !result.error.is_empty());
-        refused.map(|(index, result)| (index, result.error))
+        let first_failure = inserted.ok()?.into_iter().enumerate().find(|(_, result)| !result.error.is_empty());
+        first_failure.map(|(index, result)| (index, result.error))
     }
 }
 

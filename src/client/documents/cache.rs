@@ -204,6 +204,10 @@ async fn follow<T: DeserializeOwned>(
             Event::Progress { revision } | Event::Current { revision } => revision,
             Event::Reset { .. } | Event::Content { .. } => continue,
         };
-        applied.send_if_modified(|applied| revision > std::mem::replace(applied, revision.max(*applied)));
+        applied.send_if_modified(|applied| {
+            let is_newer = revision > *applied;
+            *applied = revision.max(*applied);
+            is_newer
+        });
     }
 }

@@ -68,9 +68,9 @@ impl Documents {
     ///
     /// Errors: `PermissionDenied`; `Refused` if no archive location is configured; `Unavailable` if no node answers.
     pub async fn archives(&self, cluster: &str) -> Result<ClusterWide<Vec<ArchiveLocation>>> {
-        let request = |behind: &str| {
+        let request = |after_name: &str| {
             let CollectionName { service, collection } = self.name();
-            let behind = behind.to_owned();
+            let behind = after_name.to_owned();
             v1::ListArchivesRequest { service, collection, behind, cluster: cluster.into() }
         };
         let responses = partition_responses(self.client().cluster().broadcast(request("")).await)?;

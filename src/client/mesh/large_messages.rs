@@ -71,7 +71,7 @@ impl Messages {
             let rule = format!("must be at most {} bytes long, is {}", limits::LARGE_MESSAGE_BYTES, content.len());
             return Err(Error::invalid("content", "", rule));
         }
-        let announced = UploadHeader {
+        let header = UploadHeader {
             message,
             size: content.len() as u64,
             chunks: u32::try_from(content.len().div_ceil(CHUNK_BYTES)).unwrap_or(u32::MAX),
@@ -81,7 +81,7 @@ impl Messages {
         let extra_time = TIME_PER_MIB * u32::try_from(content.len() >> 20).unwrap_or(u32::MAX);
         let budget = (client.deadline + extra_time).min(Duration::from_millis(limits::DEADLINE_MAX_MS));
         let call = Call::new(client, "store_large_message", Preference::Leader).with_budget(budget);
-        let upload = Upload { announced, content, progress };
+        let upload = Upload { header, content, progress };
         let v1::WriteResponse { revision, leader_id } = client.retry_write(call, &upload).await?;
         let written = Written { revision, leader_id };
         client.observe_write(written);
@@ -143,7 +143,7 @@ impl Messages {
 
 /// A message that is being sent.
 struct Upload {
-    announced: UploadHeader,
+    header: UploadHeader,
     content: Bytes,
     progress: Progress,
 }
@@ -156,7 +156,7 @@ impl RetryableWrite for Upload {
         if remaining.is_zero() {
             return Err(call.deadline_exceeded("the deadline leaves no time for another attempt"));
         }
-        let header = v1::LargeMessageHeader { attempt: attempt.map(Into::into), ..self.announced.clone().into() };
+        let header = v1::LargeMessageHeader { attempt: attempt.map(Into::into), ..self.header.clone().into() };
         let frames_sent = Arc::new(AtomicU64::new(0));
         let frames = Frames {
             header: Some(header),

@@ -249,7 +249,7 @@ impl Topology {
     }
 
     /// Like [`apply`](Self::apply), but the change is rolled back unless it is confirmed in time. Other changes are refused
-    /// until then. `confirm_within` is a second to a day, in log time, which stands still while there is no leader.
+    /// until then. `confirm_within` is a second to a day, in log time, which does not advance while there is no leader.
     ///
     /// Errors: as for [`apply`](Self::apply).
     pub async fn apply_to_confirm(

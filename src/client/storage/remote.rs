@@ -44,11 +44,13 @@ impl Transport for Remote {
     }
 
     async fn call<R: StorageRequest>(&self, transaction: Option<&str>, request: R) -> Result<R::Response> {
-        let in_transaction = transaction.map(|id| self.client.inside(id)).transpose()?;
-        request.dispatch(Stub(in_transaction.as_ref().unwrap_or(&self.client))).await
+        // `inside` returns a client whose calls carry the transaction's id.
+        let transaction_client = transaction.map(|id| self.client.inside(id)).transpose()?;
+        request.dispatch(Stub(transaction_client.as_ref().unwrap_or(&self.client))).await
     }
 
     async fn open_transaction(&self, request: v1::BeginTransactionRequest) -> Result<v1::BeginTransactionResponse> {
+        // Transactions do not nest: if this client is part of one, the new one begins outside of it.
         Stub(&self.client.outside()).begin_transaction(request).await
     }
 
@@ -72,11 +74,16 @@ struct Stub<'a>(&'a Client);
 async fn read<R: Read>(client: &Client, options: v1::ReadOptions, request: R) -> Result<R::Response> {
     match options.revision {
         Some(revision) => client.read_at(revision, request).await,
-        None => client.read_as(request, options.keep).await,
+        None if options.keep => client.read_and_keep_snapshot(request).await,
+        None => client.read(request).await,
     }
 }
 
-/// Sends a request as its kind demands: with read options, numbered in the session, or as it is.
+/// Sends a request according to its kind in `storage.proto`:
+///
+/// * `read`: with read options.
+/// * `write`: with a sequence number of the session, by which retries are deduplicated.
+/// * `repeatable`, which means idempotent (not the isolation level): unchanged, to the leader.
 macro_rules! send {
     (read, $client:expr, $request:ident) => {
         read($client, $request.read.unwrap_or_default(), $request)

@@ -217,10 +217,10 @@ impl<T: Transport> Storage for T {
     }
 
     async fn history(&self, key: &str, options: HistoryOptions) -> Result<Vec<Version>> {
-        let mut starts = 1;
+        let mut attempts = 1;
         loop {
             match read_history(self, key, &options).await {
-                Err(Error::ViewTooOld { .. }) if starts < pages::MAX_STARTS => starts += 1,
+                Err(Error::ViewTooOld { .. }) if attempts < pages::MAX_LIST_ATTEMPTS => attempts += 1,
                 result => return result,
             }
         }

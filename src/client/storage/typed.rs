@@ -9,7 +9,7 @@ use super::{
     Condition, DeleteOptions, Entry, Filter, GetOptions, Metadata, QueryOptions, Saved, SetOptions, SortField, Storage,
     Value, walk::Walk,
 };
-use crate::{pages::MAX_STARTS, transport::backoff::Jitter};
+use crate::{pages::MAX_LIST_ATTEMPTS, transport::backoff::Jitter};
 
 /// How often a read-modify-write is tried before it gives up because of conflicts.
 const MAX_ATTEMPTS: u32 = 32;
@@ -145,10 +145,10 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
     /// Errors: `NotFound` if the namespace does not exist; `Unexpected` if a value does not have the shape of a `T`, with the
     /// place of the mistake.
     pub async fn list(&self, pattern: &str) -> Result<Vec<TypedEntry<T>>> {
-        let mut starts = 1;
+        let mut attempts = 1;
         loop {
             match self.list_once(pattern).await {
-                Err(Error::ViewTooOld { .. }) if starts < MAX_STARTS => starts += 1,
+                Err(Error::ViewTooOld { .. }) if attempts < MAX_LIST_ATTEMPTS => attempts += 1,
                 answer => return answer,
             }
         }
@@ -172,7 +172,7 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
     pub async fn query(&self, filter: Filter, sort: Vec<SortField>) -> Result<Vec<TypedEntry<T>>> {
         let mut all = Vec::new();
         let mut cursor = String::new();
-        let mut starts = 1;
+        let mut attempts = 1;
         loop {
             let sort = sort.clone();
             let options = QueryOptions { sort, cursor, ..QueryOptions::from(self.namespace.as_str()) };
@@ -186,8 +186,8 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
                         return Ok(all);
                     }
                 }
-                Err(Error::ViewTooOld { .. }) if starts < MAX_STARTS => {
-                    starts += 1;
+                Err(Error::ViewTooOld { .. }) if attempts < MAX_LIST_ATTEMPTS => {
+                    attempts += 1;
                     all = Vec::new();
                     cursor = String::new();
                 }

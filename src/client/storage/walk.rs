@@ -1,4 +1,4 @@
-//! Reads all values of a namespace at one revision, in parts.
+//! A full scan: reads all values of a namespace from the snapshot of one revision, in parts.
 //!
 //! It lists a page of keys, and then reads their values at the revision of the list. How many values fit into one answer is
 //! found by trying: a part that is too large is halved, and after each success the next part is twice as large.
@@ -73,7 +73,7 @@ impl<'a> Walk<'a> {
             };
             match self.storage.get_many(keys, options).await {
                 Ok((entries, missing)) => {
-                    // Only etcd's API writes such keys. They are listed with replacement characters, and not found under these.
+                    // Keys that are not UTF-8, which only etcd's API writes, are listed with U+FFFD and then not found.
                     if let Some(key) = missing.iter().find(|key| key.contains(char::REPLACEMENT_CHARACTER)) {
                         let hint = "only etcd's API can read it, and `meshstore etcd export` copy it";
                         return Err(Error::Refused(format!("the key {key:?} is not UTF-8: {hint}")));

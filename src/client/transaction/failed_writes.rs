@@ -1,6 +1,6 @@
 //! Tracks failed writes in interactive transactions, so that a commit cannot silently apply only the successful ones.
 //!
-//! The caller's side has to remember them. The store never hears of a value that could not be serialized, and does not know
+//! The caller's side has to remember them. The store never receives a value that could not be serialized, and does not know
 //! whether a caller gave up on a call that timed out.
 //!
 //! An *unmet condition* (`AlreadyExists`, `ConditionFailed`, `NotFound`) is no such failure. It answers a question about the

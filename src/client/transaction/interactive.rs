@@ -44,7 +44,7 @@ pub struct InteractiveTransaction {
 struct Inner {
     /// A client whose calls are part of the transaction.
     client: Client,
-    begun: TransactionStart,
+    start: TransactionStart,
     /// Whether a commit or rollback was sent, so that dropping the last handle need not roll back.
     ended: AtomicBool,
 }
@@ -98,12 +98,12 @@ impl Client {
         Ok(self.outside().call(Preference::Leader, request).await?.into())
     }
 
-    fn transaction_handle(&self, begun: TransactionStart) -> Result<InteractiveTransaction> {
-        let client = self.inside(&begun.id)?;
-        Ok(InteractiveTransaction { inner: Arc::new(Inner { client, begun, ended: AtomicBool::new(false) }) })
+    fn transaction_handle(&self, start: TransactionStart) -> Result<InteractiveTransaction> {
+        let client = self.inside(&start.id)?;
+        Ok(InteractiveTransaction { inner: Arc::new(Inner { client, start, ended: AtomicBool::new(false) }) })
     }
 
-    /// Returns a client whose calls are part of the interactive transaction with this id, which another client may have begun.
+    /// Joins an interactive transaction by its id: returns a client whose calls are part of it. Another client may have begun it.
     /// Calls that cannot be part of a transaction are refused.
     ///
     /// Errors: `InvalidArgument` if the text cannot be an id.
@@ -114,7 +114,8 @@ impl Client {
         Ok(Self { transaction: Some(id), ..self.clone().with_read(ReadMode::Linearizable) })
     }
 
-    /// Returns a client whose calls are not part of any transaction.
+    /// Returns a client whose calls are not part of any transaction, unlike one from [`inside`](Self::inside). The transaction stays
+    /// open.
     #[must_use]
     pub fn outside(&self) -> Self {
         Self { transaction: None, ..self.clone() }
@@ -139,7 +140,8 @@ impl Client {
             return Err(refusal);
         }
         // The leader also knows the refusals of other clients in the transaction, but counts unmet conditions among them.
-        self.send_commit(transaction, failed_writes.has_unmet_condition(transaction)).await
+        let despite_refusals = failed_writes.has_unmet_condition(transaction);
+        self.send_commit(transaction, despite_refusals).await
     }
 
     async fn send_commit(&self, transaction: &str, despite_refusals: bool) -> Result<Written> {
@@ -205,17 +207,17 @@ impl Client {
 impl InteractiveTransaction {
     /// The id, with which other clients can take part in the transaction.
     pub fn id(&self) -> &str {
-        &self.inner.begun.id
+        &self.inner.start.id
     }
 
     /// The revision that the transaction reads.
     pub fn revision(&self) -> u64 {
-        self.inner.begun.revision
+        self.inner.start.revision
     }
 
     /// The timeout, counted from the beginning of the transaction.
     pub fn expires_in(&self) -> Duration {
-        self.inner.begun.expires_in
+        self.inner.start.expires_in
     }
 
     /// A client whose calls are part of the transaction.
@@ -317,9 +319,10 @@ impl InteractiveTransaction {
     /// Makes a commit that may be refused and leave the transaction open. Then dropping the last handle rolls it back.
     async fn try_commit(&self, commit: impl Future<Output = Result<Written>>) -> Result<Written> {
         self.inner.ended.store(true, Ordering::Relaxed);
-        let committed = commit.await;
-        self.inner.ended.store(!matches!(committed, Err(Error::Refused(_))), Ordering::Relaxed);
-        committed
+        let result = commit.await;
+        let is_still_open = matches!(result, Err(Error::Refused(_)));
+        self.inner.ended.store(!is_still_open, Ordering::Relaxed);
+        result
     }
 
     /// Rolls the transaction back. It is not an error if it has already ended without a commit.
@@ -342,7 +345,7 @@ impl Drop for Inner {
         // Nobody waits for this rollback. Without a runtime it cannot be sent, and the transaction's timeout ends it.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             let client = self.client.outside();
-            let id = self.begun.id.clone();
+            let id = self.start.id.clone();
             drop(runtime.spawn(async move { client.rollback_interactive(&id).await }));
         }
     }

@@ -1,4 +1,4 @@
-//! Optimistic transactions: they read, decide, and then write.
+//! Transactions with optimistic concurrency control (OCC): reads from an MVCC snapshot, buffered writes, validation at commit.
 //!
 //! An [`OpenTransaction`] lives in the client. All its reads see one revision, that of the first read; the node that answered
 //! keeps it readable for ten seconds after each. Its writes are buffered in the client, and later reads of the transaction
@@ -62,7 +62,7 @@ struct Shared {
 struct State {
     /// The revision of the last write of each record that was read; 0 if the record did not exist.
     reads: BTreeMap<RecordId, u64>,
-    /// The size and revision of each list that was read.
+    /// The size and revision of each list that was read, by which the commit detects phantoms.
     lists: BTreeMap<Extent, Listed>,
     writes: BTreeMap<RecordId, Change>,
     /// The error of the first write that failed.
@@ -600,6 +600,7 @@ impl OpenTransaction {
 
     /// Reads at the transaction's revision, which the first read determines.
     async fn read<R: Read>(&self, request: R) -> Result<R::Response> {
+        // Fails if the transaction has ended.
         self.with_state(|_| ())?;
         let client = &self.shared.client;
         let mut snapshot = self.shared.revision.lock().await;
@@ -618,8 +619,8 @@ impl OpenTransaction {
         client.read_at(revision, request).await
     }
 
-    /// Makes the first read, and returns its revision. `NotFound` does not say which revision was read, so in this case another
-    /// read determines the revision, and the caller reads again there.
+    /// Makes the first read, and returns its revision and response. `NotFound` does not say which revision was read: then another
+    /// read determines the revision, the response is `None`, and the caller repeats its read at that revision.
     async fn read_first<R: Read>(&self, request: R) -> Result<(u64, Option<R::Response>)> {
         let client = &self.shared.client;
         let options = v1::ReadOptions { keep: true, ..client.mode.into() };

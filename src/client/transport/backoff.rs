@@ -1,5 +1,5 @@
 //! The wait before the next attempt: exponential backoff with jitter, so that clients that failed together do not return
-//! together.
+//! together. The retry loop is in `call.rs`: [`Call::wait_to_retry`](super::call::Call::wait_to_retry) decides whether to retry.
 //!
 //! The jitter comes from a small generator (SplitMix64), which a simulation can seed to get the same waits for the same calls.
 
@@ -14,7 +14,7 @@ use meshstore_api::{model::trace::TraceParent, telemetry};
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// A source of jitter.
+/// A pseudo-random generator, for jitter and for the ids of traces and requests.
 pub(crate) struct Jitter(AtomicU64);
 
 impl Jitter {

@@ -26,18 +26,18 @@ struct Method {
     path: &'static str,
     name: &'static str,
     kind: Kind,
-    way: Way,
+    injected_field: InjectedField,
 }
 
 /// Which field the client adds to a request.
 #[derive(Clone, Copy)]
-enum Way {
+enum InjectedField {
     /// A write in the session. Holds the protobuf field number of the request's `attempt`.
-    Write(u32),
+    Attempt(u32),
     /// A read in the client's read mode. Holds the protobuf field number of the request's `read`.
-    Read(u32),
+    ReadOptions(u32),
     /// The request is sent unchanged.
-    Ask,
+    None,
 }
 
 static METHODS: &[Method] = include!(concat!(env!("GENERATED"), "/paths.rs"));
@@ -63,8 +63,8 @@ impl RetryableWrite for EncodedRequest {
 
     async fn attempt(&self, call: &mut Call<'_>, attempt: Option<Attempt>) -> Result<Bytes> {
         let Self { method, message } = self;
-        let message = match (method.way, attempt) {
-            (Way::Write(number), Some(attempt)) => {
+        let message = match (method.injected_field, attempt) {
+            (InjectedField::Attempt(number), Some(attempt)) => {
                 [message.as_ref(), &encode_field(number, &v1::Attempt::from(attempt))].concat().into()
             }
             _ => message.clone(),
@@ -76,7 +76,7 @@ impl RetryableWrite for EncodedRequest {
 impl EncodedRequest {
     async fn run(&self, mut call: Call<'_>) -> Result<Bytes> {
         // A change without a sequence number is not sent again once it may have been executed.
-        call.repeatable = !self.method.kind.changes;
+        call.is_idempotent = !self.method.kind.is_write;
         loop {
             match self.attempt(&mut call, None).await {
                 Ok(response) => return Ok(response),
@@ -105,14 +105,14 @@ impl Client {
             ));
         }
         let call = |preference| Call::new(self, method.name, preference);
-        match method.way {
-            Way::Write(_) => {
+        match method.injected_field {
+            InjectedField::Attempt(_) => {
                 let response = self.retry_write(call(Preference::Leader), &EncodedRequest { method, message }).await?;
                 let v1::WriteResponse { revision, leader_id } = decode_common_fields(&response)?;
                 self.observe_write(Written { revision, leader_id });
                 Ok(response)
             }
-            Way::Read(number) => {
+            InjectedField::ReadOptions(number) => {
                 let options = v1::ReadOptions::from(self.mode);
                 let message = [encode_field(number, &options).as_slice(), &message].concat().into();
                 let call = call(self.read_preference()).with_min_revision(min_revision(&options));
@@ -122,7 +122,7 @@ impl Client {
                 }
                 Ok(response)
             }
-            Way::Ask => EncodedRequest { method, message }.run(call(Preference::Leader)).await,
+            InjectedField::None => EncodedRequest { method, message }.run(call(Preference::Leader)).await,
         }
     }
 

@@ -1,4 +1,4 @@
-//! One call, from its first attempt to its response.
+//! The retry loop: one call, from its first attempt to its response, with timeouts and failover between nodes.
 //!
 //! A call has one deadline and as many attempts as fit into it. Each attempt goes to the endpoint that seems best at that
 //! moment, and has a timeout of its own, a part of the deadline, so that a node that is frozen or cut off does not use up the
@@ -9,7 +9,7 @@
 //!
 //! What matters about a failed attempt of a write is whether it may have been executed. *Certainly not* (no connection, or a
 //! node refused it): it can always be repeated. *Perhaps* (the connection broke, or a timeout): this is remembered in
-//! [`Call::may_have_applied`], and the write is repeated only if the session makes that harmless. So no write is silently
+//! [`Call::may_have_applied`], and the write is repeated only if the session deduplicates it. So no write is silently
 //! executed twice, and no error claims that nothing happened when something may have.
 
 use std::{error::Error as _, pin::pin, sync::Arc, time::Duration};
@@ -71,8 +71,8 @@ pub(crate) struct Call<'a> {
     runs_query: bool,
     /// Whether a failed attempt may have been executed.
     pub(crate) may_have_applied: bool,
-    /// Whether the call may be retried even if `may_have_applied` is set.
-    pub(crate) repeatable: bool,
+    /// Whether a retry is safe even if `may_have_applied` is set. True for a write only if the session deduplicates it.
+    pub(crate) is_idempotent: bool,
     /// The trace id that all attempts of this call share on all nodes.
     trace: TraceParent,
 }
@@ -92,7 +92,7 @@ impl<'a> Call<'a> {
             min_revision: 0,
             runs_query: false,
             may_have_applied: false,
-            repeatable: true,
+            is_idempotent: true,
             trace: client.shared.trace_ids.trace(),
         }
     }
@@ -234,7 +234,7 @@ impl<'a> Call<'a> {
         }
         tracing::debug!(call, %trace, endpoint = endpoint.address, attempt = self.attempts, %error, "attempt failed");
         self.failures.record(&endpoint.address, &error, failure_kind);
-        self.on_failure(&endpoint, &error, kind.changes);
+        self.on_failure(&endpoint, &error, kind.is_write);
         Err(error)
     }
 
@@ -254,11 +254,11 @@ impl<'a> Call<'a> {
     /// `Some` if the attempt may outlast its timeout, for as long as the node passes the liveness probe for this work.
     fn long_running_work(&self, kind: Kind, endpoint: &Endpoint) -> Option<Work> {
         let in_transaction = self.client.transaction.is_some();
-        if kind.reads && !in_transaction {
+        if kind.is_read && !in_transaction {
             return Some(Work::Read { min_revision: self.min_revision });
         }
         // Only the leader reads within a transaction. Probing a follower that forwards the call would prove nothing.
-        let needs_leader = kind.reads || self.runs_query;
+        let needs_leader = kind.is_read || self.runs_query;
         (needs_leader && self.client.shared.endpoints.may_be_leader(endpoint)).then_some(Work::Lead)
     }
 
@@ -266,7 +266,7 @@ impl<'a> Call<'a> {
     fn build_request<T>(&self, kind: Kind, message: T, timeout: Duration) -> Request<T> {
         let mut request = self.client.new_request(message, &self.trace);
         request.set_timeout(timeout);
-        if let Some(fence) = self.client.fence.as_ref().filter(|_| kind.fenced) {
+        if let Some(fence) = self.client.fence.as_ref().filter(|_| kind.is_fenced) {
             request.metadata_mut().insert_bin(FENCE, fence_header(fence));
         }
         if let Some(transaction) = &self.client.transaction {
@@ -282,10 +282,10 @@ impl<'a> Call<'a> {
     }
 
     /// Updates the call and what is known of the leader after a failed attempt.
-    fn on_failure(&mut self, endpoint: &Arc<Endpoint>, error: &Error, changes: bool) {
+    fn on_failure(&mut self, endpoint: &Arc<Endpoint>, error: &Error, is_write: bool) {
         let endpoints = &self.client.shared.endpoints;
         let session_gone = matches!(error, Error::SessionExpired { .. });
-        self.may_have_applied |= changes && !session_gone && error.may_have_applied();
+        self.may_have_applied |= is_write && !session_gone && error.may_have_applied();
         self.stale_responses += usize::from(matches!(error, Error::TooStale { .. }));
         if let Error::Unavailable { leader, .. } = error {
             endpoints.forget_leader(endpoint);
@@ -300,7 +300,7 @@ impl<'a> Call<'a> {
 
     /// Waits until the next attempt is due. Errors: the final error of the call, if it must not or cannot be attempted again.
     pub(crate) async fn wait_to_retry(&mut self, error: Error) -> Result<()> {
-        let exhausted = match &error {
+        let is_final = match &error {
             // Asking the same node again, or all of them, will not make the data fresher soon.
             Error::TooStale { .. } => {
                 matches!(self.preference, Preference::Only(_))
@@ -313,7 +313,7 @@ impl<'a> Call<'a> {
             }
             error => !error.is_retryable(),
         };
-        if exhausted || (self.may_have_applied && !self.repeatable) {
+        if is_final || (self.may_have_applied && !self.is_idempotent) {
             return Err(match error {
                 // The limit on changed documents also counts those of earlier attempts, so this refusal is final for the
                 // whole call.
@@ -352,7 +352,7 @@ impl<'a> Call<'a> {
         if Instant::now() < self.deadline { Ok(()) } else { Err(self.deadline_exceeded(&error.to_string())) }
     }
 
-    /// Repeats a call that is safe to repeat until it is answered.
+    /// Retries an idempotent call until it succeeds, fails for good, or its deadline passes. Writes use `Client::retry_write`.
     pub(crate) async fn run<R: Rpc>(mut self, request: R) -> Result<R::Response> {
         loop {
             match self.attempt(request.clone()).await {

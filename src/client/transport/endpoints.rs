@@ -1,4 +1,4 @@
-//! Where the cluster can be reached, and which endpoint to try next.
+//! Endpoint discovery and load balancing: where the cluster can be reached, and which endpoint to try next.
 //!
 //! The user names some endpoints. More are learned from the nodes' lists of members, and forgotten when the members leave. An
 //! endpoint that failed gets a cooldown, longer each time, during which others are tried first. If all are cooling down, the
@@ -287,9 +287,9 @@ impl Table {
 impl Endpoint {
     /// One of the endpoint's connections, in rotation.
     pub(crate) fn connection(&self) -> Result<Connection> {
-        let round_robin = self.round_robin.fetch_add(1, Ordering::Relaxed) % self.connections.len().max(1);
+        let index = self.round_robin.fetch_add(1, Ordering::Relaxed) % self.connections.len().max(1);
         let missing = || Error::Unexpected("an endpoint without a connection".into());
-        self.connections.get(round_robin).cloned().ok_or_else(missing)
+        self.connections.get(index).cloned().ok_or_else(missing)
     }
 
     /// Reserves a slot for a watch, on a new connection if all are full.

@@ -1,4 +1,4 @@
-//! Many small calls over one HTTP/2 stream of a connection: the client's side of the gRPC service `Calls`.
+//! Multiplexing and batching of small calls over one HTTP/2 stream of a connection: the client's side of the service `Calls`.
 //!
 //! A separate stream for each small call would be most of its cost, on both sides. So calls that wait to be sent go together in
 //! one message, responses come back together, and each response is matched to its call by a number. The first call opens the
@@ -156,7 +156,7 @@ impl Connection {
         if let Some(OpenStream(calls)) = &slot.open {
             match Calls::add(calls, call) {
                 Ok(waiting) => return Some(waiting),
-                Err(refused) => call = refused,
+                Err(unsent_call) => call = unsent_call,
             }
         }
         let calls = Arc::<Calls>::default();
@@ -193,7 +193,7 @@ struct State {
     /// The calls that have not been sent yet, in the order of their numbers.
     queue: Vec<MultiplexedCall>,
     /// The numbers of sent calls that their callers have cancelled, and that the node has yet to be told about.
-    given_up: Vec<u64>,
+    cancellations: Vec<u64>,
     /// The callers that wait for a response, by the number of their call.
     waiting: BTreeMap<u64, oneshot::Sender<Outcome>>,
     /// Wakes the stream when there is something to send.
@@ -275,7 +275,10 @@ impl Calls {
     fn end(&self, status: &Status, opened: bool) {
         let mut state = lock(&self.0);
         state.ended = true;
-        let first_unsent = state.queue.first().map(|call| call.number).filter(|_| opened).unwrap_or(u64::MAX);
+        let first_unsent = match state.queue.first() {
+            Some(call) if opened => call.number,
+            _ => u64::MAX,
+        };
         state.queue.clear();
         for (number, waiting) in std::mem::take(&mut state.waiting) {
             let _ = waiting.send(match status.code() {
@@ -334,7 +337,7 @@ impl Drop for PendingCall {
         match state.queue.iter().position(|call| call.number == self.number) {
             Some(index) => drop(state.queue.remove(index)),
             None => {
-                state.given_up.push(self.number);
+                state.cancellations.push(self.number);
                 state.wake();
             }
         }
@@ -349,7 +352,7 @@ impl Stream for Outgoing {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<MultiplexRequest>> {
         let mut state = lock(&self.0.0);
-        if state.queue.is_empty() && state.given_up.is_empty() {
+        if state.queue.is_empty() && state.cancellations.is_empty() {
             if state.closed {
                 return Poll::Ready(None);
             }
@@ -357,13 +360,13 @@ impl Stream for Outgoing {
             return Poll::Pending;
         }
         let mut bytes = 0;
-        let fit = state.queue.iter().take(limits::MULTIPLEXED_CALLS).take_while(|call| {
+        let batch = state.queue.iter().take(limits::MULTIPLEXED_CALLS).take_while(|call| {
             let fits = bytes < BATCH_BYTES;
             bytes += call.encoded_len();
             fits
         });
-        let fit = fit.count();
-        let calls = state.queue.drain(..fit).collect();
-        Poll::Ready(Some(MultiplexRequest { calls, given_up: std::mem::take(&mut state.given_up) }))
+        let batch_len = batch.count();
+        let calls = state.queue.drain(..batch_len).collect();
+        Poll::Ready(Some(MultiplexRequest { calls, given_up: std::mem::take(&mut state.cancellations) }))
     }
 }

@@ -71,7 +71,7 @@ impl Client {
         request
     }
 
-    /// Makes a call that is safe to repeat.
+    /// Makes an idempotent call, with retries.
     pub(crate) async fn call<R: Rpc>(&self, preference: Preference, request: R) -> Result<R::Response> {
         Call::new(self, R::NAME, preference).run(request).await
     }
@@ -96,18 +96,18 @@ impl Client {
 
     /// Reads in this client's read mode.
     pub(crate) async fn read<R: Read>(&self, request: R) -> Result<R::Response> {
-        self.read_as(request, false).await
+        self.read_from(self.read_preference(), self.mode.into(), request).await
     }
 
-    /// Like [`read`](Self::read). With `keep`, the node that answers keeps the revision readable for the next request.
-    pub(crate) async fn read_as<R: Read>(&self, request: R, keep: bool) -> Result<R::Response> {
-        self.read_from(self.read_preference(), v1::ReadOptions { keep, ..self.mode.into() }, request).await
+    /// Like [`read`](Self::read), and the node that answers keeps the snapshot of that revision for the next request.
+    pub(crate) async fn read_and_keep_snapshot<R: Read>(&self, request: R) -> Result<R::Response> {
+        self.read_from(self.read_preference(), v1::ReadOptions { keep: true, ..self.mode.into() }, request).await
     }
 
     /// The node to ask for a read in this client's read mode.
     pub(crate) fn read_preference(&self) -> Preference {
         match self.mode {
-            // The leader answers without asking another node for its index.
+            // A follower would first have to ask the leader for a read index.
             ReadMode::Linearizable => Preference::Leader,
             ReadMode::AtLeast(_) | ReadMode::Stale(_) => Preference::Any,
         }
@@ -152,7 +152,7 @@ impl Client {
     /// Repeats the attempts of a write until one is answered. Without a session it gives up after the first unknown outcome.
     pub(crate) async fn retry_write<A: RetryableWrite>(&self, mut call: Call<'_>, write: &A) -> Result<A::Response> {
         if !self.shared.exactly_once {
-            call.repeatable = false;
+            call.is_idempotent = false;
             loop {
                 match write.attempt(&mut call, None).await {
                     Ok(response) => return Ok(response),
@@ -173,6 +173,7 @@ impl Client {
                 }
             };
             self.shared.session.forget(session);
+            // A new session could not deduplicate an attempt that was executed in the expired one.
             if call.may_have_applied {
                 return Err(Error::SessionExpired { session });
             }
@@ -183,7 +184,8 @@ impl Client {
     /// Records the revision of a write. If the leader that made it is not known, refreshes the list of members.
     pub(crate) fn observe_write(&self, Written { revision, leader_id }: Written) {
         self.shared.observe_revision(revision);
-        if !self.shared.endpoints.set_leader_id(leader_id) && leader_id != 0 {
+        let knows_leader_address = self.shared.endpoints.set_leader_id(leader_id);
+        if !knows_leader_address && leader_id != 0 {
             self.shared.spawn_member_refresh();
         }
     }

@@ -33,19 +33,19 @@ pub(crate) trait Rpc: prost::Message + Clone + 'static {
 /// The properties of a method that decide how it is retried and which headers it gets.
 #[derive(Clone, Copy)]
 pub(crate) struct Kind {
-    /// Whether the call changes something, so that executing it twice may differ from executing it once.
-    pub(crate) changes: bool,
+    /// Whether the call changes something and is not idempotent. An idempotent call to the leader is neither a write nor a read.
+    pub(crate) is_write: bool,
     /// Whether the call is refused if the client's fence is no longer valid.
-    pub(crate) fenced: bool,
-    /// Whether the node that is asked does the work itself. Then the attempt may go on for as long as that node is alive.
-    pub(crate) reads: bool,
+    pub(crate) is_fenced: bool,
+    /// Whether any node serves the call from its own data. Then an attempt may go on for as long as that node is alive.
+    pub(crate) is_read: bool,
 }
 
 impl Kind {
     /// A call that changes the store.
-    pub(crate) const WRITE: Self = Self { changes: true, fenced: true, reads: false };
+    pub(crate) const WRITE: Self = Self { is_write: true, is_fenced: true, is_read: false };
     /// A call that changes nothing.
-    pub(crate) const READ: Self = Self { changes: false, fenced: false, reads: true };
+    pub(crate) const READ: Self = Self { is_write: false, is_fenced: false, is_read: true };
 }
 
 /// A request that changes the store, and therefore gets a sequence number of the session.

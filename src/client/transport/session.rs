@@ -1,4 +1,4 @@
-//! The client's session, which makes retried writes exactly-once.
+//! The client's session, which makes retried writes exactly-once: the store deduplicates them by sequence number.
 //!
 //! The first write opens the session. Each write takes the next *sequence* number and keeps it for all its attempts. The store
 //! remembers the outcomes from the lowest unanswered sequence up, and answers a repeated sequence from them. It remembers a
@@ -83,7 +83,7 @@ impl Session {
             // One caller opens the session while the others wait. If it gives up, the next one tries.
             let _opening = timeout_at(deadline, self.opening.lock()).await.map_err(deadline_exceeded)?;
             if lock(&self.open).is_none() {
-                // No timeout here: the call has the same deadline, and its own error says more.
+                // No timeout here: the call has the same deadline, and its own error is more specific.
                 Box::pin(self.start(client, deadline)).await?;
             }
         }
@@ -127,7 +127,7 @@ impl OpenSession {
 
     async fn next_sequence(self: &Arc<Self>) -> SequenceGuard {
         loop {
-            // Registers for the notification before looking, so that a release in between is not missed.
+            // Registers for the notification before checking the window, so that a release in between is not missed.
             let room_available = self.room_available.notified();
             if let Some(sequence) = self.try_reserve() {
                 return SequenceGuard { open: self.clone(), sequence, attempts: 0 };

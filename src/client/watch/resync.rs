@@ -23,7 +23,7 @@ pub(super) struct DeliveredKeys {
     max_bytes: usize,
 }
 
-/// The state of a comparison of the current content with what was delivered, both in order of keys.
+/// The state of a merge join of the current content with what was delivered, both in order of keys.
 #[derive(Debug, Default)]
 pub(super) struct Merge {
     /// Records that were written after this revision have not been delivered.
@@ -105,10 +105,14 @@ impl DeliveredKeys {
             let Some(key) = record.key().map(Box::<str>::from) else { continue };
             let Some(revision) = record.mod_revision() else { continue };
             self.report_deletions(merge, Some(&key), target, &mut changes);
-            let known = self.keys.as_ref().and_then(|keys| keys.get(&key).copied());
+            let delivered_revision = self.keys.as_ref().and_then(|keys| keys.get(&key).copied());
             // A known revision must be equal, not just lower: after a restore to another history a record may be older than the
             // one that was delivered.
-            if known.map_or(self.knows_all || revision > merge.since, |known| known != revision) {
+            let is_undelivered = match delivered_revision {
+                Some(delivered_revision) => delivered_revision != revision,
+                None => self.knows_all || revision > merge.since,
+            };
+            if is_undelivered {
                 changes.push(record);
             }
             self.insert(&key, revision);

@@ -56,7 +56,7 @@ struct Failover {
     /// The failed attempts, by address.
     failed_attempts: FailedAttempts,
     /// The addresses of nodes that no longer have the changes after the watch's revision.
-    uncovered: Vec<String>,
+    compacted_addresses: Vec<String>,
     /// The first `NoLongerCovered` error.
     not_covered: Option<FirstError>,
     /// The first `TooStale` error: a node's data was older than the read mode allows.
@@ -65,7 +65,7 @@ struct Failover {
 
 /// The first error of its kind during a failover. From then on, other nodes are tried for as long as a call may take.
 struct FirstError {
-    at: Instant,
+    occurred_at: Instant,
     error: Error,
 }
 
@@ -78,6 +78,7 @@ pub struct Watch {
     /// All changes up to this revision have been delivered.
     revision: u64,
     delivered: DeliveredKeys,
+    /// Whether any node has accepted the watch. From then on, lost history leads to a resync instead of an error.
     started: bool,
     stream: Option<Stream>,
     opening: Option<Opening>,
@@ -233,12 +234,12 @@ impl Watch {
     /// The endpoint to try next. `None` if no node has the changes, or those that did not answer have been waited for long
     /// enough.
     fn next_endpoint(&self) -> Option<Arc<Endpoint>> {
-        let Failover { failed_attempts, uncovered, not_covered, .. } = &self.failover;
-        if not_covered.as_ref().is_some_and(|first| first.at.elapsed() >= self.client.deadline) {
+        let Failover { failed_attempts, compacted_addresses, not_covered, .. } = &self.failover;
+        if not_covered.as_ref().is_some_and(|first| first.occurred_at.elapsed() >= self.client.deadline) {
             return None;
         }
         let candidates: Vec<_> =
-            self.endpoints().into_iter().filter(|endpoint| !uncovered.contains(&endpoint.address)).collect();
+            self.endpoints().into_iter().filter(|endpoint| !compacted_addresses.contains(&endpoint.address)).collect();
         let offset =
             usize::try_from(self.client.shared.jitter.next() % 1_024).unwrap_or_default() % candidates.len().max(1);
         let rotated = candidates.iter().skip(offset).chain(candidates.iter().take(offset));
@@ -257,8 +258,10 @@ impl Watch {
         let failover = &mut self.failover;
         match &error {
             Error::NoLongerCovered { .. } => {
-                failover.uncovered.push(endpoint.address.clone());
-                failover.not_covered.get_or_insert_with(|| FirstError { at: Instant::now(), error: error.clone() });
+                failover.compacted_addresses.push(endpoint.address.clone());
+                failover
+                    .not_covered
+                    .get_or_insert_with(|| FirstError { occurred_at: Instant::now(), error: error.clone() });
             }
             // The node says that a revision that was already delivered does not exist yet, so the cluster was restored to another
             // history.
@@ -277,9 +280,12 @@ impl Watch {
                     self.fatal_error = Some(error.clone());
                 }
                 if matches!(error, Error::TooStale { .. }) {
-                    failover.too_stale.get_or_insert_with(|| FirstError { at: Instant::now(), error: error.clone() });
+                    failover
+                        .too_stale
+                        .get_or_insert_with(|| FirstError { occurred_at: Instant::now(), error: error.clone() });
                 }
-                if let Some(too_stale) = failover.too_stale.take_if(|first| first.at.elapsed() >= self.client.deadline)
+                if let Some(too_stale) =
+                    failover.too_stale.take_if(|first| first.occurred_at.elapsed() >= self.client.deadline)
                 {
                     self.fatal_error = Some(too_stale.error);
                 }
@@ -289,7 +295,8 @@ impl Watch {
         if let Phase::Content { merge, resync } = &mut self.phase {
             let partly_delivered = merge.restart();
             // Part of the content has been delivered. From here on only the differences from it are reported.
-            if partly_delivered && !std::mem::replace(resync, true) {
+            if partly_delivered && !*resync {
+                *resync = true;
                 self.ready.push_back(Event::Reset { after: self.revision, complete: self.delivered.is_complete() });
             }
         }

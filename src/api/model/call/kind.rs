@@ -73,7 +73,8 @@ pub const APPROVAL_REQUEST: &str = "approval request";
 /// Any kind that this program does not know.
 pub const ITEM: &str = "item";
 
-/// The constant that equals `name`; [`ITEM`] if there is none.
+/// Interns a kind that arrived in a gRPC status: returns the constant above that equals `name`, since errors hold a `&'static str`.
+/// An unknown kind, perhaps from a newer node, becomes [`ITEM`]. Every new constant must be added to the list here.
 pub fn known(name: &str) -> &'static str {
     let all = [
         MESSAGE,

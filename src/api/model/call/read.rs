@@ -1,4 +1,4 @@
-//! How fresh a read must be, and how fresh its answer is.
+//! Read consistency levels (linearizable, at least a revision, bounded staleness), and the freshness of an answer.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The numbering of attempts within a client's session, which makes retries safe.
+//! The numbering of attempts within a client's session, by which retried writes are deduplicated.
 
 /// Identifies an attempt of a call in a client's session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,6 +11,6 @@ pub struct Attempt {
     pub answered_below: u64,
     /// The number of the attempt, from 1.
     pub attempt: u32,
-    /// A checksum of the request, calculated by the node that serves the call.
+    /// A checksum of the request, which detects a reused sequence number. The serving node computes it; clients leave it `None`.
     pub request: Option<u64>,
 }

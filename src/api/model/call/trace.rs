@@ -46,8 +46,8 @@ impl TraceParent {
         let [v1, v2, b'-', ids @ .., b'-', f1, f2] = head else { return None };
         let (trace, parent) = ids.split_at_checked(32)?;
         let version = hex(&[*v1, *v2])?;
-        let later = version > 0 && version < 0xFF && (rest.is_empty() || rest.starts_with(b"-"));
-        if !(later || version == 0 && rest.is_empty()) {
+        let is_later_version = version > 0 && version < 0xFF && (rest.is_empty() || rest.starts_with(b"-"));
+        if !(is_later_version || version == 0 && rest.is_empty()) {
             return None;
         }
         let trace = hex(trace)?;

@@ -1,4 +1,4 @@
-//! Leases and locks, as clients and layers use them.
+//! Leases, locks and fencing tokens, as clients and layers use them.
 
 use std::fmt;
 
@@ -67,7 +67,7 @@ impl fmt::Display for AttachedKey {
 /// The result of renewing several leases.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Renewals {
-    /// The leases that were renewed, with their new time to live in milliseconds.
+    /// The id of each lease that was renewed, and its new time to live in milliseconds.
     pub kept: Vec<(u64, u64)>,
     /// The leases that do not exist, or have expired.
     pub missing: Vec<u64>,

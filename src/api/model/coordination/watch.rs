@@ -1,4 +1,4 @@
-//! Watches, as clients and layers use them: what can be watched, and the messages about changes.
+//! Watches (change streams), as clients and layers use them: what can be watched, and the messages about changes.
 
 use bytes::Bytes;
 

@@ -1,4 +1,4 @@
-//! How callers write declarations of collections and indexes.
+//! Builder methods for the declarations of collections and indexes.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use crate::model::{
     query::SortField,
 };
 
-/// Stands for a limit that a declaration does not name. It is never sent: a request has all limits or none. It is not
-/// `u64::MAX`, which programs write for "as much as there is".
+/// The sentinel for a limit that a declaration leaves unchanged. It is never sent: a request has all limits or none. It is not
+/// `u64::MAX`, which programs use for "unlimited".
 const UNSET: u64 = u64::MAX - 1;
 
 impl Declaration {

@@ -1,5 +1,5 @@
-//! Statistics of collections: the forms and costs of their queries, their size and growth, and the retention of their
-//! documents.
+//! Statistics of collections: the shapes (fingerprints) and latency histograms of their queries, their size and growth, and
+//! the retention of their documents.
 
 use std::collections::BTreeMap;
 
@@ -152,13 +152,13 @@ impl Times {
     /// The 99th percentile, in microseconds.
     pub fn p99_us(&self) -> u64 {
         let calls = self.calls();
-        let wanted = calls - calls / 100;
-        let mut so_far = 0;
-        let reached = self.about.iter().find(|(_, count)| {
-            so_far += **count;
-            so_far >= wanted
+        let rank = calls - calls / 100;
+        let mut cumulative = 0;
+        let p99_bucket = self.about.iter().find(|(_, count)| {
+            cumulative += **count;
+            cumulative >= rank
         });
-        reached.map_or(0, |(bucket, _)| upper_bound_us(*bucket).min(self.max_us))
+        p99_bucket.map_or(0, |(bucket, _)| upper_bound_us(*bucket).min(self.max_us))
     }
 }
 

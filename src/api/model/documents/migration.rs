@@ -1,4 +1,4 @@
-//! Migrations: versioned changes to the collections of a service, and how to undo them.
+//! Schema migrations: versioned changes to the collections of a service, and how to undo them.
 //!
 //! ```yaml
 //! description: people are called by one name
@@ -244,7 +244,7 @@ pub struct Migration {
     pub author: String,
     /// The current state.
     pub state: MigrationState,
-    /// Whether it is being undone, or was undone last.
+    /// Whether its latest run is the down migration, which undoes it.
     pub back: bool,
     /// Why the last attempt to apply or undo it failed; empty if it did not.
     pub failed: String,

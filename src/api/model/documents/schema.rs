@@ -1,4 +1,4 @@
-//! The schema of a collection, which its owner declares, and to which its documents must conform.
+//! The schema of a collection, which its owner declares: types, constraints and foreign keys that its documents must satisfy.
 //!
 //! ```yaml
 //! level: strict                      # or warn: violations are accepted and logged; or off

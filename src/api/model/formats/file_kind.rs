@@ -38,7 +38,8 @@ pub enum FileKind {
 }
 
 impl FileKind {
-    /// If a text is evidently no file of this kind: what it is instead, and what to do. The caller prepends the file name.
+    /// Returns an error message if the text is evidently not a file of this kind: what it is instead, and what to do. The caller
+    /// prepends the file name.
     pub fn mistaken(self, text: &str) -> Option<String> {
         let Some(first) = text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#')) else {
             return Some("is empty, or has only comments".into());

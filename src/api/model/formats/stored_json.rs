@@ -14,7 +14,7 @@ use crate::{
 pub struct Json(String);
 
 impl Json {
-    /// For a text that the server has checked, or will check.
+    /// Wraps a text without validating it: the server has checked it, or will.
     pub fn of(text: impl Into<String>) -> Self {
         Self(text.into())
     }
@@ -34,7 +34,7 @@ impl Json {
     ///
     /// Errors: `Unexpected` if it does not have the shape of a `T`.
     pub fn parse<T: DeserializeOwned>(&self) -> Result<T> {
-        let parsed = serde_json::from_str(&self.0).or_else(|error| match repaired(&self.0) {
+        let parsed = serde_json::from_str(&self.0).or_else(|error| match replace_unrepresentable(&self.0) {
             text if text == self.0 => Err(error),
             text => serde_json::from_str(&text),
         });
@@ -51,7 +51,7 @@ impl fmt::Display for Json {
 }
 
 /// Replaces what JSON allows but Rust types cannot represent; see [`Json::parse`].
-fn repaired(text: &str) -> String {
+fn replace_unrepresentable(text: &str) -> String {
     let mut repaired = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(first) = rest.chars().next() {

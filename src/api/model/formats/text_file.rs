@@ -24,12 +24,9 @@ pub fn text(bytes: Vec<u8>) -> Result<String, String> {
             whole
         }
     };
-    match std::str::from_utf8(&whole) {
-        Ok(_) => {}
-        Err(error) => {
-            whole.truncate(error.valid_up_to());
-            return Err(not_utf8(1 + whole.iter().filter(|byte| **byte == b'\n').count() as u64));
-        }
+    if let Err(error) = std::str::from_utf8(&whole) {
+        whole.truncate(error.valid_up_to());
+        return Err(not_utf8(1 + whole.iter().filter(|byte| **byte == b'\n').count() as u64));
     }
     // Cannot fail, since the bytes were checked above.
     String::from_utf8(whole).map_err(|error| error.to_string())
@@ -93,7 +90,7 @@ impl<R: Read> Utf8<R> {
         Self { from, encoding: None, ready: Vec::new(), consumed: 0, incomplete: Vec::new() }
     }
 
-    fn begin(&mut self) -> io::Result<Encoding> {
+    fn detect_encoding(&mut self) -> io::Result<Encoding> {
         let mut head = Vec::new();
         self.from.by_ref().take(4).read_to_end(&mut head)?;
         let encoding = Encoding::of(&head);
@@ -143,7 +140,7 @@ impl<R: Read> Read for Utf8<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let encoding = match self.encoding {
             Some(encoding) => encoding,
-            None => self.begin()?,
+            None => self.detect_encoding()?,
         };
         if self.consumed == self.ready.len() {
             match encoding {
@@ -207,9 +204,15 @@ struct Scanner {
     last: u8,
 }
 
+/// Where a value ends, relative to the byte that was scanned last.
+enum ValueEnd {
+    BeforeByte,
+    AfterByte,
+}
+
 impl Scanner {
-    /// Returns `Some` if the value ends at this byte, with whether the byte still belongs to the value.
-    fn end(&mut self, byte: u8, state: State) -> Option<bool> {
+    /// Scans the next byte. Returns `None` while the value continues.
+    fn advance(&mut self, byte: u8, state: State) -> Option<ValueEnd> {
         let previous = self.last;
         if !byte.is_ascii_whitespace() {
             self.last = byte;
@@ -218,12 +221,12 @@ impl Scanner {
             match byte {
                 // JSON strings contain no line breaks, so the value is malformed. It ends here, and its parser will report the
                 // mistake in this line.
-                b'\n' => return Some(false),
+                b'\n' => return Some(ValueEnd::BeforeByte),
                 _ if self.escaped => self.escaped = false,
                 b'\\' => self.escaped = true,
                 b'"' => {
                     self.in_string = false;
-                    return (self.depth == 0).then_some(true);
+                    return (self.depth == 0).then_some(ValueEnd::AfterByte);
                 }
                 _ => {}
             }
@@ -232,15 +235,17 @@ impl Scanner {
         match byte {
             b'"' => self.in_string = true,
             // An object cannot start here without a comma. So the current value is incomplete, and the next one begins.
-            b'{' if self.depth > 0 && !matches!(previous, b'{' | b'[' | b',' | b':') => return Some(false),
+            b'{' if self.depth > 0 && !matches!(previous, b'{' | b'[' | b',' | b':') => {
+                return Some(ValueEnd::BeforeByte);
+            }
             b'{' | b'[' => self.depth += 1,
-            b']' if self.depth == 0 => return Some(false),
+            b']' if self.depth == 0 => return Some(ValueEnd::BeforeByte),
             b'}' | b']' => {
                 self.depth = self.depth.saturating_sub(1);
-                return (self.depth == 0).then_some(true);
+                return (self.depth == 0).then_some(ValueEnd::AfterByte);
             }
-            b',' if self.depth == 0 && state == State::Array => return Some(false),
-            b'\n' if self.depth == 0 => return Some(false),
+            b',' if self.depth == 0 && state == State::Array => return Some(ValueEnd::BeforeByte),
+            b'\n' if self.depth == 0 => return Some(ValueEnd::BeforeByte),
             _ => {}
         }
         None
@@ -255,11 +260,11 @@ impl<R: BufRead> Values<R> {
 
     /// The next value, and the line in which it begins; `None` after the last.
     pub fn next_value(&mut self) -> Result<Option<(u64, &str)>, Unreadable> {
-        if !self.find()? {
+        if !self.skip_to_value()? {
             return Ok(None);
         }
         let line = self.line;
-        self.read()?;
+        self.read_value()?;
         let text = std::str::from_utf8(&self.text).map_err(|error| {
             let before = self.text.iter().take(error.valid_up_to()).filter(|byte| **byte == b'\n').count() as u64;
             let what = "is not UTF-8: save the file as UTF-8".into();
@@ -269,7 +274,7 @@ impl<R: BufRead> Values<R> {
     }
 
     /// Skips to the beginning of the next value. Returns false if there is none.
-    fn find(&mut self) -> Result<bool, Unreadable> {
+    fn skip_to_value(&mut self) -> Result<bool, Unreadable> {
         loop {
             let Some(byte) = self.from.fill_buf()?.first().copied() else {
                 return match self.state {
@@ -298,19 +303,19 @@ impl<R: BufRead> Values<R> {
     }
 
     /// Reads the value that begins here into `text`.
-    fn read(&mut self) -> Result<(), Unreadable> {
+    fn read_value(&mut self) -> Result<(), Unreadable> {
         self.text.clear();
-        let mut scan = Scanner::default();
+        let mut scanner = Scanner::default();
         let begin = self.line;
         loop {
             let buffer = self.from.fill_buf()?;
             if buffer.is_empty() {
                 break;
             }
-            let end = buffer
-                .iter()
-                .enumerate()
-                .find_map(|(at, byte)| scan.end(*byte, self.state).map(|included| at + usize::from(included)));
+            let end = buffer.iter().enumerate().find_map(|(at, byte)| match scanner.advance(*byte, self.state)? {
+                ValueEnd::BeforeByte => Some(at),
+                ValueEnd::AfterByte => Some(at + 1),
+            });
             let part = buffer.get(..end.unwrap_or(buffer.len())).unwrap_or_default();
             self.line += part.iter().filter(|byte| **byte == b'\n').count() as u64;
             self.text.extend_from_slice(part);

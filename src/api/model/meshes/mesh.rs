@@ -156,7 +156,7 @@ pub enum Condition {
     ModRevision(u64),
 }
 
-/// The range of a list.
+/// The key range that a list has scanned. Transactions guard it against phantoms: see [`Transaction::unchanged`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Extent {
     /// State values whose keys start with this prefix.

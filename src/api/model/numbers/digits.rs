@@ -29,7 +29,7 @@ impl Digits {
         json::parsed(field, &self.insert_placeholders(text))
     }
 
-    /// Serializes an item with the original digits. Errors: as for [`json::written`].
+    /// Serializes an item as JSON, with the original numbers in place of the placeholders. Errors: as for [`json::written`].
     pub fn written(&self, item: &impl Serialize) -> Result<String> {
         self.written_as(item, str::to_owned)
     }

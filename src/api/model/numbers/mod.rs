@@ -11,7 +11,7 @@
 //! | used for | placeholder | because |
 //! |---|---|---|
 //! | schemas and migrations ([`digits::Digits`]) | another number | typed fields, such as `minimum`, take only numbers |
-//! | the registry (`domain/registry/exact.rs`) | an object with the digits | values are compared without a table at hand |
+//! | the registry (`domain/registry/exact.rs`) | an object with the digits | values are compared without a lookup table |
 //! | output of commands (`cli/output/digits.rs`) | a marked string | it must also survive YAML and tables |
 
 pub mod decimal;

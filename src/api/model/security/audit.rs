@@ -1,4 +1,5 @@
-//! The audit trail: who did what with whose data, and with what result.
+//! The audit trail (audit log): who did what with whose data, and with what result. *Seals*, SHA-256 hashes over its records,
+//! make it tamper-evident.
 
 use serde::{Deserialize, Serialize};
 
@@ -206,7 +207,7 @@ pub struct AuditVerification {
     pub unsealed: u64,
     /// The last seal that was checked, as 64 hexadecimal digits; empty if there is none.
     pub last_seal: String,
-    /// Whether the known seal was found.
+    /// Whether the trail contains the seal that the caller had saved outside the cluster.
     pub known: bool,
     /// The cursor for the next part; empty at the end.
     pub next_cursor: String,

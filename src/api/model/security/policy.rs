@@ -1,4 +1,4 @@
-//! Access control: rules, roles and grants, and the decision whether they permit a call.
+//! Role-based access control (RBAC): rules, roles and grants, and the decision whether they permit a call.
 //!
 //! ```text
 //! write namespace:billing*        change values of the namespaces whose names have this prefix
@@ -23,7 +23,7 @@ const WILDCARD: &str = "*";
 /// The prefix that distinguishes a role from a rule in the text of a grant.
 const ROLE_PREFIX: &str = "role ";
 
-/// A part of the store for which there are separate rules.
+/// A resource type: a part of the store for which there are separate rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Surface {
     /// Messages between mesh nodes, and their retention.
@@ -321,18 +321,18 @@ pub fn grantees(principal: &Principal) -> Vec<String> {
     vec![principal.to_string(), kind.into(), WILDCARD.into()]
 }
 
-/// Decides whether a principal with the rules `held` may do what requires the rules `needed`. Errors: the missing rule, and how
-/// to grant it.
+/// The authorization check: each rule in `needed` must be covered by one that the principal holds. Errors: the first missing
+/// rule, and how to grant it.
 pub fn decide<'r>(
     principal: &Principal,
     held: &[Rule],
     needed: impl IntoIterator<Item = &'r Rule>,
 ) -> Result<(), String> {
     let missing = needed.into_iter().find(|needed| !held.iter().any(|rule| rule.covers(needed)));
-    missing.map_or(Ok(()), |missing| Err(denial(principal, missing)))
+    missing.map_or(Ok(()), |missing| Err(denial_message(principal, missing)))
 }
 
-fn denial(principal: &Principal, missing: &Rule) -> String {
+fn denial_message(principal: &Principal, missing: &Rule) -> String {
     let Rule { permission, resource } = missing;
     let verb = permission.verb();
     let text = resource.to_string();

@@ -1,5 +1,5 @@
-//! Feature levels: which data a program can read. The cluster uses a feature only once all members support its level; see
-//! `node::members::features`.
+//! Feature levels, which gate rolling upgrades: a level says which data a program can read. The cluster uses a feature only once
+//! all members support its level; see `node::members::features`.
 
 use bytes::Bytes;
 
@@ -54,8 +54,8 @@ pub const BACKUPS: u32 = 11;
 pub const SCHEMAS: u32 = 12;
 /// Migrations of collections, records of their growth, and retention of documents.
 pub const DATA_LAYER: u32 = 13;
-/// Indexes that compare dates as moments, independent of their notation; and definitions in a collection's record that follow
-/// today's rules for filters and updates: partial indexes, and steps of migrations.
+/// Indexes that compare dates as instants, whatever their notation. Also partial indexes and migration steps whose stored filters
+/// and updates have the current semantics.
 pub const MOMENTS: u32 = 14;
 /// Session calls with a checksum of the request, so that a sequence number that is reused for another request is refused.
 pub const REQUESTS: u32 = 15;

@@ -1,4 +1,4 @@
-//! Keys: `keyspace u8 | scope u32 BE | bytes`, ordered as bytes.
+//! Keys: `keyspace u8 | scope u32 BE | bytes`, ordered as bytes. Also the order-preserving encoding of composite keys.
 
 use std::fmt;
 

@@ -24,7 +24,7 @@ pub enum Outcome {
         /// Whether the compares held.
         succeeded: bool,
     },
-    /// A guard did not hold. Nothing was changed or remembered, and the layer must decide again on the new state.
+    /// A conflict: a guard did not hold. Nothing was changed or recorded in the session, and the layer must retry on the new state.
     Raced,
     /// The state does not permit the transaction. Nothing was changed.
     Refused {

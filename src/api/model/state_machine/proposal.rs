@@ -27,18 +27,19 @@ pub struct Proposal {
     pub principal: String,
     /// The number of the call in its session, by which it is executed only once. `None` without a session.
     pub call: Option<Call>,
-    /// What the decision to make this proposal relied on.
+    /// What was read to build this proposal, and must be unchanged when it is applied.
     pub guards: Guards,
     /// The change itself.
     pub action: Action,
 }
 
-/// What a layer relied on when it decided. If any of it has changed, the outcome is `Raced`, and nothing is applied.
+/// The read set of a proposal, for optimistic concurrency control. If any of it has changed by the time of apply, the outcome
+/// is `Raced`, and nothing is applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Guards {
     /// The revision of the keyspace `SECURITY` at which the caller's permission was checked.
     pub security_revision: u64,
-    /// The incarnations of the scopes that the decision relied on.
+    /// The scopes that were read, each with its incarnation: the revision that created it.
     pub incarnations: Vec<(ScopeId, u64)>,
     /// Conditions on records and ranges.
     pub compares: Vec<Compare>,
@@ -91,7 +92,7 @@ pub enum Action {
         /// What the layer answered.
         reason: String,
     },
-    /// Does nothing but let log time pass, so that due records expire.
+    /// A no-op that advances log time, so that due records expire.
     Tick,
     /// Switches to another apply version, once every member supports it. Nothing proposes this yet, since there is only one.
     SetApplyVersion(u32),

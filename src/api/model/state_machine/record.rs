@@ -1,4 +1,4 @@
-//! Records: values with the data that the core manages for them.
+//! Records: values with the metadata that the core maintains: MVCC revisions, expiry (TTL), index entries and references.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

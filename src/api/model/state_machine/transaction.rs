@@ -1,4 +1,4 @@
-//! The compare-and-write transaction. Every change of data is one.
+//! The compare-and-write transaction: a compare-and-swap (CAS) over many keys, like etcd's `Txn`. Every change of data is one.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

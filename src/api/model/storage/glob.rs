@@ -1,4 +1,4 @@
-//! Patterns for keys: `*` matches any number of characters, `\*` an asterisk, and `\\` a backslash.
+//! Glob patterns for keys: `*` matches any number of characters, `\*` an asterisk, and `\\` a backslash.
 
 use crate::{Error, Result, limits};
 

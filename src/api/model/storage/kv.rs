@@ -78,7 +78,7 @@ pub struct Metadata {
 pub enum Version {
     /// The value at that time.
     Value(Entry),
-    /// The value was deleted.
+    /// A tombstone: the value was deleted.
     Deleted {
         /// The revision that deleted it.
         revision: u64,

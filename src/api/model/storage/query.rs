@@ -1,4 +1,4 @@
-//! Queries for the values of a namespace, and indexes.
+//! Queries for the values of a namespace, their plans (EXPLAIN), and secondary indexes.
 
 use crate::model::{filter::Filter, kv::Entry};
 

@@ -120,8 +120,8 @@ impl v1::StorageDeleteManyRequest {
         }
         let mut conditions = conditions.into_iter();
         let deletion = |key| {
-            let demanded = conditions.next().filter(|only_if| only_if.condition.is_some());
-            Ok(Deletion { key, condition: condition(demanded)? })
+            let wire_condition = conditions.next().filter(|only_if| only_if.condition.is_some());
+            Ok(Deletion { key, condition: condition(wire_condition)? })
         };
         keys.into_iter().map(deletion).collect()
     }

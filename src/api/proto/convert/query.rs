@@ -63,6 +63,7 @@ fn decode_filter(wire: v1::Filter, path: &str) -> Result<Filter> {
 
 convert_struct!(SortField <=> SortField { field, descending });
 
+/// Works for any repeated field, not only for sort fields.
 pub use super::macros::list::convert as fields;
 
 impl v1::StorageQueryRequest {

@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-/// Replaces a missing number by its default.
+/// Replaces 0, which is how proto3 encodes an unset number, by `default`.
 fn or_default<T: Default + PartialEq>(wire: T, default: T) -> T {
     if wire == T::default() { default } else { wire }
 }
@@ -27,12 +27,12 @@ fn repository(name: &str) -> Result<Repository> {
 fn configure(json: &str) -> Result<Command> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
-    struct OfDefaults {
+    struct DefaultsOnly {
         defaults: Defaults,
     }
     let members: Map<String, Value> = parsed("settings_json", json)?;
     match members.contains_key("defaults") {
-        true => parsed("settings_json", json).map(|OfDefaults { defaults }| Command::SetDefaults(defaults)),
+        true => parsed("settings_json", json).map(|DefaultsOnly { defaults }| Command::SetDefaults(defaults)),
         false => parsed("settings_json", json).map(Command::Configure),
     }
 }

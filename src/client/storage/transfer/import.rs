@@ -66,13 +66,15 @@ pub async fn import<R: BufRead + Seek + Send>(
     progress: OnProgress<'_>,
 ) -> Result<Imported, Failure> {
     let begin = source.stream_position()?;
-    let checked = check(source);
+    let check_result = check(source);
     source.seek(SeekFrom::Start(begin))?;
-    let values = checked.map_err(|failure| match (failure, FileKind::Values.mistaken(&beginning(&mut *source))) {
-        (Failure::Line { number, .. }, Some(what)) => Failure::Line { number, what },
-        (failure, _) => failure,
-    })?;
-    let mut writer = Writer::new(storage, namespace, if_exists, values);
+    // A file of another kind is reported as such, and not by its first syntax error.
+    let total =
+        check_result.map_err(|failure| match (failure, FileKind::Values.mistaken(&beginning(&mut *source))) {
+            (Failure::Line { number, .. }, Some(what)) => Failure::Line { number, what },
+            (failure, _) => failure,
+        })?;
+    let mut writer = Writer::new(storage, namespace, if_exists, total);
     let mut values = json_values(source);
     while let Some((line, text)) = values.next_value()? {
         if let ParsedLine::Value(entry) = parse(text, line)? {
@@ -95,8 +97,8 @@ pub async fn copy_namespace(
     progress: OnProgress<'_>,
 ) -> Result<Imported, Failure> {
     let mut walk = Walk::begin(from, from_namespace, "", true).await?;
-    let values = from.count(CountOptions::from(from_namespace)).await?;
-    let mut writer = Writer::new(to, to_namespace, if_exists, values);
+    let total = from.count(CountOptions::from(from_namespace)).await?;
+    let mut writer = Writer::new(to, to_namespace, if_exists, total);
     let mut number = 0;
     while let Some(entries) = walk.next().await? {
         for Entry { key, value, metadata } in entries {
@@ -116,7 +118,7 @@ fn json_values<R: BufRead>(source: &mut R) -> Values<BufReader<Utf8<&mut R>>> {
 /// Checks a whole file, and returns how many values it contains. Errors: the first mistake, with its line.
 fn check(source: &mut impl BufRead) -> Result<u64, Failure> {
     let invalid = |number, what: &str| Failure::Line { number, what: what.into() };
-    let mut read = json_values(source);
+    let mut reader = json_values(source);
     let mut values = 0;
     let mut is_first = true;
     let mut last_line = 0;
@@ -126,7 +128,7 @@ fn check(source: &mut impl BufRead) -> Result<u64, Failure> {
     // so all their keys are remembered.
     let mut previous_key = None;
     let mut seen = HashMap::new();
-    while let Some((number, text)) = read.next_value()? {
+    while let Some((number, text)) = reader.next_value()? {
         last_line = number;
         if ended {
             return Err(invalid(number, "an export must not have anything after its last line"));
@@ -186,6 +188,7 @@ struct Writer<'a> {
     storage: &'a dyn Storage,
     namespace: &'a str,
     if_exists: IfExists,
+    /// The values that are not written yet, each with its line number.
     batch: Vec<(u64, SetEntry)>,
     bytes: usize,
     imported: Imported,
@@ -233,17 +236,17 @@ impl<'a> Writer<'a> {
             let again = self.storage.set_many(entries, options).await;
             results = again.map_err(|error| self.batch_failure(error, &lines))?;
         }
-        let mut refused = None;
+        let mut first_failure = None;
         for result in results {
             match &result.error {
                 none if none.is_empty() => self.imported.written += 1,
                 error if self.if_exists == IfExists::Skip && *error == self.already_exists_message(&result.key) => {
                     self.imported.skipped += 1;
                 }
-                error => refused = refused.or(Some((result.key.clone(), error.clone()))),
+                error => first_failure = first_failure.or(Some((result.key.clone(), error.clone()))),
             }
         }
-        if let Some((key, error)) = refused {
+        if let Some((key, error)) = first_failure {
             return Err(self.value_failure(key, error, &lines));
         }
         self.progress.done += lines.len() as u64;
@@ -252,8 +255,8 @@ impl<'a> Writer<'a> {
 
     /// Converts the error of a whole batch. If it names one of the values, the failure names it, too.
     fn batch_failure(&self, error: Error, lines: &HashMap<String, u64>) -> Failure {
-        let named = |key: &&String| error.to_string() == self.already_exists_message(key);
-        match lines.keys().find(named) {
+        let is_named_in_error = |key: &&String| error.to_string() == self.already_exists_message(key);
+        match lines.keys().find(is_named_in_error) {
             Some(key) => self.value_failure(key.clone(), error.to_string(), lines),
             None if self.imported.written > 0 => Failure::Batch { error, written: self.imported.written },
             None => Failure::Answer(error),

@@ -1,4 +1,7 @@
-//! The interface through which storage has the core check records. Only the core knows how they are counted.
+//! Integrity checks: the interface through which storage has the core compare stored pairs with their expected totals.
+//!
+//! The core keeps an *account* for each scope: key count, bytes and hash. An *audit* recomputes these from the pairs. It has
+//! nothing to do with the audit trail.
 
 use meshstore_api::error::Fault;
 
@@ -8,12 +11,12 @@ pub trait Auditor: Send + Sync + 'static {
     fn begin(&self, meta: &[u8]) -> Result<Box<dyn Audit>, Fault>;
 }
 
-/// One audit. Several threads may call it at once.
+/// One integrity check. Several threads may call it at once.
 pub trait Audit: Send + Sync {
     /// Whether the key's scope still exists. Pairs of dropped scopes are garbage: merges and compaction skip them, and they must
     /// not be counted.
     fn is_live(&self, key: &[u8]) -> bool;
-    /// Counts one live pair.
+    /// Adds one live pair to the recomputed totals.
     fn count(&self, key: &[u8], value: &[u8]) -> Result<(), Fault>;
     /// `Ok` if all accounts agree, else a description of the difference.
     fn finish(self: Box<Self>) -> Result<(), String>;

@@ -1,4 +1,5 @@
-//! Storage: an ordered, multi-version map of bytes to bytes, with one writer and many readers.
+//! The storage engine: an ordered, multi-version (MVCC) map of bytes to bytes, with one writer and many readers. Its files form a
+//! log-structured merge (LSM) tree.
 //!
 //! The source of truth on disk is the Raft log (which lives elsewhere) and two kinds of checksummed, write-once files: *runs*,
 //! each the content of one flushed memtable, and one *base*, which holds everything up to a log position. A pointer file, the
@@ -24,8 +25,8 @@
 //!   nothing. A full disk is no such fault. Work that finds no room and has changed nothing is tried again later; a file whose
 //!   sync found no room is deleted and written anew, never synced again.
 //!
-//! Storage knows bytes, not records: what it must know of records (accounts, dropped scopes) it asks an [`integrity::Auditor`].
-//! sled is named in `index/sled` only, bincode in `codec.rs` only.
+//! Storage knows bytes, not records: what it must know of records (the totals of each scope, dropped scopes) it asks an
+//! [`integrity::Auditor`]. sled is named in `index/sled` only, bincode in `codec.rs` only.
 
 mod checkpoint;
 pub mod codec;

@@ -1,4 +1,4 @@
-//! Merges sorted sources into one. If several hold a key, the newest source wins.
+//! A k-way merge of sorted sources. If several hold a key, the newest source wins.
 
 use bytes::Bytes;
 use meshstore_api::error::Fault;

@@ -1,4 +1,4 @@
-//! Paces background work: a steady share of a processor instead of bursts.
+//! Throttles background work: a steady share of a processor instead of bursts.
 //!
 //! All nodes of a cluster flush at about the same log position, so without pauses the work that follows a flush would slow down
 //! clients on all of them at once. So a worker rests after each step, unless somebody waits for its result.
@@ -11,6 +11,13 @@ use meshstore_platform::{Clock, Step};
 const PAUSE_FACTOR: u32 = 3;
 /// The longest rest. A step that took very long was held up by a slow disk, or the machine was suspended.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
+
+/// Whether work that is done in steps needs another one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Progress {
+    Unfinished,
+    Finished,
+}
 
 /// Measures the duration of a step.
 pub(crate) struct Pace(Duration);

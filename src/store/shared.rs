@@ -38,25 +38,25 @@ pub(crate) struct Shared {
     pub(crate) files: Arc<Files>,
     /// The state that readers use. Only [`Shared::update`] replaces it.
     pub(crate) tables: ArcSwap<Tables>,
-    updating: Mutex<()>,
+    update_lock: Mutex<()>,
     views: Mutex<OpenViews>,
     /// The highest revision that is merged into the index completely.
     pub(crate) merged_revision: AtomicU64,
     /// Dropped scopes whose pairs are still in the index.
     pub(crate) reclaim: Mutex<Reclaim>,
-    /// The newest drop of a scope that a compaction has carried out. Views before it find that scope only in the index.
-    pub(crate) compacted_drop: AtomicU64,
+    /// The revision of the newest scope drop that a compaction has carried out. Older views find that scope only in the index.
+    pub(crate) compacted_drop_revision: AtomicU64,
     /// Whether a flush was requested.
     pub(crate) flush_requested: AtomicBool,
     /// When the active memtable became active, and when it was first written to, on the monotonic clock.
     pub(crate) ages: Mutex<Ages>,
     /// Whether the disk is short of space, so that deletions are compacted at once.
     pub(crate) short_of_space: AtomicBool,
-    /// Whether the runs may hold deletions that no compaction has seen.
-    pub(crate) deletions: AtomicBool,
+    /// Whether the runs may hold tombstones that no compaction has seen.
+    pub(crate) has_tombstones: AtomicBool,
     /// Whether a scope was dropped since the memtable was last frozen.
-    pub(crate) dropped: AtomicBool,
-    /// Whether an index is being verified or built beside the current one. Files are not joined meanwhile.
+    pub(crate) scope_dropped: AtomicBool,
+    /// Whether an index is being verified or built beside the current one. Compaction pauses meanwhile.
     pub(crate) rebuilding: AtomicBool,
     /// Progress of the index verification or build, in per cent.
     pub(crate) index_percent: AtomicU8,
@@ -99,16 +99,16 @@ impl Shared {
             auditor,
             files,
             tables: ArcSwap::from_pointee(tables),
-            updating: Mutex::default(),
+            update_lock: Mutex::default(),
             views: Mutex::new(OpenViews::new(revision)),
             merged_revision: AtomicU64::new(revision),
             reclaim: Mutex::new(reclaim),
-            compacted_drop: AtomicU64::new(0),
+            compacted_drop_revision: AtomicU64::new(0),
             flush_requested: AtomicBool::new(false),
             ages: Mutex::new(Ages { active_since, written_since: None }),
             short_of_space: AtomicBool::new(false),
-            deletions: AtomicBool::new(true),
-            dropped: AtomicBool::new(false),
+            has_tombstones: AtomicBool::new(true),
+            scope_dropped: AtomicBool::new(false),
             rebuilding: AtomicBool::new(false),
             index_percent: AtomicU8::new(0),
             scrub_queue: ScrubQueue::default(),
@@ -166,7 +166,7 @@ impl Shared {
 
     /// Replaces the readers' state by a changed copy. Concurrent changes are serialized.
     pub(crate) fn update(&self, change: impl FnOnce(&mut Tables)) {
-        let _one_at_a_time = self.updating.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.update_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let mut tables = Tables::clone(&self.tables.load());
         change(&mut tables);
         self.tables.store(Arc::new(tables));
@@ -175,7 +175,7 @@ impl Shared {
     /// Tells the index `index` that its files have changed, which matters if it reads them directly.
     pub(crate) fn refresh_files(&self, index: u64) -> Result<(), Fault> {
         let tables = self.tables.load();
-        if tables.number == index { tables.index.standby.refresh_files(&self.files, index) } else { Ok(()) }
+        if tables.index_number == index { tables.index.standby.refresh_files(&self.files, index) } else { Ok(()) }
     }
 
     /// Drops merged memtables and undo tables that no open view needs.
@@ -211,7 +211,7 @@ impl Shared {
     }
 
     /// Enforces the bound on memory held for views, by ending the oldest ones.
-    pub(crate) fn bound_undo(&self) {
+    pub(crate) fn enforce_undo_limit(&self) {
         let bound = self.options.undo_bytes.saturating_add(self.options.flush_bytes);
         loop {
             let newest = {

@@ -86,7 +86,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// The usual settings.
+    /// The default settings.
     pub fn new(directory: impl Into<PathBuf>, cluster: u128) -> Self {
         Self {
             directory: directory.into(),
@@ -131,7 +131,7 @@ pub struct StoreStatus {
     pub oldest_revision: u64,
     /// The log position of the newest file.
     pub flushed: Option<Position>,
-    /// How much of the files and the index is known to be whole. Below 100, reads may use the data files, which is slower.
+    /// How much of the files and the index is verified. Below 100, reads may use the data files, which is slower.
     pub verified_percent: u8,
 }
 
@@ -264,9 +264,9 @@ impl Store {
         let tables = tables.load();
         let active = &tables.active;
         let superseded = active.superseded_bytes();
-        let large = active.bytes().saturating_sub(superseded).max(superseded) >= options.flush_bytes;
-        let long = active.written_bytes() >= options.flush_bytes.saturating_mul(WRITTEN_FACTOR);
-        if self.0.flush_requested.load(Ordering::Acquire) || large || long {
+        let is_large = active.bytes().saturating_sub(superseded).max(superseded) >= options.flush_bytes;
+        let log_is_long = active.written_bytes() >= options.flush_bytes.saturating_mul(WRITTEN_FACTOR);
+        if self.0.flush_requested.load(Ordering::Acquire) || is_large || log_is_long {
             return true;
         }
         if tables.unmerged().count() >= MAX_TABLES_FROZEN_BY_AGE {
@@ -295,16 +295,16 @@ impl Store {
             // Nothing has happened since.
             return;
         }
-        let drops = self.0.dropped.swap(false, Ordering::AcqRel);
+        let has_dropped_scope = self.0.scope_dropped.swap(false, Ordering::AcqRel);
         self.0.update(|tables| {
             let table = std::mem::take(&mut tables.active);
-            tables.frozen.insert(0, Arc::new(FrozenTable::new(table, checkpoint, drops)));
+            tables.frozen.insert(0, Arc::new(FrozenTable::new(table, checkpoint, has_dropped_scope)));
         });
         self.0.flusher.raise();
     }
 
-    /// Whether the writer is so far ahead of the index that it should pause. Each step of the merger lets the writer continue by
-    /// as much, so a writer that is too fast is slowed down evenly instead of being stopped for a whole merge.
+    /// Backpressure: whether the writer is so far ahead of the index that it should pause. Each step of the merger lets the
+    /// writer continue by as much, so a writer that is too fast is slowed down evenly instead of stalling for a whole merge.
     pub fn is_backed_up(&self) -> bool {
         let tables = self.0.tables.load();
         let flush_bytes = self.0.options.flush_bytes;
@@ -316,7 +316,7 @@ impl Store {
     /// Its pairs (all keys with this prefix) are removed from the index gradually, once no open view is older.
     pub fn forget_scope(&self, prefix: [u8; PREFIX_BYTES], dropped_at: u64) {
         self.0.reclaim.lock().unwrap_or_else(PoisonError::into_inner).add(prefix, dropped_at);
-        self.0.dropped.store(true, Ordering::Release);
+        self.0.scope_dropped.store(true, Ordering::Release);
         self.0.merger.raise();
     }
 

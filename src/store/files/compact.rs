@@ -5,6 +5,8 @@
 //! as keep each file larger than all newer ones together. So a store that is flushed often but changes little does not rewrite
 //! its base again and again.
 //!
+//! Tombstones are dropped only when the result is a base.
+//!
 //! A compaction begins only if its result fits on the disk. If that room is taken by others meanwhile, it is given up and starts
 //! again when there is room.
 
@@ -26,7 +28,7 @@ use crate::{
     integrity::Audit,
     memtable::flush::DISK_FULL_RETRY,
     merge::Merge,
-    pace::Pace,
+    pace::{Pace, Progress},
     shared::{Shared, WorkerExitGuard},
 };
 
@@ -73,14 +75,17 @@ pub(crate) struct Compactor {
 }
 
 struct Compaction {
+    /// The number of the index when the compaction began.
     index: u64,
+    /// The number of the output file.
     number: u64,
     kind: FileKind,
+    /// The numbers of the input files.
     inputs: Vec<u64>,
     /// The revision of the result.
     revision: u64,
     pairs: Merge<Reader>,
-    audit: Box<dyn Audit>,
+    integrity_check: Box<dyn Audit>,
     writer: Writer,
 }
 
@@ -92,7 +97,7 @@ impl Compactor {
 
     /// The files to join, newest first, and the kind of the result. Only files that the index holds: the merger still has to mark
     /// the others in the manifest one by one.
-    fn inputs(&self, set: &FileSet, deletions: bool) -> Option<(Vec<Arc<StoredFile>>, FileKind)> {
+    fn inputs(&self, set: &FileSet, has_tombstones: bool) -> Option<(Vec<Arc<StoredFile>>, FileKind)> {
         if set.base.as_ref().is_some_and(|base| !base.indexed) {
             return None;
         }
@@ -101,7 +106,7 @@ impl Compactor {
         let options = &self.shared.options;
         let base = set.base.as_ref().map_or(0, |base| base.bytes);
         let planned = plan(base, &lengths, options.compact_bytes, options.compact_runs);
-        let Plan { runs: range, with_base } = planned.or_else(|| self.plan_for_space(lengths.len(), deletions))?;
+        let Plan { runs: range, with_base } = planned.or_else(|| self.plan_for_space(lengths.len(), has_tombstones))?;
         let mut inputs: Vec<_> = runs.get(range)?.iter().rev().cloned().collect();
         if with_base {
             inputs.extend(set.base.clone());
@@ -110,8 +115,8 @@ impl Compactor {
     }
 
     /// What to join while the disk is short of space. Deletions free space only when everything is joined into a new base.
-    fn plan_for_space(&self, runs: usize, deletions: bool) -> Option<Plan> {
-        let helps = runs > 0 && deletions && self.shared.short_of_space.load(Ordering::Acquire);
+    fn plan_for_space(&self, runs: usize, has_tombstones: bool) -> Option<Plan> {
+        let helps = runs > 0 && has_tombstones && self.shared.short_of_space.load(Ordering::Acquire);
         helps.then_some(Plan { runs: 0..runs, with_base: true })
     }
 
@@ -122,7 +127,7 @@ impl Compactor {
     }
 
     fn begin(&mut self) -> Result<Step, Fault> {
-        let Shared { files, deletions, .. } = &*self.shared;
+        let Shared { files, has_tombstones, .. } = &*self.shared;
         if let Some(next) = self.scrub.step(&self.shared)? {
             return Ok(next);
         }
@@ -131,18 +136,19 @@ impl Compactor {
             return Ok(Step::WaitFor(DISK_FULL_RETRY));
         }
         // Cleared before the files are looked at, so that a run that arrives now sets it again.
-        let deleted = deletions.swap(false, Ordering::AcqRel);
+        let had_tombstones = has_tombstones.swap(false, Ordering::AcqRel);
         // In this order: if the index is replaced in between, the commit at the end fails.
         let index = files.index();
         let set = files.set();
-        let chosen = self.inputs(&set, deleted);
-        let fits = chosen.as_ref().map_or(Ok(false), |(inputs, _)| self.fits(inputs))?;
-        let all = |(inputs, kind): &(Vec<_>, _)| *kind == FileKind::Base && inputs.len() == set.newest_first().count();
-        if deleted && !(fits && chosen.as_ref().is_some_and(all)) {
+        let selection = self.inputs(&set, had_tombstones);
+        let fits = selection.as_ref().map_or(Ok(false), |(inputs, _)| self.fits(inputs))?;
+        let is_full_compaction =
+            |(inputs, kind): &(Vec<_>, _)| *kind == FileKind::Base && inputs.len() == set.newest_first().count();
+        if had_tombstones && !(fits && selection.as_ref().is_some_and(is_full_compaction)) {
             // The deletions remain in the runs, since those are not joined into a base now.
-            deletions.store(true, Ordering::Release);
+            has_tombstones.store(true, Ordering::Release);
         }
-        let Some((inputs, kind)) = chosen else { return Ok(Step::Wait) };
+        let Some((inputs, kind)) = selection else { return Ok(Step::Wait) };
         if !fits {
             return Ok(Step::WaitFor(DISK_FULL_RETRY));
         }
@@ -157,7 +163,7 @@ impl Compactor {
             inputs: inputs.iter().map(|file| file.number).collect(),
             revision: checkpoint.revision,
             pairs: Merge::new(readers),
-            audit: self.shared.auditor.begin(&checkpoint.meta)?,
+            integrity_check: self.shared.auditor.begin(&checkpoint.meta)?,
             writer: self.shared.create_file(number, kind, &checkpoint)?,
         });
         Ok(Step::Again)
@@ -166,16 +172,16 @@ impl Compactor {
     fn finish(&self, compaction: Compaction) -> Result<(), Fault> {
         let Compaction { index, number, kind, inputs, revision, writer, .. } = compaction;
         let dropped_at = self.shared.reclaim.lock().unwrap_or_else(PoisonError::into_inner).newest_drop(revision);
-        self.shared.compacted_drop.fetch_max(dropped_at, Ordering::AcqRel);
+        self.shared.compacted_drop_revision.fetch_max(dropped_at, Ordering::AcqRel);
         let (bytes, guard) = writer.finish()?;
         let file = Arc::new(StoredFile { number, bytes, indexed: true, guard: Arc::new(guard) });
         let committed = self.shared.files.commit(index, |set| {
             file.guard.keep();
-            let at = set.runs.iter().position(|run| inputs.contains(&run.number)).unwrap_or(0);
+            let first_input = set.runs.iter().position(|run| inputs.contains(&run.number)).unwrap_or(0);
             set.runs.retain(|run| !inputs.contains(&run.number));
             match kind {
                 FileKind::Base => set.base = Some(file.clone()),
-                FileKind::Run => set.runs.insert(at, file.clone()),
+                FileKind::Run => set.runs.insert(first_input, file.clone()),
             }
         });
         committed.inspect_err(|fault| file.dispose_if_full(fault))?;
@@ -191,7 +197,7 @@ impl Compactor {
         }
         let clock = &*self.shared.environment.clock;
         let pace = Pace::begin(clock);
-        if compaction.advance()? {
+        if compaction.copy_next_pairs()? == Progress::Unfinished {
             self.shared.compacting_bytes.store(compaction.writer.written(), Ordering::Release);
             self.compaction = Some(compaction);
         } else {
@@ -203,20 +209,19 @@ impl Compactor {
 }
 
 impl Compaction {
-    /// Copies some pairs; false if there are no more.
-    fn advance(&mut self) -> Result<bool, Fault> {
+    fn copy_next_pairs(&mut self) -> Result<Progress, Fault> {
         let mut bytes = 0;
         while bytes < STEP_BYTES {
-            let Some(pair) = self.pairs.next() else { return Ok(false) };
+            let Some(pair) = self.pairs.next() else { return Ok(Progress::Finished) };
             let (key, value) = pair?;
             bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
-            // A base keeps no deletions, since nothing older lies below it.
+            // A base keeps no tombstones, since nothing older lies below it.
             let needed = value.is_some() || self.kind == FileKind::Run;
-            if needed && self.audit.is_live(&key) {
+            if needed && self.integrity_check.is_live(&key) {
                 self.writer.push(&key, value.as_deref())?;
             }
         }
-        Ok(true)
+        Ok(Progress::Unfinished)
     }
 }
 
@@ -231,7 +236,7 @@ impl Worker for Compactor {
                 tracing::info!(%fault, "a compaction was abandoned");
                 self.shared.compacting_bytes.store(0, Ordering::Release);
                 // The compaction given up may have been the one that would have removed deletions.
-                self.shared.deletions.store(true, Ordering::Release);
+                self.shared.has_tombstones.store(true, Ordering::Release);
                 Ok(Step::WaitFor(DISK_FULL_RETRY))
             }
             done => done,

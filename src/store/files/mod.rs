@@ -35,6 +35,7 @@ use crate::checkpoint::Checkpoint;
 pub(crate) struct StoredFile {
     pub(crate) number: u64,
     pub(crate) bytes: u64,
+    /// Whether the index holds all of its content, synced.
     pub(crate) indexed: bool,
     /// Shared by all copies of this entry. Removes the file when it was dropped from the set and nobody uses it.
     pub(crate) guard: Arc<Disposable>,
@@ -169,7 +170,7 @@ impl Files {
         self.published.load_full()
     }
 
-    /// The log position of the newest file, with its changes.
+    /// A watch on the log position of the newest file.
     pub(crate) fn flushed(&self) -> watch::Receiver<Option<Position>> {
         self.flushed.subscribe()
     }
@@ -197,7 +198,7 @@ impl Files {
     /// Changes the set durably, if the index is still `index`; otherwise nothing happens and the answer is false. If [there was
     /// no room](Fault::is_full), nothing was changed. After any other fault the state on disk is unknown, and the node must stop.
     pub(crate) fn commit(&self, index: u64, change: impl FnOnce(&mut FileSet)) -> Result<bool, Fault> {
-        self.replace(Some(index), |committed, set| {
+        self.commit_manifest(Some(index), |committed, set| {
             change(set);
             committed.clean = false;
         })
@@ -206,7 +207,7 @@ impl Files {
     /// Changes the set and declares a new index, whose number is returned.
     pub(crate) fn commit_new_index(&self, change: impl FnOnce(&mut FileSet)) -> Result<u64, Fault> {
         let index = self.new_number();
-        self.replace(None, |committed, set| {
+        self.commit_manifest(None, |committed, set| {
             change(set);
             committed.index = index;
             committed.clean = false;
@@ -223,7 +224,7 @@ impl Files {
 
     /// Replaces the index `index` durably by the index `new`, which has the same content. False if `index` is no longer current.
     pub(crate) fn commit_index(&self, index: u64, new: u64) -> Result<bool, Fault> {
-        self.replace(Some(index), |committed, _| {
+        self.commit_manifest(Some(index), |committed, _| {
             committed.index = new;
             committed.clean = false;
             committed.indexed_on_disk = None;
@@ -256,7 +257,7 @@ impl Files {
         self.committed.lock().unwrap_or_else(PoisonError::into_inner).failed.is_some()
     }
 
-    /// The fault of files whose content differs from their accounts.
+    /// The fault of files whose content differs from the totals in their checkpoint.
     pub(crate) fn mismatch(&self, difference: &str) -> Fault {
         let directory = self.directory.display();
         Fault::damage(format!("the files in {directory} do not match their recorded counts and hashes: {difference}"))
@@ -264,10 +265,16 @@ impl Files {
 
     /// Records durably whether the index is closed cleanly.
     pub(crate) fn commit_clean(&self, clean: bool) -> Result<(), Fault> {
-        self.replace(None, |committed, _| committed.clean = clean).map(drop)
+        self.commit_manifest(None, |committed, _| committed.clean = clean).map(drop)
     }
 
-    fn replace(&self, index: Option<u64>, change: impl FnOnce(&mut Committed, &mut FileSet)) -> Result<bool, Fault> {
+    /// Writes a changed manifest, then publishes its set of files. False, with nothing changed, if `index` is given and is no
+    /// longer the current index.
+    fn commit_manifest(
+        &self,
+        index: Option<u64>,
+        change: impl FnOnce(&mut Committed, &mut FileSet),
+    ) -> Result<bool, Fault> {
         let mut committed = self.committed.lock().unwrap_or_else(PoisonError::into_inner);
         if index.is_some_and(|index| index != committed.index) {
             return Ok(false);

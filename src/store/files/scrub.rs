@@ -1,6 +1,6 @@
-//! Reads data files through in the background, which verifies every checksum and count, and saves the maps that are missing.
+//! Scrubbing: reads data files in the background, which verifies every checksum and count, and saves the maps that are missing.
 //!
-//! The compactor does this before it joins anything. It reads all files after a start that did not, and files without a map: those
+//! The compactor does this before any compaction. It reads all files after a start that did not, and files without a map: those
 //! of a snapshot, a backup, or a program that saves none.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,7 +1,7 @@
 //! Gets an index on disk ready while readers use [the data files](super::fallback): [verifies](super::background_verify) the one
 //! that the start has found, or builds one when the disk has room for it.
 //!
-//! The merger does this in steps. Runs that are merged in the meantime are added afterwards. Files are not joined meanwhile, so
+//! The merger does this in steps. Runs that are merged in the meantime are added afterwards. Compaction pauses meanwhile, so
 //! that it is clear which ones the index still lacks. When it lacks none, it becomes the current index. Readers notice nothing,
 //! since both have the same content.
 
@@ -16,16 +16,16 @@ use meshstore_platform::Step;
 
 use super::{
     background_verify::{Verdict, Verification},
-    build::{Batch, take_step},
+    build::{Batch, next_pairs},
     engine::ROOM_BYTES,
-    fallback::indexed,
+    fallback::indexed_files,
 };
 use crate::{
     Options,
     files::{FileSet, Files, StoredFile, format::Reader},
     integrity::Audit,
     merge::Merge,
-    pace::Pace,
+    pace::{Pace, Progress},
     read::tables::Index,
     shared::Shared,
 };
@@ -47,6 +47,7 @@ enum Stage {
 struct IndexBuild {
     /// The number of the index in use.
     replaces: u64,
+    /// The number of the new index.
     number: u64,
     index: Index,
     /// The files whose content the index will have when the pass ends.
@@ -54,11 +55,11 @@ struct IndexBuild {
     pass: Option<Pass>,
 }
 
-/// Files on their way into the index.
+/// One pass over a set of files, which writes their pairs into the index.
 struct Pass {
     pairs: Merge<Reader>,
-    audit: Box<dyn Audit>,
-    /// Whether these are all files, so that their pairs must add up to the accounts.
+    integrity_check: Box<dyn Audit>,
+    /// Whether these are all files, so that their totals must match those in the checkpoint.
     covers_all_files: bool,
     /// Whether it is a single run. Merges wait for it, or under steady writes the index would always lack the newest one.
     is_last: bool,
@@ -90,18 +91,18 @@ impl Rebuild {
         }
         let clock = &*shared.environment.clock;
         let pace = Pace::begin(clock);
-        let stepped = match self.0.take() {
+        let next_stage = match self.0.take() {
             Some(Stage::Verifying(verifying)) => verify(shared, verifying),
             Some(Stage::Building(building)) => building.advance(shared),
             None => IndexBuild::begin(shared),
         };
-        match stepped {
+        match next_stage {
             Ok(Some(stage)) => {
                 self.0 = Some(stage);
                 return Ok(pace.next(clock, self.blocks_merges()));
             }
             Ok(None) => {}
-            // A compaction or a snapshot has overtaken it, which is nothing to warn of.
+            // A compaction or a snapshot has replaced its input files, which is normal.
             Err(fault) if fault.is_closed() => tracing::debug!(%fault, "building the index begins again"),
             Err(fault) if fault.is_damage() => return Err(shared.files.invalidate_maps(fault)),
             Err(fault) if shared.files.has_failed() => return Err(fault),
@@ -115,7 +116,7 @@ impl Rebuild {
     /// Gives up the work for an index that a snapshot has replaced by the index `current`.
     pub(crate) fn cancel_if_replaced(&mut self, shared: &Shared, current: u64) {
         let is_replaced = |stage: &mut Stage| match stage {
-            Stage::Verifying(verifying) => verifying.number != current,
+            Stage::Verifying(verifying) => verifying.index_number != current,
             Stage::Building(building) => building.replaces != current,
         };
         match self.0.take_if(is_replaced) {
@@ -135,7 +136,6 @@ pub(crate) fn has_room(files: &Files, options: &Options) -> Result<bool, Fault> 
     Ok(files.unreserved_bytes()? >= needed)
 }
 
-/// Lets the compactor join files again.
 fn resume_compaction(shared: &Shared) {
     shared.rebuilding.store(false, Ordering::Release);
     shared.index_percent.store(0, Ordering::Relaxed);
@@ -143,8 +143,8 @@ fn resume_compaction(shared: &Shared) {
 }
 
 fn verify(shared: &Shared, verifying: Box<Verification>) -> Result<Option<Stage>, Fault> {
-    let number = verifying.number;
-    let set = Arc::clone(&verifying.set);
+    let number = verifying.index_number;
+    let set = Arc::clone(&verifying.files_at_start);
     match verifying.step(shared)? {
         Verdict::InProgress(verifying) => Ok(Some(Stage::Verifying(verifying))),
         Verdict::Intact(engine) => {
@@ -165,7 +165,7 @@ impl IndexBuild {
         let Shared { files, options, .. } = shared;
         let replaces = files.index();
         let Some(set) = files.set_if_current(replaces) else { return Ok(None) };
-        if indexed(&set).next().is_none() || !has_room(files, options)? {
+        if indexed_files(&set).next().is_none() || !has_room(files, options)? {
             return Ok(None);
         }
         shared.rebuilding.store(true, Ordering::Release);
@@ -179,13 +179,13 @@ impl IndexBuild {
 
     /// Takes a step; `None` when it has become the current index.
     fn advance(mut self, shared: &Shared) -> Result<Option<Stage>, Fault> {
-        let has_more = match self.pass.take() {
-            Some(pass) => self.write(shared, pass).map(|()| true),
+        let progress = match self.pass.take() {
+            Some(pass) => self.write(shared, pass).map(|()| Progress::Unfinished),
             None => self.catch_up(shared),
         };
-        match has_more {
-            Ok(true) => return Ok(Some(Stage::Building(self))),
-            Ok(false) => self.take_over(shared),
+        match progress {
+            Ok(Progress::Unfinished) => return Ok(Some(Stage::Building(self))),
+            Ok(Progress::Finished) => self.switch_readers(shared),
             Err(fault) => {
                 self.index.guard.iter().for_each(|guard| guard.dispose());
                 return Err(fault);
@@ -196,10 +196,10 @@ impl IndexBuild {
 
     /// Writes some pairs.
     fn write(&mut self, shared: &Shared, mut pass: Pass) -> Result<(), Fault> {
-        let pairs = take_step(&mut pass.pairs)?;
+        let pairs = next_pairs(&mut pass.pairs)?;
         match pairs.last() {
             None if pass.covers_all_files => {
-                pass.audit.finish().map_err(|difference| shared.files.mismatch(&difference))?;
+                pass.integrity_check.finish().map_err(|difference| shared.files.mismatch(&difference))?;
                 tracing::info!("built the index");
                 return Ok(());
             }
@@ -209,9 +209,9 @@ impl IndexBuild {
         }
         let mut batch = Batch::new(&*self.index.engine, &shared.files);
         for (key, value) in pairs {
-            let is_live = pass.audit.is_live(&key);
+            let is_live = pass.integrity_check.is_live(&key);
             if let Some(value) = value.as_ref().filter(|_| is_live && pass.covers_all_files) {
-                pass.audit.count(&key, value)?;
+                pass.integrity_check.count(&key, value)?;
             }
             // An open view may still read a scope that was dropped since it was opened.
             if is_live || shared.reclaim.lock().unwrap_or_else(PoisonError::into_inner).covers(&key) {
@@ -222,25 +222,25 @@ impl IndexBuild {
         batch.write()
     }
 
-    /// Begins a pass over the files that the index lacks. If there are none, commits it and answers false.
-    fn catch_up(&mut self, shared: &Shared) -> Result<bool, Fault> {
+    /// Begins a pass over the files that the index lacks. If there are none, commits the index, which finishes the build.
+    fn catch_up(&mut self, shared: &Shared) -> Result<Progress, Fault> {
         let set = shared.files.set();
-        let numbers: BTreeSet<u64> = indexed(&set).map(|file| file.number).collect();
+        let numbers: BTreeSet<u64> = indexed_files(&set).map(|file| file.number).collect();
         if !self.file_numbers.is_subset(&numbers) {
             // Files were replaced, by a compaction that had already begun or by a snapshot, so it is unknown which content the
             // index lacks.
             return Err(Fault::closed("the set of files from which it is built"));
         }
         let is_new = |file: &&Arc<StoredFile>| !self.file_numbers.contains(&file.number);
-        let readers = indexed(&set).filter(is_new).map(|file| shared.files.read(file));
+        let readers = indexed_files(&set).filter(is_new).map(|file| shared.files.read(file));
         let readers = readers.collect::<Result<Vec<_>, _>>()?;
-        let Some(newest) = readers.first() else { return self.commit(shared).map(|()| false) };
-        let audit = shared.auditor.begin(&newest.header().checkpoint.meta)?;
+        let Some(newest) = readers.first() else { return self.commit(shared).map(|()| Progress::Finished) };
+        let integrity_check = shared.auditor.begin(&newest.header().checkpoint.meta)?;
         let covers_all_files = self.file_numbers.is_empty();
         let is_last = !covers_all_files && readers.len() == 1;
-        self.pass = Some(Pass { pairs: Merge::new(readers), audit, covers_all_files, is_last });
+        self.pass = Some(Pass { pairs: Merge::new(readers), integrity_check, covers_all_files, is_last });
         self.file_numbers = numbers;
-        Ok(true)
+        Ok(Progress::Unfinished)
     }
 
     /// Syncs the index, and names it in the manifest.
@@ -256,19 +256,19 @@ impl IndexBuild {
     }
 
     /// Gives readers the index, which the manifest names already.
-    fn take_over(self, shared: &Shared) {
+    fn switch_readers(self, shared: &Shared) {
         let Self { replaces, number, index, .. } = self;
         index.guard.iter().for_each(|guard| guard.keep());
         let index = Arc::new(index);
         shared.update(|tables| {
-            if tables.number == replaces {
+            if tables.index_number == replaces {
                 tables.index.guard.iter().for_each(|guard| guard.dispose());
-                tables.number = number;
+                tables.index_number = number;
                 tables.index = Arc::clone(&index);
             }
         });
         // Any compaction that still works for the replaced index will be refused, so its deletions must be considered again.
-        shared.deletions.store(true, Ordering::Release);
+        shared.has_tombstones.store(true, Ordering::Release);
         tracing::info!("reading from the index");
         shared.flusher.raise();
         shared.merger.raise();

@@ -30,8 +30,8 @@ const BATCH_BYTES: usize = 1 << 20;
 const STEP_BATCHES: usize = 4;
 
 impl IndexLoader<'_> {
-    /// Builds a new index from the files and makes it the current one. The files are checked against their accounts on the way; a
-    /// difference there is damage that no rebuild can repair.
+    /// Builds a new index from the files and makes it the current one. The files are checked against their recorded totals on the
+    /// way; a difference there is damage that no rebuild can repair.
     pub(crate) fn rebuild(&self) -> Result<Tables, Fault> {
         let old_path = self.index_path(self.files.index());
         let number = self.files.commit_new_index(|set| {
@@ -66,8 +66,8 @@ impl IndexLoader<'_> {
                 tracing::info!(pairs, took_ms, "built the index");
                 Ok(self.index(engine, number))
             }
-            (Err(fault), broken) if self.is_out_of_space(&fault) => {
-                broken.into_iter().for_each(Engine::abandon);
+            (Err(fault), failed_engine) if self.is_out_of_space(&fault) => {
+                failed_engine.into_iter().for_each(Engine::abandon);
                 Disposable::directory(self.files.disk.clone(), self.index_path(number)).dispose();
                 tracing::warn!(%fault, "no room for the index: reading directly from the files until there is room");
                 let direct = DirectIndex::open(self.files, set.newest_first())?;
@@ -96,7 +96,7 @@ impl IndexLoader<'_> {
 }
 
 /// The pairs for a step of background work; none at the end.
-pub(crate) fn take_step(pairs: &mut Merge<Reader>) -> Result<Vec<Pair>, Fault> {
+pub(crate) fn next_pairs(pairs: &mut Merge<Reader>) -> Result<Vec<Pair>, Fault> {
     let mut batch = Vec::new();
     let mut bytes = 0;
     while batch.len() < STEP_BATCHES * BATCH_PAIRS
@@ -138,24 +138,24 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// Fills an empty index from files (newest first). Returns the number of pairs, or how they differ from their accounts.
+/// Fills an empty index from files (newest first). Returns the number of pairs, or how they differ from the recorded totals.
 fn build_from(
     mut batch: Batch<'_>,
     readers: Vec<Reader>,
     auditor: &dyn Auditor,
     checkpoint: &Checkpoint,
 ) -> Result<Result<u64, String>, Fault> {
-    let audit = auditor.begin(&checkpoint.meta)?;
+    let integrity_check = auditor.begin(&checkpoint.meta)?;
     let mut pairs = 0;
     for pair in Merge::new(readers) {
         let (key, Some(value)) = pair? else { continue };
-        if !audit.is_live(&key) {
+        if !integrity_check.is_live(&key) {
             continue;
         }
-        audit.count(&key, &value)?;
+        integrity_check.count(&key, &value)?;
         pairs += 1;
         batch.push((key, Some(value)))?;
     }
     batch.write()?;
-    Ok(audit.finish().map(|()| pairs))
+    Ok(integrity_check.finish().map(|()| pairs))
 }

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use meshstore_api::error::Fault;
 
-/// A key with its value, or `None` if the key is deleted.
+/// A key with its value, or `None` if the key is deleted (a tombstone).
 pub type Pair = (Bytes, Option<Bytes>);
 
 /// Part of a range.
@@ -93,11 +93,11 @@ impl Engine for Closed {
         Self::fault()
     }
 
-    fn range(&self, _start: &[u8], _exit: Option<&[u8]>, _limit: usize) -> Result<Page, Fault> {
+    fn range(&self, _start: &[u8], _end: Option<&[u8]>, _limit: usize) -> Result<Page, Fault> {
         Self::fault()
     }
 
-    fn range_back(&self, _start: &[u8], _exit: Option<&[u8]>, _limit: usize) -> Result<Page, Fault> {
+    fn range_back(&self, _start: &[u8], _end: Option<&[u8]>, _limit: usize) -> Result<Page, Fault> {
         Self::fault()
     }
 

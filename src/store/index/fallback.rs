@@ -2,7 +2,7 @@
 //!
 //! It is used while the index on disk [is verified](super::background_verify) after a start, when a start finds no room for
 //! one, and when one [breaks](FailoverEngine), by damage or a full disk. A read decompresses a whole chunk, so a real index
-//! takes over as soon as it can ([`super::background_build`]). Its content is that of a real index: the files that are marked
+//! replaces it as soon as it can ([`super::background_build`]). Its content is that of a real index: the files that are marked
 //! as indexed. Writes do nothing; it [follows](Standby::refresh_files) the set of files instead.
 
 use std::{
@@ -35,9 +35,9 @@ impl DirectIndex {
     /// Opens files, which must be given newest first. Those without a saved map are read through.
     pub(crate) fn open<'a>(
         files: &Files,
-        found: impl IntoIterator<Item = &'a Arc<StoredFile>>,
+        stored_files: impl IntoIterator<Item = &'a Arc<StoredFile>>,
     ) -> Result<Arc<Self>, Fault> {
-        let opened = found.into_iter().map(|file| open(files, file)).collect::<Result<_, _>>()?;
+        let opened = stored_files.into_iter().map(|file| open(files, file)).collect::<Result<_, _>>()?;
         Ok(Arc::new(Self { files: ArcSwap::from_pointee(opened) }))
     }
 
@@ -63,14 +63,14 @@ impl DirectIndex {
 
     /// How much of the data lies before a key, in per cent.
     pub(crate) fn percent_before(&self, key: &[u8]) -> u8 {
-        let before: usize = self.files.load().iter().map(|(_, file)| file.before(key)).sum();
+        let before: usize = self.files.load().iter().map(|(_, file)| file.chunks_before(key)).sum();
         u8::try_from(before * 100 / self.chunks().max(1)).unwrap_or(u8::MAX)
     }
 
     /// Adds files that have become indexed, and closes those that no longer belong to the set.
     fn refresh_files(&self, files: &Files, set: &FileSet) -> Result<(), Fault> {
         let before = self.files.load();
-        let opened = indexed(set).map(|file| match before.iter().find(|(number, _)| *number == file.number) {
+        let opened = indexed_files(set).map(|file| match before.iter().find(|(number, _)| *number == file.number) {
             Some(known) => Ok(known.clone()),
             None => open(files, file),
         });
@@ -91,7 +91,7 @@ impl DirectIndex {
 }
 
 /// The files that are marked as indexed, newest first.
-pub(crate) fn indexed(set: &FileSet) -> impl Iterator<Item = &Arc<StoredFile>> {
+pub(crate) fn indexed_files(set: &FileSet) -> impl Iterator<Item = &Arc<StoredFile>> {
     set.newest_first().filter(|file| file.indexed)
 }
 
@@ -135,13 +135,13 @@ impl Engine for Arc<DirectIndex> {
 #[derive(Default)]
 pub(crate) struct Standby {
     direct: OnceLock<Arc<DirectIndex>>,
-    changing: Mutex<()>,
+    switch_lock: Mutex<()>,
 }
 
 impl Standby {
     /// A direct index is in use from the beginning.
     pub(crate) fn with(direct: Arc<DirectIndex>) -> Self {
-        Self { direct: OnceLock::from(direct), changing: Mutex::default() }
+        Self { direct: OnceLock::from(direct), switch_lock: Mutex::default() }
     }
 
     /// The direct index, if it is in use.
@@ -149,10 +149,10 @@ impl Standby {
         self.direct.get()
     }
 
-    /// Takes over a changed set of files. Does nothing if `index` is no longer the current index.
+    /// Updates the direct index to the current set of files. Does nothing if `index` is no longer the current index.
     pub(crate) fn refresh_files(&self, files: &Files, index: u64) -> Result<(), Fault> {
-        // With this lock, a concurrent `take_over` either sees the new files or is finished before.
-        let _one_at_a_time = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        // With this lock, a concurrent `fail_over` either sees the new files or is finished before.
+        let _one_at_a_time = self.switch_lock.lock().unwrap_or_else(PoisonError::into_inner);
         match (self.get(), files.set_if_current(index)) {
             (Some(direct), Some(set)) => direct.refresh_files(files, &set),
             _ => Ok(()),
@@ -161,11 +161,11 @@ impl Standby {
 
     /// Switches to the direct index. Returns whether this call did so: not if another was first, or if `index` is not the current
     /// index.
-    fn take_over(&self, files: &Files, index: u64) -> Result<bool, Fault> {
-        let _one_at_a_time = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+    fn fail_over(&self, files: &Files, index: u64) -> Result<bool, Fault> {
+        let _one_at_a_time = self.switch_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let is_direct = self.get().is_some();
         let Some(set) = files.set_if_current(index).filter(|_| !is_direct) else { return Ok(false) };
-        Ok(self.direct.set(DirectIndex::open(files, indexed(&set))?).is_ok())
+        Ok(self.direct.set(DirectIndex::open(files, indexed_files(&set))?).is_ok())
     }
 }
 
@@ -209,7 +209,7 @@ impl FailoverEngine {
 
     /// Gives up the engine because of this fault. Errors: that fault, if this is not the current index; damage in a data file.
     fn fall_back(&self, fault: Fault) -> Result<&Arc<DirectIndex>, Fault> {
-        if self.standby.take_over(&self.files, self.number)? {
+        if self.standby.fail_over(&self.files, self.number)? {
             if self.engine().ran_out() {
                 tracing::warn!(%fault, "no room for the index: reading directly from the files until there is room");
             } else {
@@ -243,7 +243,7 @@ impl Engine for FailoverEngine {
     }
 
     fn sync(&self) -> Result<(), Fault> {
-        // The inner result is that of the disk, and goes past `with_failover`.
+        // A failure of the disk goes into the inner result, so that it causes no failover.
         self.with_failover(|engine| match engine.sync() {
             Err(fault) if engine.ran_out() || engine.is_damaged() => Err(fault),
             synced => Ok(synced),

@@ -25,7 +25,7 @@ use super::{
 };
 use crate::{
     memtable::flush::DISK_FULL_RETRY,
-    pace::Pace,
+    pace::{Pace, Progress},
     read::{
         tables::{FrozenTable, Index, Tables},
         undo::Undo,
@@ -64,11 +64,11 @@ impl Merger {
 
     fn begin(&mut self) -> Result<Step, Fault> {
         let tables = self.shared.tables.load_full();
-        if self.shared.files.index() != tables.number {
+        if self.shared.files.index() != tables.index_number {
             // A snapshot is being installed; the install wakes this worker when it is done.
             return Ok(Step::Wait);
         }
-        self.rebuild.cancel_if_replaced(&self.shared, tables.number);
+        self.rebuild.cancel_if_replaced(&self.shared, tables.index_number);
         if self.rebuild.blocks_merges() {
             return self.rebuild.step(&self.shared).map(|_| Step::Again);
         }
@@ -80,25 +80,25 @@ impl Merger {
         self.shared.views().raise_oldest(frozen.checkpoint.revision);
         frozen.merged_keys.store(0, Ordering::Relaxed);
         let undo = Arc::new(Undo::new(frozen.checkpoint.revision));
-        let mut current = false;
-        self.shared.update(|now| {
-            current = now.number == tables.number;
-            if current {
-                now.undo.push(undo.clone());
+        let mut is_current = false;
+        self.shared.update(|latest| {
+            is_current = latest.index_number == tables.index_number;
+            if is_current {
+                latest.undo.push(undo.clone());
             }
         });
-        if current {
+        if is_current {
             self.merging = Some(TableMerge { frozen: frozen.clone(), undo, tables, last_key: None });
         }
         Ok(Step::Again)
     }
 
-    /// Continues a merge; false if it is complete.
-    fn merge(&self, merging: &mut TableMerge) -> Result<bool, Fault> {
-        if self.advance(merging)? {
-            return Ok(true);
+    /// Continues a merge, and commits it after the last pair.
+    fn merge(&self, merging: &mut TableMerge) -> Result<Progress, Fault> {
+        if self.write_next_pairs(merging)? == Progress::Unfinished {
+            return Ok(Progress::Unfinished);
         }
-        self.finish(merging).map(|()| false)
+        self.finish(merging).map(|()| Progress::Finished)
     }
 
     /// Tries again later if there was no room. Errors: any other fault.
@@ -112,8 +112,7 @@ impl Merger {
         Ok(Step::WaitFor(DISK_FULL_RETRY))
     }
 
-    /// Writes the next pairs; false if there are no more.
-    fn advance(&self, merging: &mut TableMerge) -> Result<bool, Fault> {
+    fn write_next_pairs(&self, merging: &mut TableMerge) -> Result<Progress, Fault> {
         let start = merging.last_key.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let limit = self.shared.options.merge_pairs.max(1);
         let mut pairs: Vec<Pair> = Vec::with_capacity(limit);
@@ -125,30 +124,30 @@ impl Merger {
                 break;
             }
         }
-        let Some((last_key, _)) = pairs.last() else { return Ok(false) };
+        let Some((last_key, _)) = pairs.last() else { return Ok(Progress::Finished) };
         let last_key = last_key.clone();
         let engine = &merging.tables.index.engine;
         if self.shared.views().any_within(0, merging.undo.revision) {
             for (key, _) in &pairs {
                 merging.undo.save(key.clone(), engine.get(key)?);
             }
-            self.shared.bound_undo();
+            self.shared.enforce_undo_limit();
         }
         self.shared.files.retry_with_reserve(|| engine.write(&pairs))?;
         merging.last_key = Some(last_key);
         merging.frozen.merged_keys.fetch_add(pairs.len(), Ordering::Relaxed);
-        Ok(true)
+        Ok(Progress::Unfinished)
     }
 
     fn finish(&self, merging: &TableMerge) -> Result<(), Fault> {
         let TableMerge { frozen, undo, tables, .. } = merging;
         self.shared.files.retry_with_reserve(|| tables.index.engine.sync())?;
         let run = frozen.run.get().copied();
-        if !self.shared.files.commit(tables.number, |set| set.mark_indexed(|number| Some(number) == run))? {
+        if !self.shared.files.commit(tables.index_number, |set| set.mark_indexed(|number| Some(number) == run))? {
             // A snapshot was installed, which has replaced this index.
             return Ok(());
         }
-        self.shared.refresh_files(tables.number)?;
+        self.shared.refresh_files(tables.index_number)?;
         // In this order: the index must be complete before readers may skip the table.
         frozen.merged.store(true, Ordering::Release);
         undo.merging.store(false, Ordering::Release);
@@ -160,14 +159,14 @@ impl Merger {
 
     /// Removes some pairs of a dropped scope, once the index has reached the drop and no older view is open.
     fn reclaim(&self, tables: &Tables) -> Result<Step, Fault> {
-        let merged = self.shared.merged_revision.load(Ordering::Acquire);
+        let merged_revision = self.shared.merged_revision.load(Ordering::Acquire);
         let queue = || self.shared.reclaim.lock().unwrap_or_else(PoisonError::into_inner);
-        let ready = |at| at <= merged && !self.shared.views().any_within(0, at);
-        let Some(DroppedScope { prefix, .. }) = queue().next(ready) else { return Ok(Step::Wait) };
+        let ready = |dropped_at| dropped_at <= merged_revision && !self.shared.views().any_within(0, dropped_at);
+        let Some(DroppedScope { prefix, .. }) = queue().next_ready(ready) else { return Ok(Step::Wait) };
         let end = key::prefix_end(&prefix);
         let page = tables.index.engine.range(&prefix, end.as_deref(), self.shared.options.merge_pairs.max(1))?;
         if page.pairs.is_empty() {
-            queue().done(prefix);
+            queue().remove(prefix);
             if queue().is_empty() {
                 // The engine removes files that hold only garbage when it is synced.
                 tables.index.engine.sync()?;
@@ -202,7 +201,7 @@ impl Merger {
             }
             Ok(index) => {
                 match index.engine.close().and_then(|()| self.shared.files.commit_clean(true)) {
-                    // Not an orderly stop then, but the next start misses nothing.
+                    // The next start then sees an unclean shutdown, but no data is lost.
                     Err(fault) if fault.is_full() => tracing::warn!(%fault, "the index is not closed in order"),
                     closed => closed?,
                 }
@@ -225,13 +224,13 @@ impl Worker for Merger {
             };
         };
         let tables = self.shared.tables.load();
-        if tables.number != merging.tables.number {
+        if tables.index_number != merging.tables.index_number {
             // A snapshot was installed, which has replaced this index.
             return Ok(Step::Again);
         }
         match self.merge(&mut merging) {
-            Ok(true) => self.merging = Some(merging),
-            Ok(false) => self.disk_full = false,
+            Ok(Progress::Unfinished) => self.merging = Some(merging),
+            Ok(Progress::Finished) => self.disk_full = false,
             // The next start merges the rest.
             Err(fault) if fault.is_full() && self.shared.is_closing() => {}
             Err(fault) => {
@@ -242,7 +241,7 @@ impl Worker for Merger {
         if !self.shared.is_closing() {
             self.rebuild.step_beside_merge(&self.shared)?;
         }
-        let behind = tables.ahead_bytes() > self.shared.options.flush_bytes;
-        Ok(pace.next(clock, self.shared.is_closing() || behind || tables.unmerged().nth(1).is_some()))
+        let is_behind = tables.ahead_bytes() > self.shared.options.flush_bytes;
+        Ok(pace.next(clock, self.shared.is_closing() || is_behind || tables.unmerged().nth(1).is_some()))
     }
 }

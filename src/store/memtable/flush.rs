@@ -1,7 +1,7 @@
 //! The flusher: writes frozen memtables to disk as runs, oldest first.
 //!
 //! A run is written only once the log is durable up to the same position, so no run ever holds what the log could still lose. The
-//! run and its directory entry are synced, then the manifest names it, and only then is anybody told that it is there.
+//! run and its directory entry are synced, then the manifest names it, and only then is the flush announced.
 //!
 //! On a full disk the flush waits: the table stays in memory and in the log, and its run is written from the start when there is
 //! room.
@@ -48,11 +48,14 @@ pub(crate) struct Flusher {
 
 struct Flush {
     frozen: Arc<FrozenTable>,
+    /// The number of the index when the flush began.
     index: u64,
+    /// The number of the run file.
     number: u64,
     writer: Writer,
     last_key: Option<Bytes>,
-    deletes: bool,
+    /// Whether the run deletes keys or drops a scope, so that a compaction would free space.
+    has_tombstones: bool,
     began: Duration,
 }
 
@@ -66,25 +69,26 @@ impl Flusher {
         let tables = self.shared.tables.load();
         let Some(frozen) = tables.next_to_flush() else { return Ok(Step::Wait) };
         // If the numbers differ, an install is replacing this table.
-        if self.shared.files.index() != tables.number || *self.durable.borrow() < frozen.checkpoint.position.index {
+        if self.shared.files.index() != tables.index_number || *self.durable.borrow() < frozen.checkpoint.position.index
+        {
             return Ok(Step::WaitFor(DURABLE_POLL));
         }
         let number = self.shared.files.new_number();
         let writer = self.shared.create_file(number, FileKind::Run, &frozen.checkpoint)?;
         self.flush = Some(Flush {
             frozen: frozen.clone(),
-            index: tables.number,
+            index: tables.index_number,
             number,
             writer,
             last_key: None,
-            deletes: frozen.drops,
+            has_tombstones: frozen.has_dropped_scope,
             began: self.shared.environment.clock.monotonic(),
         });
         Ok(Step::Again)
     }
 
     fn finish(&mut self, flush: Flush) -> Result<(), Fault> {
-        let Flush { frozen, index, number, writer, began, deletes, .. } = flush;
+        let Flush { frozen, index, number, writer, began, has_tombstones, .. } = flush;
         let (bytes, guard) = writer.finish()?;
         let file = StoredFile { number, bytes, indexed: false, guard: Arc::new(guard) };
         let file = Arc::new(file);
@@ -97,8 +101,8 @@ impl Flusher {
         if !committed {
             return Ok(());
         }
-        if deletes {
-            self.shared.deletions.store(true, Ordering::Release);
+        if has_tombstones {
+            self.shared.has_tombstones.store(true, Ordering::Release);
         }
         if frozen.run.set(number).is_err() {
             return Err(Fault::bug("a memtable was flushed twice"));
@@ -119,7 +123,7 @@ impl Flusher {
         let mut last_key = None;
         for (key, value) in flush.frozen.table.scan(start, None, u64::MAX) {
             flush.writer.push(&key, value.as_deref())?;
-            flush.deletes |= value.is_none();
+            flush.has_tombstones |= value.is_none();
             bytes += key.len() + value.map_or(0, |value| value.len());
             last_key = Some(key);
             if bytes >= STEP_BYTES {

@@ -1,4 +1,4 @@
-//! The memtable: recent versions of keys, in memory.
+//! The memtable: recent versions of keys (MVCC), in memory.
 //!
 //! One writer, any number of readers. Each key has a [`Slot`] with its versions. A hash table finds the slot of a key, and a skip
 //! list keeps the slots in key order. Reading or overwriting a key needs only the hash table; the skip list changes only when a
@@ -134,7 +134,7 @@ impl Versions {
 
 /// The entry of a key, shared by hash table and skip list.
 struct Slot {
-    name: SlotKey,
+    key: SlotKey,
     versions: Mutex<Versions>,
 }
 
@@ -167,13 +167,13 @@ impl SlotTable {
     /// Calls `read` with the slot of a key, if there is one.
     fn with_slot<T>(&self, hash: u64, key: &[u8], read: impl FnOnce(&Arc<Slot>) -> T) -> Option<T> {
         let shard = self.shard(hash)?.read().unwrap_or_else(PoisonError::into_inner);
-        shard.find(hash, |slot| slot.name.as_slice() == key).map(read)
+        shard.find(hash, |slot| slot.key.as_slice() == key).map(read)
     }
 
     fn add(&self, hash: u64, slot: Arc<Slot>) {
         if let Some(shard) = self.shard(hash) {
             let mut shard = shard.write().unwrap_or_else(PoisonError::into_inner);
-            shard.insert_unique(hash, slot, |slot| xxh3_64(slot.name.as_slice()));
+            shard.insert_unique(hash, slot, |slot| xxh3_64(slot.key.as_slice()));
         }
     }
 }
@@ -182,7 +182,7 @@ impl SlotTable {
 struct Superseded {
     slot: Arc<Slot>,
     /// The revision of the newer version.
-    by: u64,
+    superseded_at: u64,
     /// The memory that dropping it frees, in bytes.
     bytes: usize,
 }
@@ -203,7 +203,7 @@ pub struct Memtable {
 }
 
 impl Memtable {
-    /// Adds a version: a value, or `None` for a deletion. Only one thread may write.
+    /// Adds a version: a value, or `None` for a deletion (a tombstone). Only one thread may write.
     pub fn insert(&self, revision: u64, key: Bytes, value: Option<Bytes>) {
         let hash = xxh3_64(&key);
         let version = Version { revision, value };
@@ -212,10 +212,10 @@ impl Memtable {
         if let Some(slot) = self.slots.with_slot(hash, &key, Arc::clone) {
             self.supersede(slot, version);
         } else {
-            let name = SlotKey::new(&key);
+            let slot_key = SlotKey::new(&key);
             let versions = Versions { newest: version, older: VecDeque::new() };
-            let slot = Arc::new(Slot { name: name.clone(), versions: versions.into() });
-            self.order.insert(name, slot.clone());
+            let slot = Arc::new(Slot { key: slot_key.clone(), versions: versions.into() });
+            self.order.insert(slot_key, slot.clone());
             self.slots.add(hash, slot);
             self.bytes.fetch_add(key.len() + bytes + SLOT_OVERHEAD, Ordering::Relaxed);
         }
@@ -228,7 +228,7 @@ impl Memtable {
     fn supersede(&self, slot: Arc<Slot>, version: Version) {
         let revision = version.revision;
         let added = version.bytes();
-        let before = {
+        let freeable_bytes = {
             let mut versions = slot.versions();
             let before = mem::replace(&mut versions.newest, version);
             let bytes = before.bytes();
@@ -242,8 +242,8 @@ impl Memtable {
             bytes + VERSION_OVERHEAD
         };
         self.bytes.fetch_add(added + VERSION_OVERHEAD, Ordering::Relaxed);
-        self.superseded_bytes.fetch_add(before, Ordering::Relaxed);
-        self.queue().push_back(Superseded { slot, by: revision, bytes: before });
+        self.superseded_bytes.fetch_add(freeable_bytes, Ordering::Relaxed);
+        self.queue().push_back(Superseded { slot, superseded_at: revision, bytes: freeable_bytes });
     }
 
     fn queue(&self) -> MutexGuard<'_, VecDeque<Superseded>> {
@@ -260,14 +260,15 @@ impl Memtable {
             left = left.saturating_sub(version.bytes);
             more
         });
-        needed.last().map(|version| version.by)
+        needed.last().map(|version| version.superseded_at)
     }
 
     /// Drops all versions that were superseded at or before `revision`. The caller guarantees that nobody reads at an older
     /// revision any more. Only the writer may call this.
     pub fn retire(&self, revision: u64) {
         let mut queue = self.queue();
-        while let Some(Superseded { slot, bytes, .. }) = queue.pop_front_if(|version| version.by <= revision) {
+        while let Some(Superseded { slot, bytes, .. }) = queue.pop_front_if(|version| version.superseded_at <= revision)
+        {
             // The queue holds the versions of each key in order, too, so the slot's oldest version is the right one.
             drop(slot.versions().older.pop_front());
             self.superseded_bytes.fetch_sub(bytes, Ordering::Relaxed);

@@ -27,8 +27,8 @@ impl<'a> Scan<'a> {
     fn advance(&mut self, max_skipped: usize) -> Option<Next> {
         for skipped in 1.. {
             let entry = self.next.take()?;
-            let name = entry.key();
-            if self.end.as_ref().is_some_and(|end| name.as_slice() >= &end[..]) {
+            let key = entry.key();
+            if self.end.as_ref().is_some_and(|end| key.as_slice() >= &end[..]) {
                 return None;
             }
             let next = next_of(&entry, self.revision, skipped >= max_skipped);

@@ -1,4 +1,4 @@
-//! Reads at one revision.
+//! Snapshot reads (MVCC): reads at one revision.
 //!
 //! No lock is needed, because of the order in which a reader looks:
 //!
@@ -37,11 +37,11 @@ pub(crate) const LATEST: u64 = u64::MAX;
 /// The value of a key at a revision.
 pub(crate) fn get(tables: &ArcSwap<Tables>, key: &[u8], revision: u64) -> Result<Option<Bytes>, Fault> {
     let before = tables.load();
-    if let Some(version) = before.in_memory(key, revision) {
+    if let Some(version) = before.memtable_value(key, revision) {
         return Ok(version);
     }
     let indexed = before.index.engine.get(key)?;
-    Ok(tables.load().undone(key, revision).unwrap_or(indexed))
+    Ok(tables.load().undo_value(key, revision).unwrap_or(indexed))
 }
 
 /// Up to `limit` pairs with `start <= key < end` at a revision, in order. With `back`, the last pairs in reverse order.
@@ -114,16 +114,16 @@ impl IndexCursor<'_> {
             (Some(last), true) => ((last.clone(), end), Some((start, Some(last)))),
         };
         let after = self.tables.load();
-        // A key that a merge has removed is missing from the page but stands in an undo table. So the whole covered range is
+        // A key that a merge has removed is missing from the page but is in an undo table. So the whole covered range is
         // looked up there, not only the keys of the page. Newest first, so that the oldest undo table overwrites the others.
-        let mut undone = BTreeMap::new();
+        let mut undo_values = BTreeMap::new();
         for undo in after.undo.iter().rev().filter(|undo| undo.revision > self.revision) {
-            undone.extend(undo.range(&covered.0, covered.1.as_deref()));
+            undo_values.extend(undo.range(&covered.0, covered.1.as_deref()));
         }
         let mut pairs: Vec<Pair> = pairs.into_iter().map(|(key, value)| (key, Some(value))).collect();
-        if !undone.is_empty() {
+        if !undo_values.is_empty() {
             let mut corrected: BTreeMap<Bytes, Option<Bytes>> = pairs.into_iter().collect();
-            corrected.extend(undone);
+            corrected.extend(undo_values);
             pairs = corrected.into_iter().collect();
             if self.back {
                 pairs.reverse();

@@ -41,7 +41,7 @@ pub(crate) struct FrozenTable {
     pub(crate) table: Arc<Memtable>,
     pub(crate) checkpoint: Checkpoint,
     /// Whether a scope was dropped while it was active.
-    pub(crate) drops: bool,
+    pub(crate) has_dropped_scope: bool,
     /// The number of its run file, once that is on disk.
     pub(crate) run: OnceLock<u64>,
     /// How many of its keys were already written into the index.
@@ -51,11 +51,11 @@ pub(crate) struct FrozenTable {
 }
 
 impl FrozenTable {
-    pub(crate) fn new(table: Arc<Memtable>, checkpoint: Checkpoint, drops: bool) -> Self {
+    pub(crate) fn new(table: Arc<Memtable>, checkpoint: Checkpoint, has_dropped_scope: bool) -> Self {
         Self {
             table,
             checkpoint,
-            drops,
+            has_dropped_scope,
             run: OnceLock::new(),
             merged_keys: AtomicUsize::new(0),
             merged: AtomicBool::new(false),
@@ -78,7 +78,7 @@ impl FrozenTable {
 #[derive(Clone)]
 pub(crate) struct Tables {
     /// Number of the index; see [`crate::files::Files`].
-    pub(crate) number: u64,
+    pub(crate) index_number: u64,
     pub(crate) active: Arc<Memtable>,
     /// Newest first. Merged tables stay while an open view needs a version in them.
     pub(crate) frozen: Vec<Arc<FrozenTable>>,
@@ -89,8 +89,8 @@ pub(crate) struct Tables {
 
 impl Tables {
     /// A state with an index and empty memtables.
-    pub(crate) fn new(number: u64, index: Arc<Index>) -> Self {
-        Self { number, active: Arc::default(), frozen: Vec::new(), undo: Vec::new(), index }
+    pub(crate) fn new(index_number: u64, index: Arc<Index>) -> Self {
+        Self { index_number, active: Arc::default(), frozen: Vec::new(), undo: Vec::new(), index }
     }
 
     /// The memtables that a reader of `revision` must look at, newest first. A merged table is only for readers of revisions
@@ -103,12 +103,12 @@ impl Tables {
     }
 
     /// The newest version of a key up to a revision, if it is in a memtable.
-    pub(crate) fn in_memory(&self, key: &[u8], revision: u64) -> Option<Option<Bytes>> {
+    pub(crate) fn memtable_value(&self, key: &[u8], revision: u64) -> Option<Option<Bytes>> {
         self.memtables(revision).find_map(|table| table.get(key, revision))
     }
 
     /// The value that the index held for a key at `revision`, if a later merge has changed it.
-    pub(crate) fn undone(&self, key: &[u8], revision: u64) -> Option<Option<Bytes>> {
+    pub(crate) fn undo_value(&self, key: &[u8], revision: u64) -> Option<Option<Bytes>> {
         self.undo.iter().filter(|undo| undo.revision > revision).find_map(|undo| undo.get(key))
     }
 

@@ -1,4 +1,4 @@
-//! A view: a consistent read of one revision, for as long as it is open.
+//! A view: an MVCC snapshot, a consistent read of one revision, for as long as it is open.
 //!
 //! Views pin nothing on disk and block nobody. Old versions are kept for them in memory, up to a bound; beyond it the oldest
 //! views are ended, and their readers get [`ViewError::TooOld`]. Page cursors hold no view open: they name a revision and a
@@ -36,18 +36,18 @@ pub struct View {
     revision: u64,
     token: Arc<Token>,
     /// The number of the index when the view was opened.
-    index: u64,
+    index_number: u64,
 }
 
 impl View {
     pub(crate) fn open(shared: Arc<Shared>, revision: u64) -> Result<Self, ViewError> {
-        let index = shared.tables.load().number;
+        let index_number = shared.tables.load().index_number;
         let opened = {
             let mut views = shared.views();
             views.open(revision).ok_or(views.oldest())
         };
         match opened {
-            Ok(token) => Ok(Self { shared, revision, token, index }),
+            Ok(token) => Ok(Self { shared, revision, token, index_number }),
             Err(oldest) => Err(ViewError::TooOld { revision, oldest }),
         }
     }
@@ -86,11 +86,11 @@ impl View {
 
     /// Whether only the index still had a dropped scope that this view may read, and that index has broken.
     fn has_lost_a_scope(&self) -> bool {
-        if self.revision >= self.shared.compacted_drop.load(Ordering::Acquire) {
+        if self.revision >= self.shared.compacted_drop_revision.load(Ordering::Acquire) {
             return false;
         }
         let tables = self.shared.tables.load();
-        tables.number != self.index || tables.index.standby.get().is_some()
+        tables.index_number != self.index_number || tables.index.standby.get().is_some()
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reads the files of a store that is not open: its checkpoint, its pairs, and whether the files are whole.
+//! Reads the files of a store that is not open: its checkpoint, its pairs, and whether the files are intact.
 
 use std::{path::Path, sync::Arc};
 
@@ -57,13 +57,13 @@ impl Archive {
     ///
     /// Errors: damage, with file and offset.
     pub fn verify(&self, auditor: &dyn Auditor) -> Result<(), Fault> {
-        let audit = auditor.begin(&self.checkpoint.meta)?;
+        let integrity_check = auditor.begin(&self.checkpoint.meta)?;
         for pair in self.pairs(auditor)? {
             if let (key, Some(value)) = pair? {
-                audit.count(&key, &value)?;
+                integrity_check.count(&key, &value)?;
             }
         }
-        audit.finish().map_err(|difference| {
+        integrity_check.finish().map_err(|difference| {
             Fault::damage(format!("the files do not match their recorded counts and hashes: {difference}"))
         })
     }
@@ -73,14 +73,14 @@ impl Archive {
         let open =
             |file: &Arc<crate::files::StoredFile>| open_listed(&self.disk, file.guard.path(), self.cluster, file.bytes);
         let readers = self.set.newest_first().map(open).collect::<Result<Vec<_>, _>>()?;
-        Ok(Pairs { merged: Merge::new(readers), audit: auditor.begin(&self.checkpoint.meta)? })
+        Ok(Pairs { merged: Merge::new(readers), integrity_check: auditor.begin(&self.checkpoint.meta)? })
     }
 }
 
 /// An iterator over the live pairs of an [`Archive`], in key order.
 pub struct Pairs {
     merged: Merge<Reader>,
-    audit: Box<dyn Audit>,
+    integrity_check: Box<dyn Audit>,
 }
 
 impl Iterator for Pairs {
@@ -89,7 +89,7 @@ impl Iterator for Pairs {
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             match self.merged.next()? {
-                Ok((key, value)) if value.is_none() || !self.audit.is_live(&key) => {}
+                Ok((key, value)) if value.is_none() || !self.integrity_check.is_live(&key) => {}
                 other => return Some(other),
             }
         }

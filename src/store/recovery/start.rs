@@ -1,11 +1,12 @@
-//! Opens a data directory. The index is used only once it is proven whole; otherwise it is [built anew](crate::index::build).
+//! Crash recovery: opens a data directory. The index is used only once it is verified; otherwise it is
+//! [rebuilt](crate::index::build).
 //!
 //! * A large store serves at once, [from its data files](crate::index::fallback). Meanwhile
 //!   [the files](crate::files::scrub) and [the index](crate::index::background_verify) are verified in the background.
 //!   A small store, and one that misses the map of a file, is [verified first](super::verify).
 //! * Damage in the manifest, the base or a run is a fault that names file and offset, since these are the source of truth.
 //! * Damage in the index costs only time. Runs that it may lack are merged again (records are physical, so that is idempotent),
-//!   then it is counted. On any difference, error or panic it is rebuilt in a new directory.
+//!   then it is scanned. On any difference, error or panic it is rebuilt in a new directory.
 //! * If the disk has no room for an index, the data files are [read directly](crate::index::fallback) until there is some.
 //! * Files that no manifest names, such as work cut off by a crash, are removed.
 
@@ -18,7 +19,7 @@ use std::{
 use meshstore_api::error::Fault;
 use meshstore_platform::{Disk, Environment, Signal};
 
-use super::verify::{panic_to_fault, prove};
+use super::verify::{panic_to_fault, verify_store};
 use crate::{
     EngineKind, Options,
     files::{
@@ -165,12 +166,12 @@ pub(crate) fn open_set(disk: &Arc<dyn Disk>, directory: &Path, manifest: &Manife
 }
 
 fn remove_orphans(disk: &Arc<dyn Disk>, directory: &Path, names: &[String], manifest: &Manifest) -> Result<(), Fault> {
-    let mut named: Vec<String> = manifest.runs.iter().map(|run| file_name(run.number, FileKind::Run)).collect();
-    named.extend(manifest.base.map(|base| file_name(base.number, FileKind::Base)));
-    let maps: Vec<_> = named.iter().map(|name| Map::path(Path::new(name)).display().to_string()).collect();
-    named.extend(maps);
-    named.push(index_name(manifest.index));
-    for name in names.iter().filter(|name| !named.contains(name)) {
+    let mut live_names: Vec<String> = manifest.runs.iter().map(|run| file_name(run.number, FileKind::Run)).collect();
+    live_names.extend(manifest.base.map(|base| file_name(base.number, FileKind::Base)));
+    let maps: Vec<_> = live_names.iter().map(|name| Map::path(Path::new(name)).display().to_string()).collect();
+    live_names.extend(maps);
+    live_names.push(index_name(manifest.index));
+    for name in names.iter().filter(|name| !live_names.contains(name)) {
         let path = directory.join(name);
         let removed = if is_data(name) || path == Map::path(&path) {
             disk.remove_file(&path)
@@ -222,7 +223,7 @@ impl IndexLoader<'_> {
         Ok((!exists).then(|| format!("{} does not exist", path.display())))
     }
 
-    /// Uses the existing index, if it can be proven whole.
+    /// Uses the existing index, if it passes verification.
     fn reuse(&self, set: &FileSet, reclaim: &mut Reclaim) -> Result<Result<Tables, RebuildReason>, Fault> {
         let number = self.files.index();
         let Some(checkpoint) = &set.checkpoint else { return Ok(Err(RebuildReason::Expected)) };
@@ -238,18 +239,18 @@ impl IndexLoader<'_> {
             let engine = &*opened.insert(self.open_engine(number)?);
             self.catch_up(&**engine, set)
         })));
-        let proven = match (&opened, caught_up) {
+        let verification = match (&opened, caught_up) {
             (Some(engine), Ok(caught_up)) => {
-                let audit = self.auditor.begin(&checkpoint.meta)?;
-                let proof = prove(&*self.environment.clock, self.files, set, &**engine, audit);
-                proof.files.and(Ok(proof.index.map(|dropped| (caught_up, dropped))))
+                let integrity_check = self.auditor.begin(&checkpoint.meta)?;
+                let report = verify_store(&*self.environment.clock, self.files, set, &**engine, integrity_check);
+                report.files.and(Ok(report.index.map(|dropped| (caught_up, dropped))))
             }
             // The damage is not in the index, but in a run that it lacks.
             (_, Err(fault)) if fault.is_damage() => Err(fault),
             (_, Err(fault)) => Ok(Err(fault.to_string())),
             (None, Ok(_)) => Ok(Err("it is gone".into())),
         };
-        match (proven, opened) {
+        match (verification, opened) {
             (Ok(Ok((caught_up, dropped))), Some(engine)) => {
                 // A failed sync is no reason to rebuild: the disk is broken, unless it is only full.
                 if caught_up && let Err(fault) = self.files.retry_with_reserve(|| engine.sync()) {
@@ -266,10 +267,10 @@ impl IndexLoader<'_> {
                 dropped.into_iter().for_each(|prefix| reclaim.add(prefix, checkpoint.revision));
                 Ok(Ok(Tables::new(number, Arc::new(self.index(engine, number)))))
             }
-            (proven, broken) => {
+            (verification, suspect_engine) => {
                 // Its directory is not used again; the rebuild makes a new one.
-                broken.into_iter().for_each(Engine::abandon);
-                Ok(Err(RebuildReason::Unexpected(proven?.err().unwrap_or_default())))
+                suspect_engine.into_iter().for_each(Engine::abandon);
+                Ok(Err(RebuildReason::Unexpected(verification?.err().unwrap_or_default())))
             }
         }
     }

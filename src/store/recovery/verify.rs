@@ -1,9 +1,9 @@
-//! Proves that data files and index are whole, before a store serves.
+//! Verifies the integrity of data files and index, before a store serves.
 //!
 //! One thread reads all data files, even if the index holds their content. Otherwise only a compaction or a rebuild would meet
-//! the damage, and stop the node again and again. Other threads meanwhile count the content of the index against the accounts of
-//! the newest checkpoint. Both happen after an orderly stop, too: the index has no checksums that could be trusted, and a bit on
-//! the disk may flip while the node is down.
+//! the damage, and stop the node again and again. Other threads meanwhile scan the index, and compare key count, bytes and hash of
+//! each scope with the newest checkpoint. Both happen after a clean shutdown, too: the index has no checksums that could be
+//! trusted, and a bit on the disk may flip while the node is down.
 //!
 //! The largest file is read first. Its keys tell where to split the index into key ranges, which the other threads share.
 
@@ -41,7 +41,7 @@ const PAGE_PAIRS: usize = 1_024;
 const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The result of verifying the data files and the index.
-pub(crate) struct Proof {
+pub(crate) struct VerifyReport {
     /// Errors: a data file is damaged; the fault names file and offset.
     pub(crate) files: Result<(), Fault>,
     /// Prefixes of dropped scopes of which the index still holds pairs. Errors: why the index cannot be trusted.
@@ -53,36 +53,37 @@ type Prefix = [u8; PREFIX_BYTES];
 /// A range of keys in the index: start (included) and end (excluded).
 type KeyRange = (Bytes, Option<Bytes>);
 
-/// Reads all files and counts the content of the index, which takes as long as reading everything.
-pub(crate) fn prove(
+/// Reads all files and scans the index, which takes as long as reading everything.
+pub(crate) fn verify_store(
     clock: &dyn Clock,
     files: &Files,
     set: &FileSet,
     engine: &dyn Engine,
-    audit: Box<dyn Audit>,
-) -> Proof {
+    integrity_check: Box<dyn Audit>,
+) -> VerifyReport {
     let began = clock.monotonic();
     let threads = thread::available_parallelism().map_or(1, NonZero::get);
     let (sender, receiver) = mpsc::sync_channel(threads);
     let ranges = Arc::new(Mutex::new(receiver));
-    let (read, counted) = thread::scope(|scope| {
-        let audit = &*audit;
-        let counting: Vec<_> =
-            iter::repeat_n(ranges, threads).map(|ranges| scope.spawn(move || count(engine, audit, &ranges))).collect();
+    let (read, scans) = thread::scope(|scope| {
+        let integrity_check = &*integrity_check;
+        let scanners: Vec<_> = iter::repeat_n(ranges, threads)
+            .map(|ranges| scope.spawn(move || scan_ranges(engine, integrity_check, &ranges)))
+            .collect();
         // Each side owns one end of the channel. If one side stops early, sends or receives of the other fail instead of
         // blocking.
         let read = read_all(clock, files, set, sender);
-        let counted: Vec<_> = counting.into_iter().map(|counting| panic_to_fault(counting.join())).collect();
-        (read, counted)
+        let scans: Vec<_> = scanners.into_iter().map(|scanner| panic_to_fault(scanner.join())).collect();
+        (read, scans)
     });
-    let counted: Result<Vec<_>, Fault> = counted.into_iter().collect();
-    let index = counted.map_err(|fault| fault.to_string()).and_then(|counted| {
+    let scans: Result<Vec<_>, Fault> = scans.into_iter().collect();
+    let index = scans.map_err(|fault| fault.to_string()).and_then(|scans| {
         let took_ms = clock.monotonic().saturating_sub(began).as_millis();
-        let scanned: u64 = counted.iter().map(|counted| counted.pairs).sum();
+        let scanned: u64 = scans.iter().map(|scan| scan.pairs).sum();
         tracing::info!(scanned, took_ms, "scanned the index");
-        audit.finish().map(|()| counted.into_iter().flat_map(|counted| counted.dropped).collect())
+        integrity_check.finish().map(|()| scans.into_iter().flat_map(|scan| scan.dropped).collect())
     });
-    Proof { files: read, index }
+    VerifyReport { files: read, index }
 }
 
 /// The result of work with an index, where a panic counts as a fault: damaged index files may cause one.
@@ -111,7 +112,7 @@ fn read_all(clock: &dyn Clock, files: &Files, set: &FileSet, ranges: SyncSender<
                 continue;
             }
             if let Some(ranges) = &ranges {
-                // Fails if all counting threads have stopped because the index is broken.
+                // Fails if all scanning threads have stopped because the index is broken.
                 let _ = ranges.send((mem::replace(&mut begin, key.clone()), Some(key)));
             }
             let now = clock.monotonic();
@@ -129,7 +130,7 @@ fn read_all(clock: &dyn Clock, files: &Files, set: &FileSet, ranges: SyncSender<
     Ok(())
 }
 
-/// What was counted of an index.
+/// What a scan of an index has found so far.
 #[derive(Default)]
 pub(crate) struct IndexScan {
     pub(crate) pairs: u64,
@@ -138,19 +139,19 @@ pub(crate) struct IndexScan {
 }
 
 impl IndexScan {
-    /// Counts the first page of `start..end`. Returns where the next one begins, if there is one.
-    pub(crate) fn page(
+    /// Feeds the first page of `start..end` to the integrity check. Returns where the next page begins, if there is one.
+    pub(crate) fn check_page(
         &mut self,
         engine: &dyn Engine,
-        audit: &dyn Audit,
+        integrity_check: &dyn Audit,
         start: &[u8],
         end: Option<&[u8]>,
     ) -> Result<Option<Vec<u8>>, Fault> {
         let page = engine.range(start, end, PAGE_PAIRS)?;
         self.pairs += page.pairs.len() as u64;
         for (key, value) in &page.pairs {
-            if audit.is_live(key) {
-                audit.count(key, value)?;
+            if integrity_check.is_live(key) {
+                integrity_check.count(key, value)?;
             } else {
                 self.dropped.extend(key::scope_of(key).map(|scope| scope.prefix()));
             }
@@ -159,14 +160,18 @@ impl IndexScan {
     }
 }
 
-fn count(engine: &dyn Engine, audit: &dyn Audit, ranges: &Mutex<Receiver<KeyRange>>) -> Result<IndexScan, Fault> {
-    let mut counted = IndexScan::default();
+fn scan_ranges(
+    engine: &dyn Engine,
+    integrity_check: &dyn Audit,
+    ranges: &Mutex<Receiver<KeyRange>>,
+) -> Result<IndexScan, Fault> {
+    let mut scan = IndexScan::default();
     let next = || ranges.lock().unwrap_or_else(PoisonError::into_inner).recv();
     while let Ok((begin, end)) = next() {
         let mut rest = Some(begin.to_vec());
         while let Some(start) = rest {
-            rest = counted.page(engine, audit, &start, end.as_deref())?;
+            rest = scan.check_page(engine, integrity_check, &start, end.as_deref())?;
         }
     }
-    Ok(counted)
+    Ok(scan)
 }

@@ -33,7 +33,7 @@ impl Backup {
     /// Errors: the file is no backup, or damaged; the fault names file and offset.
     pub fn inspect(file: Box<dyn File>, path: &Path, auditor: &dyn Auditor) -> Result<Self, Fault> {
         let mut reader = Reader::of(file, path)?;
-        let (checkpoint, pairs) = audit_base(&mut reader, auditor)?
+        let (checkpoint, pairs) = verify_base(&mut reader, auditor)?
             .map_err(|difference| Fault::damage(format!("{} is not a valid backup: {difference}", path.display())))?;
         Ok(Self { cluster: reader.header().cluster, checkpoint, pairs, bytes: reader.length() })
     }
@@ -68,8 +68,8 @@ impl Backup {
     }
 }
 
-/// Reads a base completely. Returns its checkpoint and number of pairs, or how it differs from its own accounts.
-pub(crate) fn audit_base(
+/// Reads a base completely. Returns its checkpoint and number of pairs, or how it differs from its recorded totals.
+pub(crate) fn verify_base(
     reader: &mut Reader,
     auditor: &dyn Auditor,
 ) -> Result<Result<(Checkpoint, u64), String>, Fault> {
@@ -77,14 +77,14 @@ pub(crate) fn audit_base(
         return Ok(Err("it is not a base".into()));
     }
     let checkpoint = reader.header().checkpoint.clone();
-    let audit = auditor.begin(&checkpoint.meta)?;
+    let integrity_check = auditor.begin(&checkpoint.meta)?;
     for pair in &mut *reader {
         if let (key, Some(value)) = pair?
-            && audit.is_live(&key)
+            && integrity_check.is_live(&key)
         {
-            audit.count(&key, &value)?;
+            integrity_check.count(&key, &value)?;
         }
     }
     let (pairs, _) = reader.counts();
-    Ok(audit.finish().map(|()| (checkpoint, pairs)))
+    Ok(integrity_check.finish().map(|()| (checkpoint, pairs)))
 }

@@ -62,7 +62,7 @@ impl Snapshot {
             files: Arc::clone(files),
             _set: self.set.clone(),
             pairs: Merge::new(readers),
-            audit: self.shared.auditor.begin(&self.checkpoint.meta)?,
+            integrity_check: self.shared.auditor.begin(&self.checkpoint.meta)?,
             encoder: Some(encoder),
             buffer,
             ready: Bytes::new(),
@@ -76,7 +76,7 @@ pub struct SnapshotReader {
     /// Keeps the files until the last byte is read.
     _set: Arc<FileSet>,
     pairs: Merge<Reader>,
-    audit: Box<dyn Audit>,
+    integrity_check: Box<dyn Audit>,
     /// `None` once the trailer is written, or after a fault.
     encoder: Option<Encoder>,
     buffer: Vec<u8>,
@@ -91,7 +91,7 @@ impl SnapshotReader {
             match self.pairs.next() {
                 Some(pair) => {
                     if let (key, Some(value)) = pair?
-                        && self.audit.is_live(&key)
+                        && self.integrity_check.is_live(&key)
                     {
                         encoder.push(&key, Some(&value), &mut self.buffer)?;
                     }

@@ -16,7 +16,7 @@ use std::{
 use meshstore_api::error::Fault;
 use meshstore_platform::disk::{Disk, File, OpenMode};
 
-use super::backup::audit_base;
+use super::backup::verify_base;
 use crate::{
     checkpoint::Checkpoint,
     files::{
@@ -115,14 +115,14 @@ impl Incoming {
     }
 }
 
-/// Verifies a received file. Returns its checkpoint and number of pairs, or how it differs from its own accounts.
+/// Verifies a received file. Returns its checkpoint and number of pairs, or how it differs from its recorded totals.
 pub(crate) fn verify(
     disk: &Arc<dyn Disk>,
     path: &Path,
     cluster: u128,
     auditor: &dyn Auditor,
 ) -> Result<Result<(Checkpoint, u64), String>, Fault> {
-    audit_base(&mut Reader::open(disk, path, cluster)?, auditor)
+    verify_base(&mut Reader::open(disk, path, cluster)?, auditor)
 }
 
 impl Received {

@@ -67,13 +67,13 @@ impl Chunks {
         let may_have = |number: &usize| chunks.get(*number).is_some_and(|entry| entry.may_have(key));
         let Some(number) = number.filter(may_have) else { return Ok(None) };
         let chunk = self.chunk(number)?;
-        Ok(chunk.pair(chunk.before(key)).filter(|(found, _)| found == key).map(|(_, value)| value))
+        Ok(chunk.pair(chunk.pairs_before(key)).filter(|(found, _)| found == key).map(|(_, value)| value))
     }
 
     /// The pairs with `start <= key < end`, in order; with `back` in reverse order.
     pub fn range(self: &Arc<Self>, start: &[u8], end: Option<&[u8]>, back: bool) -> Range {
-        let first = self.before(start).saturating_sub(1);
-        let chunks = first..end.map_or(self.count(), |end| self.before(end)).max(first);
+        let first = self.chunks_before(start).saturating_sub(1);
+        let chunks = first..end.map_or(self.count(), |end| self.chunks_before(end)).max(first);
         let start = Bytes::copy_from_slice(start);
         let end = end.map(Bytes::copy_from_slice);
         Range { file: Arc::clone(self), chunks, start, end, back, chunk: Arc::default(), pairs: 0..0 }
@@ -85,7 +85,7 @@ impl Chunks {
     }
 
     /// The number of chunks whose first key is less than `key`.
-    pub(crate) fn before(&self, key: &[u8]) -> usize {
+    pub(crate) fn chunks_before(&self, key: &[u8]) -> usize {
         self.map.chunks().partition_point(|entry| entry.first_key.as_ref() < key)
     }
 
@@ -115,9 +115,9 @@ impl Chunks {
         let mut start = 0;
         while start < chunk.pairs.len() {
             chunk.starts.push(start);
-            start += chunk.at(start).ok_or_else(|| damaged("a pair is cut short"))?.bytes;
+            start += chunk.pair_at(start).ok_or_else(|| damaged("a pair is cut short"))?.bytes;
         }
-        if chunk.at(0).is_none_or(|first| first.key != entry.first_key) {
+        if chunk.pair_at(0).is_none_or(|first| first.key != entry.first_key) {
             return Err(damaged("another chunk was written here"));
         }
         Ok(chunk)
@@ -125,17 +125,17 @@ impl Chunks {
 }
 
 impl Chunk {
-    fn at(&self, start: usize) -> Option<RawPair<'_>> {
+    fn pair_at(&self, start: usize) -> Option<RawPair<'_>> {
         RawPair::first_of(self.pairs.get(start..)?)
     }
 
     fn pair(&self, number: usize) -> Option<Pair> {
-        Some(self.at(*self.starts.get(number)?)?.share(&self.pairs))
+        Some(self.pair_at(*self.starts.get(number)?)?.share(&self.pairs))
     }
 
     /// The number of pairs whose key is less than `key`.
-    fn before(&self, key: &[u8]) -> usize {
-        self.starts.partition_point(|start| self.at(*start).is_some_and(|pair| pair.key < key))
+    fn pairs_before(&self, key: &[u8]) -> usize {
+        self.starts.partition_point(|start| self.pair_at(*start).is_some_and(|pair| pair.key < key))
     }
 }
 
@@ -168,8 +168,8 @@ impl Iterator for Range {
                     return Some(Err(fault));
                 }
             }
-            let end = self.end.as_ref().map_or(self.chunk.starts.len(), |end| self.chunk.before(end));
-            self.pairs = self.chunk.before(&self.start)..end;
+            let end = self.end.as_ref().map_or(self.chunk.starts.len(), |end| self.chunk.pairs_before(end));
+            self.pairs = self.chunk.pairs_before(&self.start)..end;
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The map of a data file: where each chunk begins, its first key, and a Bloom filter of its keys.
+//! The map of a data file, its sparse index: where each chunk begins, its first key, and a Bloom filter of its keys.
 //!
 //! With its map a file can be [read at random](super::chunks) without being read through first. The map of `7.run` is kept in
 //! `7.map`. It can be made again from the file, so one that is missing, damaged or of another file only costs time.
@@ -58,7 +58,7 @@ impl Map {
         Ok(mapper.finish())
     }
 
-    /// The saved map of a data file, if it has one that is whole and its own.
+    /// The saved map of a data file, if there is one that is intact and belongs to this file.
     pub(crate) fn load(disk: &dyn Disk, file: &Path) -> Option<Self> {
         let saved = disk.open(&Self::path(file), OpenMode::Read).ok()?;
         let mut sealed = vec![0; usize::try_from(saved.len().ok()?).ok()?];
@@ -137,7 +137,7 @@ pub(crate) struct MapBuilder {
 }
 
 impl MapBuilder {
-    /// Adds the next key, which stands in the chunk at `offset`.
+    /// Adds the next key, which is in the chunk at `offset`.
     pub(super) fn push(&mut self, key: &[u8], offset: u64) {
         if self.chunks.last().is_none_or(|last| last.offset != offset) {
             self.close_chunk();

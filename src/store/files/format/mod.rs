@@ -1,4 +1,4 @@
-//! The file format for large sets of pairs, used by runs, bases, Raft snapshots and backups.
+//! The sorted, immutable file format (an SSTable) of runs, bases, Raft snapshots and backups.
 //!
 //! ```text
 //! header envelope    kind, cluster, position, revision, apply version, state hash, membership, meta (zstd)
@@ -46,7 +46,7 @@ const ZSTD_RATIO_MAX: usize = (128 << 10) / 4;
 /// The content of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FileKind {
-    /// Changes since the previous file: newest values and deletions.
+    /// Changes since the previous file: newest values and deletions (tombstones).
     Run,
     /// The complete state, without deletions.
     Base,

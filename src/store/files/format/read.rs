@@ -36,7 +36,8 @@ pub struct Reader {
     chunk_offset: u64,
     last_key: Option<Bytes>,
     hash: Xxh3,
-    counted: StoredTrailer,
+    /// The totals of what was read so far, which the trailer must match.
+    totals: StoredTrailer,
     /// Whether the trailer was reached or an error occurred.
     ended: bool,
 }
@@ -83,7 +84,7 @@ impl Reader {
             chunk_offset: 0,
             last_key: None,
             hash,
-            counted: StoredTrailer::default(),
+            totals: StoredTrailer::default(),
             ended: false,
         })
     }
@@ -95,7 +96,7 @@ impl Reader {
 
     /// Pairs and deletions read so far.
     pub fn counts(&self) -> (u64, u64) {
-        (self.counted.pairs, self.counted.deletions)
+        (self.totals.pairs, self.totals.deletions)
     }
 
     /// Bytes read so far.
@@ -119,7 +120,7 @@ impl Reader {
 
     fn next_pair(&mut self) -> Result<Option<Pair>, Fault> {
         while self.chunk.is_empty() {
-            if !self.advance()? {
+            if !self.load_next_chunk()? {
                 return Ok(None);
             }
         }
@@ -130,9 +131,9 @@ impl Reader {
             return Err(self.damaged("keys are out of order"));
         }
         match pair.1 {
-            Some(_) => self.counted.pairs += 1,
+            Some(_) => self.totals.pairs += 1,
             None if self.header.kind == FileKind::Base => return Err(self.damaged("a base holds a deletion")),
-            None => self.counted.deletions += 1,
+            None => self.totals.deletions += 1,
         }
         self.last_key = Some(pair.0.clone());
         self.chunk.advance(bytes);
@@ -140,7 +141,7 @@ impl Reader {
     }
 
     /// Reads the next envelope; false if it was the trailer.
-    fn advance(&mut self) -> Result<bool, Fault> {
+    fn load_next_chunk(&mut self) -> Result<bool, Fault> {
         let sealed = read_envelope(&*self.file, &self.path, self.offset, self.length)?;
         let (envelope, _) = codec::open_any(&sealed).map_err(|error| self.damaged(error))?;
         let more = if envelope.kind == Kind::FileTrailer as u8 {
@@ -150,7 +151,7 @@ impl Reader {
             self.chunk = open_chunk(&sealed).map_err(|error| self.damaged(error))?;
             self.chunk_offset = self.offset;
             self.hash.update(&self.chunk);
-            self.counted.bytes += self.chunk.len() as u64;
+            self.totals.bytes += self.chunk.len() as u64;
             true
         };
         self.offset += sealed.len() as u64;
@@ -161,9 +162,9 @@ impl Reader {
         let trailer: StoredTrailer = open_envelope(sealed, Kind::FileTrailer)
             .and_then(codec::decode_payload)
             .map_err(|error| self.damaged(error))?;
-        self.counted.content = self.hash.digest128();
-        if self.counted != trailer {
-            return Err(self.damaged(format!("the trailer says {trailer:?}, the file holds {:?}", self.counted)));
+        self.totals.content = self.hash.digest128();
+        if self.totals != trailer {
+            return Err(self.damaged(format!("the trailer says {trailer:?}, the file holds {:?}", self.totals)));
         }
         let trailing = self.length - self.offset.saturating_add(sealed.len() as u64).min(self.length);
         if trailing > 0 {

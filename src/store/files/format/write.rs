@@ -120,7 +120,7 @@ impl Writer {
         Ok(Self { disk: disk.clone(), file, guard, encoder, buffer, offset: 0, mapper: None })
     }
 
-    /// Has the [map](super::map) of the file saved with it.
+    /// Also builds the [map](super::map) of the file, and saves it at the end.
     pub(crate) fn with_map(self) -> Self {
         Self { mapper: Some(MapBuilder::default()), ..self }
     }

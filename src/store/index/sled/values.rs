@@ -1,4 +1,4 @@
-//! Stores the values of the index on disk in files beside sled, except for the shortest ones.
+//! The value log (key-value separation): the values of the index on disk are in files beside sled, except for the shortest ones.
 //!
 //! sled copies a whole page, with all values on it, whenever one of its pairs changes, and reads the whole page for one value. So
 //! sled stores only the [`ValuePointer`] of a value, and the value itself is appended to a file here. This more than halves the
@@ -12,9 +12,9 @@
 //! Like the rest of the index these files need not be trusted: an entry that fails its checksum or has another key is never
 //! served, and the index is rebuilt.
 //!
-//! Space is reclaimed file by file. The entries of a file that are still in use are appended elsewhere, and once sled has synced
-//! their new pointers, the file is removed. The counts of dead bytes are approximate and only serve to choose a file. Whether an
-//! entry is in use is decided by whether sled refers to it.
+//! Garbage collection works file by file. The entries of a file that are still in use are appended elsewhere, and once sled has
+//! synced their new pointers, the file is removed. The counts of dead bytes are approximate and only serve to choose a file.
+//! Whether an entry is in use is decided by whether sled refers to it.
 
 use std::{
     collections::BTreeMap,
@@ -226,7 +226,7 @@ impl Values {
         let mut piece = Vec::new();
         let mut pairs = pairs.into_iter().peekable();
         while pairs.peek().is_some() {
-            let (number, file, begin) = self.last()?;
+            let (number, file, begin) = self.active_file()?;
             let mut offset = length(begin);
             while piece.len() < PIECE_BYTES
                 && let Some((key, value)) = pairs.next()
@@ -244,8 +244,8 @@ impl Values {
         Ok(pointers)
     }
 
-    /// The file to write to, and its length.
-    fn last(&self) -> Result<(u32, Arc<File>, u64), Fault> {
+    /// Number, handle and length of the file to write to. Begins a new one if the last is full.
+    fn active_file(&self) -> Result<(u32, Arc<File>, u64), Fault> {
         let mut files = self.files_mut();
         if files.stored.get(&files.last).is_some_and(|stored| stored.bytes >= FILE_BYTES) {
             files.last += 1;

@@ -1,6 +1,6 @@
-//! Keeps what readers have computed from the pairs of a scope, for as long as these pairs do not change.
+//! An LRU cache of what readers have computed from the pairs of a scope, for as long as these pairs do not change.
 //!
-//! Nothing has to be invalidated. A result is filed under the hash of its scope's account, so a reader of other pairs does not
+//! Nothing has to be invalidated. A result is keyed by the hash of its scope's account, so a reader of other pairs does not
 //! find it. The cache belongs to one node and has no part in apply: it changes how fast a read is, never its answer.
 
 use std::{

@@ -1,4 +1,4 @@
-//! The changes of applied transactions, as a stream that feeds watches, caches and metrics.
+//! The changes of applied transactions, as a change stream that feeds watches, caches and metrics.
 
 use meshstore_api::model::{Key, Record, ScopeId};
 

@@ -1,5 +1,5 @@
-//! The pairs that the core derives from records, for lookups in the other direction: index entries, unique entries, referrers,
-//! expiries and older versions.
+//! The pairs that the core derives from records, for lookups in the other direction: secondary index entries, unique entries,
+//! referrers, expiries and older versions.
 //!
 //! Older versions and referrers of a scope's records are in scopes with the same number. So they disappear with the scope, and
 //! nothing of it is left when it is dropped.

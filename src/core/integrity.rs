@@ -1,4 +1,5 @@
-//! Counts stored pairs and compares them with the accounts of their scopes, when storage verifies its files.
+//! The integrity check that storage runs on its files and its index: recomputes key count, bytes and hash of each scope from the
+//! stored pairs, and compares them with the scope's account.
 
 use std::{
     collections::BTreeMap,
@@ -22,13 +23,13 @@ pub struct Accounts;
 
 impl Auditor for Accounts {
     fn begin(&self, meta: &[u8]) -> Result<Box<dyn Audit>, Fault> {
-        Ok(Box::new(AccountAudit { meta: Meta::decode(meta)?, counted: Mutex::default() }))
+        Ok(Box::new(AccountAudit { meta: Meta::decode(meta)?, totals: Mutex::default() }))
     }
 }
 
 struct AccountAudit {
     meta: Meta,
-    counted: Mutex<BTreeMap<ScopeId, Delta>>,
+    totals: Mutex<BTreeMap<ScopeId, Delta>>,
 }
 
 impl Audit for AccountAudit {
@@ -43,23 +44,23 @@ impl Audit for AccountAudit {
         } else {
             scope::weigh_derived(pair_key, value)
         };
-        self.counted.lock().unwrap_or_else(PoisonError::into_inner).entry(scope).or_default().add(weight);
+        self.totals.lock().unwrap_or_else(PoisonError::into_inner).entry(scope).or_default().add(weight);
         Ok(())
     }
 
     fn finish(self: Box<Self>) -> Result<(), String> {
-        let mut all = self.counted.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let mut totals = self.totals.into_inner().unwrap_or_else(PoisonError::into_inner);
         for (id, scope) in &self.meta.scopes {
-            let counted = Account::default().changed(&all.remove(id).unwrap_or_default(), 0);
+            let actual = Account::default().changed(&totals.remove(id).unwrap_or_default(), 0);
             let expected = Account { last_revision: 0, ..scope.account };
-            if counted != expected {
+            if actual != expected {
                 return Err(format!(
                     "scope {id} should hold {} keys, {} bytes, hash {:032x}, but holds {} keys, {} bytes, hash {:032x}",
-                    expected.count, expected.bytes, expected.hash, counted.count, counted.bytes, counted.hash
+                    expected.count, expected.bytes, expected.hash, actual.count, actual.bytes, actual.hash
                 ));
             }
         }
-        match all.first_key_value() {
+        match totals.first_key_value() {
             Some((id, delta)) => Err(format!("scope {id} should be empty, but holds {} keys", delta.count)),
             None => Ok(()),
         }

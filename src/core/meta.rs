@@ -24,7 +24,7 @@ pub struct Meta {
     pub apply_version: u32,
     /// Grows by one with every transaction that changed something.
     pub revision: u64,
-    /// Log time in milliseconds. It never goes back, and stands still while there is no leader.
+    /// Log time in milliseconds. It never goes back, and does not advance while there is no leader.
     pub log_time_ms: u64,
     /// The highest number of any scope created so far. Numbers are never used again.
     pub last_scope: u32,

@@ -1,4 +1,5 @@
-//! Sessions: they remember the outcomes of calls, so that a repeated call is answered and not executed again.
+//! Client sessions. A session deduplicates retried writes (exactly once): it remembers the outcome of each call by its sequence
+//! number, so a retry gets that outcome and is not executed again.
 //!
 //! The id of a session is the revision that opened it, and it exists only for its principal. It remembers the outcomes of calls
 //! from `answered_below` on. A call below that, or of an unknown or expired session, gets `SessionExpired` and is not executed.
@@ -86,6 +87,7 @@ impl From<Stored> for RememberedCall {
 #[derive(Clone, Debug, Default)]
 pub struct Sessions {
     by_id: BTreeMap<u64, Session>,
+    /// (deadline, session id).
     queue: BTreeSet<(u64, u64)>,
 }
 
@@ -140,7 +142,7 @@ impl Sessions {
         self.queue.insert((deadline_ms, id));
     }
 
-    /// Extends a principal's session. False if there is no such session.
+    /// Keep-alive: extends a principal's session. False if there is no such session.
     pub fn keep(&mut self, id: u64, principal: &str, now_ms: u64) -> bool {
         self.touch(id, principal, now_ms).is_some()
     }

@@ -1,4 +1,5 @@
-//! The view of an interactive transaction: committed state, overlaid with its own writes, and a record of everything it has read.
+//! The view of an interactive transaction: committed state, overlaid with its own writes, and its read set, which the commit
+//! validates (optimistic concurrency control).
 //!
 //! Reads are kept as compares that hold while nothing has changed: for a record the revision of its last write, for a range the
 //! number of records and that none was written since, for derived data the last change of its scope. They are noted below all
@@ -48,7 +49,7 @@ pub struct TransactionView {
 /// The reads of a transaction, shared by all its views.
 pub type SharedReads = Arc<Mutex<Reads>>;
 
-/// What a transaction has read.
+/// The read set of a transaction.
 #[derive(Clone, Debug, Default)]
 pub struct Reads {
     /// For each record the revision of its last write; 0 if there was none.
@@ -266,9 +267,9 @@ fn check_limits(reads: &mut Reads) -> Result<()> {
 impl Source for TransactionView {
     fn get(&self, pair_key: &[u8]) -> Result<Option<Bytes>> {
         if let Some(pending) = self.pending.pairs().get(pair_key) {
-            let shows_older =
+            let depends_on_committed =
                 pending.is_some() && key::scope_of(pair_key).is_some_and(|s| is_record_keyspace(s.keyspace));
-            if self.reads.is_some() && shows_older {
+            if self.reads.is_some() && depends_on_committed {
                 self.note(pair_key, self.ground.get(pair_key)?.as_ref())?;
             }
             return Ok(pending.clone());
@@ -289,8 +290,8 @@ impl Source for TransactionView {
             return Ok(found);
         }
         // Records beyond the end of the result were not shown.
-        let reached = found.last().filter(|_| found.len() >= limit).map(|(key, _)| Bytes::from(key::successor(key)));
-        let end = reached.or_else(|| end.map(Bytes::copy_from_slice)).or_else(|| end_of_scope(start));
+        let read_end = found.last().filter(|_| found.len() >= limit).map(|(key, _)| Bytes::from(key::successor(key)));
+        let end = read_end.or_else(|| end.map(Bytes::copy_from_slice)).or_else(|| end_of_scope(start));
         let end = end.ok_or_else(|| self.fault(Fault::bug("a range without an end was read")))?;
         let count = committed_keys.iter().filter(|key| **key < end).count();
         self.note_range(start, end, count)?;

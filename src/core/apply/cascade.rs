@@ -1,4 +1,4 @@
-//! Deletes a record together with all records that reference it with `cascade`.
+//! Cascading deletes: deletes a record together with all records that reference it with `cascade`.
 //!
 //! All of them are found before anything is deleted. Cycles are allowed, and a `restrict` reference counts only if it comes from
 //! outside. A deletion of more than [`DELETES`] records is refused.
@@ -92,7 +92,7 @@ impl<B: Base> Overlay<'_, B> {
                 }
             }
             keys.push(next);
-            if self.deleted + keys.len() + queue.len() > DELETES {
+            if self.deleted_records + keys.len() + queue.len() > DELETES {
                 keys.extend(queue);
                 keys.truncate(DELETES + 1);
                 return Ok(DeleteSet { keys, too_many: true, restricting });
@@ -103,7 +103,7 @@ impl<B: Base> Overlay<'_, B> {
 
     /// Deletes a record and all that cascades from it. Returns how many records were deleted.
     pub(crate) fn delete(&mut self, root: &Key) -> Result<u64, Abort> {
-        if self.touched.get(root).is_some_and(|touched| touched.new.is_some()) {
+        if self.changed_records.get(root).is_some_and(|change| change.new.is_some()) {
             return Err(Refusal::KeyWrittenTwice(root.clone()).into());
         }
         if !self.exists(root)? {
@@ -115,7 +115,7 @@ impl<B: Base> Overlay<'_, B> {
         }
         for record_key in &delete_set.keys {
             self.delete_one(record_key)?;
-            self.check_replaced()?;
+            self.check_replaced_bytes()?;
         }
         Ok(delete_set.keys.len() as u64)
     }
@@ -124,7 +124,7 @@ impl<B: Base> Overlay<'_, B> {
     pub(crate) fn delete_one(&mut self, record_key: &Key) -> Result<(), Abort> {
         let old = self.record(record_key)?;
         self.replace(record_key, old, None, true)?;
-        self.deleted += 1;
+        self.deleted_records += 1;
         Ok(())
     }
 }

@@ -40,9 +40,9 @@ impl<B: Base> Overlay<'_, B> {
             .iter()
             .filter(|(id, scope)| scope.is_none() && self.meta.scopes.contains_key(id) && may_have_scopes(id.keyspace));
         let dropped: Vec<Change> = dropped.map(|(id, _)| Change::ScopeDropped { scope: *id }).collect();
-        let visible = self.touched.into_iter().filter(|(_, touched)| touched.visible);
+        let visible = self.changed_records.into_iter().filter(|(_, change)| change.visible);
         let mut changes: Vec<Change> =
-            visible.map(|(key, touched)| Change::Record { key, old: touched.old, new: touched.new }).collect();
+            visible.map(|(key, change)| Change::Record { key, old: change.old, new: change.new }).collect();
         changes.extend(dropped);
         Effect {
             pairs: self.pairs.into_iter().collect(),

@@ -50,6 +50,8 @@ impl<B: Base> Overlay<'_, B> {
             }
         })
     }
+
+    /// Whether a range still has `count` records, none of them written after revision `since`. This detects phantoms.
     fn is_unchanged(&self, start: &Key, end: &Bytes, count: u64, since: u64) -> Result<bool, Fault> {
         if self.check_single_scope(start, end).is_err() {
             return Ok(false);

@@ -1,4 +1,4 @@
-//! What must hold at the end of a transaction: unique entries, references and the limits of scopes.
+//! Deferred constraints, checked at the end of a transaction: unique entries, references (foreign keys) and the limits of scopes.
 
 use meshstore_api::model::{Entry, Key, Record, ReferenceMode, Refusal, ScopeId, keyspace};
 
@@ -15,10 +15,10 @@ impl<B: Base> Overlay<'_, B> {
                 return Err(Refusal::UniqueTaken { scope: index, entry: entry_key, owner }.into());
             }
         }
-        for (written, touched) in &self.touched {
-            match &touched.new {
-                Some(record) => self.check_references(written, record)?,
-                None => self.check_referrers(written)?,
+        for (record_key, change) in &self.changed_records {
+            match &change.new {
+                Some(record) => self.check_references(record_key, record)?,
+                None => self.check_referrers(record_key)?,
             }
         }
         self.check_scopes().map_err(Abort::Refused)
@@ -30,8 +30,8 @@ impl<B: Base> Overlay<'_, B> {
                 |entry: &Entry| entry.unique && entry.scope == displaced.index && entry.key == displaced.entry_key;
             record.entries.iter().any(same)
         };
-        match self.touched.get(&displaced.owner) {
-            Some(touched) => touched.new.as_ref().is_some_and(claims),
+        match self.changed_records.get(&displaced.owner) {
+            Some(change) => change.new.as_ref().is_some_and(claims),
             // The owner was not changed, so it still has the entry, unless its scope was dropped.
             None => self.is_live(displaced.owner.scope()),
         }
@@ -72,9 +72,9 @@ impl<B: Base> Overlay<'_, B> {
             let Some(scope) = self.scope(*id) else { continue };
             let settings = scope.settings;
             let after = scope.account.changed(delta, self.revision);
-            let over = |grew: bool, max: u64, now: u64| grew && max > 0 && now > max;
-            if over(delta.count > 0, settings.max_keys, after.count)
-                || over(delta.bytes > 0, settings.max_bytes, after.bytes)
+            let exceeds = |grew: bool, max: u64, now: u64| grew && max > 0 && now > max;
+            if exceeds(delta.count > 0, settings.max_keys, after.count)
+                || exceeds(delta.bytes > 0, settings.max_bytes, after.bytes)
             {
                 return Err(Refusal::ScopeFull(*id));
             }

@@ -1,5 +1,8 @@
-//! Expiry: a transaction of its own deletes the records that are due, before the proposal that let log time advance. It takes
-//! effect even if that proposal is refused.
+//! Expiry of records with a time to live (TTL). Leases end here, too: a lease is such a record, and what is attached to it
+//! references it with `cascade`.
+//!
+//! A transaction of its own deletes the records that are due, before the proposal that let log time advance. It takes effect
+//! even if that proposal is refused.
 //!
 //! Nobody proposed an expiry, so it cannot be refused:
 //!
@@ -46,7 +49,7 @@ impl<B: Base> Overlay<'_, B> {
         let next = self.expire_due(log_time_ms, &mut restricted)?;
         for record_key in restricted {
             // It may have been deleted meanwhile, together with a record that came later in the list.
-            if !self.touched.contains_key(&record_key) {
+            if !self.changed_records.contains_key(&record_key) {
                 self.postpone(&record_key, log_time_ms)?;
             }
         }
@@ -60,11 +63,11 @@ impl<B: Base> Overlay<'_, B> {
         // One more than may be deleted, to see when the next one is due.
         let due = self.pairs_in(&start, due_end.as_deref(), EXPIRIES + 1)?;
         for (index, (pair_key, value)) in due.iter().enumerate() {
-            let (at_ms, record_key) = parse(pair_key)?;
-            if index == EXPIRIES || self.deleted >= DELETES || self.replaced_bytes >= REPLACED_BYTES {
+            let (at_ms, record_key) = parse_expiry_key(pair_key)?;
+            if index == EXPIRIES || self.deleted_records >= DELETES || self.replaced_bytes >= REPLACED_BYTES {
                 return Ok(Some(at_ms));
             }
-            if self.touched.contains_key(&record_key) {
+            if self.changed_records.contains_key(&record_key) {
                 continue;
             }
             if !self.exists(&record_key)? {
@@ -79,14 +82,18 @@ impl<B: Base> Overlay<'_, B> {
             }
         }
         let later = self.pairs_in(due_end.as_deref().unwrap_or(&start), end.as_deref(), 1)?;
-        Ok(later.first().map(|(pair_key, _)| parse(pair_key)).transpose()?.map(|(at_ms, _)| at_ms))
+        Ok(later.first().map(|(pair_key, _)| parse_expiry_key(pair_key)).transpose()?.map(|(at_ms, _)| at_ms))
     }
 
     fn expire_record(&mut self, record_key: &Key) -> Result<ExpiryResult, Abort> {
         let delete_set = self.delete_set(record_key)?;
         if delete_set.too_many || self.is_too_large(&delete_set)? {
             // Left for the next expiry, which has the whole limit to itself.
-            return if self.deleted > 0 { Ok(ExpiryResult::StillDue) } else { self.expire_in_part(delete_set.keys) };
+            return if self.deleted_records > 0 {
+                Ok(ExpiryResult::StillDue)
+            } else {
+                self.expire_in_part(delete_set.keys)
+            };
         }
         if delete_set.is_restricted() {
             return Ok(ExpiryResult::Restricted);
@@ -98,22 +105,22 @@ impl<B: Base> Overlay<'_, B> {
     }
 
     /// Deletes a part of what cascades from a record, because all of it is too much for one transaction. The deepest records go
-    /// first, each with all that cascades from it. `found` is the beginning of the cascade, breadth first.
-    fn expire_in_part(&mut self, mut found: Vec<Key>) -> Result<ExpiryResult, Abort> {
+    /// first, each with all that cascades from it. `candidates` is the beginning of the cascade, breadth first.
+    fn expire_in_part(&mut self, mut candidates: Vec<Key>) -> Result<ExpiryResult, Abort> {
         for _ in 0..PART_HOPS {
-            let Some(deepest) = found.last() else { break };
-            let below = self.delete_set(deepest)?;
-            if !below.too_many {
+            let Some(deepest) = candidates.last() else { break };
+            let subtree = self.delete_set(deepest)?;
+            if !subtree.too_many {
                 break;
             }
-            found = below.keys;
+            candidates = subtree.keys;
         }
         let mut examined = 0;
-        for candidate in found.iter().rev() {
-            if self.deleted >= DELETES || self.replaced_bytes >= REPLACED_BYTES || examined >= PART_RECORDS {
+        for candidate in candidates.iter().rev() {
+            if self.deleted_records >= DELETES || self.replaced_bytes >= REPLACED_BYTES || examined >= PART_RECORDS {
                 break;
             }
-            if self.touched.contains_key(candidate) {
+            if self.changed_records.contains_key(candidate) {
                 continue;
             }
             let delete_set = self.delete_set(candidate)?;
@@ -125,7 +132,7 @@ impl<B: Base> Overlay<'_, B> {
                 self.delete_one(member)?;
             }
         }
-        Ok(if self.deleted > 0 { ExpiryResult::StillDue } else { ExpiryResult::Restricted })
+        Ok(if self.deleted_records > 0 { ExpiryResult::StillDue } else { ExpiryResult::Restricted })
     }
 
     /// Whether these records are too large to be in memory together.
@@ -152,7 +159,7 @@ impl<B: Base> Overlay<'_, B> {
     }
 }
 
-fn parse(pair_key: &Bytes) -> Result<(u64, Key), Fault> {
+fn parse_expiry_key(pair_key: &Bytes) -> Result<(u64, Key), Fault> {
     derived::parse_expiry(pair_key)
         .ok_or_else(|| Fault::new(format!("the expiry {} is malformed", pair_key.escape_ascii())))
 }

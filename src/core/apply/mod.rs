@@ -94,11 +94,11 @@ impl State {
             Err(Abort::Fault(fault)) => return Err(fault),
             Err(Abort::Refused(refusal)) => return Err(Fault::bug(format!("expiry was refused: {refusal}"))),
         };
-        // Set before the effect is taken, which may lower it again: a record whose expiry was postponed may be due earlier.
+        // Set before the effect is committed, which may lower it again: a record whose expiry was postponed may be due earlier.
         let effect = overlay.has_changes().then(|| overlay.into_effect());
         self.next_expiry_ms = next;
         match effect {
-            Some(effect) => self.take_effect(base, effect, applied),
+            Some(effect) => self.commit_effect(base, effect, applied),
             None => Ok(()),
         }
     }
@@ -115,7 +115,7 @@ impl State {
             match self.meta.sessions.look_up(call, &proposal.principal, now_ms) {
                 CallStatus::New => {}
                 CallStatus::Answered(outcome) => return Ok(outcome),
-                CallStatus::Another => return Ok(self.refused(Refusal::NumberUsed { sequence: call.sequence })),
+                CallStatus::Another => return Ok(self.refused_outcome(Refusal::NumberUsed { sequence: call.sequence })),
                 CallStatus::Expired => return Ok(Outcome::SessionExpired),
             }
         }
@@ -123,23 +123,24 @@ impl State {
             Action::Transact(transaction) => self.transact(base, batch, &proposal.guards, transaction, applied)?,
             Action::OpenSession { ttl_ms } => self.open_session(&proposal.principal, *ttl_ms, now_ms),
             Action::KeepSession { session } if self.meta.sessions.keep(*session, &proposal.principal, now_ms) => {
-                self.unchanged(true)
+                self.empty_outcome(true)
             }
             Action::KeepSession { .. } => Outcome::SessionExpired,
             Action::CloseSession { session } => {
                 let closed = self.meta.sessions.close(*session, &proposal.principal);
-                self.unchanged(closed)
+                self.empty_outcome(closed)
             }
-            Action::Refuse { reason } => self.refused(Refusal::Layer(reason.clone())),
-            Action::Tick => self.unchanged(true),
+            Action::Refuse { reason } => self.refused_outcome(Refusal::Layer(reason.clone())),
+            Action::Tick => self.empty_outcome(true),
             Action::SetApplyVersion(version) if *version > APPLY_VERSION => {
                 return Err(meta::unknown_version(*version));
             }
             Action::SetApplyVersion(version) => {
                 self.meta.apply_version = self.meta.apply_version.max(*version);
-                self.unchanged(true)
+                self.empty_outcome(true)
             }
         };
+        // `Raced` is not remembered, so that the call can be proposed again under the same sequence number.
         if let Some(call) = proposal.call.as_ref().filter(|_| outcome != Outcome::Raced) {
             self.meta.sessions.record(call, &outcome);
         }
@@ -170,17 +171,17 @@ impl State {
         };
         let results = match run(&mut overlay) {
             Ok(results) => results,
-            Err(Abort::Refused(refusal)) => return Ok(self.refused(refusal)),
+            Err(Abort::Refused(refusal)) => return Ok(self.refused_outcome(refusal)),
             Err(Abort::Fault(fault)) => return Err(fault),
         };
         if overlay.has_changes() {
             let effect = overlay.into_effect();
-            self.take_effect(base, effect, applied)?;
+            self.commit_effect(base, effect, applied)?;
         }
         Ok(Outcome::Applied { revision: self.meta.revision, succeeded, results })
     }
 
-    fn take_effect(
+    fn commit_effect(
         &mut self,
         base: &mut impl Base,
         effect: commit::Effect,
@@ -201,24 +202,24 @@ impl State {
 
     fn open_session(&mut self, principal: &str, ttl_ms: u64, now_ms: u64) -> Outcome {
         if self.meta.sessions.len() >= SESSIONS {
-            return self.refused(Refusal::TooManySessions);
+            return self.refused_outcome(Refusal::TooManySessions);
         }
         self.meta.revision += 1;
         self.meta.sessions.open(self.meta.revision, principal, ttl_ms, now_ms);
-        self.unchanged(true)
+        self.empty_outcome(true)
     }
 
-    fn unchanged(&self, succeeded: bool) -> Outcome {
+    fn empty_outcome(&self, succeeded: bool) -> Outcome {
         Outcome::Applied { revision: self.meta.revision, succeeded, results: Vec::new() }
     }
 
-    fn refused(&self, refusal: Refusal) -> Outcome {
+    fn refused_outcome(&self, refusal: Refusal) -> Outcome {
         Outcome::Refused { revision: self.meta.revision, refusal }
     }
 }
 
 impl<B: Base> Overlay<'_, B> {
-    /// Whether the guards hold, that is, whether nothing has changed that the proposal was decided on.
+    /// Optimistic concurrency control: whether nothing has changed that was read to make the proposal.
     fn guards_hold(&self, guards: &Guards) -> Result<bool, Fault> {
         let security = self.scope(ScopeId::new(keyspace::SECURITY, keyspace::NO_SCOPE));
         if security.map_or(0, |scope| scope.account.last_revision) != guards.security_revision {

@@ -21,7 +21,7 @@ impl<B: Base> Overlay<'_, B> {
     /// Executes one operation.
     pub(crate) fn execute(&mut self, operation: &Operation, log_time_ms: u64) -> Result<OperationResult, Abort> {
         let result = self.dispatch(operation, log_time_ms)?;
-        self.check_replaced()?;
+        self.check_replaced_bytes()?;
         Ok(result)
     }
 
@@ -60,20 +60,20 @@ impl<B: Base> Overlay<'_, B> {
 
     /// Counts bytes of results. Refuses a transaction that returns more than fits in memory, or in an answer, at once.
     fn count_result_bytes(&mut self, bytes: usize) -> Result<(), Refusal> {
-        self.answered_bytes += bytes;
-        if self.answered_bytes > ANSWER_BYTES { Err(Refusal::AnswerTooLarge) } else { Ok(()) }
+        self.result_bytes += bytes;
+        if self.result_bytes > ANSWER_BYTES { Err(Refusal::AnswerTooLarge) } else { Ok(()) }
     }
 
     /// Refuses a transaction that replaces more than fits in memory at once.
-    pub(crate) fn check_replaced(&self) -> Result<(), Refusal> {
+    pub(crate) fn check_replaced_bytes(&self) -> Result<(), Refusal> {
         if self.replaced_bytes > REPLACED_BYTES { Err(Refusal::TooManyBytes) } else { Ok(()) }
     }
 
     fn stamped_key(&mut self, prefix: &Key) -> Key {
         let mut bytes = BytesMut::from(prefix.user_bytes().as_ref());
         bytes.put_u64(self.revision);
-        bytes.put_u32(self.stamped);
-        self.stamped += 1;
+        bytes.put_u32(self.stamped_keys);
+        self.stamped_keys += 1;
         prefix.scope().key(&bytes)
     }
 
@@ -187,7 +187,7 @@ impl<B: Base> Overlay<'_, B> {
             return Ok(OperationResult::Changed(false));
         }
         let first = scope.key(&[]);
-        if let Some((written, _)) = self.touched.range(first..).next().filter(|(key, _)| key.scope() == scope) {
+        if let Some((written, _)) = self.changed_records.range(first..).next().filter(|(key, _)| key.scope() == scope) {
             return Err(Refusal::KeyWrittenTwice(written.clone()).into());
         }
         self.scopes.insert(scope, None);
@@ -224,7 +224,7 @@ impl<B: Base> Overlay<'_, B> {
         if !self.is_live(record_key.scope()) {
             return Err(Refusal::NoSuchScope(record_key.scope()).into());
         }
-        if self.touched.contains_key(record_key) {
+        if self.changed_records.contains_key(record_key) {
             return Err(Refusal::KeyWrittenTwice(record_key.clone()).into());
         }
         Ok(self.record(record_key)?)

@@ -1,5 +1,4 @@
-//! The writes of a transaction so far, on top of the state before it. The overlay is dropped as a whole if the transaction is
-//! refused.
+//! The write set of a transaction, on top of the state before it. To roll back a refused transaction, the overlay is dropped.
 
 use std::{collections::BTreeMap, ops::Bound};
 
@@ -53,7 +52,7 @@ pub(crate) struct RecordChange {
     pub(crate) visible: bool,
 }
 
-/// A unique entry that was taken over from another record. That record must give it up before the transaction ends.
+/// A unique entry that was claimed while another record owned it. That record must release it before the transaction ends.
 #[derive(Clone, Debug)]
 pub(crate) struct DisplacedEntry {
     /// The index.
@@ -71,20 +70,24 @@ pub(crate) struct Overlay<'a, B> {
     /// The revision that the transaction will have.
     pub(crate) revision: u64,
     pub(crate) wall_ms: u64,
+    /// The pairs to store, derived ones included; `None` removes a key.
     pub(crate) pairs: BTreeMap<Bytes, Option<Bytes>>,
-    pub(crate) touched: BTreeMap<Key, RecordChange>,
+    pub(crate) changed_records: BTreeMap<Key, RecordChange>,
+    /// Changes of the scopes' accounts.
     pub(crate) deltas: BTreeMap<ScopeId, Delta>,
+    /// Changes of [`Meta::links`].
     pub(crate) links: BTreeMap<(ScopeId, ScopeId), i64>,
+    /// Scopes that were created, changed or dropped (`None`).
     pub(crate) scopes: BTreeMap<ScopeId, Option<Scope>>,
     pub(crate) last_scope: u32,
     pub(crate) displaced: Vec<DisplacedEntry>,
-    /// Number of deleted records.
-    pub(crate) deleted: usize,
+    pub(crate) deleted_records: usize,
     /// Bytes of replaced and deleted records.
     pub(crate) replaced_bytes: usize,
     /// Bytes of results returned.
-    pub(crate) answered_bytes: usize,
-    pub(crate) stamped: u32,
+    pub(crate) result_bytes: usize,
+    /// How many keys `PutStamped` has made; the next one ends in this number.
+    pub(crate) stamped_keys: u32,
 }
 
 impl<'a, B: Base> Overlay<'a, B> {
@@ -95,16 +98,16 @@ impl<'a, B: Base> Overlay<'a, B> {
             revision: meta.revision + 1,
             wall_ms,
             pairs: BTreeMap::new(),
-            touched: BTreeMap::new(),
+            changed_records: BTreeMap::new(),
             deltas: BTreeMap::new(),
             links: BTreeMap::new(),
             scopes: BTreeMap::new(),
             last_scope: meta.last_scope,
             displaced: Vec::new(),
-            deleted: 0,
+            deleted_records: 0,
             replaced_bytes: 0,
-            answered_bytes: 0,
-            stamped: 0,
+            result_bytes: 0,
+            stamped_keys: 0,
         }
     }
 
@@ -173,8 +176,8 @@ impl<'a, B: Base> Overlay<'a, B> {
     /// The current record of a key, with the writes of this transaction. Records of dropped scopes do not exist, and derived
     /// pairs are not records.
     pub(crate) fn record(&self, record_key: &Key) -> Result<Option<Record>, Fault> {
-        if let Some(touched) = self.touched.get(record_key) {
-            return Ok(touched.new.clone());
+        if let Some(change) = self.changed_records.get(record_key) {
+            return Ok(change.new.clone());
         }
         let Some(bytes) = self.stored_record(record_key)? else { return Ok(None) };
         stored::decode(record_key.as_bytes(), &bytes).map(Some)
@@ -182,8 +185,8 @@ impl<'a, B: Base> Overlay<'a, B> {
 
     /// Whether a record exists. Like [`Overlay::record`], but without decoding it.
     pub(crate) fn exists(&self, record_key: &Key) -> Result<bool, Fault> {
-        match self.touched.get(record_key) {
-            Some(touched) => Ok(touched.new.is_some()),
+        match self.changed_records.get(record_key) {
+            Some(change) => Ok(change.new.is_some()),
             None => Ok(self.stored_record(record_key)?.is_some()),
         }
     }
@@ -205,7 +208,7 @@ impl<'a, B: Base> Overlay<'a, B> {
         new: Option<Record>,
         visible: bool,
     ) -> Result<(), Abort> {
-        if self.touched.contains_key(record_key) {
+        if self.changed_records.contains_key(record_key) {
             return Err(Refusal::KeyWrittenTwice(record_key.clone()).into());
         }
         // An entry of a dropped index is ignored. An entry of an index that was never created is refused: the index may still be
@@ -232,7 +235,7 @@ impl<'a, B: Base> Overlay<'a, B> {
         delta.visible |= visible;
         let (stored, new) = new.map(stored::encode_shared).unzip();
         self.pairs.insert(record_key.as_bytes().clone(), stored);
-        self.touched.insert(record_key.clone(), RecordChange { old, new, visible });
+        self.changed_records.insert(record_key.clone(), RecordChange { old, new, visible });
         Ok(())
     }
 

@@ -75,12 +75,12 @@ pub(super) struct PendingBase<'a> {
     source: &'a dyn Source,
     pairs: &'a BTreeMap<Bytes, Option<Bytes>>,
     /// The error of a failed read. The core only knows faults, so it is kept here for the caller.
-    failed: RefCell<Option<Error>>,
+    read_error: RefCell<Option<Error>>,
 }
 
 impl<'a> PendingBase<'a> {
     pub(super) fn new(source: &'a dyn Source, pairs: &'a BTreeMap<Bytes, Option<Bytes>>) -> Self {
-        Self { source, pairs, failed: RefCell::default() }
+        Self { source, pairs, read_error: RefCell::default() }
     }
 
     pub(super) fn record(&self, key: &Key) -> Result<Option<Record>, Fault> {
@@ -89,13 +89,13 @@ impl<'a> PendingBase<'a> {
 
     /// The error for the reader: the one that the source returned, or else `fault`, which is reported to the source.
     pub(super) fn error(&self, fault: Fault) -> Error {
-        self.failed.take().unwrap_or_else(|| self.source.fault(fault))
+        self.read_error.take().unwrap_or_else(|| self.source.fault(fault))
     }
 
     fn read<T>(&self, read: Result<T>) -> Result<T, Fault> {
         read.map_err(|error| {
             let fault = Fault::new(format!("the view cannot be read: {error}"));
-            self.failed.replace(Some(error));
+            self.read_error.replace(Some(error));
             fault
         })
     }

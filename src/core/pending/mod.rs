@@ -1,4 +1,4 @@
-//! The writes of an interactive transaction, and what a view would show with them.
+//! The write set of an interactive transaction, and what a view would show with it (read your own writes).
 //!
 //! A transaction that stays open must be able to read its own writes. They are laid over a view as *stored pairs*, below all
 //! layers, so every read works on them, through indexes and older versions as well. The pairs are made by the core's own
@@ -77,8 +77,8 @@ pub struct Pending {
     /// Bytes of the pairs, which include older versions.
     pair_bytes: usize,
     /// Bytes and number of the records that the commit will replace or delete, as the core counts them.
-    replaced: usize,
-    deleted: usize,
+    replaced_bytes: usize,
+    deleted_records: usize,
 }
 
 /// Approximate memory for a pair beyond its bytes.
@@ -119,8 +119,8 @@ impl Default for Pending {
             loaded_scopes: BTreeSet::new(),
             bytes: 0,
             pair_bytes: 0,
-            replaced: 0,
-            deleted: 0,
+            replaced_bytes: 0,
+            deleted_records: 0,
         }
     }
 }
@@ -220,7 +220,7 @@ impl Pending {
         operations: &[Operation],
         limits: WriteLimits<'_>,
     ) -> Result<StageOutcome> {
-        let can_wait = |operation: &Operation| {
+        let can_stage = |operation: &Operation| {
             matches!(
                 operation,
                 Operation::Put { .. }
@@ -229,7 +229,7 @@ impl Pending {
                     | Operation::SetScope { .. }
             )
         };
-        if !operations.iter().all(can_wait) {
+        if !operations.iter().all(can_stage) {
             return Err(Error::Refused("a change of this kind cannot be part of an open transaction".into()));
         }
         let compared = guards.iter().chain(compares).map(Compare::scope).collect();
@@ -255,7 +255,7 @@ impl Pending {
     ) -> Result<StageOutcome> {
         let base = PendingBase::new(committed.source, &self.pairs);
         let mut overlay = Overlay::new(&self.meta, &base, committed.wall_ms);
-        overlay.stamped = u32::try_from(self.stamped.len()).unwrap_or(u32::MAX);
+        overlay.stamped_keys = u32::try_from(self.stamped.len()).unwrap_or(u32::MAX);
         if !overlay.all_hold(guards).map_err(|fault| base.error(fault))? {
             return Ok(StageOutcome::Raced);
         }
@@ -267,10 +267,14 @@ impl Pending {
             Err(Abort::Refused(refusal)) => return Ok(StageOutcome::Refused(refusal)),
             Err(Abort::Fault(fault)) => return Err(base.error(fault)),
         };
-        let removed: Vec<Key> =
-            overlay.touched.iter().filter(|(_, touched)| touched.new.is_none()).map(|(key, _)| key.clone()).collect();
-        let replaced = self.replaced + overlay.replaced_bytes;
-        let deletions = self.deleted + overlay.deleted;
+        let removed: Vec<Key> = overlay
+            .changed_records
+            .iter()
+            .filter(|(_, change)| change.new.is_none())
+            .map(|(key, _)| key.clone())
+            .collect();
+        let replaced_bytes = self.replaced_bytes + overlay.replaced_bytes;
+        let deleted_records = self.deleted_records + overlay.deleted_records;
         let effect = overlay.into_effect();
         let explicit = explicit_deletes(operations);
         let cascaded: Vec<Key> =
@@ -298,22 +302,22 @@ impl Pending {
         if bytes > limits.bytes {
             return Ok(StageOutcome::TooLarge(bytes));
         }
-        if replaced > REPLACED_BYTES {
+        if replaced_bytes > REPLACED_BYTES {
             return Ok(StageOutcome::Refused(Refusal::TooManyBytes));
         }
-        if let Some(first) = removed.first().filter(|_| deletions > DELETES) {
+        if let Some(first) = removed.first().filter(|_| deleted_records > DELETES) {
             return Ok(StageOutcome::Refused(Refusal::TooManyReferrers(first.clone())));
         }
         effect.apply_to(&mut self.meta);
         self.meta.revision = UNCOMMITTED - 1;
-        self.replaced = replaced;
-        self.deleted = deletions;
+        self.replaced_bytes = replaced_bytes;
+        self.deleted_records = deleted_records;
         self.insert_pairs(effect.pairs);
         self.record_writes(operations, removed);
         Ok(StageOutcome::Taken(results, cascaded))
     }
 
-    /// Replays these writes on another committed state. Returns the refusal if that state does not allow them. Errors: those of
+    /// Rebases these writes: replays them on another committed state. Returns the refusal if that state does not allow them. Errors: those of
     /// the source.
     pub fn laid_over(&self, committed: &CommittedState<'_>) -> Result<std::result::Result<Self, Refusal>> {
         let mut rebased = self.without_pairs();
@@ -345,8 +349,8 @@ impl Pending {
             Err(Abort::Refused(refusal)) => return Ok(Some(refusal)),
             Err(Abort::Fault(fault)) => return Err(base.error(fault)),
         }
-        self.replaced = overlay.replaced_bytes;
-        self.deleted = overlay.deleted;
+        self.replaced_bytes = overlay.replaced_bytes;
+        self.deleted_records = overlay.deleted_records;
         let effect = overlay.into_effect();
         effect.apply_to(&mut self.meta);
         self.meta.revision = UNCOMMITTED - 1;

@@ -1,5 +1,7 @@
 //! Released names and signatures that have a successor. Each forwards to it.
 
+use std::time::Duration;
+
 use meshstore_api::error::Fault;
 
 use crate::{
@@ -38,5 +40,11 @@ impl Peers {
     #[deprecated(note = "use `discard_connection`")]
     pub fn let_go(&self, node: NodeId, lane: Lane) {
         self.discard_connection(node, lane);
+    }
+
+    /// Forwards to [`Self::confirm_leadership`].
+    #[deprecated(note = "use `confirm_leadership`")]
+    pub async fn follows(&self, node: NodeId, term: u64, timeout: Duration) -> Option<bool> {
+        self.confirm_leadership(node, term, timeout).await
     }
 }

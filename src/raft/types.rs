@@ -147,7 +147,7 @@ impl LogEntry {
         Ok(consensus_log::RaftEntry { position, payload })
     }
 
-    /// The entry's envelope, as it stands in the log.
+    /// The entry's envelope, as it is stored in the log.
     pub fn sealed(&mut self) -> Bytes {
         let Self { term, index, payload, sealed } = self;
         sealed

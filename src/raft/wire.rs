@@ -2,7 +2,7 @@
 //!
 //! Every message is one variant of [`Message`] in an envelope of [`Kind::Peer`]. So it has a checksum, and cannot be taken
 //! for the message of another call. Entries are not part of it: they travel beside the head of an append, as the very bytes
-//! that stand in the log.
+//! that are in the log.
 
 use bytes::Bytes;
 use meshstore_api::{model::transaction::Transaction, proto::v1};
@@ -36,7 +36,7 @@ pub type Appended = AppendEntriesResponse<TypeConfig>;
 pub type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
 /// openraft's response to a vote or a pre-vote.
 pub type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
-/// openraft's request to take over the lead.
+/// openraft's request for a leadership transfer.
 pub type Transfer = TransferLeaderRequest<TypeConfig>;
 /// openraft's response to a leadership transfer.
 pub type Transferred = TransferLeaderResponse<TypeConfig>;
@@ -144,7 +144,7 @@ pub fn open_state_hash(index: u64, answer: &v1::StateHashResponse) -> Option<u12
     from_hex(hash).filter(|_| is_intact)
 }
 
-/// Encodes an append. Its entries are already encoded: they are the bytes that stand in the log.
+/// Encodes an append. Its entries are already encoded: they are the bytes that are in the log.
 pub fn append(request: Append) -> v1::AppendRequest {
     let mut request = request;
     let head = seal(&Message::Append {
@@ -282,7 +282,7 @@ pub fn open_voted(bytes: &[u8]) -> Result<VoteResponse, DecodeError> {
     Ok(VoteResponse { vote: vote.into(), vote_granted: granted, last_log_id: last.map(log_id_of) })
 }
 
-/// Encodes a request to take over the lead.
+/// Encodes a request for a leadership transfer.
 pub fn transfer(request: &Transfer) -> Bytes {
     seal(&Message::Transfer {
         from: (*request.from_leader()).into(),
@@ -291,13 +291,13 @@ pub fn transfer(request: &Transfer) -> Bytes {
     })
 }
 
-/// Decodes a request to take over the lead.
+/// Decodes a request for a leadership transfer.
 pub fn open_transfer(bytes: &[u8]) -> Result<Transfer, DecodeError> {
     let Message::Transfer { from, to, last } = open(bytes)? else { return Err(mismatch("a transfer")) };
     Ok(Transfer::new(from.into(), to, last.map(log_id_of)))
 }
 
-/// Encodes the answer to a request to take over the lead.
+/// Encodes the answer to a request for a leadership transfer.
 pub fn transferred(answer: &Transferred) -> Bytes {
     seal(&Message::Transferred(match answer {
         Ok(()) => TransferAnswer::Accepted,
@@ -310,7 +310,7 @@ pub fn transferred(answer: &Transferred) -> Bytes {
     }))
 }
 
-/// Decodes the answer to a request to take over the lead.
+/// Decodes the answer to a request for a leadership transfer.
 pub fn open_transferred(bytes: &[u8]) -> Result<Transferred, DecodeError> {
     let Message::Transferred(answer) = open(bytes)? else { return Err(mismatch("the answer to a transfer")) };
     Ok(match answer {

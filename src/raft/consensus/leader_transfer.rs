@@ -1,8 +1,8 @@
-//! Hands the lead to another voter.
+//! Leadership transfer to another voter.
 //!
 //! From the moment openraft is asked for this, the leader takes no writes and sends no heartbeats, and openraft never calls the
 //! handover off. If no other node can win the election, for example because only this one has the newest entries, the cluster
-//! would stand still for good. So a leader that is not replaced in time steps down, and stands for election like everybody else.
+//! would be unavailable for good. So a leader that is not replaced in time steps down, and stands for election like everybody else.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -14,7 +14,7 @@ use crate::{
     wire::VoteRequest,
 };
 
-/// How long the waits below take at most: until a leader is known, or until another node has taken over.
+/// How long the waits below take at most: until a leader is known, or until another node has become leader.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Consensus {

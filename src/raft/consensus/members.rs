@@ -1,4 +1,4 @@
-//! Who is a member, and how that is changed: the membership entries of the log.
+//! Membership changes, by joint consensus: the membership entries of the log.
 //!
 //! Learners come and go in one entry, since no quorum counts them. Voters come and go one at a time, by a joint membership
 //! in which both the old and the new voters must agree, and then the new one alone. A leader that dies between the two

@@ -102,7 +102,7 @@ pub struct RaftStatus {
     pub committed_index: u64,
     /// Index of the last entry that was purged.
     pub purged_index: u64,
-    /// Voters and learners.
+    /// Voters and learners, each with whether it votes.
     pub members: Vec<(NodeId, Member, bool)>,
     /// On the leader: the last log index known to be on each member's disk, of those that it has heard from.
     pub matched: BTreeMap<NodeId, u64>,
@@ -250,8 +250,8 @@ impl Consensus {
         }
     }
 
-    /// On the leader: the ReadIndex, without asking a quorum; `None` if it must be asked. `applied` returns the last applied
-    /// position.
+    /// Lease read, on the leader: the ReadIndex without asking a quorum; `None` if it must be asked. `applied` returns the last
+    /// applied position.
     ///
     /// A node that has heard of a leader votes for no other for the longest election timeout, and after a restart for the
     /// shortest ([`self::vote_hold`]). So within the shortest, counted from when a quorum last followed this node, nobody else
@@ -265,12 +265,13 @@ impl Consensus {
         let metrics = metrics.borrow_watched();
         // openraft withholds this node's own vote based on the acknowledgements that it has processed, which may be fewer than
         // `lead` counts. So the lease must hold by openraft's measure, too.
-        let alone = metrics.membership_config.voter_ids().all(|voter| voter == self.node_id);
-        let followed = alone || metrics.last_quorum_acked.is_some_and(|acked| acked.into_inner().elapsed() < lease);
+        let is_only_voter = metrics.membership_config.voter_ids().all(|voter| voter == self.node_id);
+        let has_recent_quorum =
+            is_only_voter || metrics.last_quorum_acked.is_some_and(|acked| acked.into_inner().elapsed() < lease);
         // A node that was asked to take the lead may be elected at any time.
         let is_transferring = self.transfer_term.load(Ordering::Acquire) == metrics.current_term;
         let leads = metrics.state == ServerState::Leader && Duration::from_millis(lead.quorum_age_ms) < lease;
-        (leads && followed && !is_transferring).then_some(lead.applied_index)
+        (leads && has_recent_quorum && !is_transferring).then_some(lead.applied_index)
     }
 
     /// Tells Raft that storage has flushed, which makes a newer snapshot, so that it may purge the log.
@@ -298,9 +299,10 @@ impl Consensus {
         let metrics = self.raft.data_metrics();
         let metrics = metrics.borrow_watched();
         let Some(replication) = &metrics.replication else { return false };
-        let Some(heard) = &metrics.heartbeat else { return false };
+        let Some(last_ack) = &metrics.heartbeat else { return false };
         replication.iter().any(|(id, matched)| {
-            let answers = heard.get(id).and_then(Option::as_ref).is_some_and(|heard| heard.elapsed() <= within);
+            let answers =
+                last_ack.get(id).and_then(Option::as_ref).is_some_and(|last_ack| last_ack.elapsed() <= within);
             answers && matched.as_ref().map_or(0, |matched| matched.index) < needed
         })
     }
@@ -377,7 +379,7 @@ impl Consensus {
         self.query_followers(Followers::quorum_age).map(whole_ms)
     }
 
-    /// How long a quorum takes to answer this node, if it was measured lately.
+    /// The round-trip time to a quorum, if it was measured lately.
     pub fn quorum_distance(&self) -> Option<Duration> {
         self.query_followers(Followers::quorum_distance)
     }

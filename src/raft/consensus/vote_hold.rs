@@ -1,4 +1,4 @@
-//! Votes after a restart.
+//! Withholds votes after a restart, to keep the leader lease safe.
 //!
 //! A node that has heard of a leader votes for no other for a while. The leader counts on that when it answers reads without
 //! asking a quorum ([`Consensus::leased_index`](super::Consensus::leased_index)). But a node that restarts does not

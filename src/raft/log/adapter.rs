@@ -107,9 +107,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<LogEntry> = entries.into_iter().collect();
-        let at = |entry: Option<&LogEntry>| entry.map(|entry| position_of(entry.log_id())).unwrap_or_default();
-        let first = at(entries.first());
-        let last = at(entries.last());
+        let position = |entry: Option<&LogEntry>| entry.map(|entry| position_of(entry.log_id())).unwrap_or_default();
+        let first = position(entries.first());
+        let last = position(entries.last());
         let _span = tracing::debug_span!("append", %first, %last).entered();
         tracing::debug!("appended to the log");
         let traced = StageStart::now().map(|begun| (self.log.clone(), begun));

@@ -1,8 +1,8 @@
-//! `mesh_consensus_log`: the Raft log of this node, a segmented write-ahead log.
+//! `mesh_consensus_log`: the Raft log of this node, a segmented write-ahead log (WAL).
 //!
 //! Votes, entries, truncations, purges and the committed position are one sequence of records, written by one writer
-//! ([`writer`]). What queues while a sync runs becomes the next batch, with one sync for all of it. So records are never
-//! reordered (a vote among entries must not be), and a record costs less the more there are.
+//! ([`writer`]). What queues while an fsync runs becomes the next batch, with one fsync for all of it (group commit). So records
+//! are never reordered (a vote among entries must not be), and a record costs less the more there are.
 //!
 //! * Appended entries can be read at once, from an in-memory tail ([`tail`]); the caller is told when they are durable. Older
 //!   ones are read from the segments through an index of four bytes an entry ([`index`]).
@@ -93,7 +93,9 @@ struct Shared {
     options: Options,
     state: Mutex<State>,
     signal: Signal,
+    /// The index of the entry that was appended last.
     appended: watch::Sender<u64>,
+    /// The index up to which the log is synced.
     durable: watch::Sender<u64>,
     /// Notifies when the purge floor rises, and when the log ends.
     floor: watch::Sender<()>,
@@ -314,12 +316,12 @@ impl Log {
         }
     }
 
-    /// Allows purging up to `floor`: storage has everything up to there on disk. The floor never sinks.
+    /// Allows purging up to `floor`: storage has everything up to there on disk. The floor never decreases.
     pub fn set_purge_floor(&self, floor: Position) {
         let mut state = self.0.state();
         if index_of(state.floor) < Some(floor.index) {
             state.floor = Some(floor);
-            if state.check_open().is_ok() && state.purge_allowed() {
+            if state.check_open().is_ok() && state.purge_up_to_floor() {
                 self.0.signal.raise();
             }
             self.0.floor.send_replace(());
@@ -327,7 +329,7 @@ impl Log {
     }
 
     /// A watch on the index up to which the log is durable here, whether the entries are there or purged; 0 if nothing is. It
-    /// sinks only when entries are truncated.
+    /// decreases only when entries are truncated.
     pub fn durable_index(&self) -> watch::Receiver<u64> {
         self.0.durable.subscribe()
     }
@@ -355,7 +357,9 @@ impl Log {
             (state.index.segments() as u64, state.tail.bytes() as u64)
         };
         let Counters { batches, bytes, entries } = &self.0.statistics;
-        let [batches, bytes, entries] = [batches, bytes, entries].map(|counter| counter.load(Relaxed));
+        let batches = batches.load(Relaxed);
+        let bytes = bytes.load(Relaxed);
+        let entries = entries.load(Relaxed);
         Statistics { batches, bytes, entries, segments, tail_bytes }
     }
 
@@ -413,7 +417,8 @@ impl Shared {
         Ok(())
     }
 
-    fn closed(&self) {
+    /// Marks the log as closed, and notifies those who wait for that.
+    fn finish_close(&self) {
         let waiting = {
             let mut state = self.state();
             state.ended = Some(Fault::new("the log is closed"));

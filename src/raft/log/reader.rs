@@ -123,7 +123,7 @@ impl SegmentReader {
         batch.log == self.log && batch.at.segment == self.sequence && batch.at.offset == offset
     }
 
-    /// Checks the records of a batch without taking them. The inner error is the place of the first unreadable record, and
+    /// Checks the records of a batch without replaying them. The inner error is the place of the first unreadable record, and
     /// the reason.
     pub(super) fn check(&self, records: &Range<u64>) -> Result<Result<(), (u64, String)>, Fault> {
         let mut at = records.start;
@@ -143,34 +143,34 @@ impl SegmentReader {
         Ok(Ok(()))
     }
 
-    /// Decides whether the unreadable bytes at `bad`, in the log's last segment, are a torn end (`Ok`) or damage. The batch
-    /// or header that they belong to reaches up to `extent`.
-    pub(super) fn check_torn_end(&self, bad: u64, extent: u64, what: &str) -> Result<(), Fault> {
-        if let Some(at) = self.find_sync_proof(bad) {
-            return Err(self.damaged(bad, format!("{what}; the record at {at} shows that this part was synced")));
+    /// Decides whether the unreadable bytes at `bad_offset`, in the log's last segment, are a torn end (`Ok`) or damage. The batch
+    /// or header that they belong to reaches up to `batch_end`.
+    pub(super) fn check_torn_end(&self, bad_offset: u64, batch_end: u64, what: &str) -> Result<(), Fault> {
+        if let Some(at) = self.find_sync_proof(bad_offset) {
+            return Err(self.damaged(bad_offset, format!("{what}; the record at {at} shows that this part was synced")));
         }
         // Sectors that a power cut kept from being written are still zeros.
-        let mut at = bad;
-        let end = extent.min(self.bytes.len() as u64);
+        let mut at = bad_offset;
+        let end = batch_end.min(self.bytes.len() as u64);
         let mut torn = at >= end;
         while at < end && !torn {
             let next = (at / SECTOR + 1).saturating_mul(SECTOR).min(end);
             torn = is_zero(self.slice(at..next));
             at = next;
         }
-        if torn { Ok(()) } else { Err(self.damaged(bad, what)) }
+        if torn { Ok(()) } else { Err(self.damaged(bad_offset, what)) }
     }
 
-    /// The place of a later batch header or marker which says that the bytes at `bad` were synced.
-    fn find_sync_proof(&self, bad: u64) -> Option<u64> {
-        let mut at = bad + 1;
+    /// The place of a later batch header or marker which says that the bytes at `bad_offset` were synced.
+    fn find_sync_proof(&self, bad_offset: u64) -> Option<u64> {
+        let mut at = bad_offset + 1;
         while let Some(rest) = Some(self.bytes_from(at)).filter(|rest| !rest.is_empty()) {
             let block = rest.get(..BLOCK_BYTES).unwrap_or(rest);
             if is_zero(block) {
                 at += block.len() as u64;
                 continue;
             }
-            let proves_sync = |at: &u64| self.batch_at(*at).is_some_and(|batch| batch.synced.offset > bad);
+            let proves_sync = |at: &u64| self.batch_at(*at).is_some_and(|batch| batch.synced.offset > bad_offset);
             if let Some(found) = (at..at + block.len() as u64).find(proves_sync) {
                 return Some(found);
             }

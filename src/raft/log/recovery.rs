@@ -1,7 +1,7 @@
-//! Reads the log at start, and repairs its end.
+//! Crash recovery of the write-ahead log: replays it at start, and cuts off a torn write at its end.
 //!
 //! A batch is written only when the previous one is synced, and its header says so. So after a crash only the last batch can
-//! be incomplete, and nobody was told that it is durable. A batch is taken wholly or not at all.
+//! be incomplete, and nobody was told that it is durable. A batch is replayed as a whole or not at all.
 //!
 //! What cannot be read is *damage* if
 //! * it lies before the end of a segment that a later one follows, or

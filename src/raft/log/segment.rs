@@ -1,4 +1,4 @@
-//! Prepares segments: files filled with zeros and synced ahead of time. A batch then overwrites blocks that the file already
+//! Preallocates segments: files filled with zeros and synced ahead of time. A batch then overwrites blocks that the file already
 //! owns, and its sync has no metadata to write.
 
 use std::{

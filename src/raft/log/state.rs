@@ -56,7 +56,7 @@ pub(super) struct State {
     terms: Terms,
     queue: VecDeque<Operation>,
     /// How many operations the writer has taken in all.
-    taken: u64,
+    operations_taken: u64,
     /// For each truncation that is not written yet: the last index that it keeps. Entries behind that which are written in
     /// the meantime do not count.
     pending_truncations: VecDeque<Option<u64>>,
@@ -84,7 +84,7 @@ impl State {
             index,
             terms,
             queue: VecDeque::new(),
-            taken: 0,
+            operations_taken: 0,
             pending_truncations: VecDeque::new(),
             committed_unsaved: None,
             floor: None,
@@ -117,11 +117,11 @@ impl State {
         }
         self.checkpoint = after;
         for mut entry in entries {
-            let at = position(&entry);
+            let entry_position = position(&entry);
             let sealed = entry.sealed();
-            self.terms.push(at);
+            self.terms.push(entry_position);
             self.tail.push(entry, sealed.len());
-            self.queue.push_back(Operation::Entry(at, sealed));
+            self.queue.push_back(Operation::Entry(entry_position, sealed));
         }
         self.queue.push_back(Operation::Notify(done));
         Ok(())
@@ -137,7 +137,7 @@ impl State {
     pub(super) fn save_committed(&mut self, committed: Option<Position>) {
         if self.checkpoint.committed != committed {
             self.checkpoint.committed = committed;
-            self.committed_unsaved = Some(self.taken + self.queue.len() as u64);
+            self.committed_unsaved = Some(self.operations_taken + self.queue.len() as u64);
         }
     }
 
@@ -157,11 +157,11 @@ impl State {
         if index_of(self.purge_target) < Some(upto.index) {
             self.purge_target = Some(upto);
         }
-        self.purge_allowed();
+        self.purge_up_to_floor();
     }
 
     /// Purges up to what was asked for and the floor allows. Returns whether anything was purged.
-    pub(super) fn purge_allowed(&mut self) -> bool {
+    pub(super) fn purge_up_to_floor(&mut self) -> bool {
         let Some(purge_target) = self.purge_target else { return false };
         let Some(floor) = self.floor else { return false };
         let upto = if floor.index < purge_target.index { floor } else { purge_target };
@@ -223,7 +223,7 @@ impl State {
     }
 
     /// The operations of the next batch of about `max_bytes`, at least one if there is any.
-    fn next(&self, max_bytes: usize) -> impl Iterator<Item = &Operation> {
+    fn next_batch(&self, max_bytes: usize) -> impl Iterator<Item = &Operation> {
         let mut bytes = 0;
         self.queue.iter().take_while(move |operation| {
             let fits = bytes < max_bytes;
@@ -235,20 +235,22 @@ impl State {
 
     /// An upper bound of the size of the batch that [`take`](Self::take) would return, in bytes; 0 if the queue is empty.
     pub(super) fn next_bytes(&self, max_bytes: usize) -> u64 {
-        self.next(max_bytes).map(|operation| (operation.bytes() + CONTROL_RECORD_BYTES) as u64).sum()
+        self.next_batch(max_bytes).map(|operation| (operation.bytes() + CONTROL_RECORD_BYTES) as u64).sum()
     }
 
     /// Takes operations for one batch of about `max_bytes`, at least one if there is any.
     pub(super) fn take(&mut self, max_bytes: usize) -> Vec<Operation> {
-        let fit = self.next(max_bytes).count();
-        self.taken += fit as u64;
+        let fit = self.next_batch(max_bytes).count();
+        self.operations_taken += fit as u64;
         self.queue.drain(..fit).collect()
     }
 
     /// The committed position, if it has to be written and can be: everything that was queued when it became known is taken.
     /// (Before that, the log on disk may have another entry at that index, which is yet to be truncated.)
     pub(super) fn unsaved_committed(&self) -> Option<Position> {
-        self.checkpoint.committed.filter(|_| self.committed_unsaved.is_some_and(|queued| queued <= self.taken))
+        self.checkpoint
+            .committed
+            .filter(|_| self.committed_unsaved.is_some_and(|queued| queued <= self.operations_taken))
     }
 
     /// Returns [`Self::unsaved_committed`] for the writer, which writes it now.

@@ -1,4 +1,4 @@
-//! The newest entries of the log in memory, from which followers and apply are served.
+//! A cache of the newest entries of the log, from which followers and apply are served.
 
 use std::{collections::VecDeque, ops::Range};
 

@@ -1,7 +1,8 @@
-//! The log's only writer: takes what has queued, writes it as one batch, syncs once, and notifies those who wait.
+//! The only writer of the write-ahead log (WAL). Group commit: it takes what has queued, writes it as one batch, calls fsync
+//! (`fdatasync`) once, and notifies those who wait.
 //!
-//! A write or a sync that fails is never tried again: after a failed sync nobody knows what is on the disk, and the next one
-//! may succeed without having written anything. The log ends, and all who wait are told this reason.
+//! A failed write or fsync is never retried: after a failed fsync the state on disk is unknown, and the next one may succeed
+//! without having written anything. The log stops for good, and every waiter gets the fault.
 //!
 //! A full disk is no failure. Before the writer takes anything from the queue it makes sure that it has the blocks that it
 //! may need, if necessary in a smaller segment than usual. If there are none, the queue waits.
@@ -34,7 +35,7 @@ const DISK_FULL_RETRY: Duration = Duration::from_millis(200);
 const MIN_SEGMENT_BYTES: u64 = 1 << 20;
 /// What headers, a committed position and a marker take beside the operations of a batch. In bytes.
 const BATCH_OVERHEAD_BYTES: u64 = 512;
-/// What stands in front of the first batch of a segment. In bytes.
+/// Room for the segment header, in front of the first batch. In bytes.
 const HEADER_BYTES: u64 = 512;
 
 /// The writer of a log, as recovery left it.
@@ -118,7 +119,7 @@ impl Writer {
         }
         if closing {
             self.write_marker()?;
-            self.shared.closed();
+            self.shared.finish_close();
             return Ok(Step::Done);
         }
         if self.needs_marker() {

@@ -2,7 +2,7 @@
 //! applied the log.
 //!
 //! A node that accepts an append follows this leader at that moment, which is later than the moment at which the append was
-//! made. openraft notes the same moments, but by a clock that stands still while the machine is suspended: a leader that was
+//! made. openraft notes the same moments, but by a clock that stops while the machine is suspended: a leader that was
 //! replaced in the meantime would believe that it is fresh when it wakes.
 
 use std::{
@@ -29,7 +29,7 @@ pub struct Followers {
 #[derive(Default)]
 struct State {
     /// The newest moment (monotonic) at which each is known to have followed.
-    followed: BTreeMap<NodeId, Duration>,
+    last_followed_at: BTreeMap<NodeId, Duration>,
     round_trips: BTreeMap<NodeId, RoundTrip>,
 }
 
@@ -39,7 +39,7 @@ struct RoundTrip {
     /// open.
     estimate: Option<Duration>,
     /// When the last answer came.
-    answered: Duration,
+    answered_at: Duration,
 }
 
 /// A node that has followed within this time will probably answer.
@@ -73,14 +73,14 @@ impl Followers {
         self.announced.load(Ordering::SeqCst)
     }
 
-    /// A node has taken an append that was made at this moment.
+    /// Records that a node has acknowledged an append that was made at `created_at`.
     pub fn followed(&self, node: NodeId, created_at: Duration) {
         let mut state = self.state();
-        let followed = state.followed.entry(node).or_default();
+        let followed = state.last_followed_at.entry(node).or_default();
         *followed = created_at.max(*followed);
     }
 
-    /// A node has answered a small request that was sent at this moment.
+    /// Records a round-trip sample: a node has just answered a small request that was sent at `sent`.
     pub fn answered(&self, node: NodeId, sent: Duration) {
         let now = self.now();
         let took = now.saturating_sub(sent);
@@ -90,7 +90,7 @@ impl Followers {
         };
         let mut state = self.state();
         let estimate = state.round_trips.get(&node).map(|distance| next(distance.estimate));
-        state.round_trips.insert(node, RoundTrip { estimate, answered: now });
+        state.round_trips.insert(node, RoundTrip { estimate, answered_at: now });
     }
 
     /// How long ago a quorum of each of these sets of voters last followed `own`, as far as is known. `own` follows itself.
@@ -99,7 +99,7 @@ impl Followers {
         let state = self.state();
         let age = |id: &NodeId| match *id == own {
             true => Some(Duration::ZERO),
-            false => state.followed.get(id).map(|followed| now.saturating_sub(*followed)),
+            false => state.last_followed_at.get(id).map(|followed| now.saturating_sub(*followed)),
         };
         slowest_quorum_time(voters, age)
     }
@@ -112,7 +112,7 @@ impl Followers {
         let mut nearest = BTreeSet::new();
         for voters in voters {
             let follows = |id: &&NodeId| {
-                state.followed.get(id).is_some_and(|followed| now.saturating_sub(*followed) <= ACTIVE_WITHIN)
+                state.last_followed_at.get(id).is_some_and(|followed| now.saturating_sub(*followed) <= ACTIVE_WITHIN)
             };
             let mut others: Vec<&NodeId> = voters.iter().filter(|id| **id != own).filter(follows).collect();
             others.sort_by_key(|id| {
@@ -130,7 +130,7 @@ impl Followers {
         let state = self.state();
         let distance = |id: &NodeId| match state.round_trips.get(id) {
             _ if *id == own => Some(Duration::ZERO),
-            Some(distance) if now.saturating_sub(distance.answered) <= MAX_SAMPLE_AGE => distance.estimate,
+            Some(distance) if now.saturating_sub(distance.answered_at) <= MAX_SAMPLE_AGE => distance.estimate,
             _ => None,
         };
         slowest_quorum_time(voters, distance)

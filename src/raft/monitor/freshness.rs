@@ -1,4 +1,4 @@
-//! The age of this node's data, for reads that may be stale.
+//! The age of this node's data, for reads with bounded staleness.
 //!
 //! The age is the time since a moment for which it is *known* that everything is applied here that any node had applied by then.
 //! The arrival of a heartbeat is no such moment: a delayed heartbeat would make old data look fresh. So each answer to an
@@ -34,7 +34,7 @@ pub struct Lead {
 pub struct Freshness {
     clock: Arc<dyn Clock>,
     /// A random number for this process. Pulses of an earlier process are ignored, since its clock had another beginning.
-    life: u64,
+    process: u64,
     samples: Mutex<Samples>,
     /// Returns this node's [`Lead`] while it leads. Set once Raft runs.
     lead: OnceLock<Box<dyn Fn() -> Option<Lead> + Send + Sync>>,
@@ -56,8 +56,8 @@ impl Freshness {
     /// Starts with an unknown age, and draws the number of this process.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         // The low half of 128 random bits is random enough to tell one process from the next.
-        let life = u64::try_from(clock.random() & u128::from(u64::MAX)).unwrap_or_default();
-        Self { clock, life, samples: Mutex::default(), lead: OnceLock::new() }
+        let process = u64::try_from(clock.random() & u128::from(u64::MAX)).unwrap_or_default();
+        Self { clock, process, samples: Mutex::default(), lead: OnceLock::new() }
     }
 
     /// The clock by which ages are measured.
@@ -67,13 +67,13 @@ impl Freshness {
 
     /// The number of this process.
     pub fn process(&self) -> u64 {
-        self.life
+        self.process
     }
 
     /// The pulse of this moment, for an answer to a leader.
     pub fn pulse(&self) -> Pulse {
         let at_ms = u64::try_from(self.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
-        Pulse { life: self.life, at_ms }
+        Pulse { life: self.process, at_ms }
     }
 
     /// Sets the function behind `lead`. Only the first call counts.
@@ -94,7 +94,7 @@ impl Freshness {
     /// what `lead` says.
     pub fn heard(&self, echo: Option<Pulse>, lead: Option<Lead>) {
         // A pulse from the future was never sent by this node.
-        let is_ours = |echo: &Pulse| echo.life == self.life && echo.at_ms <= self.pulse().at_ms;
+        let is_ours = |echo: &Pulse| echo.life == self.process && echo.at_ms <= self.pulse().at_ms;
         let Some(echo) = echo.filter(is_ours) else { return };
         let Some(lead) = lead else { return };
         self.note(Duration::from_millis(echo.at_ms), lead);

@@ -109,12 +109,12 @@ impl Space {
         self.own().unwrap_or_default().level
     }
 
-    /// This node's disk was measured.
+    /// Records a measurement of this node's disk.
     pub fn measured(&self, usage: DiskUsage) {
         self.reports().own = Some(usage);
     }
 
-    /// Another node has reported its disk's space.
+    /// Records the disk usage that another node has reported.
     pub fn reported(&self, node: NodeId, usage: DiskUsage) {
         let now = self.clock.monotonic();
         self.reports().others.insert(node, (usage, now));

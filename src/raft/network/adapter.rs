@@ -56,14 +56,15 @@ pub struct PeerNetwork<D> {
     peers: Arc<Peers>,
     executor: Arc<dyn Executor>,
     log: Option<Log>,
-    transfers: u64,
+    /// How many connections were made. Each numbers its snapshot transfers in a range of its own.
+    connections_made: u64,
     data: PhantomData<fn() -> D>,
 }
 
 impl<D> PeerNetwork<D> {
     /// Uses these connections. Snapshots are read by a worker of the environment's executor.
     pub fn new(environment: &Environment, peers: Arc<Peers>) -> Self {
-        Self { peers, executor: environment.executor.clone(), log: None, transfers: 0, data: PhantomData }
+        Self { peers, executor: environment.executor.clone(), log: None, connections_made: 0, data: PhantomData }
     }
 
     /// [Paces](super::pacing) appends by what happens in this node's log.
@@ -77,7 +78,7 @@ impl<D> PeerNetwork<D> {
     }
 
     fn connection(&mut self, node: NodeId, member: &Member, append_lane: Lane) -> PeerConnection<D> {
-        self.transfers += 1;
+        self.connections_made += 1;
         PeerConnection {
             peers: self.peers.clone(),
             executor: self.executor.clone(),
@@ -86,7 +87,7 @@ impl<D> PeerNetwork<D> {
             append_lane,
             log: self.log.clone(),
             clients: BTreeMap::new(),
-            transfer: self.transfers << 16,
+            transfer: self.connections_made << 16,
             append_state: Arc::default(),
             unary_until: None,
             install: None,
@@ -117,6 +118,7 @@ pub struct PeerConnection<D> {
     /// This node's log, if appends are [paced](super::pacing) by it.
     pub(super) log: Option<Log>,
     clients: BTreeMap<Lane, Client>,
+    /// The number of the last snapshot transfer.
     transfer: u64,
     pub(super) append_state: Arc<AppendState>,
     /// Until this moment appends are sent one at a time, since the node's program does not know streams of appends.
@@ -166,8 +168,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl<D> PeerConnection<D> {
     pub(super) fn client(&mut self, lane: Lane) -> io::Result<Client> {
-        if let Some(moved) = self.peers.moved(self.node, &self.member) {
-            self.member = moved;
+        if let Some(member) = self.peers.member_if_moved(self.node, &self.member) {
+            self.member = member;
             self.clients.clear();
         }
         if let Some(client) = self.clients.get(&lane) {
@@ -192,15 +194,15 @@ impl<D> PeerConnection<D> {
     ) -> Result<T> {
         match tokio::time::timeout(limit, call).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
-            Ok(Err(status)) => Err(self.refused(lane, &status)),
+            Ok(Err(status)) => Err(self.on_error_status(lane, &status)),
             Err(_) => Err(self.timeout(action, limit).into()),
         }
     }
 
     /// Handles an error status: notes why the node refused, and gives up the connection if a healthy one would not bring such
     /// a status.
-    pub(super) fn refused(&mut self, lane: Lane, status: &Status) -> RPCError<TypeConfig> {
-        self.peers.refused(self.node, &self.member, status);
+    pub(super) fn on_error_status(&mut self, lane: Lane, status: &Status) -> RPCError<TypeConfig> {
+        self.peers.log_refusal(self.node, &self.member, status);
         if suggests_broken_connection(status) {
             self.discard_connection(lane);
         }

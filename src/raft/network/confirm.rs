@@ -1,4 +1,4 @@
-//! Asks members whether they still follow this leader, in streams that stay open.
+//! Leadership confirmation for ReadIndex: asks members whether they still follow this leader, in streams that stay open.
 //!
 //! Each linearizable read of a single caller waits for one such question. In a stream it costs no headers and no new tasks. Each
 //! runtime that asks has connections of its own, so that question and answer pass no other thread.
@@ -38,7 +38,8 @@ pub struct ConfirmStreams {
 struct Pool {
     /// Streams without a question under way. One whose answer did not come, or was not waited for, never returns here.
     idle: Vec<MemberStream>,
-    opened: BTreeMap<NodeId, Instant>,
+    /// When a stream to each member was last attempted.
+    last_open_attempt: BTreeMap<NodeId, Instant>,
 }
 
 /// An open stream.
@@ -56,7 +57,7 @@ impl ConfirmStreams {
         Arc::new(Self { peers, pool: Mutex::default() })
     }
 
-    /// Like [`Peers::follows`], which it calls while there is no stream.
+    /// Like [`Peers::confirm_leadership`], which it calls while there is no stream.
     pub async fn ask(self: &Arc<Self>, node: NodeId, term: u64, timeout: Duration) -> Option<bool> {
         let peers = &self.peers;
         if let Some(mut stream) = self.take(node) {
@@ -69,7 +70,7 @@ impl ConfirmStreams {
                 return Some(follows);
             }
         }
-        peers.follows(node, term, timeout).await
+        peers.confirm_leadership(node, term, timeout).await
     }
 
     /// Takes the stream to a member. If there is none, one is opened for later questions.
@@ -81,8 +82,8 @@ impl ConfirmStreams {
         if let Some(at) = pool.idle.iter().position(|stream| (stream.node, stream.runtime) == (node, runtime)) {
             return Some(pool.idle.swap_remove(at));
         }
-        if pool.opened.get(&node).is_none_or(|opened| opened.elapsed() >= REOPEN_INTERVAL) {
-            pool.opened.insert(node, Instant::now());
+        if pool.last_open_attempt.get(&node).is_none_or(|opened| opened.elapsed() >= REOPEN_INTERVAL) {
+            pool.last_open_attempt.insert(node, Instant::now());
             tokio::spawn(Arc::clone(self).open(node, members.all.get(&node)?.clone()));
         }
         None

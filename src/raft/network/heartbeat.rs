@@ -65,7 +65,7 @@ impl Repeater {
         loop {
             sleep_until(due).await;
             due = Instant::now() + interval;
-            if self.peers.follows(self.node, term, interval).await != Some(true) {
+            if self.peers.confirm_leadership(self.node, term, interval).await != Some(true) {
                 continue;
             }
             let (request, _) = self.append_state.request(&self.peers, self.peers.next_call(), self.heartbeat.clone());

@@ -59,8 +59,8 @@ struct KnownProcess {
     process: u64,
     /// Until when this is valid; `None`: as long as the address stays the same.
     until: Option<Instant>,
-    /// The process that was refused last. It is logged only once.
-    refused: u64,
+    /// Remembered so that each refused process is logged only once.
+    last_refused_process: u64,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -129,18 +129,21 @@ impl Peers {
         let members = self.members();
         let Some(member) = members.all.get(&node) else { return Ok(()) };
         let address = member.peer_address.clone();
-        let answered = process_at(self.net(), &address, node, directory).await;
-        let until = answered.is_none().then(|| Instant::now() + UNVERIFIED_TTL);
-        let found = answered.unwrap_or(process);
+        let probe_result = process_at(self.net(), &address, node, directory).await;
+        let until = probe_result.is_none().then(|| Instant::now() + UNVERIFIED_TTL);
+        let member_process = probe_result.unwrap_or(process);
         let mut known = lock(&self.address_book.known);
-        let before = known.get(&node).map_or(0, |known| known.refused);
-        let refused = if found == process { before } else { process };
-        known.insert(node, KnownProcess { address: address.clone(), process: found, until, refused });
+        let before = known.get(&node).map_or(0, |known| known.last_refused_process);
+        let last_refused_process = if member_process == process { before } else { process };
+        known.insert(
+            node,
+            KnownProcess { address: address.clone(), process: member_process, until, last_refused_process },
+        );
         drop(known);
-        if found == process {
+        if member_process == process {
             return Ok(());
         }
-        if refused != before {
+        if last_refused_process != before {
             tracing::warn!(
                 node,
                 address,

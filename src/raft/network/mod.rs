@@ -2,9 +2,9 @@
 //! [`crate::peer`].
 //!
 //! [`identity`] is who this node is and how every call says so, [`peers`] keeps the connections, [`member_addresses`] knows which
-//! process is a member, [`adapter`] is what openraft calls, `pipeline` keeps several appends under way, and [`snapshot`]
-//! streams a snapshot. Nothing here retries, since openraft does: every failure is reported as one after which it tries
-//! again. Only `heartbeat` repeats a message, while its answer is late.
+//! process is a member, [`adapter`] is what openraft calls, `rpc` has the other calls, `pipeline` keeps several appends under
+//! way, and [`snapshot`] streams a snapshot. Nothing here retries, since openraft does: every failure is reported as one after
+//! which it tries again. Only `heartbeat` repeats a message, while its answer is late.
 
 pub mod adapter;
 pub(crate) mod attempts;
@@ -15,6 +15,7 @@ pub mod member_addresses;
 mod pacing;
 pub mod peers;
 mod pipeline;
+mod rpc;
 pub mod snapshot;
 
 pub use adapter::{PeerConnection, PeerNetwork};

@@ -1,4 +1,4 @@
-//! Saves appends while entries follow each other quickly.
+//! Coalesces appends to a follower while entries follow each other quickly.
 //!
 //! For each entry openraft sends each follower two appends: one with the entry, and one that says that it is committed. In a
 //! *burst* two things wait, for [`MAX_DELAY`] at most:
@@ -7,7 +7,7 @@
 //! * Entries wait for more if the follower's last answer came after its entries were committed. A quorum is quicker without that
 //!   follower, and it syncs once for all of them. As soon as one of its answers is needed, it gets each entry at once again.
 //!
-//! A wait that has saved nothing ends the burst. So a caller who writes and then reads from a follower is rarely held up.
+//! A wait that has saved no append ends the burst. So a caller who writes and then reads from a follower is rarely held up.
 
 use std::time::Duration;
 

@@ -1,11 +1,11 @@
-//! The connections to other nodes.
+//! The pool of connections to other nodes. The calls on them are in [`super::adapter`] (those of Raft) and `rpc` (the others).
 //!
 //! To each node there is one connection for each [`Lane`], so that a snapshot cannot hold up entries, nor
 //! entries a heartbeat: calls on one connection share its flow control and its lost packets.
 
 use std::{
     collections::BTreeMap,
-    fmt, io,
+    io,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicU64, AtomicUsize, Ordering},
@@ -14,12 +14,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use meshstore_api::{
-    error::{Error, Result},
-    limits,
-    model::transaction::Transaction,
-    proto::v1::{FollowsRequest, Frame, ReadIndexRequest, StateHashRequest, peer_client::PeerClient},
-};
+use meshstore_api::{limits, proto::v1::peer_client::PeerClient};
 use meshstore_platform::net::{self, ChannelOptions, Net};
 use tonic::{Code, Status, service::interceptor::InterceptedService, transport::Channel};
 
@@ -32,7 +27,6 @@ use crate::{
     consensus::members::Members,
     monitor::{followers::Followers, freshness::Freshness, space::Space},
     types::{Member, NodeId},
-    wire,
 };
 
 #[doc(hidden)] // Released name.
@@ -61,9 +55,9 @@ pub struct Peers {
     freshness: Arc<Freshness>,
     followers: Arc<Followers>,
     space: Arc<Space>,
+    /// Each connection with the address that it was opened to.
     channels: Mutex<BTreeMap<(NodeId, Lane), (String, Channel)>>,
-    /// The members as of the newest membership here. openraft keeps its connections when an address changes, so the current
-    /// address is looked up here before each call.
+    /// The members as last given to [`Peers::set_members`], with the addresses that the address book had then.
     members: ArcSwap<Members>,
     /// Why a node last refused this one.
     refusals: Mutex<BTreeMap<NodeId, String>>,
@@ -72,7 +66,7 @@ pub struct Peers {
     /// The number of the last call.
     calls: AtomicU64,
     /// How many [`InstallGuard`]s there are.
-    installs: AtomicUsize,
+    snapshot_installs: AtomicUsize,
     pub(super) address_book: AddressBook,
 }
 
@@ -81,14 +75,14 @@ pub(super) struct InstallGuard(Arc<Peers>);
 
 impl InstallGuard {
     pub(super) fn begin(peers: &Arc<Peers>) -> Self {
-        peers.installs.fetch_add(1, Ordering::SeqCst);
+        peers.snapshot_installs.fetch_add(1, Ordering::SeqCst);
         Self(Arc::clone(peers))
     }
 }
 
 impl Drop for InstallGuard {
     fn drop(&mut self) {
-        self.0.installs.fetch_sub(1, Ordering::SeqCst);
+        self.0.snapshot_installs.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
@@ -107,14 +101,15 @@ impl Peers {
             refusals: Mutex::default(),
             snapshots: Attempts::default(),
             calls: AtomicU64::default(),
-            installs: AtomicUsize::default(),
+            snapshot_installs: AtomicUsize::default(),
             address_book: AddressBook::default(),
         })
     }
 
-    /// Whether a member is being sent a snapshot. Afterwards it needs the log from there on.
+    /// Whether a snapshot install is in progress on some member. Until that member is sent the entries that follow the snapshot,
+    /// they must not be purged from the log.
     pub fn installs(&self) -> bool {
-        self.installs.load(Ordering::SeqCst) > 0
+        self.snapshot_installs.load(Ordering::SeqCst) > 0
     }
 
     /// A number for a call, which its answer has to repeat. Unique within this process; the first is 1.
@@ -122,7 +117,7 @@ impl Peers {
         self.calls.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Takes over the members and their addresses from the log. Connections to nodes that are not members are closed.
+    /// Sets the members and their addresses from the log. Connections to nodes that are not members are closed.
     pub fn set_members(&self, mut members: Members) {
         members.all.iter_mut().for_each(|(node, member)| *member = self.address_book.resolve(*node, member));
         if **self.members.load() == members {
@@ -135,13 +130,14 @@ impl Peers {
         self.members.store(Arc::new(members));
     }
 
-    /// The members, as they were last taken over.
+    /// The members, as they were last set.
     pub fn members(&self) -> Arc<Members> {
         self.members.load_full()
     }
 
-    /// A node's current entry, if its address differs from the one in `before`.
-    pub(super) fn moved(&self, node: NodeId, before: &Member) -> Option<Member> {
+    /// A node's current entry, if its address differs from the one in `before`. openraft keeps its connection to a node when
+    /// the address changes, so the adapter asks this before each call.
+    pub(super) fn member_if_moved(&self, node: NodeId, before: &Member) -> Option<Member> {
         let members = self.members.load();
         members
             .all
@@ -218,39 +214,8 @@ impl Peers {
         PeerClient::with_interceptor(channel, introduction).max_decoding_message_size(limits::PEER_DECODE_BYTES)
     }
 
-    /// Asks a node for the hash of its state at a log index; `None` if it has not applied that index yet, or does not answer.
-    pub async fn state_hash(&self, node: NodeId, member: &Member, index: u64, timeout: Duration) -> Option<u128> {
-        let mut client = self.client(node, member, Lane::Liveness).ok()?;
-        let answer = tokio::time::timeout(timeout, client.state_hash(StateHashRequest { index })).await;
-        wire::open_state_hash(index, answer.ok()?.ok()?.get_ref())
-    }
-
-    /// Asks the leader to propose a transaction for this node.
-    ///
-    /// Errors: those of the leader; `Unknown` if there is no answer, or none that can be read.
-    pub async fn write(
-        &self,
-        leader: NodeId,
-        member: &Member,
-        transaction: &Transaction,
-        timeout: Duration,
-    ) -> Result<()> {
-        let unanswered = |why: &dyn fmt::Display| Error::Unknown(format!("the leader, node {leader}: {why}"));
-        let mut client = self.client(leader, member, Lane::Forward).map_err(|error| unanswered(&error))?;
-        let envelope = wire::write(transaction.clone());
-        let call = self.next_call();
-        let answer = tokio::time::timeout(timeout, client.write(Frame { envelope, call })).await;
-        let Frame { envelope, call: answered } =
-            answer.map_err(|_| unanswered(&format_args!("no answer within {timeout:?}")))??.into_inner();
-        let decoded = wire::answers(call, answered).and_then(|()| wire::open_written(&envelope));
-        decoded.map_err(|error| {
-            self.discard_connection(leader, Lane::Forward);
-            unanswered(&error)
-        })
-    }
-
     /// Logs why a node refuses this one, when the reason changes.
-    pub(super) fn refused(&self, node: NodeId, member: &Member, status: &Status) {
+    pub(super) fn log_refusal(&self, node: NodeId, member: &Member, status: &Status) {
         if !matches!(status.code(), Code::FailedPrecondition | Code::PermissionDenied) {
             return;
         }
@@ -259,48 +224,6 @@ impl Peers {
             tracing::warn!(node, address = member.peer_address, "refused by a peer: {}", status.message());
             refusals.insert(node, status.message().into());
         }
-    }
-
-    /// Asks a member whether it still follows this node as the leader of a term. `None` if it does not answer in time.
-    pub async fn follows(&self, node: NodeId, term: u64, timeout: Duration) -> Option<bool> {
-        let members = self.members();
-        let mut client = self.client(node, members.all.get(&node)?, Lane::Liveness).ok()?;
-        let request = FollowsRequest { term, leader: self.identity.node(), call: self.next_call() };
-        let sent = self.followers.now();
-        let answer = tokio::time::timeout(timeout, client.follows(request)).await.ok()?.ok()?;
-        self.followers.answered(node, sent);
-        let follows = wire::open_follows(&request, answer.get_ref());
-        if follows.is_err() {
-            self.discard_connection(node, Lane::Liveness);
-        }
-        follows.ok()
-    }
-
-    /// Asks the leader for an index that covers all that any node had applied before this call.
-    ///
-    /// Errors: `Unavailable`, if it does not answer in time or is not the leader.
-    pub async fn read_index(&self, leader: NodeId, member: &Member, timeout: Duration) -> Result<u64> {
-        let unavailable = |error: &dyn fmt::Display| Error::Unavailable {
-            reason: format!(
-                "node {leader}, the last known leader, did not confirm the read ({error}); if it is down, reads go on once a \
-                 quorum has elected another"
-            ),
-            leader: None,
-        };
-        let mut client = self.client(leader, member, Lane::Liveness).map_err(|error| unavailable(&error))?;
-        let call = self.next_call();
-        let answer = tokio::time::timeout(timeout, client.read_index(ReadIndexRequest { call })).await;
-        let answer = answer.map_err(|_| unavailable(&format_args!("no answer within {timeout:?}")))?;
-        let answer = answer.map_err(|status| {
-            if suggests_broken_connection(&status) {
-                self.discard_connection(leader, Lane::Liveness);
-            }
-            unavailable(&status_text(&status))
-        })?;
-        wire::open_read_index(call, answer.into_inner()).map_err(|error| {
-            self.discard_connection(leader, Lane::Liveness);
-            unavailable(&error)
-        })
     }
 }
 

@@ -1,4 +1,4 @@
-//! Keeps several appends to one follower under way, in a stream that preserves their order.
+//! Pipelined replication: keeps several appends to one follower in flight, in a stream that preserves their order.
 //!
 //! With one at a time, a batch of entries would wait until the previous batch is on the follower's disk. Answers come in the
 //! order of the requests, and repeat the number of the call.
@@ -86,7 +86,7 @@ struct InFlight {
     /// In the order in which they were made.
     sent: VecDeque<SentAppend>,
     /// Whether openraft has an answer that it may not have processed yet. Until it has, no append is made.
-    delivered: bool,
+    answer_unprocessed: bool,
     /// Whether the last entries that the follower acknowledged were committed without it.
     committed_without_it: bool,
     /// The task that waits to make the next append.
@@ -115,7 +115,7 @@ impl Pipeline {
         let call = self.peers.next_call();
         let append = poll_fn(|cx| {
             let mut in_flight = self.in_flight();
-            if in_flight.delivered {
+            if in_flight.answer_unprocessed {
                 in_flight.waker = Some(cx.waker().clone());
                 return Poll::Pending;
             }
@@ -146,7 +146,7 @@ impl Pipeline {
     /// Allows the next append, now that openraft has processed the last answer.
     fn resume(&self) {
         let mut in_flight = self.in_flight();
-        in_flight.delivered = false;
+        in_flight.answer_unprocessed = false;
         if let Some(waker) = in_flight.waker.take() {
             waker.wake();
         }
@@ -156,8 +156,8 @@ impl Pipeline {
     /// way.
     fn try_deliver(&self, last: Option<LogId>) -> bool {
         let mut in_flight = self.in_flight();
-        in_flight.delivered = !in_flight.sent.iter().any(|later| later.last == last);
-        in_flight.delivered
+        in_flight.answer_unprocessed = !in_flight.sent.iter().any(|later| later.last == last);
+        in_flight.answer_unprocessed
     }
 }
 
@@ -283,7 +283,7 @@ impl<D> Incoming<'_, D> {
                 Ok(Ok(None)) => {
                     return Some((Err(unreachable("the stream of appends ended before its answers")), false));
                 }
-                Ok(Err(status)) => return Some((Err(self.connection.refused(lane, &status)), false)),
+                Ok(Err(status)) => return Some((Err(self.connection.on_error_status(lane, &status)), false)),
                 Err(_) if oldest.is_some() => {
                     return Some((Err(self.connection.timeout(RPCTypes::AppendEntries, limit).into()), false));
                 }
@@ -308,7 +308,7 @@ impl<D> Incoming<'_, D> {
             Appended::Conflict if sent.previous.is_none() => {
                 return Err(unreachable("the node says that its log differs where there is none"));
             }
-            refused => return Ok(Some((refused.into_stream_result(sent.previous, sent.last), false))),
+            rejection => return Ok(Some((rejection.into_stream_result(sent.previous, sent.last), false))),
         };
         if let Some(log) = &self.connection.log
             && let Some(last) = last.filter(|_| sent.bytes > 0)

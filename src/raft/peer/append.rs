@@ -31,7 +31,7 @@ pub(super) struct AppendMeta {
 
 impl<C: Consensus> PeerParts<C> {
     /// Decodes an append, and checks that there is room for its entries.
-    pub(super) fn open(&self, request: AppendRequest) -> Result<(Append, AppendMeta), Status> {
+    pub(super) fn decode_append(&self, request: AppendRequest) -> Result<(Append, AppendMeta), Status> {
         let meta = AppendMeta { echo: request.echo, lead: wire::lead(&request), call: request.call };
         let request = wire::open_append(request).map_err(malformed)?;
         self.check_disk_space(&request)?;
@@ -53,7 +53,11 @@ impl<C: Consensus> PeerParts<C> {
     }
 
     /// Encodes the answer to an append.
-    pub(super) fn appended(&self, answer: &Appended, AppendMeta { echo, lead, call }: AppendMeta) -> AppendResponse {
+    pub(super) fn append_response(
+        &self,
+        answer: &Appended,
+        AppendMeta { echo, lead, call }: AppendMeta,
+    ) -> AppendResponse {
         // Only an append that was accepted is sure to come from the leader of this term.
         if matches!(answer, Appended::Success | Appended::PartialSuccess(_)) {
             self.freshness.heard(echo, lead);
@@ -66,14 +70,17 @@ impl<C: Consensus> PeerParts<C> {
     }
 
     /// Whether this node still follows the leader that asks.
-    pub(super) fn follows(&self, request: &FollowsRequest) -> FollowsResponse {
+    pub(super) fn follows_response(&self, request: &FollowsRequest) -> FollowsResponse {
         let follows = self.standing.follows(request.term, request.leader);
         FollowsResponse { follows, crc32c: wire::follows_sum(request, follows) }
     }
 
     /// The messages of a stream, until the listener is closed. The caller is checked for each: in the meantime it may have been
     /// removed, or another process may have been found to be its node.
-    pub(super) fn admitted<T: 'static>(&self, request: Request<Streaming<T>>) -> BoxStream<'static, Result<T, Status>> {
+    pub(super) fn checked_messages<T: 'static>(
+        &self,
+        request: Request<Streaming<T>>,
+    ) -> BoxStream<'static, Result<T, Status>> {
         let caller: Option<Caller> = request.extensions().get().copied();
         let process: Process = request.extensions().get().copied().unwrap_or_default();
         let standing = Arc::clone(&self.standing);
@@ -93,15 +100,16 @@ impl<C: Consensus> PeerParts<C> {
     }
 
     /// The answers to a stream of appends, in order, up to the first that is not accepted.
-    pub(super) fn answers(
+    pub(super) fn append_responses(
         self: &Arc<Self>,
         requests: Request<Streaming<AppendRequest>>,
     ) -> BoxStream<'static, Result<AppendResponse, Status>> {
         // Carries the `AppendMeta` of each append to its answer, and at the end the reason why there are no more.
         let (meta_sender, meta_receiver) = mpsc::unbounded_channel();
-        let appends =
-            self.admitted(requests).scan((meta_sender, Arc::clone(self)), move |(meta_sender, parts), request| {
-                let opened = request.and_then(|request| parts.open(request));
+        let appends = self.checked_messages(requests).scan(
+            (meta_sender, Arc::clone(self)),
+            move |(meta_sender, parts), request| {
+                let opened = request.and_then(|request| parts.decode_append(request));
                 let (append, meta) = match opened {
                     Ok((append, meta)) => (Some(append), Ok(meta)),
                     Err(status) => (None, Err(status)),
@@ -109,16 +117,17 @@ impl<C: Consensus> PeerParts<C> {
                 // Fails if the answers are not wanted any more.
                 let _ = meta_sender.send(meta);
                 ready(append)
-            });
+            },
+        );
         let answers = self.consensus.append_all(appends.boxed());
         let answering = Some((answers, meta_receiver, Arc::clone(self)));
         let answers = stream::unfold(answering, |answering| async move {
             let (mut answers, mut meta_receiver, parts) = answering?;
             match (answers.next().await, meta_receiver.try_recv()) {
                 (Some(Ok(answer)), Ok(Ok(meta))) => {
-                    Some((Ok(parts.appended(&answer, meta)), Some((answers, meta_receiver, parts))))
+                    Some((Ok(parts.append_response(&answer, meta)), Some((answers, meta_receiver, parts))))
                 }
-                (Some(Err(fatal)), _) => Some((Err(parts.stopped(&fatal)), None)),
+                (Some(Err(fatal)), _) => Some((Err(parts.stopped_status(&fatal)), None)),
                 (None, Ok(Err(status))) => Some((Err(status), None)),
                 (Some(Ok(_)) | None, _) => None,
             }
@@ -126,7 +135,7 @@ impl<C: Consensus> PeerParts<C> {
         answers.boxed()
     }
 
-    pub(super) fn stopped(&self, fatal: &Fatal<TypeConfig>) -> Status {
+    pub(super) fn stopped_status(&self, fatal: &Fatal<TypeConfig>) -> Status {
         Status::unavailable(format!("node {} has stopped: {fatal}", self.identity.node()))
     }
 }

@@ -1,6 +1,6 @@
 //! The gate of the peer listener: checks who calls, and whether the caller means this node.
 //!
-//! It stands before all services of that listener. So no handler is reached by a stranger, by a node that dialled a wrong
+//! It is in front of all services of that listener. So no handler is reached by a stranger, by a node that dialled a wrong
 //! address, or by one whose data directory is not the one that the cluster knows. There are exceptions for nodes that belong
 //! to no cluster yet: `Identify` is answered to everybody, `Adopt` does not have to name the cluster of this node, and
 //! neither has `Join` if the caller belongs to none.
@@ -54,13 +54,13 @@ const FOR_EVERY_PROCESS: [&str; 5] = [
 #[derive(Clone)]
 pub struct IdentityLayer {
     identity: Identity,
-    standing: Arc<dyn NodeInfo>,
+    node_info: Arc<dyn NodeInfo>,
 }
 
 impl IdentityLayer {
-    /// The gate of this node. `standing` tells which directories the cluster knows.
-    pub fn new(identity: Identity, standing: Arc<dyn NodeInfo>) -> Self {
-        Self { identity, standing }
+    /// The gate of this node. `node_info` tells which directories the cluster knows.
+    pub fn new(identity: Identity, node_info: Arc<dyn NodeInfo>) -> Self {
+        Self { identity, node_info }
     }
 
     /// The caller of a request.
@@ -126,22 +126,22 @@ impl IdentityLayer {
                 format!("this is node {node}, but the caller has the same id: two nodes are configured with one id")
             }));
         }
-        check_member(&*self.standing, claim.from)
+        check_member(&*self.node_info, claim.from)
     }
 }
 
 /// Checks that a member has the data directory that the cluster knows, and that the caller was not removed from the cluster.
 ///
 /// Errors: `FAILED_PRECONDITION`.
-pub(super) fn check_member(standing: &dyn NodeInfo, Caller { node, directory }: Caller) -> Result<(), Status> {
-    match standing.directory_of(node) {
+pub(super) fn check_member(node_info: &dyn NodeInfo, Caller { node, directory }: Caller) -> Result<(), Status> {
+    match node_info.directory_of(node) {
         Some(known) if known != directory => Err(Status::failed_precondition(format!(
             "node {node}'s directory here is {}, the caller has {}: its data directory was wiped or replaced; \
              bring it back under a new node id",
             hex(known),
             hex(directory)
         ))),
-        None if standing.is_removed(node, directory) => Err(Status::failed_precondition(format!(
+        None if node_info.is_removed(node, directory) => Err(Status::failed_precondition(format!(
             "node {node} was removed from this cluster, and its id is retired"
         ))),
         // A member that this node has not heard of yet is let in, too.
@@ -269,16 +269,16 @@ where
         };
         request.extensions_mut().insert(caller);
         request.extensions_mut().insert(process);
-        let standing = &self.gate.standing;
-        if FOR_EVERY_PROCESS.contains(&request.uri().path()) || standing.is_process_of(caller, process) {
+        let node_info = &self.gate.node_info;
+        if FOR_EVERY_PROCESS.contains(&request.uri().path()) || node_info.is_process_of(caller, process) {
             return Either::Left(self.inner.call(request));
         }
-        let standing = Arc::clone(standing);
+        let node_info = Arc::clone(node_info);
         let next = self.inner.clone();
         // The call has to go to the instance that `poll_ready` was called on.
         let mut inner = std::mem::replace(&mut self.inner, next);
         Either::Right(Box::pin(async move {
-            match standing.find_process(caller, process).await {
+            match node_info.find_process(caller, process).await {
                 Ok(()) => inner.call(request).await,
                 Err(why) => Ok(refusal(request.uri().path(), Status::failed_precondition(why))),
             }

@@ -60,14 +60,14 @@ where
 
     async fn vote(&self, request: VoteRequest) -> Result<VoteResponse, Fatal<TypeConfig>> {
         if self.hold.refuses(&request) {
-            return self.refused().await;
+            return self.vote_refusal().await;
         }
         self.raft.vote(request).await.map_err(fatal)
     }
 
     async fn pre_vote(&self, request: VoteRequest) -> Result<VoteResponse, Fatal<TypeConfig>> {
         if self.hold.refuses(&request) {
-            return self.refused().await;
+            return self.vote_refusal().await;
         }
         self.raft.pre_vote(request).await.map_err(fatal)
     }
@@ -110,7 +110,7 @@ where
     SM: RaftStateMachine<TypeConfig>,
 {
     /// The answer to a candidate that gets no vote.
-    async fn refused(&self) -> Result<VoteResponse, Fatal<TypeConfig>> {
+    async fn vote_refusal(&self) -> Result<VoteResponse, Fatal<TypeConfig>> {
         let answer =
             |state: &RaftState<TypeConfig>| VoteResponse::new(state.vote_ref(), state.log_ids.last().copied(), false);
         self.raft.with_raft_state(answer).await

@@ -83,7 +83,7 @@ pub trait Consensus: Send + Sync + 'static {
     fn vote(&self, request: VoteRequest) -> impl Future<Output = Result<VoteResponse, Fatal<TypeConfig>>> + Send;
     /// Handles a pre-vote: says how this node would vote, without changing its state.
     fn pre_vote(&self, request: VoteRequest) -> impl Future<Output = Result<VoteResponse, Fatal<TypeConfig>>> + Send;
-    /// Takes over the lead, or lets another do so.
+    /// Handles a leadership transfer, to this node or to another.
     fn transfer(&self, request: Transfer) -> impl Future<Output = Result<Transferred, Fatal<TypeConfig>>> + Send;
     /// Where a snapshot is received.
     fn receiver(&self) -> &Self::Receiver;
@@ -101,11 +101,11 @@ pub struct PeerService<C> {
     parts: Arc<PeerParts<C>>,
     executor: Arc<dyn Executor>,
     /// Has one permit, so that one snapshot is received at a time.
-    receiving: Arc<Semaphore>,
+    receive_permits: Arc<Semaphore>,
     /// Attempts to receive a snapshot.
     receive_attempts: Arc<Attempts>,
     /// Permits for sending snapshots to peers that have asked for one.
-    fetching: Arc<Semaphore>,
+    fetch_permits: Arc<Semaphore>,
 }
 
 /// What a [`PeerService`] is made of.
@@ -139,10 +139,16 @@ pub struct PeerParts<C> {
 impl<C: Consensus> PeerService<C> {
     /// The service of this node.
     pub fn new(environment: &Environment, parts: PeerParts<C>) -> Self {
-        let receiving = Arc::new(Semaphore::new(1));
-        let fetching = Arc::new(Semaphore::new(MAX_CONCURRENT_FETCHES));
+        let receive_permits = Arc::new(Semaphore::new(1));
+        let fetch_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_FETCHES));
         let receive_attempts = Arc::default();
-        Self { parts: Arc::new(parts), executor: environment.executor.clone(), receiving, receive_attempts, fetching }
+        Self {
+            parts: Arc::new(parts),
+            executor: environment.executor.clone(),
+            receive_permits,
+            receive_attempts,
+            fetch_permits,
+        }
     }
 
     /// For a listener that has an [`IdentityLayer`].
@@ -215,9 +221,9 @@ impl<C: Consensus> Peer for PeerService<C> {
     }
 
     async fn append(&self, request: Request<AppendRequest>) -> Result<Response<AppendResponse>, Status> {
-        let (append, meta) = self.parts.open(request.into_inner())?;
-        let answer = self.parts.consensus.append(append).await.map_err(|fatal| self.parts.stopped(&fatal))?;
-        Ok(Response::new(self.parts.appended(&answer, meta)))
+        let (append, meta) = self.parts.decode_append(request.into_inner())?;
+        let answer = self.parts.consensus.append(append).await.map_err(|fatal| self.parts.stopped_status(&fatal))?;
+        Ok(Response::new(self.parts.append_response(&answer, meta)))
     }
 
     type ReplicateStream = BoxStream<'static, Result<AppendResponse, Status>>;
@@ -226,39 +232,40 @@ impl<C: Consensus> Peer for PeerService<C> {
         &self,
         request: Request<Streaming<AppendRequest>>,
     ) -> Result<Response<Self::ReplicateStream>, Status> {
-        Ok(Response::new(self.parts.answers(request)))
+        Ok(Response::new(self.parts.append_responses(request)))
     }
 
     async fn vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let Frame { envelope, call } = request.into_inner();
         let request = wire::open_vote(&envelope).map_err(malformed)?;
-        let answer = self.parts.consensus.vote(request).await.map_err(|fatal| self.parts.stopped(&fatal))?;
+        let answer = self.parts.consensus.vote(request).await.map_err(|fatal| self.parts.stopped_status(&fatal))?;
         Ok(Response::new(Frame { envelope: wire::voted(&answer), call }))
     }
 
     async fn pre_vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let Frame { envelope, call } = request.into_inner();
         let request = wire::open_vote(&envelope).map_err(malformed)?;
-        let answer = self.parts.consensus.pre_vote(request).await.map_err(|fatal| self.parts.stopped(&fatal))?;
+        let answer = self.parts.consensus.pre_vote(request).await.map_err(|fatal| self.parts.stopped_status(&fatal))?;
         Ok(Response::new(Frame { envelope: wire::voted(&answer), call }))
     }
 
     async fn transfer_leader(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let Frame { envelope, call } = request.into_inner();
         let request = wire::open_transfer(&envelope).map_err(malformed)?;
-        let answer = self.parts.consensus.transfer(request).await.map_err(|fatal| self.parts.stopped(&fatal))?;
+        let answer = self.parts.consensus.transfer(request).await.map_err(|fatal| self.parts.stopped_status(&fatal))?;
         Ok(Response::new(Frame { envelope: wire::transferred(&answer), call }))
     }
 
     async fn install_snapshot(&self, request: Request<Streaming<SnapshotChunk>>) -> Result<Response<Frame>, Status> {
-        let Ok(permit) = self.receiving.clone().try_acquire_owned() else {
+        let Ok(permit) = self.receive_permits.clone().try_acquire_owned() else {
             return Err(Status::unavailable("another snapshot is being received"));
         };
         let consensus = &self.parts.consensus;
         let receiver = consensus.receiver();
         let executor = self.executor.as_ref();
         let (head, data) = receive::receive(request, receiver, executor, permit, &self.receive_attempts).await?;
-        let answer = consensus.install(head.vote, head.meta, data).await.map_err(|fatal| self.parts.stopped(&fatal))?;
+        let answer =
+            consensus.install(head.vote, head.meta, data).await.map_err(|fatal| self.parts.stopped_status(&fatal))?;
         Ok(Response::new(Frame { envelope: wire::installed(&answer), call: head.transfer }))
     }
 
@@ -274,7 +281,7 @@ impl<C: Consensus> Peer for PeerService<C> {
         &self,
         request: Request<FetchSnapshotRequest>,
     ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
-        let Ok(permit) = self.fetching.clone().try_acquire_owned() else {
+        let Ok(permit) = self.fetch_permits.clone().try_acquire_owned() else {
             return Err(Status::unavailable("other nodes are fetching snapshots"));
         };
         let caller = request.extensions().get::<Caller>().map(|caller| caller.node);
@@ -297,7 +304,7 @@ impl<C: Consensus> Peer for PeerService<C> {
     }
 
     async fn follows(&self, request: Request<FollowsRequest>) -> Result<Response<FollowsResponse>, Status> {
-        Ok(Response::new(self.parts.follows(&request.into_inner())))
+        Ok(Response::new(self.parts.follows_response(&request.into_inner())))
     }
 
     type KeepsFollowingStream = BoxStream<'static, Result<FollowsResponse, Status>>;
@@ -307,7 +314,9 @@ impl<C: Consensus> Peer for PeerService<C> {
         request: Request<Streaming<FollowsRequest>>,
     ) -> Result<Response<Self::KeepsFollowingStream>, Status> {
         let parts = Arc::clone(&self.parts);
-        Ok(Response::new(self.parts.admitted(request).map_ok(move |request| parts.follows(&request)).boxed()))
+        Ok(Response::new(
+            self.parts.checked_messages(request).map_ok(move |request| parts.follows_response(&request)).boxed(),
+        ))
     }
 
     async fn read_index(&self, request: Request<ReadIndexRequest>) -> Result<Response<ReadIndexResponse>, Status> {

@@ -1,8 +1,8 @@
 //! Receives a snapshot: its head, its bytes, its end.
 //!
-//! The bytes go to a worker that writes them. The stream is read only as fast as the worker writes, and HTTP/2 passes that on
-//! to the sender. If the stream breaks, stalls or is malformed the worker ends, and removes what it has written. Only a
-//! complete and verified snapshot goes on to Raft.
+//! The bytes go to a worker that writes them. The stream is read only as fast as the worker writes, and HTTP/2 passes that
+//! backpressure on to the sender. If the stream breaks, stalls or is malformed the worker ends, and removes what it has written.
+//! Only a complete and verified snapshot goes on to Raft.
 
 use std::time::Duration;
 

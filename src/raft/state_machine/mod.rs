@@ -102,7 +102,7 @@ struct Inner {
     environment: Environment,
     core: Mutex<Core>,
     /// Held during the whole installation of a snapshot, which holds the core's lock only at its end.
-    installing: Mutex<()>,
+    install_lock: Mutex<()>,
     store: Store,
     publisher: ProgressPublisher,
     checks: Checks,
@@ -111,7 +111,7 @@ struct Inner {
     applies: Histogram,
     /// When entries were applied.
     timeline: Timeline,
-    /// Told of a fault, which stops the node.
+    /// Called with a fault, which stops the node.
     fault: Arc<dyn Fn(Fault) + Send + Sync>,
 }
 
@@ -119,15 +119,16 @@ struct Core {
     state: State,
     applied: Option<LogId>,
     membership: StoredMembership,
-    frozen: Option<LogId>,
+    /// The applied position at the last freeze of the memtable. No position is frozen twice.
+    last_frozen: Option<LogId>,
     /// Set when the node has stopped: nothing more is applied.
     stopped: bool,
 }
 
 /// Storage as the core sees it: everything written so far.
-struct Latest<'a>(&'a Store);
+struct LatestState<'a>(&'a Store);
 
-impl Base for Latest<'_> {
+impl Base for LatestState<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         self.0.get_latest(key)
     }
@@ -157,7 +158,7 @@ impl Machine {
                 state: State::default(),
                 applied: None,
                 membership: StoredMembership::default(),
-                frozen: None,
+                last_frozen: None,
                 stopped: false,
             },
         };
@@ -165,9 +166,9 @@ impl Machine {
         let core = Mutex::new(core);
         let applies = Histogram::default();
         let timeline = Timeline::default();
-        let installing = Mutex::default();
+        let install_lock = Mutex::default();
         let inner =
-            Inner { environment, core, installing, store, publisher, checks, observer, applies, timeline, fault };
+            Inner { environment, core, install_lock, store, publisher, checks, observer, applies, timeline, fault };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -225,7 +226,7 @@ impl Machine {
     }
 
     fn freeze(&self, core: &mut Core) {
-        let Some(applied) = core.applied.filter(|applied| core.frozen.as_ref() != Some(applied)) else { return };
+        let Some(applied) = core.applied.filter(|applied| core.last_frozen.as_ref() != Some(applied)) else { return };
         let meta = core.state.meta();
         self.inner.store.freeze(Checkpoint {
             position: position_of(applied),
@@ -235,7 +236,7 @@ impl Machine {
             state_hash: meta.state_hash(),
             apply_version: meta.apply_version,
         });
-        core.frozen = Some(applied);
+        core.last_frozen = Some(applied);
     }
 
     /// Ignores poisoning: a panic while the lock is held stops the node anyway.
@@ -246,12 +247,12 @@ impl Machine {
     /// Stops applying entries. openraft's worker may go on for a while when Raft has stopped; entries that it cannot apply
     /// then are still in the log. Waits for a snapshot that is being installed.
     pub fn stop_applying(&self) {
-        let _installed = self.installing();
+        let _install_guard = self.install_lock();
         self.core().stopped = true;
     }
 
-    fn installing(&self) -> MutexGuard<'_, ()> {
-        self.inner.installing.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    fn install_lock(&self) -> MutexGuard<'_, ()> {
+        self.inner.install_lock.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
     /// Applies one entry, and returns the outcomes of its proposals.
@@ -276,7 +277,7 @@ impl Machine {
             return Err(Fault::new("the node has stopped"));
         }
         let log_id = entry.log_id();
-        let mut base = Latest(&self.inner.store);
+        let mut base = LatestState(&self.inner.store);
         let mut outcomes = Vec::new();
         let mut commits = Vec::new();
         let mut features_supported = Ok(());
@@ -290,7 +291,7 @@ impl Machine {
                     .map_err(|error| Fault::new(format!("log entry {} cannot be applied: {error}", log_id.index)))?;
                 let applied = apply(&mut core.state, &mut base, batch, log_id.index);
                 // After a fault the memtable may hold a part of this entry, so it must never be frozen.
-                let applied = applied.inspect_err(|_| core.frozen = core.applied)?;
+                let applied = applied.inspect_err(|_| core.last_frozen = core.applied)?;
                 self.forget_dropped(&applied.commits);
                 self.inner.checks.committed(&applied.commits);
                 if let Some(observer) = &self.inner.observer {
@@ -330,6 +331,7 @@ impl Machine {
         }
     }
 
+    /// Backpressure: waits while storage cannot keep up with apply.
     async fn ready_for_writes(&self) {
         let is_held_up = || self.inner.observer.as_ref().is_some_and(|observer| observer.holds_up_apply());
         // Polls, because a flush has many steps and nothing signals the end of the last one.
@@ -394,7 +396,7 @@ impl Machine {
     }
 
     fn install(&self, received: meshstore_store::Received) -> Result<(), Fault> {
-        let _installing = self.installing();
+        let _install_guard = self.install_lock();
         if self.core().stopped {
             return Err(Fault::new("the node has stopped"));
         }
@@ -405,7 +407,7 @@ impl Machine {
         let mut core = self.core();
         let (checkpoint, replaced) = self.inner.store.install(built);
         *core = Core::from_checkpoint(&checkpoint)?;
-        let base = Latest(&self.inner.store);
+        let base = LatestState(&self.inner.store);
         let newer = base.range(features::key(features::LEVEL + 1).as_bytes(), features::end().as_deref(), 1)?;
         if let Some(reached) = newer.into_iter().find_map(|(key, _)| features::level_at(&Key::from_bytes(key)?)) {
             features::check_known(reached)?;
@@ -444,7 +446,7 @@ fn check_features(commits: &[Commit]) -> Result<(), Fault> {
 /// Applies a batch. The `sabotage` branches are deliberate bugs that the tests must detect.
 fn apply(
     state: &mut State,
-    base: &mut Latest<'_>,
+    base: &mut LatestState<'_>,
     mut batch: Batch,
     index: u64,
 ) -> Result<meshstore_core::Applied, Fault> {
@@ -468,7 +470,7 @@ impl Core {
             state: State::from_meta(Meta::decode(&checkpoint.meta)?),
             applied,
             membership: membership_at_from_stored(membership).map_err(unreadable)?,
-            frozen: applied,
+            last_frozen: applied,
             stopped: false,
         })
     }

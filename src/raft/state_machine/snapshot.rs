@@ -44,7 +44,7 @@ impl SnapshotReader for Pieces {
 /// Receives snapshots into a store.
 pub struct Receiver {
     store: Store,
-    /// Is told of a fault, such as a failed sync, which stops the node.
+    /// Called with a fault, such as a failed sync, which stops the node.
     fault: Arc<dyn Fn(Fault) + Send + Sync>,
 }
 

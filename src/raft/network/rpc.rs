@@ -1,0 +1,95 @@
+//! The RPCs to other nodes that openraft does not make: state hash, forwarded write, leadership confirmation and ReadIndex.
+//!
+//! Each makes one attempt within a timeout, on a pooled connection ([`super::peers`]).
+
+use std::{fmt, time::Duration};
+
+use meshstore_api::{
+    error::{Error, Result},
+    model::transaction::Transaction,
+    proto::v1::{FollowsRequest, Frame, ReadIndexRequest, StateHashRequest},
+};
+
+use super::peers::{Lane, Peers, status_text, suggests_broken_connection};
+use crate::{
+    types::{Member, NodeId},
+    wire,
+};
+
+impl Peers {
+    /// Asks a node for the hash of its state at a log index; `None` if it has not applied that index yet, or does not answer.
+    pub async fn state_hash(&self, node: NodeId, member: &Member, index: u64, timeout: Duration) -> Option<u128> {
+        let mut client = self.client(node, member, Lane::Liveness).ok()?;
+        let answer = tokio::time::timeout(timeout, client.state_hash(StateHashRequest { index })).await;
+        wire::open_state_hash(index, answer.ok()?.ok()?.get_ref())
+    }
+
+    /// Forwards a write: asks the leader to propose a transaction for this node, and waits until it is applied there.
+    ///
+    /// Errors: those of the leader; `Unknown` if there is no answer, or none that can be read.
+    pub async fn write(
+        &self,
+        leader: NodeId,
+        member: &Member,
+        transaction: &Transaction,
+        timeout: Duration,
+    ) -> Result<()> {
+        let unanswered = |why: &dyn fmt::Display| Error::Unknown(format!("the leader, node {leader}: {why}"));
+        let mut client = self.client(leader, member, Lane::Forward).map_err(|error| unanswered(&error))?;
+        let envelope = wire::write(transaction.clone());
+        let call = self.next_call();
+        let answer = tokio::time::timeout(timeout, client.write(Frame { envelope, call })).await;
+        // An error status keeps the connection: the leader's own errors arrive that way, so none is a sign of damage.
+        let Frame { envelope, call: answered } =
+            answer.map_err(|_| unanswered(&format_args!("no answer within {timeout:?}")))??.into_inner();
+        let decoded = wire::answers(call, answered).and_then(|()| wire::open_written(&envelope));
+        decoded.map_err(|error| {
+            self.discard_connection(leader, Lane::Forward);
+            unanswered(&error)
+        })
+    }
+
+    /// Asks a member whether it still follows this node as the leader of a term. `None` if it does not answer in time.
+    pub async fn confirm_leadership(&self, node: NodeId, term: u64, timeout: Duration) -> Option<bool> {
+        let members = self.members();
+        let mut client = self.client(node, members.all.get(&node)?, Lane::Liveness).ok()?;
+        let request = FollowsRequest { term, leader: self.identity().node(), call: self.next_call() };
+        let sent = self.followers().now();
+        // An error status keeps the connection: this leader's heartbeats use the same lane, and discard it if it is broken.
+        let answer = tokio::time::timeout(timeout, client.follows(request)).await.ok()?.ok()?;
+        self.followers().answered(node, sent);
+        let follows = wire::open_follows(&request, answer.get_ref());
+        if follows.is_err() {
+            self.discard_connection(node, Lane::Liveness);
+        }
+        follows.ok()
+    }
+
+    /// ReadIndex: asks the leader for an index that covers all that any node had applied before this call.
+    ///
+    /// Errors: `Unavailable`, if it does not answer in time or is not the leader.
+    pub async fn read_index(&self, leader: NodeId, member: &Member, timeout: Duration) -> Result<u64> {
+        let unavailable = |error: &dyn fmt::Display| Error::Unavailable {
+            reason: format!(
+                "node {leader}, the last known leader, did not confirm the read ({error}); if it is down, reads go on once a \
+                 quorum has elected another"
+            ),
+            leader: None,
+        };
+        let mut client = self.client(leader, member, Lane::Liveness).map_err(|error| unavailable(&error))?;
+        let call = self.next_call();
+        let answer = tokio::time::timeout(timeout, client.read_index(ReadIndexRequest { call })).await;
+        let answer = answer.map_err(|_| unavailable(&format_args!("no answer within {timeout:?}")))?;
+        let answer = answer.map_err(|status| {
+            // A follower sends no heartbeats that would notice a broken connection, so this call has to.
+            if suggests_broken_connection(&status) {
+                self.discard_connection(leader, Lane::Liveness);
+            }
+            unavailable(&status_text(&status))
+        })?;
+        wire::open_read_index(call, answer.into_inner()).map_err(|error| {
+            self.discard_connection(leader, Lane::Liveness);
+            unavailable(&error)
+        })
+    }
+}

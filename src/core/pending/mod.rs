@@ -317,7 +317,7 @@ impl Pending {
         Ok(StageOutcome::Taken(results, cascaded))
     }
 
-    /// Rebases these writes: replays them on another committed state. Returns the refusal if that state does not allow them. Errors: those of
+    /// Rebases these writes on another committed state. Returns the refusal if that state does not allow them. Errors: those of
     /// the source.
     pub fn laid_over(&self, committed: &CommittedState<'_>) -> Result<std::result::Result<Self, Refusal>> {
         let mut rebased = self.without_pairs();

@@ -27,13 +27,14 @@ const CLAIM: &[u8] = b"claim";
 
 /// Time to live of a claim that is not renewed, in milliseconds of log time.
 pub const CLAIM_MS: u64 = 30_000;
-/// Time allowed for a trial restore, in milliseconds, however short the interval between backups is.
-const TRIAL_MS: u64 = 600_000;
-/// How long the first backup may keep failing before an alarm is raised, in milliseconds. It is due as soon as backups are
-/// configured.
+/// After the start of a backup, a trial restore has priority over the next backup for two intervals, but at least for this
+/// many milliseconds.
+const MIN_TRIAL_WINDOW_MS: u64 = 600_000;
+/// If the very first backup fails, the alarm is raised at the latest this many milliseconds after backups were configured.
 const FIRST_BACKUP_GRACE_MS: u64 = 600_000;
-/// Delay after the first failure, in milliseconds. It doubles with each further failure, up to the interval between two backups.
-const RETRY_MS: u64 = 60_000;
+/// Exponential backoff: the delay after the first failure, in milliseconds. It doubles with each further failure, up to the
+/// interval between two backups.
+const INITIAL_BACKOFF_MS: u64 = 60_000;
 
 /// The record of backups made, failed and tried. Frozen (kind `BackupLedger`, version 1).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,9 +92,14 @@ pub struct Trial {
     pub made: u64,
     /// When it ended.
     pub at_ms: u64,
-    /// If there is no `problem`: true if the backup was restored, false if its file was only compared with its description,
-    /// because this node lacks the key to decrypt it. If there is one: true if the backup is damaged, false if something else
-    /// kept the node from trying it.
+    /// Encodes the result together with `problem`. It does not mean success by itself:
+    ///
+    /// | `restored` | `problem` | result |
+    /// |---|---|---|
+    /// | true | empty | the backup was restored |
+    /// | false | empty | its file was only compared with its description, because the node lacks the key to decrypt it |
+    /// | true | set | the backup is damaged: [`has_failed`](Self::has_failed) |
+    /// | false | set | inconclusive: [`was_hindered`](Self::was_hindered) |
     pub restored: bool,
     /// Why the trial failed; empty if it succeeded.
     pub problem: String,
@@ -105,7 +111,7 @@ impl Trial {
         self.restored && !self.problem.is_empty()
     }
 
-    /// Whether the trial could not be made, which says nothing about the backup.
+    /// Whether the trial is inconclusive: it failed for a reason other than the backup, such as a full disk.
     pub fn was_hindered(&self) -> bool {
         !self.restored && !self.problem.is_empty()
     }
@@ -137,8 +143,8 @@ impl Ledger {
     /// The task that is due now. One in `trial_every` backups is restored on trial (0: none).
     pub fn due(&self, now_ms: u64, trial_every: u64) -> Option<Due> {
         let is_backing_off = self.failed.as_ref().is_some_and(|failed| {
-            let doubled = RETRY_MS.saturating_mul(1 << (failed.times.clamp(1, 20) - 1));
-            is_within(now_ms, failed.at_ms, doubled.min(self.every_ms))
+            let backoff_ms = INITIAL_BACKOFF_MS.saturating_mul(1 << (failed.times.clamp(1, 20) - 1));
+            is_within(now_ms, failed.at_ms, backoff_ms.min(self.every_ms))
         });
         if is_backing_off {
             return None;
@@ -146,10 +152,12 @@ impl Ledger {
         let Some(last) = &self.last else { return Some(Due::Backup) };
         // A trial goes before the next backup, or frequent backups would leave no time for it. But a trial that keeps failing
         // must not block backups for ever.
-        let late = !is_within(now_ms, last.at_ms, self.every_ms.saturating_mul(2).max(TRIAL_MS));
-        let untried = self.made - self.trial.as_ref().map_or(0, |trial| trial.made.min(self.made));
+        let trial_window_ms = self.every_ms.saturating_mul(2).max(MIN_TRIAL_WINDOW_MS);
+        let is_in_trial_window = is_within(now_ms, last.at_ms, trial_window_ms);
+        let backups_since_trial = self.made - self.trial.as_ref().map_or(0, |trial| trial.made.min(self.made));
         let has_no_verdict = self.trial.as_ref().is_none_or(Trial::was_hindered);
-        if !late && trial_every > 0 && untried > 0 && (has_no_verdict || untried >= trial_every) {
+        let needs_trial = backups_since_trial > 0 && (has_no_verdict || backups_since_trial >= trial_every);
+        if trial_every > 0 && needs_trial && is_in_trial_window {
             return Some(Due::Trial);
         }
         (!is_within(now_ms, last.at_ms, self.every_ms)).then_some(Due::Backup)
@@ -161,16 +169,16 @@ impl Ledger {
         let age_ms = now_ms.saturating_sub(newest_ms);
         let age = age_ms / 60_000;
         let every = self.every_ms / 60_000;
-        let late_ms = self.every_ms.saturating_mul(2);
-        let late = match (&self.last, &self.failed) {
-            (None, Some(_)) if age_ms > late_ms.min(FIRST_BACKUP_GRACE_MS) => {
+        let max_age_ms = self.every_ms.saturating_mul(2);
+        let overdue_message = match (&self.last, &self.failed) {
+            (None, Some(_)) if age_ms > max_age_ms.min(FIRST_BACKUP_GRACE_MS) => {
                 Some(format!("no backup was made in {age} min"))
             }
-            (None, _) if age_ms > late_ms => Some(format!("no backup was made in {age} min")),
-            (Some(_), _) if age_ms > late_ms => Some(format!("the last backup is {age} min old")),
+            (None, _) if age_ms > max_age_ms => Some(format!("no backup was made in {age} min")),
+            (Some(_), _) if age_ms > max_age_ms => Some(format!("the last backup is {age} min old")),
             _ => None,
         };
-        if let Some(late) = late.filter(|_| self.every_ms > 0) {
+        if let Some(late) = overdue_message.filter(|_| self.every_ms > 0) {
             let why = self.failed.as_ref().map(|failed| format!(": node {}: {}", failed.node, failed.why));
             return Some(format!("{late}; one should be made every {every} min{}", why.unwrap_or_default()));
         }

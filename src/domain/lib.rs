@@ -5,6 +5,10 @@
 //! function of a view; the server decides which node serves the view and how fresh it must be. No layer knows tonic,
 //! openraft or tokio.
 //!
+//! Concurrency control is optimistic. A *guard* is a precondition on what the layer read: if it fails at apply, nothing is
+//! written, and the server runs the layer again on a newer view. A *compare* is the caller's own condition: if it fails, that
+//! is the result of the call.
+//!
 //! The log holds the transaction that a layer made of a call, never the call itself. So any release may change a layer's rules:
 //! replaying old log entries still gives what was decided then. JSON that is stored is checked and then kept byte for byte.
 
@@ -82,9 +86,9 @@ pub struct AffectedCollection {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Meaning {
     /// The error if a compare did not hold. `None`: that is no error, and [`WriteResult::succeeded`] is false.
-    unmet: Option<Error>,
+    failed_compare_error: Option<Error>,
     /// The error if a scope has no room for the write.
-    full: Option<Error>,
+    scope_full_error: Option<Error>,
     /// Scopes of unique indexes on documents, each with the index's name for error messages.
     taken: Vec<(u32, String)>,
     /// Scopes of documents whose ids the caller may not see. Refusals leave these ids out.
@@ -115,20 +119,20 @@ impl Write {
     pub fn if_missing(key: Key, operations: Vec<Operation>, present: Error) -> Self {
         let compares = vec![Compare::Exists { key, exists: false }];
         let transaction = Transaction { compares, then: operations, otherwise: vec![] };
-        Self { transaction, meaning: Meaning::unmet(present), ..Self::default() }
+        Self { transaction, meaning: Meaning::on_failed_compare(present), ..Self::default() }
     }
 
     /// These operations if the key has a record; otherwise nothing happens and the answer is `missing`.
     pub fn if_exists(key: Key, operations: Vec<Operation>, missing: Error) -> Self {
         let compares = vec![Compare::Exists { key, exists: true }];
         let transaction = Transaction { compares, then: operations, otherwise: vec![] };
-        Self { transaction, meaning: Meaning::unmet(missing), ..Self::default() }
+        Self { transaction, meaning: Meaning::on_failed_compare(missing), ..Self::default() }
     }
 
     /// Sets the error that is returned if a scope has no room for the write.
     #[must_use]
     pub fn if_full(mut self, full: Error) -> Self {
-        self.meaning.full = Some(full);
+        self.meaning.scope_full_error = Some(full);
         self
     }
 
@@ -142,7 +146,7 @@ impl Write {
         self
     }
 
-    /// Adds a record to the audit trail, in the same transaction, for each collection that the write reaches. The number of
+    /// Adds a record to the audit trail, in the same transaction, for each collection that the write changes. The number of
     /// changed records is taken from the operations.
     #[must_use]
     pub fn audited(mut self, entry: &Entry) -> Self {
@@ -180,8 +184,8 @@ pub struct WriteResult {
 }
 
 impl Meaning {
-    fn unmet(error: Error) -> Self {
-        Self { unmet: Some(error), ..Self::default() }
+    fn on_failed_compare(error: Error) -> Self {
+        Self { failed_compare_error: Some(error), ..Self::default() }
     }
 
     /// The id of a document; `None` if the caller may not see it.
@@ -230,16 +234,16 @@ impl Meaning {
     pub fn translate(self, outcome: Outcome, session: Option<u64>) -> Result<WriteResult> {
         match outcome {
             Outcome::Applied { revision, succeeded, .. } | Outcome::AppliedEarlier { revision, succeeded } => {
-                match self.unmet {
-                    Some(unmet) if !succeeded => Err(unmet),
+                match self.failed_compare_error {
+                    Some(error) if !succeeded => Err(error),
                     _ => Ok(WriteResult { revision, succeeded }),
                 }
             }
             Outcome::Raced => Err(Error::Conflict("data that the change depended on".into())),
-            Outcome::Refused { refusal: Refusal::ScopeFull(_), .. } if self.full.is_some() => {
-                Err(self.full.unwrap_or_else(|| Error::Refused(String::new())))
-            }
-            Outcome::Refused { refusal, .. } => Err(self.refusal_error(&refusal)),
+            Outcome::Refused { refusal, .. } => match (&refusal, &self.scope_full_error) {
+                (Refusal::ScopeFull(_), Some(error)) => Err(error.clone()),
+                _ => Err(self.refusal_error(&refusal)),
+            },
             Outcome::SessionExpired => Err(Error::SessionExpired { session: session.unwrap_or_default() }),
         }
     }

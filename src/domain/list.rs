@@ -53,7 +53,7 @@ pub(super) struct Pager {
     after: Option<Cursor>,
 }
 
-/// Where a page ended. Frozen (kind `Cursor`, version 1).
+/// A pagination cursor: where a page ended. Frozen (kind `Cursor`, version 1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Cursor {
     /// The revision that all pages show.
@@ -121,15 +121,16 @@ impl Pager {
         }
         let mut items = Vec::new();
         let mut bytes = 0usize;
-        let mut last = Bytes::new();
+        let mut last_position = Bytes::new();
         let mut start = self.start();
-        let mut sparse = false;
+        let mut has_skipped_items = false;
         loop {
             if self.range.end.as_ref().is_some_and(|end| start.as_slice() >= end.as_ref()) {
                 return Ok(self.page(view, items, None));
             }
             // One more than fits on the page, to find out whether there is another page.
-            let batch_size = if sparse { READ_BATCH } else { (self.limit - items.len() + 1).min(READ_BATCH) };
+            let batch_size =
+                if has_skipped_items { READ_BATCH } else { (self.limit - items.len() + 1).min(READ_BATCH) };
             let chunk = fetch(&start, self.range.end.as_deref(), batch_size)?;
             let ended = chunk.len() < batch_size;
             if let Some((position, _)) = chunk.last() {
@@ -137,15 +138,15 @@ impl Pager {
             }
             for (position, source) in chunk {
                 let Some((next, size)) = item(&position, source)? else {
-                    sparse = true;
+                    has_skipped_items = true;
                     continue;
                 };
                 if items.len() == self.limit || (!items.is_empty() && bytes + size > limits::LIST_BYTES) {
-                    return Ok(self.page(view, items, Some(last)));
+                    return Ok(self.page(view, items, Some(last_position)));
                 }
                 items.push(next);
                 bytes += size;
-                last = position;
+                last_position = position;
             }
             if ended {
                 return Ok(self.page(view, items, None));
@@ -164,14 +165,14 @@ impl Pager {
 
     fn page<T>(&self, view: &View, items: Vec<T>, last: Option<Bytes>) -> Page<T> {
         let revision = view.revision();
-        let next = last.map(|position| Cursor { revision, fingerprint: self.fingerprint, position }.text());
+        let next = last.map(|position| Cursor { revision, fingerprint: self.fingerprint, position }.encode());
         Page { items, next_cursor: next.unwrap_or_default(), revision }
     }
 }
 
 impl Cursor {
-    /// The cursor as callers see it.
-    pub(super) fn text(&self) -> String {
+    /// Encodes the cursor as the opaque page token that callers get.
+    pub(super) fn encode(&self) -> String {
         URL_SAFE_NO_PAD.encode(codec::encode(Kind::Cursor, self))
     }
 
@@ -184,8 +185,8 @@ impl Cursor {
         Err(Error::invalid("cursor", "", rule))
     }
 
-    /// Parses a cursor from a caller; `None` if it is empty. Errors: `InvalidArgument` if it is malformed or belongs to another
-    /// query.
+    /// Decodes a page token that [`encode`](Self::encode) made; `None` if it is empty. Errors: `InvalidArgument` if it is
+    /// malformed or belongs to another query.
     pub(super) fn parse(text: &str, fingerprint: u64) -> Result<Option<Self>> {
         if text.is_empty() {
             return Ok(None);
@@ -297,8 +298,8 @@ mod tests {
     #[test]
     fn a_cursor_has_exactly_these_bytes() {
         let cursor = Cursor { revision: 7, fingerprint: 1, position: Bytes::from_static(b"k") };
-        assert_eq!(cursor.text(), "TVMxAQAEAAAA0PX2ZgcBAWs");
-        assert_eq!(Cursor::parse(&cursor.text(), 1), Ok(Some(cursor)));
+        assert_eq!(cursor.encode(), "TVMxAQAEAAAA0PX2ZgcBAWs");
+        assert_eq!(Cursor::parse(&cursor.encode(), 1), Ok(Some(cursor)));
     }
 
     #[test]
@@ -353,7 +354,7 @@ mod tests {
         let honest = state::list("k001", &PageRequest { limit: 1, ..Default::default() }).unwrap();
         for (position, expected) in [("a", 10), ("k0018", 1), ("z", 0)] {
             let cursor = Cursor { revision: 7, fingerprint: honest_fingerprint("k001"), position: position.into() };
-            let request = PageRequest { limit: 0, cursor: cursor.text() };
+            let request = PageRequest { limit: 0, cursor: cursor.encode() };
             let page = state::list("k001", &request).unwrap().read(&pairs.view(7)).unwrap();
             assert_eq!(page.items.len(), expected, "{position}");
         }
@@ -390,7 +391,7 @@ mod tests {
             let filter = MessageFilter { from: Some("a".into()), until: Some(time), ..MessageFilter::default() };
             let query = (&filter.from, &filter.to, &filter.since, &filter.until);
             let fingerprint = xxh3_64(&codec::encode_payload(&(meshstore_api::model::keyspace::MESSAGES, query)));
-            let cursor = Cursor { revision: 7, fingerprint, position: position.into() }.text();
+            let cursor = Cursor { revision: 7, fingerprint, position: position.into() }.encode();
             let page = message::list(&filter, &PageRequest { limit: 0, cursor }).unwrap().read(&pairs.view(7)).unwrap();
             prop_assert!(page.items.iter().all(|item| item.value.from == "a" && item.value.timestamp < time));
         }

@@ -1,8 +1,8 @@
-//! Locks, which belong to leases, and elections, which are locks whose holder publishes a value.
+//! Distributed locks, which belong to leases, and leader elections, which are locks whose holder publishes a value.
 //!
 //! A held lock is a record under its name, and its create revision is the *fencing token*. So tokens grow from holder to holder.
 //! A write that carries a token is guarded by a single comparison with that record, however many callers wait for the lock. (In
-//! etcd the lock belongs to the lowest key of the queue. Apply would then have to search for it, past the remains of earlier
+//! etcd the lock belongs to the lowest key of the queue. Apply would then have to search for it, past the tombstones of earlier
 //! holders, for each fenced write.) A token that was lost never becomes valid again, so no delayed attempt can be executed later.
 //!
 //! Callers who have to wait get a place in the queue: a record after the lock's, whose key contains the revision that made it, so
@@ -11,10 +11,10 @@
 //! reference their lease, so a client that disappears loses both.
 //!
 //! In each queue a lease has either one place or the lock, never more, because the keys attached to the lease are guarded during
-//! the decision ([`lease::recount`]). So it is safe to ask again. That is how a client continues to wait after a lost answer or a
+//! the decision ([`lease::recount`]). So acquiring is idempotent. That is how a client continues to wait after a lost answer or a
 //! change of leader, and why acquiring needs no session.
 //!
-//! There is no separate interface for elections: standing, leading, resigning and following are the same as waiting, holding,
+//! There is no separate interface for elections: campaigning, leading, resigning and observing are the same as waiting, holding,
 //! releasing and watching.
 
 use bytes::Bytes;
@@ -162,7 +162,7 @@ pub fn acquire(view: &View, principal: &str, claim: &Claim) -> Result<(Option<Wr
             (Some(Write::guarded(guards, operations)), ClaimStatus::Takes)
         }
         (true, None, _) => {
-            let (mut guards, counter) = lease::recount(view, *lease, 1)?;
+            let lease::CounterUpdate { mut guards, operation: counter } = lease::recount(view, *lease, 1)?;
             let (start, end) = queue_range(name);
             let start = SCOPE.key(&start);
             let end = end.map_or_else(Bytes::new, |end| SCOPE.key(&end).as_bytes().clone());
@@ -172,7 +172,7 @@ pub fn acquire(view: &View, principal: &str, claim: &Claim) -> Result<(Option<Wr
         (_, _, Some(_)) => (None, ClaimStatus::Waits),
         (_, _, None) if *only_if_free => (None, ClaimStatus::Waits),
         (_, _, None) => {
-            let (guards, counter) = lease::recount(view, *lease, 1)?;
+            let lease::CounterUpdate { guards, operation: counter } = lease::recount(view, *lease, 1)?;
             let Operation::Put { key: prefix, put } = put(key, &stored) else {
                 return Err(view.fault(Fault::bug("a lock is not put")));
             };

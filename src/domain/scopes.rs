@@ -60,7 +60,7 @@ impl Scopes {
         Ok(last + 1)
     }
 
-    /// Counts a dropped scope.
+    /// Lowers the count of live scopes by one. The caller adds the operation that drops the scope.
     pub(super) fn drop(&mut self) {
         self.stored.live = self.stored.live.saturating_sub(1);
     }

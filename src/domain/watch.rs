@@ -1,7 +1,7 @@
-//! Translates committed transactions into the change events of a watch.
+//! Translates committed transactions into the change events of a watch (change stream).
 //!
 //! A [`Subscription`] turns the changed records of a commit into changes of values, documents and so on, in the order of the
-//! records. It also reads the current content in parts. The scopes in which a namespace or collection is stored may change under
+//! records. It also reads the initial snapshot in parts. The scopes in which a namespace or collection is stored may change under
 //! its name, so the subscription follows the record that says where they are.
 
 use std::{collections::VecDeque, sync::Arc};
@@ -56,13 +56,13 @@ impl Filter {
         }
     }
 
-    /// Reads a part of the records of a scope, beginning at a position. `open` turns each into a change, or leaves it out.
+    /// Reads a part of the records of a scope, beginning at a position. `to_change` turns each into a change, or leaves it out.
     pub(super) fn part(
         &self,
         view: &View,
         scope: ScopeId,
         from: &[u8],
-        open: impl Fn(Key, Record) -> Result<Option<Change>>,
+        to_change: impl Fn(Key, Record) -> Result<Option<Change>>,
     ) -> Result<Part> {
         let (start, end) = self.range();
         let mut start = start.max(from.to_vec());
@@ -74,7 +74,7 @@ impl Filter {
             let ended = records.len() < READ_BATCH;
             for (key, record) in records {
                 start = successor(&key.user_bytes());
-                if let Some(change) = open(key, record)? {
+                if let Some(change) = to_change(key, record)? {
                     bytes += change.bytes();
                     part.changes.push(change);
                 }
@@ -114,8 +114,10 @@ pub struct Subscription {
     source: Source,
     name: Arc<str>,
     filter: Filter,
-    previous: bool,
-    moved: bool,
+    /// Whether events include the state before the change.
+    include_previous: bool,
+    /// Set when the target's scopes or permissions change; cleared by [`has_moved`](Self::has_moved).
+    definition_changed: bool,
 }
 
 impl Subscription {
@@ -146,7 +148,7 @@ impl Subscription {
                 (Source::Documents(Box::new(watched)), Keys::All)
             }
         };
-        Ok(Self { source, name, filter: Filter(keys), previous, moved: false })
+        Ok(Self { source, name, filter: Filter(keys), include_previous: previous, definition_changed: false })
     }
 
     /// Identifies what is watched. Subscriptions with the same name translate a commit into the same changes.
@@ -186,9 +188,9 @@ impl Subscription {
         }
     }
 
-    /// Whether, since the last call, a change has affected where the target is stored or who may read it.
+    /// Whether, since the last call, a change has affected where the target is stored or who may read it. Clears that flag.
     pub fn has_moved(&mut self) -> bool {
-        std::mem::take(&mut self.moved)
+        std::mem::take(&mut self.definition_changed)
     }
 
     /// Looks up in a view which scopes hold the target.
@@ -215,26 +217,26 @@ impl Subscription {
     pub fn changes(&mut self, view: &View, commit: &Commit, from: usize) -> Result<(Vec<Change>, Option<usize>)> {
         let mut changes = Vec::new();
         let mut bytes = 0;
-        for (at, change) in commit.changes.iter().enumerate().skip(from) {
+        for (position, change) in commit.changes.iter().enumerate().skip(from) {
             // Dropped scopes are ignored: the record of their namespace or collection changes in the same transaction.
             let meshstore_core::Change::Record { key, old, new } = change else { continue };
             if !self.selects(key, commit) {
                 continue;
             }
             if bytes >= limits::PAGE_BYTES {
-                return Ok((changes, Some(at)));
+                return Ok((changes, Some(position)));
             }
             let decoded = match &mut self.source {
                 Source::Values(values) => {
-                    self.moved |= key.scope() == values.definition_scope();
-                    values.decode_change(view, key, old, new, commit, self.previous)?
+                    self.definition_changed |= key.scope() == values.definition_scope();
+                    values.decode_change(view, key, old, new, commit, self.include_previous)?
                 }
                 Source::Documents(documents) => {
-                    self.moved |= documents.depends_on(key);
-                    documents.translate_change(view, key, old, new, commit, self.previous)?
+                    self.definition_changed |= documents.depends_on(key);
+                    documents.translate_change(view, key, old, new, commit, self.include_previous)?
                 }
                 Source::Table(table) => {
-                    let before = old.as_ref().filter(|_| self.previous).cloned();
+                    let before = old.as_ref().filter(|_| self.include_previous).cloned();
                     Some(table.decode_change(view, key, Versions { now: new.clone(), before })?)
                 }
                 Source::History => {

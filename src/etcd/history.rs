@@ -22,7 +22,7 @@ use crate::{
     keys::{self, Keys, Span},
 };
 
-/// The changes that a node keeps.
+/// The recent commits that a node keeps in memory.
 pub trait History {
     /// Visits the commits that touch `scopes`, from after `revision` up to that of `view`, in order. Errors: `NoLongerCovered`.
     fn replay(
@@ -87,8 +87,8 @@ pub fn keys_at<'v>(view: &'v View, history: &dyn History, revision: i64, span: &
     history.replay(revision, view, scopes(values), &mut |commit| {
         for KeyChange { key, old, .. } in changes(view, commit, &mut values)?.ok_or(COMPACTED)? {
             let name = key.user_bytes();
-            if span.contains(&name) && !keys.changed.contains_key(&name) {
-                keys.changed.insert(name, old.map(|old| keys::decode(view, key, old)).transpose()?);
+            if span.contains(&name) && !keys.overlay.contains_key(&name) {
+                keys.overlay.insert(name, old.map(|old| keys::decode(view, key, old)).transpose()?);
             }
         }
         Ok(())

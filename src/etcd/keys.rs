@@ -1,6 +1,7 @@
-//! etcd's keys as of one revision: a view, and on top of it what a transaction has written so far, or what was there earlier.
+//! etcd's keys as of one revision: a view with an overlay. The overlay holds the writes of a transaction so far, or, for a read at
+//! an earlier revision, the old state of the keys that have changed since.
 //!
-//! Every read leaves guards. If they hold when a write is applied, the read would have found the same then.
+//! Every read adds guards, the read set. If they hold when a write is applied, the read would have found the same then.
 
 use std::{
     collections::BTreeMap,
@@ -112,7 +113,7 @@ pub struct Keys<'v> {
     /// `None` if the namespace does not exist.
     pub(crate) scope: Option<ScopeId>,
     /// Keys that differ from the view; `None`: the key does not exist.
-    pub(crate) changed: BTreeMap<Bytes, Option<KeyValue>>,
+    pub(crate) overlay: BTreeMap<Bytes, Option<KeyValue>>,
     pub(crate) guards: Vec<Compare>,
 }
 
@@ -123,7 +124,7 @@ impl<'v> Keys<'v> {
     }
 
     pub(crate) fn in_scope(view: &'v View, scope: Option<ScopeId>) -> Self {
-        Self { view, scope, changed: BTreeMap::new(), guards: Vec::new() }
+        Self { view, scope, overlay: BTreeMap::new(), guards: Vec::new() }
     }
 
     /// The guards of all reads. Apply looks at each guarded record, and holds up all writes meanwhile; so if they are many, the
@@ -152,11 +153,11 @@ impl<'v> Keys<'v> {
             Span::Many { start, end } => (Included(start), end.as_ref().map_or(Unbounded, Excluded)),
         };
         let view = self.view;
-        let mut changed = self.changed.range::<Bytes, _>(bounds).peekable();
+        let mut overlay = self.overlay.range::<Bytes, _>(bounds).peekable();
         let merge = |key: &Key, record: &Record| {
             let name = key.user_bytes();
             let mut is_replaced = false;
-            while let Some((other, now)) = changed.next_if(|(other, _)| **other <= name) {
+            while let Some((other, now)) = overlay.next_if(|(other, _)| **other <= name) {
                 is_replaced = *other == name;
                 now.iter().try_for_each(|now| visit(KeyRef::Changed(now)))?;
             }
@@ -165,7 +166,7 @@ impl<'v> Keys<'v> {
         if let Some(scope) = self.scope {
             self.guards.extend(scan_stored(view, scope, span, merge)?);
         }
-        changed.filter_map(|(_, now)| now.as_ref()).try_for_each(|now| visit(KeyRef::Changed(now)))
+        overlay.filter_map(|(_, now)| now.as_ref()).try_for_each(|now| visit(KeyRef::Changed(now)))
     }
 }
 
@@ -190,7 +191,7 @@ fn scan_stored(
         Compare::Unchanged { start: scope.key(start), end: end.unwrap_or_default(), count, since: view.revision() }
     };
     let mut guards = Vec::new();
-    let mut unguarded = start.to_vec();
+    let mut guard_start = start.to_vec();
     let mut next = start.to_vec();
     let mut count = 0;
     loop {
@@ -198,13 +199,13 @@ fn scan_stored(
         records.iter().try_for_each(|(key, record)| visit(key, record))?;
         count += records.len() as u64;
         let Some((last, _)) = records.get(READ_BATCH - 1) else {
-            guards.push(unchanged(&unguarded, end, count));
+            guards.push(unchanged(&guard_start, end, count));
             return Ok(guards);
         };
         next = successor(&last.user_bytes());
         if count == UNCHANGED_KEYS {
-            guards.push(unchanged(&unguarded, Some(&next), count));
-            unguarded = next.clone();
+            guards.push(unchanged(&guard_start, Some(&next), count));
+            guard_start = next.clone();
             count = 0;
         }
     }

@@ -16,8 +16,8 @@ use crate::{
     },
 };
 
-/// A sorted read with a limit drops what cannot be in its answer, whenever it has collected this many more keys.
-const SURPLUS: usize = 64;
+/// A sorted read with a limit drops what cannot be in its answer, whenever it holds twice the limit and this many keys more.
+const SORT_SLACK_KEYS: usize = 64;
 /// The memory that a key of an answer takes beside its bytes.
 const KEY_OVERHEAD_BYTES: usize = 32;
 
@@ -113,7 +113,7 @@ fn select(
             budget.reserve(&found)?;
             response.kvs.push(found);
         }
-        if response.kvs.len() > limit.saturating_mul(2).saturating_add(SURPLUS) {
+        if response.kvs.len() > limit.saturating_mul(2).saturating_add(SORT_SLACK_KEYS) {
             sort_and_truncate(&mut response, budget);
         }
         Ok(())

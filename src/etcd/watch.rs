@@ -22,7 +22,7 @@ use crate::{
 
 /// The id in messages that concern no single watch.
 const NO_WATCH: i64 = -1;
-/// Once this many bytes of events are queued, they must be sent before more are produced.
+/// Backpressure: once this many bytes of events are queued, they must be sent before more are produced.
 const QUEUED_BYTES: usize = 1 << 20;
 /// Upper bound on the memory of an idle watch, in bytes.
 pub const WATCH_BYTES: usize = 2 * (size_of::<Watch>() + limits::KEY_BYTES);
@@ -36,7 +36,7 @@ struct Watch {
     /// A message is split after so many bytes.
     fragment_bytes: usize,
     /// The revision at which it was created.
-    created: u64,
+    create_revision: u64,
     /// It has seen all changes up to this revision.
     position: u64,
     /// Events that wait for others to share their message.
@@ -51,7 +51,7 @@ pub struct Watches {
     by_id: BTreeMap<i64, Watch>,
     next_id: i64,
     /// Watches that have ended as compacted. Their clients may still cancel them, and wait for the answer.
-    ended: BTreeSet<i64>,
+    compacted_ids: BTreeSet<i64>,
     queued_bytes: usize,
     /// Messages to send. Their headers have only the revision.
     pub outbox: VecDeque<WatchResponse>,
@@ -84,7 +84,7 @@ impl Watches {
             self.refuse(reason, now);
             return Ok(());
         }
-        let id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
+        let id = if request.watch_id == 0 { self.allocate_id() } else { request.watch_id };
         self.outbox.push_back(WatchResponse { created: true, ..message(id, now) });
         let start = u64::try_from(request.start_revision).ok().filter(|start| *start > 0).unwrap_or(now + 1);
         let watch = Watch {
@@ -94,7 +94,7 @@ impl Watches {
             wants_previous: request.prev_kv,
             wants_progress: request.progress_notify,
             fragment_bytes: if request.fragment { limits::VALUE_BYTES } else { usize::MAX },
-            created: now,
+            create_revision: now,
             position: start - 1,
             unsent: Vec::new(),
             had_events: false,
@@ -116,12 +116,12 @@ impl Watches {
     pub fn bytes(&self) -> usize {
         let events = self.outbox.iter().flat_map(|message| &message.events);
         self.by_id.len() * WATCH_BYTES
-            + self.ended.len() * 2 * size_of::<i64>()
+            + self.compacted_ids.len() * 2 * size_of::<i64>()
             + self.outbox.len() * size_of::<WatchResponse>()
             + events.chain(self.by_id.values().flat_map(|watch| &watch.unsent)).map(event_bytes).sum::<usize>()
     }
 
-    fn free_id(&mut self) -> i64 {
+    fn allocate_id(&mut self) -> i64 {
         while self.by_id.contains_key(&self.next_id) {
             self.next_id += 1;
         }
@@ -131,8 +131,8 @@ impl Watches {
 
     /// Ends a watch, if there is one with this id. `now`: the present revision.
     pub fn cancel(&mut self, id: i64, now: u64) {
-        let has_ended = self.ended.remove(&id);
-        if self.by_id.remove(&id).is_some() || has_ended {
+        let was_compacted = self.compacted_ids.remove(&id);
+        if self.by_id.remove(&id).is_some() || was_compacted {
             self.outbox.push_back(WatchResponse { canceled: true, ..message(id, now) });
         }
     }
@@ -166,7 +166,7 @@ impl Watches {
             return Ok(true);
         };
         // Each change is decoded once, and only if somebody watches it.
-        let mut changes: Vec<_> =
+        let mut changes: Vec<(_, _, Option<Event>)> =
             changes.into_iter().map(|changed| (changed.key.user_bytes(), changed, None)).collect();
         for (id, watch) in self.by_id.iter_mut().filter(|(_, watch)| watch.position < commit.revision) {
             if self.queued_bytes > QUEUED_BYTES {
@@ -177,8 +177,11 @@ impl Watches {
                 if !watch.wants(name, changed) {
                     continue;
                 }
-                let full_event = decoded.take().map_or_else(|| event(view, changed, commit.revision), Ok)?;
-                let full_event = decoded.insert(full_event).clone();
+                let full_event = match decoded.take() {
+                    Some(cached) => cached,
+                    None => event(view, changed, commit.revision)?,
+                };
+                *decoded = Some(full_event.clone());
                 let outgoing = Event { prev_kv: full_event.prev_kv.filter(|_| watch.wants_previous), ..full_event };
                 self.queued_bytes += event_bytes(&outgoing);
                 watch.unsent.push(outgoing);
@@ -220,9 +223,9 @@ impl Watches {
             compact_revision: oldest.cast_signed(),
             ..message(id, 0)
         });
-        self.ended.insert(id);
-        if self.ended.len() > limits::WATCHES {
-            self.ended.pop_first();
+        self.compacted_ids.insert(id);
+        if self.compacted_ids.len() > limits::WATCHES {
+            self.compacted_ids.pop_first();
         }
     }
 }
@@ -232,9 +235,10 @@ impl Watch {
         self.span.contains(name) && if changed.new.is_some() { self.wants_puts } else { self.wants_deletions }
     }
 
+    /// While the watch catches up on revisions from before its creation, its events are batched; afterwards they are sent at once.
     fn advance(&mut self, id: i64, revision: u64, outbox: &mut VecDeque<WatchResponse>) {
         self.position = self.position.max(revision);
-        if self.position >= self.created {
+        if self.position >= self.create_revision {
             self.flush(id, outbox);
         }
     }

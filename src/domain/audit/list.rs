@@ -1,4 +1,4 @@
-//! Lists the trail page by page, in the order in which it was written.
+//! Lists the audit trail page by page, in the order in which it was written.
 //!
 //! There are no indexes, since each would slow down every change. Sealed ranges from other times are skipped, and everything else
 //! is read. If few entries match, a page ends early, so that the work of a call is limited.
@@ -193,6 +193,6 @@ impl List {
     fn page(&self, view: &View, items: Vec<Audited>, last: Option<Vec<u8>>) -> Page<Audited> {
         let revision = view.revision();
         let cursor = |position: Vec<u8>| Cursor { revision, fingerprint: self.fingerprint, position: position.into() };
-        Page { items, next_cursor: last.map(|last| cursor(last).text()).unwrap_or_default(), revision }
+        Page { items, next_cursor: last.map(|last| cursor(last).encode()).unwrap_or_default(), revision }
     }
 }

@@ -1,4 +1,4 @@
-//! The audit trail: who did what, with which data, and with what result.
+//! The audit trail (audit log): who did what, with which data, and with what result.
 //!
 //! *The record of a change is written by the transaction of the change* ([`Write::audited`](super::Write::audited)). So neither can
 //! exist without the other, whatever fails, and a repeated attempt is recorded once. The core makes the record's key from the
@@ -62,14 +62,14 @@ pub(super) fn record(entries: Vec<Entry>) -> Operation {
 
 /// How many documents, collections and values a transaction changes.
 pub(super) fn count_changes(operations: &[Operation]) -> u64 {
-    let counts = |operation: &&Operation| match operation {
+    let is_change = |operation: &&Operation| match operation {
         Operation::Put { key, .. } | Operation::Delete { key } => {
             matches!(key.scope().keyspace, keyspace::DOCUMENTS | keyspace::COLLECTIONS | keyspace::VALUES)
         }
         _ => false,
     };
     // Any other write counts as one change.
-    operations.iter().filter(counts).count().max(1) as u64
+    operations.iter().filter(is_change).count().max(1) as u64
 }
 
 /// The entries of a change to several collections, each with its own count. The first collection is the one named in the request;
@@ -98,9 +98,9 @@ pub fn strip_result(mut outcome: Outcome) -> Outcome {
     outcome
 }
 
-/// The transaction that records what a node has gathered. It takes effect once, however often it is proposed.
+/// The transaction that stores a batch of entries that a node has buffered. It is idempotent.
 ///
-/// `number` must be greater than in all earlier groups of this node. The transaction stores it in a mark of the node, and does
+/// `number` must be greater than in all earlier batches of this node. The transaction stores it in a mark of the node, and does
 /// nothing if the mark has reached it already.
 pub fn record_batch(node: u64, number: u128, entries: &[Entry]) -> Transaction {
     let key = MARKS.key(&node.to_be_bytes());
@@ -108,7 +108,7 @@ pub fn record_batch(node: u64, number: u128, entries: &[Entry]) -> Transaction {
     let mut operations: Vec<Operation> =
         entries.chunks(ENTRIES_PER_RECORD).map(|chunk| record(chunk.to_vec())).collect();
     operations.push(Operation::Put { key: key.clone(), put: Put::value(to.clone()) });
-    // A comparison with a missing record is false, so the first group is written, too.
+    // A comparison with a missing record is false, so the first batch is written, too.
     let compares = vec![Compare::Value { key, relation: Relation::GreaterOrEqual, to }];
     Transaction { compares, then: vec![], otherwise: operations }
 }

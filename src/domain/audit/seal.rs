@@ -1,4 +1,4 @@
-//! Seals, which reveal if a record was changed or removed; and the deletion of old records.
+//! Seals: the hash chain that makes the audit trail tamper-evident; and retention, the deletion of old records.
 //!
 //! A seal covers all records since the previous one. It hashes them together with the previous seal's hash, so whoever changes a
 //! record would have to replace all later seals. It also contains a short checksum of each record, to tell which one was changed.
@@ -161,7 +161,7 @@ fn put_mark(name: &[u8], to: &[u8]) -> Operation {
 pub struct Seals {
     rules: Rules,
     /// All records up to this revision are sealed.
-    sealed: Option<u64>,
+    sealed_revision: Option<u64>,
     /// Whether to wait for more records before the next seal.
     pause_next: bool,
 }
@@ -177,15 +177,15 @@ struct SealWrite {
 impl Seals {
     /// Makes the sweep with the configured rules.
     pub fn new(rules: Rules) -> Self {
-        Self { rules, sealed: None, pause_next: false }
+        Self { rules, sealed_revision: None, pause_next: false }
     }
 
     /// Seals the next records, if there are any.
     fn seal(view: &View) -> Result<Option<SealWrite>> {
         let (previous, guard) = read_mark(view, SEALED)?;
-        let before = view.record(&SEALS.key(&previous))?.as_ref().and_then(StoredSeal::decode);
+        let previous_seal = view.record(&SEALS.key(&previous))?.as_ref().and_then(StoredSeal::decode);
         // If the previous seal is missing, verification will report that. New records are sealed all the same.
-        let previous_hash = before.map(|seal| seal.hash).unwrap_or_default();
+        let previous_hash = previous_seal.map(|seal| seal.hash).unwrap_or_default();
         let mut content = ContentHasher::new();
         let mut bytes = 0;
         let mut start = successor(&previous);
@@ -227,14 +227,14 @@ impl Seals {
     }
 
     /// Deletes the oldest range if it is too old, or if the trail is too large.
-    fn drop_oldest(&self, view: &View, wall_ms: u64, bytes: u64) -> Result<Option<(Vec<Compare>, Transaction)>> {
+    fn drop_oldest(&self, view: &View, wall_ms: u64, trail_bytes: u64) -> Result<Option<Step>> {
         let (dropped, guard) = read_mark(view, DROPPED)?;
         let Some((key, record)) = view.records(SEALS, &successor(&dropped), None, 1)?.pop() else { return Ok(None) };
         let Some(seal) = StoredSeal::decode(&record) else { return Ok(None) };
         // The age is that of the seal, whose time is the leader's. The entries have the times of their nodes, whose clocks may be
         // wrong.
         let is_expired = record.created_at_ms.saturating_add(self.rules.keep_ms) <= wall_ms;
-        if !is_expired && bytes <= self.rules.keep_bytes {
+        if !is_expired && trail_bytes <= self.rules.keep_bytes {
             return Ok(None);
         }
         let position = key.user_bytes();
@@ -249,7 +249,7 @@ impl Seals {
         let operations =
             vec![Operation::DeleteRange { start, end }, emptied.put(&position), put_mark(DROPPED, &position)];
         let guards = vec![guard, Compare::written_at(key, record.mod_revision)];
-        Ok(Some((guards, Transaction::blind(operations))))
+        Ok(Some(Step::Propose(guards, Transaction::blind(operations))))
     }
 }
 
@@ -263,21 +263,19 @@ impl Sweep for Seals {
             return Ok(Step::Rest(PAUSE_MS));
         }
         let view = (context.view)()?;
-        if self.sealed.is_none_or(|sealed| account.last_revision > sealed) {
+        if self.sealed_revision.is_none_or(|sealed| account.last_revision > sealed) {
             if let Some(SealWrite { guards, transaction, is_full }) = Self::seal(&view)? {
                 self.pause_next = !is_full;
                 return Ok(Step::Propose(guards, transaction));
             }
-            self.sealed = Some(view.revision());
+            self.sealed_revision = Some(view.revision());
         }
-        Ok(match self.drop_oldest(&view, context.wall_ms, account.bytes)? {
-            Some((guards, transaction)) => Step::Propose(guards, transaction),
-            None => Step::Rest(PAUSE_MS),
-        })
+        let deletion = self.drop_oldest(&view, context.wall_ms, account.bytes)?;
+        Ok(deletion.unwrap_or(Step::Rest(PAUSE_MS)))
     }
 
     fn begin_anew(&mut self) {
-        self.sealed = None;
+        self.sealed_revision = None;
         self.pause_next = false;
     }
 }

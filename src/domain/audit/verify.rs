@@ -1,4 +1,4 @@
-//! Verifies the trail against its seals, one part at a time.
+//! Verifies the audit trail against its seals (a hash chain), one part at a time.
 
 use std::{cmp::Ordering, collections::BTreeMap, fmt};
 
@@ -98,18 +98,18 @@ impl Part {
             let seals = view.records(SEALS, &successor(&previous.position), None, READ_BATCH)?;
             let ended = seals.len() < READ_BATCH;
             for (key, record) in seals {
-                previous = report.check(view, previous, &key, &record)?;
+                previous = report.check_seal(view, previous, &key, &record)?;
                 report.0.known |= !self.known_seal.is_empty() && report.0.last_seal == self.known_seal;
             }
             if ended {
-                report.end(view, &previous)?;
+                report.check_tail(view, &previous)?;
                 return Ok(report.0);
             }
             if report.0.seals >= SEALS_IN_PART || report.0.operations >= MAX_EXAMINED {
                 let revision = view.revision();
                 let fingerprint = cursor_fingerprint();
                 let position = previous.position.into();
-                report.0.next_cursor = Cursor { revision, fingerprint, position }.text();
+                report.0.next_cursor = Cursor { revision, fingerprint, position }.encode();
                 return Ok(report.0);
             }
         }
@@ -125,7 +125,7 @@ impl Report {
     }
 
     /// Checks a seal and the records that it covers.
-    fn check(&mut self, view: &View, previous: PreviousSeal, key: &Key, record: &Record) -> Result<PreviousSeal> {
+    fn check_seal(&mut self, view: &View, previous: PreviousSeal, key: &Key, record: &Record) -> Result<PreviousSeal> {
         self.0.seals += 1;
         let position = key.user_bytes().to_vec();
         let id = RecordId::decode(&position);
@@ -151,13 +151,13 @@ impl Report {
         if seal.dropped && previous.seal.as_ref().is_some_and(|previous| !previous.dropped) {
             self.add_flaw(id, "the operations that it seals were removed, although older ones are kept");
         }
-        self.compare(view, &position, &seal)?;
+        self.check_records(view, &position, &seal)?;
         self.0.last_seal = seal.hash().iter().map(|byte| format!("{byte:02x}")).collect();
         Ok(PreviousSeal { position, seal: Some(seal) })
     }
 
     /// Compares the records in a seal's range with its checksums.
-    fn compare(&mut self, view: &View, position: &[u8], seal: &StoredSeal) -> Result<()> {
+    fn check_records(&mut self, view: &View, position: &[u8], seal: &StoredSeal) -> Result<()> {
         let start = successor(&seal.previous);
         let end = successor(position);
         let records = view.records(RECORDS, &start, Some(&end), seal.records.len() + MAX_UNEXPECTED)?;
@@ -175,7 +175,7 @@ impl Report {
         if seal.dropped {
             self.0.dropped += seal.operations;
         }
-        let flaws = self.0.flaws.len();
+        let flaws_before = self.0.flaws.len();
         let mut stored = content.records.iter().peekable();
         let mut sealed = seal.records.iter().peekable();
         let id = |sum: &Checksum| RecordId { revision: sum.revision, ordinal: sum.ordinal };
@@ -198,14 +198,14 @@ impl Report {
                 _ => {}
             }
         }
-        if !seal.dropped && self.0.flaws.len() == flaws && content.hash() != seal.content {
+        if !seal.dropped && self.0.flaws.len() == flaws_before && content.hash() != seal.content {
             self.add_flaw(RecordId::decode(position), "its seal does not match the operations that it covers");
         }
         Ok(())
     }
 
     /// At the end of the trail, checks that the last seal exists, and counts the entries that are not sealed yet.
-    fn end(&mut self, view: &View, previous: &PreviousSeal) -> Result<()> {
+    fn check_tail(&mut self, view: &View, previous: &PreviousSeal) -> Result<()> {
         let last = seal::last(view)?;
         if *last != *previous.position {
             self.add_flaw(RecordId::decode(&last), "its seal, the last one, was removed");

@@ -1,4 +1,4 @@
-//! The storage contract: values by key, in namespaces.
+//! The key-value store (the *storage contract*): values by key, in namespaces.
 //!
 //! A namespace is a record and two scopes of the core, one for values and one for the attributes that callers attach to them
 //! ([`namespace`]). Dropping or clearing a namespace drops its scopes, so it takes no longer for a million values than for one.

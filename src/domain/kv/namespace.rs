@@ -179,17 +179,17 @@ impl Namespace {
     }
 
     /// The revision since which it has had its settings, scopes and name. Older versions of values may be missing from before it.
-    pub(super) fn since(&self) -> u64 {
+    pub(super) fn history_start(&self) -> u64 {
         if self.since > 0 { self.since } else { self.record.as_ref().map_or(0, |record| record.mod_revision) }
     }
 
     /// Replaces the index definitions, and keeps the revision from which the history is complete.
     pub(super) fn with_indexes(self, indexes: Vec<Definition>) -> Self {
-        Self { since: self.since(), indexes, ..self }
+        Self { since: self.history_start(), indexes, ..self }
     }
 
     /// Whether it has a record.
-    pub(super) fn is_written(&self) -> bool {
+    pub(super) fn has_record(&self) -> bool {
         self.record.is_some()
     }
 
@@ -239,6 +239,7 @@ impl Namespace {
 
     /// The operations that drop its content and indexes. Attributes reference values, so their scope is dropped first.
     fn drop_scopes(&self, scopes: &mut Scopes) -> Vec<Operation> {
+        // Two scopes: values and attributes.
         scopes.drop();
         scopes.drop();
         let mut operations =
@@ -261,7 +262,7 @@ impl Namespace {
 
     /// The namespace as callers see it, without its size.
     fn describe_with_indexes(&self, view: &View) -> Result<kv::Namespace> {
-        Ok(kv::Namespace { indexes: index::all(view, self)?, ..self.describe() })
+        Ok(kv::Namespace { indexes: index::describe_all(view, self)?, ..self.describe() })
     }
 }
 
@@ -394,14 +395,15 @@ pub fn clear(view: &View, name: Option<&str>) -> Result<Option<Write>> {
         }
         None => {
             let mut start = Vec::new();
-            let mut any = false;
+            let mut has_namespaces = false;
             loop {
                 let records = view.records(SCOPE, &start, None, READ_BATCH)?;
                 let ended = records.len() < READ_BATCH;
                 for (key, record) in records {
                     start = successor(&key.user_bytes());
-                    any = true;
-                    if clear(decode(view, &key_text(&key), record)?)? > MAX_CLEAR_OPERATIONS {
+                    has_namespaces = true;
+                    let operation_count = clear(decode(view, &key_text(&key), record)?)?;
+                    if operation_count > MAX_CLEAR_OPERATIONS {
                         let text = format!(
                             "there are too many namespaces to clear at once: it would take more than {MAX_CLEAR_OPERATIONS} \
                              operations, the limit for one transaction; clear them one by one"
@@ -413,7 +415,7 @@ pub fn clear(view: &View, name: Option<&str>) -> Result<Option<Write>> {
                     break;
                 }
             }
-            if !any {
+            if !has_namespaces {
                 return Ok(None);
             }
         }

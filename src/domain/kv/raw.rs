@@ -47,23 +47,23 @@ impl Raw {
         Operation::Put { key: self.scope().key(key), put }
     }
 
-    /// The write of these operations, with what the namespace and the leases need. Errors: `NotFound` for a lease; `Refused` if
-    /// one would hold too much.
+    /// The write of these operations. It also creates the namespace if that is new, and updates the leases' counters. Errors:
+    /// `NotFound` for a lease; `Refused` if one would hold too much.
     pub fn write(&self, view: &View, mut guards: Vec<Compare>, operations: Vec<Operation>) -> Result<Write> {
         let references = operations.iter().flat_map(|operation| match operation {
             Operation::Put { put, .. } => put.references.as_slice(),
             _ => &[],
         });
         let leases: BTreeSet<u64> = references.filter_map(|reference| lease::id_of_key(&reference.key)).collect();
-        let mut all = self.0.operations.clone();
+        let mut all_operations = self.0.operations.clone();
         for id in leases {
-            let (more, operation) = lease::count_by_weight(view, id, &operations)?;
-            guards.extend(more);
-            all.push(operation);
+            let counter = lease::count_by_weight(view, id, &operations)?;
+            guards.extend(counter.guards);
+            all_operations.push(counter.operation);
         }
         guards.extend(self.0.guards.iter().cloned());
-        all.extend(operations);
-        Ok(Write::guarded(guards, all))
+        all_operations.extend(operations);
+        Ok(Write::guarded(guards, all_operations))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reads of values.
+//! Reads of values: the current one, older versions (MVCC history, reads as of a revision), and lists of keys.
 
 use meshstore_api::{
     Error, Result, limits,
@@ -66,11 +66,11 @@ fn attributes_as_of(
     revision: u64,
 ) -> Result<Option<Record>> {
     let mut all = view.versions(key)?.into_iter().filter_map(Version::record).collect::<Vec<_>>();
-    let may_be_incomplete = all.len() >= namespace.history() || revision < namespace.since();
+    let may_be_incomplete = all.len() >= namespace.history() || revision < namespace.history_start();
     all.extend(view.record(key)?);
     let belongs_to_value = |record: &Record| record.create_revision >= value.create_revision;
-    if let Some(at) = all.iter().rposition(|record| belongs_to_value(record) && record.mod_revision <= revision) {
-        return Ok(Some(all.swap_remove(at)));
+    if let Some(position) = all.iter().rposition(|record| belongs_to_value(record) && record.mod_revision <= revision) {
+        return Ok(Some(all.swap_remove(position)));
     }
     // No version from then is stored. The value had no attributes then if its attributes are known from their first version on,
     // or if nothing can be missing from the history.
@@ -114,7 +114,7 @@ fn as_of_revision(view: &View, namespace: &Namespace, key: &Key, revision: u64) 
     // discarded.
     let records: Vec<Record> = versions.into_iter().filter_map(Version::record).collect();
     let first = records.first().or(current.as_ref());
-    let may_be_incomplete = records.len() >= namespace.history() || revision < namespace.since();
+    let may_be_incomplete = records.len() >= namespace.history() || revision < namespace.history_start();
     if may_be_incomplete || first.is_some_and(|first| first.version > 1) {
         return Err(too_old(namespace, revision));
     }

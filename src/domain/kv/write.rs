@@ -1,4 +1,4 @@
-//! Writes of values and attributes.
+//! Writes and deletions of values and attributes: single or in batches, blind or conditional (compare-and-swap).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -150,7 +150,7 @@ fn check_condition(
 /// A prepared write of attributes.
 struct PreparedAttributes {
     /// Whether the value has attributes already.
-    replaced: bool,
+    had_attributes: bool,
     bytes: usize,
     /// Guards that the previous attributes have not changed since they were read.
     guard: Compare,
@@ -178,11 +178,11 @@ fn prepare_attributes(
     let bytes = text.len();
     let guard = unchanged(&key, before.as_ref());
     let operation = Operation::Put { key, put: Put { references, ..Put::value(text) } };
-    Ok(PreparedAttributes { replaced: before.is_some(), bytes, guard, operation })
+    Ok(PreparedAttributes { had_attributes: before.is_some(), bytes, guard, operation })
 }
 
 impl Sets {
-    /// Stands for the decision of an earlier attempt, of which only the outcome is known.
+    /// For a retried call that was already executed: no write, only the keys, by which the earlier outcome is interpreted.
     pub fn executed_before(keys: Vec<String>, per_key: bool) -> Self {
         let keys = last_of_each(keys, String::as_str).into_iter().map(|key| (key, None)).collect();
         Self { write: None, keys, per_key }
@@ -284,15 +284,15 @@ fn distinct(mut deletions: Vec<Deletion>) -> Vec<Deletion> {
 }
 
 impl Deletes {
-    /// Stands for the decision of an earlier attempt, of which only the outcome is known.
+    /// For a retried call that was already executed: no write, only the keys, by which the earlier outcome is interpreted.
     pub fn executed_before(deletions: Vec<Deletion>) -> Self {
         let keys = distinct(deletions).into_iter().map(|Deletion { key, condition }| {
-            let missing = matches!(
+            let holds_for_missing_key = matches!(
                 condition,
                 None | Some(Condition::Missing | Condition::Version(0) | Condition::ModRevision(0))
             );
-            let refused =
-                (!missing).then(|| Error::ConditionFailed(format!("{key}, at the first attempt of this call")));
+            let refused = (!holds_for_missing_key)
+                .then(|| Error::ConditionFailed(format!("{key}, at the first attempt of this call")));
             (key, refused)
         });
         Self { write: None, keys: keys.collect() }
@@ -373,9 +373,9 @@ pub fn restore_version(
     let entries = index::entries(&namespace, &entry.value);
     let put = Operation::Put { key: key.clone(), put: Put { entries, ..Put::value(encode(entry.value, principal)) } };
     let attributes = entry.metadata.attributes.unwrap_or_else(|| "{}".into());
-    let PreparedAttributes { replaced, guard, operation, .. } =
+    let PreparedAttributes { had_attributes, guard, operation, .. } =
         prepare_attributes(view, &namespace, name, key, &attributes, false)?;
-    let needs_attributes = replaced || entry.metadata.attributes_revision > 0;
+    let needs_attributes = had_attributes || entry.metadata.attributes_revision > 0;
     let operations = [put].into_iter().chain(needs_attributes.then_some(operation)).collect();
     guards.push(guard);
     Ok(Write::guarded(guards, operations).if_full(namespace.full()))

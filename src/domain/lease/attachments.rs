@@ -2,9 +2,9 @@
 //!
 //! **Why there are limits.** Everything attached must be deleted in one transaction with the lease. The core limits how many
 //! records and bytes one transaction may delete, and lets larger ones expire in parts. A lease that expired in parts could be
-//! kept alive halfway, with some of its keys gone for good. [`limits::LEASE_KEYS`] and [`limits::LEASED_VALUE_BYTES`] keep every
-//! lease below the core's limits, even with the largest attributes and all indexes that a namespace may have. The compiler checks
-//! that below.
+//! kept alive halfway, with some of its keys gone for good. [`limits::LEASE_KEYS`] and [`limits::LEASED_VALUE_BYTES`] keep a
+//! lease of the native API below the core's limits, even with the largest attributes and all indexes that a namespace may have.
+//! The compiler checks that below. A lease that is also used through etcd's API can exceed them: see [`mod@super::weight`].
 //!
 //! **Counting.** A counter beside each lease holds an upper bound of how many keys are attached. A write that attaches more adds to
 //! it blindly, guarded by there being room. Detaching does not lower the counter, since a blind write does not know what it
@@ -46,6 +46,13 @@ const _: () = assert!(
         <= constants::REPLACED_BYTES
 );
 
+/// The operation that updates the counter of a lease, and the guards that it needs.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct CounterUpdate {
+    pub(crate) guards: Vec<Compare>,
+    pub(crate) operation: Operation,
+}
+
 /// How many records a write attaches to each lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attachments(BTreeMap<u64, usize>);
@@ -81,23 +88,20 @@ impl Attachments {
         }
     }
 
-    /// The guards and operations that update the leases' counters. Errors: `NotFound` for a lease; `Refused` if a lease would
-    /// hold too much.
-    fn counter_updates(self, view: &View, writes: &[Operation]) -> Result<(Vec<Compare>, Vec<Operation>)> {
-        let mut guards = vec![];
-        let mut operations = vec![];
+    /// The updates of the leases' counters. Errors: `NotFound` for a lease; `Refused` if a lease would hold too much.
+    fn counter_updates(self, view: &View, writes: &[Operation]) -> Result<Vec<CounterUpdate>> {
+        let mut updates = vec![];
         for (lease, count) in self.0 {
             check_exists(view, lease)?;
             let increment =
                 if view.is_uncommitted() { None } else { try_increment(view, lease, count, limits::LEASE_KEYS)? };
-            let (counter_guards, operation) = match increment {
+            let update = match increment {
                 Some(increment) => increment,
                 None => recount_for_writes(view, lease, writes)?,
             };
-            guards.extend(counter_guards);
-            operations.push(operation);
+            updates.push(update);
         }
-        Ok((guards, operations))
+        Ok(updates)
     }
 }
 
@@ -106,9 +110,11 @@ impl Attachments {
 pub fn update_counters(view: &View, mut write: Write) -> Result<Write> {
     if !write.attached.is_empty() {
         let attached = std::mem::take(&mut write.attached);
-        let (guards, operations) = attached.counter_updates(view, &write.transaction.then)?;
-        write.guards.extend(guards);
-        write.transaction.then.extend(operations);
+        let updates = attached.counter_updates(view, &write.transaction.then)?;
+        for CounterUpdate { guards, operation } in updates {
+            write.guards.extend(guards);
+            write.transaction.then.push(operation);
+        }
     }
     Ok(write)
 }
@@ -119,12 +125,7 @@ fn encode_count(count: usize) -> [u8; 8] {
 
 /// Adds `more` to the counter blindly, with a guard that it stays within `limit`. `None` if it would not, or if there is no counter
 /// yet.
-pub(super) fn try_increment(
-    view: &View,
-    lease: u64,
-    more: usize,
-    limit: usize,
-) -> Result<Option<(Vec<Compare>, Operation)>> {
+pub(super) fn try_increment(view: &View, lease: u64, more: usize, limit: usize) -> Result<Option<CounterUpdate>> {
     let key = COUNTERS.key(&lease.to_be_bytes());
     let Some(max) = limit.checked_sub(more) else { return Ok(None) };
     // The numbers are not negative, so their big-endian bytes have the same order.
@@ -139,11 +140,11 @@ pub(super) fn try_increment(
         min: 0,
         max: i64::try_from(limit).unwrap_or(i64::MAX),
     };
-    Ok(Some((vec![guard], add)))
+    Ok(Some(CounterUpdate { guards: vec![guard], operation: add }))
 }
 
 /// Sets the counter to the number of keys that are attached once `writes` are applied. Keys that are attached already count once.
-fn recount_for_writes(view: &View, lease: u64, writes: &[Operation]) -> Result<(Vec<Compare>, Operation)> {
+fn recount_for_writes(view: &View, lease: u64, writes: &[Operation]) -> Result<CounterUpdate> {
     let reference = reference(lease);
     let mut added = BTreeSet::new();
     for operation in writes {
@@ -153,51 +154,54 @@ fn recount_for_writes(view: &View, lease: u64, writes: &[Operation]) -> Result<(
             added.insert(key);
         }
     }
-    let attached = keys(view, lease)?;
-    for key in &attached {
+    let referrers = keys(view, lease)?;
+    for key in &referrers {
         added.remove(key);
     }
     let more = added.len();
-    check_and_set_counter(view, lease, attached, more)
+    check_and_set_counter(view, lease, referrers, more)
 }
 
 /// Sets the counter to what is attached now, and `more`. If another write attaches something to this lease in between, the guard
 /// fails and the call is decided again. So a decision that depends on what is attached is safe, too.
-pub(crate) fn recount(view: &View, lease: u64, more: usize) -> Result<(Vec<Compare>, Operation)> {
+pub(crate) fn recount(view: &View, lease: u64, more: usize) -> Result<CounterUpdate> {
     check_and_set_counter(view, lease, keys(view, lease)?, more)
 }
 
-fn check_and_set_counter(view: &View, lease: u64, all: Vec<Key>, more: usize) -> Result<(Vec<Compare>, Operation)> {
-    let refused = |text: String| Err(Error::Refused(format!("{text}: take another lease")));
-    let referrers = all.len();
-    if referrers + more > MAX_REFERRERS {
-        return refused(format!(
+/// Checks that `more` keys fit beside `referrers`, which [`keys`] returned, and sets the counter.
+fn check_and_set_counter(view: &View, lease: u64, referrers: Vec<Key>, more: usize) -> Result<CounterUpdate> {
+    let refuse = |text: String| Err(Error::Refused(format!("{text}: take another lease")));
+    if referrers.len() + more > MAX_REFERRERS {
+        return refuse(format!(
             "{referrers} keys have been attached to lease {lease}, of {MAX_REFERRERS} allowed, including those in namespaces \
-             that were cleared or deleted"
+             that were cleared or deleted",
+            referrers = referrers.len()
         ));
     }
-    let mut attached = referrers;
-    let oversized_weight = weight::oversized_weight(view, &all)?;
+    let oversized_weight = weight::oversized_weight(view, &referrers)?;
+    let mut attached = referrers.len();
     if attached + more > limits::LEASE_KEYS {
-        attached = describe_keys(view, lease, all)?.len();
+        // Keys in dropped namespaces do not count. Finding them reads the namespaces, so it is done only when it matters.
+        attached = describe_keys(view, lease, referrers)?.len();
     }
     if attached + more > limits::LEASE_KEYS {
         let max = limits::LEASE_KEYS;
-        return refused(format!("at most {max} keys can be attached to a lease, and lease {lease} has {attached}"));
+        return refuse(format!("at most {max} keys can be attached to a lease, and lease {lease} has {attached}"));
     }
     set_counter(view, lease, attached + more + oversized_weight)
 }
 
 /// Sets the counter, guarded by its not having changed.
-pub(super) fn set_counter(view: &View, lease: u64, count: usize) -> Result<(Vec<Compare>, Operation)> {
+pub(super) fn set_counter(view: &View, lease: u64, count: usize) -> Result<CounterUpdate> {
     let key = COUNTERS.key(&lease.to_be_bytes());
     let revision = view.record(&key)?.map_or(0, |record| record.mod_revision);
     let put = Put { references: vec![reference(lease)], ..Put::value(encode_count(count).to_vec()) };
     let exists = Compare::Exists { key: self::key(lease), exists: true };
-    Ok((vec![exists, Compare::written_at(key.clone(), revision)], Operation::Put { key, put }))
+    let guards = vec![exists, Compare::written_at(key.clone(), revision)];
+    Ok(CounterUpdate { guards, operation: Operation::Put { key, put } })
 }
 
-/// The keys of all records that refer to a lease, including those in dropped namespaces.
+/// The core's keys of all records that refer to a lease (its *referrers*), including those in dropped namespaces.
 pub fn keys(view: &View, lease: u64) -> Result<Vec<Key>> {
     // One more for the counter itself, and `LEASE_KEYS` for what was attached since the last count.
     let mut keys = view.referrers(&key(lease), MAX_REFERRERS + limits::LEASE_KEYS + 1)?;
@@ -205,8 +209,8 @@ pub fn keys(view: &View, lease: u64) -> Result<Vec<Key>> {
     Ok(keys)
 }
 
-/// What is attached to a lease, as its users know it.
-pub(super) fn attached_keys(view: &View, lease: u64) -> Result<Vec<AttachedKey>> {
+/// What is attached to a lease, under the names that callers use. Values in dropped namespaces are left out.
+pub(super) fn describe_attachments(view: &View, lease: u64) -> Result<Vec<AttachedKey>> {
     describe_keys(view, lease, keys(view, lease)?)
 }
 
@@ -242,7 +246,7 @@ mod tests {
     #[test]
     fn a_counter_has_exactly_these_bytes() {
         let view = Pairs::default().view(1);
-        let (guards, load) = recount(&view, 258, 3).unwrap();
+        let CounterUpdate { guards, operation: load } = recount(&view, 258, 3).unwrap();
         let Operation::Put { key, put } = load else { panic!("{load:?}") };
         assert_eq!(key.as_bytes().as_ref(), b"\x52\0\0\0\0\0\0\0\0\0\0\x01\x02");
         assert_eq!((put.value.as_ref(), put.references), (&b"\0\0\0\0\0\0\0\x03"[..], vec![reference(258)]));
@@ -272,7 +276,7 @@ mod tests {
         };
         pairs.put(Write::always(vec![attached(limits::LEASE_KEYS - 2)]));
         let view = pairs.view(1);
-        let (guards, add) = try_increment(&view, 7, 2, limits::LEASE_KEYS).unwrap().unwrap();
+        let CounterUpdate { guards, operation: add } = try_increment(&view, 7, 2, limits::LEASE_KEYS).unwrap().unwrap();
         assert!(matches!(add, Operation::Add { delta: 2, min: 0, max: 400, .. }), "{add:?}");
         let Some(Compare::Value { relation: Relation::LessOrEqual, to, .. }) = guards.first() else {
             panic!("{guards:?}")

@@ -1,4 +1,4 @@
-//! Leases: records that expire, and take everything attached to them along.
+//! Leases: records with a time to live (TTL). When one expires or is revoked, all records attached to it are deleted.
 //!
 //! A record is attached to a lease by a cascading reference. So the core deletes all attached records in the same transaction as
 //! the lease, whether it expires or is revoked, and apply needs no code for leases. Keeping a lease alive overwrites its record
@@ -15,9 +15,9 @@ mod weight;
 
 use std::collections::BTreeSet;
 
-use attachments::attached_keys;
-pub(super) use attachments::recount;
+use attachments::describe_attachments;
 pub use attachments::{Attachments, keys, update_counters};
+pub(super) use attachments::{CounterUpdate, recount};
 use meshstore_api::{
     Error, Result,
     error::Fault,
@@ -132,7 +132,7 @@ pub fn keep_alive(view: &View, ids: &[u64]) -> Result<(Write, Renewals)> {
     let mut guards = vec![];
     let mut operations = vec![];
     let mut response = Renewals::default();
-    let mut absent = vec![];
+    let mut missing_guards = vec![];
     for id in ids.iter().copied().collect::<BTreeSet<_>>() {
         check_id("ids", id)?;
         let key = key(id);
@@ -140,7 +140,7 @@ pub fn keep_alive(view: &View, ids: &[u64]) -> Result<(Write, Renewals)> {
             response.missing.push(id);
             // The lease may have been granted just now and not be in this view yet. The guard then fails, and the call is decided
             // again.
-            absent.push(Compare::Exists { key, exists: false });
+            missing_guards.push(Compare::Exists { key, exists: false });
             continue;
         };
         let stored = decode(view, id, &record)?;
@@ -154,7 +154,7 @@ pub fn keep_alive(view: &View, ids: &[u64]) -> Result<(Write, Renewals)> {
         return Err(Error::NotFound { kind: kind::LEASE, name: names.join(", ") });
     }
     // These come last, so that each operation has the same position as its guard.
-    guards.extend(absent);
+    guards.extend(missing_guards);
     Ok((Write::guarded(guards, operations), response))
 }
 
@@ -225,7 +225,7 @@ fn to_lease(view: &View, id: u64, record: &Record, now_ms: u64) -> Result<Lease>
 /// may be behind, so the remaining time is never too short.
 pub fn show(view: &View, id: u64, now_ms: u64) -> Result<(Lease, Vec<AttachedKey>)> {
     check_id("id", id)?;
-    Ok((find(view, id, now_ms)?.ok_or_else(|| missing(id))?, attached_keys(view, id)?))
+    Ok((find(view, id, now_ms)?.ok_or_else(|| missing(id))?, describe_attachments(view, id)?))
 }
 
 /// Like [`show`], without what is attached; `None` if there is no such lease.

@@ -10,15 +10,12 @@ use std::collections::BTreeMap;
 
 use meshstore_api::{
     Error, Result, limits,
-    model::{
-        Key, keyspace,
-        transaction::{Compare, Operation},
-    },
+    model::{Key, keyspace, transaction::Operation},
 };
 use meshstore_core::{View, constants};
 
 use super::{
-    attachments::{keys, set_counter, try_increment},
+    attachments::{CounterUpdate, keys, set_counter, try_increment},
     check_exists, reference,
 };
 
@@ -41,8 +38,8 @@ pub(super) fn oversized_weight(view: &View, keys: &[Key]) -> Result<usize> {
     Ok(total)
 }
 
-/// The guards and the operation that count what `writes` attach to a lease. Errors: `NotFound`; `Refused` if it would hold too much.
-pub(crate) fn count_by_weight(view: &View, lease: u64, writes: &[Operation]) -> Result<(Vec<Compare>, Operation)> {
+/// Adds the weight of what `writes` attach to a lease to its counter. Errors: `NotFound`; `Refused` if it would hold too much.
+pub(crate) fn count_by_weight(view: &View, lease: u64, writes: &[Operation]) -> Result<CounterUpdate> {
     check_exists(view, lease)?;
     let reference = reference(lease);
     let max = limits::ETCD_LEASE_KEYS;

@@ -1,4 +1,4 @@
-//! Quotas: how often a principal may call, and how much a service may store in all its collections.
+//! Quotas: how often a principal may call (rate limit), and how much a service may store in all its collections.
 //!
 //! The most specific quota applies: that of `service/billing`, otherwise that of `service/*`, otherwise that of `*`. Each principal
 //! gets the full quota; it is not shared.

@@ -1,4 +1,4 @@
-//! Checked filters and their evaluation.
+//! Compiles a filter into a tree of predicates, and evaluates it on documents.
 
 use meshstore_api::{
     Error, Result, limits,

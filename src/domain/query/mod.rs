@@ -1,5 +1,7 @@
-//! What a query means. A filter is a pure function of a key, the JSON text stored under it, and its attributes. This module knows
-//! no views, namespaces or indexes, so every kind of store can use it, and index plans can be checked against it.
+//! The query language: what filters and sort orders mean for one record. Planning and executing a query is in `domain/search`.
+//!
+//! A filter is a pure function of a key, the JSON text stored under it, and its attributes. This module knows no views,
+//! namespaces or indexes, so every kind of store can use it, and index plans can be checked against it.
 //!
 //! * **A field** is `$key`, `$value` (the whole value), `$metadata` (the attributes), or a path of member names separated by
 //!   dots, into the value or after `$value.` or `$metadata.`. A number selects an element of a list. Dots and backslashes in
@@ -16,8 +18,8 @@
 //! [`filter`] evaluates filters, [`value`] reads JSON, and [`order`] encodes fields as bytes in the order of the fields.
 
 pub mod filter;
+mod json_scanner;
 pub mod order;
-mod scan;
 pub mod value;
 
 use std::{borrow::Cow, fmt};
@@ -56,15 +58,13 @@ impl Field {
             return Err(invalid(format!("must be at most {} bytes long, is {}", limits::FIELD_BYTES, name.len())));
         }
         let path = |path: &str| value::path(path).map_err(|rule| invalid(rule.into()));
-        match name
-            .strip_prefix('$')
-            .map(|rest| rest.split_once('.').map_or((rest, None), |(root, path)| (root, Some(path))))
-        {
-            None => Ok(Self::Value(path(name)?)),
-            Some(("key", None)) => Ok(Self::Key),
-            Some(("value", rest)) => Ok(Self::Value(rest.map_or(Ok(vec![]), path)?)),
-            Some(("metadata", rest)) => Ok(Self::Attributes(rest.map_or(Ok(vec![]), path)?)),
-            Some(_) => Err(invalid(
+        let Some(qualified) = name.strip_prefix('$') else { return Ok(Self::Value(path(name)?)) };
+        let (root, rest) = qualified.split_once('.').map_or((qualified, None), |(root, rest)| (root, Some(rest)));
+        match root {
+            "key" if rest.is_none() => Ok(Self::Key),
+            "value" => Ok(Self::Value(rest.map_or(Ok(vec![]), path)?)),
+            "metadata" => Ok(Self::Attributes(rest.map_or(Ok(vec![]), path)?)),
+            _ => Err(invalid(
                 "must be $key, $value, $metadata, or a path; write a member whose name begins with $ as $value.$name"
                     .into(),
             )),

@@ -1,7 +1,7 @@
-//! Encodes fields as bytes whose order is that of the fields, for sorting and for indexes.
+//! Order-preserving (memcomparable) encoding of fields, for sort keys and index keys.
 //!
 //! ```text
-//! null < false < true < numbers < texts < lists < objects        (descending: the other way round)     < not there
+//! null < false < true < numbers < texts < lists < objects        (descending: the other way round)     < missing
 //! ```
 //!
 //! Lists are equal to each other in this order, and so are objects. No encoding is a prefix of another, so encodings can be
@@ -66,6 +66,7 @@ pub fn component(value: Option<&Value<'_>>, descending: bool, max_length: Option
     (bytes, truncated)
 }
 
+/// Appends the encoding of a field. Returns whether it was cut.
 fn append(value: Option<&Value<'_>>, descending: bool, max_length: Option<usize>, into: &mut Vec<u8>) -> bool {
     let Some(value) = value else {
         into.push(MISSING);
@@ -151,8 +152,8 @@ impl Decoder<'_> {
         };
         self.inverted ^= negative;
         let exponent = match self.byte()? {
-            0 => self.long()?.wrapping_add(i64::MIN),
-            u8::MAX => self.long()?,
+            0 => self.long_exponent()?.wrapping_add(i64::MIN),
+            u8::MAX => self.long_exponent()?,
             exponent => i64::from(exponent) - 128,
         };
         let mut digits = Vec::new();
@@ -164,7 +165,7 @@ impl Decoder<'_> {
         }
     }
 
-    fn long(&mut self) -> Option<i64> {
+    fn long_exponent(&mut self) -> Option<i64> {
         let mut bytes = [0; 8];
         for byte in &mut bytes {
             *byte = self.byte()?;
@@ -206,6 +207,7 @@ fn invert(bytes: &mut [u8], begin: usize) {
     bytes.iter_mut().skip(begin).for_each(|byte| *byte = !*byte);
 }
 
+/// Appends the ascending encoding of a value. Returns whether it was cut.
 fn encode(value: &Value<'_>, max_length: Option<usize>, into: &mut Vec<u8>) -> bool {
     match value {
         Value::Null => into.push(NULL),
@@ -227,6 +229,7 @@ fn encode(value: &Value<'_>, max_length: Option<usize>, into: &mut Vec<u8>) -> b
     false
 }
 
+/// Appends sign, exponent and digits. Returns whether the digits were cut.
 fn encode_number(number: &Decimal, max_length: Option<usize>, into: &mut Vec<u8>) -> bool {
     let digits = number.significand();
     if digits.is_empty() {

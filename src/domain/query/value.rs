@@ -7,7 +7,7 @@ use std::{borrow::Cow, collections::BTreeMap, fmt};
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::{decimal::Decimal, scan::Scanner};
+use super::{decimal::Decimal, json_scanner::JsonScanner};
 
 /// A step of a path: a member of an object, or an element of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,7 +68,7 @@ impl fmt::Display for Segment {
 
 /// Finds the part of a JSON text at a path. The text is read once, however long the path is.
 pub fn find<'a>(text: &'a str, path: &[Segment]) -> Option<&'a str> {
-    Scanner(text).find(path)
+    JsonScanner(text).find(path)
 }
 
 /// A JSON value, parsed only as far as comparisons need.

@@ -72,7 +72,7 @@ pub(super) fn ids(contract: &Contract) -> BTreeSet<String> {
 
 /// Rebuilds the entries of a contract, whatever is there. Returns how many it has. Errors: `NotFound`.
 pub fn rebuild(view: &View, contract: &str) -> Result<(Option<Write>, u64)> {
-    let existing = read::entries(view, contract)?;
+    let existing = read::catalog_entry_ids(view, contract)?;
     UnitOfWork::run(view, |work| {
         let contract: Contract = work.existing(Repository::Contracts, contract)?;
         update_entries(work, &contract, existing)
@@ -109,7 +109,7 @@ mod tests {
         store.put(write.unwrap());
         let (write, count) = rebuild(&store.view(3), &contract.id).unwrap();
         store.put(write.unwrap());
-        let entries = read::entries(&store.view(4), &contract.id).unwrap();
+        let entries = read::catalog_entry_ids(&store.view(4), &contract.id).unwrap();
         assert_eq!((count, entries), (1, [id("shop#1", "orders")].into()));
     }
 }

@@ -73,7 +73,7 @@ pub(super) fn has_content(contract: &Contract, document: &Value, any_version: bo
     if any_version {
         copy_member(contract, "version", &mut document);
     }
-    exact::normal(&contract.document) == exact::normal(&document)
+    exact::normalize_numbers(&contract.document) == exact::normalize_numbers(&document)
 }
 
 /// Makes a member of a document the same as in this contract, or removes it.
@@ -125,12 +125,12 @@ pub(super) struct NewVersion<'n> {
     pub(super) changes: Vec<Change>,
 }
 
-/// Writes a contract and a new version of it. `before`: the ids of its present catalog entries.
+/// Writes a contract and a new version of it. `old_entries`: the ids of its present catalog entries.
 pub(super) fn write_version(
     work: &mut UnitOfWork<'_>,
     stamp: &Stamp,
     contract: &mut Contract,
-    before: BTreeSet<String>,
+    old_entries: BTreeSet<String>,
     next: NewVersion<'_>,
 ) -> Result<()> {
     let NewVersion { document, bump, notes, is_breaking, changes } = next;
@@ -153,7 +153,7 @@ pub(super) fn write_version(
         return Err(Error::AlreadyExists { kind: kind::CONTRACT_VERSION, name: id });
     }
     work.put_first(Repository::Versions, &id, None, &version)?;
-    write(work, contract, before)
+    write(work, contract, old_entries)
 }
 
 /// Frees the name of another contract if that is retired but still occupies it. Returns whether it is retired.
@@ -166,7 +166,7 @@ fn free_name_if_retired(work: &mut UnitOfWork<'_>, id: &str) -> Result<bool> {
 }
 
 /// Writes a contract and its catalog entries.
-pub(super) fn write(work: &mut UnitOfWork<'_>, contract: &Contract, before: BTreeSet<String>) -> Result<()> {
+pub(super) fn write(work: &mut UnitOfWork<'_>, contract: &Contract, old_entries: BTreeSet<String>) -> Result<()> {
     let settings = work.settings()?;
     // Retired contracts do not occupy their names.
     let occupies_name =
@@ -185,7 +185,7 @@ pub(super) fn write(work: &mut UnitOfWork<'_>, contract: &Contract, before: BTre
         return Err(Error::AlreadyExists { kind: kind::CONTRACT, name });
     }
     work.put_first(Repository::Contracts, &contract.id, name, contract)?;
-    catalog::update_entries(work, contract, before).map(drop)
+    catalog::update_entries(work, contract, old_entries).map(drop)
 }
 
 /// Creates a contract, or makes the pushed one its next version. `None`: nothing has changed, or it was a dry run.
@@ -287,7 +287,7 @@ fn check_breaking(changes: &[Change], allowed: bool) -> Result<bool> {
         let sides = if from.is_null() || to.is_null() {
             String::new()
         } else {
-            format!(" {} -> {}", exact::shown(from), exact::shown(to))
+            format!(" {} -> {}", exact::display(from), exact::display(to))
         };
         match field.strip_suffix(')') {
             // The field has a property in brackets already, like `orders.total (maximum)`.

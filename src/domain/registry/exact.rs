@@ -1,4 +1,4 @@
-//! Numbers of any length in contracts, results and metadata.
+//! Arbitrary-precision numbers in contracts, results and metadata.
 //!
 //! `serde_json` would round them: a [`Value`] holds 64-bit numbers. Its feature `arbitrary_precision` would avoid that, but it
 //! would change the behaviour of every program that links this crate. So a number that would be rounded is represented as an
@@ -30,27 +30,27 @@ const NEVER: usize = usize::MAX;
 /// Parses input from a caller. Errors: `InvalidArgument` naming `field`, with the place in it.
 pub fn parsed<T: DeserializeOwned>(field: &str, text: &str) -> Result<T> {
     // On an error the original text is parsed, so that the message fits it.
-    json::parsed(field, &marked(text, NEVER)).or_else(|_| json::parsed(field, text))
+    json::parsed(field, &wrap_numbers(text, NEVER)).or_else(|_| json::parsed(field, text))
 }
 
 /// Parses what the registry has stored.
 pub(super) fn read<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
-    serde_json::from_str(&marked(text, NEVER))
+    serde_json::from_str(&wrap_numbers(text, NEVER))
 }
 
 /// Parses JSON and keeps the digits of all numbers.
 pub(super) fn value(text: &str) -> serde_json::Result<Value> {
-    serde_json::from_str(&marked(text, 0))
+    serde_json::from_str(&wrap_numbers(text, 0))
 }
 
 /// Serialises an item. Errors: `Unexpected` for a type that JSON cannot represent.
 pub fn written(item: &impl Serialize) -> Result<String> {
-    json::written(item).map(|text| unmarked(&text).into_owned())
+    json::written(item).map(|text| unwrap_numbers(&text).into_owned())
 }
 
 /// Formats a value for messages.
-pub(super) fn shown(value: &Value) -> String {
-    unmarked(&value.to_string()).into_owned()
+pub(super) fn display(value: &Value) -> String {
+    unwrap_numbers(&value.to_string()).into_owned()
 }
 
 /// The text of a number; `None` for other values.
@@ -68,7 +68,7 @@ pub(super) fn number(value: &Value) -> Option<Decimal> {
 }
 
 /// Normalises all numbers in a value, so that equal ones have the same form: `1.0` and `1e0` become `1`.
-pub(super) fn normal(value: &Value) -> Value {
+pub(super) fn normalize_numbers(value: &Value) -> Value {
     map_numbers(value, &|digits| match Decimal::parse(digits).map(|number| number.to_json()) {
         Some(text) => number_value(&text),
         None => number_value(digits),
@@ -76,7 +76,7 @@ pub(super) fn normal(value: &Value) -> Value {
 }
 
 /// Rounds all numbers in a value to 64 bits, for code that knows no others.
-pub(super) fn rounded(value: &Value) -> Value {
+pub(super) fn round_numbers(value: &Value) -> Value {
     map_numbers(value, &|digits| digits.parse().map_or(Value::Null, Value::Number))
 }
 
@@ -101,8 +101,8 @@ fn number_value(digits: &str) -> Value {
 
 /// Replaces numbers that would be rounded by objects: those inside `min_depth` or more brackets, and those in members that may
 /// contain any JSON.
-fn marked(text: &str, min_depth: usize) -> String {
-    let mut marked = String::with_capacity(text.len());
+fn wrap_numbers(text: &str, min_depth: usize) -> String {
+    let mut output = String::with_capacity(text.len());
     let mut rest = text;
     let mut depth = 0usize;
     // Numbers keep their digits from this depth on.
@@ -126,45 +126,45 @@ fn marked(text: &str, min_depth: usize) -> String {
                     };
                 }
                 if name.starts_with(DIGITS) {
-                    marked.push_str(&Value::from(format!("{DIGITS}{name}")).to_string());
+                    output.push_str(&Value::from(format!("{DIGITS}{name}")).to_string());
                     continue;
                 }
             }
             // Malformed and excessively large numbers stay as they are, and the parser refuses them.
             '-' | '0'..='9' if depth >= exact_depth && token.parse::<Number>().is_ok() => {
-                marked.push_str(&number_value(token).to_string());
+                output.push_str(&number_value(token).to_string());
                 continue;
             }
             _ => {}
         }
-        marked.push_str(token);
+        output.push_str(token);
     }
-    marked
+    output
 }
 
 /// Turns the objects in compact JSON back into numbers.
-fn unmarked(text: &str) -> Cow<'_, str> {
+fn unwrap_numbers(text: &str) -> Cow<'_, str> {
     if !text.contains(DIGITS) {
         return Cow::Borrowed(text);
     }
     let number = format!("{{\"{DIGITS}\":\"");
-    let mut unmarked = String::with_capacity(text.len());
+    let mut output = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
         if let Some((digits, after)) = rest.strip_prefix(&number).and_then(|rest| rest.split_once("\"}")) {
-            unmarked.push_str(digits);
+            output.push_str(digits);
             rest = after;
             continue;
         }
         let (token, after) = split_token(rest);
         let is_name = first == '"' && after.starts_with(':');
         match token.strip_prefix('"').and_then(|name| name.strip_prefix(DIGITS)).filter(|_| is_name) {
-            Some(name) => unmarked.extend(["\"", name]),
-            None => unmarked.push_str(token),
+            Some(name) => output.extend(["\"", name]),
+            None => output.push_str(token),
         }
         rest = after;
     }
-    Cow::Owned(unmarked)
+    Cow::Owned(output)
 }
 
 /// The name of a member, without quotes.
@@ -203,10 +203,12 @@ mod tests {
 
     #[test]
     fn equal_numbers_are_equal_and_others_are_not() {
-        let is_same = |one: &str, other: &str| normal(&value(one).unwrap()) == normal(&value(other).unwrap());
+        let is_same = |one: &str, other: &str| {
+            normalize_numbers(&value(one).unwrap()) == normalize_numbers(&value(other).unwrap())
+        };
         assert!(is_same(r#"{"a":[1.10,1e2,0]}"#, r#"{"a":[1.1,100.0,-0.0]}"#));
         assert!(!is_same(LONG, "12345678901234567890.123456788") && !is_same("1", "\"1\""));
-        assert_eq!(rounded(&value(&format!("[{LONG},1]")).unwrap()), json!([1.2345678901234567e19, 1]));
+        assert_eq!(round_numbers(&value(&format!("[{LONG},1]")).unwrap()), json!([1.2345678901234567e19, 1]));
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! The contract registry: contracts in the format of the Open Data Contract Standard, their versions, and what teams record about
-//! them.
+//! The contract registry, a schema registry: data contracts in the format of the Open Data Contract Standard (ODCS), their
+//! versions, and what teams record about them.
 //!
 //! The registry has no storage of its own. It stores documents in collections of the service `registry`, through the same
 //! functions as the calls of the data broker. So lists, totals, unique names and full-text search exist only once, and the

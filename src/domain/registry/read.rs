@@ -184,7 +184,7 @@ pub fn list_items(view: &View, repository: Repository, filter: &str, part: Part)
     let field = "filter";
     match repository {
         Repository::Contracts => {
-            let filter = contracts(view, &parsed(field, filter)?)?;
+            let filter = contract_conditions(view, &parsed(field, filter)?)?;
             let options =
                 ListOptions { exclude: vec!["document.schema".into(), "_written.dataset".into()], ..filter.into() };
             list_of::<Contract>(view, repository, options, part)
@@ -224,7 +224,9 @@ pub fn list_items(view: &View, repository: Repository, filter: &str, part: Part)
             let conditions = conditions.between("created_at_ms", filter.from_ms, filter.to_ms);
             list_of::<Run>(view, repository, conditions.into(), part)
         }
-        Repository::Issues => list_of::<Issue>(view, repository, issues(&parsed(field, filter)?).into(), part),
+        Repository::Issues => {
+            list_of::<Issue>(view, repository, issue_conditions(&parsed(field, filter)?).into(), part)
+        }
         Repository::Comments => {
             let CommentFilter { contract_id, thread_id } = parsed(field, filter)?;
             if contract_id.is_none() {
@@ -246,7 +248,7 @@ pub fn list_items(view: &View, repository: Repository, filter: &str, part: Part)
     }
 }
 
-fn issues(filter: &IssueFilter) -> FilterBuilder {
+fn issue_conditions(filter: &IssueFilter) -> FilterBuilder {
     let conditions =
         FilterBuilder::default().equals("contract_id", &filter.contract_id).equals("run_id", &filter.run_id);
     let conditions = conditions
@@ -259,7 +261,7 @@ fn issues(filter: &IssueFilter) -> FilterBuilder {
     conditions.between("detected_at_ms", filter.from_ms, filter.to_ms)
 }
 
-fn contracts(view: &View, filter: &ContractFilter) -> Result<FilterBuilder> {
+fn contract_conditions(view: &View, filter: &ContractFilter) -> Result<FilterBuilder> {
     let conditions = FilterBuilder::default().equals("status", &filter.status).equals("owner", &filter.owner);
     let mut conditions = conditions.equals("document.schema.name", &filter.schema_name);
     if let Some(has_pii) = filter.has_pii {
@@ -286,7 +288,7 @@ pub fn search_contracts(view: &View, words: &str, filter: &ContractFilter, limit
     if !(1..=MAX_LIMIT).contains(&limit) {
         return Err(Error::invalid("limit", limit.to_string(), format!("must be 1 to {MAX_LIMIT}")));
     }
-    let mut conditions = contracts(view, filter)?;
+    let mut conditions = contract_conditions(view, filter)?;
     conditions.0.insert("$text".into(), json!({ "$search": words }));
     let include = ["id", "name", "version", "status"].map(str::to_owned).to_vec();
     let query = DocumentQuery { filter: conditions.text(), include, limit: Some(limit), ..DocumentQuery::default() };
@@ -331,7 +333,7 @@ pub fn validation_statistics(view: &View, contract: &str, days: u32, now_ms: u64
     let filter =
         FilterBuilder::default().equals("contract_id", &Some(contract)).between("recorded_at_ms", Some(since), None);
     let mut totals = Statistics { contract_id: contract.into(), period_days: days, ..Statistics::default() };
-    let mut timed = 0u32;
+    let mut timed_runs = 0u32;
     let mut duration_ms = 0.0;
     for_each(view, Repository::Validations, &filter.text(), |_, record: ValidationRecord| {
         totals.total_runs += 1;
@@ -339,7 +341,7 @@ pub fn validation_statistics(view: &View, contract: &str, days: u32, now_ms: u64
         totals.total_rows = totals.total_rows.saturating_add(record.row_count);
         totals.total_errors = totals.total_errors.saturating_add(record.error_count);
         if let Some(took_ms) = record.duration_ms {
-            timed += 1;
+            timed_runs += 1;
             duration_ms += took_ms;
         }
     })?;
@@ -347,8 +349,8 @@ pub fn validation_statistics(view: &View, contract: &str, days: u32, now_ms: u64
     if totals.total_runs > 0 {
         totals.pass_rate = totals.passed_runs as f64 / totals.total_runs as f64;
     }
-    if timed > 0 {
-        totals.avg_duration_ms = duration_ms / f64::from(timed);
+    if timed_runs > 0 {
+        totals.avg_duration_ms = duration_ms / f64::from(timed_runs);
     }
     Ok(totals)
 }
@@ -376,7 +378,7 @@ fn for_each<T: DeserializeOwned>(
 }
 
 /// The ids of all catalog entries of a contract, including obsolete ones.
-pub(super) fn entries(view: &View, contract: &str) -> Result<BTreeSet<String>> {
+pub(super) fn catalog_entry_ids(view: &View, contract: &str) -> Result<BTreeSet<String>> {
     let mut ids = BTreeSet::new();
     let filter = FilterBuilder::default().equals("contract_id", &Some(contract)).text();
     for_each(view, Repository::Schemas, &filter, |id, _: SchemaEntry| {

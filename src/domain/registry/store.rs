@@ -127,7 +127,7 @@ impl<'v> UnitOfWork<'v> {
 
     fn save<T: Serialize>(&mut self, collection: &'static str, id: &str, stored: &StoredItem<T>) -> Result<()> {
         let json = exact::written(stored)?;
-        let json = if collection == Repository::Contracts.name() { in_both_layouts(json)? } else { json };
+        let json = if collection == Repository::Contracts.name() { add_v3_layout(json)? } else { json };
         self.batch.put(collection, id, &json)
     }
 
@@ -204,14 +204,14 @@ impl<'v> UnitOfWork<'v> {
 /// Parses a document of the registry. Errors: `Unexpected` if somebody else has made it invalid.
 pub(super) fn read<T: DeserializeOwned>(json: &str) -> Result<T> {
     let found = match json.contains(ORIGINAL) {
-        true => exact::read(json).and_then(|item| serde_json::from_value(as_written(item))),
+        true => exact::read(json).and_then(|item| serde_json::from_value(restore_original_layout(item))),
         false => exact::read(json),
     };
     found.map_err(|error| Error::Unexpected(format!("a document of the registry is malformed: {error}")))
 }
 
 /// Adds the conversion to the current layout, if a contract has an older one.
-fn in_both_layouts(json: String) -> Result<String> {
+fn add_v3_layout(json: String) -> Result<String> {
     // Every contract with the old layout has this member.
     if !json.contains("\"uuid\"") {
         return Ok(json);
@@ -226,7 +226,7 @@ fn in_both_layouts(json: String) -> Result<String> {
 }
 
 /// Restores the document of a contract as its author wrote it.
-fn as_written(mut contract: Value) -> Value {
+fn restore_original_layout(mut contract: Value) -> Value {
     if let Some(members) = contract.as_object_mut()
         && let Some(written) = members.remove(ORIGINAL)
     {

@@ -1,4 +1,4 @@
-//! Versions of contracts: three numbers, like 1.2.0. Each change increases one of them.
+//! Semantic versions of contracts: three numbers, like 1.2.0. Each change increases one of them.
 
 use meshstore_api::{
     Error, Result,

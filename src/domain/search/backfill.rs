@@ -1,12 +1,12 @@
-//! Processes existing records in the background: builds indexes, and migrates collections.
+//! Backfill: processes existing records in the background, for online index builds and migrations of collections.
 //!
 //! Each step goes through a limited number of records, in order of their keys, and makes one transaction. It updates the records
 //! that need it, and stores how far the work has come. The transaction is guarded by the definition, the progress, and each
 //! record that it updates. So it does not matter who makes a step or how often, and a new leader continues where the last one
 //! stopped.
 //!
-//! *Why this ends while others write*: a record that is written after the definition has everything it needs already. So a record
-//! that made a step fail is in order when the step is repeated. Failed steps are also repeated in a smaller size, so that less
+//! *Why it terminates under concurrent writes*: a write that follows the new definition indexes or migrates its record itself. So
+//! a record whose guard made a step fail needs no update when the step is retried. Retries also use smaller batches, so that less
 //! work is lost.
 
 use std::marker::PhantomData;
@@ -113,14 +113,14 @@ impl<T> Default for Build<T> {
 
 impl<T: BackfillTarget> Sweep for Build<T> {
     fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
-        let changed = (context.account)(T::PROGRESS).last_revision;
-        if self.idle_at == Some(changed) {
+        let last_change = (context.account)(T::PROGRESS).last_revision;
+        if self.idle_at == Some(last_change) {
             return Ok(Step::Rest(PAUSE_MS));
         }
         let view = (context.view)()?;
-        let Some((key, checkpoint, revision)) = first_unfinished::<T>(&view)? else {
+        let Some(ProgressRecord { key, checkpoint, revision }) = first_unfinished::<T>(&view)? else {
             // A change that this view does not show yet is examined the next time.
-            self.idle_at = (changed <= view.revision()).then_some(changed);
+            self.idle_at = (last_change <= view.revision()).then_some(last_change);
             return Ok(Step::Rest(PAUSE_MS));
         };
         let max_updates = self.max_updates;
@@ -136,15 +136,23 @@ impl<T: BackfillTarget> Sweep for Build<T> {
     }
 }
 
-/// The first unfinished index or migration: the key of its progress record, the progress, and the revision of that record.
-fn first_unfinished<T: BackfillTarget>(view: &View) -> Result<Option<(Key, Checkpoint, u64)>> {
+/// The progress record of an unfinished index or migration.
+struct ProgressRecord {
+    key: Key,
+    checkpoint: Checkpoint,
+    /// The revision of its last write.
+    revision: u64,
+}
+
+/// The first unfinished index or migration.
+fn first_unfinished<T: BackfillTarget>(view: &View) -> Result<Option<ProgressRecord>> {
     let mut start = Vec::new();
     loop {
         let page = view.records(T::PROGRESS, &start, None, PROGRESS_BATCH)?;
         let ended = page.len() < PROGRESS_BATCH;
         for (key, record) in page {
             if let Some(checkpoint) = T::checkpoint(view, &key, &record)? {
-                return Ok(Some((key, checkpoint, record.mod_revision)));
+                return Ok(Some(ProgressRecord { key, checkpoint, revision: record.mod_revision }));
             }
             start = successor(&key.user_bytes());
         }
@@ -187,7 +195,7 @@ impl Batch {
         };
         let ended = 'all: loop {
             let page = view.records(target.records(), &start, None, READ_BATCH)?;
-            let last = page.len() < READ_BATCH;
+            let is_last_batch = page.len() < READ_BATCH;
             for (key, record) in page {
                 if is_full(self.operations.len(), records, record_bytes, entry_bytes) {
                     break 'all false;
@@ -215,7 +223,7 @@ impl Batch {
                     self.operations.push(operation);
                 }
             }
-            if last {
+            if is_last_batch {
                 break true;
             }
             start = successor(&last_key);

@@ -1,4 +1,4 @@
-//! Counts matching records by an index, without reading them.
+//! Index-only scan: counts matching records by a covering index, without reading them.
 //!
 //! An index entry holds the fields of its record. So if an index has all fields of a filter, the filter is evaluated on the entries.
 //! That takes time in proportion to the matches, and no memory. A record is read only if its entry does not hold a field as a whole,

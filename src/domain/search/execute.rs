@@ -1,4 +1,4 @@
-//! Executes a search: reads what the plan finds, filters it, sorts it, and fills the page.
+//! The query executor: reads what the plan finds, filters it, sorts it, and fills the page.
 
 use std::{cmp::Ordering, collections::BinaryHeap};
 
@@ -119,7 +119,7 @@ impl<'r, S: Searchable> Executor<'r, S> {
                 true => [key.as_ref(), &sort_key_checksum(&sort_key)].concat().into(),
             },
         });
-        let next_cursor = cursor.map(|cursor| cursor.text()).unwrap_or_default();
+        let next_cursor = cursor.map(|cursor| cursor.encode()).unwrap_or_default();
         ResultPage { next_cursor, items, explanation: self.explanation }
     }
 
@@ -127,14 +127,14 @@ impl<'r, S: Searchable> Executor<'r, S> {
     /// fields, because a transaction may have changed the record since.
     fn resolve_cursor(&self, position: &Bytes) -> Result<LastRecord> {
         let malformed = || Error::invalid("cursor", "", "must be the next_cursor of the previous page, unchanged");
-        let at = position.len().checked_sub(CHECKSUM_BYTES).ok_or_else(malformed)?;
-        let name = position.slice(..at);
-        let checksum = position.slice(at..);
+        let checksum_start = position.len().checked_sub(CHECKSUM_BYTES).ok_or_else(malformed)?;
+        let name = position.slice(..checksum_start);
+        let checksum = position.slice(checksum_start..);
         let key = self.source.records().key(&name);
         // Unless the cursor is forged, the record exists in the committed state of this revision.
-        let committed = self.view.committed().record(&key)?.is_some();
+        let is_committed = self.view.committed().record(&key)?.is_some();
         let record =
-            self.view.record(&key)?.ok_or_else(|| if committed { cursor_record_changed() } else { malformed() })?;
+            self.view.record(&key)?.ok_or_else(|| if is_committed { cursor_record_changed() } else { malformed() })?;
         let sort_key = self.source.sort_key(self.view, &key, &record)?;
         if sort_key_checksum(&sort_key) != *checksum {
             return Err(cursor_record_changed());
@@ -205,7 +205,7 @@ impl<'r, S: Searchable> Executor<'r, S> {
                 let mut batch_size = READ_BATCH;
                 loop {
                     let page = self.view.records(self.source.records(), &start, end.as_deref(), batch_size)?;
-                    let last = page.len() < batch_size;
+                    let is_last_batch = page.len() < batch_size;
                     let read = page.len();
                     let largest = page.iter().map(|(_, record)| record.value.len()).max().unwrap_or_default();
                     if let Some((key, _)) = page.last() {
@@ -217,7 +217,7 @@ impl<'r, S: Searchable> Executor<'r, S> {
                             return Ok(());
                         }
                     }
-                    if last {
+                    if is_last_batch {
                         return Ok(());
                     }
                     batch_size = self.next_batch_size(read, largest);
@@ -249,12 +249,12 @@ impl<'r, S: Searchable> Executor<'r, S> {
         if self.view.is_uncommitted() {
             return READ_BATCH;
         }
-        let needed = if self.paging.sorted { usize::MAX } else { self.needed() };
+        let needed = if self.paging.sorted { usize::MAX } else { self.estimate_remaining_reads() };
         needed.min(READ_BATCH_BYTES / largest.max(1)).min(read * 2).clamp(READ_BATCH, MAX_READ_BATCH)
     }
 
     /// How many records the rest of the page needs if as many of them match as so far.
-    fn needed(&self) -> usize {
+    fn estimate_remaining_reads(&self) -> usize {
         let found = self.paging.offset - self.page.to_skip + self.page.items.len();
         let missing = (self.paging.limit - self.page.items.len()).saturating_add(self.page.to_skip).saturating_add(1);
         let examined = usize::try_from(self.explanation.values_examined).unwrap_or(usize::MAX);
@@ -277,7 +277,7 @@ impl<'r, S: Searchable> Executor<'r, S> {
         Ok(())
     }
 
-    /// Reads everything that the plan finds, and keeps the records that may belong on the page.
+    /// Top-k sort: reads everything that the plan finds, and keeps in a bounded heap the keys that may belong on the page.
     fn fill_by_sorting(&mut self, plan: &Plan<'_>, after: Option<LastRecord>) -> Result<()> {
         self.explanation.sorted = true;
         let after = after.map(|last| (last.sort_key, last.name));

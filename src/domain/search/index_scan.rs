@@ -1,4 +1,4 @@
-//! Reads records in the order of an index, forwards or backwards.
+//! Index scans: reads records in the order of an index, forwards or backwards.
 
 use bytes::Bytes;
 use meshstore_api::{Result, model::Key};
@@ -39,7 +39,7 @@ impl<S: Searchable> Executor<'_, S> {
         let mut batch_size = self.first_batch_size();
         loop {
             let page = self.view.entries(path.index.scope, &start, end.as_deref(), batch_size)?;
-            let last = page.len() < batch_size;
+            let is_last_batch = page.len() < batch_size;
             for entry in page {
                 self.explanation.keys_examined += 1;
                 start = successor(&entry.position);
@@ -47,7 +47,7 @@ impl<S: Searchable> Executor<'_, S> {
                     return Ok(false);
                 }
             }
-            if last {
+            if is_last_batch {
                 return Ok(true);
             }
             batch_size = (batch_size * 2).min(ENTRIES);
@@ -85,8 +85,8 @@ impl<S: Searchable> Executor<'_, S> {
             let mut end = [visited_from.as_ref(), end.as_ref()].into_iter().flatten().min().cloned();
             loop {
                 let mut page = self.view.entries_back(path.index.scope, start, end.as_deref(), batch_size)?;
-                let last = page.len() < batch_size;
-                let Some(lowest) = page.last().map(|entry| entry.entry_key.clone()).filter(|_| !last) else {
+                let is_last_batch = page.len() < batch_size;
+                let Some(lowest) = page.last().map(|entry| entry.entry_key.clone()).filter(|_| !is_last_batch) else {
                     if !self.visit_groups(&page, &mut visit)? {
                         return Ok(());
                     }

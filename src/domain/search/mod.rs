@@ -1,4 +1,6 @@
-//! Searching: finds the matching records of a scope, in the requested order, page by page, with the help of indexes.
+//! The query engine: plans and executes queries over the records of a scope. What a filter means is in [`crate::query`].
+//!
+//! A search finds the matching records, in the requested order, page by page, with the help of indexes.
 //!
 //! A [`Searchable`] describes what is searched: the values of a namespace, or the documents of a collection. [`mod@plan`] chooses what
 //! to read, [`execute`] reads it and makes the page. [`mod@count`] counts without reading records, where an index allows that.

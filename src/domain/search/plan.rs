@@ -1,9 +1,9 @@
-//! Chooses what a search reads: a range of keys, or ranges of an index.
+//! The query planner. By fixed rules it chooses the access path of a search: a range of keys, or ranges of an index.
 //!
 //! A plan only narrows the search; every record found is checked against the whole filter. So an index may be less exact than the
 //! filter (its texts are truncated, and its bounds inclusive), and a bad choice costs time but never a wrong answer.
 //!
-//! An index serves by its first fields: those that must equal a value or one of a list, and after them one field with a lower and
+//! An index is used by a prefix of its fields: those that must equal a value or one of a list, and after them one field with a lower and
 //! an upper bound. If a record may have several entries in the index, only one of the two bounds is used, since the entry that
 //! satisfies the other may be a different one.
 //!
@@ -128,32 +128,35 @@ pub(crate) fn plan<'a>(
             && !index.multikey
             // A transaction records its range reads from the beginning of the range, which does not fit reading backwards.
             && !(path.backward && view.is_uncommitted())
+            // A mark says that some entry is truncated or otherwise out of order.
             && view.entries(index.scope, MARK_PREFIX, Some(FIRST_ENTRY), 1)?.is_empty();
         paths.push(path);
     }
     // The sort is stable: of equally good indexes the first one is taken.
     paths.sort_by_key(|path| std::cmp::Reverse(path.selectivity()));
-    let take = |paths: &mut Vec<IndexPath<'a>>, accepts: &dyn Fn(&IndexPath<'a>) -> bool| {
-        paths.iter().position(accepts).map(|at| paths.remove(at))
+    let take_first = |paths: &mut Vec<IndexPath<'a>>, accepts: &dyn Fn(&IndexPath<'a>) -> bool| {
+        paths.iter().position(accepts).map(|position| paths.remove(position))
     };
-    if let Some(path) = take(&mut paths, &|path| path.ordered && path.constrained_fields > 0) {
+    if let Some(path) = take_first(&mut paths, &|path| path.ordered && path.constrained_fields > 0) {
         return Ok((Plan::Ordered(path), 0));
     }
     let keys = key_range(tests);
     let is_single_key = keys.end.as_ref().is_some_and(|end| *end == successor(&keys.start));
-    let narrowed = !keys.is_all();
+    let has_key_bounds = !keys.is_all();
     let mut examined = 0;
     if !is_single_key
         && let Some(path) =
-            take(&mut paths, &|path| path.constrained_fields > 0 && (path.equality_fields > 0 || !narrowed))
+            take_first(&mut paths, &|path| path.constrained_fields > 0 && (path.equality_fields > 0 || !has_key_bounds))
     {
         let found_keys = path.collect_keys(view, &mut examined)?;
         if let Some(found_keys) = found_keys {
             return Ok((Plan::IndexLookup(path, found_keys), examined));
         }
     }
-    match take(&mut paths, &|path| path.ordered) {
-        Some(path) if !narrowed && sort.is_some_and(|sort| !sort.is_empty()) => Ok((Plan::Ordered(path), examined)),
+    match take_first(&mut paths, &|path| path.ordered) {
+        Some(path) if !has_key_bounds && sort.is_some_and(|sort| !sort.is_empty()) => {
+            Ok((Plan::Ordered(path), examined))
+        }
         _ => Ok((Plan::Keys(keys), examined)),
     }
 }
@@ -253,7 +256,7 @@ impl<'a> IndexPath<'a> {
         }
     }
 
-    /// How much the index narrows the search, to be compared with others.
+    /// A rank for comparing indexes, not a fraction: the greater, the more the index narrows the search.
     pub(super) fn selectivity(&self) -> (usize, usize) {
         (self.constrained_fields, self.equality_fields)
     }
@@ -266,7 +269,7 @@ impl<'a> IndexPath<'a> {
             loop {
                 let page = view.entries(self.index.scope, &start, end.as_deref(), ENTRIES)?;
                 *examined += page.len() as u64;
-                let last = page.len() < ENTRIES;
+                let is_last_batch = page.len() < ENTRIES;
                 for entry in page {
                     start = successor(&entry.position);
                     keys.push(entry.record_key.user_bytes());
@@ -274,7 +277,7 @@ impl<'a> IndexPath<'a> {
                 if keys.len() > limits::INDEX_PICKED {
                     return Ok(None);
                 }
-                if last {
+                if is_last_batch {
                     break;
                 }
             }

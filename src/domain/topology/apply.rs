@@ -1,4 +1,4 @@
-//! Applies the specification of a whole mesh: compares it with the present mesh, and makes the difference as one change.
+//! Declarative apply: compares the specification of a whole mesh with the present mesh, and makes the difference as one change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,9 +14,9 @@ use super::{
     draft::Draft,
 };
 
-/// Makes a mesh match its specification. `kept`: whether nodes and routes that it does not mention stay. Errors:
+/// Makes a mesh match its specification. `keep`: whether nodes and routes that it does not mention stay. Errors:
 /// `InvalidArgument` with the place in the specification, like `nodes[3].port`; `Refused` if a name belongs to another mesh.
-pub fn apply(draft: &mut Draft<'_>, ids: &mut dyn Ids, spec: Spec, kept: KeepExisting) -> Result<()> {
+pub fn apply(draft: &mut Draft<'_>, ids: &mut dyn Ids, spec: Spec, keep: KeepExisting) -> Result<()> {
     let Spec { mesh, mesh_change, regions, nodes, routes } = spec;
     let mesh_id = match draft.find_by_name(ItemKind::Mesh, &mesh)? {
         Some(existing) => {
@@ -40,7 +40,7 @@ pub fn apply(draft: &mut Draft<'_>, ids: &mut dyn Ids, spec: Spec, kept: KeepExi
     // Nodes that are to go are deleted first, so that their names become free.
     let names: BTreeSet<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
     for node in draft.nodes_of(&mesh_id)? {
-        if !kept.nodes && !names.contains(node.name.as_str()) {
+        if !keep.nodes && !names.contains(node.name.as_str()) {
             draft.delete_node(&node)?;
         }
     }
@@ -49,7 +49,7 @@ pub fn apply(draft: &mut Draft<'_>, ids: &mut dyn Ids, spec: Spec, kept: KeepExi
         check_unique(&mut seen, "node", node.name.clone(), index).map_err(locate)?;
         put_node(draft, ids, &mesh_id, node).map_err(locate)?;
     }
-    put_routes(draft, ids, &mesh_id, routes, kept.routes)
+    put_routes(draft, ids, &mesh_id, routes, keep.routes)
 }
 
 fn put_node(draft: &mut Draft<'_>, ids: &mut dyn Ids, mesh_id: &str, spec: NodeSpec) -> Result<()> {
@@ -83,7 +83,7 @@ fn put_node(draft: &mut Draft<'_>, ids: &mut dyn Ids, mesh_id: &str, spec: NodeS
             draft.node("node_id", &id)?
         }
     };
-    let node = change::changed_node(draft, node, change)?;
+    let node = change::apply_node_change(draft, node, change)?;
     draft.put(Item::Node(node))
 }
 
@@ -117,7 +117,7 @@ fn put_routes(
         check_unique(&mut seen, "route", format!("{source} -> {target}"), index).map_err(locate)?;
         let existing = unmentioned.remove(&(from.clone(), to.clone()));
         let route = existing.unwrap_or_else(|| change::new_route(ids.next(ItemKind::Route), &from, &to));
-        draft.put(Item::Route(change::changed_route(route, change).map_err(locate)?))?;
+        draft.put(Item::Route(change::apply_route_change(route, change).map_err(locate)?))?;
     }
     if !keep_others {
         unmentioned.values().for_each(|route| draft.delete_route(route));

@@ -18,7 +18,7 @@ pub use crate::compat::{
     topology_add_route as add_route, topology_delete_route as delete_route, topology_modify_route as modify_route,
 };
 
-/// Longest description, public key, address or location, in bytes.
+/// Longest free text, such as a description, public key or location, in bytes. Names and addresses have [`limits::ID_BYTES`].
 const TEXT_BYTES: usize = 4 << 10;
 const DEFAULT_PLATFORM: &str = "linux-amd64";
 const DEFAULT_VERSION: &str = "1.0.0";
@@ -122,13 +122,13 @@ pub(super) fn create_mesh(
         join_key_hash: None,
         status: Status::Pending,
     };
-    let mesh = changed_mesh(mesh, MeshChange { name: None, ..change })?;
+    let mesh = apply_mesh_change(mesh, MeshChange { name: None, ..change })?;
     let id = mesh.id.clone();
     draft.put(Item::Mesh(mesh))?;
     Ok(id)
 }
 
-fn changed_mesh(mesh: Mesh, change: MeshChange) -> Result<Mesh> {
+fn apply_mesh_change(mesh: Mesh, change: MeshChange) -> Result<Mesh> {
     let MeshChange { name: new_name, description, join, join_key_hash, status } = change;
     let mesh = Mesh {
         name: new_name.map_or(Ok(mesh.name), |new| check_item_name("mesh_name", new))?,
@@ -148,7 +148,7 @@ fn changed_mesh(mesh: Mesh, change: MeshChange) -> Result<Mesh> {
 
 /// Changes a mesh. Errors: `InvalidArgument`; `NotFound`; `Refused` if the name is taken.
 pub fn modify_mesh(draft: &mut Draft<'_>, mesh_id: &str, change: MeshChange) -> Result<()> {
-    let mesh = changed_mesh(draft.mesh(mesh_id)?, change)?;
+    let mesh = apply_mesh_change(draft.mesh(mesh_id)?, change)?;
     draft.put(Item::Mesh(mesh))
 }
 
@@ -175,15 +175,14 @@ pub fn join_key_hash(draft: &Draft<'_>, mesh_id: &str) -> Result<Option<String>>
 /// Adds a node to a mesh, and returns its id. The caller has checked whether it may join ([`join_key_hash`]). Errors:
 /// `InvalidArgument`; `NotFound`; `Refused` if the name is taken.
 pub fn join_mesh(draft: &mut Draft<'_>, ids: &mut dyn Ids, mesh_id: &str, node: NewNode) -> Result<String> {
-    draft.mesh(mesh_id)?;
+    draft.check_mesh_exists(mesh_id)?;
     create_node(draft, ids, mesh_id, node)
 }
 
 pub(super) fn create_node(draft: &mut Draft<'_>, ids: &mut dyn Ids, mesh_id: &str, new: NewNode) -> Result<String> {
-    let NewNode { name: node_name, description, platform, version, region_id, public_key, ip_address, port: number } =
-        new;
+    let NewNode { name: node_name, description, platform, version, region_id, public_key, ip_address, port } = new;
     if !region_id.is_empty() {
-        draft.region(&region_id)?;
+        draft.check_region_exists(&region_id)?;
     }
     let node = Node {
         id: ids.next(ItemKind::Node),
@@ -195,7 +194,7 @@ pub(super) fn create_node(draft: &mut Draft<'_>, ids: &mut dyn Ids, mesh_id: &st
         region_id: Some(region_id).filter(|id| !id.is_empty()),
         public_key: check_text("public_key", public_key)?,
         ip_address: check_address("ip_address", ip_address)?,
-        port: check_port("port", number.unwrap_or(DEFAULT_PORT))?,
+        port: check_port("port", port.unwrap_or(DEFAULT_PORT))?,
         status: Status::Pending,
     };
     let id = node.id.clone();
@@ -205,33 +204,24 @@ pub(super) fn create_node(draft: &mut Draft<'_>, ids: &mut dyn Ids, mesh_id: &st
 
 /// Removes a node from its mesh, with all its routes. Errors: `InvalidArgument`; `NotFound`.
 pub fn remove_node(draft: &mut Draft<'_>, mesh_id: &str, node_id: &str) -> Result<()> {
-    draft.mesh(mesh_id)?;
+    draft.check_mesh_exists(mesh_id)?;
     let node = draft.member("node_id", mesh_id, node_id)?;
     draft.delete_node(&node)
 }
 
 /// Changes a node. Errors: `InvalidArgument`; `NotFound`; `Refused` if the name is taken.
 pub fn modify_node(draft: &mut Draft<'_>, mesh_id: &str, node_id: &str, change: NodeChange) -> Result<()> {
-    draft.mesh(mesh_id)?;
+    draft.check_mesh_exists(mesh_id)?;
     let node = draft.member("node_id", mesh_id, node_id)?;
-    let node = changed_node(draft, node, change)?;
+    let node = apply_node_change(draft, node, change)?;
     draft.put(Item::Node(node))
 }
 
-pub(super) fn changed_node(draft: &Draft<'_>, node: Node, change: NodeChange) -> Result<Node> {
-    let NodeChange {
-        name: new_name,
-        description,
-        platform,
-        version,
-        region_id,
-        public_key,
-        ip_address,
-        port: number,
-        status,
-    } = change;
+pub(super) fn apply_node_change(draft: &Draft<'_>, node: Node, change: NodeChange) -> Result<Node> {
+    let NodeChange { name: new_name, description, platform, version, region_id, public_key, ip_address, port, status } =
+        change;
     if let Some(region_id) = region_id.as_ref().filter(|id| !id.is_empty()) {
-        draft.region(region_id)?;
+        draft.check_region_exists(region_id)?;
     }
     Ok(Node {
         name: new_name.map_or(Ok(node.name), |new| check_item_name("node_name", new))?,
@@ -244,7 +234,7 @@ pub(super) fn changed_node(draft: &Draft<'_>, node: Node, change: NodeChange) ->
             Some(new) if new != node.ip_address => check_address("ip_address", new)?,
             _ => node.ip_address,
         },
-        port: number.map_or(Ok(node.port), |new| check_port("port", new))?,
+        port: port.map_or(Ok(node.port), |new| check_port("port", new))?,
         status: status.unwrap_or(node.status),
         id: node.id,
         mesh_id: node.mesh_id,
@@ -261,7 +251,7 @@ pub fn create_route(
     target: &str,
     change: RouteChange,
 ) -> Result<String> {
-    draft.mesh(mesh_id)?;
+    draft.check_mesh_exists(mesh_id)?;
     let from = draft.member("source_node_id", mesh_id, source)?;
     let to = draft.member("target_node_id", mesh_id, target)?;
     if source == target {
@@ -272,7 +262,7 @@ pub fn create_route(
         return Err(Error::Refused(text));
     }
     let id = ids.next(ItemKind::Route);
-    let route = changed_route(new_route(id.clone(), source, target), change)?;
+    let route = apply_route_change(new_route(id.clone(), source, target), change)?;
     draft.put(Item::Route(route))?;
     Ok(id)
 }
@@ -290,7 +280,7 @@ pub(super) fn new_route(id: String, source: &str, target: &str) -> Route {
     }
 }
 
-pub(super) fn changed_route(route: Route, change: RouteChange) -> Result<Route> {
+pub(super) fn apply_route_change(route: Route, change: RouteChange) -> Result<Route> {
     let RouteChange { bidirectional, latency, bandwidth, cost: new_cost, status } = change;
     Ok(Route {
         bidirectional: bidirectional.unwrap_or(route.bidirectional),
@@ -303,9 +293,9 @@ pub(super) fn changed_route(route: Route, change: RouteChange) -> Result<Route> 
 }
 
 fn existing_route(draft: &Draft<'_>, mesh_id: &str, source: &str, target: &str) -> Result<Route> {
-    draft.mesh(mesh_id)?;
-    draft.member("source_node_id", mesh_id, source)?;
-    draft.member("target_node_id", mesh_id, target)?;
+    draft.check_mesh_exists(mesh_id)?;
+    draft.check_member("source_node_id", mesh_id, source)?;
+    draft.check_member("target_node_id", mesh_id, target)?;
     draft.route(source, target)?.ok_or_else(|| item::missing(ItemKind::Route, &format!("{source} -> {target}")))
 }
 
@@ -317,7 +307,7 @@ pub fn update_route(
     target: &str,
     change: RouteChange,
 ) -> Result<()> {
-    let route = changed_route(existing_route(draft, mesh_id, source, target)?, change)?;
+    let route = apply_route_change(existing_route(draft, mesh_id, source, target)?, change)?;
     draft.put(Item::Route(route))
 }
 
@@ -346,13 +336,13 @@ pub fn add_region(
         global: false,
         status: Status::Empty,
     };
-    let region = changed_region(region, RegionChange { name: None, ..change })?;
+    let region = apply_region_change(region, RegionChange { name: None, ..change })?;
     let id = region.id.clone();
     draft.put(Item::Region(region))?;
     Ok(id)
 }
 
-pub(super) fn changed_region(region: Region, change: RegionChange) -> Result<Region> {
+pub(super) fn apply_region_change(region: Region, change: RegionChange) -> Result<Region> {
     let RegionChange { name: new_name, description, kind, location, latitude, longitude, global, status } = change;
     Ok(Region {
         name: new_name.map_or(Ok(region.name), |new| check_item_name("region_name", new))?,
@@ -369,7 +359,7 @@ pub(super) fn changed_region(region: Region, change: RegionChange) -> Result<Reg
 
 /// Changes a region. Errors: `InvalidArgument`; `NotFound`; `Refused` if the name is taken.
 pub fn modify_region(draft: &mut Draft<'_>, region_id: &str, change: RegionChange) -> Result<()> {
-    let region = changed_region(draft.region(region_id)?, change)?;
+    let region = apply_region_change(draft.region(region_id)?, change)?;
     draft.put(Item::Region(region))
 }
 

@@ -1,4 +1,4 @@
-//! Changes that are rolled back unless somebody confirms them, and rollback in general.
+//! Changes that are rolled back unless somebody confirms them (like `commit confirmed` on routers), and rollback in general.
 //!
 //! A change that waits for a confirmation leaves the record `pending`, which expires in log time. So the deadline survives a
 //! change of leader. If the record has expired and the head still names the change, the leader proposes the rollback

@@ -86,7 +86,7 @@ pub struct Draft<'v> {
     view: &'v View,
     state: HeadState,
     /// Changed items by id; `None`: deleted.
-    touched: BTreeMap<String, Option<Item>>,
+    overlay: BTreeMap<String, Option<Item>>,
     /// The ids of changed items by name.
     names: BTreeMap<(ItemKind, String), String>,
 }
@@ -107,7 +107,7 @@ impl<'v> Draft<'v> {
 
     /// Begins a change even if another one waits for a confirmation. Also used for reading.
     pub fn open_anyway(view: &'v View) -> Result<Self> {
-        Ok(Self { view, state: HeadState::read(view)?, touched: BTreeMap::new(), names: BTreeMap::new() })
+        Ok(Self { view, state: HeadState::read(view)?, overlay: BTreeMap::new(), names: BTreeMap::new() })
     }
 
     pub(super) fn state(&self) -> &HeadState {
@@ -115,9 +115,9 @@ impl<'v> Draft<'v> {
     }
 
     /// Sets or deletes an item without checks.
-    fn touch(&mut self, id: String, item: Option<Item>) {
+    fn set(&mut self, id: String, item: Option<Item>) {
         let name_key = |item: &Item| item.name().map(|name| (item.kind(), name.to_owned()));
-        if let Some(name) = self.touched.get(&id).and_then(Option::as_ref).and_then(name_key)
+        if let Some(name) = self.overlay.get(&id).and_then(Option::as_ref).and_then(name_key)
             && self.names.get(&name) == Some(&id)
         {
             self.names.remove(&name);
@@ -125,18 +125,18 @@ impl<'v> Draft<'v> {
         if let Some(name) = item.as_ref().and_then(name_key) {
             self.names.insert(name, id.clone());
         }
-        self.touched.insert(id, item);
+        self.overlay.insert(id, item);
     }
 
-    fn stored(&self, id: &str) -> Result<Option<Item>> {
+    fn item_in_view(&self, id: &str) -> Result<Option<Item>> {
         item::read(self.view, id)
     }
 
     /// An item as the draft has it.
     pub(super) fn item(&self, id: &str) -> Result<Option<Item>> {
-        match self.touched.get(id) {
+        match self.overlay.get(id) {
             Some(item) => Ok(item.clone()),
-            None => self.stored(id),
+            None => self.item_in_view(id),
         }
     }
 
@@ -167,10 +167,25 @@ impl<'v> Draft<'v> {
         if node.mesh_id == mesh_id { Ok(node) } else { Err(item::missing(ItemKind::Node, id)) }
     }
 
+    /// Errors: `InvalidArgument`; `NotFound`.
+    pub(super) fn check_mesh_exists(&self, id: &str) -> Result<()> {
+        self.mesh(id).map(drop)
+    }
+
+    /// Errors: `InvalidArgument`; `NotFound`.
+    pub(super) fn check_region_exists(&self, id: &str) -> Result<()> {
+        self.region(id).map(drop)
+    }
+
+    /// Checks that a node exists and belongs to this mesh. Errors: `InvalidArgument`; `NotFound`.
+    pub(super) fn check_member(&self, field: &str, mesh_id: &str, id: &str) -> Result<()> {
+        self.member(field, mesh_id, id).map(drop)
+    }
+
     /// The route from one node to another.
     pub(super) fn route(&self, source: &str, target: &str) -> Result<Option<Route>> {
         let connects = |route: &Route| route.source_node_id == source && route.target_node_id == target;
-        for item in self.touched.values().flatten() {
+        for item in self.overlay.values().flatten() {
             if let Item::Route(route) = item
                 && connects(route)
             {
@@ -210,7 +225,7 @@ impl<'v> Draft<'v> {
 
     /// The items that an index lists under a key, corrected by what the draft has changed. `belongs` says whether an item still
     /// belongs there.
-    fn indexed(&self, index: u32, under: &str, belongs: impl Fn(&Item) -> bool) -> Result<Vec<Item>> {
+    fn items_in_index(&self, index: u32, under: &str, belongs: impl Fn(&Item) -> bool) -> Result<Vec<Item>> {
         let mut found = BTreeMap::new();
         for id in item::ids_under(self.view, index, under, READ_BATCH)? {
             if let Some(item) = self.item(&id)?.filter(&belongs) {
@@ -218,33 +233,36 @@ impl<'v> Draft<'v> {
             }
         }
         let added =
-            self.touched.iter().filter_map(|(id, item)| Some((id, item.as_ref().filter(|item| belongs(item))?)));
+            self.overlay.iter().filter_map(|(id, item)| Some((id, item.as_ref().filter(|item| belongs(item))?)));
         found.extend(added.map(|(id, item)| (id.clone(), item.clone())));
         Ok(found.into_values().collect())
     }
 
     /// The nodes of a mesh.
     pub(super) fn nodes_of(&self, mesh_id: &str) -> Result<Vec<Node>> {
-        let items =
-            self.indexed(INDEX_NODE_MESH, mesh_id, |item| matches!(item, Item::Node(node) if node.mesh_id == mesh_id))?;
+        let items = self.items_in_index(
+            INDEX_NODE_MESH,
+            mesh_id,
+            |item| matches!(item, Item::Node(node) if node.mesh_id == mesh_id),
+        )?;
         Ok(nodes(items))
     }
 
     /// The nodes in a region.
     pub(super) fn nodes_in(&self, region_id: &str) -> Result<Vec<Node>> {
         let inside = |item: &Item| matches!(item, Item::Node(node) if node.region_id.as_deref() == Some(region_id));
-        Ok(nodes(self.indexed(INDEX_NODE_REGION, region_id, inside)?))
+        Ok(nodes(self.items_in_index(INDEX_NODE_REGION, region_id, inside)?))
     }
 
     /// The routes that begin at a node.
     pub(super) fn routes_from(&self, node_id: &str) -> Result<Vec<Route>> {
         let from = |item: &Item| matches!(item, Item::Route(route) if route.source_node_id == node_id);
-        Ok(routes(self.indexed(INDEX_ROUTE_SOURCE, node_id, from)?))
+        Ok(routes(self.items_in_index(INDEX_ROUTE_SOURCE, node_id, from)?))
     }
 
     fn routes_to(&self, node_id: &str) -> Result<Vec<Route>> {
         let to = |item: &Item| matches!(item, Item::Route(route) if route.target_node_id == node_id);
-        Ok(routes(self.indexed(INDEX_ROUTE_TARGET, node_id, to)?))
+        Ok(routes(self.items_in_index(INDEX_ROUTE_TARGET, node_id, to)?))
     }
 
     /// Creates or replaces an item. Errors: `Refused` if another one has its name.
@@ -256,19 +274,19 @@ impl<'v> Draft<'v> {
             let kind = item.kind().prefix();
             return Err(Error::Refused(format!("a {kind} with the name {name:?} already exists ({})", other.id())));
         }
-        self.touch(item.id().to_owned(), Some(item));
+        self.set(item.id().to_owned(), Some(item));
         Ok(())
     }
 
     /// Restores an item to an earlier state, or deletes it. Names are not checked: while several items are restored they may
     /// clash for a moment.
     pub(super) fn restore(&mut self, id: String, item: Option<Item>) {
-        self.touch(id, item);
+        self.set(id, item);
     }
 
     /// Deletes a route.
     pub(super) fn delete_route(&mut self, route: &Route) {
-        self.touch(route.id.clone(), None);
+        self.set(route.id.clone(), None);
     }
 
     /// Deletes a node and all its routes.
@@ -276,16 +294,16 @@ impl<'v> Draft<'v> {
         let mut deleted = self.routes_from(&node.id)?;
         deleted.extend(self.routes_to(&node.id)?);
         deleted.iter().for_each(|route| self.delete_route(route));
-        self.touch(node.id.clone(), None);
+        self.set(node.id.clone(), None);
         Ok(())
     }
 
     /// Deletes a region. Its nodes stay, without a region.
     pub(super) fn delete_region(&mut self, region: &Region) -> Result<()> {
         for node in self.nodes_in(&region.id)? {
-            self.touch(node.id.clone(), Some(Item::Node(Node { region_id: None, ..node })));
+            self.set(node.id.clone(), Some(Item::Node(Node { region_id: None, ..node })));
         }
-        self.touch(region.id.clone(), None);
+        self.set(region.id.clone(), None);
         Ok(())
     }
 
@@ -294,15 +312,15 @@ impl<'v> Draft<'v> {
         for node in self.nodes_of(&mesh.id)? {
             self.delete_node(&node)?;
         }
-        self.touch(mesh.id.clone(), None);
+        self.set(mesh.id.clone(), None);
         Ok(())
     }
 
     /// The changes so far, ordered so that items come after those that they refer to.
     pub fn edits(&self) -> Result<Vec<Edit>> {
         let mut edits = Vec::new();
-        for (id, after) in &self.touched {
-            let before = self.stored(id)?;
+        for (id, after) in &self.overlay {
+            let before = self.item_in_view(id)?;
             if before != *after {
                 edits.push(Edit { before, after: after.clone() });
             }

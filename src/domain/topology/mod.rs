@@ -1,4 +1,4 @@
-//! The definition of meshes: meshes, nodes, routes, regions, and the history of their changes.
+//! The topology: meshes, nodes, routes, regions, and the history of their changes.
 //!
 //! * A change works on a [`Draft`] of one revision. It becomes one transaction, which takes effect only if nothing in the
 //!   topology has changed since ([`draft`]).

@@ -1,4 +1,4 @@
-//! Names the record because of which a transaction was aborted, in words that its client knows.
+//! Error messages for conflicts: names the record that made a transaction abort, in the terms of its client.
 //!
 //! A transaction may also depend on documents that would be deleted or changed along with those it deletes. Its client is told
 //! their collection only with permission to read it, and their ids only if, besides, the collection does not restrict users to

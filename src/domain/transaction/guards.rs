@@ -43,7 +43,7 @@ impl GuardSet {
     }
 
     /// Adds conditions that [`check`](Self::check) has accepted.
-    pub(super) fn absorb(&mut self, other: Self) {
+    pub(super) fn merge(&mut self, other: Self) {
         let Self { records, exists, others, .. } = other;
         let records = records.into_iter().map(|(key, revision)| Compare::written_at(key, revision));
         let exists = exists.into_iter().map(|(key, exists)| Compare::Exists { key, exists });

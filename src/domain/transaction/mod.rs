@@ -1,4 +1,5 @@
-//! Interactive transactions: what a transaction has written between calls, and what must still hold when it is committed.
+//! Interactive transactions with optimistic concurrency control (OCC): writes are buffered between calls, and the read set is
+//! validated at the commit.
 //!
 //! The ordinary layers decide its calls, on a view that shows its own writes ([`TransactionView`]). What they would propose is kept
 //! here instead ([`Pending`]). Three kinds of things are checked at the commit:
@@ -11,7 +12,7 @@
 //! * what the *answer* to a write revealed: "deleted" says that the record existed.
 //!
 //! The commit is one ordinary transaction of the core, guarded by all of these. So nothing is locked and nobody waits. Of two
-//! transactions that conflict the second to commit is aborted, and its client is told which record was in the way.
+//! transactions that conflict the second to commit is aborted, and its client is told which record conflicted.
 //!
 //! Limits: pending writes are combined and laid over views key by key, so operations that have no single key or no known result
 //! are refused (dropping a scope, deleting a range, adding to a number). The sizes of scopes are taken from the newest state, not
@@ -65,16 +66,25 @@ pub struct Transaction {
     base_revision: u64,
     reads: Reads,
     guards: GuardSet,
-    /// The outcomes of its writes, by client session, to answer repeated and late attempts.
-    calls: BTreeMap<u64, SessionOutcomes>,
+    /// The outcomes of its writes, by client session, for the deduplication of retries.
+    sessions: BTreeMap<u64, SessionOutcomes>,
 }
 
 /// The outcomes of one session's writes.
 #[derive(Clone, Debug, Default)]
 struct SessionOutcomes {
+    /// The client has received the answers to all lower sequence numbers.
     answered_below: u64,
-    /// By sequence number: a hash of the request, and the outcome.
-    outcomes: BTreeMap<u64, (Option<u64>, Outcome)>,
+    /// By sequence number.
+    outcomes: BTreeMap<u64, CachedOutcome>,
+}
+
+/// The outcome of a write, kept for retries.
+#[derive(Clone, Debug)]
+struct CachedOutcome {
+    /// Tells a retry from another request with the same sequence number.
+    request_hash: Option<u64>,
+    outcome: Outcome,
 }
 
 /// For how many sessions outcomes are remembered. A client normally has one.
@@ -90,7 +100,7 @@ impl Transaction {
             base_revision: revision,
             reads: Reads::default(),
             guards: GuardSet::default(),
-            calls: BTreeMap::new(),
+            sessions: BTreeMap::new(),
         }
     }
 
@@ -161,7 +171,7 @@ impl Transaction {
             )
         };
         for (key, mod_revision) in self.guards.records.iter().filter(|(key, _)| is_definition(key)) {
-            if written_at(committed, key)? == *mod_revision {
+            if committed_revision(committed, key)? == *mod_revision {
                 continue;
             }
             return Err(if revision < self.base_revision { stale_cursor() } else { self.conflict_on(key) });
@@ -190,10 +200,10 @@ impl Transaction {
     /// is not executed, as with writes outside of transactions.
     pub fn earlier_outcome(&mut self, attempt: Option<Attempt>) -> Option<Outcome> {
         let Attempt { session, sequence, answered_below, request, .. } = attempt?;
-        if !self.calls.contains_key(&session) && self.calls.len() >= MAX_SESSIONS {
+        if !self.sessions.contains_key(&session) && self.sessions.len() >= MAX_SESSIONS {
             return None;
         }
-        let calls = self.calls.entry(session).or_default();
+        let calls = self.sessions.entry(session).or_default();
         if answered_below > calls.answered_below {
             calls.answered_below = answered_below;
             calls.outcomes = calls.outcomes.split_off(&answered_below);
@@ -201,16 +211,16 @@ impl Transaction {
         if sequence < calls.answered_below {
             return Some(Outcome::SessionExpired);
         }
-        let (before, outcome) = calls.outcomes.get(&sequence)?;
-        if before.zip(request).is_some_and(|(before, now)| before != now) {
+        let CachedOutcome { request_hash, outcome } = calls.outcomes.get(&sequence)?;
+        if request_hash.zip(request).is_some_and(|(first, retry)| first != retry) {
             return Some(Outcome::Refused { revision: self.base_revision, refusal: Refusal::NumberUsed { sequence } });
         }
         Some(outcome.clone())
     }
 
     fn remember_outcome(&mut self, Attempt { session, sequence, request, .. }: Attempt, outcome: &Outcome) {
-        let Some(calls) = self.calls.get_mut(&session) else { return };
-        calls.outcomes.insert(sequence, (request, outcome.clone()));
+        let Some(calls) = self.sessions.get_mut(&session) else { return };
+        calls.outcomes.insert(sequence, CachedOutcome { request_hash: request, outcome: outcome.clone() });
         while calls.outcomes.len() > SESSION_OUTCOMES {
             if let Some((oldest, _)) = calls.outcomes.pop_first() {
                 calls.answered_below = calls.answered_below.max(oldest + 1);
@@ -295,7 +305,7 @@ impl Transaction {
                 return Err(Error::Unexpected("what is too large is not".into()));
             }
             StageOutcome::Taken(results, cascaded) => {
-                self.guards.absorb(new_guards);
+                self.guards.merge(new_guards);
                 self.guard_cascade(committed, &cascaded)?;
                 let results = results.into_iter().map(without_version).collect();
                 Outcome::Applied { revision, succeeded: true, results }
@@ -325,7 +335,7 @@ impl Transaction {
     /// unchanged by then, and must not have come to belong to another record.
     fn guard_cascade(&mut self, committed: &CommittedState<'_>, cascaded: &[Key]) -> Result<()> {
         for key in unguarded_keys(&self.reads, cascaded) {
-            let unchanged = Compare::written_at(key.clone(), written_at(committed, key)?);
+            let unchanged = Compare::written_at(key.clone(), committed_revision(committed, key)?);
             self.guards.add(unchanged).map_err(|key| self.conflict_on(&key))?;
         }
         Ok(())
@@ -340,7 +350,7 @@ impl Transaction {
             return Ok(());
         };
         if self.is_serializable() && !self.pending.writes(revealed) {
-            self.reads.note_record(revealed.clone(), written_at(committed, revealed)?);
+            self.reads.note_record(revealed.clone(), committed_revision(committed, revealed)?);
         }
         Ok(())
     }
@@ -361,7 +371,7 @@ impl Transaction {
     fn committed_guard(&self, committed: &CommittedState<'_>, compare: &Compare) -> Result<Option<Compare>> {
         Ok(match compare {
             Compare::Number { key, .. } if self.pending.writes(key) => {
-                Some(Compare::written_at(key.clone(), written_at(committed, key)?))
+                Some(Compare::written_at(key.clone(), committed_revision(committed, key)?))
             }
             Compare::Exists { key, .. } | Compare::Value { key, .. } if self.pending.writes(key) => None,
             unchanged if self.guards_own_scope(unchanged) => Some(unchanged.clone()),
@@ -402,22 +412,22 @@ impl Transaction {
                 continue;
             };
             if !self.pending.writes(key) {
-                self.reads.note_record(key.clone(), written_at(committed, key)?);
+                self.reads.note_record(key.clone(), committed_revision(committed, key)?);
             }
         }
         Ok(())
     }
 
     /// Handles records that this transaction deleted and now writes again: the commit overwrites them instead of deleting them.
-    /// References that others have made to them meanwhile would survive, although a deletion would have taken the referring
-    /// records along. So the commit is guarded by there being no new references in their scope.
+    /// References that others have made to them meanwhile would survive, although a deletion would have cascaded to the
+    /// referring records. So the commit is guarded by there being no new references in their scope.
     fn guard_recreations(&self, operations: &[Operation], new_guards: &mut GuardSet) -> Result<()> {
         for operation in operations {
             let Operation::Put { key, .. } = operation else { continue };
-            let others_attach = matches!(key.scope().keyspace, keyspace::VALUES | keyspace::DOCUMENTS);
-            if others_attach && self.pending.deletes(key) {
-                let attached = ScopeId::new(keyspace::REFERRERS, key.scope().scope);
-                let unchanged = Compare::unchanged_since(attached, self.revision);
+            let can_be_referenced = matches!(key.scope().keyspace, keyspace::VALUES | keyspace::DOCUMENTS);
+            if can_be_referenced && self.pending.deletes(key) {
+                let referrers = ScopeId::new(keyspace::REFERRERS, key.scope().scope);
+                let unchanged = Compare::unchanged_since(referrers, self.revision);
                 new_guards.add(unchanged).map_err(|key| self.conflict_on(&key))?;
             }
         }
@@ -473,7 +483,7 @@ fn unsupported_range_guard() -> Error {
 }
 
 /// The revision of the last write of a committed record; 0: there is none.
-fn written_at(committed: &CommittedState<'_>, key: &Key) -> Result<u64> {
+fn committed_revision(committed: &CommittedState<'_>, key: &Key) -> Result<u64> {
     let Some(bytes) = committed.source.get(key.as_bytes())? else { return Ok(0) };
     let record = stored::decode(key.as_bytes(), &bytes).map_err(|fault| committed.source.fault(fault))?;
     Ok(record.mod_revision)

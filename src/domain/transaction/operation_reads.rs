@@ -15,7 +15,7 @@ use meshstore_api::{
 };
 use meshstore_core::{Pending, pending::CommittedState};
 
-use super::{Transaction, written_at};
+use super::{Transaction, committed_revision};
 use crate::list::successor;
 
 /// The operations of a write, split into writes and reads of single records.
@@ -44,7 +44,7 @@ impl<'a> SplitOperations<'a> {
         Self { writes, keys, first_write }
     }
 
-    /// Answers the reads that stand before the first write, with their positions.
+    /// Answers the reads that come before the first write, with their positions.
     ///
     /// Errors: those of the source.
     pub(super) fn read_before_writes(
@@ -80,7 +80,7 @@ impl Transaction {
     /// Reads a record from the transaction's view, and records the read.
     fn read_record(&mut self, committed: &CommittedState<'_>, key: &Key) -> Result<OperationResult> {
         if self.is_serializable() {
-            self.reads.note_record(key.clone(), written_at(committed, key)?);
+            self.reads.note_record(key.clone(), committed_revision(committed, key)?);
         }
         let found = self.pending.record(committed, key)?;
         Ok(OperationResult::Records(found.map(|record| (key.clone(), record)).into_iter().collect()))

@@ -86,7 +86,11 @@ impl Node {
                 let literal = text.get(self.source_range.clone()).unwrap_or_default().trim();
                 // JSON allows neither `0x1f` nor `+1`, so such numbers are written in the usual form.
                 let is_same = literal.parse::<Number>().is_ok_and(|same| same.as_f64() == number.as_f64());
-                json.push_str(if is_same { literal } else { return json.push_str(&number.to_string()) });
+                if is_same {
+                    json.push_str(literal);
+                } else {
+                    json.push_str(&number.to_string());
+                }
             }
             Content::List(items) => {
                 json.push('[');
@@ -129,9 +133,9 @@ impl<'de> Deserialize<'de> for Node {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let Spanned { value, referenced, defined } = Spanned::<Content>::deserialize(deserializer)?;
         let span = defined.span();
-        let at = |offset: Option<u64>| offset.and_then(|offset| usize::try_from(offset).ok()).unwrap_or_default();
-        let begin = at(span.byte_offset());
-        let source_range = begin..begin + at(span.byte_len());
+        let to_usize = |offset: Option<u64>| offset.and_then(|offset| usize::try_from(offset).ok()).unwrap_or_default();
+        let begin = to_usize(span.byte_offset());
+        let source_range = begin..begin + to_usize(span.byte_len());
         Ok(Self { content: value, line: referenced.line(), column: referenced.column(), source_range })
     }
 }

@@ -21,7 +21,7 @@ pub(super) fn check(text: &str, document: Option<&Node>) -> Result<(), String> {
     Err(describe_first(text, in_syntax).or_else(|| describe_first(text, |_, _| true)).unwrap_or_default())
 }
 
-/// Describes the first odd space whose neighbours are `accepts`. The ends of a line count as spaces.
+/// Describes the first odd space whose neighbours satisfy `accepts`. The ends of a line count as spaces.
 fn describe_first(text: &str, accepts: impl Fn(char, char) -> bool) -> Option<String> {
     text.lines().zip(1..).find_map(|(line, number): (&str, u64)| {
         let (column, space) = line.char_indices().zip(1..).find_map(|((at, char), column): (_, u64)| {

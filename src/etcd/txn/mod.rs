@@ -40,7 +40,7 @@ struct Evaluator<'a> {
     namespace: &'a Raw,
     principal: &'a str,
     operations: Vec<Operation>,
-    deleted: usize,
+    deleted_keys: usize,
     budget: ResponseBudget,
     /// The first error of a range. etcd reports those of puts first.
     range_error: Option<Error>,
@@ -62,7 +62,7 @@ pub fn decide(
         namespace: &namespace,
         principal,
         operations: Vec::new(),
-        deleted: 0,
+        deleted_keys: 0,
         budget: ResponseBudget::new(limits::MANY_BYTES),
         range_error: None,
     };
@@ -70,16 +70,17 @@ pub fn decide(
     evaluator.choose_branches(txn, &mut choices)?;
     let response = evaluator.execute_branch(txn, &mut choices.into_iter())?;
     let Evaluator { keys, operations, range_error, .. } = evaluator;
-    match (range_error, operations.is_empty()) {
-        (Some(error), _) => Err(error),
-        (None, true) => Ok((None, response)),
-        (None, false) => {
-            Ok((Some(namespace.write(view, keys.into_guards(), operations)?.if_full(NO_SPACE.into())), response))
-        }
+    if let Some(error) = range_error {
+        return Err(error);
     }
+    if operations.is_empty() {
+        return Ok((None, response));
+    }
+    let write = namespace.write(view, keys.into_guards(), operations)?.if_full(NO_SPACE.into());
+    Ok((Some(write), response))
 }
 
-/// The write of a put that does not depend on the key's present state, so that puts of one key never race. [`replaced`] reads its
+/// A blind write: a put that does not depend on the key's present state, so that puts of one key never race. [`replaced`] reads its
 /// outcome. Errors: `NotFound` for a lease; `Refused` if that holds too much.
 pub fn overwrite(view: &View, principal: &str, put: &PutRequest) -> Result<Write> {
     let namespace = Raw::open(view, NAMESPACE)?;
@@ -140,13 +141,14 @@ impl Evaluator<'_> {
     }
 
     fn holds(&mut self, compare: &Compare) -> Result<bool> {
-        let mut all = None;
+        // `None` while no key was found.
+        let mut all_hold = None;
         self.keys.visit(&Span::new(&compare.key, &compare.range_end), |found| {
-            all = Some(all != Some(false) && compare_holds(compare, &found.decode()?));
+            all_hold = Some(all_hold != Some(false) && compare_holds(compare, &found.decode()?));
             Ok(())
         })?;
         // A missing key has the numbers 0, but no value.
-        Ok(all.unwrap_or_else(|| {
+        Ok(all_hold.unwrap_or_else(|| {
             compare.target() != CompareTarget::Value && compare_holds(compare, &KeyValue::default())
         }))
     }
@@ -159,9 +161,10 @@ impl Evaluator<'_> {
             let response = match request {
                 Request::RequestRange(request) => {
                     let read = range::read(&mut self.keys, self.history, request, &mut self.budget);
-                    Response::ResponseRange(
-                        read.map_err(|error| self.range_error.get_or_insert(error)).unwrap_or_default(),
-                    )
+                    Response::ResponseRange(read.unwrap_or_else(|error| {
+                        self.range_error.get_or_insert(error);
+                        Default::default()
+                    }))
                 }
                 Request::RequestPut(put) => Response::ResponsePut(self.put(put)?),
                 Request::RequestDeleteRange(delete) => Response::ResponseDeleteRange(self.delete(delete)?),
@@ -173,12 +176,12 @@ impl Evaluator<'_> {
     }
 
     fn put(&mut self, put: &PutRequest) -> Result<PutResponse> {
-        let guards = self.keys.guards.len();
+        let guard_count = self.keys.guards.len();
         let before = self.keys.get(&put.key)?;
         let needs_previous = put.ignore_value || put.ignore_lease;
         if !needs_previous && !put.prev_kv {
-            // What was there only matters to a later read of the key, which leaves its own guard.
-            self.keys.guards.truncate(guards);
+            // A blind write: the previous state matters only to a later read of the key, which adds its own guard.
+            self.keys.guards.truncate(guard_count);
         }
         if needs_previous && before.is_none() {
             return Err(KEY_NOT_FOUND.into());
@@ -201,7 +204,7 @@ impl Evaluator<'_> {
             self.principal,
             new.lease.cast_unsigned(),
         ));
-        self.keys.changed.insert(put.key.clone(), Some(new));
+        self.keys.overlay.insert(put.key.clone(), Some(new));
         let prev_kv = before.filter(|_| put.prev_kv);
         prev_kv.iter().try_for_each(|before| self.budget.reserve(before))?;
         Ok(PutResponse { header: None, prev_kv })
@@ -211,8 +214,8 @@ impl Evaluator<'_> {
         let mut response = DeleteRangeResponse::default();
         let mut names = BTreeSet::new();
         self.keys.visit(&Span::new(&delete.key, &delete.range_end), |found| {
-            self.deleted += 1;
-            if self.deleted > DELETES {
+            self.deleted_keys += 1;
+            if self.deleted_keys > DELETES {
                 let rule = format!("one request can delete at most {DELETES} keys, so nothing was deleted");
                 let all = format!("for all keys use `meshstore kv clear -n {NAMESPACE}`");
                 return Err(Error::Refused(format!("{rule}; delete smaller ranges, or {all}")));
@@ -228,7 +231,7 @@ impl Evaluator<'_> {
         })?;
         for name in names {
             self.operations.push(Operation::Delete { key: self.namespace.scope().key(&name) });
-            self.keys.changed.insert(name, None);
+            self.keys.overlay.insert(name, None);
         }
         Ok(response)
     }

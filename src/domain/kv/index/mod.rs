@@ -1,4 +1,4 @@
-//! Indexes on fields of the values of a namespace.
+//! Secondary indexes on fields of the values of a namespace.
 //!
 //! **An index consists of** its definition in the record of the namespace, a scope of the core with the entries of all values,
 //! made from their fields by [`order::key`], and a record of how far it is built. The core removes a value's entries together
@@ -154,7 +154,7 @@ fn entries_of(namespace: &Namespace, value: Option<&str>) -> Vec<Entry> {
 }
 
 /// The indexes of a namespace, as callers see them.
-pub(super) fn all(view: &View, namespace: &Namespace) -> Result<Vec<Index>> {
+pub(super) fn describe_all(view: &View, namespace: &Namespace) -> Result<Vec<Index>> {
     let describe = |index: &Definition| {
         let field = |IndexedField { field, descending }: &IndexedField| SortField {
             field: field.clone(),
@@ -167,8 +167,16 @@ pub(super) fn all(view: &View, namespace: &Namespace) -> Result<Vec<Index>> {
     namespace.indexes.iter().map(describe).collect()
 }
 
-/// The complete indexes, and the names of the others.
-pub(super) fn usable(view: &View, namespace: &Namespace) -> Result<(Vec<SearchIndex>, Vec<String>)> {
+/// The indexes of a namespace, as the query planner sees them.
+pub(super) struct SearchIndexes {
+    /// The complete ones.
+    pub(super) ready: Vec<SearchIndex>,
+    /// The names of those that are still being built.
+    pub(super) building: Vec<String>,
+}
+
+/// Reads which indexes a query can use.
+pub(super) fn for_search(view: &View, namespace: &Namespace) -> Result<SearchIndexes> {
     let mut ready = Vec::new();
     let mut building = Vec::new();
     for index in &namespace.indexes {
@@ -181,12 +189,12 @@ pub(super) fn usable(view: &View, namespace: &Namespace) -> Result<(Vec<SearchIn
             Some(_) => building.push(index.name.clone()),
         }
     }
-    Ok((ready, building))
+    Ok(SearchIndexes { ready, building })
 }
 
 /// The indexes of a namespace, in the order in which they were created. Errors: `InvalidArgument`, `NotFound`.
 pub fn list(view: &View, namespace: &str) -> Result<Vec<Index>> {
-    Namespace::existing(view, namespace)?.map_or(Ok(vec![]), |found| all(view, &found))
+    Namespace::existing(view, namespace)?.map_or(Ok(vec![]), |found| describe_all(view, &found))
 }
 
 fn check(name: &str, fields: Vec<SortField>) -> Result<Vec<IndexedField>> {
@@ -230,9 +238,9 @@ pub fn create(view: &View, namespace: &str, name: &str, fields: Vec<SortField>) 
         return Err(Error::Refused(rule));
     }
     let mut guards = vec![found.guard(), scopes.guard()];
-    let mut operations = if found.is_written() { vec![] } else { found.set_scopes().to_vec() };
-    let empty = !found.is_written() || view.records(found.values(), &[], None, 1)?.is_empty();
-    if empty && found.is_written() {
+    let mut operations = if found.has_record() { vec![] } else { found.set_scopes().to_vec() };
+    let empty = !found.has_record() || view.records(found.values(), &[], None, 1)?.is_empty();
+    if empty && found.has_record() {
         let scope = found.values();
         let field = ScopeField::Count;
         guards.push(Compare::Scope { scope, field, relation: Relation::Equal, to: 0 });

@@ -1,8 +1,8 @@
 //! Queries over the values of a namespace.
 //!
-//! [`crate::query`] defines what a filter means, and [`crate::search`] makes the
-//! pages. This module tells them how the values of a namespace are stored. Values of different types are ordered as in [`order`];
-//! values that lack the sort field come last in both directions.
+//! [`crate::query`] defines what a filter means, and [`crate::search`] plans and executes the query. This module tells them how
+//! the values of a namespace are stored. Values of different types are ordered as in [`order`]; values that lack the sort field
+//! come last in both directions.
 
 #[cfg(test)]
 mod tests;
@@ -105,7 +105,7 @@ impl Search {
         let namespace = Namespace::existing(view, &self.namespace)?;
         let Some(namespace) = namespace else { return Ok(empty_page(Explanation::default())) };
         self.paging.check(view)?;
-        let (indexes, building) = index::usable(view, &namespace)?;
+        let index::SearchIndexes { ready: indexes, building } = index::for_search(view, &namespace)?;
         let (plan, keys_examined) = plan(view, &indexes, &self.matcher.conjuncts(), Some(&self.sort))?;
         let explanation = Explanation { access: plan.access(), keys_examined, building, ..Explanation::default() };
         if self.paging.has_zero_limit() {
@@ -124,7 +124,7 @@ pub fn count(view: &View, namespace: &str, filter: &Filter) -> Result<u64> {
     let (matcher, _) = compile_filter(filter)?;
     let search = Search { namespace: String::new(), matcher, sort: vec![], paging: Paging::all(), attributes: false };
     let Some(namespace) = Namespace::existing(view, namespace)? else { return Ok(0) };
-    let (indexes, _) = index::usable(view, &namespace)?;
+    let indexes = index::for_search(view, &namespace)?.ready;
     let values = Values::new(&search, &namespace);
     let mut count = 0;
     if let Some(count) = search::count(&values, view, &indexes, &search.matcher)? {

@@ -1,4 +1,4 @@
-//! Messages that are too large for one record. Their content is an *upload*, stored in chunks.
+//! Messages that are too large for one record. Their content is a multipart *upload*, stored in chunks.
 //!
 //! An upload has a random id and is written once. Readers find its chunks by that id, so everything that they read belongs to the
 //! same version of the message. Its life:
@@ -120,7 +120,7 @@ pub fn begin(upload: UploadId, announced: &UploadHeader) -> Write {
     Write {
         transaction: Transaction { compares: vec![below_limit], then, otherwise: vec![] },
         guards: vec![Compare::Exists { key: upload.key(), exists: false }],
-        meaning: Meaning::unmet(full),
+        meaning: Meaning::on_failed_compare(full),
         ..Write::default()
     }
 }
@@ -139,7 +139,7 @@ pub fn chunk(upload: UploadId, chunk: Chunk) -> Write {
     ];
     Write {
         transaction: Transaction { compares, then, otherwise: vec![] },
-        meaning: Meaning::unmet(not_open()),
+        meaning: Meaning::on_failed_compare(not_open()),
         ..Write::default()
     }
 }
@@ -154,14 +154,15 @@ pub fn finish(upload: UploadId, message: Message, content: LargeContent) -> Resu
     let LargeContent { size, chunks, crc32c } = content;
     let stored = StoredLargeMessage { from, to, timestamp, size, chunks, crc32c, upload: upload.bytes() };
     let value = codec::encode(Kind::LargeMessage, &stored);
-    let arrived = Compare::Value { key: upload.open_key(), relation: Relation::Equal, to: encode_counter(size) };
+    let all_bytes_arrived =
+        Compare::Value { key: upload.open_key(), relation: Relation::Equal, to: encode_counter(size) };
     let then = vec![
         Operation::Put { key, put: Put { entries, ..Put::value(value) } },
         Operation::Delete { key: upload.open_key() },
     ];
     Ok(Write {
-        transaction: Transaction { compares: vec![arrived], then, otherwise: vec![] },
-        meaning: Meaning::unmet(not_open()),
+        transaction: Transaction { compares: vec![all_bytes_arrived], then, otherwise: vec![] },
+        meaning: Meaning::on_failed_compare(not_open()),
         ..Write::default()
     })
 }

@@ -54,12 +54,19 @@ const RULES_BATCH: usize = 500;
 #[derive(Default)]
 pub struct Trim {
     pass: Option<Pass>,
-    /// The revisions of the last change to messages and to rules, when the last pass began.
-    last_changes: Option<(u64, u64)>,
+    /// The last changes when the last pass began.
+    last_changes: Option<LastChanges>,
     /// When the next of the remaining messages becomes too old, by wall time.
     due_ms: Option<u64>,
     /// What the last pass has left of the queues, by mailbox.
     queues: BTreeMap<String, Queue>,
+}
+
+/// The revisions of the last change to any message and to any rule.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct LastChanges {
+    messages: u64,
+    rules: u64,
 }
 
 /// A rule and the revision at which it was set.
@@ -112,6 +119,13 @@ struct Batch {
     bytes: usize,
 }
 
+/// The result of one step in a mailbox.
+struct MailboxStep {
+    deletions: Batch,
+    /// Whether the mailbox needs no further step in this pass.
+    is_done: bool,
+}
+
 impl Sweep for Trim {
     fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
         if let Some(pass) = &mut self.pass {
@@ -131,12 +145,13 @@ impl Sweep for Trim {
         let view = (context.view)()?;
         // A change that this view does not show yet leads to another pass.
         let last_change = |scope| (context.account)(scope).last_revision.min(view.revision());
-        let now = (last_change(message::TABLE.scope()), last_change(TABLE.scope()));
-        if self.last_changes == Some(now) && self.due_ms.is_none_or(|due_ms| due_ms > context.wall_ms) {
+        let last_changes =
+            LastChanges { messages: last_change(message::TABLE.scope()), rules: last_change(TABLE.scope()) };
+        if self.last_changes == Some(last_changes) && self.due_ms.is_none_or(|due_ms| due_ms > context.wall_ms) {
             return Ok(Step::Rest(PAUSE_MS));
         }
         self.pass = Some(Pass::begin(&view, mem::take(&mut self.queues))?);
-        self.last_changes = Some(now);
+        self.last_changes = Some(last_changes);
         Ok(Step::Next)
     }
 
@@ -182,12 +197,12 @@ impl Pass {
             mailbox.queue = self.earlier_queues.remove(&mailbox.name).unwrap_or_default();
             return Ok(Some(Step::Next));
         };
-        let (batch, ended) = match mailbox.excess {
+        let MailboxStep { deletions, is_done } = match mailbox.excess {
             None => mailbox.count_and_expire(&mut self.examined, &mut self.due_ms)?,
             Some(excess) => mailbox.trim(excess, &(context.view)()?, &mut self.examined)?,
         };
-        let step = batch.step(mailbox);
-        if let Some(Mailbox { name, queue, .. }) = self.mailbox.take_if(|_| ended) {
+        let step = deletions.into_step(mailbox);
+        if let Some(Mailbox { name, queue, .. }) = self.mailbox.take_if(|_| is_done) {
             self.from = format!("{name}\0");
             self.save_queue(name, queue);
         }
@@ -259,15 +274,15 @@ impl Mailbox {
     /// The next index entries, and whether these are the last.
     fn page(&self, batch_size: usize) -> Result<(Vec<IndexEntry>, bool)> {
         let page = self.view.entries(INDEX_MESSAGE_TO, &self.range.start, self.range.end.as_deref(), batch_size)?;
-        let last = page.len() < batch_size;
-        Ok((page, last))
+        let is_last_page = page.len() < batch_size;
+        Ok((page, is_last_page))
     }
 
-    /// Counts some messages and finds those that are too old. Returns these, and whether the mailbox is done.
-    fn count_and_expire(&mut self, examined: &mut u64, due_ms: &mut Option<u64>) -> Result<(Batch, bool)> {
+    /// Counts some messages and finds those that are too old.
+    fn count_and_expire(&mut self, examined: &mut u64, due_ms: &mut Option<u64>) -> Result<MailboxStep> {
         let mut batch = Batch::default();
-        let (page, last) =
-            self.page(if self.retention.max_age_ms.is_some() { RECORDS_PER_STEP } else { ENTRIES_PER_STEP })?;
+        let page_size = if self.retention.max_age_ms.is_some() { RECORDS_PER_STEP } else { ENTRIES_PER_STEP };
+        let (page, is_last_page) = self.page(page_size)?;
         for entry in page {
             *examined += 1;
             self.range.start = successor(&entry.position);
@@ -281,22 +296,26 @@ impl Mailbox {
                     *due_ms = Some(due_ms.map_or(expiry_ms, |due_ms| due_ms.min(expiry_ms)));
                     self.unexpired += 1;
                 }
-                None if batch.add(entry.record_key, &record) => return Ok((batch, false)),
-                None => {}
+                None => {
+                    batch.add(entry.record_key, &record);
+                    if batch.is_full() {
+                        return Ok(MailboxStep { deletions: batch, is_done: false });
+                    }
+                }
             }
         }
         let excess = self.retention.max_count.map_or(0, |count| self.unexpired.saturating_sub(count));
-        if last && excess > 0 {
+        if is_last_page && excess > 0 {
             self.excess = Some(excess);
         }
-        Ok((batch, last && excess == 0))
+        Ok(MailboxStep { deletions: batch, is_done: is_last_page && excess == 0 })
     }
 
-    /// Finds some of the oldest messages above the limit. Returns those that are unchanged `now`, and whether these are all.
-    fn trim(&mut self, mut excess: u64, now: &View, examined: &mut u64) -> Result<(Batch, bool)> {
+    /// Finds some of the oldest messages above the limit. Those that have changed in the view `newest` are left alone.
+    fn trim(&mut self, mut excess: u64, newest: &View, examined: &mut u64) -> Result<MailboxStep> {
         let mut batch = Batch::default();
         if self.queue.is_empty() && !self.refill(examined)? {
-            return Ok((batch, false));
+            return Ok(MailboxStep { deletions: batch, is_done: false });
         }
         let is_exhausted = self.queue.is_empty();
         for _ in 0..RECORDS_PER_STEP {
@@ -308,24 +327,26 @@ impl Mailbox {
             excess -= 1;
             // Receivers also delete the oldest messages. Skip those that have changed: their guards would fail, and every pass
             // could lose that race and restart.
-            let is_unchanged = now.revision() == self.view.revision()
-                || now.record(&arrival.key)?.is_some_and(|record| record.mod_revision == arrival.revision);
-            let is_full = is_unchanged && batch.add(arrival.key, &record);
-            if is_full || excess == 0 {
+            let is_unchanged = newest.revision() == self.view.revision()
+                || newest.record(&arrival.key)?.is_some_and(|record| record.mod_revision == arrival.revision);
+            if is_unchanged {
+                batch.add(arrival.key, &record);
+            }
+            if batch.is_full() || excess == 0 {
                 break;
             }
         }
         self.excess = Some(excess);
-        Ok((batch, excess == 0 || is_exhausted))
+        Ok(MailboxStep { deletions: batch, is_done: excess == 0 || is_exhausted })
     }
 
-    /// Reads some records in search of the next arrivals. Returns whether the search is complete, and its result in the queue.
+    /// Reads some records in search of the next arrivals. Returns true once the search is complete and has refilled the queue.
     fn refill(&mut self, examined: &mut u64) -> Result<bool> {
         let mut search = self.search.take().unwrap_or_else(|| {
             self.range = message::mailbox(&self.name);
             Search::new(self.last_dequeued.clone(), MAX_QUEUED)
         });
-        let (page, last) = self.page(RECORDS_PER_STEP)?;
+        let (page, is_last_page) = self.page(RECORDS_PER_STEP)?;
         for entry in page {
             *examined += 1;
             self.range.start = successor(&entry.position);
@@ -333,25 +354,28 @@ impl Mailbox {
                 search.add(&entry.record_key, &record);
             }
         }
-        if last {
+        if is_last_page {
             self.queue = search.finish();
         } else {
             self.search = Some(search);
         }
-        Ok(last)
+        Ok(is_last_page)
     }
 }
 
 impl Batch {
-    /// Adds a message. Returns whether the batch is full.
-    fn add(&mut self, key: Key, record: &Record) -> bool {
+    /// Adds the deletion of a message.
+    fn add(&mut self, key: Key, record: &Record) {
         self.compares.push(Compare::written_at(key.clone(), record.mod_revision));
         self.operations.push(Operation::Delete { key });
         self.bytes += record.value.len();
+    }
+
+    fn is_full(&self) -> bool {
         self.operations.len() >= MAX_BATCH_MESSAGES || self.bytes >= MAX_BATCH_BYTES
     }
 
-    fn step(self, mailbox: &Mailbox) -> Step {
+    fn into_step(self, mailbox: &Mailbox) -> Step {
         if self.operations.is_empty() {
             return Step::Next;
         }

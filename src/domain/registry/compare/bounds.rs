@@ -176,7 +176,7 @@ mod tests {
     fn compare(kind: &str, before: &str, after: &str) -> Vec<(&'static str, bool)> {
         let field = |options: &str| {
             let options = exact::value(options).unwrap();
-            exact::normal(&json!({"logicalType": kind, "logicalTypeOptions": options}))
+            exact::normalize_numbers(&json!({"logicalType": kind, "logicalTypeOptions": options}))
         };
         let old = field(before);
         let new = field(after);

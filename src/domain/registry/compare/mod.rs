@@ -1,4 +1,4 @@
-//! Compares two versions of a contract, and finds out whom the changes break.
+//! Schema evolution: compares two versions of a contract, and finds the changes that break backward or forward compatibility.
 //!
 //! A change breaks *backward* if valid data becomes invalid, or if readers of the data lose something that they relied on: a
 //! name, a type, a key, a value that was always present. It breaks *forward* if readers who know only the old contract cannot
@@ -30,7 +30,7 @@ pub(super) fn changes(before: &Value, after: &Value, compatibility: Compatibilit
     let mut comparison = Comparison { compatibility, found: Vec::new() };
     let schemas_by_name = |document: &'_ Value| -> BTreeMap<String, Value> {
         let schemas = list(document, "schema").iter();
-        schemas.map(|schema| (text(schema, "name").to_owned(), super::exact::normal(schema))).collect()
+        schemas.map(|schema| (text(schema, "name").to_owned(), super::exact::normalize_numbers(schema))).collect()
     };
     let old = schemas_by_name(&layout::to_v3(before));
     let new = schemas_by_name(&layout::to_v3(after));
@@ -55,9 +55,9 @@ pub(super) fn difference(
     compatibility: Compatibility,
 ) -> Difference {
     let changes = changes(before, after, compatibility);
-    let normal = |document| super::exact::normal(&layout::to_v3(document));
-    let before = &normal(before);
-    let after = &normal(after);
+    let normalize = |document| super::exact::normalize_numbers(&layout::to_v3(document));
+    let before = &normalize(before);
+    let after = &normalize(after);
     let details = details::details(before, after, &changes);
     let names = |document: &Value| document.as_object().map(|object| object.keys().cloned().collect::<Vec<_>>());
     let mut sections: Vec<String> = names(before).into_iter().chain(names(after)).flatten().collect();

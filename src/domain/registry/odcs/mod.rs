@@ -82,7 +82,7 @@ fn parse_document(text: &str) -> std::result::Result<Value, String> {
     let mut document = exact::value(if is_json { text } else { &json }).map_err(|error| error.to_string())?;
     // YAML takes `version: 1.10` for a number.
     if let Some(version) = document.get_mut("version").filter(|version| exact::number(version).is_some()) {
-        *version = exact::shown(version).into();
+        *version = exact::display(version).into();
     }
     Ok(document)
 }

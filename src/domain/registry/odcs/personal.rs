@@ -1,4 +1,4 @@
-//! Recognises personal data by the marks that contracts use: tags, classifications and custom properties.
+//! Recognises personal data (PII) by the marks that contracts use: tags, classifications and custom properties.
 
 use serde_json::Value;
 

@@ -79,7 +79,7 @@ fn version(document: &Value) -> Result<&str> {
 ///
 /// Errors: `InvalidArgument` with all places.
 pub(super) fn check(document: &Value) -> Result<Option<Finding>> {
-    let document = &exact::rounded(document);
+    let document = &exact::round_numbers(document);
     let version = version(document)?;
     let violations = problems(validator(version)?, document);
     if violations.is_empty() {
@@ -152,11 +152,11 @@ fn starts_at_segment(rest: &str) -> bool {
 fn describe(error: &ValidationError<'_>, document: &Value) -> Vec<String> {
     if let Kind::OneOfNotValid { context } | Kind::AnyOf { context } = error.kind() {
         let here = error.instance_path().as_str();
-        let is_of_kind = |branch: &&Vec<ValidationError<'static>>| {
+        let has_matching_type = |branch: &&Vec<ValidationError<'static>>| {
             !branch.iter().any(|one| matches!(one.kind(), Kind::Type { .. }) && one.instance_path().as_str() == here)
         };
         let closest =
-            context.iter().filter(is_of_kind).map(|branch| describe_all(branch, document)).min_by_key(Vec::len);
+            context.iter().filter(has_matching_type).map(|branch| describe_all(branch, document)).min_by_key(Vec::len);
         if let Some(closest) = closest.filter(|closest| !closest.is_empty()) {
             return closest;
         }
@@ -200,11 +200,11 @@ fn display_path(pointer: &str, document: &Value) -> String {
     let mut segments = Vec::new();
     for part in pointer.split('/').skip(1) {
         let part = part.replace("~1", "/").replace("~0", "~");
-        let at = match here {
-            Value::Array(elements) => part.parse().ok().and_then(|at: usize| elements.get(at)),
+        let child = match here {
+            Value::Array(elements) => part.parse().ok().and_then(|index: usize| elements.get(index)),
             other => other.get(&part),
         };
-        here = at.unwrap_or(&Value::Null);
+        here = child.unwrap_or(&Value::Null);
         let name = ["name", "column", "table", "property", "server", "username"].map(|name| text(here, name));
         let name = name.into_iter().find(|name| !name.is_empty());
         match part.parse::<usize>() {

@@ -349,7 +349,7 @@ fn cursors_and_sorts_are_checked() {
         fingerprint: search(NAMESPACE, &query).unwrap().paging.fingerprint(),
         position: "no".into(),
     };
-    let forged = search(NAMESPACE, &Query { cursor: forged.text(), ..query }).unwrap().read(&kv.0.view(9));
+    let forged = search(NAMESPACE, &Query { cursor: forged.encode(), ..query }).unwrap().read(&kv.0.view(9));
     assert!(matches!(forged, Err(Error::InvalidArgument { field, .. }) if field == "cursor"));
 }
 

@@ -1,4 +1,4 @@
-//! Finds the part of a JSON text at a path, and only skips what lies beside it.
+//! A JSON scanner: finds the value at a path in a JSON text, and skips all other values without parsing them.
 //!
 //! To skip a value, its strings and brackets are enough: the text was checked when it was stored. This takes a fraction of the time
 //! of a parser, which looks at every number and every escape.
@@ -8,29 +8,44 @@ use super::value::{Segment, decode_string};
 const LOW_BITS: u64 = u64::from_ne_bytes([1; 8]);
 const HIGH_BITS: u64 = u64::from_ne_bytes([0x80; 8]);
 
-/// A JSON text. All functions take and return positions in it; `None`: the text is not JSON.
+/// A JSON text. The private functions take and return byte offsets in it; their `None` means that the text is malformed.
 #[derive(Clone, Copy)]
-pub(super) struct Scanner<'a>(pub(super) &'a str);
+pub(super) struct JsonScanner<'a>(pub(super) &'a str);
 
 /// The start and end offsets of a value in the text.
 type Span = (usize, usize);
 
-impl<'a> Scanner<'a> {
-    /// The part at a path. The text is read once, however long the path is.
+/// The result of looking for a path in one value.
+struct Lookup {
+    /// What is at the path; `None` if the value has no such part.
+    found: Option<Span>,
+    /// The end of the whole value, where scanning continues.
+    end: usize,
+}
+
+/// The end of a string.
+struct StringEnd {
+    /// The offset of the closing quote.
+    quote: usize,
+    has_escapes: bool,
+}
+
+impl<'a> JsonScanner<'a> {
+    /// The part at a path; `None` if there is none, or the text is malformed. The text is read once, however long the path is.
     pub(super) fn find(self, path: &[Segment]) -> Option<&'a str> {
-        let (found, _) = self.find_in_value(self.skip_whitespace(0), path)?;
-        found.and_then(|(begin, end)| self.0.get(begin..end))
+        let (begin, end) = self.find_in_value(self.skip_whitespace(0), path)?.found?;
+        self.0.get(begin..end)
     }
 
     fn byte(self, at: usize) -> Option<u8> {
         self.0.as_bytes().get(at).copied()
     }
 
-    /// The part at a path in the value that begins at `begin`, and the end of that value.
-    fn find_in_value(self, begin: usize, path: &[Segment]) -> Option<(Option<Span>, usize)> {
+    /// Looks for a path in the value that begins at `begin`.
+    fn find_in_value(self, begin: usize, path: &[Segment]) -> Option<Lookup> {
         let Some((first, rest)) = path.split_first() else {
             let end = self.value_end(begin)?;
-            return Some((Some((begin, end)), end));
+            return Some(Lookup { found: Some((begin, end)), end });
         };
         match self.byte(begin)? {
             b'{' => self.find_in_object(begin, first, rest),
@@ -40,23 +55,23 @@ impl<'a> Scanner<'a> {
                 // If the path runs into a number or string that Rust cannot represent, the whole text counts as having no such
                 // field. Stored index entries depend on this rule.
                 serde_json::from_str::<serde_json::Value>(self.0.get(begin..end)?).ok()?;
-                Some((None, end))
+                Some(Lookup { found: None, end })
             }
         }
     }
 
-    fn find_in_object(self, begin: usize, first: &Segment, rest: &[Segment]) -> Option<(Option<Span>, usize)> {
+    fn find_in_object(self, begin: usize, first: &Segment, rest: &[Segment]) -> Option<Lookup> {
         let mut at = self.skip_whitespace(begin + 1);
         let mut found = None;
         if self.byte(at)? == b'}' {
-            return Some((None, at + 1));
+            return Some(Lookup { found: None, end: at + 1 });
         }
         loop {
-            let name = at;
-            let (quote, escaped) = self.closing_quote(name)?;
-            let is_match = match escaped {
-                false => self.0.as_bytes().get(name + 1..quote)? == first.name().as_bytes(),
-                true => decode_string(self.0.get(name..=quote)?)? == first.name().as_bytes(),
+            let name_start = at;
+            let StringEnd { quote, has_escapes } = self.string_end(name_start)?;
+            let is_match = match has_escapes {
+                false => self.0.as_bytes().get(name_start + 1..quote)? == first.name().as_bytes(),
+                true => decode_string(self.0.get(name_start..=quote)?)? == first.name().as_bytes(),
             };
             at = self.skip_whitespace(quote + 1);
             if self.byte(at)? != b':' {
@@ -65,29 +80,33 @@ impl<'a> Scanner<'a> {
             at = self.skip_whitespace(at + 1);
             if is_match {
                 // If the member occurs several times, the last one counts.
-                (found, at) = self.find_in_value(at, rest)?;
+                let lookup = self.find_in_value(at, rest)?;
+                found = lookup.found;
+                at = lookup.end;
             } else {
                 at = self.value_end(at)?;
             }
             at = self.skip_whitespace(at);
             match self.byte(at)? {
                 b',' => at = self.skip_whitespace(at + 1),
-                b'}' => return Some((found, at + 1)),
+                b'}' => return Some(Lookup { found, end: at + 1 }),
                 _ => return None,
             }
         }
     }
 
-    fn find_in_list(self, begin: usize, first: &Segment, rest: &[Segment]) -> Option<(Option<Span>, usize)> {
+    fn find_in_list(self, begin: usize, first: &Segment, rest: &[Segment]) -> Option<Lookup> {
         let mut at = self.skip_whitespace(begin + 1);
         let mut found = None;
         let mut number = 0;
         if self.byte(at)? == b']' {
-            return Some((None, at + 1));
+            return Some(Lookup { found: None, end: at + 1 });
         }
         loop {
             if first.element() == Some(number) {
-                (found, at) = self.find_in_value(at, rest)?;
+                let lookup = self.find_in_value(at, rest)?;
+                found = lookup.found;
+                at = lookup.end;
             } else {
                 at = self.value_end(at)?;
             }
@@ -95,7 +114,7 @@ impl<'a> Scanner<'a> {
             at = self.skip_whitespace(at);
             match self.byte(at)? {
                 b',' => at = self.skip_whitespace(at + 1),
-                b']' => return Some((found, at + 1)),
+                b']' => return Some(Lookup { found, end: at + 1 }),
                 _ => return None,
             }
         }
@@ -112,7 +131,7 @@ impl<'a> Scanner<'a> {
     fn value_end(self, mut at: usize) -> Option<usize> {
         let begin = at;
         match self.byte(at)? {
-            b'"' => return self.closing_quote(at).map(|(quote, _)| quote + 1),
+            b'"' => return self.string_end(at).map(|end| end.quote + 1),
             b'{' | b'[' => {}
             _ => {
                 while !matches!(self.byte(at), None | Some(b',' | b'}' | b']' | b' ' | b'\n' | b'\r' | b'\t')) {
@@ -124,7 +143,7 @@ impl<'a> Scanner<'a> {
         let mut depth = 0usize;
         loop {
             match self.byte(at)? {
-                b'"' => at = self.closing_quote(at)?.0,
+                b'"' => at = self.string_end(at)?.quote,
                 b'{' | b'[' => depth += 1,
                 b'}' | b']' if depth == 1 => return Some(at + 1),
                 b'}' | b']' => depth -= 1,
@@ -134,25 +153,25 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// The closing quote of the string that begins at `at`, and whether it has escapes.
-    fn closing_quote(self, at: usize) -> Option<(usize, bool)> {
+    /// The end of the string that begins at `at`.
+    fn string_end(self, at: usize) -> Option<StringEnd> {
         if self.byte(at)? != b'"' {
             return None;
         }
         let mut at = at + 1;
-        let mut escaped = false;
+        let mut has_escapes = false;
         loop {
             at += quote_or_backslash(self.0.as_bytes().get(at..)?)?;
             if self.byte(at)? == b'"' {
-                return Some((at, escaped));
+                return Some(StringEnd { quote: at, has_escapes });
             }
-            escaped = true;
+            has_escapes = true;
             at += 2;
         }
     }
 }
 
-/// The position of the first quote or backslash. Eight bytes are compared at once, as texts may be long.
+/// The position of the first quote or backslash. Eight bytes are compared at once (SWAR), as texts may be long.
 fn quote_or_backslash(bytes: &[u8]) -> Option<usize> {
     let (words, rest) = bytes.as_chunks::<8>();
     for (at, word) in words.iter().enumerate() {

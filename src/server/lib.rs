@@ -1,4 +1,4 @@
-//! Assembles and runs a node: runtimes, listeners, signals, shutdown.
+//! Assembles and runs a node: runtimes, listeners, signals, graceful shutdown.
 //!
 //! A call comes in through one of the [`edges`], passes the [`door`], and reaches one of the [`services`], which run it with
 //! [`execution`]. Imports run downwards only: `edges`, `services`, `door`, [`protocol`], [`backup`], `execution`.
@@ -100,10 +100,10 @@ pub fn run_in(environment: Environment, config: Config, when_ready: WhenReady) -
         stop_signal().await;
         supervisor::notify_stopping();
     };
-    let ended = clients.block_on(serve_with(http, environment, config, None, raft.handle().clone(), stop));
+    let result = clients.block_on(serve_with(http, environment, config, None, raft.handle().clone(), stop));
     clients.shutdown_timeout(Duration::from_secs(1));
     raft.shutdown_timeout(Duration::from_secs(1));
-    ended
+    result
 }
 
 async fn stop_signal() {
@@ -196,12 +196,12 @@ async fn serve_with(
     let console = Arc::new(Console::new(&config, api, networks.security.clone(), environment.clock.random()));
     background.spawn(Arc::clone(&console).follow_members(running.node.clone()));
     http.set_serving(&running.node, edges::http::MetricSources { calls, backups }, console);
-    let broken = tokio::select! {
+    let fault = tokio::select! {
         fault = faults.wait() => Some(fault),
         () = &mut stop => None,
     };
     http.set_stopping();
-    if let Some(fault) = broken.filter(|fault| !fault.asks_for_rebuild()) {
+    if let Some(fault) = fault.filter(|fault| !fault.asks_for_rebuild()) {
         // A broken node stops without answering, writing or handing over leadership. The others elect a new leader.
         return Err(fault);
     }
@@ -221,11 +221,11 @@ fn forwarded_calls(
 
 /// Registers the background work of the layers, which the node does while it leads.
 pub fn start_leader_jobs(node: &Node, audited: Rules) {
-    let overdue = |view: &View| {
+    let roll_back_overdue = |view: &View| {
         let rollback = topology::confirm::overdue(view)?;
         Ok(rollback.map(|write| (write.guards, write.transaction)))
     };
-    node.spawn_leader_job("rollback of unconfirmed changes", Arc::new(overdue));
+    node.spawn_leader_job("rollback of unconfirmed changes", Arc::new(roll_back_overdue));
     node.spawn_sweep("reclaim of large messages", mesh::large::Reclaim::default());
     node.spawn_sweep("retention of messages", mesh::retention::Trim::default());
     node.spawn_sweep("building of indexes", kv::index::build::Build::default());
@@ -308,9 +308,9 @@ async fn serve_clients(
     let (health, update_health) = grpc::health::service(node.clone());
     let table = services::handlers(&Arc::new(node.clone()), state.clone());
     let routes = table.clone().routes();
-    let count = MetricsLayer::new(Arc::clone(calls), Arc::clone(&networks.clients.clock));
+    let metrics = MetricsLayer::new(Arc::clone(calls), Arc::clone(&networks.clients.clock));
     // The layers for every call, whether separate or multiplexed.
-    let rules = ServiceBuilder::new()
+    let per_call_layers = ServiceBuilder::new()
         .layer(Authorise::new(networks.authority(node)))
         .layer(LimitLayer(Arc::clone(calls.load_limits())))
         .layer(Trace)
@@ -318,16 +318,17 @@ async fn serve_clients(
         .layer(forwarding(node))
         .into_inner();
     let authenticate = Authenticate::new(networks.security.clone());
-    let checked = rules.layer(Direct::new(table, routes.clone()));
-    let handlers = count.layer(checked.clone());
-    let door = BoxCloneSyncService::new(count.layer(authenticate.layer(checked)));
+    let direct_service = per_call_layers.layer(Direct::new(table, routes.clone()));
+    let handlers = metrics.layer(direct_service.clone());
+    let door = BoxCloneSyncService::new(metrics.layer(authenticate.layer(direct_service)));
     let etcd =
         edges::etcd::Edge::new(node, state.etcd, door, networks.security.clone(), calls.load_limits(), drain.clone());
     let routes = multiplex::with_multiplexed(routes, BoxCloneSyncService::new(handlers), drain.clone());
     let routes = routes.add_service(health);
     let routes = routes.add_service(grpc::reflection::service()?).add_service(grpc::reflection::v1alpha_service()?);
     let web = Web::new(Origins(config.origins.clone()), authenticate.clone(), Arc::clone(calls.load_limits()));
-    let checks = ServiceBuilder::new().layer(web).layer(count).layer(authenticate).layer(rules).into_inner();
+    let checks =
+        ServiceBuilder::new().layer(web).layer(metrics).layer(authenticate).layer(per_call_layers).into_inner();
     let api = Api::new(checks.layer(routes.prepare()));
     // Without TLS nobody authenticates.
     let max_strangers = if networks.security.is_some() { limits::STRANGERS } else { usize::MAX };

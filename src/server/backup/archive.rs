@@ -1,9 +1,8 @@
 //! Archives of documents that were deleted because their retention was over.
 //!
-//! They are in the place for backups, as `archive/CLUSTER/COLLECTION/NAME.jsonl.zst`: one document on each line, as
-//! `meshstore doc insert` takes it, compressed, with a checksum that every zstd verifies, and encrypted for those for whom
-//! backups are. A file is there wholly or not at all, and needs no other file to be read. So whoever has the files has the
-//! documents.
+//! They are in the backup location, as `archive/CLUSTER/COLLECTION/NAME.jsonl.zst`: one document on each line, as
+//! `meshstore doc insert` takes it, compressed, with a checksum that every zstd verifies, and encrypted for the recipients of
+//! backups. A file is written atomically, and needs no other file to be read. So whoever has the files has the documents.
 
 use std::{
     collections::BTreeMap,
@@ -117,8 +116,8 @@ impl Archives {
     ///
     /// Errors: `Unavailable` if the place cannot be read. The node itself is all right.
     pub async fn list(&self, series: Series<'_>, after: &str) -> Result<Vec<Archive>, Error> {
-        let [below, cluster, collection, _] = series.path("");
-        let files = async { self.open()?.list_below(&[below, cluster, collection]).await };
+        let [directory, cluster, collection, _] = series.path("");
+        let files = async { self.open()?.list_below(&[directory, cluster, collection]).await };
         let files = files.await.map_err(|fault| unavailable(&fault))?;
         let archive = |(file, bytes): (String, u64)| Some(Archive { bytes, ..parse(file.strip_suffix(EXTENSION)?)? });
         let mut found: Vec<Archive> =
@@ -136,13 +135,13 @@ impl Archives {
         series: Series<'_>,
         name: &str,
         offset: u64,
-        max: u64,
+        max_bytes: u64,
     ) -> Result<Option<(Bytes, u64)>, Error> {
         if parse(name).is_none() {
             return Ok(None);
         }
         let file = format!("{name}{EXTENSION}");
-        let part = async { self.open()?.read_below(&series.path(&file), offset, max).await };
+        let part = async { self.open()?.read_below(&series.path(&file), offset, max_bytes).await };
         part.await.map_err(|fault| unavailable(&fault))
     }
 

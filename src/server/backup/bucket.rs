@@ -1,6 +1,6 @@
-//! Opens a bucket of an object store: which store it is in, with which credentials and settings.
+//! Opens a bucket of an S3-compatible object store: which store it is in, with which credentials and settings.
 //!
-//! The options of the place win over the environment, in which other programs may have a store of their own. Proxies come
+//! The options in the location's URL win over the environment, in which other programs may have a store of their own. Proxies come
 //! from the environment; the HTTP client finds them by itself, but does not name them in its errors.
 
 use hyper_util::client::proxy::matcher::Matcher;
@@ -60,8 +60,8 @@ fn proxy(settings: &AmazonS3Builder) -> Option<String> {
 }
 
 fn settings(bucket: &str, options: &str, environment: &[(String, String)]) -> Result<AmazonS3Builder, String> {
-    if let Some(overlooked) = profile_warning(environment) {
-        tracing::warn!("{overlooked}");
+    if let Some(warning) = profile_warning(environment) {
+        tracing::warn!("{warning}");
     }
     let mut builder = AmazonS3Builder::new();
     for (name, value) in environment.iter().filter(|(name, _)| name.starts_with("AWS_")) {

@@ -1,4 +1,4 @@
-//! The names of backups, and the descriptions that are stored beside them.
+//! The names of backups, and the descriptions (manifests) that are stored beside them.
 
 use std::{fmt, str::FromStr};
 
@@ -60,11 +60,16 @@ impl FromStr for Name {
         let parts = || {
             let (at, rest) = text.split_once("-r")?;
             let (revision, cluster) = rest.split_once('-')?;
-            let digits = revision.bytes().all(|byte| byte.is_ascii_digit()) && revision.parse::<u64>().is_ok();
-            let hex = cluster.len() == 8 && cluster.bytes().all(|byte| byte.is_ascii_hexdigit());
+            let is_revision_valid =
+                revision.bytes().all(|byte| byte.is_ascii_digit()) && revision.parse::<u64>().is_ok();
+            let is_cluster_valid = cluster.len() == 8 && cluster.bytes().all(|byte| byte.is_ascii_hexdigit());
             let at = time::PrimitiveDateTime::parse(at, TIME).ok()?.assume_utc().unix_timestamp_nanos();
             let made_at_ms = u64::try_from(at / 1_000_000).ok()?;
-            (digits && hex).then(|| Self { text: text.into(), made_at_ms, cluster: cluster.into() })
+            (is_revision_valid && is_cluster_valid).then(|| Self {
+                text: text.into(),
+                made_at_ms,
+                cluster: cluster.into(),
+            })
         };
         parts().ok_or_else(|| {
             Fault::new(format!("{text:?} is not the name of a backup; `meshstore backup list` shows the names"))

@@ -101,7 +101,7 @@ impl Sealing {
         let out = OutputBuffer::default();
         let writer = match recipients.0.is_empty() {
             true => None,
-            false => Some(recipients.encryptor()?.wrap_output(out.clone()).map_err(|error| failed(&error))?),
+            false => Some(recipients.encryptor()?.wrap_output(out.clone()).map_err(|error| encryption_fault(&error))?),
         };
         Ok(Self { out, writer })
     }
@@ -109,20 +109,20 @@ impl Sealing {
     /// Encrypts the next bytes. Returns what has to be written.
     pub fn push(&mut self, bytes: Bytes) -> Result<Bytes, Fault> {
         let Some(writer) = &mut self.writer else { return Ok(bytes) };
-        writer.write_all(&bytes).map_err(|error| failed(&error))?;
+        writer.write_all(&bytes).map_err(|error| encryption_fault(&error))?;
         Ok(self.out.take())
     }
 
     /// Ends the file. Returns what still has to be written.
     pub fn finish(self) -> Result<Bytes, Fault> {
         if let Some(writer) = self.writer {
-            writer.finish().map_err(|error| failed(&error))?;
+            writer.finish().map_err(|error| encryption_fault(&error))?;
         }
         Ok(self.out.take())
     }
 }
 
-fn failed(error: &io::Error) -> Fault {
+fn encryption_fault(error: &io::Error) -> Fault {
     Fault::bug(format!("encrypting in memory failed: {error}"))
 }
 
@@ -166,9 +166,9 @@ impl Key {
 ///
 /// Errors: it is encrypted, and there is no key, or none that opens it.
 pub(super) fn open(file: Box<dyn File>, path: &Path, key: Option<&Key>) -> Result<Box<dyn File>, Fault> {
-    let mut front = [0; AGE.len()];
-    let read = file.read_at(&mut front, 0).map_err(|error| Fault::io("reading", path, &error))?;
-    if read < front.len() || front != AGE {
+    let mut magic = [0; AGE.len()];
+    let read = file.read_at(&mut magic, 0).map_err(|error| Fault::io("reading", path, &error))?;
+    if read < magic.len() || magic != AGE {
         return Ok(file);
     }
     let path = path.display();
@@ -181,7 +181,7 @@ pub(super) fn open(file: Box<dyn File>, path: &Path, key: Option<&Key>) -> Resul
         true => Fault::damage(format!("{path} is damaged, or cut short: {error}")),
         false => Fault::new(format!("reading {path}: {error}")),
     };
-    let opened = Decryptor::new_buffered(io::BufReader::new(FileCursor { file, at: 0, length }));
+    let opened = Decryptor::new_buffered(io::BufReader::new(FileCursor { file, position: 0, length }));
     let opened = opened.and_then(|sealed| sealed.decrypt(keys.iter().map(|key| &**key as &dyn age::Identity)));
     let mut reader = opened.map_err(|error| match error {
         DecryptError::NoMatchingKeys => {
@@ -196,50 +196,56 @@ pub(super) fn open(file: Box<dyn File>, path: &Path, key: Option<&Key>) -> Resul
     // Seeking to the end also proves that the end is there.
     let length = reader.seek(SeekFrom::End(0)).and_then(|length| reader.rewind().map(|()| length));
     let length = length.map_err(|error| unreadable(&error))?;
-    Ok(Box::new(ReadOnlyFile(DecryptedFile { reader: Mutex::new((reader, 0)), length })))
+    Ok(Box::new(ReadOnlyFile(DecryptedFile { cursor: Mutex::new(PlaintextCursor { reader, position: 0 }), length })))
 }
 
 /// A file with a position, for [`Read`] and [`Seek`].
 struct FileCursor {
     file: Box<dyn File>,
-    at: u64,
+    position: u64,
     length: u64,
 }
 
 impl Read for FileCursor {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.file.read_at(buffer, self.at)?;
-        self.at += read as u64;
+        let read = self.file.read_at(buffer, self.position)?;
+        self.position += read as u64;
         Ok(read)
     }
 }
 
 impl Seek for FileCursor {
     fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
-        let at = match to {
-            SeekFrom::Start(at) => Some(at),
+        let position = match to {
+            SeekFrom::Start(position) => Some(position),
             SeekFrom::End(by) => self.length.checked_add_signed(by),
-            SeekFrom::Current(by) => self.at.checked_add_signed(by),
+            SeekFrom::Current(by) => self.position.checked_add_signed(by),
         };
-        self.at = at.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "before the beginning of the file"))?;
-        Ok(self.at)
+        self.position =
+            position.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "before the beginning of the file"))?;
+        Ok(self.position)
     }
 }
 
-/// The decrypted content of a file, and the position of the reader.
+/// The decrypted content of a file.
 struct DecryptedFile {
-    reader: Mutex<(stream::StreamReader<io::BufReader<FileCursor>>, u64)>,
+    cursor: Mutex<PlaintextCursor>,
     length: u64,
+}
+
+struct PlaintextCursor {
+    reader: stream::StreamReader<io::BufReader<FileCursor>>,
+    position: u64,
 }
 
 impl ReadOnly for DecryptedFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        let (reader, at) = &mut *self.reader.lock().unwrap_or_else(PoisonError::into_inner);
-        if *at != offset {
-            *at = reader.seek(SeekFrom::Start(offset))?;
+        let PlaintextCursor { reader, position } = &mut *self.cursor.lock().unwrap_or_else(PoisonError::into_inner);
+        if *position != offset {
+            *position = reader.seek(SeekFrom::Start(offset))?;
         }
         let filled = fill(buffer, |rest| reader.read(rest))?;
-        *at += filled as u64;
+        *position += filled as u64;
         Ok(filled)
     }
 

@@ -105,12 +105,12 @@ impl Location {
         self.prefix.clone().join(format!("{name}{ending}"))
     }
 
-    fn failed(&self, doing: &str, error: &dyn fmt::Display) -> Fault {
-        Fault::new(format!("{doing} {self}: {}", self.explained(error)))
+    fn fault(&self, doing: &str, error: &dyn fmt::Display) -> Fault {
+        Fault::new(format!("{doing} {self}: {}", self.with_proxy_hint(error)))
     }
 
     /// The error of a request, with the proxy that it went to: the error itself names only the store.
-    fn explained(&self, error: &dyn fmt::Display) -> String {
+    fn with_proxy_hint(&self, error: &dyn fmt::Display) -> String {
         match &self.proxy {
             Some(proxy) => format!(
                 "{error}; the request went to the proxy {proxy}, which the environment names. To go without it, add the store's \
@@ -129,7 +129,7 @@ impl Location {
     /// The complete backups, and those of which only the data file is there: they are being written, or were interrupted.
     pub async fn look(&self) -> Result<(Vec<Name>, Vec<Name>), Fault> {
         let found = self.store.list_with_delimiter(Some(&self.prefix).filter(|prefix| !prefix.is_root())).await;
-        let found = found.map_err(|error| self.failed("cannot list", &error))?;
+        let found = found.map_err(|error| self.fault("cannot list", &error))?;
         let names = |ending: &str| {
             let names = found.objects.iter().filter_map(|object| object.location.filename()?.strip_suffix(ending));
             let mut names: Vec<Name> = names.filter_map(|name| name.parse().ok()).collect();
@@ -149,17 +149,17 @@ impl Location {
         let title = format!("{self}/{name}");
         let failed = |error: object_store::Error| match error {
             object_store::Error::NotFound { .. } => Fault::new(format!("there is no backup {title}")),
-            error => Fault::new(format!("cannot read {title}: {}", self.explained(&error))),
+            error => Fault::new(format!("cannot read {title}: {}", self.with_proxy_hint(&error))),
         };
         let found = self.store.get(&self.key(name, DESCRIPTION_EXTENSION)).await.map_err(failed)?;
         Description::decode(&found.bytes().await.map_err(failed)?, &title)
     }
 
-    /// Writes the description of a backup whose file is there. From now on the backup counts.
+    /// Writes the description of a backup whose file is there. This marks the backup as complete.
     pub(super) async fn complete(&self, name: &Name, description: &Description) -> Result<(), Fault> {
         let text = description.encode()?;
         let put = self.store.put(&self.key(name, DESCRIPTION_EXTENSION), text.into()).await;
-        put.map(drop).map_err(|error| self.failed("cannot write to", &error))
+        put.map(drop).map_err(|error| self.fault("cannot write to", &error))
     }
 
     /// Begins the file of a backup of about this size.
@@ -181,14 +181,18 @@ impl Location {
             let place = place.clone();
             let key = key.clone();
             async move {
-                place.store.get_range(&key, range).await.map_err(|error| io::Error::other(place.explained(&error)))
+                place
+                    .store
+                    .get_range(&key, range)
+                    .await
+                    .map_err(|error| io::Error::other(place.with_proxy_hint(&error)))
             }
             .boxed()
         };
         Ok(Box::new(ReadOnlyFile(Remote::new(bytes, Arc::new(fetch)))))
     }
 
-    /// Deletes a backup. The description goes first, so after an interruption the backup does not count any more.
+    /// Deletes a backup. The description goes first, so after an interruption the backup is no longer listed.
     pub async fn delete(&self, name: &Name) -> Result<(), Fault> {
         for ending in [DESCRIPTION_EXTENSION, DATA_EXTENSION] {
             self.remove(&self.key(name, ending)).await?;
@@ -199,51 +203,51 @@ impl Location {
     async fn remove(&self, key: &Key) -> Result<(), Fault> {
         match self.store.delete(key).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(self.failed("cannot delete in", &error)),
+            Err(error) => Err(self.fault("cannot delete in", &error)),
         }
     }
 
-    fn below(&self, path: &[&str]) -> Key {
+    fn key_below(&self, path: &[&str]) -> Key {
         path.iter().fold(self.prefix.clone(), |key, part| key.join(*part))
     }
 
-    /// Writes a file somewhere below the place. It is there wholly or not at all, and durable when this returns.
+    /// Writes a file somewhere below the place. The write is atomic, and durable when this returns.
     pub(super) async fn put_below(&self, path: &[&str], bytes: Bytes) -> Result<(), Fault> {
-        let put = self.store.put(&self.below(path), bytes.into()).await;
-        put.map(drop).map_err(|error| self.failed("cannot write to", &error))
+        let put = self.store.put(&self.key_below(path), bytes.into()).await;
+        put.map(drop).map_err(|error| self.fault("cannot write to", &error))
     }
 
     /// The files of a directory below the place, with their lengths.
     pub(super) async fn list_below(&self, path: &[&str]) -> Result<Vec<(String, u64)>, Fault> {
-        let found = self.store.list_with_delimiter(Some(&self.below(path))).await;
-        let found = found.map_err(|error| self.failed("cannot list", &error))?;
+        let found = self.store.list_with_delimiter(Some(&self.key_below(path))).await;
+        let found = found.map_err(|error| self.fault("cannot list", &error))?;
         let file = |object: &ObjectMeta| Some((object.location.filename()?.to_owned(), object.size));
         Ok(found.objects.iter().filter_map(file).collect())
     }
 
     /// A part of a file below the place, and the file's length; `None` if there is no such file.
     pub(super) async fn read_below(&self, path: &[&str], offset: u64, max: u64) -> Result<Option<(Bytes, u64)>, Fault> {
-        let key = self.below(path);
+        let key = self.key_below(path);
         let length = match self.store.head(&key).await {
             Ok(found) => found.size,
             Err(object_store::Error::NotFound { .. }) => return Ok(None),
-            Err(error) => return Err(self.failed("cannot read", &error)),
+            Err(error) => return Err(self.fault("cannot read", &error)),
         };
         let end = offset.saturating_add(max).min(length);
         if offset >= end {
             return Ok(Some((Bytes::new(), length)));
         }
         let part = self.store.get_range(&key, offset..end).await;
-        part.map(|bytes| Some((bytes, length))).map_err(|error| self.failed("cannot read", &error))
+        part.map(|bytes| Some((bytes, length))).map_err(|error| self.fault("cannot read", &error))
     }
 
     /// Deletes a file below the place.
     pub(super) async fn remove_below(&self, path: &[&str]) -> Result<(), Fault> {
-        self.remove(&self.below(path)).await
+        self.remove(&self.key_below(path)).await
     }
 }
 
-/// A file that is being written to a place. It exists only when it is finished. If it is dropped before, its parts are
+/// A multipart upload. It exists only when it is finished. If it is dropped before, its parts are
 /// removed.
 pub(super) struct Upload {
     place: Location,
@@ -254,18 +258,18 @@ pub(super) struct Upload {
 impl Upload {
     pub(super) async fn put(&mut self, bytes: Bytes) -> Result<(), Fault> {
         let Some(writer) = &mut self.writer else { return Err(Fault::bug("a file that has ended is written")) };
-        writer.put(bytes).await.map_err(|error| self.place.failed("cannot write to", &error))
+        writer.put(bytes).await.map_err(|error| self.place.fault("cannot write to", &error))
     }
 
     pub(super) async fn finish(mut self) -> Result<(), Fault> {
         let Some(mut writer) = self.writer.take() else { return Ok(()) };
-        writer.shutdown().await.map_err(|error| self.place.failed("cannot write to", &error))
+        writer.shutdown().await.map_err(|error| self.place.fault("cannot write to", &error))
     }
 
     /// Removes the parts that were written.
     pub(super) async fn abort(mut self) {
         if let Some(writer) = self.writer.take() {
-            remove(&self.place, writer).await;
+            abort_upload(&self.place, writer).await;
         }
     }
 }
@@ -277,12 +281,12 @@ impl Drop for Upload {
             && let Ok(runtime) = Handle::try_current()
         {
             let place = self.place.clone();
-            runtime.spawn(async move { remove(&place, writer).await });
+            runtime.spawn(async move { abort_upload(&place, writer).await });
         }
     }
 }
 
-async fn remove(place: &Location, mut writer: BufWriter) {
+async fn abort_upload(place: &Location, mut writer: BufWriter) {
     if let Err(error) = writer.abort().await {
         tracing::debug!(%place, %error, "cannot remove an incomplete backup");
     }

@@ -2,9 +2,9 @@
 //! schedule by which a cluster makes them.
 //!
 //! A node makes a backup as one file ([`node::backup`](meshstore_node::backup)), and [`node::recover`](meshstore_node::recover)
-//! makes a cluster from it. This module is in between. A [`Location`] is a directory or a part of an object store. In it a
-//! backup is `NAME.backup`, with its [`Description`] in `NAME.json`, which is written last. So a backup counts only if it is
-//! complete, and listing backups reads little. A backup is read once from front to end, wherever it is: restoring needs no
+//! makes a cluster from it. This module is in between. A [`Location`], or *place*, is a directory or a prefix in an S3 bucket. In
+//! it a backup is `NAME.backup`, with its [`Description`] in `NAME.json`, which is written last. So a backup is listed only if it
+//! is complete, and listing backups reads little. A backup is read once from front to end, wherever it is: restoring needs no
 //! room beside the new data.
 //!
 //! Documents with a limited retention are archived there, too, before they are deleted ([`archive`], [`DocumentExpiry`]).
@@ -121,17 +121,17 @@ impl BackupSource {
             on_progress,
         });
         let mut hash = Xxh3::new();
-        let mut at = 0;
+        let mut offset = 0;
         let mut buffer = vec![0; READ_BYTES];
         loop {
-            let read = file.read_at(&mut buffer, at).map_err(|error| Fault::io("reading", &path, &error))?;
+            let read = file.read_at(&mut buffer, offset).map_err(|error| Fault::io("reading", &path, &error))?;
             let Some(part) = buffer.get(..read).filter(|part| !part.is_empty()) else { break };
             hash.update(part);
-            at += read as u64;
+            offset += read as u64;
         }
-        match (at, format!("{:032x}", hash.digest128())) {
+        match (offset, format!("{:032x}", hash.digest128())) {
             (bytes, hash) if bytes == description.bytes && hash == description.file_hash => Ok(()),
-            _ => Err(Fault::damaged(&path, at, "its content is not what was written")),
+            _ => Err(Fault::damaged(&path, offset, "its content is not what was written")),
         }
     }
 

@@ -31,18 +31,18 @@ pub(super) struct Remote {
     prefetch: Mutex<Option<Prefetch>>,
 }
 
-/// The bytes from `at` on: a piece that was fetched, and those on their way.
+/// The bytes from `position` on: a piece that was fetched, and those on their way.
 struct Prefetch {
-    at: u64,
+    position: u64,
     piece: Bytes,
     pieces: mpsc::Receiver<io::Result<Bytes>>,
     permits: Arc<Semaphore>,
-    fetching: JoinHandle<()>,
+    fetch_task: JoinHandle<()>,
 }
 
 impl Drop for Prefetch {
     fn drop(&mut self) {
-        self.fetching.abort();
+        self.fetch_task.abort();
     }
 }
 
@@ -60,31 +60,31 @@ impl Remote {
     fn begin(&self, offset: u64) -> Prefetch {
         let (sender, pieces) = mpsc::channel();
         let permits = Arc::new(Semaphore::new(PREFETCH_PIECES));
-        let room = Arc::clone(&permits);
+        let task_permits = Arc::clone(&permits);
         let fetch = Arc::clone(&self.fetch);
         let length = self.length;
-        let fetching = self.runtime.spawn(async move {
-            let mut at = offset;
-            while at < length {
+        let fetch_task = self.runtime.spawn(async move {
+            let mut position = offset;
+            while position < length {
                 // The permit is returned when the piece was read.
-                let Ok(permit) = room.acquire().await else { return };
+                let Ok(permit) = task_permits.acquire().await else { return };
                 permit.forget();
-                let end = at.saturating_add(PIECE_BYTES).min(length);
-                let piece = fetch(at..end).await;
+                let end = position.saturating_add(PIECE_BYTES).min(length);
+                let piece = fetch(position..end).await;
                 let failed = piece.is_err();
                 if sender.send(piece).is_err() || failed {
                     return;
                 }
-                at = end;
+                position = end;
             }
         });
-        Prefetch { at: offset, piece: Bytes::new(), pieces, permits, fetching }
+        Prefetch { position: offset, piece: Bytes::new(), pieces, permits, fetch_task }
     }
 }
 
 impl Prefetch {
     /// Copies the next bytes into a buffer, and returns how many; 0 at the end.
-    fn take(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() {
             // If the channel closes without an error, the file has ended.
             let Ok(piece) = self.pieces.recv() else { return Ok(0) };
@@ -95,7 +95,7 @@ impl Prefetch {
         if let Some(part) = buffer.get_mut(..count) {
             self.piece.copy_to_slice(part);
         }
-        self.at += count as u64;
+        self.position += count as u64;
         Ok(count)
     }
 }
@@ -104,10 +104,10 @@ impl ReadOnly for Remote {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut prefetch = self.prefetch();
         let prefetch = match &mut *prefetch {
-            Some(prefetch) if prefetch.at == offset => prefetch,
+            Some(prefetch) if prefetch.position == offset => prefetch,
             other => other.insert(self.begin(offset)),
         };
-        fill(buffer, |rest| prefetch.take(rest))
+        fill(buffer, |rest| prefetch.read(rest))
     }
 
     fn length(&self) -> io::Result<u64> {

@@ -1,4 +1,4 @@
-//! Decides which backups may be deleted.
+//! The retention policy of backups: which ones may be deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,14 +50,14 @@ fn last_of_each<'a>(
     periods: usize,
     period: impl Fn(OffsetDateTime) -> (i32, u16),
 ) -> Vec<&'a Name> {
-    let mut last = None;
+    let mut last_period = None;
     let mut newest = Vec::new();
     for name in names {
         let seconds = i64::try_from(name.made_at_ms() / 1_000).unwrap_or(i64::MAX);
-        let of = OffsetDateTime::from_unix_timestamp(seconds).ok().map(&period);
-        if of != last {
+        let this_period = OffsetDateTime::from_unix_timestamp(seconds).ok().map(&period);
+        if this_period != last_period {
             newest.push(*name);
-            last = of;
+            last_period = this_period;
         }
     }
     newest.truncate(periods);

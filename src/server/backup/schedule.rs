@@ -1,9 +1,9 @@
 //! The backups that a cluster makes of itself: the leader makes one when it is due, deletes those that need not be kept, and
-//! restores one on trial from time to time.
+//! verifies one by a trial restore from time to time.
 //!
 //! The state says what is due, and which node is working on it ([`meshstore_domain::backups`]). The leader does
-//! it, since only a leader can propose, and so knows whether its claim still holds. A leader that loses its claim, or the
-//! lead, drops what it was writing. The claim expires, and the next leader begins anew.
+//! it, since only a leader can propose, and so knows whether its *claim*, a lease on this work, still holds. A leader that loses
+//! its claim, or its leadership, drops what it was writing. The claim expires, and the next leader begins anew.
 
 use std::{
     path::PathBuf,
@@ -59,7 +59,7 @@ const TRIAL_SPACE_FACTOR: u64 = 3;
 /// leader remembers here why the first backup waits.
 #[derive(Clone, Default)]
 pub struct Backups {
-    waiting: Arc<Mutex<Option<Ledger>>>,
+    blocked_ledger: Arc<Mutex<Option<Ledger>>>,
     /// Weak, so that it ends with the backup, however that ends.
     running: Arc<Mutex<Weak<Progress>>>,
 }
@@ -76,10 +76,13 @@ impl Backups {
     /// The ledger in the newest state here; `None` if no backups are to be made, or it cannot be read now.
     pub fn ledger(&self, node: &Node) -> Option<Ledger> {
         let written = Ledger::read(&node.local_view().ok()?).ok()?;
-        let waiting = || self.waiting.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let first =
-            |first: Arc<Progress>| Ledger { every_ms: first.every_ms, since_ms: first.at_ms, ..Ledger::default() };
-        written.or_else(waiting).or_else(|| self.progress().map(first))
+        let while_blocked = || self.blocked_ledger.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let during_first_backup = |progress: Arc<Progress>| Ledger {
+            every_ms: progress.every_ms,
+            since_ms: progress.at_ms,
+            ..Ledger::default()
+        };
+        written.or_else(while_blocked).or_else(|| self.progress().map(during_first_backup))
     }
 
     /// The backup that this node is making now.
@@ -94,17 +97,17 @@ impl Backups {
     }
 
     /// Notes what keeps the first backup from being made. Returns whether that is new.
-    fn record_blocker(&self, since: Ledger, failed: Failures) -> bool {
-        let mut status = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+    fn record_blocker(&self, empty_ledger: Ledger, failed: Failures) -> bool {
+        let mut status = self.blocked_ledger.lock().unwrap_or_else(PoisonError::into_inner);
         let before = status.take();
         let is_new =
             before.as_ref().and_then(|ledger| ledger.failed.as_ref()).is_none_or(|last| last.why != failed.why);
-        *status = Some(Ledger { failed: Some(failed), ..before.unwrap_or(since) });
+        *status = Some(Ledger { failed: Some(failed), ..before.unwrap_or(empty_ledger) });
         is_new
     }
 
     fn clear_blocker(&self) {
-        *self.waiting.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.blocked_ledger.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 }
 
@@ -195,7 +198,7 @@ impl Schedule {
     /// Makes a backup, and returns the new ledger.
     async fn back_up(&self, node: &Node, mut ledger: Ledger) -> Ledger {
         let at_ms = node.wall_ms();
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let times = ledger.failed.take().map_or(0, |failed| failed.times);
         let failed = |times, fault: Fault| {
             tracing::warn!(%fault, "a scheduled backup failed");
@@ -203,14 +206,14 @@ impl Schedule {
         };
         match self.make(node, at_ms).await {
             Ok((place, name, Description { bytes, revision, .. })) => {
-                let took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
+                let took_ms = u64::try_from(started_at.elapsed().as_millis()).unwrap_or(u64::MAX);
                 let backup = format!("{place}/{name}.backup");
                 tracing::info!(backup, revision, bytes, took_ms, "made a backup");
                 ledger.made += 1;
                 ledger.last = Some(Backup { backup, at_ms, took_ms, revision, bytes, node: node.id() });
                 // While new backups cannot be restored, no old ones are deleted.
-                let sound = ledger.trial.as_ref().is_none_or(|trial| !trial.has_failed());
-                ledger.failed = match sound {
+                let is_trial_ok = ledger.trial.as_ref().is_none_or(|trial| !trial.has_failed());
+                ledger.failed = match is_trial_ok {
                     true => self.prune(&place, &name).await.err().map(|fault| failed(1, fault)),
                     false => None,
                 };
@@ -259,13 +262,13 @@ impl Schedule {
     async fn trial_restore(&self, node: &Node, mut ledger: Ledger) -> Ledger {
         let backup = ledger.last.as_ref().map(|last| last.backup.clone()).unwrap_or_default();
         let restorable = self.recipients.names().is_empty() || self.key.is_some();
-        let tried = match self.find(&backup).await {
-            Ok(named) if restorable => self.restore(node, named).await,
-            Ok(named) => self.compare(named).await,
+        let result = match self.find(&backup).await {
+            Ok(source) if restorable => self.restore(node, source).await,
+            Ok(source) => self.compare(source).await,
             Err(fault) => Err(fault),
         };
         // Only damage says that the backup is bad. Any other error concerns this node or the place.
-        let (restored, problem) = match tried {
+        let (restored, problem) = match result {
             Ok(()) => (restorable, String::new()),
             Err(fault) => (fault.is_damage(), fault.to_string()),
         };
@@ -288,7 +291,7 @@ impl Schedule {
         Ok(BackupSource::Stored(place, name, description.into()))
     }
 
-    async fn restore(&self, node: &Node, named: BackupSource) -> Result<(), Fault> {
+    async fn restore(&self, node: &Node, source: BackupSource) -> Result<(), Fault> {
         let status = node.status(false);
         let disk = status.disk.unwrap_or_default();
         let records = status.keyspaces.iter().map(|(_, _, bytes)| bytes);
@@ -303,22 +306,22 @@ impl Schedule {
         let key = self.key.clone();
         let directory = self.data_dir.join(format!("{TRIAL_PREFIX}{:016x}", environment.clock.random() >> 64));
         spawn_trial(move || {
-            let file = named.open(&environment.disk, key.as_deref(), Arc::new(|_, _| {}))?;
+            let file = source.open(&environment.disk, key.as_deref(), Arc::new(|_, _| {}))?;
             Handle::current().block_on(recover::rehearse(&environment, file, &directory)).map(drop)
         })
         .await
     }
 
-    async fn compare(&self, named: BackupSource) -> Result<(), Fault> {
+    async fn compare(&self, source: BackupSource) -> Result<(), Fault> {
         let disk = Arc::clone(&self.environment.disk);
-        spawn_trial(move || named.compare(&disk, Arc::new(|_, _| {}))).await
+        spawn_trial(move || source.compare(&disk, Arc::new(|_, _| {}))).await
     }
 }
 
 /// Reads a backup on a thread that may block.
 async fn spawn_trial(work: impl FnOnce() -> Result<(), Fault> + Send + 'static) -> Result<(), Fault> {
-    let worked = tokio::task::spawn_blocking(work).await;
-    worked.map_err(|error| Fault::new(format!("the trial panicked: {error}")))?
+    let result = tokio::task::spawn_blocking(work).await;
+    result.map_err(|error| Fault::new(format!("the trial panicked: {error}")))?
 }
 
 /// Proposes a change, and returns its revision; `None` if somebody else was faster.
@@ -332,14 +335,14 @@ async fn propose(node: &Node, write: Write) -> Result<Option<u64>> {
 
 /// Renews a claim as long as this is polled. Returns why it is lost.
 async fn renew_claim(node: &Node, token: u64) -> Error {
-    let mut renewed = Instant::now();
+    let mut renewed_at = Instant::now();
     loop {
         sleep(RENEW_INTERVAL).await;
-        let begun = Instant::now();
+        let started_at = Instant::now();
         match propose(node, backups::renew(node.id(), token)).await {
-            Ok(Some(_)) => renewed = begun,
+            Ok(Some(_)) => renewed_at = started_at,
             Ok(None) => return Error::Conflict("the claim to make backups".into()),
-            Err(error) if node.leads().is_none() || renewed.elapsed() >= CLAIM_VALIDITY => return error,
+            Err(error) if node.leads().is_none() || renewed_at.elapsed() >= CLAIM_VALIDITY => return error,
             Err(_) => {}
         }
     }

@@ -19,7 +19,7 @@ pub async fn upload<E: std::fmt::Display>(
     about_bytes: u64,
     mut pieces: impl Stream<Item = Result<Bytes, E>> + Unpin,
 ) -> Result<(Name, Description), Fault> {
-    let (contents, front) = front(&mut pieces).await?;
+    let (contents, front) = read_header(&mut pieces).await?;
     let name = Name::new(now_ms, contents.revision, contents.cluster)?;
     let mut file = HashingUpload { upload: place.write(&name, about_bytes), hash: Xxh3::new(), bytes: 0 };
     let mut sealing = Sealing::begin(recipients)?;
@@ -46,8 +46,8 @@ fn interrupted(error: &dyn std::fmt::Display) -> Fault {
     Fault::new(format!("the backup was interrupted: {error}"))
 }
 
-/// Reads the contents of a backup from its first pieces. Returns these pieces, too.
-async fn front<E: std::fmt::Display>(
+/// Reads a backup's table of contents from its first pieces. Returns these pieces, too.
+async fn read_header<E: std::fmt::Display>(
     pieces: &mut (impl Stream<Item = Result<Bytes, E>> + Unpin),
 ) -> Result<(Contents, Bytes), Fault> {
     let mut front = BytesMut::new();

@@ -78,7 +78,7 @@ impl Auditor {
         &self,
         request: &mut Request<T>,
         operation: &str,
-        changes: bool,
+        may_write: bool,
         subject: impl FnOnce(&T) -> Subject + Send,
     ) -> Result<Option<PendingAudit>, Status> {
         // The handler will refuse a malformed deadline.
@@ -89,7 +89,7 @@ impl Auditor {
             let request = trace.map_or(0, |trace| trace.trace_id().number());
             Entry { request, ..entry(incoming.extensions(), operation, subject(incoming.get_ref())) }
         };
-        let entry = self.trail.begin_entry(&self.node, changes, new_entry, deadline).await?;
+        let entry = self.trail.begin_entry(&self.node, may_write, new_entry, deadline).await?;
         if let Some(entry) = &entry {
             request.extensions_mut().insert(entry.clone());
         }
@@ -185,10 +185,10 @@ fn entry(extensions: &::http::Extensions, operation: &str, subject: Subject) -> 
     let principal = &principal_of(extensions);
     let Subject { service, mut collection, filter } = subject;
     let mut allowed_by = "";
-    let mut acting = service.clone();
+    let mut acting_service = service.clone();
     // A caller who may not act as that service will be denied. The call is recorded as it was requested.
     if let Ok(actor) = Actor::new(principal, &service) {
-        acting = actor.service().unwrap_or_default().into();
+        acting_service = actor.service().unwrap_or_default().into();
         if let Ok(full_name) = actor.full_name(&collection) {
             allowed_by = match extensions.get::<AccessCheck>() {
                 Some(check) if check.allows_by_role(principal, &full_name) => "role",
@@ -197,9 +197,9 @@ fn entry(extensions: &::http::Extensions, operation: &str, subject: Subject) -> 
             collection = full_name;
         }
     }
-    let acts_as_itself = matches!(principal, Principal::Service(own) if *own == acting);
+    let acts_as_itself = matches!(principal, Principal::Service(own) if *own == acting_service);
     Entry {
-        service: acting,
+        service: acting_service,
         principal: if acts_as_itself { String::new() } else { principal.to_string() },
         operation: operation.into(),
         collection,

@@ -19,7 +19,7 @@ use tonic::Status;
 use tower::Layer;
 
 use super::gate::{Gate, Gated};
-use crate::protocol::{methods::HEALTH_PREFIX, shape::Shape};
+use crate::protocol::{methods::HEALTH_PREFIX, signature::Signature};
 
 /// How often a long call's credentials are checked for expiry.
 const EXPIRY_CHECK: Duration = Duration::from_secs(10);
@@ -48,8 +48,8 @@ impl Gate for Authenticate {
         }
         let principal = security.authenticate(&connection.proof, request.headers())?;
         request.extensions_mut().insert(principal);
-        let shape = Shape::of(request.uri().path());
-        if shape.streams_requests || shape.streams_answers {
+        let signature = Signature::of(request.uri().path());
+        if signature.is_client_streaming || signature.is_server_streaming {
             let credentials = Credentials::new(security, connection.proof, request.headers());
             request.extensions_mut().insert(credentials);
         }
@@ -80,13 +80,13 @@ impl Credentials {
         Self { security: Arc::clone(security), proof, headers, new_tokens: security.new_tokens() }
     }
 
-    /// Whether the node has read new tokens since this was last asked.
+    /// Whether the node has reloaded its tokens since this was last asked. Resets that flag.
     pub(crate) fn take_token_change(&mut self) -> bool {
-        let has_news = self.new_tokens.has_changed().unwrap_or(true);
-        if has_news {
+        let has_changed = self.new_tokens.has_changed().unwrap_or(true);
+        if has_changed {
             self.new_tokens.mark_unchanged();
         }
-        has_news
+        has_changed
     }
 
     /// Resolves with the refusal as soon as the node refuses these credentials.

@@ -46,7 +46,7 @@ impl Authorise {
 pub(crate) struct AccessCheck {
     pub(crate) access: Access,
     pub(crate) authority: Arc<Authority>,
-    /// Whether the call writes to the log on a lease or a session.
+    /// Whether the call is *upkeep*: a write on a lease or a session, which has a rate limit of its own.
     pub(crate) is_upkeep: bool,
 }
 

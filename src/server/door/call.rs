@@ -1,11 +1,11 @@
-//! [`Call`]: the context of a decoded request, and the reads and writes that all handlers share.
+//! [`Call`]: the context of a decoded request, and the reads, writes and pagination that all handlers share.
 //!
 //! A handler opens its request as a call (principal, deadline, permissions), lets a layer make a [`Write`] or a read of it, and passes
 //! that to one method of the call. Errors become statuses in `proto::status` and nowhere else.
 //!
-//! A *fence* makes a write depend on holding a lock. It is metadata instead of a field, so that it is read in one place for all
-//! calls. A write gets it as a guard and not as a compare: a false compare would be an outcome that the session remembers, while
-//! here nothing has happened. Calls that would ignore a fence refuse it ([`authorise`](super::authorise)).
+//! A *fence* (fencing token) makes a write depend on holding a lock. It is metadata instead of a field, so that it is read in one
+//! place for all calls. A write gets it as a guard and not as a compare: a false compare would be an outcome that the session
+//! remembers, while here nothing has happened. Calls that would ignore a fence refuse it ([`authorise`](super::authorise)).
 
 use std::time::Duration;
 
@@ -65,10 +65,10 @@ pub(crate) struct Call {
     pub(crate) deadline: Instant,
     fence: Option<Fence>,
     transaction: Option<TransactionRef>,
-    slip: Option<PendingEntry>,
+    audit_entry: Option<PendingEntry>,
     /// The permissions that allow the call; `None` if the caller may do everything.
     pub(crate) permit: Option<Permit>,
-    /// The hash of the request, by which a session tells a retry from another call with the same number.
+    /// The hash of the request, for deduplication: a session tells by it a retry from another call with the same number.
     pub(crate) request_hash: Option<u64>,
     pub(crate) memory: Memory,
 }
@@ -85,7 +85,7 @@ impl Call {
         let principal = principal_of(request.extensions());
         let deadline = deadline(&request)?;
         let transaction = request.extensions().get().cloned();
-        let slip = request.extensions().get().cloned();
+        let audit_entry = request.extensions().get().cloned();
         let fence = fence(request.metadata())?;
         let permit = match request.extensions().get::<AccessCheck>().cloned() {
             Some(AccessCheck { access, authority, is_upkeep }) => {
@@ -103,8 +103,16 @@ impl Call {
         };
         let request_hash = request.get_ref().request_hash();
         let memory = request.extensions().get().cloned().unwrap_or_default();
-        let call =
-            Self { principal: principal.to_string(), deadline, fence, transaction, slip, permit, request_hash, memory };
+        let call = Self {
+            principal: principal.to_string(),
+            deadline,
+            fence,
+            transaction,
+            audit_entry,
+            permit,
+            request_hash,
+            memory,
+        };
         Ok((call, request.into_inner()))
     }
 
@@ -122,7 +130,7 @@ impl Call {
             deadline,
             fence: None,
             transaction,
-            slip: None,
+            audit_entry: None,
             permit: None,
             request_hash: None,
             memory: Memory::default(),
@@ -133,8 +141,8 @@ impl Call {
     pub(crate) fn caller(self, attempt: Option<v1::Attempt>) -> Result<Caller> {
         let fence = self.own_fence();
         let attempt = self.attempt(attempt)?;
-        let Self { principal, deadline, slip, permit, .. } = self;
-        Ok(Caller { principal, attempt, deadline, fence, slip, permit })
+        let Self { principal, deadline, audit_entry, permit, .. } = self;
+        Ok(Caller { principal, attempt, deadline, fence, slip: audit_entry, permit })
     }
 
     /// The call's session and sequence number, with the hash of its request.

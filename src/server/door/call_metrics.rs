@@ -1,7 +1,7 @@
 //! Metrics of calls: for each RPC the number of calls, their status codes and durations. Slow calls are logged.
 //!
-//! This is the outermost layer of the client listener, so it measures what callers see, including calls that the gate refuses. A
-//! call that is forwarded to the leader is counted where it came in. Methods that were never called are not shown.
+//! This is the outermost layer of the client listener, so it measures what callers see, including calls that the other layers
+//! refuse. A call that is forwarded to the leader is counted where it came in. Methods that were never called are not shown.
 
 use std::{
     collections::BTreeMap,
@@ -54,7 +54,7 @@ pub struct CallMetrics {
     other: Counters,
     reads: Histogram,
     writes: Histogram,
-    slow: Duration,
+    slow_threshold: Duration,
     load_limits: Arc<LoadLimits>,
 }
 
@@ -80,7 +80,7 @@ impl CallMetrics {
             other: Counters::default(),
             reads: Histogram::default(),
             writes: Histogram::default(),
-            slow,
+            slow_threshold: slow,
             load_limits: Arc::new(load_limits),
         }
     }
@@ -90,7 +90,7 @@ impl CallMetrics {
         &self.load_limits
     }
 
-    fn note(
+    fn record_call(
         &self,
         path: &str,
         code: Code,
@@ -106,7 +106,7 @@ impl CallMetrics {
         if let Some(writes) = counters.writes.filter(|_| code != Code::Unavailable) {
             (if writes { &self.writes } else { &self.reads }).note(took);
         }
-        if took >= self.slow && !methods::method(path).is_some_and(|method| method.waits) {
+        if took >= self.slow_threshold && !methods::method(path).is_some_and(|method| method.waits) {
             let query = slow_query.and_then(|slow_query| slow_query.0.get()).map(String::as_str);
             tracing::warn!(path, ?code, ms = took.as_millis(), trace = trace::id(trace_header), query, "a slow call");
         }
@@ -180,7 +180,7 @@ impl MetricsLayer {
 /// A service whose calls are measured.
 #[derive(Clone)]
 pub struct MetricsService<S> {
-    count: MetricsLayer,
+    layer: MetricsLayer,
     inner: S,
 }
 
@@ -188,7 +188,7 @@ impl<S> Layer<S> for MetricsLayer {
     type Service = MetricsService<S>;
 
     fn layer(&self, inner: S) -> Self::Service {
-        MetricsService { count: self.clone(), inner }
+        MetricsService { layer: self.clone(), inner }
     }
 }
 
@@ -204,7 +204,7 @@ struct CallTimer {
 
 impl Drop for CallTimer {
     fn drop(&mut self) {
-        self.calls.note(
+        self.calls.record_call(
             &self.path,
             self.code,
             self.since.elapsed(),
@@ -229,8 +229,8 @@ where
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
         let path = request.uri().path().to_owned();
-        let calls = Arc::clone(&self.count.calls);
-        let trace_header = trace::ensure_header(request.headers_mut(), || self.count.clock.random());
+        let calls = Arc::clone(&self.layer.calls);
+        let trace_header = trace::ensure_header(request.headers_mut(), || self.layer.clock.random());
         let slow_query = path.starts_with(BROKER_PREFIX).then(SlowQuery::default);
         if let Some(slow_query) = &slow_query {
             request.extensions_mut().insert(slow_query.clone());
@@ -277,7 +277,7 @@ mod tests {
             (put, Code::NotFound, 60_000),
             ("/meshstore.v1.Mesh/DropEverything", Code::Unimplemented, 0),
         ] {
-            calls.note(path, code, Duration::from_millis(ms), None, None);
+            calls.record_call(path, code, Duration::from_millis(ms), None, None);
         }
         let text = text(&calls);
         for line in [

@@ -1,4 +1,4 @@
-//! The checks that every call passes before its handler, whichever edge it came through.
+//! The middleware: the checks that every call passes before its handler, whichever edge it came through.
 //!
 //! They are tower layers. On the client listener, from the outside in:
 //!

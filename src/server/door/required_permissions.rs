@@ -38,7 +38,7 @@ pub(crate) fn request_hash(name: &str, request: &impl Message) -> Option<u64> {
     Some(xxh3_64_with_seed(content, xxh3_64(name.as_bytes())))
 }
 
-/// A single rule for the declared access, if it names a surface.
+/// A single rule for the declared access, if it names a surface. The generated `needs.rs` calls this, too.
 fn of(access: Access, resource: impl FnOnce(Surface) -> Resource) -> Vec<Rule> {
     match access {
         Access::Of(permission, surface) => vec![Rule { permission, resource: resource(surface) }],
@@ -72,8 +72,8 @@ fn namespace(name: &str) -> &str {
 
 needs! {
     |request, access| {
-        let of = |name: &str| of(access, |surface| Resource::one(surface, namespace(name)));
-        [of(&request.name), of(&request.other)].concat()
+        let rules_for = |name: &str| of(access, |surface| Resource::one(surface, namespace(name)));
+        [rules_for(&request.name), rules_for(&request.other)].concat()
     };
     SwapNamespacesRequest
 }

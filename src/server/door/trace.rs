@@ -1,4 +1,4 @@
-//! Opens a span for each call, with trace id, method and caller.
+//! Distributed tracing: opens a span for each call, with trace id, method and caller.
 //!
 //! The span has level debug, and costs one branch if that is not logged. Everything logged within it carries the trace id, for
 //! example which log entry a proposal became. So a call can be followed from the client through the node that it called to the
@@ -26,8 +26,8 @@ use tracing::{Instrument, Span, instrument::Instrumented};
 use super::principal_of;
 use crate::protocol::methods::{self, MULTIPLEX_PATH};
 
-/// Returns the trace header of a call. If it has none that is valid, adds one with an id from `name`.
-pub(crate) fn ensure_header(headers: &mut HeaderMap, name: impl FnOnce() -> u128) -> Option<HeaderValue> {
+/// Returns the trace header of a call. If it has none that is valid, adds one with an id from `new_trace_id`.
+pub(crate) fn ensure_header(headers: &mut HeaderMap, new_trace_id: impl FnOnce() -> u128) -> Option<HeaderValue> {
     let mut given = headers.get_all(TRACEPARENT).iter();
     if let Some(only) = given.next()
         && let None = given.next()
@@ -35,7 +35,7 @@ pub(crate) fn ensure_header(headers: &mut HeaderMap, name: impl FnOnce() -> u128
     {
         return Some(only.clone());
     }
-    let header = HeaderValue::try_from(TraceParent::without_span(name()).to_string()).ok()?;
+    let header = HeaderValue::try_from(TraceParent::without_span(new_trace_id()).to_string()).ok()?;
     headers.remove(TRACESTATE);
     headers.insert(TRACEPARENT, header.clone());
     Some(header)
@@ -80,22 +80,22 @@ where
         let span = span(&request);
         // Anything done before the first poll belongs to the span, too.
         let _within = span.enter();
-        let recorded = telemetry::is_on().then(|| record(&mut request)).flatten();
+        let otel_context = telemetry::is_on().then(|| start_otel_span(&mut request)).flatten();
         let answer = self.0.call(request).instrument(span.clone());
-        let Some(recorded) = recorded else { return Either::Left(answer) };
+        let Some(otel_context) = otel_context else { return Either::Left(answer) };
         Either::Right(Box::pin(async move {
-            let answer = answer.with_context(recorded.clone()).await;
+            let answer = answer.with_context(otel_context.clone()).await;
             let code = |answer: &Response<R>| {
                 Status::from_header_map(answer.headers()).map_or(Code::Ok, |status| status.code())
             };
-            end(&recorded, answer.as_ref().map_or(Code::Unknown, code));
+            end_otel_span(&otel_context, answer.as_ref().map_or(Code::Unknown, code));
             answer
         }))
     }
 }
 
 /// Starts the OpenTelemetry span of a call of our API or etcd's. It has no keys and no values.
-fn record<B>(request: &mut Request<B>) -> Option<opentelemetry::Context> {
+fn start_otel_span<B>(request: &mut Request<B>) -> Option<opentelemetry::Context> {
     let method = methods::method(request.uri().path()).filter(|method| method.path != MULTIPLEX_PATH)?;
     let header = TraceParent::parse(request.headers().get(TRACEPARENT)?.as_bytes())?;
     let span =
@@ -122,7 +122,7 @@ fn state(headers: &HeaderMap) -> String {
 }
 
 /// Records how a call has ended. A caller's mistake is no error of the node, as OpenTelemetry's conventions have it.
-fn end(call: &opentelemetry::Context, code: Code) {
+fn end_otel_span(call: &opentelemetry::Context, code: Code) {
     let span = call.span();
     span.set_attribute(KeyValue::new("rpc.grpc.status_code", code as i64));
     if matches!(

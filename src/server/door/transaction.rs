@@ -69,7 +69,7 @@ impl<S> Layer<S> for TransactionLayer {
 pub struct ReportRefusals<S>(S);
 
 /// Whether a call may change something.
-fn changes(path: &str) -> bool {
+fn may_write(path: &str) -> bool {
     matches!(methods::access(path), Some(Access::Of(permission, _) | Access::Each(permission)) if permission != Permission::Read)
 }
 
@@ -88,7 +88,7 @@ where
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let path = request.uri().path();
-        let transaction = request.extensions().get::<TransactionRef>().filter(|_| changes(path)).cloned();
+        let transaction = request.extensions().get::<TransactionRef>().filter(|_| may_write(path)).cloned();
         let Some(TransactionRef { id, transactions }) = transaction else { return Either::Left(self.0.call(request)) };
         let call = path.trim_start_matches("/meshstore.v1.").to_owned();
         let answer = self.0.call(request);

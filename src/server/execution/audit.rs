@@ -1,10 +1,10 @@
-//! The audit trail: gathers what this node has to record about calls, and gets it into the log.
+//! The audit trail (audit log): gathers what this node has to record about calls, and gets it into the log.
 //!
 //! Each audited call carries a [`PendingEntry`]. If the call changes something, its entry is written by the same transaction
 //! (`super::change`). Everything else (reads, calls without effect, refusals) is gathered here by the node that answered the
-//! call, and proposed to the leader in groups. Auditing a read this way costs a hundredth of a write. A group has a number, and
-//! its transaction does nothing if a group with that number was applied already. So it can be proposed again until an answer
-//! arrives.
+//! call, and proposed to the leader in batches. Auditing a read this way costs a hundredth of a write. A batch has a number for
+//! deduplication: its transaction does nothing if a batch with that number was applied already. So it can be proposed again until
+//! an answer arrives.
 //!
 //! **Reads do not wait for the trail**, unless `reads = "sync"` demands it. Otherwise a follower without a leader would have to
 //! stop answering stale reads. Entries wait in a bounded queue; if it is full, the others are only counted, and the trail shows
@@ -38,7 +38,7 @@ use tokio::{
     time::{Instant, timeout, timeout_at},
 };
 
-/// For how long operations are gathered, and how many make a group that is proposed at once.
+/// For how long operations are gathered, and how many make a batch that is proposed at once.
 const BATCH_DELAY: Duration = Duration::from_secs(1);
 const BATCH_ENTRIES: usize = 1_000;
 /// Length of the queue.
@@ -48,7 +48,7 @@ const MAX_REFUSALS: u32 = 10;
 const WINDOW: Duration = Duration::from_secs(10);
 /// For how many callers refusals are counted separately.
 const MAX_CALLERS: usize = 1_000;
-/// Timeout of one attempt to propose a group, and the pause after a failed one.
+/// Timeout of one attempt to propose a batch, and the pause after a failed one.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// For how long a stopping node tries to write what it has gathered.
@@ -111,14 +111,14 @@ pub struct Trail(Arc<Shared>);
 struct Shared {
     rules: Rules,
     queue: Mutex<Queue>,
-    /// Signals that something was gathered, and that there is enough for a group.
+    /// Signals that something was gathered, and that there is enough for a batch.
     not_empty: Notify,
     batch_full: Notify,
     /// How many entries have been written since the start.
-    done: watch::Sender<u64>,
+    written_count: watch::Sender<u64>,
     /// When the members were last asked whether they know the feature level of the trail.
     last_level_check: Mutex<Option<Instant>>,
-    /// The number of this node's next group. Locked while groups are proposed.
+    /// The number of this node's next batch. Locked while batches are proposed.
     numbering: tokio::sync::Mutex<Option<BatchNumber>>,
 }
 
@@ -133,11 +133,11 @@ struct Queue {
     refusals: BTreeMap<(String, String), RefusalWindow>,
 }
 
-/// Identifies a group of entries across restarts.
+/// Identifies a batch of entries across restarts.
 #[derive(Clone, Copy)]
 struct BatchNumber {
     /// A revision that was read after this node started.
-    since: u64,
+    epoch: u64,
     number: u64,
 }
 
@@ -164,23 +164,23 @@ impl Queue {
         }
         let (service, principal) = caller.clone();
         let new = || RefusalWindow { since: Instant::now(), written: 0, left_out: 0, last: Entry::default() };
-        let refused = self.refusals.entry(caller).or_insert_with(new);
-        if refused.written < MAX_REFUSALS {
-            refused.written += 1;
+        let window = self.refusals.entry(caller).or_insert_with(new);
+        if window.written < MAX_REFUSALS {
+            window.written += 1;
             return true;
         }
-        refused.left_out += 1;
-        refused.last = Entry { service, principal, outcome: entry.outcome, ..Entry::default() };
+        window.left_out += 1;
+        window.last = Entry { service, principal, outcome: entry.outcome, ..Entry::default() };
         false
     }
 
     /// Adds entries for the refusals that were only counted, once their window is over, and for operations that found the queue
     /// full.
-    fn add_summaries(&mut self, node: u64, at_ms: u64, all: bool) {
-        let over = |refused: &RefusalWindow| all || refused.since.elapsed() >= WINDOW;
-        let counted: Vec<RefusalWindow> =
-            self.refusals.extract_if(.., |_, refused| over(refused)).map(|(_, one)| one).collect();
-        for RefusalWindow { left_out, last, .. } in counted.into_iter().filter(|refused| refused.left_out > 0) {
+    fn add_summaries(&mut self, node: u64, at_ms: u64, is_final: bool) {
+        let is_over = |window: &RefusalWindow| is_final || window.since.elapsed() >= WINDOW;
+        let closed_windows: Vec<RefusalWindow> =
+            self.refusals.extract_if(.., |_, window| is_over(window)).map(|(_, one)| one).collect();
+        for RefusalWindow { left_out, last, .. } in closed_windows.into_iter().filter(|window| window.left_out > 0) {
             let Entry { service, principal, outcome, .. } = last;
             let operation = LEFT_OUT.into();
             let count = left_out;
@@ -208,7 +208,7 @@ impl Trail {
             queue: Mutex::default(),
             not_empty: Notify::new(),
             batch_full: Notify::new(),
-            done: watch::Sender::new(0),
+            written_count: watch::Sender::new(0),
             last_level_check: Mutex::default(),
             numbering: tokio::sync::Mutex::default(),
         }))
@@ -228,13 +228,14 @@ impl Trail {
         if !on || !changes && reads == Reads::Off {
             return Ok(None);
         }
-        let known = node.has_reached(features::AUDIT) || changes && self.raise_feature_level(node, deadline).await?;
+        let has_trail =
+            node.has_reached(features::AUDIT) || changes && self.raise_feature_level(node, deadline).await?;
         let state = || EntryState { entry: entry(), written: AtomicBool::new(false), trail: self.clone() };
-        Ok(known.then(|| PendingEntry(Arc::new(state()))))
+        Ok(has_trail.then(|| PendingEntry(Arc::new(state()))))
     }
 
-    /// Tries to have all members agree on the feature level of the trail. While a cluster is being upgraded it works without a
-    /// trail.
+    /// Tries to raise the cluster to the feature level of the trail, and returns whether it is reached. While a cluster is being
+    /// upgraded it works without a trail.
     async fn raise_feature_level(&self, node: &Node, deadline: Instant) -> Result<bool> {
         if node.leads().is_none() {
             return Ok(false);
@@ -246,10 +247,10 @@ impl Trail {
         }
         // In a cluster without collections the first one should have a trail from the beginning, unless a member is too old. So
         // then the members are asked every time, and a failure is reported.
-        let first = !node.has_reached(features::DOCUMENTS);
+        let is_new_cluster = !node.has_reached(features::DOCUMENTS);
         {
             let mut last_level_check = lock(&self.0.last_level_check);
-            if !first
+            if !is_new_cluster
                 && last_level_check.is_some_and(|last_level_check| last_level_check.elapsed() < LEVEL_CHECK_INTERVAL)
             {
                 return Ok(false);
@@ -258,7 +259,7 @@ impl Trail {
         }
         match node.require(features::AUDIT, deadline).await {
             Ok(()) => Ok(true),
-            Err(error) if first && !matches!(error, Error::Refused(_)) => Err(error),
+            Err(error) if is_new_cluster && !matches!(error, Error::Refused(_)) => Err(error),
             Err(error) => {
                 tracing::warn!(%error, "the audit trail is not recording yet");
                 Ok(false)
@@ -295,9 +296,9 @@ impl Trail {
             reason: "the read could not be recorded in the audit trail, so its result is withheld".into(),
             leader: None,
         };
-        let mut done = self.0.done.subscribe();
+        let mut written_count = self.0.written_count.subscribe();
         let number = number.ok_or_else(unwritten)?;
-        let written = timeout_at(deadline, done.wait_for(|done| *done >= number)).await;
+        let written = timeout_at(deadline, written_count.wait_for(|written_count| *written_count >= number)).await;
         written.map_err(|_| unwritten())?.map(drop).map_err(|_| unwritten())
     }
 
@@ -340,41 +341,42 @@ impl Trail {
         }
     }
 
-    /// Writes all gathered entries. `all`: also the counts of refusals whose window is not over.
-    async fn flush(&self, node: &Node, all: bool) {
+    /// Writes all gathered entries. `is_final`: also the counts of refusals whose window is not over.
+    async fn flush(&self, node: &Node, is_final: bool) {
         let mut numbering = self.0.numbering.lock().await;
-        lock(&self.0.queue).add_summaries(node.id(), node.wall_ms(), all);
+        lock(&self.0.queue).add_summaries(node.id(), node.wall_ms(), is_final);
         loop {
-            let group: Vec<Entry> = {
+            let batch: Vec<Entry> = {
                 let queue = lock(&self.0.queue);
                 queue.entries.iter().take(BATCH_ENTRIES).cloned().collect()
             };
-            if group.is_empty() {
+            if batch.is_empty() {
                 return;
             }
-            self.propose(node, &mut numbering, &group).await;
+            self.propose(node, &mut numbering, &batch).await;
             let mut queue = lock(&self.0.queue);
-            queue.entries.drain(..group.len());
-            self.0.done.send_replace(queue.count - queue.entries.len() as u64);
+            queue.entries.drain(..batch.len());
+            self.0.written_count.send_replace(queue.count - queue.entries.len() as u64);
         }
     }
 
-    /// Proposes a group until it is in the trail.
-    async fn propose(&self, node: &Node, numbering: &mut Option<BatchNumber>, group: &[Entry]) {
+    /// Proposes a batch until it is in the trail.
+    async fn propose(&self, node: &Node, numbering: &mut Option<BatchNumber>, batch: &[Entry]) {
         loop {
             let deadline = Instant::now() + PROPOSAL_TIMEOUT;
             let attempt = async {
-                let BatchNumber { since, number } = match *numbering {
+                let BatchNumber { epoch, number } = match *numbering {
                     Some(numbering) => numbering,
-                    None => *numbering.insert(BatchNumber { since: Self::begin(node, deadline).await?, number: 1 }),
+                    None => *numbering
+                        .insert(BatchNumber { epoch: Self::numbering_epoch(node, deadline).await?, number: 1 }),
                 };
-                let number = u128::from(since) << 64 | u128::from(number);
-                node.propose_at_leader(audit::record_batch(node.id(), number, group), deadline).await
+                let number = u128::from(epoch) << 64 | u128::from(number);
+                node.propose_at_leader(audit::record_batch(node.id(), number, batch), deadline).await
             };
             match attempt.await {
                 Ok(()) => break,
                 Err(error @ (Error::InvalidArgument { .. } | Error::Refused(_))) => {
-                    tracing::error!(%error, operations = group.len(), "the audit trail cannot record these operations");
+                    tracing::error!(%error, operations = batch.len(), "the audit trail cannot record these operations");
                     break;
                 }
                 Err(error) => tracing::debug!(%error, "operations are waiting to be recorded in the audit trail"),
@@ -386,11 +388,11 @@ impl Trail {
         }
     }
 
-    /// A revision greater than any that this node used to number groups before its last start.
-    async fn begin(node: &Node, deadline: Instant) -> Result<u64> {
+    /// A revision greater than any that this node used to number batches before its last start.
+    async fn numbering_epoch(node: &Node, deadline: Instant) -> Result<u64> {
         let revision = async || Ok::<_, Error>(node.read(ReadMode::Linearizable, None, deadline).await?.0.revision());
-        // A group from before the start may still be on its way, numbered with the very revision that is read now. Proposing an
-        // empty group raises the revision, whichever of the two is applied first.
+        // A batch from before the start may still be on its way, numbered with the very revision that is read now. Proposing an
+        // empty batch raises the revision, whichever of the two is applied first.
         let empty = audit::record_batch(node.id(), u128::from(revision().await?) << 64, &[]);
         node.propose_at_leader(empty, deadline).await?;
         revision().await

@@ -1,4 +1,4 @@
-//! Shares a limited resource fairly between principals.
+//! A fair semaphore: shares a limited resource between principals, round robin. A permit is called a *turn*.
 //!
 //! Each principal has a queue, and the queues are served in turn. So a principal who asks for a lot waits behind itself and
 //! holds up nobody else.
@@ -30,7 +30,7 @@ struct State {
     /// Waiting requests by principal. The first principal that may have another turn is served next.
     queues: VecDeque<(Arc<str>, VecDeque<Waiter>)>,
     /// The number given to the last request.
-    last: u64,
+    last_number: u64,
 }
 
 struct Waiter {
@@ -54,7 +54,7 @@ pub struct Turn {
 impl FairQueue {
     /// Makes a resource with `all` turns, of which a principal may have `per_principal` at once.
     pub fn new(all: usize, per_principal: usize) -> Self {
-        let state = State { free: all, in_use: HashMap::new(), queues: VecDeque::new(), last: 0 };
+        let state = State { free: all, in_use: HashMap::new(), queues: VecDeque::new(), last_number: 0 };
         Self(Arc::new(Shared { per_principal, state: Mutex::new(state) }))
     }
 
@@ -80,13 +80,13 @@ impl FairQueue {
     fn enter(&self, principal: &str, waker: Waker) -> QueueGuard<'_> {
         let number = {
             let mut state = self.0.state();
-            state.last += 1;
-            let waiter = Waiter { number: state.last, waker };
+            state.last_number += 1;
+            let waiter = Waiter { number: state.last_number, waker };
             match state.queues.iter_mut().find(|(owner, _)| **owner == *principal) {
                 Some((_, queue)) => queue.push_back(waiter),
                 None => state.queues.push_back((principal.into(), VecDeque::from([waiter]))),
             }
-            state.last
+            state.last_number
         };
         self.0.serve();
         QueueGuard { shared: &self.0, number }
@@ -102,7 +102,7 @@ impl Shared {
     /// Hands out the free turns.
     fn serve(self: &Arc<Self>) {
         loop {
-            let next = self.state().next(self.per_principal);
+            let next = self.state().pop_next(self.per_principal);
             let Some((principal, waker)) = next else { return };
             let turn = Turn { shared: Arc::clone(self), principal };
             // The lock must not be held here: if nobody takes the turn, dropping it locks the state again.
@@ -116,7 +116,7 @@ impl Shared {
 
 impl State {
     /// Takes the next request from the queues.
-    fn next(&mut self, per_principal: usize) -> Option<(Arc<str>, Waker)> {
+    fn pop_next(&mut self, per_principal: usize) -> Option<(Arc<str>, Waker)> {
         if self.free == 0 {
             return None;
         }
@@ -158,16 +158,20 @@ struct QueueGuard<'a> {
 
 impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
-        let left = {
+        let removed_waiter = {
             let mut state = self.shared.state();
-            let position = state.queues.iter().enumerate().find_map(|(at, (_, queue))| {
-                queue.iter().position(|waiter| waiter.number == self.number).map(|within| (at, within))
+            let position = state.queues.iter().enumerate().find_map(|(queue_index, (_, queue))| {
+                queue
+                    .iter()
+                    .position(|waiter| waiter.number == self.number)
+                    .map(|waiter_index| (queue_index, waiter_index))
             });
-            let left = position.and_then(|(at, within)| state.queues.get_mut(at)?.1.remove(within));
+            let removed_waiter = position
+                .and_then(|(queue_index, waiter_index)| state.queues.get_mut(queue_index)?.1.remove(waiter_index));
             state.queues.retain(|(_, queue)| !queue.is_empty());
-            left
+            removed_waiter
         };
-        drop(left);
+        drop(removed_waiter);
     }
 }
 

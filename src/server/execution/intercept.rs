@@ -98,7 +98,7 @@ impl<C: Core, I: Interceptor> Core for Intercepted<C, I> {
         self.core.counts_reads();
     }
 
-    fn written_down(&self, slip: &PendingEntry) {
-        self.core.written_down(slip);
+    fn written_down(&self, audit_entry: &PendingEntry) {
+        self.core.written_down(audit_entry);
     }
 }

@@ -1,12 +1,12 @@
 //! Executes calls that a layer decides on what it reads, whether they come over gRPC or from a program that embeds the store.
 //!
-//! [`change`] lets the layer decide on a view, proposes the result guarded by what it relied on, and decides again if another
-//! write was faster. The first decision is made on the state at hand, without asking a quorum, which saves every write a
-//! ReadIndex round. That state may be behind, but then the guards fail and no harm is done. Only a refusal, or the finding that
-//! there is nothing to change, is checked on the newest state before it is returned.
+//! [`change`] is optimistic concurrency control: it lets the layer decide on a view, proposes the result guarded by what it
+//! relied on, and decides again if another write was faster. The first decision is made on the local state, without asking a
+//! quorum, which saves every write a ReadIndex round. That state may be behind, but then the guards fail and no harm is done.
+//! Only a refusal, or the finding that there is nothing to change, is checked on the newest state before it is returned.
 //!
-//! Guards cannot protect a decision that depends on what a view *lacks* ("change all documents that match"). It needs a state that
-//! has all that any node has shown before the call:
+//! Guards cannot protect against phantoms: a decision that depends on what a view *lacks* ("change all documents that match"). It
+//! needs a state with every write that any node has shown before the call:
 //!
 //! * A new leader reads linearizably until it has applied an entry of its own term.
 //! * Any leader first applies what it has told its followers is committed, and proposes the change only in that same term. Writes
@@ -19,6 +19,7 @@ pub mod audit;
 pub mod fair_queue;
 pub(crate) mod intercept;
 pub mod permissions;
+mod rate_limiter;
 pub mod searches;
 pub mod transactions;
 
@@ -40,16 +41,16 @@ use self::{audit::PendingEntry, permissions::Permit};
 
 /// What calls need of a store.
 pub trait Core: Send + Sync {
-    /// A view of the newest state that this node has applied, without asking anybody. Errors: `Unavailable`.
+    /// A view of the local state: the newest that this node has applied, without a ReadIndex round. Errors: `Unavailable`.
     fn at_hand(&self) -> Result<View>;
     /// Like [`at_hand`](Self::at_hand), for a call whose answer is useless after the deadline. Errors: `Unavailable`.
     fn at_hand_until(&self, _deadline: Instant) -> Result<View> {
         self.at_hand()
     }
-    /// Whether the state at hand contains everything that was acknowledged before. It may not on a node that has just become
+    /// Whether the local state contains everything that was acknowledged before. It may not on a node that has just become
     /// leader.
     fn is_current(&self) -> bool;
-    /// Waits until the state at hand also contains what other nodes may have shown. Returns the term for which that holds, if this
+    /// Waits until the local state also contains what other nodes may have shown. Returns the term for which that holds, if this
     /// is the leader of a cluster. Errors: those of a read.
     fn catch_up(&self, _deadline: Instant) -> impl Future<Output = Result<Option<u64>>> + Send {
         async { Ok(None) }
@@ -81,7 +82,7 @@ pub trait Core: Send + Sync {
         reason: String,
         deadline: Instant,
     ) -> impl Future<Output = Result<Outcome>> + Send;
-    /// The sizes of some scopes in the newest state at hand, `None` for those that do not exist; and the revision of that state.
+    /// The sizes of some scopes in the newest local state, `None` for those that do not exist; and the revision of that state.
     fn accounts(&self, requested: &[ScopeId]) -> (u64, Vec<Option<Account>>);
     /// Whether `accounts` describe the state that a view shows, or a newer committed one. False inside a transaction, which may
     /// have written something itself.
@@ -98,8 +99,8 @@ pub trait Core: Send + Sync {
     /// guards do not mention. So inside a serializable transaction everything that it looks at counts as read.
     fn counts_reads(&self) {}
     /// Reports that a change was applied, and its entry in the audit trail with it.
-    fn written_down(&self, slip: &PendingEntry) {
-        slip.mark_written();
+    fn written_down(&self, audit_entry: &PendingEntry) {
+        audit_entry.mark_written();
     }
 }
 
@@ -190,17 +191,17 @@ impl Caller {
         {
             write.guards.push(fences::guard(fence));
         }
-        if let Some(slip) = &self.slip {
-            write = write.map(|write| write.audited(slip.entry()));
+        if let Some(audit_entry) = &self.slip {
+            write = write.map(|write| write.audited(audit_entry.entry()));
         }
         Ok(Decision { write, found })
     }
 
     /// Marks the call's audit entry as written if the change was applied, and removes the result of that record from the outcome.
     fn finish_audit<C: Core>(&self, core: &C, outcome: Outcome) -> Outcome {
-        let Some(slip) = &self.slip else { return outcome };
+        let Some(audit_entry) = &self.slip else { return outcome };
         if matches!(outcome, Outcome::Applied { .. } | Outcome::AppliedEarlier { .. }) {
-            core.written_down(slip);
+            core.written_down(audit_entry);
         }
         strip_result(outcome)
     }
@@ -215,7 +216,7 @@ pub struct Decision<T> {
 }
 
 impl<T> Decision<T> {
-    fn unchanged(self, revision: u64) -> Done<T> {
+    fn into_unchanged(self, revision: u64) -> Done<T> {
         Done { revision, outcome: None, found: Some(self.found) }
     }
 }
@@ -241,11 +242,11 @@ impl<T> Done<T> {
     }
 }
 
-/// The error if a change took effect but its result cannot be told. It must not look as if nothing had happened.
+/// The error if a change took effect but its result cannot be returned. It must not look as if nothing had happened.
 pub fn result_lost(revision: u64, error: &Error) -> Error {
-    let finish_audit =
+    let message =
         format!("the change was made, at revision {revision} or before, but its result cannot be shown: {error}");
-    if error.is_retryable() { Error::Unknown(finish_audit) } else { Error::Unexpected(finish_audit) }
+    if error.is_retryable() { Error::Unknown(message) } else { Error::Unexpected(message) }
 }
 
 /// Runs long work, or what waits for apply, without holding up other tasks of the same thread.
@@ -285,7 +286,7 @@ pub(crate) async fn change_depending<C: Core, T>(
 ) -> Result<Done<T>> {
     let Caller { principal, attempt, deadline, .. } = caller.clone();
     let session = attempt.map(|attempt| attempt.session);
-    // Guards do not cover what a view lacks, so a view that may lack something is not used.
+    // Guards do not detect phantoms, so such a decision waits until the local state is complete.
     let term = match depends_on {
         DependsOn::Guards => None,
         DependsOn::View => core.catch_up(deadline).await?,
@@ -314,6 +315,7 @@ pub(crate) async fn change_depending<C: Core, T>(
                     outcome => (Some(found), caller.finish_audit(core, outcome), meaning),
                 }
             }
+            // A refusal or a no-op may be due to a stale state, so it is decided again on the newest.
             _ if !needs_newest => {
                 needs_newest = true;
                 continue;
@@ -326,7 +328,7 @@ pub(crate) async fn change_depending<C: Core, T>(
                     let reason = decision.as_ref().err().map_or_else(String::new, ToString::to_string);
                     match core.refuse(principal.clone(), attempt, reason, deadline).await? {
                         Outcome::Refused { .. } => {
-                            return decision.map(|decision| decision.unchanged(current_revision));
+                            return decision.map(|decision| decision.into_unchanged(current_revision));
                         }
                         outcome => (
                             decision.ok().map(|decision| decision.found),
@@ -335,7 +337,7 @@ pub(crate) async fn change_depending<C: Core, T>(
                         ),
                     }
                 }
-                None => return decision.map(|decision| decision.unchanged(current_revision)),
+                None => return decision.map(|decision| decision.into_unchanged(current_revision)),
             },
         };
         let WriteResult { revision, .. } = meaning.translate(outcome.clone(), session)?;

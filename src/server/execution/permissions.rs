@@ -1,4 +1,4 @@
-//! Permissions: whether a caller may do what a call needs.
+//! Role-based access control (RBAC): whether the roles and grants of a caller allow what a call needs.
 //!
 //! The answer is a pure function of the caller's rules ([`meshstore_api::model::policy`]). A call carries what it relies on as
 //! a [`Permit`], which is checked again before the call proposes or returns something. The proposal is stamped with the
@@ -33,10 +33,12 @@ use meshstore_domain::{
 use meshstore_node::Node;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use super::rate_limiter::RateLimiter;
+
 /// How many callers' rules are cached.
 const MAX_CALLERS: usize = 10_000;
 /// Pause between two changes of the rules. After each of them all calls under way have to check their permissions again.
-const PAUSE: Duration = Duration::from_millis(50);
+const RULE_CHANGE_PAUSE: Duration = Duration::from_millis(50);
 /// The retry delay for a caller that gets no turn to change the rules, in milliseconds.
 const RETRY_AFTER_MS: u64 = 100;
 /// How long to wait for the newest state before a caller is refused.
@@ -50,9 +52,9 @@ pub struct Authority {
     /// The separate rate limit for calls on leases and sessions.
     upkeep_rates: Mutex<RateLimiter>,
     /// When a caller without full administration rights last changed the rules. Locked during such a change.
-    changed: tokio::sync::Mutex<Option<Instant>>,
+    last_rule_change: tokio::sync::Mutex<Option<Instant>>,
     /// The principals that are changing rules or waiting to.
-    changing: Mutex<HashSet<Principal>>,
+    rule_changers: Mutex<HashSet<Principal>>,
 }
 
 /// Cached rules, valid for one revision of the permissions.
@@ -74,32 +76,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Rate limits: when each limited caller's next call would be due if its calls were spread evenly.
-#[derive(Default)]
-struct RateLimiter(HashMap<Principal, Instant>);
-
-impl RateLimiter {
-    /// Counts a call of a principal that may make `rate` calls a second. A whole second's calls may come at once. Errors:
-    /// `ResourceExhausted`.
-    fn take(&mut self, principal: &Principal, rate: u32, now: Instant) -> Result<()> {
-        if self.0.len() >= MAX_CALLERS {
-            self.0.retain(|_, due| *due > now);
-        }
-        let due = self.0.get(principal).copied().unwrap_or(now).max(now);
-        let backlog = due.duration_since(now);
-        let interval = Duration::from_secs(1) / rate;
-        if backlog + interval > Duration::from_secs(1) {
-            let wait = backlog + interval - Duration::from_secs(1);
-            return Err(Error::ResourceExhausted {
-                reason: format!("{principal} may make at most {rate} calls a second on this node"),
-                retry_after_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).max(1),
-            });
-        }
-        self.0.insert(principal.clone(), due + interval);
-        Ok(())
-    }
-}
-
 impl Authority {
     /// Makes the authority of a node.
     pub fn new(node: Node) -> Self {
@@ -108,13 +84,13 @@ impl Authority {
             cache: Mutex::default(),
             call_rates: Mutex::default(),
             upkeep_rates: Mutex::default(),
-            changed: tokio::sync::Mutex::default(),
-            changing: Mutex::default(),
+            last_rule_change: tokio::sync::Mutex::default(),
+            rule_changers: Mutex::default(),
         }
     }
 
     /// The rules of a principal, and the revision of the permissions from which they are.
-    fn caller(&self, principal: &Principal) -> Result<(u64, Arc<CallerRules>)> {
+    fn rules_of(&self, principal: &Principal) -> Result<(u64, Arc<CallerRules>)> {
         let revision = self.node.security_revision();
         if let RuleCache { revision: cached_at, callers } = &*lock(&self.cache)
             && *cached_at == revision
@@ -140,15 +116,15 @@ impl Authority {
 
     /// Whether the principal's rules allow this, by this node's local state.
     pub fn allows(&self, principal: &Principal, needed: &Rule) -> bool {
-        self.caller(principal).is_ok_and(|(_, caller)| caller.rules.iter().any(|rule| rule.covers(needed)))
+        self.rules_of(principal).is_ok_and(|(_, caller)| caller.rules.iter().any(|rule| rule.covers(needed)))
     }
 
     /// Counts a write on leases or sessions. These have a separate budget, as large as the caller's quota, so that a
     /// caller who has used up its quota on data does not lose its locks. Errors: `ResourceExhausted`.
     pub(crate) fn count_upkeep(&self, principal: &Principal) -> Result<()> {
-        match self.caller(principal)?.1.calls_per_second {
+        match self.rules_of(principal)?.1.calls_per_second {
             0 => Ok(()),
-            rate => lock(&self.upkeep_rates).take(principal, rate, Instant::now()),
+            rate => lock(&self.upkeep_rates).admit(principal, rate, Instant::now()),
         }
     }
 
@@ -162,9 +138,9 @@ impl Authority {
         is_rate_limited: bool,
         deadline: Instant,
     ) -> Result<Permit> {
-        let (_, caller) = self.caller(&principal)?;
+        let (_, caller) = self.rules_of(&principal)?;
         if caller.calls_per_second > 0 && is_rate_limited {
-            lock(&self.call_rates).take(&principal, caller.calls_per_second, Instant::now())?;
+            lock(&self.call_rates).admit(&principal, caller.calls_per_second, Instant::now())?;
         }
         let is_allowed = decide(&principal, &caller.rules, &needed).is_ok();
         let permit = Permit { authority: Arc::clone(self), principal, needed: needed.into_iter().collect() };
@@ -194,7 +170,7 @@ impl std::fmt::Debug for Permit {
 
 impl meshstore_node::Permit for Permit {
     fn check(&self) -> Result<u64> {
-        let (revision, caller) = self.authority.caller(&self.principal)?;
+        let (revision, caller) = self.authority.rules_of(&self.principal)?;
         decide(&self.principal, &caller.rules, &self.needed).map_err(Error::PermissionDenied)?;
         Ok(revision)
     }
@@ -232,14 +208,15 @@ impl Permit {
         }
         let mut extended = self.clone();
         extended.needed.insert(needed.clone());
-        let granted = || {
+        let is_granted_by_owner = || {
             Ok::<_, Error>(covers(&access::service_permissions(
                 &self.authority.node.local_view()?,
                 service,
                 &needed.resource,
             )?))
         };
-        let by_rule = extended.check().is_ok() || (!granted()? && extended.check_on_newest(deadline).await.is_ok());
+        let by_rule =
+            extended.check().is_ok() || (!is_granted_by_owner()? && extended.check_on_newest(deadline).await.is_ok());
         Ok((if by_rule { extended } else { self }, by_rule))
     }
 
@@ -266,20 +243,20 @@ impl Permit {
         self.principal.to_string() == principal
     }
 
-    /// Waits for permission to change the rules, which lasts until the result is dropped. One change of each caller at a time,
+    /// Waits for the turn to change the rules, which lasts until the result is dropped. One change of each caller at a time,
     /// with a pause after each. Otherwise somebody who may administer only a little could delay all writes, by making them check
     /// their permissions again and again. Errors: `ResourceExhausted`.
     pub async fn turn(&self, deadline: Instant) -> Result<Turn<'_>> {
-        let Authority { changed, changing, .. } = self.authority.as_ref();
+        let Authority { last_rule_change, rule_changers, .. } = self.authority.as_ref();
         let busy = |reason: String| Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS };
-        if !lock(changing).insert(self.principal.clone()) {
+        if !lock(rule_changers).insert(self.principal.clone()) {
             return Err(busy(format!("{} is already changing roles, grants or quotas", self.principal)));
         }
-        let guard = ChangeGuard { principals: changing, principal: &self.principal };
-        let late = |_| busy("too many callers are changing roles, grants and quotas at once".into());
-        let mut last = timeout_at(deadline, changed.lock()).await.map_err(late)?;
+        let guard = ChangeGuard { principals: rule_changers, principal: &self.principal };
+        let timed_out = |_| busy("too many callers are changing roles, grants and quotas at once".into());
+        let mut last = timeout_at(deadline, last_rule_change.lock()).await.map_err(timed_out)?;
         if let Some(last) = *last {
-            timeout_at(deadline, sleep_until(last + PAUSE)).await.map_err(late)?;
+            timeout_at(deadline, sleep_until(last + RULE_CHANGE_PAUSE)).await.map_err(timed_out)?;
         }
         *last = Some(Instant::now());
         Ok(Turn { _guard: guard, _last: last })
@@ -322,27 +299,4 @@ pub fn explain(view: &View, principal: &Principal, needed: &Rule) -> Result<Poli
     }
     let allowed = held.iter().any(|EffectiveRule { rule, .. }| rule.covers(needed));
     Ok(PolicyExplanation { allowed, held })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_burst_is_limited_to_one_second_of_calls() {
-        let mut call_rates = RateLimiter::default();
-        let begun = Instant::now();
-        let billing = Principal::Service("billing".into());
-        let other = Principal::Service("other".into());
-        let mut take = |who: &Principal, ms: u64| match call_rates.take(who, 10, begun + Duration::from_millis(ms)) {
-            Ok(()) => 0,
-            Err(Error::ResourceExhausted { retry_after_ms, .. }) => retry_after_ms,
-            Err(other) => panic!("{other}"),
-        };
-        assert!((0..10).all(|_| take(&billing, 0) == 0));
-        assert_eq!((take(&billing, 0), take(&other, 0)), (100, 0));
-        assert_eq!((take(&billing, 40), take(&billing, 100), take(&billing, 100)), (60, 0, 100));
-        assert!((0..10).all(|_| take(&billing, 5_000) == 0));
-        assert_eq!(take(&billing, 5_000), 100);
-    }
 }

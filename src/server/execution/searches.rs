@@ -1,4 +1,4 @@
-//! Schedules searches, so that they do not hold up other calls.
+//! The query scheduler: admission control and time slicing for searches, so that they do not hold up other calls.
 //!
 //! A search may go through millions of records, and a caller may start many at once. Calls by key, heartbeats and health checks
 //! must not wait for that. So all searches together use every processor but one, in time slices of some milliseconds, and
@@ -69,34 +69,38 @@ pub enum Purpose {
 impl Default for Searches {
     /// Sized for this machine.
     fn default() -> Self {
-        Self::on(std::thread::available_parallelism().map_or(1, usize::from))
+        Self::with_processors(std::thread::available_parallelism().map_or(1, usize::from))
     }
 }
 
 impl Searches {
     /// Sized for a machine with `processors` processors.
-    fn on(processors: usize) -> Self {
-        let begun = || FairQueue::new(limits::QUERIES, limits::QUERIES_PER_PRINCIPAL);
+    fn with_processors(processors: usize) -> Self {
+        let admission_queue = || FairQueue::new(limits::QUERIES, limits::QUERIES_PER_PRINCIPAL);
         let all_but_one = processors.saturating_sub(1).max(1);
-        Self { reads: begun(), changes: begun(), processors: FairQueue::new(all_but_one, all_but_one) }
+        Self {
+            reads: admission_queue(),
+            changes: admission_queue(),
+            processors: FairQueue::new(all_but_one, all_but_one),
+        }
     }
 
     /// Waits for the principal's turn to start a search. The search must end by the deadline.
     ///
     /// Errors: `DeadlineExceeded`.
     pub async fn begin(&self, purpose: Purpose, principal: &str, deadline: Instant) -> Result<Search> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let queue = if purpose == Purpose::Read { &self.reads } else { &self.changes };
-        let Some(turn) = queue.turn(principal, deadline).await else { return Err(queue_timeout(begun, deadline)) };
+        let Some(turn) = queue.turn(principal, deadline).await else { return Err(queue_timeout(started_at, deadline)) };
         let processors = self.processors.clone();
         let is_awaited = Arc::new(AtomicBool::new(true));
-        Ok(Search { _turn: turn, processors, principal: principal.into(), begun, deadline, is_awaited })
+        Ok(Search { _turn: turn, processors, principal: principal.into(), started_at, deadline, is_awaited })
     }
 }
 
-fn queue_timeout(begun: Instant, deadline: Instant) -> Error {
+fn queue_timeout(started_at: Instant, deadline: Instant) -> Error {
     Error::DeadlineExceeded {
-        deadline_ms: u64::try_from(deadline.saturating_duration_since(begun).as_millis()).unwrap_or(u64::MAX),
+        deadline_ms: u64::try_from(deadline.saturating_duration_since(started_at).as_millis()).unwrap_or(u64::MAX),
         waiting_for: "other queries on this node to finish".into(),
         may_have_applied: false,
     }
@@ -107,7 +111,7 @@ pub struct Search {
     _turn: Turn,
     processors: FairQueue,
     principal: Arc<str>,
-    pub(super) begun: Instant,
+    pub(super) started_at: Instant,
     pub(super) deadline: Instant,
     is_awaited: Arc<AtomicBool>,
 }
@@ -119,11 +123,11 @@ impl Search {
         let principal = Arc::clone(&self.principal);
         let is_awaited = Arc::clone(&self.is_awaited);
         let slice = Mutex::new(Slice { turn: None, since: Instant::now() });
-        let begun = self.begun;
+        let started_at = self.started_at;
         let deadline = self.deadline;
         View::new(
             view.revision(),
-            Box::new(TimeSlicedView { view, processors, principal, begun, deadline, is_awaited, slice }),
+            Box::new(TimeSlicedView { view, processors, principal, started_at, deadline, is_awaited, slice }),
         )
     }
 
@@ -153,7 +157,7 @@ struct TimeSlicedView {
     view: View,
     processors: FairQueue,
     principal: Arc<str>,
-    begun: Instant,
+    started_at: Instant,
     deadline: Instant,
     is_awaited: Arc<AtomicBool>,
     slice: Mutex<Slice>,
@@ -169,7 +173,7 @@ impl TimeSlicedView {
     /// Waits for a processor if the slice is over. Errors: `DeadlineExceeded`, also if nobody waits for the result any more.
     fn yield_if_due(&self) -> Result<()> {
         if !self.is_awaited.load(Relaxed) {
-            return Err(queue_timeout(self.begun, self.deadline));
+            return Err(queue_timeout(self.started_at, self.deadline));
         }
         let mut slice = self.slice.lock().unwrap_or_else(PoisonError::into_inner);
         let is_over = match &slice.turn {
@@ -180,7 +184,7 @@ impl TimeSlicedView {
             // The processor is given back first, so that others who have waited longer get it.
             slice.turn = None;
             let next = blocking(|| self.processors.turn_blocking(&self.principal, self.deadline));
-            slice.turn = Some(next.ok_or_else(|| queue_timeout(self.begun, self.deadline))?);
+            slice.turn = Some(next.ok_or_else(|| queue_timeout(self.started_at, self.deadline))?);
             slice.since = Instant::now();
         }
         Ok(())
@@ -266,7 +270,7 @@ impl Search {
         view: View,
         search: impl Fn(&View) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let begun = self.begun;
+        let started_at = self.started_at;
         let deadline = self.deadline;
         // The search is given up when this is dropped, so also at the deadline.
         let _guard = self.cancel_on_drop();
@@ -274,7 +278,8 @@ impl Search {
         match timeout_at(deadline, searching).await {
             Ok(found) => found.map_err(|fault| Error::Unexpected(fault.to_string()))?,
             Err(_) => Err(Error::DeadlineExceeded {
-                deadline_ms: u64::try_from(deadline.saturating_duration_since(begun).as_millis()).unwrap_or(u64::MAX),
+                deadline_ms: u64::try_from(deadline.saturating_duration_since(started_at).as_millis())
+                    .unwrap_or(u64::MAX),
                 waiting_for: "the search to finish; narrow it, or add an index".into(),
                 may_have_applied: false,
             }),
@@ -384,7 +389,7 @@ mod tests {
 
     #[tokio::test]
     async fn searches_that_do_not_end_let_others_go_on_in_between() {
-        let searches = Searches::on(2);
+        let searches = Searches::with_processors(2);
         let stop = AtomicBool::new(false);
         let ada = AtomicUsize::new(0);
         let bob = AtomicUsize::new(0);
@@ -423,7 +428,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_search_ends_when_nobody_waits_for_it() {
-        let searches = Searches::on(2);
+        let searches = Searches::with_processors(2);
         let search = searches.begin(Purpose::Read, "ada", soon()).await.unwrap();
         let guard = search.cancel_on_drop();
         let never = AtomicBool::new(false);

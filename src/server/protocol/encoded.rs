@@ -33,10 +33,10 @@ pub(crate) fn framed(message: &impl Message) -> Result<Bytes> {
 
 fn framed_up_to(message: &impl Message, max: usize) -> Result<Bytes> {
     let length = message.encoded_len();
-    let large = || Error::Unexpected(format!("a message has {length} bytes, more than clients accept"));
-    let stated = u32::try_from(length).ok().filter(|_| length <= max).ok_or_else(large)?;
+    let too_large = || Error::Unexpected(format!("a message has {length} bytes, more than clients accept"));
+    let length_prefix = u32::try_from(length).ok().filter(|_| length <= max).ok_or_else(too_large)?;
     let mut framed = BytesMut::with_capacity(FRAME_BYTES + length);
-    framed.extend_from_slice(&frame_head(stated));
+    framed.extend_from_slice(&frame_head(length_prefix));
     message.encode(&mut framed).map_err(|error| Error::Unexpected(error.to_string()))?;
     Ok(framed.freeze())
 }
@@ -84,8 +84,8 @@ enum End {
 }
 
 impl Messages {
-    /// The messages that are ready.
-    fn ready(&mut self, cx: &mut Context<'_>) -> Bytes {
+    /// Removes the messages that are ready, and joins them into one batch.
+    fn drain_ready(&mut self, cx: &mut Context<'_>) -> Bytes {
         // A single piece is sent as it is, since it is shared.
         let mut first = Bytes::new();
         let mut all = BytesMut::new();
@@ -112,7 +112,7 @@ impl http_body::Body for Messages {
     type Error = Status;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let ready = self.ready(cx);
+        let ready = self.drain_ready(cx);
         if !ready.is_empty() {
             return Poll::Ready(Some(Ok(Frame::data(ready))));
         }

@@ -64,6 +64,6 @@ pub(crate) fn descriptors() -> &'static DescriptorPool {
 }
 
 /// Refuses a request that is longer than etcd allows.
-pub(crate) fn check_length(bytes: usize) -> Result<(), Status> {
+pub(crate) fn check_request_size(bytes: usize) -> Result<(), Status> {
     if bytes <= limits::ETCD_REQUEST_BYTES { Ok(()) } else { Err(Error::from(TOO_LARGE).into()) }
 }

@@ -1,11 +1,11 @@
-//! What the door, the services and the edges all know about gRPC: the table of [`methods`], the shape of their messages, the
+//! What the door, the services and the edges all know about gRPC: the table of [`methods`], their signatures, the
 //! timeout header, and how messages are framed. Nothing here has state or decides about a call.
 
 pub(crate) mod encoded;
 pub(crate) mod etcd;
 pub mod methods;
 pub(crate) mod protobuf;
-pub(crate) mod shape;
+pub(crate) mod signature;
 pub(crate) mod timeout;
 
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use bytes::Bytes;
 /// Length of the header before a gRPC message: a flag and the length.
 pub(crate) const FRAME_BYTES: usize = 5;
 
-/// What stands before a message of so many bytes in a body of gRPC: that it is not compressed, and its length.
+/// gRPC's length prefix for an uncompressed message of this many bytes.
 pub(crate) fn frame_head(bytes: u32) -> [u8; FRAME_BYTES] {
     let [a, b, c, d] = bytes.to_be_bytes();
     [0, a, b, c, d]

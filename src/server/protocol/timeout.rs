@@ -1,4 +1,4 @@
-//! The time that a caller allows: gRPC's timeout header, into which the edges translate their own.
+//! Deadlines of calls: gRPC's timeout header, into which the edges translate their own.
 //!
 //! It counts from the head of the request. Whoever waits for the body takes that time off the header, so the layers behind still
 //! answer before the caller gives up. The listener has no timer of its own: it could not answer in the caller's protocol.
@@ -83,7 +83,7 @@ impl Timeout {
         received.unwrap_or_else(|_| Err(self.exceeded("the rest of the request", false).into()))
     }
 
-    /// Takes the time that has passed off the header.
+    /// Rewrites the header with the time that remains.
     pub(crate) fn put_remaining(self, headers: &mut HeaderMap) {
         let passed = self.began.elapsed();
         if let Some(allowed) = self.allowed.filter(|_| passed >= Duration::from_millis(1)) {

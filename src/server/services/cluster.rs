@@ -1,4 +1,5 @@
-//! The cluster's own state, as this node knows it, and its membership.
+//! The cluster's own state, as this node knows it, and its membership: adding, promoting and removing members, and leadership
+//! transfer.
 
 use std::sync::Arc;
 
@@ -134,8 +135,8 @@ impl handlers::Cluster for Cluster {
         request: Request<UpdateMemberRequest>,
     ) -> Result<Response<MemberResponse>, Status> {
         let (call, UpdateMemberRequest { node_id, peer_address, client_address }) = Call::open(request).await?;
-        let some = |text: String| Some(text).filter(|text| !text.is_empty());
-        let to = NewAddresses { peer: some(peer_address), client: some(client_address) };
+        let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
+        let to = NewAddresses { peer: non_empty(peer_address), client: non_empty(client_address) };
         self.node.update_member(change_context(call, "")?, check_node_id(node_id)?, to).await?;
         Ok(self.member_response())
     }
@@ -149,7 +150,7 @@ impl handlers::Cluster for Cluster {
         let messages = async move {
             let outgoing = outgoing.await?;
             call.check_permit()?;
-            Ok::<_, Status>(parts(outgoing))
+            Ok::<_, Status>(backup_parts(outgoing))
         };
         Ok(Response::new(messages.try_flatten_stream().boxed()))
     }
@@ -165,7 +166,7 @@ impl handlers::Cluster for Cluster {
 }
 
 /// Converts a backup to messages.
-fn parts(outgoing: backup::Outgoing) -> impl Stream<Item = Result<BackupPart, Status>> {
+fn backup_parts(outgoing: backup::Outgoing) -> impl Stream<Item = Result<BackupPart, Status>> {
     let backup::Outgoing { contents, bytes, pieces } = outgoing;
     let head = v1::BackupHead {
         revision: contents.revision,
@@ -180,7 +181,7 @@ fn parts(outgoing: backup::Outgoing) -> impl Stream<Item = Result<BackupPart, St
 
 /// Converts the members to a message.
 pub fn members_message(listed: meshstore_node::MemberList) -> ListMembersResponse {
-    let one = |member: meshstore_node::ListedMember| {
+    let member_message = |member: meshstore_node::ListedMember| {
         let (version, unreachable) = match member.version {
             Ok(version) => (version, String::new()),
             Err(problem) => (String::new(), problem),
@@ -201,7 +202,7 @@ pub fn members_message(listed: meshstore_node::MemberList) -> ListMembersRespons
         removed_by,
     };
     ListMembersResponse {
-        members: listed.members.into_iter().map(one).collect(),
+        members: listed.members.into_iter().map(member_message).collect(),
         removed: listed.removed.into_iter().map(removed).collect(),
         leader_id: listed.leader_id,
         term: listed.term,

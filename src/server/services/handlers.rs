@@ -109,6 +109,7 @@ impl Handlers {
         self.register(path, Handler::Unary(Box::new(unary)));
     }
 
+    /// Registers a client-streaming call.
     fn upload<S, Q, A, F>(&mut self, path: &'static str, service: &Arc<S>, call: fn(Arc<S>, Request<Streaming<Q>>) -> F)
     where
         S: Send + Sync + 'static,
@@ -124,6 +125,7 @@ impl Handlers {
         self.register(path, Handler::Stream(Box::new(stream)));
     }
 
+    /// Registers a server-streaming call.
     fn download<S, Q, A, F>(&mut self, path: &'static str, service: &Arc<S>, call: fn(Arc<S>, Request<Q>) -> F)
     where
         S: Send + Sync + 'static,

@@ -1,4 +1,4 @@
-//! The `Policy` service: roles, grants and quotas.
+//! The `Policy` service: roles and grants (RBAC), and quotas.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The `Session` service.
+//! The `Session` service: client sessions, which deduplicate retried writes so that each is executed exactly once.
 
 use std::sync::Arc;
 
@@ -45,6 +45,7 @@ impl handlers::Session for Session {
             );
             return Err(Error::Refused(reason).into());
         }
+        // Raising the feature level rules out a downgrade, so it is done only if the cluster has none to keep open.
         if !self.node.has_reached(features::REQUESTS) && !self.node.may_go_back() {
             self.node.reach_if_known(features::REQUESTS, call.deadline).await;
         }

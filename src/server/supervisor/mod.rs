@@ -1,7 +1,7 @@
-//! Tells systemd how the node is: when it is ready, why it is not, and that it does not hang.
+//! Tells systemd how the node is: when it is ready, why it is not, and that it does not hang (watchdog).
 //!
 //! *Ready* is what `/readyz` says. *Hanging* is narrower, because systemd answers it with a restart, and that must not hit nodes
-//! which only lack a quorum or disk space: a node hangs if one of its runtimes runs no task, or if its log or apply stands still.
+//! which only lack a quorum or disk space: a node hangs if one of its runtimes runs no task, or if its log or apply is stalled.
 //!
 //! Without `NOTIFY_SOCKET` in the environment nothing is sent.
 
@@ -19,7 +19,7 @@ const STARTUP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A write to the log that takes this long counts as hanging.
 const MAX_LOG_STALL: Duration = Duration::from_secs(5);
-/// Apply counts as hanging after this long. It stands still while a snapshot is installed, which may take minutes.
+/// Apply counts as hanging after this long. It pauses while a snapshot is installed, which may take minutes.
 const MAX_APPLY_STALL: Duration = Duration::from_secs(600);
 
 /// Is called once, when the node is ready for the first time.

@@ -1,4 +1,4 @@
-//! Deletes documents whose retention is over, and archives them before if that is configured. The leader does this.
+//! Deletes documents whose retention (TTL) is over, and archives them before if that is configured. The leader does this.
 //!
 //! A *pass* goes through a collection in batches. For each batch the archive is written first, and is durable before the
 //! first document is deleted. A document is deleted only if it has not changed since it was archived. So after a crash or a
@@ -9,9 +9,9 @@
 //! whole collections: a new document that refers to the deleted one is in no record that could be guarded.
 //!
 //! *Why this is no sweep*: a sweep must not wait for a disk or an object store. *Why there is no index by age*: every write
-//! would pay for it. Instead the leader remembers which [`stretches`] of a collection have nothing due for a while, and reads
-//! as little. It also remembers when the next pass is due: after a hundredth of the retention, a day at most, and later if a
-//! pass takes long, so that this uses only a small part of a processor.
+//! would pay for it. Instead the leader remembers which [`stretches`] of a collection have nothing due for a while, and skips
+//! them. It also remembers when the next pass is due: after a hundredth of the retention, a day at most, and later if a pass
+//! takes long, so that this uses only a small part of a processor.
 
 mod stretches;
 
@@ -62,7 +62,7 @@ const BATCH_BYTES: usize = 32 << 20;
 /// The name of such a deletion in the audit trail.
 const OPERATION: &str = "retention";
 const _: () = assert!(is_operation(OPERATION));
-/// How often others may be faster at one document before the pass gives up.
+/// How often the deletion of one document may lose a race before the pass gives up.
 const MAX_RACES: u32 = 50;
 
 /// The leader's job that archives and deletes expired documents.
@@ -75,9 +75,10 @@ pub struct DocumentExpiry {
 
 /// What is known of a collection since the last pass.
 struct CollectionState {
-    /// Its retention at that time, and when it was declared.
+    /// Its retention at that time.
     retention: DocumentRetention,
-    declared: u64,
+    /// The revision of its declaration at that time.
+    collection_revision: u64,
     /// When the next pass is due.
     next_pass: Instant,
     stretches: Stretches,
@@ -86,52 +87,54 @@ struct CollectionState {
 impl DocumentExpiry {
     /// Does what is due, whenever this node leads.
     pub async fn run(self, node: Node) {
-        let mut known = HashMap::new();
+        let mut states = HashMap::new();
         loop {
             sleep(CHECK_INTERVAL).await;
             if node.leads().is_none() {
-                known.clear();
-            } else if let Err(error) = self.run_due(&node, &mut known).await {
+                states.clear();
+            } else if let Err(error) = self.run_due(&node, &mut states).await {
                 tracing::debug!(%error, "looking for expired documents failed; trying again");
             }
         }
     }
 
-    /// Makes the passes that are due. `known`: by collection.
-    async fn run_due(&self, node: &Node, known: &mut HashMap<String, CollectionState>) -> Result<()> {
+    /// Makes the passes that are due. `states`: by collection.
+    async fn run_due(&self, node: &Node, states: &mut HashMap<String, CollectionState>) -> Result<()> {
         let (_, accounts) = crate::execution::blocking(|| node.accounts(&[retention::SCOPE]));
         if accounts.iter().flatten().all(|account| account.count == 0) {
-            known.clear();
+            states.clear();
             return Ok(());
         }
         let policies = retention::all(&node.local_view()?)?;
-        known.retain(|name, _| policies.iter().any(|policy| policy.retained.collection == *name));
+        states.retain(|name, _| policies.iter().any(|policy| policy.retained.collection == *name));
         for policy in policies {
             let RetentionStatus { collection, retention, .. } = policy.retained.clone();
-            let declared = policy.collection_revision(&node.local_view()?)?;
-            let before = known.get(&collection);
-            let before = before.filter(|before| before.retention == retention && before.declared == declared);
-            if before.is_some_and(|before| before.next_pass > Instant::now()) {
+            let collection_revision = policy.collection_revision(&node.local_view()?)?;
+            let previous = states.get(&collection);
+            let previous = previous.filter(|previous| {
+                previous.retention == retention && previous.collection_revision == collection_revision
+            });
+            if previous.is_some_and(|previous| previous.next_pass > Instant::now()) {
                 continue;
             }
-            let stretches = before.map(|before| before.stretches.clone()).unwrap_or_default();
+            let stretches = previous.map(|previous| previous.stretches.clone()).unwrap_or_default();
             let (pause, stretches) = self.pass(node, policy, stretches).await.unwrap_or_else(|error| {
                 tracing::debug!(collection, %error, "deleting expired documents failed; trying again later");
                 (FAILURE_PAUSE, Stretches::default())
             });
             let next_pass = Instant::now() + pause;
-            known.insert(collection, CollectionState { retention, declared, next_pass, stretches });
+            states.insert(collection, CollectionState { retention, collection_revision, next_pass, stretches });
         }
         Ok(())
     }
 
-    /// Goes through a collection without its quiet stretches. Returns how long to rest, and what is known of the collection
-    /// now.
+    /// Goes through a collection without its quiet stretches. Returns the pause until the next pass, and what is known of the
+    /// collection now.
     async fn pass(&self, node: &Node, policy: Policy, stretches: Stretches) -> Result<(Duration, Stretches)> {
         let before = policy.retained.clone();
         let mut pass = Pass { expiry: self, node, findings: Findings::default(), batch: vec![], bytes: 0, policy };
         let result = pass.run(stretches).await;
-        let Findings { held, held_by, undated, deleted, took } = pass.findings;
+        let Findings { held, held_by, undated, deleted, scan_time } = pass.findings;
         let (problem, stretches) = match result {
             Ok(stretches) => (String::new(), stretches),
             Err(PassError::Problem(problem)) => (problem, Stretches::default()),
@@ -140,7 +143,7 @@ impl DocumentExpiry {
         if !problem.is_empty() && problem != before.problem {
             tracing::warn!(collection = before.collection, problem, "expired documents cannot be deleted");
         }
-        let rest = match (problem.is_empty(), deleted > 0 && held > 0) {
+        let pause = match (problem.is_empty(), deleted > 0 && held > 0) {
             (false, _) => FAILURE_PAUSE,
             // Documents that could not be deleted, because others referred to them, may be free now.
             (true, true) => MIN_PAUSE,
@@ -155,19 +158,21 @@ impl DocumentExpiry {
             },
         )
         .await?;
-        Ok((rest.max(took * PAUSE_FACTOR), stretches))
+        Ok((pause.max(scan_time * PAUSE_FACTOR), stretches))
     }
 }
 
 /// The findings of a pass.
 #[derive(Default)]
 struct Findings {
+    /// How many expired documents could not be deleted, and one reason why.
     held: u64,
     held_by: String,
+    /// How many documents lack the date from which the retention counts.
     undated: u64,
     deleted: u64,
     /// How long the search for documents took.
-    took: Duration,
+    scan_time: Duration,
 }
 
 /// A pass through a collection.
@@ -184,43 +189,43 @@ struct Pass<'p> {
 impl Pass<'_> {
     /// Deletes what is due, in all stretches that are not quiet.
     async fn run(&mut self, stretches: Stretches) -> Result<Stretches, PassError> {
-        let mut known = Stretches::none();
-        let mut behind = Bytes::new();
+        let mut new_stretches = Stretches::none();
+        let mut after_id = Bytes::new();
         for stretch in stretches.into_iter() {
             let until = stretch.until.clone();
             if stretch.quiet_until_ms > self.node.wall_ms() {
-                known.push(stretch);
+                new_stretches.push(stretch);
             } else {
                 loop {
-                    let mut part = self.scan_next(behind, until.clone()).await?;
-                    known.read(&part, until.as_ref());
+                    let mut part = self.scan_next(after_id, until.clone()).await?;
+                    new_stretches.read(&part, until.as_ref());
                     self.bytes += part.due.iter().map(|one| one.bytes).sum::<usize>();
                     self.batch.append(&mut part.due);
                     if self.batch.len() >= BATCH_DOCUMENTS || self.bytes >= BATCH_BYTES {
                         self.flush_batch().await?;
                     }
                     let Some(next) = part.behind else { break };
-                    behind = next;
+                    after_id = next;
                 }
             }
-            behind = until.unwrap_or_default();
+            after_id = until.unwrap_or_default();
         }
         self.flush_batch().await?;
-        Ok(known)
+        Ok(new_stretches)
     }
 
     /// Examines the next documents.
-    async fn scan_next(&mut self, behind: Bytes, until: Option<Bytes>) -> Result<ScanResult> {
+    async fn scan_next(&mut self, after_id: Bytes, until: Option<Bytes>) -> Result<ScanResult> {
         let view = self.node.local_view()?;
         let now_ms = self.node.wall_ms();
         let policy = self.policy.clone();
         let timed_scan = move || {
             let began = Instant::now();
-            (scan(&view, &policy, &behind, until.as_deref(), now_ms), began.elapsed())
+            (scan(&view, &policy, &after_id, until.as_deref(), now_ms), began.elapsed())
         };
-        let (part, took) = self.node.run_blocking("retention of documents", timed_scan).await?;
+        let (part, scan_time) = self.node.run_blocking("retention of documents", timed_scan).await?;
         let part = part?.ok_or_else(retention_changed)?;
-        self.findings.took += took;
+        self.findings.scan_time += scan_time;
         self.findings.held += part.held;
         self.findings.undated += part.undated;
         if !part.held_by.is_empty() {
@@ -263,10 +268,10 @@ impl Pass<'_> {
         cluster: &str,
         due: &[ExpiredDocument],
     ) -> Result<Vec<(String, String)>, PassError> {
-        // A document that goes with several others is archived once.
-        let going: BTreeMap<_, _> = due.iter().flat_map(|one| &one.going).collect();
+        // A document that is deleted in cascade with several others is archived once.
+        let by_key: BTreeMap<_, _> = due.iter().flat_map(|one| &one.going).collect();
         let mut documents: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for one in going.into_values() {
+        for one in by_key.into_values() {
             documents.entry(one.collection.clone()).or_default().push(one.json.clone());
         }
         let (now_ms, random) = self.node.id_parts();
@@ -277,22 +282,22 @@ impl Pass<'_> {
     /// Deletes documents that have not changed since they were read.
     async fn delete(&mut self, due: &[ExpiredDocument]) -> Result<(), PassError> {
         let mut rest = due;
-        let mut max = MAX_BATCH;
+        let mut batch_limit = MAX_BATCH;
         let mut races = 0;
         let before = self.findings.deleted;
         while !rest.is_empty() {
             let view = self.node.local_view()?;
-            let mut deletion = delete(&view, &self.policy, rest, max)?.ok_or_else(retention_changed)?;
+            let mut deletion = delete(&view, &self.policy, rest, batch_limit)?.ok_or_else(retention_changed)?;
             if let Some(write) = deletion.write.take() {
                 match self.propose(write).await? {
                     DeleteOutcome::Applied => {
                         self.findings.deleted += deletion.deleted;
-                        max = (max * 2).min(MAX_BATCH);
+                        batch_limit = (batch_limit * 2).min(MAX_BATCH);
                         races = 0;
                     }
                     // The fewer documents are deleted at once, the less likely is a conflict.
-                    _ if max > 1 => {
-                        max /= 2;
+                    _ if batch_limit > 1 => {
+                        batch_limit /= 2;
                         continue;
                     }
                     _ if races < MAX_RACES => {
@@ -354,12 +359,12 @@ enum DeleteOutcome {
 /// Records the findings of a pass, if they are new.
 async fn record_findings(node: &Node, findings: RetentionStatus) -> Result<()> {
     let view = node.local_view()?;
-    let Some(now) = retention::find(&view, &findings.collection)? else { return Ok(()) };
-    if now.retained.retention != findings.retention {
+    let Some(policy) = retention::find(&view, &findings.collection)? else { return Ok(()) };
+    if policy.retained.retention != findings.retention {
         return Ok(());
     }
-    let RetentionStatus { deleted, archived, .. } = now.retained;
-    let Some(write) = now.record_findings(&view, RetentionStatus { deleted, archived, ..findings })? else {
+    let RetentionStatus { deleted, archived, .. } = policy.retained;
+    let Some(write) = policy.record_findings(&view, RetentionStatus { deleted, archived, ..findings })? else {
         return Ok(());
     };
     let request = Request::own(write.guards, write.transaction);
@@ -370,7 +375,7 @@ async fn record_findings(node: &Node, findings: RetentionStatus) -> Result<()> {
 enum PassError {
     /// It needs an operator, and is shown with the collection's retention.
     Problem(String),
-    /// It may pass by itself, and the pass is repeated later.
+    /// It may resolve itself, and the pass is repeated later.
     Transient(Error),
 }
 

@@ -1,4 +1,5 @@
-//! Remembers from one pass through a collection to the next in which stretches of it nothing is due for a while.
+//! Remembers from one pass through a collection to the next which of its id ranges (*stretches*) are *quiet*: nothing in them
+//! expires for a while.
 //!
 //! Ids mostly ascend with the time at which documents were inserted. So most of a collection is quiet most of the time, and a
 //! pass reads little. This does not rely on that order: for each stretch it is known, from reading it, when the first of its

@@ -23,14 +23,14 @@ pub(super) struct SendProgress(Arc<Flags>);
 
 #[derive(Default)]
 struct Flags {
-    any: AtomicBool,
+    has_sent_any: AtomicBool,
     exceeded_limit: AtomicBool,
 }
 
 impl SendProgress {
     /// Whether any of the message was handed to the connection. If not, the call cannot have had an effect.
     pub(super) fn any(&self) -> bool {
-        self.0.any.load(Ordering::SeqCst)
+        self.0.has_sent_any.load(Ordering::SeqCst)
     }
 
     /// Whether the message was larger than allowed and therefore cut off. Then the call cannot have had an effect either.
@@ -42,14 +42,14 @@ impl SendProgress {
 /// The message on its way to the leader, followed by its checksum.
 pub(super) struct RequestBody<B> {
     inner: B,
-    left: usize,
+    remaining_bytes: usize,
     sent: SendProgress,
     sum: Option<Checksum>,
 }
 
 impl<B> RequestBody<B> {
     pub(super) fn new(inner: B, limit: usize, sum: Checksum, sent: SendProgress) -> Self {
-        Self { inner, left: limit, sent, sum: Some(sum) }
+        Self { inner, remaining_bytes: limit, sent, sum: Some(sum) }
     }
 }
 
@@ -71,13 +71,13 @@ where
             self.sum.take().unwrap_or_default().put(&mut trailers, None);
             return Poll::Ready(Some(Ok(Frame::trailers(trailers))));
         };
-        let Some(left) = self.left.checked_sub(data.len()) else {
+        let Some(remaining_bytes) = self.remaining_bytes.checked_sub(data.len()) else {
             self.sent.0.exceeded_limit.store(true, Ordering::SeqCst);
             return Poll::Ready(Some(Err("the message is too large".into())));
         };
-        self.left = left;
+        self.remaining_bytes = remaining_bytes;
         self.sum.iter_mut().for_each(|sum| sum.add(&data));
-        self.sent.0.any.store(true, Ordering::SeqCst);
+        self.sent.0.has_sent_any.store(true, Ordering::SeqCst);
         Poll::Ready(Some(Ok(Frame::data(data))))
     }
 
@@ -98,8 +98,13 @@ pub(super) struct ResponseBody {
     sum: Checksum,
     call: HeaderValue,
     /// What to do and to answer if the answer is lost; `None` once it has ended.
-    lost: Option<(DiscardConnection, Status)>,
+    on_loss: Option<OnLoss>,
     buffer: VecDeque<Frame<Bytes>>,
+}
+
+struct OnLoss {
+    discard_connection: DiscardConnection,
+    status: Status,
 }
 
 /// Closes the connection on which something was damaged.
@@ -107,7 +112,8 @@ pub(super) type DiscardConnection = Box<dyn FnOnce() + Send + Sync>;
 
 impl ResponseBody {
     pub(super) fn new(inner: Body, call: HeaderValue, lost: Status, discard: DiscardConnection) -> Self {
-        Self { inner, sum: Checksum::default(), call, lost: Some((discard, lost)), buffer: VecDeque::new() }
+        let on_loss = Some(OnLoss { discard_connection: discard, status: lost });
+        Self { inner, sum: Checksum::default(), call, on_loss, buffer: VecDeque::new() }
     }
 }
 
@@ -117,7 +123,7 @@ impl HttpBody for ResponseBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = &mut *self;
-        while this.lost.is_some() {
+        while this.on_loss.is_some() {
             let mut frame = ready!(Pin::new(&mut this.inner).poll_frame(cx)).and_then(Result::ok);
             if let Some(data) = frame.as_ref().and_then(Frame::data_ref) {
                 this.sum.add(data);
@@ -126,11 +132,11 @@ impl HttpBody for ResponseBody {
             }
             let trailers = frame.as_mut().and_then(Frame::trailers_mut);
             let is_intact = trailers.and_then(|trailers| this.sum.take(trailers, Some(&this.call))) == Some(true);
-            let lost = this.lost.take().filter(|_| !is_intact);
-            if let Some((discard, lost)) = lost {
-                discard();
+            let on_loss = this.on_loss.take().filter(|_| !is_intact);
+            if let Some(OnLoss { discard_connection, status }) = on_loss {
+                discard_connection();
                 let mut trailers = http::HeaderMap::new();
-                lost.add_header(&mut trailers)?;
+                status.add_header(&mut trailers)?;
                 this.buffer.clear();
                 frame = Some(Frame::trailers(trailers));
             }
@@ -140,7 +146,7 @@ impl HttpBody for ResponseBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.lost.is_none() && self.buffer.is_empty()
+        self.on_loss.is_none() && self.buffer.is_empty()
     }
 
     fn size_hint(&self) -> SizeHint {

@@ -121,8 +121,8 @@ pub struct VerifiedBody<B> {
 struct Check {
     sum: Checksum,
     /// The most bytes that the message may have.
-    max: usize,
-    taken: usize,
+    max_bytes: usize,
+    received_bytes: usize,
     /// The message so far. `None` if its parts are passed on as they come, because all of it may be too much for memory. Then
     /// only the end says whether it was intact.
     buffer: Option<BytesMut>,
@@ -136,8 +136,8 @@ impl<B> VerifiedBody<B> {
 
     /// A message of at most `max_bytes` bytes, whose checksum begins with `sum`. If `streamed`, it is passed on in parts instead of
     /// being held.
-    pub(super) fn new(inner: B, sum: Checksum, max: usize, streamed: bool) -> Self {
-        let check = Check { sum, max, taken: 0, buffer: (!streamed).then(BytesMut::new) };
+    pub(super) fn new(inner: B, sum: Checksum, max_bytes: usize, streamed: bool) -> Self {
+        let check = Check { sum, max_bytes, received_bytes: 0, buffer: (!streamed).then(BytesMut::new) };
         Self { inner, check: Some(check), ended: false }
     }
 }
@@ -159,10 +159,10 @@ where
             match frame.ok().flatten().map(Frame::into_data) {
                 Some(Ok(data)) => {
                     check.sum.add(&data);
-                    check.taken += data.len();
-                    if check.taken > check.max {
+                    check.received_bytes += data.len();
+                    if check.received_bytes > check.max_bytes {
                         this.ended = true;
-                        return Poll::Ready(Some(Err(too_large(check.max).into())));
+                        return Poll::Ready(Some(Err(too_large(check.max_bytes).into())));
                     }
                     let Some(buffer) = &mut check.buffer else { return Poll::Ready(Some(Ok(Frame::data(data)))) };
                     buffer.extend_from_slice(&data);

@@ -242,7 +242,7 @@ impl Forward {
                 });
             }
         };
-        let text = format!("the leader, node {id}, did not answer: {}", chain(&error));
+        let text = format!("the leader, node {id}, did not answer: {}", error_chain(&error));
         Err(if sent.any() { Error::Unknown(text) } else { unavailable(text) })
     }
 
@@ -280,7 +280,7 @@ fn is_timeout(error: &tonic::transport::Error) -> bool {
     sources(error).any(|source| source.is::<tonic::TimeoutExpired>())
 }
 
-fn chain(error: &tonic::transport::Error) -> String {
+fn error_chain(error: &tonic::transport::Error) -> String {
     sources(error).map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }
 
@@ -339,15 +339,15 @@ where
                 let max = max_bytes(request.uri().path());
                 let streamed = request.uri().path() == LARGE_MESSAGE_PATH;
                 let answer = self.0.call(request.map(|body| VerifiedBody::new(body, sum, max, streamed)));
-                Either::Right(Box::pin(answer.map_ok(move |response| sealed(response, number))))
+                Either::Right(Box::pin(answer.map_ok(move |response| with_checksum(response, number))))
             }
-            Err(status) => Either::Right(Box::pin(ready(Ok(sealed(status.into_http(), number))))),
+            Err(status) => Either::Right(Box::pin(ready(Ok(with_checksum(status.into_http(), number))))),
         }
     }
 }
 
 /// Adds a checksum to the answer of a forwarded call with this number.
-fn sealed<R>(response: Response<R>, number: Option<HeaderValue>) -> Response<ChecksummedBody<R>> {
+fn with_checksum<R>(response: Response<R>, number: Option<HeaderValue>) -> Response<ChecksummedBody<R>> {
     let (mut parts, body) = response.into_parts();
     if has_status(&parts.headers) {
         Checksum::default().put(&mut parts.headers, number);

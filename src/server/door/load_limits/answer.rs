@@ -1,4 +1,4 @@
-//! Hands an answer to its connection in pieces.
+//! Backpressure for answers: hands each to its connection in pieces.
 //!
 //! The HTTP libraries take a whole answer as soon as they have room for one byte of it. So each piece is passed on only when
 //! there is room for the next one. What a slow reader has not read then stays here, where it is counted. If it stays too long,
@@ -31,7 +31,7 @@ pub(super) struct ChunkedBody {
     unread: Arc<Unread>,
     /// The part of the inner body's last frame that was not handed out yet.
     rest: Bytes,
-    handed: Option<LastPiece>,
+    last_piece: Option<LastPiece>,
 }
 
 /// The last piece that was handed out.
@@ -42,12 +42,12 @@ struct LastPiece {
 
 impl ChunkedBody {
     pub(super) fn new(inner: Body, load_limits: Arc<LoadLimits>, memory: Memory, unread: Arc<Unread>) -> Self {
-        Self { inner, load_limits, memory, unread, rest: Bytes::new(), handed: None }
+        Self { inner, load_limits, memory, unread, rest: Bytes::new(), last_piece: None }
     }
 
     /// Notes that the last piece was taken, because the connection asks for the next.
-    fn taken(&mut self) {
-        let Some(LastPiece { number, bytes }) = self.handed.take() else { return };
+    fn release_last_piece(&mut self) {
+        let Some(LastPiece { number, bytes }) = self.last_piece.take() else { return };
         self.unread.taken(number);
         self.load_limits.unread.fetch_sub(bytes, Relaxed);
         if self.rest.is_empty() {
@@ -59,7 +59,7 @@ impl ChunkedBody {
 
     fn hand_out(&mut self) -> Frame<Bytes> {
         let piece = self.rest.split_to(limits::PIECE_BYTES.min(self.rest.len()));
-        self.handed = Some(LastPiece { number: self.unread.handed(), bytes: piece.len() });
+        self.last_piece = Some(LastPiece { number: self.unread.handed(), bytes: piece.len() });
         Frame::data(piece)
     }
 }
@@ -69,7 +69,7 @@ impl HttpBody for ChunkedBody {
     type Error = Status;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
-        self.taken();
+        self.release_last_piece();
         if self.rest.is_empty() {
             let frame = ready!(Pin::new(&mut self.inner).poll_frame(cx)).transpose()?;
             self.rest = match frame.map(Frame::into_data) {
@@ -95,7 +95,7 @@ impl HttpBody for ChunkedBody {
 
 impl Drop for ChunkedBody {
     fn drop(&mut self) {
-        self.taken();
+        self.release_last_piece();
         self.load_limits.unread.fetch_sub(self.rest.len(), Relaxed);
     }
 }

@@ -28,13 +28,13 @@ use tokio::{
 
 /// When a refused caller should retry, in milliseconds.
 pub(super) const RETRY_AFTER_MS: u64 = 100;
-/// What every call is taken to hold: its task, its headers, a short request and a short answer.
+/// What every call is assumed to hold: its task, its headers, a short request and a short answer.
 pub(super) const CALL_BYTES: usize = 8 << 10;
 /// A call up to this size may fill its principal's whole share.
 const SMALL_BYTES: usize = 1 << 20;
 /// A call up to this size has room for any answer but a range of etcd.
 const MEDIUM_BYTES: usize = 2 * limits::ANSWER_BYTES;
-/// How often a call tries again that waits behind another.
+/// How often a call that is not first in the queue tries to reserve anyway.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whose share a call uses.
@@ -93,7 +93,7 @@ struct Ledger {
 #[derive(Default)]
 struct Account {
     calls: usize,
-    /// What its calls hold, but for the one that overdraws.
+    /// What its calls hold, except the one that overdraws.
     reserved: usize,
     is_overdrawn: bool,
     /// The calls that wait for memory. Only the first retries whenever some is freed.
@@ -136,17 +136,17 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Account {
-    fn add(&mut self, reserved: Usage) {
-        match reserved.overdraws {
+    fn add(&mut self, usage: Usage) {
+        match usage.overdraws {
             true => self.is_overdrawn = true,
-            false => self.reserved += reserved.bytes(),
+            false => self.reserved += usage.bytes(),
         }
     }
 
-    fn remove(&mut self, reserved: Usage) {
-        match reserved.overdraws {
+    fn remove(&mut self, usage: Usage) {
+        match usage.overdraws {
             true => self.is_overdrawn = false,
-            false => self.reserved -= reserved.bytes(),
+            false => self.reserved -= usage.bytes(),
         }
     }
 }
@@ -198,6 +198,7 @@ impl Budget {
         if matches!(owner, Owner::Stranger(_)) {
             return account.reserved + bytes <= limits::STRANGER_BYTES;
         }
+        // After this call, `factor` times what the principal holds must still be free.
         let factor = match bytes {
             _ if bytes <= SMALL_BYTES => 1,
             _ if bytes <= MEDIUM_BYTES => 2,
@@ -273,7 +274,9 @@ struct Reservation {
 /// Whether a change of a reservation may be refused.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Need {
+    /// The memory is not allocated yet, so the change may be refused.
     Planned,
+    /// It is in use already, and only recorded.
     Allocated,
 }
 
@@ -365,13 +368,14 @@ impl Reservation {
         let Ledger { reserved: total, accounts } = &mut *ledger;
         // The account exists for as long as this reservation does.
         let Some(account) = accounts.get_mut(owner) else { return Ok(()) };
-        let others = *total - before.bytes();
+        let total_of_others = *total - before.bytes();
         account.remove(before);
-        let is_within_share = budget.is_within_share(owner, account, others, after.bytes());
-        let may_overdraw = after.is_temporarily_large() && budget.may_overdraw(owner, account, others, after.bytes());
+        let is_within_share = budget.is_within_share(owner, account, total_of_others, after.bytes());
+        let may_overdraw =
+            after.is_temporarily_large() && budget.may_overdraw(owner, account, total_of_others, after.bytes());
         let is_granted = match part {
             // A stream grows while it has room for its next answer, which it will give back. Its state must fit without that.
-            Part::State => budget.is_within_share(owner, account, others, after.with(Part::Answer, 0).bytes()),
+            Part::State => budget.is_within_share(owner, account, total_of_others, after.with(Part::Answer, 0).bytes()),
             Part::Request | Part::Answer | Part::Buffer => is_within_share || may_overdraw,
         };
         // A large call that has overdrawn goes on doing so, even if others have taken the room since.
@@ -381,7 +385,7 @@ impl Reservation {
             return Err(budget.exhausted(owner));
         }
         account.add(after);
-        *total = others + after.bytes();
+        *total = total_of_others + after.bytes();
         *reserved = after;
         drop(ledger);
         if after.bytes() < before.bytes() {

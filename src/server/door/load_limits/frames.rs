@@ -8,10 +8,10 @@ use meshstore_api::{Error, limits};
 use tonic::{Code, Status, body::Body};
 
 use super::{Memory, Part};
-use crate::protocol::{FRAME_BYTES, shape::CheckLength, timeout::exceeded};
+use crate::protocol::{FRAME_BYTES, signature::SizeCheck, timeout::exceeded};
 
 /// How long a caller may send nothing in the middle of a request.
-const SILENCE: Duration = Duration::from_millis(limits::SILENCE_MS);
+const IDLE_TIMEOUT: Duration = Duration::from_millis(limits::SILENCE_MS);
 
 /// A message with its flags.
 pub(crate) struct Frame {
@@ -51,22 +51,22 @@ pub(crate) async fn next_bytes(body: &mut Body) -> Result<Option<Bytes>, Status>
 
 /// The next bytes of an incomplete request. Errors: those of [`next_bytes`]; `DeadlineExceeded` if the caller stays silent.
 pub(crate) async fn next_bytes_in_time(body: &mut Body) -> Result<Option<Bytes>, Status> {
-    let next = tokio::time::timeout(SILENCE, next_bytes(body)).await;
-    next.unwrap_or_else(|_| Err(exceeded(SILENCE, "the next bytes of the request", false).into()))
+    let next = tokio::time::timeout(IDLE_TIMEOUT, next_bytes(body)).await;
+    next.unwrap_or_else(|_| Err(exceeded(IDLE_TIMEOUT, "the next bytes of the request", false).into()))
 }
 
 /// The frames of a body.
 pub(crate) struct Frames {
     body: Body,
-    read: BytesMut,
-    check_length: CheckLength,
+    buffer: BytesMut,
+    check_request_size: SizeCheck,
     memory: Memory,
 }
 
 impl Frames {
     /// For a caller's request. Each message is checked, and reserved from `memory`, before it is read.
-    pub(crate) fn of_request(body: Body, check_length: CheckLength, memory: Memory) -> Self {
-        Self { body, read: BytesMut::new(), check_length, memory }
+    pub(crate) fn of_request(body: Body, check_request_size: SizeCheck, memory: Memory) -> Self {
+        Self { body, buffer: BytesMut::new(), check_request_size, memory }
     }
 
     /// For an answer of this node's handlers.
@@ -86,43 +86,43 @@ impl Frames {
 
     /// The next frame with its flags and length still in front; `None` after the last one.
     pub(crate) async fn next_encoded(&mut self) -> Result<Option<Bytes>, Status> {
-        while self.read.is_empty() {
+        while self.buffer.is_empty() {
             let Some(bytes) = next_bytes(&mut self.body).await? else { return Ok(None) };
-            self.read.extend_from_slice(&bytes);
+            self.buffer.extend_from_slice(&bytes);
         }
         self.read_until(FRAME_BYTES).await?;
-        let length = self.read.get(1..FRAME_BYTES).map_or(0, |mut length| length.get_u32() as usize);
-        (self.check_length)(length)?;
+        let length = self.buffer.get(1..FRAME_BYTES).map_or(0, |mut length| length.get_u32() as usize);
+        (self.check_request_size)(length)?;
         self.memory.reserve(Part::Request, length)?;
-        self.read.reserve((FRAME_BYTES + length).saturating_sub(self.read.len()));
+        self.buffer.reserve((FRAME_BYTES + length).saturating_sub(self.buffer.len()));
         self.read_until(FRAME_BYTES + length).await?;
-        let frame = self.read.split_to(FRAME_BYTES + length).freeze();
+        let frame = self.buffer.split_to(FRAME_BYTES + length).freeze();
         if length > limits::PIECE_BYTES {
             // What follows would keep the large buffer alive.
-            self.read = BytesMut::from(&*self.read);
+            self.buffer = BytesMut::from(&*self.buffer);
         }
         Ok(Some(frame))
     }
 
     /// Reads a request with one message to its end, and returns the frame as it was sent.
-    pub(crate) async fn only(&mut self) -> Result<Option<Bytes>, Status> {
+    pub(crate) async fn read_single(&mut self) -> Result<Option<Bytes>, Status> {
         if let Some(first) = next_bytes_in_time(&mut self.body).await? {
-            self.read.extend_from_slice(&first);
+            self.buffer.extend_from_slice(&first);
         } else {
             return Ok(None);
         }
         let frame = self.next_encoded().await?;
-        while self.read.is_empty() {
+        while self.buffer.is_empty() {
             let Some(more) = next_bytes_in_time(&mut self.body).await? else { return Ok(frame) };
-            self.read.extend_from_slice(&more);
+            self.buffer.extend_from_slice(&more);
         }
         Err(Error::invalid("request", "", "must have one message, since this call takes no stream").into())
     }
 
     async fn read_until(&mut self, length: usize) -> Result<(), Status> {
-        while self.read.len() < length {
+        while self.buffer.len() < length {
             let cut_short = || Error::invalid("request", "", "must not end in the middle of a message");
-            self.read.extend_from_slice(&next_bytes_in_time(&mut self.body).await?.ok_or_else(cut_short)?);
+            self.buffer.extend_from_slice(&next_bytes_in_time(&mut self.body).await?.ok_or_else(cut_short)?);
         }
         Ok(())
     }

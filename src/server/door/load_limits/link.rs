@@ -1,4 +1,5 @@
-//! What a listener knows of a connection, and the limit on answers that it keeps for a caller who has not authenticated.
+//! What a listener knows of a connection, and the limit on answers that it keeps for a caller who has not authenticated (a
+//! *stranger*).
 //!
 //! Such answers (refusals, health, metrics, the console's files) pass no layer that limits calls. So they are counted here, until
 //! the HTTP library has dropped their bytes.
@@ -50,7 +51,7 @@ impl Link {
     }
 
     /// Notes that a call on it was authenticated.
-    pub(crate) fn authenticated(&self) {
+    pub(crate) fn mark_authenticated(&self) {
         self.0.is_authenticated.store(true, Relaxed);
     }
 

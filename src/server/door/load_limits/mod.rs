@@ -1,8 +1,9 @@
-//! Limits the load that callers can put on a node: the calls that one principal has under way, the memory that calls hold, and
-//! the time that they take. A call beyond a limit waits, or is refused at little cost, with a time after which to retry.
+//! Admission control and backpressure. Limits the load that callers can put on a node: the calls that one principal has under
+//! way, the memory that calls hold, and the time that they take. A call beyond a limit waits, or is refused at little cost, with
+//! a time after which to retry.
 //!
 //! Every call passes [`LimitLayer`], whichever edge it came through, and gets its `Memory` from the node's one `budget`. The layer
-//! reserves for the `request`, by an `estimate` of what it becomes, and counts the `answer` until it is read. A handler reserves
+//! reserves for the `request`, by an `estimate` of its decoded size, and counts the `answer` until it is read. A handler reserves
 //! for what it builds. An edge has a `Memory` of its own from the same budget, for what it converts.
 
 mod answer;
@@ -47,7 +48,7 @@ use crate::protocol::{
     methods::{
         HEALTH_PREFIX, MULTIPLEX_PATH, is_endless, {self},
     },
-    shape::Shape,
+    signature::Signature,
     timeout::Timeout,
 };
 
@@ -102,7 +103,7 @@ fn owner(principal: Option<Principal>, extensions: &Extensions) -> Owner {
     let link = extensions.get::<Link>();
     let Some(principal) = principal else { return Owner::Stranger(link.map_or(0, Link::number)) };
     if let Some(link) = link {
-        link.authenticated();
+        link.mark_authenticated();
     }
     Owner::Principal(principal)
 }
@@ -162,12 +163,13 @@ where
 struct AdmittedCall {
     load_limits: Arc<LoadLimits>,
     memory: Memory,
-    shape: &'static Shape,
+    signature: &'static Signature,
     /// Whether it lasts for as long as the caller wants.
     is_endless: bool,
     unread: Arc<Unread>,
-    /// What ends its stream of answers early; `None` if this layer neither ends nor holds back its answers.
-    end: Option<BoxFuture<'static, Status>>,
+    /// Resolves with the status that ends its stream of answers early; `None` if this layer neither ends nor holds back its
+    /// answers.
+    early_end: Option<BoxFuture<'static, Status>>,
 }
 
 impl AdmittedCall {
@@ -177,18 +179,18 @@ impl AdmittedCall {
         // Health is not authenticated, and must be answered whatever the principals hold.
         let principal = (!path.starts_with(HEALTH_PREFIX)).then(|| principal_of(extensions));
         let memory = load_limits.budget.admit(owner(principal, extensions), Stage::Handler)?;
-        let shape = Shape::of(path);
+        let signature = Signature::of(path);
         if let Some(DirectRequest(message)) = extensions.get() {
-            request::reserve(&memory, shape, message)?;
+            request::reserve(&memory, signature, message)?;
         }
-        // The connection from another node is shared by its callers, so one slow reader must not cost it.
+        // The connection from another node is shared by its callers, so one slow reader must not get it closed.
         let connection = extensions.get::<Connection>().filter(|_| extensions.get::<Forwarded>().is_none());
         let unread = connection.map(|connection| Arc::clone(&connection.unread)).unwrap_or_default();
         // The calls in a multiplexed stream have limits of their own, and must be answered before it ends.
-        let end = (shape.streams_answers && path != MULTIPLEX_PATH).then(|| end_of_stream(request));
+        let early_end = (signature.is_server_streaming && path != MULTIPLEX_PATH).then(|| end_of_stream(request));
         let is_endless = is_endless(path);
         request.extensions_mut().insert(memory.clone());
-        Ok(Self { load_limits: Arc::clone(load_limits), memory, shape, is_endless, unread, end })
+        Ok(Self { load_limits: Arc::clone(load_limits), memory, signature, is_endless, unread, early_end })
     }
 
     /// Reads the request and makes the call, within the caller's timeout.
@@ -199,18 +201,18 @@ impl AdmittedCall {
     {
         let (mut head, body) = request.into_parts();
         let timeout = Timeout::start(&head.headers);
-        let body = if self.shape.streams_requests {
-            request::stream(body, self.memory.clone(), self.shape, revoked(&head.extensions))
+        let body = if self.signature.is_client_streaming {
+            request::stream(body, self.memory.clone(), self.signature, revoked(&head.extensions))
         } else {
             let memory = self.memory.clone();
-            match timeout.receive(request::single(body, &memory, self.shape)).await {
+            match timeout.receive(request::single(body, &memory, self.signature)).await {
                 Ok(body) => body,
                 Err(status) => return Ok(status.into_http()),
             }
         };
         timeout.put_remaining(&mut head.headers);
         let writes = methods::method(head.uri.path()).is_some_and(|method| method.is_leaders);
-        // Handlers answer by the deadline themselves, and say more. This is for one that hangs.
+        // Handlers answer by the deadline themselves, with a more specific error. This timeout is for one that hangs.
         Ok(match timeout_at(timeout.deadline(), inner.call(Request::from_parts(head, body))).await {
             Ok(answer) => self.answer(answer?.map(Body::new)),
             Err(_) => Status::from(timeout.exceeded("the answer", writes)).into_http(),
@@ -218,7 +220,7 @@ impl AdmittedCall {
     }
 
     fn answer(self, answer: Response<Body>) -> Response<Body> {
-        let Self { load_limits, memory, shape, is_endless, unread, end } = self;
+        let Self { load_limits, memory, signature, is_endless, unread, early_end } = self;
         if answer.extensions().get::<DirectResponse>().is_some() {
             // It becomes part of another answer, which is counted itself.
             return answer;
@@ -227,14 +229,14 @@ impl AdmittedCall {
             // Watches and streams of calls have limits of their own.
             memory.stop_counting_call();
         }
-        if !shape.streams_requests && !shape.streams_answers {
+        if !signature.is_client_streaming && !signature.is_server_streaming {
             memory.count(Part::Request, 0);
         }
         answer.map(|body| {
-            let body = match end {
+            let body = match early_end {
                 // An answer without a body has its status in the headers.
-                Some(end) if !http_body::Body::is_end_stream(&body) => {
-                    Body::new(MeteredStream::new(body, memory.clone(), end))
+                Some(early_end) if !http_body::Body::is_end_stream(&body) => {
+                    Body::new(MeteredStream::new(body, memory.clone(), early_end))
                 }
                 _ => body,
             };

@@ -5,7 +5,7 @@
 //! cookie ([`login`]); so it can do nothing that its user may not. This module adds what a browser needs on top ([`sites`]): other
 //! sites can neither frame the page, nor call through it, nor reach it under a name of theirs.
 //!
-//! The page goes on through another member when its node dies. So the consoles of one cluster trust each other's origins.
+//! The page fails over to another member when its node dies. So the consoles of one cluster trust each other's origins.
 
 mod files;
 mod login;
@@ -40,7 +40,7 @@ use super::{
 };
 use crate::protocol::methods;
 
-/// The header in which the page sends the token against forged requests.
+/// The header in which the page sends the CSRF token.
 const REQUEST_TOKEN: &str = "x-request-token";
 /// How often the list of consoles is compared with the members. This also asks a new member again if it has not answered.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -88,7 +88,7 @@ impl Console {
         }
     }
 
-    /// Lets a page of this origin read an answer, if it is the console of a member.
+    /// Adds the CORS headers that let a page of this origin read an answer, if it is the console of a member.
     pub(crate) fn share(&self, origin: HeaderValue, answer: &mut HeaderMap) {
         self.sites.share(origin, answer);
     }
@@ -131,8 +131,8 @@ impl Console {
             )));
         }
         match (path, &self.login) {
-            ("/console/login", Some(login)) => in_time(login.log_in(request)).await,
-            ("/console/logout", Some(login)) => in_time(login.log_out(request)).await,
+            ("/console/login", Some(login)) => with_login_timeout(login.log_in(request)).await,
+            ("/console/logout", Some(login)) => with_login_timeout(login.log_out(request)).await,
             _ => self.call(request, connection).await,
         }
     }
@@ -174,9 +174,9 @@ impl Console {
 }
 
 /// Gives up on a request to log in or out whose body does not arrive.
-async fn in_time(answer: impl Future<Output = Result<Response>>) -> Result<Response> {
-    let late = |_| Error::invalid("request", "", format!("must arrive within {} s", LOGIN_TIME.as_secs()));
-    tokio::time::timeout(LOGIN_TIME, answer).await.map_err(late)?
+async fn with_login_timeout(answer: impl Future<Output = Result<Response>>) -> Result<Response> {
+    let timed_out = |_| Error::invalid("request", "", format!("must arrive within {} s", LOGIN_TIME.as_secs()));
+    tokio::time::timeout(LOGIN_TIME, answer).await.map_err(timed_out)?
 }
 
 /// Every call that changes something goes to the leader. A multiplexed stream may carry any call.

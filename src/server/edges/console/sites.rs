@@ -1,4 +1,4 @@
-//! Which names and which pages may reach the console, and the headers that tell the browser so.
+//! Which names and which pages may reach the console, and the headers that tell the browser so (CORS, CSP).
 //!
 //! A foreign site can make its own name resolve to a node's address, and its page then has the console's origin (DNS rebinding).
 //! So `Host` must be a name of this node, or an IP address, which no site can claim. Ports are not compared, so that tunnels work.
@@ -66,8 +66,8 @@ impl Sites {
             return Err(Error::PermissionDenied(format!("pages of the origin {origin:?} may not call the console")));
         }
         // To a browser `localhost` and `127.0.0.1` are different sites, and it sends no cookie from one to the other.
-        let named = |url: String| if host == "localhost" { with_localhost(&url) } else { url };
-        Ok(self.consoles().into_iter().filter_map(|(id, url)| Some((id, named(url?)))).collect())
+        let for_this_host = |url: String| if host == "localhost" { with_localhost(&url) } else { url };
+        Ok(self.consoles().into_iter().filter_map(|(id, url)| Some((id, for_this_host(url?)))).collect())
     }
 
     /// Lets a page of this origin read an answer, if it is the console of a member.

@@ -54,8 +54,8 @@ use crate::{
 
 /// The pause before a call is repeated. It is short beside an election, so that the call reaches a new leader soon.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
-/// The time for one attempt to keep a lease alive, so that a frozen leader does not cost the lease.
-const KEEP_ALIVE: Duration = Duration::from_secs(1);
+/// The time for one attempt to keep a lease alive, so that a frozen leader does not make the lease expire.
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A stream that requires a leader ends after so many checks in a row, a second apart, have found none.
 const LEADERLESS_CHECKS: u32 = 3;
 
@@ -74,7 +74,7 @@ pub(super) struct Caller {
     headers: HeaderMap,
     connection: Connection,
     /// The time that the client allows.
-    time: Duration,
+    time_allowed: Duration,
     timeout: Timeout,
     /// For what the edge holds. Each call of a handler has its own.
     pub(super) memory: Memory,
@@ -113,7 +113,7 @@ impl Caller {
             shared,
             headers,
             connection: head.extensions.get().cloned().unwrap_or_default(),
-            time: time_allowed(&head.headers).map_err(|error| errors::status(&error))?,
+            time_allowed: time_allowed(&head.headers).map_err(|error| errors::status(&error))?,
             timeout: Timeout::start(&head.headers),
             memory: Memory::default(),
             requires_leader: header(["hasleader", "grpc-metadata-hasleader"]).is_some_and(|value| value == "true"),
@@ -135,16 +135,16 @@ impl Caller {
         }
         if path == path::KEEP_ALIVE {
             let caller = self.clone();
-            let keep = move |request| {
+            let keep_alive = move |request| {
                 let caller = caller.clone();
-                async move { caller.unary(path::KEEP_ALIVE, request, caller.time).await }
+                async move { caller.unary(path::KEEP_ALIVE, request, caller.time_allowed).await }
             };
-            return Ok(Answer::Many(self.with_stream_end(requests.and_then(keep).boxed())));
+            return Ok(Answer::Many(self.with_stream_end(requests.and_then(keep_alive).boxed())));
         }
         let request =
             requests.try_next().await?.ok_or_else(|| Status::invalid_argument("the request has no message"))?;
         match methods::method(path) {
-            Some(method) => self.unary(method.path, request, self.time).await.map(Answer::One),
+            Some(method) => self.unary(method.path, request, self.time_allowed).await.map(Answer::One),
             None if path.starts_with("/etcdserverpb.") => {
                 self.answer_locally(path, request).map(|one| Answer::One(one.into()))
             }
@@ -198,12 +198,12 @@ impl Caller {
     /// Resolves when the node stops, or lacks a leader that the client requires.
     async fn until_node_fails(&self) -> Status {
         let mut drain = self.shared.drain.clone();
-        let mut checks = 0;
-        while checks < LEADERLESS_CHECKS {
+        let mut leaderless_checks = 0;
+        while leaderless_checks < LEADERLESS_CHECKS {
             if tokio::time::timeout(Duration::from_secs(1), drain.wait_for(|drain| *drain)).await.is_ok() {
                 return STOPPED.into();
             }
-            checks = if self.lacks_leader() { checks + 1 } else { 0 };
+            leaderless_checks = if self.lacks_leader() { leaderless_checks + 1 } else { 0 };
         }
         NO_LEADER.into()
     }
@@ -230,7 +230,7 @@ impl Caller {
         let is_repeatable = [path::RANGE, path::KEEP_ALIVE, path::TIME_TO_LIVE, path::ALARM].contains(&path);
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            let allowed = if path == path::KEEP_ALIVE { left.min(KEEP_ALIVE) } else { left };
+            let allowed = if path == path::KEEP_ALIVE { left.min(KEEP_ALIVE_TIMEOUT) } else { left };
             let mut request = self.request(path, Body::new(Framed::new(message.clone())));
             timeout::put(request.headers_mut(), allowed.max(Duration::from_millis(1)));
             request.extensions_mut().insert(DirectRequest(message.clone()));

@@ -28,44 +28,49 @@ use crate::{
 /// A longer answer to a range is converted key by key, while it is sent.
 const WHOLE_RANGE_BYTES: usize = 256 << 10;
 
-fn after_version(path: &str) -> Option<&str> {
+fn strip_version(path: &str) -> Option<&str> {
     ["/v3/", "/v3beta/", "/v3alpha/"].into_iter().find_map(|version| path.strip_prefix(version))
 }
 
 /// Whether a path belongs to the gateway.
 pub(super) fn serves(path: &str) -> bool {
-    matches!(path, "/version" | "/health") || after_version(path).is_some()
+    matches!(path, "/version" | "/health") || strip_version(path).is_some()
 }
 
 /// The gRPC path for a path of the gateway. All calls for users and roles get the same refusal.
 fn grpc_path(path: &str) -> Option<&'static str> {
-    let call = after_version(path)?;
+    let call = strip_version(path)?;
     let call = call.strip_prefix("kv/").filter(|rest| rest.starts_with("lease/")).unwrap_or(call);
     let found = wire::GATEWAY.iter().find(|(known, _)| *known == call).map(|(_, grpc)| *grpc);
     found.or(call.starts_with("auth/").then_some("/etcdserverpb.Auth/"))
 }
 
 pub(super) async fn answer(shared: Arc<Shared>, request: Request<Body>) -> Response<Body> {
-    let whole = |status, body: Value| respond(status, Body::new(Full::from(Bytes::from(body.to_string()))));
-    let refused = |http, status: &Status| {
-        whole(http, json!({ "error": status.message(), "code": i32::from(status.code()), "message": status.message() }))
+    let json_response = |status, body: Value| respond(status, Body::new(Full::from(Bytes::from(body.to_string()))));
+    let error_response = |http, status: &Status| {
+        json_response(
+            http,
+            json!({ "error": status.message(), "code": i32::from(status.code()), "message": status.message() }),
+        )
     };
     let path = request.uri().path();
     match (path, grpc_path(path)) {
-        ("/version", _) => whole(StatusCode::OK, json!({ "etcdserver": VERSION, "etcdcluster": "3.5.0" })),
-        ("/health", _) if shared.node.is_healthy() => whole(StatusCode::OK, json!({ "health": "true", "reason": "" })),
-        ("/health", _) => {
-            whole(StatusCode::SERVICE_UNAVAILABLE, json!({ "health": "false", "reason": "RAFT NO LEADER" }))
+        ("/version", _) => json_response(StatusCode::OK, json!({ "etcdserver": VERSION, "etcdcluster": "3.5.0" })),
+        ("/health", _) if shared.node.is_healthy() => {
+            json_response(StatusCode::OK, json!({ "health": "true", "reason": "" }))
         }
-        (_, None) => refused(StatusCode::NOT_FOUND, &Status::not_found(format!("there is no call {path}"))),
+        ("/health", _) => {
+            json_response(StatusCode::SERVICE_UNAVAILABLE, json!({ "health": "false", "reason": "RAFT NO LEADER" }))
+        }
+        (_, None) => error_response(StatusCode::NOT_FOUND, &Status::not_found(format!("there is no call {path}"))),
         _ if request.method() != Method::POST => {
-            refused(StatusCode::METHOD_NOT_ALLOWED, &Status::unimplemented("the method must be POST"))
+            error_response(StatusCode::METHOD_NOT_ALLOWED, &Status::unimplemented("the method must be POST"))
         }
         (_, Some(path)) => {
             let deadline = Timeout::start(request.headers()).deadline();
             match timeout_at(deadline, call(shared, path, request)).await.unwrap_or(Err(TIMED_OUT.into())) {
                 Ok(body) => respond(StatusCode::OK, body),
-                Err(status) => refused(http_status(status.code()), &status),
+                Err(status) => error_response(http_status(status.code()), &status),
             }
         }
     }
@@ -125,12 +130,12 @@ async fn call(shared: Arc<Shared>, path: &'static str, request: Request<Body>) -
 
 /// An answer in a stream, or the error that ends it.
 fn line(answer: Result<Vec<u8>, Status>) -> Bytes {
-    let failed = |status: Status| {
+    let error_line = |status: Status| {
         let http = http_status(status.code());
         let code = i32::from(status.code());
         let reason = http.canonical_reason();
         let error = json!({ "grpc_code": code, "http_code": http.as_u16(), "message": status.message(), "http_status": reason });
         format!("{}\n", json!({ "error": error })).into()
     };
-    answer.map_or_else(failed, |json| [&b"{\"result\":"[..], &json, b"}\n"].concat().into())
+    answer.map_or_else(error_line, |json| [&b"{\"result\":"[..], &json, b"}\n"].concat().into())
 }

@@ -22,7 +22,7 @@ use crate::{
         frames::{next_bytes, next_bytes_in_time},
     },
     execution::blocking,
-    protocol::{etcd::check_length, protobuf::fields},
+    protocol::{etcd::check_request_size, protobuf::fields},
 };
 
 /// Most bytes of a request in JSON. Base64 adds a third.
@@ -36,14 +36,14 @@ const SHORT_BYTES: usize = 64 << 10;
 pub(super) fn requests(body: Body, method: &MethodDescriptor, memory: Memory) -> Messages {
     let kind = method.input();
     let is_stream = method.is_client_streaming();
-    let requests = Requests { body, read: BytesMut::new(), kind, is_stream, memory };
+    let requests = Requests { body, buffer: BytesMut::new(), kind, is_stream, memory };
     let next = |mut requests: Requests| async move { Ok(requests.next().await?.map(|request| (request, requests))) };
     stream::try_unfold(requests, next).map_err(to_etcd_status).fuse().boxed()
 }
 
 struct Requests {
     body: Body,
-    read: BytesMut,
+    buffer: BytesMut,
     kind: MessageDescriptor,
     is_stream: bool,
     memory: Memory,
@@ -51,14 +51,14 @@ struct Requests {
 
 impl Requests {
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        self.memory.count(Part::Request, self.read.len());
+        self.memory.count(Part::Request, self.buffer.len());
         let mut has_ended = false;
         loop {
             // Parsing is tried only where a request can end, so that a long one is not parsed again for each of its parts.
-            if has_ended || self.read.trim_ascii_end().ends_with(b"}") {
-                let mut values = serde_json::Deserializer::from_slice(&self.read).into_iter::<IgnoredAny>();
+            if has_ended || self.buffer.trim_ascii_end().ends_with(b"}") {
+                let mut values = serde_json::Deserializer::from_slice(&self.buffer).into_iter::<IgnoredAny>();
                 match (values.next(), values.byte_offset()) {
-                    (Some(Ok(_)), length) => return self.take(length).map(Some),
+                    (Some(Ok(_)), length) => return self.pop_request(length).map(Some),
                     (Some(Err(error)), _) if has_ended || !error.is_eof() => return Err(malformed(&error)),
                     (None, _) => return Ok(None),
                     (Some(Err(_)), _) => {}
@@ -70,41 +70,41 @@ impl Requests {
 
     /// Appends the next bytes of the body to the buffer. Returns false at its end.
     async fn read_more(&mut self) -> Result<bool, Status> {
-        let is_between_requests = self.is_stream && self.read.trim_ascii().is_empty();
+        let is_between_requests = self.is_stream && self.buffer.trim_ascii().is_empty();
         let more = match is_between_requests {
             true => next_bytes(&mut self.body).await?,
             false => next_bytes_in_time(&mut self.body).await?,
         };
         let Some(more) = more else { return Ok(false) };
-        let length = self.read.len() + more.len();
+        let length = self.buffer.len() + more.len();
         if length > JSON_BYTES {
             return Err(TOO_LARGE.into());
         }
         // The buffer doubles when it grows.
         self.memory.reserve(Part::Request, 2 * length)?;
-        self.read.extend_from_slice(&more);
+        self.buffer.extend_from_slice(&more);
         Ok(true)
     }
 
-    /// Converts the request in the first `length` bytes.
-    fn take(&mut self, length: usize) -> Result<Bytes, Status> {
-        let json = self.read.get(..length).unwrap_or_default();
+    /// Removes the request in the first `length` bytes from the buffer, and converts it.
+    fn pop_request(&mut self, length: usize) -> Result<Bytes, Status> {
+        let json = self.buffer.get(..length).unwrap_or_default();
         if json.iter().filter(|byte| **byte == b',').count() > JSON_VALUES {
             return Err(TOO_LARGE.into());
         }
         // It is parsed as JSON, then as a message, and then encoded.
-        self.memory.reserve(Part::Request, self.read.len() + 3 * length + 2 * JsonParts::of(json).bytes())?;
-        let mut known = serde_json::from_slice(json).map_err(|error| malformed(&error))?;
-        drop_unknown_fields(&self.kind, &mut known);
-        let read = DynamicMessage::deserialize(self.kind.clone(), known);
+        self.memory.reserve(Part::Request, self.buffer.len() + 3 * length + 2 * JsonParts::of(json).bytes())?;
+        let mut value = serde_json::from_slice(json).map_err(|error| malformed(&error))?;
+        drop_unknown_fields(&self.kind, &mut value);
+        let read = DynamicMessage::deserialize(self.kind.clone(), value);
         let message = read.map_err(|error| malformed(&error))?.encode_to_vec();
-        check_length(message.len())?;
-        self.read.advance(length);
+        check_request_size(message.len())?;
+        self.buffer.advance(length);
         if length > limits::PIECE_BYTES {
             // What follows would keep the large buffer alive.
-            self.read = BytesMut::from(&*self.read);
+            self.buffer = BytesMut::from(&*self.buffer);
         }
-        self.memory.count(Part::Request, self.read.len() + message.len());
+        self.memory.count(Part::Request, self.buffer.len() + message.len());
         Ok(message.into())
     }
 }
@@ -153,9 +153,9 @@ pub(super) fn range_in_parts(kind: &MessageDescriptor, message: Bytes, memory: &
     let keys = kind.get_field_by_name("kvs").map(|field| (field.number(), field.kind()));
     let Some((number, Kind::Message(key_kind))) = keys else { return Err(Status::internal("a range has no keys")) };
     memory.count(Part::State, message.len());
-    let others = fields(&message).filter(|field| field.number != number).flat_map(|field| field.encoded);
-    let mut beginning = to_json(kind, others.copied().collect(), memory)?;
-    // The header is always there, so the list follows a member.
+    let other_fields = fields(&message).filter(|field| field.number != number).flat_map(|field| field.encoded);
+    let mut beginning = to_json(kind, other_fields.copied().collect(), memory)?;
+    // The header is always there, so the closing brace can be replaced by a comma and the list.
     beginning.pop();
     beginning.extend_from_slice(b",\"kvs\":[");
     let mut keys = RangeKeys { rest: message, number, kind: key_kind, is_first: true, memory: memory.clone() };
@@ -182,7 +182,10 @@ impl RangeKeys {
             let Some(field) = fields(&self.rest).next() else { break };
             let length = field.encoded.len();
             if let Some(key) = field.content.filter(|_| field.number == self.number) {
-                part.extend((!std::mem::take(&mut self.is_first)).then_some(b','));
+                if !self.is_first {
+                    part.push(b',');
+                }
+                self.is_first = false;
                 part.append(&mut to_json(&self.kind, self.rest.slice_ref(key), &self.memory)?);
             }
             self.rest.advance(length);

@@ -40,22 +40,22 @@ fn encoded(message: &impl Message) -> Bytes {
 /// Makes a call of these services.
 pub(super) async fn call(caller: &Caller, path: &str, request: Bytes) -> Result<Answer, Status> {
     let own = caller.clone();
-    let later = |answer: BoxStream<'static, _>| Ok(Answer::Many(caller.with_stream_end(answer)));
+    let streamed = |answer: BoxStream<'static, _>| Ok(Answer::Many(caller.with_stream_end(answer)));
     let answer = match path {
         path::LOCK => {
             let wire::LockRequest { name, lease } = decode(request)?;
             let acquired = stream::once(campaign(own, wire::CampaignRequest { name, lease, value: Bytes::new() }));
-            return later(
+            return streamed(
                 acquired.map_ok(|(header, LeaderKey { key, .. })| encoded(&wire::LockResponse { header, key })).boxed(),
             );
         }
         path::CAMPAIGN => {
             let won = stream::once(campaign(own, decode(request)?));
-            return later(
+            return streamed(
                 won.map_ok(|(header, key)| encoded(&wire::CampaignResponse { header, leader: Some(key) })).boxed(),
             );
         }
-        path::OBSERVE => return later(observe(own, decode::<wire::LeaderRequest>(request)?.name).await?),
+        path::OBSERVE => return streamed(observe(own, decode::<wire::LeaderRequest>(request)?.name).await?),
         path::UNLOCK => {
             let delete = DeleteRangeRequest { key: decode::<wire::UnlockRequest>(request)?.key, ..Default::default() };
             let deleted: wire::DeleteRangeResponse = caller.subcall(path::DELETE_RANGE, delete).await?;
@@ -143,12 +143,12 @@ async fn campaign(
             caller.subcall(path::GRANT, wire::LeaseGrantRequest { ttl: DEFAULT_LEASE_S, id: 0 }).await?;
         lease = granted.id;
     }
-    let all = candidates(&name);
-    let key = [&all.key, format!("{lease:x}").as_bytes()].concat().into();
+    let all_candidates = candidates(&name);
+    let key = [&all_candidates.key, format!("{lease:x}").as_bytes()].concat().into();
     let mut candidate = LeaderKey { name, key, rev: 0, lease };
-    let joined = if_created(&caller, &candidate, put(&candidate, value.clone())).await?;
-    candidate.rev = joined.header.map_or(0, |header| header.revision);
-    if !joined.succeeded {
+    let enqueue_response = if_created(&caller, &candidate, put(&candidate, value.clone())).await?;
+    candidate.rev = enqueue_response.header.map_or(0, |header| header.revision);
+    if !enqueue_response.succeeded {
         let (_, own) = own_key(&caller, &candidate).await?;
         candidate.rev = own.create_revision;
         if own.value != value {
@@ -156,18 +156,22 @@ async fn campaign(
         }
     }
     // A key from an earlier call may hold the lock, which the failure of this call must not release.
-    let mut waiting = ResignOnDrop(joined.succeeded.then(|| (caller.clone(), candidate.clone())));
-    let before =
-        RangeRequest { limit: 1, sort_order: SortOrder::Descend.into(), max_create_revision: candidate.rev - 1, ..all };
+    let mut resign_guard = ResignOnDrop(enqueue_response.succeeded.then(|| (caller.clone(), candidate.clone())));
+    let predecessor = RangeRequest {
+        limit: 1,
+        sort_order: SortOrder::Descend.into(),
+        max_create_revision: candidate.rev - 1,
+        ..all_candidates
+    };
     loop {
-        let RangeResponse { header, mut kvs, .. } = caller.subcall(path::RANGE, before.clone()).await?;
+        let RangeResponse { header, mut kvs, .. } = caller.subcall(path::RANGE, predecessor.clone()).await?;
         let Some(KeyValue { key, .. }) = kvs.pop() else { break };
-        waiting.0.get_or_insert_with(|| (caller.clone(), candidate.clone()));
+        resign_guard.0.get_or_insert_with(|| (caller.clone(), candidate.clone()));
         // Any change of that key, or the end of the watch, is a reason to look again.
         changes(&caller, WatchCreateRequest { key, ..WatchCreateRequest::default() }, header).await?.try_next().await?;
     }
     let (header, own) = own_key(&caller, &candidate).await?;
-    waiting.0 = None;
+    resign_guard.0 = None;
     if own.create_revision == candidate.rev { Ok((header, candidate)) } else { Err(SESSION_EXPIRED.into()) }
 }
 
@@ -198,25 +202,25 @@ async fn observe(caller: Caller, name: Bytes) -> Result<BoxStream<'static, Resul
     let watch = WatchCreateRequest { key: all.key.clone(), range_end: all.range_end.clone(), ..Default::default() };
     let RangeResponse { header, kvs, .. } = caller.subcall(path::RANGE, all).await?;
     let events = kvs.into_iter().map(|kv| wire::Event { kv: Some(kv), ..wire::Event::default() }).collect();
-    let present = stream::iter([Ok(WatchResponse { header, events, ..WatchResponse::default() })]);
-    let mut known = BTreeMap::new();
+    let initial = stream::iter([Ok(WatchResponse { header, events, ..WatchResponse::default() })]);
+    let mut candidates_by_key = BTreeMap::new();
     let mut last_sent = None;
     let memory = caller.memory.clone();
-    let elected = move |message: WatchResponse| {
+    let on_change = move |message: WatchResponse| {
         for event in message.events {
             match (event.r#type(), event.kv) {
-                (EventType::Put, Some(kv)) => known.insert(kv.key.clone(), kv),
-                (_, gone) => gone.and_then(|kv| known.remove(&kv.key)),
+                (EventType::Put, Some(kv)) => candidates_by_key.insert(kv.key.clone(), kv),
+                (_, gone) => gone.and_then(|kv| candidates_by_key.remove(&kv.key)),
             };
         }
-        if let Err(refusal) = memory.reserve(Part::State, known.values().map(KeyValue::encoded_len).sum()) {
+        if let Err(refusal) = memory.reserve(Part::State, candidates_by_key.values().map(KeyValue::encoded_len).sum()) {
             return ready(Err(to_etcd_status(refusal.into())));
         }
-        let now = known.values().min_by_key(|kv| kv.create_revision).cloned();
-        let kv = now.clone().filter(|_| now != last_sent);
-        last_sent = now;
+        let current_leader = candidates_by_key.values().min_by_key(|kv| kv.create_revision).cloned();
+        let kv = current_leader.clone().filter(|_| current_leader != last_sent);
+        last_sent = current_leader;
         let answer = kv.map(|kv| encoded(&LeaderResponse { header: message.header, kv: Some(kv) }));
         ready(if message.canceled { Err(COMPACTED.into()) } else { Ok(answer) })
     };
-    Ok(present.chain(changes(&caller, watch, header).await?).try_filter_map(elected).boxed())
+    Ok(initial.chain(changes(&caller, watch, header).await?).try_filter_map(on_change).boxed())
 }

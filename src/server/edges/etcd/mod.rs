@@ -45,7 +45,7 @@ use crate::{
         LoadLimits, Memory, Part,
         frames::{Frame, Frames},
     },
-    protocol::{etcd::check_length, timeout::Timeout},
+    protocol::{etcd::check_request_size, timeout::Timeout},
     services::etcd::EtcdState,
 };
 
@@ -136,7 +136,7 @@ async fn grpc(shared: Arc<Shared>, request: Request<Body>) -> Response<Body> {
 async fn grpc_call(shared: Arc<Shared>, request: Request<Body>) -> Result<Response<Body>, Status> {
     let (head, body) = request.into_parts();
     let caller = Caller::admit(shared, &head, head.uri.path())?;
-    let frames = Frames::of_request(body, check_length, caller.memory.clone());
+    let frames = Frames::of_request(body, check_request_size, caller.memory.clone());
     let body = match caller.call(head.uri.path(), messages(frames, caller.memory.clone())).await? {
         Answer::One(message) => {
             let is_short = message.len() < limits::PIECE_BYTES;

@@ -40,7 +40,7 @@ fn counters<const N: usize>(text: &mut Text, counters: [(&str, &str, u64); N]) {
 
 fn write_node(node: &Node, status: &Status, text: &mut Text) {
     let disk = status.disk.unwrap_or_default();
-    let own = [
+    let rows = [
         ("disk_free_bytes", "Free bytes on the file system of the data.", disk.free),
         ("disk_needed_bytes", "Bytes that should be free.", disk.needed),
         ("disk_alarm", "1 while this node is short of disk space, 2 while its disk is full.", disk.level as u64),
@@ -60,7 +60,7 @@ fn write_node(node: &Node, status: &Status, text: &mut Text) {
         ("revision", "Revision of the state.", status.revision),
         ("sessions", "Open sessions.", status.sessions),
     ];
-    gauges(text, own);
+    gauges(text, rows);
     text.seconds("data_age_seconds", "How old the data here may be.", node.age_ms());
     if let Some(at_ms) = node.certificate_expires_at_ms() {
         let left_ms = at_ms.saturating_sub(node.wall_ms());
@@ -71,7 +71,7 @@ fn write_node(node: &Node, status: &Status, text: &mut Text) {
 fn write_storage(node: &Node, status: &Status, counts: &Counts, text: &mut Text) {
     let storage = node.storage_status();
     let unflushed = status.applied_index.saturating_sub(status.flushed_index);
-    let gauged = [
+    let rows = [
         ("flushed_index", "Log index up to which the newest run on disk reaches.", status.flushed_index),
         ("unflushed_entries", "Entries that are applied, and in no run on disk.", unflushed),
         ("memtable_bytes", "Bytes of the memtable that is written.", storage.memtable_bytes as u64),
@@ -83,7 +83,7 @@ fn write_storage(node: &Node, status: &Status, counts: &Counts, text: &mut Text)
         ("open_views", "Open views.", storage.open_views as u64),
         ("undo_bytes", "Bytes kept for open views only.", storage.undo_bytes as u64),
     ];
-    gauges(text, gauged);
+    gauges(text, rows);
     let flushed = "How long ago storage last reached further on disk, or the node started.";
     text.seconds("flush_age_seconds", flushed, counts.since_flush_ms);
 }
@@ -91,7 +91,7 @@ fn write_storage(node: &Node, status: &Status, counts: &Counts, text: &mut Text)
 fn write_log(node: &Node, status: &Status, counts: &Counts, text: &mut Text) {
     let log = node.log_statistics();
     let unapplied = status.committed_index.saturating_sub(status.applied_index);
-    let gauged = [
+    let rows = [
         ("log_last_index", "Last index in the log.", status.last_log_index),
         ("log_committed_index", "Last index known to be committed.", status.committed_index),
         ("log_applied_index", "Last index applied.", status.applied_index),
@@ -102,15 +102,15 @@ fn write_log(node: &Node, status: &Status, counts: &Counts, text: &mut Text) {
         ("proposals_waiting", "Proposals that wait for a place in a log entry.", counts.waiting),
         ("proposals_waiting_bytes", "Bytes of proposals that have no outcome yet.", counts.waiting_bytes),
     ];
-    gauges(text, gauged);
-    let counted = [
+    gauges(text, rows);
+    let totals = [
         ("log_syncs_total", "Batches written to the log, one fdatasync each.", log.batches),
         ("log_entries_total", "Entries written to the log.", log.entries),
         ("log_bytes_total", "Bytes written to the log.", log.bytes),
         ("proposals_total", "Proposals that this node put into log entries as the leader.", counts.proposals),
         ("proposed_entries_total", "Log entries that this node proposed as the leader.", counts.entries),
     ];
-    counters(text, counted);
+    counters(text, totals);
     let measures = node.measures();
     let histograms = [
         ("log_sync_seconds", "How long each fdatasync of the log took.", node.log_syncs()),
@@ -137,7 +137,7 @@ fn write_backups(node: &Node, backups: &Backups, text: &mut Text) {
     let newest_ms = ledger.last.as_ref().map_or(ledger.since_ms, |last| last.at_ms);
     let age = "How old the last backup is that the cluster made of itself.";
     text.seconds("backup_age_seconds", age, node.wall_ms().saturating_sub(newest_ms));
-    let gauged = [
+    let rows = [
         (
             "backup_failures",
             "Backups that have failed since the last one.",
@@ -154,22 +154,22 @@ fn write_backups(node: &Node, backups: &Backups, text: &mut Text) {
             ledger.trial.as_ref().map_or(0, |trial| trial.was_hindered().into()),
         ),
     ];
-    gauges(text, gauged);
+    gauges(text, rows);
 }
 
 fn write_watches(node: &Node, text: &mut Text) {
-    let WatchCounts { watchers, ring_bytes, oldest_revision, told, overtaken } = node.watch_counts();
-    let gauged = [
+    let WatchCounts { watchers, ring_bytes, oldest_revision, told: changes_sent, overtaken } = node.watch_counts();
+    let rows = [
         ("watchers", "Watches that are served.", watchers),
         ("watch_ring_bytes", "Bytes of recent changes that are kept for watchers.", ring_bytes),
         ("watch_oldest_revision", "The oldest revision behind which all changes are kept.", oldest_revision),
     ];
-    gauges(text, gauged);
-    let counted = [
-        ("watch_changes_total", "Changes that were sent to watchers.", told),
+    gauges(text, rows);
+    let totals = [
+        ("watch_changes_total", "Changes that were sent to watchers.", changes_sent),
         ("watch_overtaken_total", "Watches whose revision was not or no longer covered here.", overtaken),
     ];
-    counters(text, counted);
+    counters(text, totals);
 }
 
 fn write_members(status: &Status, text: &mut Text) {

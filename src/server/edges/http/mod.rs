@@ -1,4 +1,5 @@
-//! The HTTP listener: `/livez`, `/readyz` and `/metrics` for monitoring. All other paths belong to the [console](super::console).
+//! The HTTP listener: `/livez`, `/readyz` (liveness and readiness probes) and `/metrics` for monitoring. All other paths belong
+//! to the [console](super::console).
 //!
 //! `/livez` says that the process serves; `/readyz` whether calls will be answered, and if not, why; `/metrics` uses Prometheus'
 //! text format. All of them are in plain text unless configured otherwise: they expose no data, and monitoring seldom has

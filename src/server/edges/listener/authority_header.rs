@@ -82,10 +82,11 @@ impl AsyncWrite for AuthorityRewriter {
 
 /// A parser of the frames of a connection.
 struct FrameParser {
-    at: FrameState,
+    state: FrameState,
     fields: HeaderBlock,
-    /// Whether a call has named a list, and whether nothing has to be changed on this connection.
+    /// Whether a call has named a list.
     has_list: bool,
+    /// Whether nothing has to be changed on this connection.
     is_done: bool,
 }
 
@@ -103,13 +104,13 @@ enum FrameState {
 
 impl Default for FrameParser {
     fn default() -> Self {
-        Self { at: FrameState::Preface(PREFACE), fields: HeaderBlock::default(), has_list: false, is_done: false }
+        Self { state: FrameState::Preface(PREFACE), fields: HeaderBlock::default(), has_list: false, is_done: false }
     }
 }
 
 impl FrameParser {
     fn feed(&mut self, byte: &mut u8) {
-        match &mut self.at {
+        match &mut self.state {
             _ if self.is_done => {}
             FrameState::Preface(rest) => self.is_done = rest.split_off_first() != Some(byte),
             FrameState::Skip(left) => *left -= 1,
@@ -119,7 +120,7 @@ impl FrameParser {
                     && head.len() == 9
                 {
                     let length = u32::from_be_bytes([0, *a, *b, *c]) as usize;
-                    self.at = match *kind {
+                    self.state = match *kind {
                         HEADERS | CONTINUATION => {
                             let padded = flags & PADDED != 0;
                             let priority = flags & PRIORITY != 0;
@@ -155,15 +156,15 @@ impl FrameParser {
 
     /// Goes to the next part if the current one is at its end.
     fn step(&mut self) {
-        match self.at {
-            FrameState::Preface([]) | FrameState::Skip(0) => self.at = FrameState::Head(Vec::with_capacity(9)),
+        match self.state {
+            FrameState::Preface([]) | FrameState::Skip(0) => self.state = FrameState::Head(Vec::with_capacity(9)),
             FrameState::HeaderBlock { left, last, .. } if left <= self.fields.padding => {
                 self.fields.padding = 0;
                 if last {
                     self.has_list |= std::mem::take(&mut self.fields).has_list;
                     self.is_done = !self.has_list;
                 }
-                self.at = if left == 0 { FrameState::Head(Vec::with_capacity(9)) } else { FrameState::Skip(left) };
+                self.state = if left == 0 { FrameState::Head(Vec::with_capacity(9)) } else { FrameState::Skip(left) };
             }
             _ => {}
         }
@@ -173,7 +174,7 @@ impl FrameParser {
 /// A parser of HPACK-encoded header fields.
 #[derive(Default)]
 struct HeaderBlock {
-    at: FieldState,
+    state: FieldState,
     /// Bytes of padding after the fields.
     padding: usize,
     /// Whether the name of the server is a list.
@@ -185,58 +186,84 @@ struct HeaderBlock {
 enum FieldState {
     #[default]
     Field,
-    /// The continuation of a number: its value and shift so far, and its meaning.
-    Number(usize, u32, Number),
+    /// The continuation of a variable-length integer.
+    Number {
+        value: usize,
+        shift: u32,
+        meaning: Number,
+    },
     NameLength,
-    /// A name: bytes read, length, and whether it may still be `:authority`.
-    Name(usize, usize, bool),
-    /// The length of a value, and whether the field is `:authority`.
-    Length(bool),
-    Value(usize, bool),
+    Name {
+        bytes_read: usize,
+        length: usize,
+        may_be_authority: bool,
+    },
+    ValueLength {
+        is_authority: bool,
+    },
+    Value {
+        bytes_left: usize,
+        is_authority: bool,
+    },
 }
 
 #[derive(Clone, Copy)]
 enum Number {
     /// Stands for a whole field, or does not matter.
-    UnlimitedResponse,
+    Ignored,
     /// The index of a name in the table.
     Index,
-    /// The length of a name, and whether it is uncompressed.
-    NameLength(bool),
-    ValueLength(bool),
+    NameLength {
+        is_uncompressed: bool,
+    },
+    ValueLength {
+        is_authority: bool,
+    },
 }
 
 impl HeaderBlock {
     fn feed(&mut self, byte: &mut u8) {
-        self.at = match self.at {
+        self.state = match self.state {
+            // RFC 7541, section 6: an indexed field, a literal to be indexed, a table size update, any other literal.
             FieldState::Field => match *byte {
-                field @ 0x80.. => Self::number(field, 0x7F, Number::UnlimitedResponse),
+                field @ 0x80.. => Self::number(field, 0x7F, Number::Ignored),
                 field @ 0x40.. => Self::number(field, 0x3F, Number::Index),
-                field @ 0x20.. => Self::number(field, 0x1F, Number::UnlimitedResponse),
+                field @ 0x20.. => Self::number(field, 0x1F, Number::Ignored),
                 field => Self::number(field, 0x0F, Number::Index),
             },
-            FieldState::Number(value, shift, meaning) => {
+            FieldState::Number { value, shift, meaning } => {
                 let value = value.saturating_add(usize::from(*byte & 0x7F).checked_shl(shift).unwrap_or(usize::MAX));
                 if *byte & 0x80 == 0 {
                     Self::after_number(value, meaning)
                 } else {
-                    FieldState::Number(value, shift.saturating_add(7), meaning)
+                    FieldState::Number { value, shift: shift.saturating_add(7), meaning }
                 }
             }
-            FieldState::NameLength => Self::number(*byte, 0x7F, Number::NameLength(*byte & 0x80 == 0)),
-            FieldState::Name(read, length, same) => {
-                let same = same && NAME.get(read).is_some_and(|expected| *expected == *byte);
-                if read + 1 == length { FieldState::Length(same) } else { FieldState::Name(read + 1, length, same) }
+            FieldState::NameLength => {
+                Self::number(*byte, 0x7F, Number::NameLength { is_uncompressed: *byte & 0x80 == 0 })
+            }
+            FieldState::Name { bytes_read, length, may_be_authority } => {
+                let may_be_authority =
+                    may_be_authority && NAME.get(bytes_read).is_some_and(|expected| *expected == *byte);
+                if bytes_read + 1 == length {
+                    FieldState::ValueLength { is_authority: may_be_authority }
+                } else {
+                    FieldState::Name { bytes_read: bytes_read + 1, length, may_be_authority }
+                }
             }
             // A compressed value cannot be corrected.
-            FieldState::Length(is_authority) => {
-                Self::number(*byte, 0x7F, Number::ValueLength(is_authority && *byte & 0x80 == 0))
+            FieldState::ValueLength { is_authority } => {
+                Self::number(*byte, 0x7F, Number::ValueLength { is_authority: is_authority && *byte & 0x80 == 0 })
             }
-            FieldState::Value(left, is_authority) => {
+            FieldState::Value { bytes_left, is_authority } => {
                 if is_authority {
                     self.rewrite(byte);
                 }
-                if left == 1 { FieldState::Field } else { FieldState::Value(left - 1, is_authority) }
+                if bytes_left == 1 {
+                    FieldState::Field
+                } else {
+                    FieldState::Value { bytes_left: bytes_left - 1, is_authority }
+                }
             }
         };
     }
@@ -252,18 +279,26 @@ impl HeaderBlock {
     /// A number that begins in the lowest bits of a byte.
     fn number(byte: u8, bits: u8, meaning: Number) -> FieldState {
         let value = usize::from(byte & bits);
-        if byte & bits == bits { FieldState::Number(value, 0, meaning) } else { Self::after_number(value, meaning) }
+        if byte & bits == bits {
+            FieldState::Number { value, shift: 0, meaning }
+        } else {
+            Self::after_number(value, meaning)
+        }
     }
 
     fn after_number(value: usize, meaning: Number) -> FieldState {
         match meaning {
-            Number::UnlimitedResponse => FieldState::Field,
+            Number::Ignored => FieldState::Field,
             Number::Index if value == 0 => FieldState::NameLength,
-            Number::Index => FieldState::Length(value == AUTHORITY),
-            Number::NameLength(_) if value == 0 => FieldState::Length(false),
-            Number::NameLength(plain) => FieldState::Name(0, value, plain && value == NAME.len()),
-            Number::ValueLength(_) if value == 0 => FieldState::Field,
-            Number::ValueLength(is_authority) => FieldState::Value(value, is_authority),
+            Number::Index => FieldState::ValueLength { is_authority: value == AUTHORITY },
+            Number::NameLength { .. } if value == 0 => FieldState::ValueLength { is_authority: false },
+            Number::NameLength { is_uncompressed } => FieldState::Name {
+                bytes_read: 0,
+                length: value,
+                may_be_authority: is_uncompressed && value == NAME.len(),
+            },
+            Number::ValueLength { .. } if value == 0 => FieldState::Field,
+            Number::ValueLength { is_authority } => FieldState::Value { bytes_left: value, is_authority },
         }
     }
 }

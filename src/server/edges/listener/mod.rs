@@ -108,7 +108,7 @@ fn protocols() -> Builder<TokioExecutor> {
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT)
         .max_concurrent_streams(limits::STREAMS_PER_CONNECTION)
-        // The rest of a refused request counts as such an error, and refusals must not cost a busy client its connection.
+        // The rest of a refused request counts as such an error, and refusals must not close the connection of a busy client.
         .max_local_error_reset_streams(None);
     protocols
 }

@@ -16,7 +16,7 @@ use tonic::{Request, Status, body::Body, metadata::MetadataMap, service::Routes}
 use tower::Service;
 
 use crate::{
-    protocol::{DirectRequest, DirectResponse, UnlimitedResponse, shape::check_size},
+    protocol::{DirectRequest, DirectResponse, UnlimitedResponse, signature::check_message_size},
     services::handlers::{Handlers, Reply},
 };
 
@@ -38,7 +38,7 @@ impl Direct {
 
 fn encoded(answer: &dyn Reply, unlimited: Option<UnlimitedResponse>) -> Result<http::Response<Body>, Status> {
     if unlimited.is_none() {
-        check_size("answer", answer.bytes())?;
+        check_message_size("answer", answer.bytes())?;
     }
     let mut response = http::Response::new(Body::empty());
     response.extensions_mut().insert(DirectResponse(answer.to_bytes()));

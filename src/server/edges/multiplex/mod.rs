@@ -99,11 +99,11 @@ impl calls_server::Calls for Multiplex {
             handlers: self.handlers.clone(),
             calls: Some(calls),
             queued: Vec::new().into_iter(),
-            last: 0,
+            last_number: 0,
             in_flight: FuturesUnordered::new(),
-            given_up: BTreeMap::new(),
+            cancel_handles: BTreeMap::new(),
             stopping: Some(stopping.boxed()),
-            failed: None,
+            failure: None,
         }))
     }
 }
@@ -113,7 +113,7 @@ struct Caller {
     principal: Option<Principal>,
     connection: Option<Connection>,
     credentials: Option<Credentials>,
-    since: Instant,
+    authenticated_at: Instant,
 }
 
 impl Caller {
@@ -122,17 +122,17 @@ impl Caller {
             principal: extensions.get().cloned(),
             connection: extensions.get().cloned(),
             credentials: extensions.get().cloned(),
-            since: Instant::now(),
+            authenticated_at: Instant::now(),
         }
     }
 
     /// Authenticates the caller again if the answer may have changed. Errors: `Unauthenticated`.
     fn check(&mut self) -> Result<(), Error> {
         if let Some(credentials) = &mut self.credentials
-            && (credentials.take_token_change() || self.since.elapsed() >= AUTHENTICATION_TTL)
+            && (credentials.take_token_change() || self.authenticated_at.elapsed() >= AUTHENTICATION_TTL)
         {
             self.principal = Some(credentials.authenticate()?);
-            self.since = Instant::now();
+            self.authenticated_at = Instant::now();
         }
         Ok(())
     }
@@ -149,10 +149,10 @@ impl Caller {
         }
         // Request and values are copied. As parts of the stream's message they would keep all of it in memory, uncounted.
         let request = Bytes::copy_from_slice(&request);
-        let path = |_| Error::invalid("method", "", "must be like /meshstore.v1.Mesh/PutState");
+        let invalid_path = |_| Error::invalid("method", "", "must be like /meshstore.v1.Mesh/PutState");
         let mut http_request = http::Request::new(Body::new(Framed::new(request.clone())));
         http_request.extensions_mut().insert(DirectRequest(request));
-        *http_request.uri_mut() = Uri::try_from(method).map_err(path)?;
+        *http_request.uri_mut() = Uri::try_from(method).map_err(invalid_path)?;
         *http_request.method_mut() = Method::POST;
         *http_request.version_mut() = Version::HTTP_2;
         self.add_extensions(http_request.extensions_mut());
@@ -192,25 +192,25 @@ pub struct Exchange {
     /// Calls of the last message that wait for room.
     queued: vec::IntoIter<MultiplexedCall>,
     /// The number of the last call.
-    last: u64,
+    last_number: u64,
     in_flight: FuturesUnordered<BoxFuture<'static, MultiplexedAnswer>>,
     /// By the number of each call under way: dropping the sender cancels the call.
-    given_up: BTreeMap<u64, oneshot::Sender<Infallible>>,
+    cancel_handles: BTreeMap<u64, oneshot::Sender<Infallible>>,
     /// Completes when the node stops; `None` once the client was told that the stream closes.
     stopping: Option<BoxFuture<'static, ()>>,
     /// The status with which the stream ends once all calls are answered.
-    failed: Option<Status>,
+    failure: Option<Status>,
 }
 
 impl Exchange {
     /// Accepts calls while there are some and there is room.
-    fn take(&mut self, cx: &mut Context<'_>) {
+    fn accept_calls(&mut self, cx: &mut Context<'_>) {
         while self.in_flight.len() < limits::MULTIPLEXED_CALLS {
-            let taken = match (self.queued.next(), &mut self.calls) {
-                (Some(call), _) => self.begin(call),
+            let result = match (self.queued.next(), &mut self.calls) {
+                (Some(call), _) => self.start_call(call),
                 (None, None) => return,
                 (None, Some(calls)) => match calls.poll_next_unpin(cx) {
-                    Poll::Ready(Some(Ok(request))) => self.open(request),
+                    Poll::Ready(Some(Ok(request))) => self.enqueue(request),
                     Poll::Ready(Some(Err(status))) => Err(status),
                     Poll::Ready(None) => {
                         self.calls = None;
@@ -219,35 +219,35 @@ impl Exchange {
                     Poll::Pending => return,
                 },
             };
-            if let Err(status) = taken {
+            if let Err(status) = result {
                 self.calls = None;
                 self.queued = Vec::new().into_iter();
-                self.failed = Some(status);
+                self.failure = Some(status);
             }
         }
     }
 
-    fn open(&mut self, request: MultiplexRequest) -> Result<(), Status> {
+    fn enqueue(&mut self, request: MultiplexRequest) -> Result<(), Status> {
         for number in request.given_up {
-            self.given_up.remove(&number);
+            self.cancel_handles.remove(&number);
         }
-        // All numbers are checked first, so that an invalid message has no effect.
+        // All numbers are checked first, so that no call of an invalid message is started.
         for MultiplexedCall { number, .. } in &request.calls {
-            if *number <= self.last {
-                let rule = format!("must be greater than that of the previous call ({})", self.last);
+            if *number <= self.last_number {
+                let rule = format!("must be greater than that of the previous call ({})", self.last_number);
                 return Err(Error::invalid("number", number.to_string(), rule).into());
             }
-            self.last = *number;
+            self.last_number = *number;
         }
         self.queued = request.calls.into_iter();
         Ok(())
     }
 
-    fn begin(&mut self, call: MultiplexedCall) -> Result<(), Status> {
+    fn start_call(&mut self, call: MultiplexedCall) -> Result<(), Status> {
         self.caller.check()?;
         let number = call.number;
         let (handle, given_up) = oneshot::channel();
-        self.given_up.insert(number, handle);
+        self.cancel_handles.insert(number, handle);
         match self.caller.request(call) {
             Ok(request) => {
                 let answer = self.handlers.call(request);
@@ -262,7 +262,7 @@ impl Exchange {
         Ok(())
     }
 
-    fn answers(&mut self, cx: &mut Context<'_>) -> Vec<MultiplexedAnswer> {
+    fn drain_ready_answers(&mut self, cx: &mut Context<'_>) -> Vec<MultiplexedAnswer> {
         let mut answers = Vec::new();
         let mut bytes = 0;
         while bytes < BATCH_BYTES
@@ -270,7 +270,7 @@ impl Exchange {
         {
             bytes += answer.response.len();
             // Calls that were given up are not answered.
-            if self.given_up.remove(&answer.number).is_some() {
+            if self.cancel_handles.remove(&answer.number).is_some() {
                 answers.push(answer);
             }
         }
@@ -284,11 +284,11 @@ impl Stream for Exchange {
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = &mut *self;
         loop {
-            this.take(cx);
-            let before = this.in_flight.len();
-            let answers = this.answers(cx);
-            // A failure is told only after the last answer. Until then the client must not send further calls here.
-            let fails_later = this.failed.is_some() && !this.in_flight.is_empty();
+            this.accept_calls(cx);
+            let in_flight_before = this.in_flight.len();
+            let answers = this.drain_ready_answers(cx);
+            // A failure is reported only after the last answer. Until then the client must not send further calls here.
+            let fails_later = this.failure.is_some() && !this.in_flight.is_empty();
             let closing =
                 this.stopping.as_mut().is_some_and(|stopping| fails_later || stopping.poll_unpin(cx).is_ready());
             if closing {
@@ -298,10 +298,10 @@ impl Stream for Exchange {
                 return Poll::Ready(Some(Ok(MultiplexResponse { answers, closing })));
             }
             if this.calls.is_none() && this.in_flight.is_empty() {
-                return Poll::Ready(this.failed.take().map(Err));
+                return Poll::Ready(this.failure.take().map(Err));
             }
             // Calls that were given up have made room, and no other event would wake this task to use it.
-            if this.in_flight.len() == before {
+            if this.in_flight.len() == in_flight_before {
                 return Poll::Pending;
             }
         }

@@ -73,11 +73,12 @@ impl Connect {
             return Err(refusal(Some(StatusCode::NOT_FOUND), &Status::unimplemented(unknown)).into());
         };
         let given = content_type(request.headers());
-        let known = if streams(&method) { STREAM } else { UNARY };
-        let Some((content_type, codec)) = known.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(given)) else {
-            let [(json, _), (protobuf, _)] = known;
-            let wrong = Error::invalid("Content-Type", given, format!("must be {json} or {protobuf} for this call"));
-            return Err(refusal(Some(StatusCode::UNSUPPORTED_MEDIA_TYPE), &wrong.into()).into());
+        let content_types = if streams(&method) { STREAM } else { UNARY };
+        let Some((content_type, codec)) = content_types.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(given))
+        else {
+            let [(json, _), (protobuf, _)] = content_types;
+            let error = Error::invalid("Content-Type", given, format!("must be {json} or {protobuf} for this call"));
+            return Err(refusal(Some(StatusCode::UNSUPPORTED_MEDIA_TYPE), &error.into()).into());
         };
         Ok(Self { method, content_type, codec })
     }
@@ -146,7 +147,7 @@ impl Connect {
     }
 
     fn request_stream(self, body: Body, is_gzip: bool, memory: Memory) -> Body {
-        let frames = Frames::of_request(body, check_length, memory.clone());
+        let frames = Frames::of_request(body, check_request_size, memory.clone());
         let frames = stream::try_unfold(frames, |mut frames| async move {
             Ok::<_, Status>(frames.next().await?.map(|frame| (frame, frames)))
         });
@@ -233,14 +234,14 @@ fn streams(method: &MethodDescriptor) -> bool {
 
 /// Reads the body of a unary call. One that is announced as too large is refused unread.
 async fn read_body(mut body: Body, memory: &Memory) -> Result<Bytes, Status> {
-    let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
-    check_length(announced)?;
-    memory.reserve(Part::Request, announced)?;
-    let mut read = BytesMut::with_capacity(announced);
+    let content_length = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+    check_request_size(content_length)?;
+    memory.reserve(Part::Request, content_length)?;
+    let mut read = BytesMut::with_capacity(content_length);
     while let Some(bytes) = next_bytes_in_time(&mut body).await? {
         let length = read.len() + bytes.len();
-        if length > announced {
-            check_length(length)?;
+        if length > content_length {
+            check_request_size(length)?;
             // The buffer doubles when it grows.
             memory.reserve(Part::Request, 2 * length)?;
         }
@@ -250,7 +251,7 @@ async fn read_body(mut body: Body, memory: &Memory) -> Result<Bytes, Status> {
 }
 
 /// Checks the length of a message, as it is sent and after decompression. Errors: `InvalidArgument`.
-fn check_length(bytes: usize) -> Result<(), Status> {
+fn check_request_size(bytes: usize) -> Result<(), Status> {
     if bytes <= limits::HTTP_MESSAGE_BYTES {
         return Ok(());
     }
@@ -267,7 +268,7 @@ fn gunzip(message: &[u8]) -> Result<Bytes, Status> {
     let mut plain = Vec::new();
     let read = MultiGzDecoder::new(message).take(limits::HTTP_MESSAGE_BYTES as u64 + 1).read_to_end(&mut plain);
     let length = read.map_err(|error| Error::invalid("request", "", format!("must be gzip, as it says: {error}")))?;
-    check_length(length).map(|()| plain.into())
+    check_request_size(length).map(|()| plain.into())
 }
 
 /// The time in Connect's timeout header.

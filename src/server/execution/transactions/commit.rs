@@ -1,8 +1,8 @@
 //! The end of a transaction: commit and rollback.
 //!
-//! A client that repeats a commit always learns the truth: the state remembers the outcome of session calls across changes of the
-//! leader. If the first attempt was not executed, the call is closed in the log, so that it never will be. Only a client without
-//! a session may be left not knowing.
+//! A client that repeats a commit always learns its outcome: the state remembers the outcome of session calls across changes of
+//! the leader. If the first attempt was not executed, the call is closed in the log, so that it never will be. Only a client
+//! without a session may be left not knowing.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use meshstore_core::{pending::CommittedState, view::Source};
 use meshstore_domain::{Meaning, lock as fences, transaction};
 use meshstore_node::Request;
 
-use super::{CallId, Ending, Home, Lookup, OpenTransaction, Phase, Transactions, finished, lock};
+use super::{CallId, Ending, Home, Lookup, OpenTransaction, Phase, Transactions, ended_error, lock};
 use crate::execution::{Caller, permissions::proposal_permit};
 
 /// How often a commit is proposed again if it raced although no guard fails. Then the permissions have changed.
@@ -32,19 +32,19 @@ impl Transactions {
     /// * Others as of any write: it stays open, and the commit may be repeated.
     pub async fn commit_transaction<H: Home>(
         &self,
-        home: &H,
+        store: &H,
         caller: Caller,
         id: &str,
         despite_refusals: bool,
     ) -> Result<u64> {
-        let found = self.find(home, id, &caller.principal)?;
-        let Lookup::Open(slot) = found else { return self.answer_repeated_commit(home, &caller, found, id).await };
-        let _turn = self.turn(&slot, caller.deadline).await?;
+        let found = self.find(store, id, &caller.principal)?;
+        let Lookup::Open(slot) = found else { return self.answer_repeated_commit(store, &caller, found, id).await };
+        let _turn = self.wait_for_turn(&slot, caller.deadline).await?;
         let phase = lock(&slot.phase).clone();
         let call = call_id(&caller);
         match phase {
             Phase::Open => {
-                if let Some(refused) = lock(&slot.refused).as_ref().filter(|_| !despite_refusals) {
+                if let Some(refused) = lock(&slot.first_refusal).as_ref().filter(|_| !despite_refusals) {
                     let text = format!(
                         "a call in the transaction was refused ({refused}), so the rest is not committed: roll the \
                          transaction back, or commit it despite refusals"
@@ -52,36 +52,38 @@ impl Transactions {
                     return Err(Error::Refused(text));
                 }
             }
-            Phase::InDoubt(before) if before.is_some() && before == call => {}
+            Phase::InDoubt(earlier_call) if earlier_call.is_some() && earlier_call == call => {}
             Phase::InDoubt(_) => {
                 let text =
                     "a commit of this transaction was already sent; repeat it in the same session to learn its outcome";
                 return Err(Error::Unknown(text.into()));
             }
             Phase::Ended => {
-                let found = self.find(home, id, &caller.principal)?;
-                return self.answer_repeated_commit(home, &caller, found, id).await;
+                let found = self.find(store, id, &caller.principal)?;
+                return self.answer_repeated_commit(store, &caller, found, id).await;
             }
         }
-        let (revision, read_only) = {
+        let read_only_revision = {
             let transaction = lock(&slot.transaction);
-            (transaction.revision(), transaction.is_read_only())
+            transaction.is_read_only().then(|| transaction.revision())
         };
-        if read_only {
+        if let Some(revision) = read_only_revision {
             if let Some(fence) = &caller.fence {
-                let (view, _) = home.read(ReadMode::Linearizable, None, caller.deadline).await?;
+                let (view, _) = store.read(ReadMode::Linearizable, None, caller.deadline).await?;
                 fences::check_fence(&view, fence)?;
             }
             // A read-only transaction takes effect at the revision that it read, so nothing has to be checked.
             self.end(&slot, Ending::Committed { revision, proposed: false });
             return Ok(revision);
         }
-        self.propose(home, &caller, &slot, phase != Phase::Open).await
+        let is_in_doubt = phase != Phase::Open;
+        self.propose_commit(store, &caller, &slot, is_in_doubt).await
     }
 
-    async fn propose<H: Home>(
+    /// `is_in_doubt`: whether an earlier attempt of the commit may have been applied.
+    async fn propose_commit<H: Home>(
         &self,
-        home: &H,
+        store: &H,
         caller: &Caller,
         slot: &Arc<OpenTransaction>,
         mut is_in_doubt: bool,
@@ -103,11 +105,11 @@ impl Transactions {
             };
             // This is set before anything is sent, so that it is right if the caller gives up while waiting.
             *lock(&slot.phase) = Phase::InDoubt(call_id(caller));
-            let outcome = match home.propose(request, deadline).await {
+            let outcome = match store.propose(request, deadline).await {
                 Ok(outcome) => outcome,
                 // A permission that the transaction relied on has been revoked.
                 Err(error @ Error::PermissionDenied(_)) => {
-                    return self.abort_after_race(home, caller, slot, error, is_in_doubt).await;
+                    return self.abort_after_race(store, caller, slot, error, is_in_doubt).await;
                 }
                 Err(error) => {
                     is_in_doubt |= error.may_have_applied();
@@ -132,28 +134,28 @@ impl Transactions {
                 Outcome::SessionExpired | Outcome::Refused { refusal: Refusal::NumberUsed { .. }, .. } => {
                     return Meaning::default().translate(outcome, session).map(|decided| decided.revision);
                 }
-                outcome => return self.finish_commit(home, slot, &guards, outcome),
+                outcome => return self.finish_commit(store, slot, &guards, outcome),
             }
-            if let Some(error) = self.conflict(home, slot, &guards, caller).await? {
-                return self.abort_after_race(home, caller, slot, error, is_in_doubt).await;
+            if let Some(error) = self.find_conflict(store, slot, &guards, caller).await? {
+                return self.abort_after_race(store, caller, slot, error, is_in_doubt).await;
             }
         }
         let error = aborted("the permissions were changed repeatedly during the commit");
-        self.abort_after_race(home, caller, slot, error, is_in_doubt).await
+        self.abort_after_race(store, caller, slot, error, is_in_doubt).await
     }
 
     /// Ends a transaction that lost a race. If an earlier attempt may have been executed, the call is closed in the log first. If
     /// that attempt was executed, its outcome is the answer.
     async fn abort_after_race<H: Home>(
         &self,
-        home: &H,
+        store: &H,
         caller: &Caller,
         slot: &Arc<OpenTransaction>,
         error: Error,
         is_in_doubt: bool,
     ) -> Result<u64> {
         if is_in_doubt && caller.attempt.is_some() {
-            let answer = self.close(home, caller, error).await;
+            let answer = self.close_call(store, caller, error).await;
             if let Some(ending) = ending_of(&answer) {
                 self.end(slot, ending);
             }
@@ -169,7 +171,7 @@ impl Transactions {
     /// Ends a transaction whose commit was applied or refused by the core.
     fn finish_commit<H: Home>(
         &self,
-        home: &H,
+        store: &H,
         slot: &OpenTransaction,
         guards: &[Compare],
         outcome: Outcome,
@@ -177,7 +179,7 @@ impl Transactions {
         let answer = match &outcome {
             Outcome::Refused { refusal, .. } => {
                 let refused =
-                    home.at_hand().and_then(|view| transaction::commit_error(&view, &slot.principal, guards, refusal));
+                    store.at_hand().and_then(|view| transaction::commit_error(&view, &slot.principal, guards, refusal));
                 let text = "its writes conflict with what others have written";
                 Err(refused.unwrap_or_else(|_| Error::Refused(text.into())))
             }
@@ -196,49 +198,56 @@ impl Transactions {
     }
 
     /// Finds out on the newest state what others have changed of what the transaction depends on.
-    async fn conflict<H: Home>(
+    async fn find_conflict<H: Home>(
         &self,
-        home: &H,
+        store: &H,
         slot: &OpenTransaction,
         guards: &[Compare],
         caller: &Caller,
     ) -> Result<Option<Error>> {
-        let (view, _) = home.read(ReadMode::Linearizable, None, caller.deadline).await?;
-        let relied: Vec<Fence> = lock(&slot.fences).iter().chain(&caller.fence).cloned().collect();
-        for fence in relied {
+        let (view, _) = store.read(ReadMode::Linearizable, None, caller.deadline).await?;
+        let required_fences: Vec<Fence> = lock(&slot.fences).iter().chain(&caller.fence).cloned().collect();
+        for fence in required_fences {
             match fences::check_fence(&view, &fence) {
                 Err(error @ Error::Fenced { .. }) => return Ok(Some(error)),
                 other => other?,
             }
         }
         let since = lock(&slot.transaction).revision();
-        let scopes = |requested: &[ScopeId]| home.scopes(requested);
+        let scopes = |requested: &[ScopeId]| store.scopes(requested);
         let base = CommittedState { source: &view as &dyn Source, scopes: &scopes, wall_ms: 0 };
         Ok(transaction::describe_conflict(&base, &view, &slot.principal, guards, since)?.map(|why| aborted(&why)))
     }
 
     /// Answers a commit of a transaction that is not open. If an earlier attempt may have committed it, only the log can tell.
-    async fn answer_repeated_commit<H: Home>(&self, home: &H, caller: &Caller, found: Lookup, id: &str) -> Result<u64> {
-        let repeated = caller.attempt.is_some_and(|attempt| attempt.attempt > 1);
+    async fn answer_repeated_commit<H: Home>(
+        &self,
+        store: &H,
+        caller: &Caller,
+        found: Lookup,
+        id: &str,
+    ) -> Result<u64> {
+        let is_retry = caller.attempt.is_some_and(|attempt| attempt.attempt > 1);
         match &found {
-            Lookup::Ended(Ending::Committed { revision, proposed: false }) if repeated => Ok(*revision),
-            Lookup::Ended(Ending::Unknown(call)) if repeated && *call == call_id(caller) => {
-                let answer = self.close(home, caller, aborted("it timed out before its commit was finished")).await;
+            Lookup::Ended(Ending::Committed { revision, proposed: false }) if is_retry => Ok(*revision),
+            Lookup::Ended(Ending::Unknown(call)) if is_retry && *call == call_id(caller) => {
+                let answer =
+                    self.close_call(store, caller, aborted("it timed out before its commit was finished")).await;
                 if let Some(ending) = ending_of(&answer) {
                     self.set_ending(id, ending);
                 }
                 answer
             }
-            _ if repeated => self.close(home, caller, found.error(id)).await,
+            _ if is_retry => self.close_call(store, caller, found.error(id)).await,
             _ => Err(found.error(id)),
         }
     }
 
     /// Closes the call in the log with `error`. If an earlier attempt was executed, returns its outcome instead.
-    async fn close<H: Home>(&self, home: &H, caller: &Caller, error: Error) -> Result<u64> {
+    async fn close_call<H: Home>(&self, store: &H, caller: &Caller, error: Error) -> Result<u64> {
         let Caller { principal, attempt, deadline, .. } = caller.clone();
         let Some(attempt) = attempt else { return Err(error) };
-        match home.refuse(principal, attempt, error.to_string(), deadline).await? {
+        match store.refuse(principal, attempt, error.to_string(), deadline).await? {
             Outcome::Refused { refusal: Refusal::Layer(_), .. } => Err(error),
             outcome => Ok(Meaning::default().translate(outcome, Some(attempt.session))?.revision),
         }
@@ -246,24 +255,24 @@ impl Transactions {
 
     /// Ends a transaction without writing anything. Rolling back twice is no error.
     ///
-    /// Errors: those of [`begin_call`](Self::enter); also `InvalidArgument` if its commit was sent.
-    pub async fn rollback<H: Home>(&self, home: &H, caller: Caller, id: &str) -> Result<()> {
-        let found = self.find(home, id, &caller.principal)?;
+    /// Errors: those of [`begin_call`](Self::begin_call); also `InvalidArgument` if its commit was sent.
+    pub async fn rollback<H: Home>(&self, store: &H, caller: Caller, id: &str) -> Result<()> {
+        let found = self.find(store, id, &caller.principal)?;
         let Lookup::Open(slot) = found else {
             return match found {
                 Lookup::Ended(Ending::RolledBack) => Ok(()),
                 found => Err(found.error(id)),
             };
         };
-        let _turn = self.turn(&slot, caller.deadline).await?;
+        let _turn = self.wait_for_turn(&slot, caller.deadline).await?;
         let phase = lock(&slot.phase).clone();
         match phase {
             Phase::Open => {
                 self.end(&slot, Ending::RolledBack);
                 Ok(())
             }
-            Phase::InDoubt(call) => Err(finished(id, &Ending::Unknown(call))),
-            Phase::Ended => match self.find(home, id, &caller.principal)? {
+            Phase::InDoubt(call) => Err(ended_error(id, &Ending::Unknown(call))),
+            Phase::Ended => match self.find(store, id, &caller.principal)? {
                 Lookup::Ended(Ending::RolledBack) => Ok(()),
                 found => Err(found.error(id)),
             },

@@ -1,5 +1,5 @@
-//! How open transactions end without a commit: by their time, with their leader, or with the store. An ending is remembered for a
-//! while.
+//! How open transactions end without a commit: by timeout, by a change of leader, or when the store closes. An ending is
+//! remembered for a while.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -16,10 +16,10 @@ const MAX_ENDED: usize = 10_000;
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 impl Transactions {
     /// Ends expired transactions at regular intervals, for as long as the future is polled.
-    pub async fn run<H: Home>(self, home: H) {
+    pub async fn run<H: Home>(self, store: H) {
         loop {
             tokio::time::sleep(SWEEP_INTERVAL).await;
-            self.sweep(home.leads());
+            self.sweep(store.leads());
         }
     }
 
@@ -61,12 +61,12 @@ impl Transactions {
         let now = Instant::now();
         let slots: Vec<Arc<OpenTransaction>> = lock(&self.shared.table).open.values().cloned().collect();
         for slot in slots {
-            let lost = term.is_some_and(|term| term != slot.id.term);
-            if !lost && now < slot.deadline {
+            let is_from_other_term = term.is_some_and(|term| term != slot.id.term);
+            if !is_from_other_term && now < slot.deadline {
                 continue;
             }
             let Ok(_turn) = Arc::clone(&slot.turn).try_lock_owned() else { continue };
-            if lost {
+            if is_from_other_term {
                 if *lock(&slot.phase) == Phase::Open {
                     slot.audit_as_failed();
                 }
@@ -104,10 +104,10 @@ impl Transactions {
         let mut table = lock(&self.shared.table);
         if table.open.remove(&slot.id).is_some() {
             table.ended.insert(slot.id, (slot.principal.clone(), ending));
-            table.order.push_back(slot.id);
+            table.ended_order.push_back(slot.id);
         }
-        while table.order.len() > MAX_ENDED {
-            if let Some(oldest) = table.order.pop_front() {
+        while table.ended_order.len() > MAX_ENDED {
+            if let Some(oldest) = table.ended_order.pop_front() {
                 table.ended.remove(&oldest);
             }
         }
@@ -117,7 +117,7 @@ impl Transactions {
 impl OpenTransaction {
     /// Writes its calls to the audit trail as failed. They changed nothing, but may have shown something.
     fn audit_as_failed(&self) {
-        lock(&self.audit_entries).drain(..).for_each(|slip| slip.audit_as_failed());
+        lock(&self.audit_entries).drain(..).for_each(|audit_entry| audit_entry.audit_as_failed());
     }
 }
 

@@ -1,5 +1,5 @@
 //! A call inside a transaction. To the layers it is a store like any other: their reads show the transaction's own writes, and
-//! what they propose is kept until the commit.
+//! what they propose is buffered until the commit. A serializable transaction records its read set, which the commit validates.
 
 use std::sync::{
     Arc, OnceLock,
@@ -21,18 +21,18 @@ use meshstore_core::{
     view::Source,
 };
 use meshstore_domain::{
-    lock as rules,
+    lock as fencing,
     transaction::{Transaction, bytes_of},
 };
 use meshstore_node::Request;
 use tokio::{sync::OwnedMutexGuard, time::Instant};
 
-use super::{Ending, Home, OpenTransaction, Transactions, full, lock};
+use super::{Ending, Home, OpenTransaction, Transactions, exhausted, lock};
 use crate::execution::{Core, audit::PendingEntry, permissions::Permit};
 
 /// A call inside a transaction.
 pub struct Inside<'a, H: Home> {
-    home: &'a H,
+    store: &'a H,
     transactions: Transactions,
     slot: Arc<OpenTransaction>,
     /// A lock that must still be held when this call's writes are committed.
@@ -42,22 +42,22 @@ pub struct Inside<'a, H: Home> {
     /// Whether these reads count even if a write is decided on them; see [`Core::counts_reads`].
     counts_reads: AtomicBool,
     /// Set if the revision that the transaction reads is no longer kept, which ends the transaction.
-    unreadable: Arc<OnceLock<String>>,
+    abort_reason: Arc<OnceLock<String>>,
     _turn: OwnedMutexGuard<()>,
 }
 
 impl<'a, H: Home> Inside<'a, H> {
     pub(super) fn new(
-        home: &'a H,
+        store: &'a H,
         transactions: Transactions,
         slot: Arc<OpenTransaction>,
         fence: Option<Fence>,
         turn: OwnedMutexGuard<()>,
     ) -> Self {
         let reads = std::sync::Mutex::default();
-        let unreadable = Arc::default();
+        let abort_reason = Arc::default();
         let counts_reads = AtomicBool::new(false);
-        Self { home, transactions, slot, fence, reads, counts_reads, unreadable, _turn: turn }
+        Self { store, transactions, slot, fence, reads, counts_reads, abort_reason, _turn: turn }
     }
 
     /// The revision that all reads show; `None` if each shows the newest state.
@@ -76,9 +76,9 @@ impl<'a, H: Home> Inside<'a, H> {
 
     /// The committed state that the next call reads, unless it asks for a fresher one.
     fn base(&self) -> Result<Arc<View>> {
-        match &self.slot.base {
+        match &self.slot.snapshot {
             Some(snapshot) => Ok(Arc::clone(snapshot)),
-            None => Ok(Arc::new(self.home.at_hand()?)),
+            None => Ok(Arc::new(self.store.at_hand()?)),
         }
     }
 
@@ -87,15 +87,15 @@ impl<'a, H: Home> Inside<'a, H> {
         let mut transaction = lock(&self.slot.transaction);
         self.rebase(&mut transaction, &base)?;
         let left = limits::OPEN_TRANSACTIONS_BYTES.saturating_sub(self.pending_bytes());
-        let (view, reads) = transaction.view(self.readable(base), left);
+        let (view, reads) = transaction.view(self.abort_if_too_old(base), left);
         lock(&self.reads).extend(reads);
         Ok(view)
     }
 
     /// Wraps the committed state of a serializable transaction, so that the transaction ends if its revision is no longer kept.
-    fn readable(&self, base: Arc<View>) -> Arc<dyn Source> {
-        match &self.slot.base {
-            Some(_) => Arc::new(SnapshotSource { base, unreadable: Arc::clone(&self.unreadable) }),
+    fn abort_if_too_old(&self, base: Arc<View>) -> Arc<dyn Source> {
+        match &self.slot.snapshot {
+            Some(_) => Arc::new(SnapshotSource { base, abort_reason: Arc::clone(&self.abort_reason) }),
             None => base,
         }
     }
@@ -106,21 +106,27 @@ impl<'a, H: Home> Inside<'a, H> {
     }
 
     fn rebase(&self, transaction: &mut Transaction, base: &Arc<View>) -> Result<()> {
-        let result = self.with_committed(base, |over| transaction.rebase(over, base.revision()));
+        let result = self.with_committed(base, |committed| transaction.rebase(committed, base.revision()));
         self.abort_on_error(result)
     }
 
     /// Calls `with` with the committed state in the form that pending writes need.
     fn with_committed<T>(&self, base: &Arc<View>, with: impl FnOnce(&CommittedState<'_>) -> T) -> T {
-        let scopes = |requested: &[ScopeId]| self.home.scopes(requested);
-        with(&CommittedState { source: base.as_ref() as &dyn Source, scopes: &scopes, wall_ms: self.home.id_parts().0 })
+        let scopes = |requested: &[ScopeId]| self.store.scopes(requested);
+        with(&CommittedState {
+            source: base.as_ref() as &dyn Source,
+            scopes: &scopes,
+            wall_ms: self.store.id_parts().0,
+        })
     }
 
     /// Ends the transaction if the answer says that it cannot go on.
     fn abort_on_error<T>(&self, answer: Result<T>) -> Result<T> {
         match answer {
             Err(Error::TransactionAborted(why)) => Err(self.abort(why)),
-            Err(Error::ViewTooOld { revision, .. }) if self.slot.base.is_some() => Err(self.abort(too_old(revision))),
+            Err(Error::ViewTooOld { revision, .. }) if self.slot.snapshot.is_some() => {
+                Err(self.abort(too_old(revision)))
+            }
             answer => answer,
         }
     }
@@ -131,6 +137,7 @@ impl<'a, H: Home> Inside<'a, H> {
         Error::TransactionAborted(why)
     }
 
+    /// Buffers a write in the transaction, and returns the outcome that it would have.
     fn stage(&self, request: &Request) -> Result<Outcome> {
         let Request { attempt, guards, transaction: requested, .. } = request;
         let mut transaction = lock(&self.slot.transaction);
@@ -143,13 +150,13 @@ impl<'a, H: Home> Inside<'a, H> {
             self.add_reads(&mut transaction);
         }
         self.check_room(requested)?;
-        let result = self.with_committed(&base, |over| {
-            let outcome = transaction.stage(over, &guards.compares, requested, *attempt)?;
+        let result = self.with_committed(&base, |committed| {
+            let outcome = transaction.stage(committed, &guards.compares, requested, *attempt)?;
             self.rely_on_fence(&mut transaction)?;
             Ok(outcome)
         });
         let outcome = self.abort_on_error(result)?;
-        self.slot.count(transaction.memory_bytes());
+        self.slot.set_memory_bytes(transaction.memory_bytes());
         // A write's own guards cover what it was decided on, and other reads of its layer do not matter. But a refused write
         // leaves no guards, and its answer reveals something, so the reads behind it are kept.
         if !matches!(outcome, Outcome::Refused { .. }) {
@@ -172,7 +179,7 @@ impl<'a, H: Home> Inside<'a, H> {
         if fences.contains(fence) {
             return Ok(());
         }
-        transaction.add_guard(rules::guard(fence))?;
+        transaction.add_guard(fencing::guard(fence))?;
         fences.push(fence.clone());
         Ok(())
     }
@@ -184,7 +191,7 @@ impl<'a, H: Home> Inside<'a, H> {
             return Ok(());
         }
         let max = limits::OPEN_TRANSACTIONS_BYTES;
-        Err(full(format!(
+        Err(exhausted(format!(
             "the open transactions hold {pending_bytes} bytes that are not committed; the limit is {max}"
         )))
     }
@@ -198,14 +205,14 @@ fn too_old(revision: u64) -> String {
 /// `TransactionAborted`, not the `ViewTooOld` by which a caller would begin a list again.
 struct SnapshotSource {
     base: Arc<View>,
-    unreadable: Arc<OnceLock<String>>,
+    abort_reason: Arc<OnceLock<String>>,
 }
 
 impl SnapshotSource {
-    fn read<T>(&self, read: Result<T>) -> Result<T> {
-        read.map_err(|error| match error {
+    fn translate_error<T>(&self, result: Result<T>) -> Result<T> {
+        result.map_err(|error| match error {
             Error::ViewTooOld { revision, .. } => {
-                let why = self.unreadable.get_or_init(|| format!("{}; nothing of it was written", too_old(revision)));
+                let why = self.abort_reason.get_or_init(|| format!("{}; nothing of it was written", too_old(revision)));
                 Error::TransactionAborted(why.clone())
             }
             error => error,
@@ -215,11 +222,11 @@ impl SnapshotSource {
 
 impl Source for SnapshotSource {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        self.read(self.base.get(key))
+        self.translate_error(self.base.get(key))
     }
 
     fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
-        self.read(self.base.range(start, end, limit))
+        self.translate_error(self.base.range(start, end, limit))
     }
 
     fn fault(&self, fault: Fault) -> Error {
@@ -242,17 +249,17 @@ impl<H: Home> Core for Inside<'_, H> {
     }
 
     async fn catch_up(&self, deadline: Instant) -> Result<Option<u64>> {
-        self.home.catch_up(deadline).await
+        self.store.catch_up(deadline).await
     }
 
     async fn read(&self, mode: ReadMode, revision: Option<u64>, deadline: Instant) -> Result<(View, ReadStamp)> {
         let began = self.revision();
-        let fits = match (mode, began) {
+        let is_mode_allowed = match (mode, began) {
             (ReadMode::Stale(_), _) => false,
             (ReadMode::AtLeast(least), Some(began)) => least <= began,
             (ReadMode::AtLeast(_) | ReadMode::Linearizable, _) => true,
         };
-        if !fits {
+        if !is_mode_allowed {
             let rule = match began {
                 Some(began) => format!("must be left out: the transaction reads revision {began}"),
                 None => "must not be stale: the transaction reads committed data".into(),
@@ -266,9 +273,9 @@ impl<H: Home> Core for Inside<'_, H> {
             }
             // The view that is kept has no deadline. While it is open, another one of the same revision can always be opened.
             Some(began) => {
-                self.abort_on_error(self.home.read(ReadMode::AtLeast(began), Some(began), deadline).await)?
+                self.abort_on_error(self.store.read(ReadMode::AtLeast(began), Some(began), deadline).await)?
             }
-            None => self.home.read(mode, revision, deadline).await?,
+            None => self.store.read(mode, revision, deadline).await?,
         };
         Ok((self.overlay(Arc::new(base))?, stamp))
     }
@@ -290,7 +297,7 @@ impl<H: Home> Core for Inside<'_, H> {
     }
 
     fn accounts(&self, requested: &[ScopeId]) -> (u64, Vec<Option<Account>>) {
-        let (revision, mut accounts) = self.home.accounts(requested);
+        let (revision, mut accounts) = self.store.accounts(requested);
         let transaction = lock(&self.slot.transaction);
         for (scope, account) in requested.iter().zip(&mut accounts) {
             if let Some(Scope { account: pending, .. }) = transaction.pending().scope(*scope) {
@@ -305,24 +312,24 @@ impl<H: Home> Core for Inside<'_, H> {
     }
 
     fn keep_for_pages(&self, view: &View) {
-        self.home.keep_for_pages(view);
+        self.store.keep_for_pages(view);
     }
 
     fn counts_reads(&self) {
         self.counts_reads.store(true, Ordering::Relaxed);
     }
 
-    fn written_down(&self, slip: &PendingEntry) {
-        slip.mark_written();
-        lock(&self.slot.audit_entries).push(slip.clone());
+    fn written_down(&self, audit_entry: &PendingEntry) {
+        audit_entry.mark_written();
+        lock(&self.slot.audit_entries).push(audit_entry.clone());
     }
 
     fn is_healthy(&self) -> bool {
-        self.home.is_healthy()
+        self.store.is_healthy()
     }
 
     async fn require(&self, level: u32, deadline: Instant) -> Result<()> {
-        self.home.require(level, deadline).await
+        self.store.require(level, deadline).await
     }
 }
 
@@ -330,9 +337,9 @@ impl<H: Home> Drop for Inside<'_, H> {
     fn drop(&mut self) {
         let mut transaction = lock(&self.slot.transaction);
         self.add_reads(&mut transaction);
-        self.slot.count(transaction.memory_bytes());
+        self.slot.set_memory_bytes(transaction.memory_bytes());
         drop(transaction);
-        if let Some(why) = self.unreadable.get() {
+        if let Some(why) = self.abort_reason.get() {
             self.transactions.end(&self.slot, Ending::Aborted(why.clone()));
         }
     }

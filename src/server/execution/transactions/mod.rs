@@ -57,7 +57,7 @@ use super::{Core, audit::PendingEntry, permissions::Permit};
 /// When a caller should try again who found too many transactions open, in milliseconds.
 const RETRY_AFTER_MS: u64 = 200;
 
-/// What transactions need of a store beyond [`Core`].
+/// The store that hosts open transactions: what they need of it beyond [`Core`].
 pub trait Home: Core {
     /// This node's id.
     fn id(&self) -> u64;
@@ -65,7 +65,7 @@ pub trait Home: Core {
     fn leads(&self) -> Option<u64>;
     /// The time in milliseconds since 1970, and a random number.
     fn id_parts(&self) -> (u64, u128);
-    /// The largest scope number in use, and the given scopes in the newest state at hand.
+    /// The largest scope number in use, and the given scopes in the newest local state.
     fn scopes(&self, requested: &[ScopeId]) -> (u32, Vec<Option<Scope>>);
 }
 
@@ -107,7 +107,8 @@ struct Table {
     open: BTreeMap<Id, Arc<OpenTransaction>>,
     /// Ended transactions, with their owners.
     ended: BTreeMap<Id, (String, Ending)>,
-    order: VecDeque<Id>,
+    /// The ids in `ended`, oldest first.
+    ended_order: VecDeque<Id>,
 }
 
 /// How a transaction ended.
@@ -137,7 +138,7 @@ struct OpenTransaction {
     deadline: Instant,
     timeout: Duration,
     /// The view that a serializable transaction reads. Holding it keeps its revision readable.
-    base: Option<Arc<View>>,
+    snapshot: Option<Arc<View>>,
     /// Locks that must still be held at the commit.
     fences: Mutex<Vec<Fence>>,
     /// The permissions that its calls relied on; `None` if none was needed.
@@ -148,11 +149,11 @@ struct OpenTransaction {
     turn: Arc<tokio::sync::Mutex<()>>,
     transaction: Mutex<Transaction>,
     /// The first change in the transaction that was refused, and why. The commit is then refused, too, unless the client insists.
-    refused: Mutex<Option<String>>,
+    first_refusal: Mutex<Option<String>>,
     phase: Mutex<Phase>,
     /// The memory counter of all transactions, and this one's share of it.
     shared: Weak<Shared>,
-    counted: AtomicUsize,
+    counted_bytes: AtomicUsize,
 }
 
 /// The state of a transaction.
@@ -195,7 +196,7 @@ impl Transactions {
     /// node does not lead; those of a read.
     pub async fn begin<H: Home>(
         &self,
-        home: &H,
+        store: &H,
         principal: &str,
         Options { isolation, timeout_ms }: Options,
         deadline: Instant,
@@ -205,42 +206,42 @@ impl Transactions {
             let rule = format!("must be at most {}", limits::TRANSACTION_TIMEOUT_MAX_MS);
             return Err(Error::invalid("timeout_ms", timeout_ms.to_string(), rule));
         }
-        home.require(features::TRANSACTIONS, deadline).await?;
+        store.require(features::TRANSACTIONS, deadline).await?;
         // This makes sure that the transaction sees everything acknowledged before. That view has a deadline, so another one is
         // opened.
-        home.read(ReadMode::Linearizable, None, deadline).await?;
-        let base = home.at_hand()?;
+        store.read(ReadMode::Linearizable, None, deadline).await?;
+        let base = store.at_hand()?;
         let revision = base.revision();
         let timeout = Duration::from_millis(timeout_ms);
-        let id = Id { node: home.id(), term: home.leads().ok_or_else(not_leading)?, number: home.id_parts().1 };
+        let id = Id { node: store.id(), term: store.leads().ok_or_else(not_leading)?, number: store.id_parts().1 };
         let slot = OpenTransaction {
             id,
             principal: principal.to_owned(),
             deadline: Instant::now() + timeout,
             timeout,
-            base: (isolation == Isolation::Serializable).then(|| Arc::new(base)),
+            snapshot: (isolation == Isolation::Serializable).then(|| Arc::new(base)),
             fences: Mutex::default(),
             permit: Mutex::default(),
             audit_entries: Mutex::default(),
             turn: Arc::default(),
             transaction: Mutex::new(Transaction::begin(isolation, revision)),
-            refused: Mutex::default(),
+            first_refusal: Mutex::default(),
             phase: Mutex::new(Phase::Open),
             shared: Arc::downgrade(&self.shared),
-            counted: AtomicUsize::default(),
+            counted_bytes: AtomicUsize::default(),
         };
-        self.sweep(home.leads());
+        self.sweep(store.leads());
         let mut table = lock(&self.shared.table);
-        let of_principal = table.open.values().filter(|slot| slot.principal == principal).count();
-        if table.open.len() >= limits::OPEN_TRANSACTIONS || of_principal >= limits::OPEN_TRANSACTIONS_PER_PRINCIPAL {
+        let principal_count = table.open.values().filter(|slot| slot.principal == principal).count();
+        if table.open.len() >= limits::OPEN_TRANSACTIONS || principal_count >= limits::OPEN_TRANSACTIONS_PER_PRINCIPAL {
             let all = limits::OPEN_TRANSACTIONS;
             let one = limits::OPEN_TRANSACTIONS_PER_PRINCIPAL;
-            return Err(full(format!(
+            return Err(exhausted(format!(
                 "too many transactions are open: at most {one} transactions for each principal, and {all} in total"
             )));
         }
         table.open.insert(id, Arc::new(slot));
-        if home.leads().is_none() {
+        if store.leads().is_none() {
             // The node lost the leadership in between.
             table.open.remove(&id);
             return Err(not_leading());
@@ -253,9 +254,9 @@ impl Transactions {
     pub fn refused(&self, id: &str, call: &str, error: &Error) {
         let Ok(id) = id.parse::<Id>() else { return };
         let slot = lock(&self.shared.table).open.get(&id).cloned();
-        let is_repeated = error.is_retryable() && !error.is_full() || matches!(error, Error::SessionExpired { .. });
-        if let Some(slot) = slot.filter(|_| !is_repeated) {
-            lock(&slot.refused).get_or_insert_with(|| format!("{call}: {error}"));
+        let will_be_retried = error.is_retryable() && !error.is_full() || matches!(error, Error::SessionExpired { .. });
+        if let Some(slot) = slot.filter(|_| !will_be_retried) {
+            lock(&slot.first_refusal).get_or_insert_with(|| format!("{call}: {error}"));
         }
     }
 
@@ -265,22 +266,26 @@ impl Transactions {
     }
 
     /// Looks up a transaction. Errors: `InvalidArgument` if `id` is not an id; `Unavailable` if this node does not lead.
-    fn find<H: Home>(&self, home: &H, id: &str, principal: &str) -> Result<Lookup> {
-        let name: Id = id.parse()?;
-        let term = home.leads().ok_or_else(not_leading)?;
-        if (name.node, name.term) != (home.id(), term) {
+    fn find<H: Home>(&self, store: &H, id: &str, principal: &str) -> Result<Lookup> {
+        let parsed_id: Id = id.parse()?;
+        let term = store.leads().ok_or_else(not_leading)?;
+        if (parsed_id.node, parsed_id.term) != (store.id(), term) {
             return Ok(Lookup::Lost);
         }
         let table = lock(&self.shared.table);
-        if let Some(slot) = table.open.get(&name).filter(|slot| slot.principal == principal) {
+        if let Some(slot) = table.open.get(&parsed_id).filter(|slot| slot.principal == principal) {
             return Ok(Lookup::Open(Arc::clone(slot)));
         }
-        let ended = table.ended.get(&name).filter(|(owner, _)| owner == principal);
+        let ended = table.ended.get(&parsed_id).filter(|(owner, _)| owner == principal);
         Ok(ended.map_or(Lookup::Unknown, |(_, ending)| Lookup::Ended(ending.clone())))
     }
 
     /// Waits until no other call of the transaction is under way. Errors: `DeadlineExceeded`.
-    async fn turn(&self, slot: &Arc<OpenTransaction>, deadline: Instant) -> Result<tokio::sync::OwnedMutexGuard<()>> {
+    async fn wait_for_turn(
+        &self,
+        slot: &Arc<OpenTransaction>,
+        deadline: Instant,
+    ) -> Result<tokio::sync::OwnedMutexGuard<()>> {
         let began = Instant::now();
         let turn = tokio::time::timeout_at(deadline, Arc::clone(&slot.turn).lock_owned()).await;
         let turn = turn.map_err(|_| Error::DeadlineExceeded {
@@ -302,25 +307,25 @@ impl Transactions {
     /// being committed; `DeadlineExceeded` if another call takes too long; `Fenced`.
     pub async fn begin_call<'a, H: Home>(
         &self,
-        home: &'a H,
+        store: &'a H,
         id: &str,
         principal: &str,
         fence: Option<&Fence>,
         deadline: Instant,
     ) -> Result<Inside<'a, H>> {
         if let Some(fence) = fence
-            && fences::check_fence(&home.at_hand()?, fence).is_err()
+            && fences::check_fence(&store.at_hand()?, fence).is_err()
         {
-            fences::check_fence(&home.read(ReadMode::Linearizable, None, deadline).await?.0, fence)?;
+            fences::check_fence(&store.read(ReadMode::Linearizable, None, deadline).await?.0, fence)?;
         }
-        match self.find(home, id, principal)? {
+        match self.find(store, id, principal)? {
             Lookup::Open(slot) => {
-                let turn = self.turn(&slot, deadline).await?;
+                let turn = self.wait_for_turn(&slot, deadline).await?;
                 let phase = lock(&slot.phase).clone();
                 match phase {
-                    Phase::Open => Ok(Inside::new(home, self.clone(), slot, fence.cloned(), turn)),
-                    Phase::InDoubt(call) => Err(finished(id, &Ending::Unknown(call))),
-                    Phase::Ended => Err(self.find(home, id, principal)?.error(id)),
+                    Phase::Open => Ok(Inside::new(store, self.clone(), slot, fence.cloned(), turn)),
+                    Phase::InDoubt(call) => Err(ended_error(id, &Ending::Unknown(call))),
+                    Phase::Ended => Err(self.find(store, id, principal)?.error(id)),
                 }
             }
             other => Err(other.error(id)),
@@ -332,15 +337,15 @@ impl Lookup {
     /// The error for a call in a transaction that is not open.
     fn error(&self, id: &str) -> Error {
         match self {
-            Self::Ended(ending) => finished(id, ending),
-            Self::Lost => lost(),
+            Self::Ended(ending) => ended_error(id, ending),
+            Self::Lost => lost_error(),
             Self::Open(_) | Self::Unknown => invalid(id, "names no open transaction of yours"),
         }
     }
 }
 
 /// The error for a call in a transaction that has ended.
-fn finished(id: &str, ending: &Ending) -> Error {
+fn ended_error(id: &str, ending: &Ending) -> Error {
     match ending {
         Ending::Committed { revision, .. } => invalid(id, &format!("has been committed, at revision {revision}")),
         Ending::RolledBack => invalid(id, "has been rolled back"),
@@ -351,7 +356,7 @@ fn finished(id: &str, ending: &Ending) -> Error {
     }
 }
 
-fn lost() -> Error {
+fn lost_error() -> Error {
     let text = "it was lost with its leader; nothing of it was written, unless another commit of it was sent before; begin \
                 another";
     Error::TransactionAborted(text.into())
@@ -364,14 +369,14 @@ fn not_leading() -> Error {
     }
 }
 
-fn full(reason: String) -> Error {
+fn exhausted(reason: String) -> Error {
     Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS }
 }
 
 impl OpenTransaction {
     /// Updates the memory counters to the transaction's current size.
-    fn count(&self, bytes: usize) {
-        let before = self.counted.swap(bytes, Ordering::Relaxed);
+    fn set_memory_bytes(&self, bytes: usize) {
+        let before = self.counted_bytes.swap(bytes, Ordering::Relaxed);
         if let Some(shared) = self.shared.upgrade() {
             shared.bytes.fetch_add(bytes, Ordering::Relaxed);
             shared.bytes.fetch_sub(before, Ordering::Relaxed);
@@ -381,6 +386,6 @@ impl OpenTransaction {
 
 impl Drop for OpenTransaction {
     fn drop(&mut self) {
-        self.count(0);
+        self.set_memory_bytes(0);
     }
 }

@@ -25,16 +25,16 @@ impl<'a, H: Home> Target<'a, H> {
     ///
     /// Errors: those of entering a transaction.
     pub async fn open(
-        home: &'a H,
+        store: &'a H,
         transaction: Option<(&Transactions, &str)>,
         principal: &str,
         fence: Option<&Fence>,
         deadline: Instant,
     ) -> Result<Self> {
         match transaction {
-            None => Ok(Self::Store(home)),
+            None => Ok(Self::Store(store)),
             Some((transactions, id)) => {
-                Ok(Self::Inside(Box::pin(transactions.begin_call(home, id, principal, fence, deadline)).await?))
+                Ok(Self::Inside(Box::pin(transactions.begin_call(store, id, principal, fence, deadline)).await?))
             }
         }
     }
@@ -44,35 +44,35 @@ impl<'a, H: Home> Target<'a, H> {
 impl<H: Home> Core for Target<'_, H> {
     fn at_hand(&self) -> Result<View> {
         match self {
-            Self::Store(home) => home.at_hand(),
+            Self::Store(store) => store.at_hand(),
             Self::Inside(inside) => inside.at_hand(),
         }
     }
 
     fn at_hand_until(&self, deadline: Instant) -> Result<View> {
         match self {
-            Self::Store(home) => home.at_hand_until(deadline),
+            Self::Store(store) => store.at_hand_until(deadline),
             Self::Inside(inside) => inside.at_hand_until(deadline),
         }
     }
 
     fn is_current(&self) -> bool {
         match self {
-            Self::Store(home) => home.is_current(),
+            Self::Store(store) => store.is_current(),
             Self::Inside(inside) => inside.is_current(),
         }
     }
 
     async fn catch_up(&self, deadline: Instant) -> Result<Option<u64>> {
         match self {
-            Self::Store(home) => home.catch_up(deadline).await,
+            Self::Store(store) => store.catch_up(deadline).await,
             Self::Inside(inside) => inside.catch_up(deadline).await,
         }
     }
 
     async fn read(&self, mode: ReadMode, revision: Option<u64>, deadline: Instant) -> Result<(View, ReadStamp)> {
         match self {
-            Self::Store(home) => home.read(mode, revision, deadline).await,
+            Self::Store(store) => store.read(mode, revision, deadline).await,
             Self::Inside(inside) => Box::pin(inside.read(mode, revision, deadline)).await,
         }
     }
@@ -83,7 +83,7 @@ impl<H: Home> Core for Target<'_, H> {
 
     async fn propose_in(&self, term: Option<u64>, request: Request, deadline: Instant) -> Result<Outcome> {
         match self {
-            Self::Store(home) => home.propose_in(term, request, deadline).await,
+            Self::Store(store) => store.propose_in(term, request, deadline).await,
             // A transaction ends with its term anyway.
             Self::Inside(inside) => Box::pin(inside.propose(request, deadline)).await,
         }
@@ -91,14 +91,14 @@ impl<H: Home> Core for Target<'_, H> {
 
     async fn refuse(&self, principal: String, attempt: Attempt, reason: String, deadline: Instant) -> Result<Outcome> {
         match self {
-            Self::Store(home) => Box::pin(home.refuse(principal, attempt, reason, deadline)).await,
+            Self::Store(store) => Box::pin(store.refuse(principal, attempt, reason, deadline)).await,
             Self::Inside(inside) => inside.refuse(principal, attempt, reason, deadline).await,
         }
     }
 
     fn accounts(&self, requested: &[ScopeId]) -> (u64, Vec<Option<Account>>) {
         match self {
-            Self::Store(home) => home.accounts(requested),
+            Self::Store(store) => store.accounts(requested),
             Self::Inside(inside) => inside.accounts(requested),
         }
     }
@@ -109,35 +109,35 @@ impl<H: Home> Core for Target<'_, H> {
 
     fn is_healthy(&self) -> bool {
         match self {
-            Self::Store(home) => home.is_healthy(),
+            Self::Store(store) => store.is_healthy(),
             Self::Inside(inside) => inside.is_healthy(),
         }
     }
 
     fn keep_for_pages(&self, view: &View) {
         match self {
-            Self::Store(home) => home.keep_for_pages(view),
+            Self::Store(store) => store.keep_for_pages(view),
             Self::Inside(inside) => inside.keep_for_pages(view),
         }
     }
 
     fn counts_reads(&self) {
         match self {
-            Self::Store(home) => home.counts_reads(),
+            Self::Store(store) => store.counts_reads(),
             Self::Inside(inside) => inside.counts_reads(),
         }
     }
 
-    fn written_down(&self, slip: &PendingEntry) {
+    fn written_down(&self, audit_entry: &PendingEntry) {
         match self {
-            Self::Store(home) => home.written_down(slip),
-            Self::Inside(inside) => inside.written_down(slip),
+            Self::Store(store) => store.written_down(audit_entry),
+            Self::Inside(inside) => inside.written_down(audit_entry),
         }
     }
 
     async fn require(&self, level: u32, deadline: Instant) -> Result<()> {
         match self {
-            Self::Store(home) => home.require(level, deadline).await,
+            Self::Store(store) => store.require(level, deadline).await,
             Self::Inside(inside) => inside.require(level, deadline).await,
         }
     }

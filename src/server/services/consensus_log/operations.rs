@@ -13,7 +13,7 @@ use meshstore_node::Node;
 use tokio::time::Instant;
 
 /// How long a read of the Raft log waits for entries that were acknowledged, and have not arrived here.
-const CATCH_UP: Duration = Duration::from_secs(3);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Reads a range of entries. Errors: `NotFound`; those of a read.
 pub(super) async fn read_raft(node: &Node, indexes: Indexes, limit: usize, deadline: Instant) -> Result<RaftPart> {
@@ -23,9 +23,9 @@ pub(super) async fn read_raft(node: &Node, indexes: Indexes, limit: usize, deadl
             node.read(ReadMode::Linearizable, None, deadline).await?;
             node.read_log(indexes, limit).await?
         }
-        // So may the end of a range. A node without a quorum still shows what it has.
+        // The same holds for the end of a range. A node without a quorum still shows what it has.
         Ok(part) if part.committed_index < indexes.end() => {
-            let wait = (deadline.saturating_duration_since(Instant::now()) / 2).min(CATCH_UP);
+            let wait = (deadline.saturating_duration_since(Instant::now()) / 2).min(CATCH_UP_TIMEOUT);
             match node.read(ReadMode::Linearizable, None, Instant::now() + wait).await {
                 Ok(_) => node.read_log(indexes, limit).await?,
                 Err(_) => part,

@@ -51,15 +51,16 @@ fn required_level(declaration: &Declaration) -> u32 {
     }
 }
 
-/// Whether the declaration would profit from indexes on moments (points in time), which need a higher feature level.
+/// Whether the declaration would profit from datetime indexes, which need a higher feature level.
 fn needs_datetime_indexes<C: Core>(core: &C, name: &str, declaration: &Declaration) -> bool {
-    let declares = declaration.schema.as_ref().is_some_and(|schema| schema.contains("datetime"));
+    let declares_datetime = declaration.schema.as_ref().is_some_and(|schema| schema.contains("datetime"));
     let is_partial = declaration.indexes.iter().flatten().any(|index| !index.filter.is_empty());
-    let holds = || core.at_hand().and_then(|view| collection::has_datetime_fields(&view, name)).unwrap_or_default();
-    declares || is_partial || declaration.indexes.is_some() && holds()
+    let has_datetime_fields =
+        || core.at_hand().and_then(|view| collection::has_datetime_fields(&view, name)).unwrap_or_default();
+    declares_datetime || is_partial || declaration.indexes.is_some() && has_datetime_fields()
 }
 
-/// Tries to raise the cluster to the feature level of indexes on moments, and returns whether all members know it. If that takes
+/// Tries to raise the cluster to the feature level of datetime indexes, and returns whether all members know it. If that takes
 /// long, indexes are made in the older form, and made anew when their collection is declared again. So no declaration is refused
 /// or held up because a member is old or down.
 pub(crate) async fn enable_datetime_indexes<C: Core>(core: &C, caller: &Caller) -> bool {
@@ -90,8 +91,8 @@ pub async fn declare<C: Core>(
         Ok(Decision { write, found })
     })
     .await?;
-    let before = || Declared { name: actor.full_name(name).unwrap_or_default(), ..Declared::default() };
-    Ok((done.revision, done.found.unwrap_or_else(before)))
+    let after_retry = || Declared { name: actor.full_name(name).unwrap_or_default(), ..Declared::default() };
+    Ok((done.revision, done.found.unwrap_or_else(after_retry)))
 }
 
 /// Applies a manifest, or only reports what would be done. Returns the revision and the result. Errors: those of
@@ -121,8 +122,8 @@ pub async fn apply_manifest<C: Core>(
         Some(found) => Ok((done.revision, found)),
         // An earlier attempt did the work. Its result is what the manifest finds now.
         None => {
-            let now = core.at_hand().and_then(|view| manifest::apply(&view, actor, manifest));
-            now.map(|(_, found)| (done.revision, found)).map_err(|error| result_lost(done.revision, &error))
+            let current_result = core.at_hand().and_then(|view| manifest::apply(&view, actor, manifest));
+            current_result.map(|(_, found)| (done.revision, found)).map_err(|error| result_lost(done.revision, &error))
         }
     }
 }
@@ -131,7 +132,7 @@ pub async fn apply_manifest<C: Core>(
 /// one, which may have found something else.
 ///
 /// Errors: `Unexpected` if an earlier attempt was executed, but its results were too large to be kept.
-fn check_result<T>(done: Done<T>, repeated: bool) -> Result<Done<T>> {
+fn check_result<T>(done: Done<T>, is_retry: bool) -> Result<Done<T>> {
     let Done { revision, outcome, found } = done;
     if matches!(outcome, Some(Outcome::AppliedEarlier { .. })) {
         return Err(Error::Unexpected(format!(
@@ -139,15 +140,15 @@ fn check_result<T>(done: Done<T>, repeated: bool) -> Result<Done<T>> {
              large to keep: read the data to see the result"
         )));
     }
-    let found = found.filter(|_| outcome.is_none() || !repeated);
+    let found = found.filter(|_| outcome.is_none() || !is_retry);
     Ok(Done { revision, outcome, found })
 }
 
-fn is_repeated(caller: &Caller) -> bool {
+fn is_retried_call(caller: &Caller) -> bool {
     caller.attempt.is_some_and(|attempt| attempt.attempt > 1)
 }
 
-/// Checks the quota of the service that owns the collection, by what its collections hold in the newest state at hand. Returns
+/// Checks the quota of the service that owns the collection, by what its collections hold in the newest local state. Returns
 /// the write if there is room. Errors: `ResourceExhausted`.
 fn within_quota<C: Core>(
     core: &C,
@@ -159,8 +160,8 @@ fn within_quota<C: Core>(
     let Some(write) = write else { return Ok(None) };
     let name = actor.full_name(name)?;
     let owner = name.split_once('.').map_or("", |(owner, _)| owner);
-    let bounds = |quota: &Quota| quota.max_documents > 0 || quota.max_bytes > 0;
-    let Some(quota) = quota::for_principal(view, &Principal::Service(owner.into()))?.filter(bounds) else {
+    let limits_storage = |quota: &Quota| quota.max_documents > 0 || quota.max_bytes > 0;
+    let Some(quota) = quota::for_principal(view, &Principal::Service(owner.into()))?.filter(limits_storage) else {
         return Ok(Some(write));
     };
     let (documents, bytes) = usage::added(view, &write)?;
@@ -187,7 +188,7 @@ pub async fn insert<C: Core>(
     documents: &[NewDocument],
     each: bool,
 ) -> Result<(u64, Vec<Inserted>)> {
-    let repeated = is_repeated(&caller);
+    let is_retry = is_retried_call(&caller);
     // Documents that are refused one by one leave no guard.
     let depends_on = if each { DependsOn::View } else { DependsOn::Guards };
     let done = change_depending(core, caller, depends_on, |view| {
@@ -207,8 +208,8 @@ pub async fn insert<C: Core>(
         error => error,
     })?;
     // The first attempt may never have arrived. If the outcome fits what was found, this attempt was executed.
-    let own = done.found.as_ref().is_some_and(|found| found.is_of(done.outcome.as_ref()));
-    let Done { revision, outcome, found } = check_result(done, repeated && !own)?;
+    let is_own_outcome = done.found.as_ref().is_some_and(|found| found.is_of(done.outcome.as_ref()));
+    let Done { revision, outcome, found } = check_result(done, is_retry && !is_own_outcome)?;
     Ok((revision, Inserts::results(found, documents, outcome.as_ref())))
 }
 
@@ -220,14 +221,14 @@ pub async fn update<C: Core>(
     name: &str,
     modification: &Modification,
 ) -> Result<(u64, Modified)> {
-    let repeated = is_repeated(&caller);
+    let is_retry = is_retried_call(&caller);
     core.counts_reads();
     let done = change(core, caller, |view| {
         let (write, found) = blocking(|| write::update(view, actor, name, modification))?;
         Ok(Decision { write: within_quota(core, view, actor, name, write)?, found })
     })
     .await?;
-    let Done { revision, outcome, found } = check_result(done, repeated)?;
+    let Done { revision, outcome, found } = check_result(done, is_retry)?;
     Ok((revision, found.unwrap_or_else(|| write::modified_from_outcome(outcome.as_ref()))))
 }
 
@@ -244,14 +245,14 @@ pub async fn find_and_update<C: Core>(
 ) -> Result<(u64, Modified, Option<Document>)> {
     // Checks the projection before anything is changed.
     write::returned_document(&core.at_hand()?, actor, name, None, include, exclude)?;
-    let repeated = is_repeated(&caller);
+    let is_retry = is_retried_call(&caller);
     core.counts_reads();
     let done = change(core, caller, |view| {
         let (write, found) = blocking(|| write::find_and_update(view, actor, name, update))?;
         Ok(Decision { write: within_quota(core, view, actor, name, write)?, found })
     })
     .await?;
-    let Done { revision, outcome, found } = check_result(done, repeated)?;
+    let Done { revision, outcome, found } = check_result(done, is_retry)?;
     let document = write::returned_document(&core.at_hand()?, actor, name, outcome.as_ref(), include, exclude)?;
     Ok((revision, found.unwrap_or_else(|| write::modified_from_outcome(outcome.as_ref())), document))
 }
@@ -281,17 +282,18 @@ pub async fn delete<C: Core>(
     limit: u64,
     if_revision: Option<u64>,
 ) -> Result<(u64, u64)> {
-    let repeated = is_repeated(&caller);
+    let is_retry = is_retried_call(&caller);
     core.counts_reads();
     let done = change(core, caller, |view| {
         let (write, found) = blocking(|| write::delete_documents(view, actor, name, filter, limit, if_revision))?;
         Ok(Decision { write, found })
     })
     .await?;
-    let Done { revision, outcome, found: hidden } = check_result(done, repeated)?;
+    let Done { revision, outcome, found: hidden } = check_result(done, is_retry)?;
     // It is unknown how many documents an earlier attempt deleted that the caller may not see, unless there can be none.
-    let hides = || core.at_hand().and_then(|view| write::may_delete_hidden(&view, actor, name)).unwrap_or(true);
-    let hidden = hidden.or_else(|| (!hides()).then_some(0));
+    let may_have_hidden =
+        || core.at_hand().and_then(|view| write::may_delete_hidden(&view, actor, name)).unwrap_or(true);
+    let hidden = hidden.or_else(|| (!may_have_hidden()).then_some(0));
     Ok((revision, write::deleted_count(outcome.as_ref(), hidden)))
 }
 
@@ -301,8 +303,8 @@ pub fn may_read<C: Core>(core: &C, actor: &Actor, snapshot: &View, name: &str, r
     read::recheck_access(&core.at_hand()?, snapshot, actor, name, related)
 }
 
-/// The number of documents in a collection, taken from the core's account of the newest state, without reading them. `None` if
-/// the caller does not see all documents.
+/// The number of documents in a collection, taken from the core's counter for its scope in the newest state, without reading
+/// them. `None` if the caller does not see all documents.
 ///
 /// Errors: those of [`read::documents_of`] and of a read.
 pub async fn count_all<C: Core>(
@@ -331,12 +333,12 @@ pub async fn count_all<C: Core>(
 pub fn with_sizes<C: Core>(core: &C, collections: Vec<(Collection, Option<ScopeId>)>) -> Vec<Collection> {
     let scopes: Vec<ScopeId> = collections.iter().filter_map(|(_, scope)| *scope).collect();
     let mut accounts = core.accounts(&scopes).1.into_iter();
-    let measure = |(collection, scope): (Collection, Option<ScopeId>)| match scope {
+    let add_size = |(collection, scope): (Collection, Option<ScopeId>)| match scope {
         None => collection,
         Some(_) => {
             let Account { count: documents, bytes, .. } = accounts.next().flatten().unwrap_or_default();
             Collection { documents, bytes, ..collection }
         }
     };
-    collections.into_iter().map(measure).collect()
+    collections.into_iter().map(add_size).collect()
 }

@@ -1,4 +1,4 @@
-//! Statistics of document queries that this node has answered since it started.
+//! Statistics of document queries that this node has answered since it started, and the slow query log.
 //!
 //! Queries are grouped by their shape, without any values. The number of shapes is limited; a new one replaces the one that was
 //! used least. A query costs an additional look at its filter, and a lock for a moment.
@@ -102,7 +102,13 @@ impl QueryStats {
 }
 
 impl Counters {
-    fn note(&mut self, shape: Shape, plan: &Explanation, took_us: u64, suggest_index: impl FnOnce() -> Vec<SortField>) {
+    fn record(
+        &mut self,
+        shape: Shape,
+        plan: &Explanation,
+        took_us: u64,
+        suggest_index: impl FnOnce() -> Vec<SortField>,
+    ) {
         self.calls += 1;
         let index = match &plan.access {
             Access::Index { name, .. } => name.as_str(),
@@ -116,9 +122,9 @@ impl Counters {
         }
         if !self.shapes.contains_key(&shape) && self.shapes.len() >= MAX_SHAPES {
             // Removes the shape with the fewest calls; of several, the one that was used longest ago.
-            let least = self.shapes.iter().min_by_key(|(_, (usage, last))| (usage.times.calls(), *last));
-            if let Some(least) = least.map(|(shape, _)| shape.clone()) {
-                self.shapes.remove(&least);
+            let least_used = self.shapes.iter().min_by_key(|(_, (usage, last))| (usage.times.calls(), *last));
+            if let Some(least_used) = least_used.map(|(shape, _)| shape.clone()) {
+                self.shapes.remove(&least_used);
                 self.forgotten += 1;
             }
         }
@@ -211,7 +217,7 @@ impl Drop for QueryRecorder {
         }
         let shape = Shape { collection, operation: operation.into(), filter: filter_shape, sort: sort_shape };
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        self.stats.counters().note(shape, &plan, took_us, || query_shape::suggested_index(filter, sort));
+        self.stats.counters().record(shape, &plan, took_us, || query_shape::suggested_index(filter, sort));
     }
 }
 
@@ -273,7 +279,7 @@ mod tests {
     #[test]
     fn the_least_used_shapes_go() {
         let stats = QueryStats::new(7, Duration::MAX);
-        let note = |number| stats.counters().note(shape(number), &Explanation::default(), 10, Vec::new);
+        let note = |number| stats.counters().record(shape(number), &Explanation::default(), 10, Vec::new);
         (0..2).for_each(|_| note(0));
         (1..MAX_SHAPES + 10).for_each(note);
         note(MAX_SHAPES + 9);
@@ -290,7 +296,7 @@ mod tests {
         let by = |name: &str| Access::Index { name: name.into(), fields: 1, ranges: 1, ordered: false };
         for access in [Access::Scan, by("item_1"), Access::Keys, by("item_1")] {
             let plan = Explanation { access, values_examined: 5, returned: 2, ..Explanation::default() };
-            stats.counters().note(shape(1), &plan, 10, || vec![SortField::ascending("item")]);
+            stats.counters().record(shape(1), &plan, 10, || vec![SortField::ascending("item")]);
         }
         let snapshot = stats.snapshot(|_| true);
         let [usage] = snapshot.shapes.as_slice() else { panic!("{snapshot:?}") };

@@ -25,8 +25,8 @@ impl Etcd {
             return handler(self, request).await;
         }
         let writes = request.get_ref().writes();
-        let about = |request: &Q| Subject::etcd_key(request.key());
-        let entry = Box::pin(self.auditor.begin(&mut request, Q::OPERATION, writes, about)).await?;
+        let subject = |request: &Q| Subject::etcd_key(request.key());
+        let entry = Box::pin(self.auditor.begin(&mut request, Q::OPERATION, writes, subject)).await?;
         let response = handler(Arc::clone(&self), request).await;
         self.auditor.end(entry, response, Q::summary).await
     }

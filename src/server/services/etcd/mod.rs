@@ -40,7 +40,7 @@ use super::handlers::Handlers;
 use crate::door::{audit::Auditor, required_permissions::RequiredPermissions};
 
 /// How long a read or a watch waits for this node to apply what it has acknowledged: several heartbeats.
-const CATCH_UP: Duration = Duration::from_millis(500);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What the handlers of a node share, however they are reached.
 #[derive(Clone, Default)]
@@ -73,7 +73,7 @@ impl EtcdState {
     async fn catch_up(&self, node: &Node) {
         let acknowledged = self.acknowledged();
         if acknowledged > node.revision().max(FIRST_REVISION) {
-            let _ = tokio::time::timeout(CATCH_UP, node.changed_since(acknowledged - 1)).await;
+            let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, node.changed_since(acknowledged - 1)).await;
         }
     }
 }

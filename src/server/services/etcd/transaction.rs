@@ -47,7 +47,7 @@ impl Etcd {
         loop {
             let mut budget = ResponseBudget::new(bytes);
             let read = || range::read(&mut Keys::new(&view)?, &WatchHistory(&self.node), request, &mut budget);
-            let answer = run_by_size(reads_one_present_key(request), read);
+            let answer = run_by_size(reads_one_current_key(request), read);
             if !budget.was_too_small() || bytes == max {
                 return Ok(wire::RangeResponse { header: self.header(view.revision()), ..answer? });
             }
@@ -164,20 +164,20 @@ fn run_by_size<T>(is_small: bool, work: impl FnOnce() -> T) -> T {
     if is_small { work() } else { blocking(work) }
 }
 
-fn reads_one_present_key(range: &wire::RangeRequest) -> bool {
+fn reads_one_current_key(range: &wire::RangeRequest) -> bool {
     range.range_end.is_empty() && range.revision <= 0
 }
 
-/// Whether a transaction touches only single keys, and none of the past.
+/// Whether a transaction touches only single keys, and none at an old revision.
 fn is_small(txn: &TxnRequest) -> bool {
     let mut operations = txn.success.iter().chain(&txn.failure).filter_map(|operation| operation.request.as_ref());
-    let is_small = |request: &request_op::Request| match request {
-        request_op::Request::RequestRange(range) => reads_one_present_key(range),
+    let is_small_operation = |request: &request_op::Request| match request {
+        request_op::Request::RequestRange(range) => reads_one_current_key(range),
         request_op::Request::RequestDeleteRange(delete) => delete.range_end.is_empty(),
         request_op::Request::RequestPut(_) => true,
         request_op::Request::RequestTxn(nested) => is_small(nested),
     };
-    txn.compare.iter().all(|compare| compare.range_end.is_empty()) && operations.all(is_small)
+    txn.compare.iter().all(|compare| compare.range_end.is_empty()) && operations.all(is_small_operation)
 }
 
 /// The changes that a node keeps for watchers.

@@ -33,9 +33,9 @@ use crate::{
     services::{handlers::Answer, watch::Reader},
 };
 
-/// How often an idle watch that has asked for it is told of progress.
+/// How often an idle watch that has asked for it gets a progress notification.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-/// How often a stream that owes a report of progress looks whether the node has come far enough.
+/// How often a stream with a pending progress request checks whether the node has reached its revision.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Etcd {
@@ -59,8 +59,8 @@ impl Etcd {
             reserved_bytes: 0,
             cursor: None,
             is_scope_checked: false,
-            values: None,
-            owed_progress: None,
+            scope: None,
+            progress_requested_at: None,
             next_progress: Instant::now() + PROGRESS_INTERVAL,
         };
         let messages = stream::try_unfold(watch_stream, |mut watch_stream| async move {
@@ -75,7 +75,7 @@ struct Cursor {
     group: Arc<Group>,
     commit: usize,
     /// The scope of the keys.
-    values: Option<ScopeId>,
+    scope: Option<ScopeId>,
 }
 
 struct WatchStream {
@@ -92,11 +92,11 @@ struct WatchStream {
     reserved_bytes: usize,
     cursor: Option<Cursor>,
     /// The scope of the keys when it was last looked up.
-    values: Option<ScopeId>,
+    scope: Option<ScopeId>,
     /// Whether the keys are known to have been in that scope since the position of every watch.
     is_scope_checked: bool,
     /// The revision at which the client requested progress, until the response is sent.
-    owed_progress: Option<u64>,
+    progress_requested_at: Option<u64>,
     next_progress: Instant,
 }
 
@@ -114,8 +114,11 @@ impl WatchStream {
             // Requests go first, so that a busy watch can be cancelled.
             let mut request = self.requests.next().now_or_never().flatten();
             if request.is_none() && !self.measured_step().map_err(to_status)? && self.watches.outbox.is_empty() {
-                let until =
-                    if self.owed_progress.is_some() { Instant::now() + POLL_INTERVAL } else { self.next_progress };
+                let until = if self.progress_requested_at.is_some() {
+                    Instant::now() + POLL_INTERVAL
+                } else {
+                    self.next_progress
+                };
                 tokio::select! {
                     next = self.requests.next() => request = next,
                     () = self.watcher.woken() => {}
@@ -133,26 +136,27 @@ impl WatchStream {
             // A compaction that this node has acknowledged may have removed the start.
             self.state.catch_up(&self.node).await;
         }
-        let now = self.node.revision().max(self.state.acknowledged()).max(FIRST_REVISION);
+        let revision = self.node.revision().max(self.state.acknowledged()).max(FIRST_REVISION);
         match request {
             RequestUnion::CreateRequest(create) => {
                 if let Err(refusal) = self.memory.reserve(Part::State, self.reserved_bytes + WATCH_BYTES) {
-                    self.watches.refuse(&refusal.to_string(), now);
+                    self.watches.refuse(&refusal.to_string(), revision);
                     return Ok(());
                 }
                 self.reserved_bytes += WATCH_BYTES;
                 // The new watch may begin earlier.
                 self.cursor = None;
                 self.is_scope_checked = false;
-                self.watches.create(&self.node.local_view()?, now, &create)?;
+                self.watches.create(&self.node.local_view()?, revision, &create)?;
             }
-            RequestUnion::CancelRequest(cancel) => self.watches.cancel(cancel.watch_id, now),
-            RequestUnion::ProgressRequest(_) => self.owed_progress = Some(now),
+            RequestUnion::CancelRequest(cancel) => self.watches.cancel(cancel.watch_id, revision),
+            RequestUnion::ProgressRequest(_) => self.progress_requested_at = Some(revision),
         }
         Ok(())
     }
 
-    /// Makes a step, and counts what the stream holds after it. The stream is polled only while there is room for that.
+    /// Makes a step, and counts what the stream holds after it. The stream is polled only while there is room for that. Returns
+    /// whether there may be more.
     fn measured_step(&mut self) -> Result<bool> {
         let may_be_more = self.step()?;
         self.reserved_bytes = self.watches.bytes();
@@ -162,10 +166,10 @@ impl WatchStream {
 
     /// Looks at the next commit. Returns whether there may be more.
     fn step(&mut self) -> Result<bool> {
-        if let Some(Cursor { group, commit, values }) = &mut self.cursor
+        if let Some(Cursor { group, commit, scope }) = &mut self.cursor
             && let Some(next) = group.commits().get(*commit)
         {
-            *commit += usize::from(self.watches.dispatch(&self.empty_view, next, values)?);
+            *commit += usize::from(self.watches.dispatch(&self.empty_view, next, scope)?);
             return Ok(true);
         }
         self.cursor = None;
@@ -184,9 +188,9 @@ impl WatchStream {
         self.watches.advance(batch.until);
         if let Some(group) = batch.group {
             let commit = group.commits().partition_point(|commit| commit.revision <= batch.until);
-            self.cursor = Some(Cursor { group, commit, values: self.values });
+            self.cursor = Some(Cursor { group, commit, scope: self.scope });
         } else if batch.newest {
-            self.report(batch.until.min(self.node.revision()).max(FIRST_REVISION));
+            self.report_progress(batch.until.min(self.node.revision()).max(FIRST_REVISION));
             return Ok(false);
         }
         Ok(true)
@@ -195,24 +199,24 @@ impl WatchStream {
     /// The changes after `position` in the scope that holds the keys now. Errors: `NoLongerCovered`, also if the keys have moved
     /// to another scope since.
     fn changes_after(&mut self, view: &View, position: u64) -> Result<NextChanges> {
-        let values = raw::scope(view, NAMESPACE)?;
-        self.watcher.follow(history::scopes(values));
+        let scope = raw::scope(view, NAMESPACE)?;
+        self.watcher.follow(history::scopes(scope));
         let batch = self.watcher.changes_after(position);
-        if !self.is_scope_checked || values != self.values {
+        if !self.is_scope_checked || scope != self.scope {
             let retained_after =
                 if let Err(Error::NoLongerCovered { oldest, .. }) = batch { oldest.max(position) } else { position };
             if let Some(oldest) = history::last_replacement(view, &WatchHistory(&self.node), retained_after)? {
                 return Err(Error::NoLongerCovered { revision: position, oldest });
             }
-            self.values = values;
+            self.scope = scope;
             self.is_scope_checked = true;
         }
         batch
     }
 
     /// Sends the progress notifications that are due. All changes up to `revision` have been sent.
-    fn report(&mut self, revision: u64) {
-        if self.owed_progress.take_if(|requested_at| *requested_at <= revision).is_some() {
+    fn report_progress(&mut self, revision: u64) {
+        if self.progress_requested_at.take_if(|requested_at| *requested_at <= revision).is_some() {
             self.watches.report_progress(revision);
         }
         if Instant::now() >= self.next_progress {

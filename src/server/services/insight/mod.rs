@@ -102,7 +102,7 @@ impl Insight {
         })
     }
 
-    /// The state at hand, and the header of an answer about archives that is based on it.
+    /// The local state, and the header of an answer about archives that is based on it.
     fn local_view(&self) -> Result<(View, Option<v1::ReadHeader>)> {
         // The age is taken first, so that the view is no older.
         let age_ms = self.node.age_ms();

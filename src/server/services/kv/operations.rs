@@ -197,8 +197,8 @@ pub struct Freshness {
     pub deadline: Instant,
 }
 
-/// The number of values in a namespace. It is taken from the core's account of the newest state; at a given revision, or inside a
-/// transaction, the values are counted.
+/// The number of values in a namespace. It is taken from the core's counter for its scope in the newest state; at a given
+/// revision, or inside a transaction, the values are counted.
 ///
 /// Errors: `InvalidArgument`; `NotFound`; those of a read.
 pub async fn count<C: Core>(core: &C, namespace: &str, freshness: Freshness) -> Result<(u64, ReadStamp)> {
@@ -230,11 +230,11 @@ pub fn with_sizes<C: Core>(core: &C, namespaces: Vec<(Namespace, Option<ScopeId>
     let scopes: Vec<ScopeId> = namespaces.iter().filter_map(|(_, scope)| *scope).collect();
     let (_, accounts) = core.accounts(&scopes);
     let mut accounts = accounts.into_iter();
-    let measure = |(namespace, scope): (Namespace, Option<ScopeId>)| {
+    let add_size = |(namespace, scope): (Namespace, Option<ScopeId>)| {
         let account = scope.and_then(|_| accounts.next().flatten()).unwrap_or_default();
         Namespace { entries: account.count, bytes: account.bytes, ..namespace }
     };
-    namespaces.into_iter().map(measure).collect()
+    namespaces.into_iter().map(add_size).collect()
 }
 
 /// The size of all namespaces together. Errors: those of a read.

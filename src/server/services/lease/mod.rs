@@ -1,4 +1,4 @@
-//! The `Lease` service.
+//! The `Lease` service: leases with a time to live (TTL), whose attached keys are deleted when they expire.
 
 pub mod operations;
 

@@ -1,4 +1,4 @@
-//! The `Lock` service.
+//! The `Lock` service: distributed locks with fencing tokens, also for leader election.
 
 pub mod operations;
 

@@ -1,8 +1,8 @@
 //! Locks: taking them, waiting for them, and watching who holds them.
 //!
-//! Waiting calls are woken when any lock changes, and then read one record: most find that the lock is still taken. A call waits
-//! for a few seconds at most, so that it does not delay a node that stops. The place in the queue belongs to the caller's lease
-//! and outlives the call, so the client simply calls again.
+//! Waiting is a long poll: calls are woken when any lock changes, and then read one record: most find that the lock is still
+//! taken. A call waits for a few seconds at most, so that it does not delay a node that stops. The place in the queue belongs to
+//! the caller's lease and outlives the call, so the client simply calls again.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ fn wait_deadline(deadline: Instant) -> Instant {
 }
 
 /// Waits until a lock changes. Returns false if none did in time. Errors: `Unavailable` when the node stops.
-async fn changed(locks: &mut watch::Receiver<u64>, until: Instant) -> Result<bool> {
+async fn wait_for_change(locks: &mut watch::Receiver<u64>, until: Instant) -> Result<bool> {
     match timeout_at(until, locks.changed()).await {
         Ok(Ok(())) => Ok(true),
         Ok(Err(_)) => Err(Error::Unavailable { reason: "the node is stopping".into(), leader: None }),
@@ -67,7 +67,7 @@ pub async fn acquire(node: &Node, caller: Caller, claim: &Claim) -> Result<(u64,
             _ => {}
         }
         loop {
-            if !changed(&mut locks, until).await? {
+            if !wait_for_change(&mut locks, until).await? {
                 return Ok((done.revision, None));
             }
             if lock::is_due(&node.local_view()?, claim)? {
@@ -101,7 +101,7 @@ pub async fn observe(
         }
         mode = ReadMode::AtLeast(stamp.revision);
         drop(view);
-        if !changed(&mut locks, until).await? {
+        if !wait_for_change(&mut locks, until).await? {
             let (view, stamp) = node.read(mode, None, deadline).await?;
             return Ok((lock::show(&view, name)?, stamp));
         }

@@ -55,8 +55,8 @@ use crate::{
 };
 
 /// A caller who sends nothing for so long is disconnected, because the number of uploads is limited.
-const SILENCE: Duration = Duration::from_millis(limits::SILENCE_MS);
-/// When a caller who was refused for lack of places should retry, in milliseconds.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(limits::SILENCE_MS);
+/// When a caller who was refused because of too many uploads should retry, in milliseconds.
 const RETRY_AFTER_MS: u64 = 200;
 /// If the queue asks for a longer delay than this, the disk is full, and waiting does not help.
 const LONGEST_WAIT_MS: u64 = 1_000;
@@ -147,13 +147,13 @@ struct Incoming {
 impl Incoming {
     async fn next(&mut self) -> Result<Option<Frame>, Status> {
         let now = Instant::now();
-        let until = self.deadline.min(now + SILENCE);
-        let late = |_| Error::DeadlineExceeded {
+        let until = self.deadline.min(now + IDLE_TIMEOUT);
+        let timed_out = |_| Error::DeadlineExceeded {
             deadline_ms: u64::try_from((until - now).as_millis()).unwrap_or(u64::MAX),
             waiting_for: "the next chunk of the message".into(),
             may_have_applied: false,
         };
-        let frame = timeout_at(until, self.frames.message()).await.map_err(late)??;
+        let frame = timeout_at(until, self.frames.message()).await.map_err(timed_out)??;
         Ok(match frame {
             Some(frame) => Some(required("frame", frame.frame)?),
             None => None,
@@ -200,11 +200,11 @@ impl Proposer {
         loop {
             match self.propose(large::chunk(self.id, chunk.clone()), self.deadline).await {
                 Err(Error::ResourceExhausted { retry_after_ms, .. }) if retry_after_ms <= LONGEST_WAIT_MS => {
-                    let again = Instant::now() + Duration::from_millis(retry_after_ms);
-                    if again >= self.deadline {
+                    let retry_at = Instant::now() + Duration::from_millis(retry_after_ms);
+                    if retry_at >= self.deadline {
                         return Err(chunk_timeout());
                     }
-                    tokio::time::sleep_until(again).await;
+                    tokio::time::sleep_until(retry_at).await;
                 }
                 put => return put.map_err(not_applied),
             }
@@ -257,11 +257,11 @@ impl Drop for Upload {
         let proposer = self.0.clone();
         let abandon = async move {
             let until = Instant::now() + STEP_TIMEOUT;
-            let open = match proposer.node.read(ReadMode::AtLeast(0), None, until).await {
+            let is_open = match proposer.node.read(ReadMode::AtLeast(0), None, until).await {
                 Ok((view, _)) => large::is_open(&view, proposer.id),
                 Err(error) => Err(error),
             };
-            if let Ok(true) = open
+            if let Ok(true) = is_open
                 && let Err(error) = proposer.propose(large::abandon(proposer.id), until).await
             {
                 tracing::debug!(%error, "an upload is left to expire");
@@ -313,8 +313,8 @@ struct Reader {
 
 impl Reader {
     async fn chunk(&self, number: u32) -> Result<Chunk> {
-        let at = ReadMode::AtLeast(self.revision);
-        let read = timeout(STEP_TIMEOUT, self.node.read(at, None, Instant::now() + STEP_TIMEOUT)).await;
+        let mode = ReadMode::AtLeast(self.revision);
+        let read = timeout(STEP_TIMEOUT, self.node.read(mode, None, Instant::now() + STEP_TIMEOUT)).await;
         let (view, _) = read.map_err(|_| chunk_timeout())??;
         large::chunk_of(&view, &self.id, &self.content, number)
     }

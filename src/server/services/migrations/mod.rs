@@ -1,4 +1,4 @@
-//! The `Migrations` service.
+//! The `Migrations` service: versioned schema migrations of a service's collections.
 
 pub mod operations;
 

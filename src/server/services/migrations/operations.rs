@@ -27,15 +27,15 @@ pub enum Begin {
     Undo(u64),
 }
 
-/// The rules for the updates in a migration. Those of ordinary calls need members that can read steps which name their rules, and
-/// numbers of any length; otherwise the earlier rules apply.
+/// The semantics of the updates in a migration. MongoDB's, as in ordinary calls, need a feature level that all members know;
+/// without it the earlier ones apply.
 async fn rules_of<C: Core>(core: &C, caller: &Caller, actor: &Actor, action: &Begin) -> Result<Rules> {
     let text = match action {
         Begin::New(new) => new.text.clone(),
         Begin::Undo(version) => migration::text(&core.at_hand()?, actor, *version).unwrap_or_default(),
     };
-    let has_any = ["update", "value", "default"].iter().any(|word| text.contains(word));
-    Ok(if has_any && enable_datetime_indexes(core, caller).await { Rules::MongoDb } else { Rules::Early })
+    let may_have_updates = ["update", "value", "default"].iter().any(|word| text.contains(word));
+    Ok(if may_have_updates && enable_datetime_indexes(core, caller).await { Rules::MongoDb } else { Rules::Early })
 }
 
 /// Begins a migration, or only reports what would be done. Returns the revision and the planned changes. Errors: those of the

@@ -60,7 +60,7 @@ pub async fn execute<C: Core>(core: &C, caller: Caller, stamp: &Stamp, command: 
         Command::SetDefaults(defaults) => return set_defaults(core, &caller, *defaults).await,
         _ => {}
     }
-    let repeated = caller.attempt.is_some_and(|attempt| attempt.attempt > 1);
+    let is_retry = caller.attempt.is_some_and(|attempt| attempt.attempt > 1);
     let done = change(core, caller, |view| {
         // Comparing long contracts takes time.
         let (write, found) = blocking(|| decide(view))?;
@@ -68,12 +68,12 @@ pub async fn execute<C: Core>(core: &C, caller: Caller, stamp: &Stamp, command: 
     });
     let Done { revision, outcome, found } = done.await?;
     // For a repeated attempt the outcome is that of the first one, which may have found something else.
-    let found = found.filter(|_| outcome.is_none() || !repeated);
+    let found = found.filter(|_| outcome.is_none() || !is_retry);
     match found {
         Some(found) => Ok((revision, found)),
         None => {
-            let before = |view: View| replayed_result(&view, command, contract.as_ref(), outcome.as_ref());
-            core.at_hand().and_then(before).map(|item| (revision, item)).map_err(|error| result_lost(revision, &error))
+            let replay = |view: View| replayed_result(&view, command, contract.as_ref(), outcome.as_ref());
+            core.at_hand().and_then(replay).map(|item| (revision, item)).map_err(|error| result_lost(revision, &error))
         }
     }
 }
@@ -88,11 +88,11 @@ fn replayed_result(
     match command {
         Command::Push { .. } => {
             let id = contract.map(Odcs::id).unwrap_or_default();
-            let now: Pushed = parsed("contract", &read::get_item(view, Repository::Contracts, id)?)?;
+            let current: Pushed = parsed("contract", &read::get_item(view, Repository::Contracts, id)?)?;
             written(&Pushed {
                 changed: true,
                 findings: contract.map(|one| one.findings.clone()).unwrap_or_default(),
-                ..now
+                ..current
             })
         }
         Command::Create { repository, .. } => {
@@ -131,12 +131,12 @@ async fn change_all_contracts<C: Core, T>(
     decide: impl Fn(&View, &str) -> Result<(Option<Write>, T)>,
 ) -> Result<(u64, Vec<T>)> {
     let mut all = Vec::new();
-    let mut last = String::new();
+    let mut last_id = String::new();
     let mut revision = core.at_hand()?.revision();
     loop {
-        let ids = read::ids(&core.at_hand()?, &last)?;
+        let ids = read::ids(&core.at_hand()?, &last_id)?;
         let Some(end) = ids.last() else { return Ok((revision, all)) };
-        last.clone_from(end);
+        last_id.clone_from(end);
         for id in &ids {
             let caller = Caller { attempt: None, ..caller.clone() };
             let done: Done<T> = change(core, caller, |view| {
@@ -159,18 +159,18 @@ async fn rebuild<C: Core>(core: &C, caller: &Caller) -> Result<(u64, String)> {
 /// Sets the defaults for contracts that state no settings of their own, and updates the contracts that follow the previous
 /// defaults.
 async fn set_defaults<C: Core>(core: &C, caller: &Caller, defaults: Defaults) -> Result<(u64, String)> {
-    let before = contract::defaults(&core.at_hand()?)?;
-    let follow = |view: &View, id: &str| contract::adopt_defaults(view, id, before, defaults);
+    let old_defaults = contract::defaults(&core.at_hand()?)?;
+    let adopt = |view: &View, id: &str| contract::adopt_defaults(view, id, old_defaults, defaults);
     // The new defaults are stored after the contracts are updated. So if this is interrupted and repeated, it finds the contracts
     // that are left. The second pass updates those created in between.
-    change_all_contracts(core, caller, follow).await?;
+    change_all_contracts(core, caller, adopt).await?;
     let sessionless = Caller { attempt: None, ..caller.clone() };
     let done = change(core, sessionless, |view| {
         Ok(Decision { write: Some(contract::set_defaults(view, &defaults)?), found: () })
     });
     let Done { revision, .. } = done.await?;
-    let (last, _) = change_all_contracts(core, caller, follow).await?;
-    Ok((last.max(revision), written(&defaults)?))
+    let (last_revision, _) = change_all_contracts(core, caller, adopt).await?;
+    Ok((last_revision.max(revision), written(&defaults)?))
 }
 
 /// Answers a question with items as JSON. Errors: those of the layer.

@@ -95,7 +95,7 @@ impl Topology {
         };
         let decide = |view: &View| Ok(Decision { write: decide(view, note)?, found: () });
         let done = execution::change(target, caller.clone(), decide).await?;
-        let entries = done.outcome.as_ref().map(entries).unwrap_or_default();
+        let entries = done.outcome.as_ref().map(history_keys).unwrap_or_default();
         Ok(Done { revision: done.revision, changed: done.outcome.is_some(), entries })
     }
 
@@ -145,18 +145,18 @@ impl Topology {
         change: &Change<'_>,
         done: &Done,
     ) -> Answer<v1::CreatedResponse> {
-        let id = created(&self.edits(change, done).await?, kind)?;
+        let id = created_id(&self.edits(change, done).await?, kind)?;
         Ok(Response::new(v1::CreatedResponse { revision: done.revision, leader_id: self.node.id(), id }))
     }
 
     /// Converts changed fields of a mesh, and hashes its join key.
     pub(super) async fn mesh_change(&self, change: &Change<'_>, fields: v1::MeshFields) -> Result<MeshChange> {
         let (fields, key) = fields.open()?;
-        self.with_key(change, fields, key).await
+        self.with_join_key_hash(change, fields, key).await
     }
 
     /// Whether `key` is the join key of the mesh with this name.
-    pub(super) async fn has_key(&self, change: &Change<'_>, mesh: &str, key: Option<&str>) -> Result<bool> {
+    pub(super) async fn is_current_join_key(&self, change: &Change<'_>, mesh: &str, key: Option<&str>) -> Result<bool> {
         let Some(key) = key else { return Ok(false) };
         let hash = match Draft::open_anyway(&change.view().await?)?.mesh_named(mesh)? {
             Some(mesh) => mesh.join_key_hash,
@@ -176,7 +176,12 @@ impl Topology {
     }
 
     /// Checks a join key. Returns the hash that it was compared with, or `None` if the mesh requires no key.
-    pub(super) async fn may_join(&self, change: &Change<'_>, mesh_id: &str, key: String) -> Result<Option<String>> {
+    pub(super) async fn check_join_key(
+        &self,
+        change: &Change<'_>,
+        mesh_id: &str,
+        key: String,
+    ) -> Result<Option<String>> {
         let hash = rules::join_key_hash(&Draft::open_anyway(&change.view().await?)?, mesh_id)?;
         if let Some(hash) = hash.clone() {
             self.join_keys.verify(&self.node, change.caller.deadline, key, hash).await?;
@@ -184,7 +189,7 @@ impl Topology {
         Ok(hash)
     }
 
-    pub(super) async fn with_key(
+    pub(super) async fn with_join_key_hash(
         &self,
         change: &Change<'_>,
         fields: MeshChange,
@@ -203,13 +208,13 @@ impl Topology {
         change: &Change<'_>,
         mut spec: Spec,
         key: Option<String>,
-        kept: KeepExisting,
+        keep_existing: KeepExisting,
         confirm_within_ms: u64,
         dry_run: bool,
     ) -> Answer<v1::ApplyResponse> {
-        // The current key is no change. A new hash would look like one, because of its salt.
-        if !self.has_key(change, &spec.mesh, key.as_deref()).await? {
-            spec.mesh_change = self.with_key(change, spec.mesh_change, key).await?;
+        // An unchanged join key is not hashed again: the new hash would look like a change, because of its salt.
+        if !self.is_current_join_key(change, &spec.mesh, key.as_deref()).await? {
+            spec.mesh_change = self.with_join_key_hash(change, spec.mesh_change, key).await?;
         }
         let cause = if confirm_within_ms == 0 {
             Cause::Apply
@@ -225,13 +230,13 @@ impl Topology {
         if dry_run {
             let view = change.view().await?;
             let mut draft = Draft::open(&view)?;
-            topology::apply(&mut draft, &mut NewIds(&self.node), spec, kept)?;
+            topology::apply(&mut draft, &mut NewIds(&self.node), spec, keep_existing)?;
             let edits = draft.edits()?.into_iter().map(Into::into).collect();
             return Ok(Response::new(v1::ApplyResponse { revision: view.revision(), leader_id, edits }));
         }
         let decide = |view: &View, note: &Note| {
             let mut draft = Draft::open(view)?;
-            topology::apply(&mut draft, &mut NewIds(&self.node), spec.clone(), kept)?;
+            topology::apply(&mut draft, &mut NewIds(&self.node), spec.clone(), keep_existing)?;
             draft.finish(note.clone(), cause.clone())
         };
         let done = self.decide(change, decide).await?;
@@ -252,16 +257,16 @@ impl Topology {
         let mut target = Some(revision).filter(|revision| *revision > 0);
         let mut mode = ReadMode::Linearizable;
         loop {
-            let response = self.applied(selector, target, mode, call.deadline).await?;
-            let seen = response.header.as_ref().map_or(0, |header| header.revision);
+            let response = self.applied_status(selector, target, mode, call.deadline).await?;
+            let seen_revision = response.header.as_ref().map_or(0, |header| header.revision);
             if response.converged || Instant::now() >= until {
                 call.check_permit()?;
                 return Ok(Response::new(response));
             }
             target = Some(response.revision);
-            mode = ReadMode::AtLeast(seen);
+            mode = ReadMode::AtLeast(seen_revision);
             // After a timeout, the next round returns the state as it is.
-            if let Ok(changed) = tokio::time::timeout_at(until, self.node.changed_since(seen)).await {
+            if let Ok(changed) = tokio::time::timeout_at(until, self.node.changed_since(seen_revision)).await {
                 changed?;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -269,7 +274,7 @@ impl Topology {
     }
 
     /// Which revision each selected node has applied, compared with `target` or else the last change of the mesh.
-    pub(super) async fn applied(
+    pub(super) async fn applied_status(
         &self,
         selector: &Selector,
         target: Option<u64>,
@@ -289,7 +294,7 @@ impl Topology {
 }
 
 /// The keys of the history entries that a transaction has written.
-fn entries(outcome: &Outcome) -> Vec<Key> {
+fn history_keys(outcome: &Outcome) -> Vec<Key> {
     let Outcome::Applied { results, .. } = outcome else { return vec![] };
     let written = results.iter().filter_map(|result| match result {
         OperationResult::Put { key, .. } if history::is_entry(key) => Some(key.clone()),
@@ -299,8 +304,8 @@ fn entries(outcome: &Outcome) -> Vec<Key> {
 }
 
 /// The id of the created item of a kind.
-pub(super) fn created(edits: &[Edit], kind: ItemKind) -> Result<String> {
-    let mut created = edits.iter().filter(|edit| edit.before.is_none()).filter_map(|edit| edit.after.as_ref());
-    let id = created.find(|item| item.kind() == kind).map(|item| item.id().to_owned());
+pub(super) fn created_id(edits: &[Edit], kind: ItemKind) -> Result<String> {
+    let mut new_items = edits.iter().filter(|edit| edit.before.is_none()).filter_map(|edit| edit.after.as_ref());
+    let id = new_items.find(|item| item.kind() == kind).map(|item| item.id().to_owned());
     id.ok_or_else(|| Error::Unexpected(format!("the change created no {}", kind.prefix())))
 }

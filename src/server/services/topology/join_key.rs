@@ -35,7 +35,7 @@ impl JoinKeys {
     pub(super) async fn hash(&self, node: &Node, deadline: Instant, key: String) -> Result<String> {
         check_length(&key)?;
         let (_, salt) = node.id_parts();
-        let hashed = self.work(node, deadline, move || {
+        let hashed = self.run_limited(node, deadline, move || {
             let hash: std::result::Result<PasswordHash, _> =
                 Argon2::default().hash_password_with_salt(key.as_bytes(), &salt.to_be_bytes());
             hash.map(|hash| hash.to_string())
@@ -49,7 +49,7 @@ impl JoinKeys {
             return Err(Error::PermissionDenied("joining this mesh requires a join key".into()));
         }
         check_length(&key)?;
-        let matches = self.work(node, deadline, move || {
+        let matches = self.run_limited(node, deadline, move || {
             PasswordHash::new(&hash).is_ok_and(|hash| Argon2::default().verify_password(key.as_bytes(), &hash).is_ok())
         });
         match matches.await? {
@@ -59,7 +59,7 @@ impl JoinKeys {
     }
 
     /// Waits for a turn and runs `work` on a thread of its own.
-    async fn work<T: Send + 'static>(
+    async fn run_limited<T: Send + 'static>(
         &self,
         node: &Node,
         deadline: Instant,
@@ -68,11 +68,11 @@ impl JoinKeys {
         let turn = acquire(&self.turns, deadline, "this node to finish checking other join keys").await?;
         // The turn is held until the thread ends, even if nobody waits for the result any more, because it limits the number of
         // threads.
-        let working = move || {
+        let job = move || {
             let _turn = turn;
             work()
         };
-        node.run_blocking("join-key", working).await
+        node.run_blocking("join-key", job).await
     }
 }
 

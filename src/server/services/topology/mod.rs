@@ -33,7 +33,7 @@ use meshstore_node::Node;
 use tokio::sync::Mutex;
 use tonic::{Request, Response};
 
-use self::{changes::created, join_key::JoinKeys};
+use self::{changes::created_id, join_key::JoinKeys};
 use super::handlers::{
     Answer, {self},
 };
@@ -89,8 +89,8 @@ impl handlers::Topology for Topology {
         };
         let done = self.edit(&change, seed).await?;
         let edits = self.edits(&change, &done).await?;
-        let mesh_id = created(&edits, ItemKind::Mesh)?;
-        let node_id = created(&edits, ItemKind::Node)?;
+        let mesh_id = created_id(&edits, ItemKind::Mesh)?;
+        let node_id = created_id(&edits, ItemKind::Node)?;
         let revision = done.revision;
         Ok(Response::new(v1::SeedMeshResponse { revision, leader_id: self.node.id(), mesh_id, node_id }))
     }
@@ -99,11 +99,11 @@ impl handlers::Topology for Topology {
         let (call, v1::JoinMeshRequest { attempt, note, mesh_id, node, join_key: key }) = Call::open(request).await?;
         let change = self.begin_change(call, attempt, note).await?;
         let node = NewNode::try_from(required("node", node)?)?;
-        // Not returned here yet: if an earlier attempt has succeeded, its outcome is the answer, whatever has happened to the
-        // mesh since.
-        let allowed = self.may_join(&change, &mesh_id, key).await;
+        // An error is not returned yet: if an earlier attempt has succeeded, its outcome is the answer, whatever has happened to
+        // the mesh since.
+        let verified_hash = self.check_join_key(&change, &mesh_id, key).await;
         let join = |draft: &mut Draft<'_>, ids: &mut NewIds<'_>| {
-            if change::join_key_hash(draft, &mesh_id)? != allowed.clone()? {
+            if change::join_key_hash(draft, &mesh_id)? != verified_hash.clone()? {
                 return Err(Error::Conflict("the join key".into()));
             }
             change::join_mesh(draft, ids, &mesh_id, node.clone()).map(drop)
@@ -218,10 +218,10 @@ impl handlers::Topology for Topology {
         let (call, request) = Call::open(request).await?;
         let v1::ApplyRequest { attempt, note, spec: desired, dry_run, confirm_within_ms, keep_nodes, keep_routes } =
             request;
-        let kept = KeepExisting { nodes: keep_nodes, routes: keep_routes };
+        let keep_existing = KeepExisting { nodes: keep_nodes, routes: keep_routes };
         let change = self.begin_change(call, attempt, note).await?;
         let (desired, key) = spec(required("spec", desired)?)?;
-        self.apply_spec(&change, desired, key, kept, confirm_within_ms, dry_run).await
+        self.apply_spec(&change, desired, key, keep_existing, confirm_within_ms, dry_run).await
     }
 
     async fn confirm(self: Arc<Self>, request: Request<v1::ConfirmRequest>) -> Answer<v1::WriteResponse> {
@@ -360,7 +360,7 @@ impl handlers::Topology for Topology {
     ) -> Answer<v1::ShowAppliedResponse> {
         let (call, v1::ShowAppliedRequest { read, nodes }) = Call::open(request).await?;
         let selector = required("nodes", nodes)?.into();
-        let response = self.applied(&selector, None, ReadMode::from(read), call.deadline).await?;
+        let response = self.applied_status(&selector, None, ReadMode::from(read), call.deadline).await?;
         call.check_permit()?;
         Ok(Response::new(response))
     }

@@ -1,4 +1,4 @@
-//! The `Watch` service, with a stream for each watch.
+//! The `Watch` service: change streams, a gRPC stream for each watch.
 //!
 //! The caller is authenticated and authorised when the watch begins, and again whenever messages are about to be sent
 //! ([`Reader::reauthorise`]), whoever has encoded them. So a revoked rule ends the watch at its next message or progress
@@ -69,15 +69,15 @@ impl handlers::Watch for Watch {
             _ => return self.begin(request).await,
         };
         // The audit trail records the beginning of the watch, but not its messages.
-        let open = self.auditor.begin(&mut request, "watch", false, |_| subject).await?;
+        let pending = self.auditor.begin(&mut request, "watch", false, |_| subject).await?;
         let answer = self.begin(request).await;
-        self.auditor.end(open, answer, |_| Summary::default()).await
+        self.auditor.end(pending, answer, |_| Summary::default()).await
     }
 }
 
 impl Watch {
     async fn begin(&self, request: Request<v1::WatchRequest>) -> Result<Response<Messages>, Status> {
-        let slot = WatchSlot::take(&request)?;
+        let slot = WatchSlot::acquire(&request)?;
         let principal = principal_of(request.extensions());
         let credentials = request.extensions().get().cloned();
         let (mut call, request) = Call::open(request).await?;
@@ -138,7 +138,7 @@ struct WatchSlot(Arc<AtomicUsize>);
 
 impl WatchSlot {
     /// Counts one more watch. Errors: `ResourceExhausted`.
-    fn take<T>(request: &Request<T>) -> Result<Self> {
+    fn acquire<T>(request: &Request<T>) -> Result<Self> {
         let watches = request.extensions().get::<Connection>().map(|connection| Arc::clone(&connection.watches));
         let slot = Self(watches.unwrap_or_default());
         if slot.0.fetch_add(1, SeqCst) >= limits::WATCHES_PER_CONNECTION {

@@ -1,21 +1,24 @@
-//! A single watch: what a node sends to a watcher, message by message.
+//! A single watch (change stream): what a node sends to a watcher, message by message.
 //!
-//! A watch has a position, the revision up to which everything was sent. From there it reads the ring of recent changes
-//! (`node::watch`). A message is made only when the watcher is ready for it, and encoded once for all who are told the same. A
-//! slow watcher therefore costs one message, and the group of changes that it is reading, which is shared with others. If the
-//! ring has dropped changes that a watcher has not seen, the watch ends with `NoLongerCovered`.
+//! A watch has a position, the revision up to which everything was sent. From there it reads the ring buffer of recent changes
+//! (`node::watch`). A message is made only when the watcher is ready for it, and encoded once for all watchers of the same
+//! subscription, which share it as a [`Piece`] in the node's message cache. A slow watcher therefore costs one message, and the
+//! group of changes that it is reading, which is shared with others. If the ring has dropped changes that a watcher has not seen,
+//! the watch ends with `NoLongerCovered`.
 //!
 //! A watch in the read mode *stale* ends with `TooStale` once the node's data is older than that mode allows: a node that is cut off
-//! hears of no changes, and its silence would say that there are none.
+//! receives no changes, and the watcher would conclude that there are none.
 //!
 //! When the node stops, a watch sends what is known, reports its position, and ends. So the next node can continue from there,
 //! however rare progress messages are.
 //!
 //! A watch may begin with the current content, read from one view in parts; storage keeps that view open for a limited time. It
-//! may also begin after an earlier revision. Then it first has to find out where the namespace's values were stored *at that
-//! revision*: the first change of the namespace's record since then tells, and if there is none, the record as it is now.
+//! may also begin after an earlier revision. Then it first has to find the scope that held the target *at that revision*, since
+//! swapping or clearing a namespace *moves* its name to another scope.
 //!
-//! Before each message the newest state at hand is asked whether the watcher may still read the target. That state is at least as
+//! The topology has a *history*: a stored log of all its changes. A watch of it replays what the ring no longer has from there.
+//!
+//! Before each message the watcher's permission is checked on the newest local state. That state is at least as
 //! new as the message, so nothing that was written after a revocation is sent, however far behind the watch is.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
@@ -45,10 +48,10 @@ const AGE_CHECK_MAX_MS: u64 = limits::WATCH_PROGRESS_MAX_MS;
 
 /// What the watch is sending.
 enum Phase {
-    /// The current content, from this key on.
-    Content(View, Vec<u8>),
-    /// Stored history, which covers any revision.
-    TopologyReplay(View, TopologyReplay),
+    /// The initial content, read from `view`.
+    Content { view: View, next_key: Vec<u8> },
+    /// The topology's history, up to the revision of `view`.
+    TopologyReplay { view: View, replay: TopologyReplay },
     /// New changes from the ring.
     Changes,
 }
@@ -65,8 +68,8 @@ enum Step {
 /// A position in a group of changes: the next commit, and the next change within it.
 struct Cursor {
     group: Arc<Group>,
-    commit: usize,
-    change: usize,
+    commit_index: usize,
+    change_index: usize,
 }
 
 /// How old the node's data may be.
@@ -110,17 +113,18 @@ pub struct Watch {
     phase: Phase,
     /// Everything up to this revision was sent.
     position: u64,
-    /// Since this revision there was nothing to tell, and the target has not moved.
-    quiet_since: u64,
-    /// The message that was made last, if it can be given to others. Its bytes are still missing.
-    shareable: Option<Piece>,
-    /// Entries of the history that did not fit into the last message.
-    rest: VecDeque<Change>,
+    /// The revision of the last message with changes, or of the target's last move. Nothing between it and `position` concerned
+    /// this watch, so a shared message covers that span, too.
+    last_change_revision: u64,
+    /// The cache entry for the message that was just made, if it can be shared. Its bytes are added once it is encoded.
+    cache_entry: Option<Piece>,
+    /// Entries of the topology's history that did not fit into the last message.
+    unsent_entries: VecDeque<Change>,
     /// The group of changes that is being sent.
-    group: Option<Cursor>,
-    started: bool,
+    cursor: Option<Cursor>,
+    is_started: bool,
     /// Whether the final position was sent because the node stops.
-    ended: bool,
+    has_ended: bool,
     progress_interval: Duration,
     next_progress: Instant,
     age_limit: Option<AgeLimit>,
@@ -155,28 +159,28 @@ impl Watch {
                 return Err(Error::invalid("current", "", rule));
             }
             Start::Current => {
-                // A view that stays open is made of the same revision, while the first one still holds it: the first one ends
-                // with the call's deadline.
-                let (at, _) = node.read(mode, None, deadline).await?;
-                let view = node.view_of(at.revision())?;
+                // The view of a read expires at the call's deadline. So a second one without a deadline is opened, while the
+                // first still pins the revision.
+                let (read_view, _) = node.read(mode, None, deadline).await?;
+                let view = node.view_of(read_view.revision())?;
                 resolve(node, &mut subscription, &view)?;
-                (view.revision(), Phase::Content(view, Vec::new()))
+                (view.revision(), Phase::Content { view, next_key: Vec::new() })
             }
             Start::After(revision) => {
-                let mut now = view_at_least(node, revision, deadline).await?;
-                if subscription.check(|| Ok(now.clone())).is_err() {
+                let mut current_view = view_at_least(node, revision, deadline).await?;
+                if subscription.check(|| Ok(current_view.clone())).is_err() {
                     // The permission may depend on something written since, such as the collection or a grant.
-                    (now, _) = node.read(mode, None, deadline).await?;
+                    (current_view, _) = node.read(mode, None, deadline).await?;
                 }
                 if subscription.is_history() {
-                    if revision > 0 && is_from_earlier_epoch(revision, now.revision()) {
-                        // The revision is from before a restored backup, say, so what the watcher knows may never have happened
-                        // in this history.
-                        return Err(Error::NoLongerCovered { revision, oldest: now.revision() });
+                    if revision > 0 && is_from_earlier_epoch(revision, current_view.revision()) {
+                        // The cluster was restored or recovered since, so the watcher may have seen changes that are lost.
+                        return Err(Error::NoLongerCovered { revision, oldest: current_view.revision() });
                     }
-                    (revision, Phase::TopologyReplay(node.view_of(now.revision())?, TopologyReplay::after(revision)))
+                    let view = node.view_of(current_view.revision())?;
+                    (revision, Phase::TopologyReplay { view, replay: TopologyReplay::after(revision) })
                 } else {
-                    resolve_at(&mut subscription, &mut watcher, revision, &now, &empty_view).await?;
+                    resolve_at(&mut subscription, &mut watcher, revision, &current_view, &empty_view).await?;
                     (revision, Phase::Changes)
                 }
             }
@@ -185,7 +189,7 @@ impl Watch {
         watcher.follow(subscription.scopes());
         watcher.share(subscription.name());
         if matches!(phase, Phase::Changes) {
-            // Looks for the position now, so that an error is the answer to the call and not the end of a stream that has begun.
+            // If the ring does not cover the position, the call fails here, before its stream begins.
             watcher.changes_after(position)?;
         }
         let progress_interval = Duration::from_millis(progress_ms);
@@ -198,12 +202,12 @@ impl Watch {
             empty_view,
             phase,
             position,
-            quiet_since: position,
-            shareable: None,
-            rest: VecDeque::new(),
-            group: None,
-            started: false,
-            ended: false,
+            last_change_revision: position,
+            cache_entry: None,
+            unsent_entries: VecDeque::new(),
+            cursor: None,
+            is_started: false,
+            has_ended: false,
             progress_interval,
             next_progress,
             age_limit,
@@ -219,7 +223,7 @@ impl Watch {
             if let Some(limit) = &mut self.age_limit {
                 limit.check(&self.node)?;
             }
-            if let Some(bytes) = self.take_shared()? {
+            if let Some(bytes) = self.next_from_cache()? {
                 self.subscription.check(|| self.node.local_view())?;
                 return Ok(bytes);
             }
@@ -229,8 +233,8 @@ impl Watch {
                         self.subscription.check(|| self.node.local_view())?;
                     }
                     let bytes = encode(message)?;
-                    if let Some(shareable) = self.shareable.take() {
-                        self.watcher.give(Piece { bytes: bytes.clone(), ..shareable });
+                    if let Some(cache_entry) = self.cache_entry.take() {
+                        self.watcher.give(Piece { bytes: bytes.clone(), ..cache_entry });
                     }
                     return Ok(bytes);
                 }
@@ -249,43 +253,43 @@ impl Watch {
         }
     }
 
-    /// The next messages, if another watcher has encoded them already.
-    fn take_shared(&mut self) -> Result<Option<Bytes>> {
-        let is_between_commits = self.group.as_ref().is_none_or(|cursor| cursor.change == 0);
-        if !self.started || self.ended || !matches!(self.phase, Phase::Changes) {
+    /// The next messages from the message cache, if another watcher has encoded them already.
+    fn next_from_cache(&mut self) -> Result<Option<Bytes>> {
+        let is_between_commits = self.cursor.as_ref().is_none_or(|cursor| cursor.change_index == 0);
+        if !self.is_started || self.has_ended || !matches!(self.phase, Phase::Changes) {
             return Ok(None);
         }
-        if !is_between_commits || !self.rest.is_empty() {
+        if !is_between_commits || !self.unsent_entries.is_empty() {
             return Ok(None);
         }
-        let Some(piece) = self.watcher.take(self.position) else { return Ok(None) };
+        let Some(cached) = self.watcher.take(self.position) else { return Ok(None) };
         self.node.check_state()?;
-        self.group = None;
-        self.position = piece.until;
-        self.quiet_since = piece.until;
-        self.watcher.count_sent(piece.changes);
-        Ok(Some(piece.bytes))
+        self.cursor = None;
+        self.position = cached.until;
+        self.last_change_revision = cached.until;
+        self.watcher.count_sent(cached.changes);
+        Ok(Some(cached.bytes))
     }
 
     fn step(&mut self) -> Result<Step> {
         self.node.check_state()?;
-        if self.ended || !matches!(self.phase, Phase::Changes) {
+        if self.has_ended || !matches!(self.phase, Phase::Changes) {
             self.watcher.check_open()?;
         }
-        if !self.started {
-            self.started = true;
+        if !self.is_started {
+            self.is_started = true;
             return Ok(Step::Send(WatchMessage::Started { node_id: self.node.id(), revision: self.position }));
         }
-        if !self.rest.is_empty() {
-            return Ok(Step::Send(self.next_from_history()));
+        if !self.unsent_entries.is_empty() {
+            return Ok(Step::Send(self.next_from_topology_history()));
         }
         match &mut self.phase {
-            Phase::Content(view, from) => {
-                let Part { changes, next } = self.subscription.part(view, from)?;
+            Phase::Content { view, next_key } => {
+                let Part { changes, next } = self.subscription.part(view, next_key)?;
                 let revision = view.revision();
                 let last = next.is_none();
                 match next {
-                    Some(next) => *from = next,
+                    Some(next) => *next_key = next,
                     None => self.phase = Phase::Changes,
                 }
                 if changes.is_empty() && !last {
@@ -294,33 +298,33 @@ impl Watch {
                 self.watcher.count_sent(changes.len());
                 Ok(Step::Send(WatchMessage::Content { revision, records: changes, last }))
             }
-            Phase::TopologyReplay(view, past) => match past.next(view)? {
+            Phase::TopologyReplay { view, replay } => match replay.next(view)? {
                 Some((revision, entries)) => {
                     self.position = revision;
-                    self.rest.extend(entries);
-                    Ok(Step::Send(self.next_from_history()))
+                    self.unsent_entries.extend(entries);
+                    Ok(Step::Send(self.next_from_topology_history()))
                 }
                 None => {
                     self.position = view.revision();
-                    self.quiet_since = view.revision();
+                    self.last_change_revision = view.revision();
                     self.phase = Phase::Changes;
                     Ok(Step::Again)
                 }
             },
-            Phase::Changes => self.changes(),
+            Phase::Changes => self.step_through_ring(),
         }
     }
 
-    fn changes(&mut self) -> Result<Step> {
+    fn step_through_ring(&mut self) -> Result<Step> {
         for _ in 0..GROUPS_PER_YIELD {
             if let Some(message) = self.next_from_group()? {
                 return Ok(Step::Send(message));
             }
             let batch = match self.watcher.changes_after(self.position) {
-                // The history is stored completely, so it can be read from there.
+                // What the ring has dropped is still in the topology's history.
                 Err(Error::NoLongerCovered { .. }) if self.subscription.is_history() => {
                     let view = self.node.view_of(self.node.local_view()?.revision())?;
-                    self.phase = Phase::TopologyReplay(view, TopologyReplay::after(self.position));
+                    self.phase = Phase::TopologyReplay { view, replay: TopologyReplay::after(self.position) };
                     return Ok(Step::Again);
                 }
                 batch => batch?,
@@ -328,12 +332,12 @@ impl Watch {
             self.position = batch.until;
             match batch.group {
                 Some(group) => {
-                    let commit = group.commits().partition_point(|commit| commit.revision <= self.position);
-                    self.group = Some(Cursor { group, commit, change: 0 });
+                    let commit_index = group.commits().partition_point(|commit| commit.revision <= self.position);
+                    self.cursor = Some(Cursor { group, commit_index, change_index: 0 });
                 }
                 None if !batch.newest => {}
                 None if self.watcher.check_open().is_err() => {
-                    self.ended = true;
+                    self.has_ended = true;
                     return Ok(Step::Send(self.progress()));
                 }
                 None if Instant::now() >= self.next_progress => return Ok(Step::Send(self.progress())),
@@ -341,7 +345,7 @@ impl Watch {
             }
         }
         // Even if no change concerns the watcher, it may be waiting for a sign of progress.
-        if Instant::now() >= self.next_progress && self.group.is_none() {
+        if Instant::now() >= self.next_progress && self.cursor.is_none() {
             return Ok(Step::Send(self.progress()));
         }
         Ok(Step::Again)
@@ -354,38 +358,46 @@ impl Watch {
 
     /// The next message of the current group; `None` if nothing is left of it.
     fn next_from_group(&mut self) -> Result<Option<WatchMessage>> {
-        while let Some(Cursor { group, commit: at, change }) = &mut self.group {
-            let Some(commit) = group.commits().get(*at) else { break };
-            let is_continuation = *change > 0;
-            let (changes, next) = self.subscription.changes(&self.empty_view, commit, *change)?;
+        while let Some(Cursor { group, commit_index, change_index }) = &mut self.cursor {
+            let Some(commit) = group.commits().get(*commit_index) else { break };
+            let is_continuation = *change_index > 0;
+            let (changes, continues_at) = self.subscription.changes(&self.empty_view, commit, *change_index)?;
             self.position = commit.revision;
-            (*at, *change) = next.map_or((*at + 1, 0), |next| (*at, next));
+            match continues_at {
+                Some(index) => *change_index = index,
+                None => {
+                    *commit_index += 1;
+                    *change_index = 0;
+                }
+            }
+            // Asking resets the flag, so each move is handled once.
             if self.subscription.has_moved() {
                 // Messages are not shared across a move: each watcher must find the target's new scope itself.
-                self.quiet_since = self.position;
+                self.last_change_revision = self.position;
                 self.subscription.check(|| self.node.local_view())?;
                 self.watcher.follow(self.subscription.scopes());
             }
-            // A watcher who was told that more follows waits for it, even if the rest turns out to be empty.
+            // After a message with `more`, the watcher waits for the rest of the commit, even if that is empty.
             if !changes.is_empty() || is_continuation {
                 self.watcher.count_sent(changes.len());
-                let after = self.quiet_since;
+                let after = self.last_change_revision;
                 let until = self.position;
-                let is_whole = after < until && next.is_none() && !is_continuation;
-                self.shareable = is_whole.then(|| Piece { after, until, changes: changes.len(), bytes: Bytes::new() });
-                self.quiet_since = until;
-                return Ok(Some(WatchMessage::Changes { revision: until, changes, more: next.is_some() }));
+                let is_whole_commit = after < until && continues_at.is_none() && !is_continuation;
+                self.cache_entry =
+                    is_whole_commit.then(|| Piece { after, until, changes: changes.len(), bytes: Bytes::new() });
+                self.last_change_revision = until;
+                return Ok(Some(WatchMessage::Changes { revision: until, changes, more: continues_at.is_some() }));
             }
         }
-        self.group = None;
+        self.cursor = None;
         Ok(None)
     }
 
-    /// As many of the remaining history entries as fit into a message.
-    fn next_from_history(&mut self) -> WatchMessage {
+    /// As many of the unsent entries of the topology's history as fit into a message.
+    fn next_from_topology_history(&mut self) -> WatchMessage {
         let mut changes = Vec::new();
         let mut bytes = 0;
-        while let Some(change) = self.rest.pop_front() {
+        while let Some(change) = self.unsent_entries.pop_front() {
             bytes += change.bytes();
             changes.push(change);
             if bytes >= limits::PAGE_BYTES {
@@ -393,13 +405,13 @@ impl Watch {
             }
         }
         self.watcher.count_sent(changes.len());
-        WatchMessage::Changes { revision: self.position, changes, more: !self.rest.is_empty() }
+        WatchMessage::Changes { revision: self.position, changes, more: !self.unsent_entries.is_empty() }
     }
 }
 
-/// A view of this revision or a later one. If this node has not applied the revision yet, it asks the leader how far the others
-/// are. Errors: `InvalidArgument` if the revision does not exist yet. Such a revision is from another history or mistyped, and
-/// the watch would wait for ever.
+/// A view of this revision or a later one. If this node has not applied the revision yet, it reads linearizably. Errors:
+/// `InvalidArgument` if the revision does not exist yet. Such a revision is from another cluster or mistyped, and the watch would
+/// wait for ever.
 async fn view_at_least(node: &Node, revision: u64, deadline: Instant) -> Result<View> {
     if node.revision() >= revision {
         return node.local_view();
@@ -412,24 +424,25 @@ async fn view_at_least(node: &Node, revision: u64, deadline: Instant) -> Result<
     Ok(view)
 }
 
-/// Finds where its target was stored at an older revision.
+/// Finds the scope that held the target at an older revision. The first change of the target's definition since then shows it; if
+/// there is none, the current view does.
 ///
 /// Errors: `NoLongerCovered`; `Unavailable` if the node stops.
 async fn resolve_at(
     subscription: &mut Subscription,
     watcher: &mut Watcher,
     revision: u64,
-    now: &View,
+    current_view: &View,
     empty_view: &View,
 ) -> Result<()> {
-    let Some(home) = subscription.definition_scope() else { return Ok(()) };
-    watcher.follow(vec![home]);
+    let Some(definition_scope) = subscription.definition_scope() else { return Ok(()) };
+    watcher.follow(vec![definition_scope]);
     let mut position = revision;
-    while position < now.revision() {
+    while position < current_view.revision() {
         let batch = watcher.changes_after(position)?;
         position = batch.until;
         let Some(group) = batch.group else {
-            // What the view shows already will be in the ring in a moment.
+            // Apply has published the view's revision, and is about to put it into the ring.
             watcher.check_open()?;
             tokio::task::yield_now().await;
             continue;
@@ -441,5 +454,5 @@ async fn resolve_at(
             position = position.max(commit.revision);
         }
     }
-    subscription.resolve(now)
+    subscription.resolve(current_view)
 }

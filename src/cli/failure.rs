@@ -27,13 +27,13 @@ pub(super) enum Failure {
     WithMessage { error: Error, message: String },
     /// A wrong command line or configuration.
     Usage(String),
-    /// Anything else.
+    /// Any other failure; exit code 1.
     Failed(String),
     /// Fewer nodes answered than were needed.
     Unavailable(String),
     /// A condition did not hold, or a part could not be done.
     Unmet(String),
-    /// Standard output already says everything, so only the exit code reports the failure.
+    /// Exit with this code and no message: the answer is printed already, or the code is that of a signal or a child process.
     Exit(u8),
     /// Standard output was closed.
     OutputClosed,

@@ -175,7 +175,7 @@ impl Command {
             Self::Route(Transactional { transaction_args, .. }) => transaction_args,
             Self::Config(Transactional { transaction_args, .. }) => transaction_args,
             Self::Log(Transactional { transaction_args, .. }) => transaction_args,
-            // Somebody who has begun a transaction would not expect this command to run outside of it.
+            // Refuse, so that the command does not silently run outside the transaction that the user has begun.
             _ if std::env::var_os(TRANSACTION).is_some_and(|id| !id.is_empty()) => {
                 return Err(Failure::usage(format!(
                     "this command cannot be part of a transaction: unset {TRANSACTION} first"
@@ -264,10 +264,10 @@ async fn run_with_session(command: Command, session: &Session) -> Result<(), Fai
         Command::Studio(studio) => studio.run(session).await,
         Command::Etcd(command) => command.run(session).await,
         Command::Member(command) => command.run(session).await,
-        Command::Mesh(within) => within.command.run(session).await,
-        Command::Message(within) => within.command.run(session).await,
-        Command::State(within) => within.command.run(session).await,
-        Command::Kv(within) => within.command.run(session).await,
+        Command::Mesh(group) => group.command.run(session).await,
+        Command::Message(group) => group.command.run(session).await,
+        Command::State(group) => group.command.run(session).await,
+        Command::Kv(group) => group.command.run(session).await,
         Command::Doc(doc) => doc.run(session).await,
         Command::Broker(broker) => broker.run(session).await,
         Command::Data(group) => group.run(session).await,
@@ -277,10 +277,10 @@ async fn run_with_session(command: Command, session: &Session) -> Result<(), Fai
         Command::Lease(command) => command.run(session).await,
         Command::Lock(lock) => lock.run(session).await,
         Command::Election(command) => command.run(session).await,
-        Command::NodeState(within) => within.command.run(session).await,
-        Command::Route(within) => within.command.run(session).await,
-        Command::Config(within) => within.command.run(session).await,
-        Command::Log(within) => within.command.run(session).await,
+        Command::NodeState(group) => group.command.run(session).await,
+        Command::Route(group) => group.command.run(session).await,
+        Command::Config(group) => group.command.run(session).await,
+        Command::Log(group) => group.command.run(session).await,
         Command::Txn(txn) => txn.run(session).await,
         Command::Watch(command) => command.run(session).await,
         Command::Bench(bench) => bench.run(session).await,

@@ -64,7 +64,7 @@ impl Session {
         })
     }
 
-    /// Closes the session on the cluster.
+    /// Closes the client's session, in which the cluster deduplicates retried writes.
     pub(crate) async fn end(&self) {
         if let Some(client) = self.client.get() {
             // Best effort: a session that is not closed expires.

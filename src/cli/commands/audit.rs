@@ -188,7 +188,7 @@ async fn verify(session: &Session, seal: &str) -> Result<(), Failure> {
     let found = session.reader()?.audit().verify(seal, |found| bar.set_position(found.operations)).await?;
     bar.finish_and_clear();
     let Verified { seals, operations, dropped, flaws, unsealed, last_seal, known, revision, .. } = &found;
-    let missing = !seal.is_empty() && !known;
+    let is_seal_missing = !seal.is_empty() && !known;
     let flaws_json: Vec<Json> = flaws.iter().map(|flaw| json!({ "record": flaw.record, "what": flaw.what })).collect();
     let json = json!({
         "seals": seals, "operations": operations, "dropped": dropped, "flaws": flaws_json, "unsealed": unsealed,
@@ -200,7 +200,7 @@ async fn verify(session: &Session, seal: &str) -> Result<(), Failure> {
             lines.push(format!("{dropped} older operations are no longer kept"));
         }
         lines.extend(flaws.iter().map(|flaw| output::visible(&format!("{}: {}", flaw.record, flaw.what)).into_owned()));
-        if missing {
+        if is_seal_missing {
             lines.push(format!(
                 "seal {seal} was not found: the trail before it was rewritten, or belongs to another cluster"
             ));
@@ -210,7 +210,7 @@ async fn verify(session: &Session, seal: &str) -> Result<(), Failure> {
         }
         lines.join("\n")
     })?;
-    match flaws.len() + usize::from(missing) {
+    match flaws.len() + usize::from(is_seal_missing) {
         0 => Ok(()),
         _ => Err(Failure::Exit(crate::failure::CONFLICT)),
     }
@@ -225,20 +225,27 @@ async fn export(session: &Session, file: Option<PathBuf>, filter: AuditFilter) -
     let bar = ProgressBar::new(0).with_prefix("revisions");
     bar.set_style(progress::style("{prefix:>14} [{bar:30}] {human_pos}/{human_len} {eta}"));
     let mut out = BufWriter::new(AtomicFile::create(&file, "an export")?);
-    let (count, revision) = write_all(session, &filter, &mut out, &bar).await?;
+    let ExportSummary { count, revision } = write_all(session, &filter, &mut out, &bar).await?;
     bar.finish_and_clear();
     out.into_inner().map_err(|error| file_error(error.error(), &file))?.commit(|_| Ok(()))?;
     let json = json!({ "file": file, "revision": revision, "operations": count });
     session.out.answer(&json, || format!("{count} operations as of revision {revision} in {}", file.display()))
 }
 
-/// Writes operations page by page. Returns their number, and the revision that they show.
+struct ExportSummary {
+    /// How many operations were written.
+    count: u64,
+    /// The revision at which they were read.
+    revision: u64,
+}
+
+/// Writes the operations as JSON lines, page by page.
 async fn write_all(
     session: &Session,
     filter: &AuditFilter,
     out: &mut impl Write,
     bar: &ProgressBar,
-) -> Result<(u64, u64), Failure> {
+) -> Result<ExportSummary, Failure> {
     let audit = session.reader()?.audit();
     let mut count = 0;
     let mut cursor = String::new();
@@ -252,11 +259,11 @@ async fn write_all(
         bar.set_length(page.revision);
         for operation in &page.items {
             bar.set_position(operation.recorded);
-            writeln!(out, "{}", digits::written(&object(operation).to_string()))?;
+            writeln!(out, "{}", digits::restore_numbers(&object(operation).to_string()))?;
             count += 1;
         }
         if page.next_cursor.is_empty() {
-            return Ok((count, page.revision));
+            return Ok(ExportSummary { count, revision: page.revision });
         }
         cursor = page.next_cursor;
     }

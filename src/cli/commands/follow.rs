@@ -1,4 +1,5 @@
-//! Starts a user's command so that it does not outlive this process: through a hidden command of this program.
+//! Starts a user's command so that it does not outlive this process. The hidden command `follow` sets the parent-death signal
+//! (`PR_SET_PDEATHSIG`, Linux only), and then execs the user's command.
 
 use std::{
     ffi::{OsStr, OsString},

@@ -111,7 +111,7 @@ impl Init {
     }
 }
 
-/// The data directories that nodes without a file have left in a directory, by node.
+/// The data directories that nodes without a configuration file have left in a directory, by node.
 fn earlier_data(dir: &Path) -> BTreeMap<u64, PathBuf> {
     let has_data = |path: &Path| fs::read_dir(path).is_ok_and(|mut files| files.next().is_some());
     (1..=LAST_ID).map(|id| (id, join_path(dir, built_in_data_dir(id)))).filter(|(_, path)| has_data(path)).collect()

@@ -115,13 +115,13 @@ impl Command {
 /// The pause after a renewal that has failed.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Renews leases after a third of the shortest one's time. Returns when one has ended, or the cluster refuses.
+/// Renews leases every third of the shortest TTL. Returns when one has expired, or on an error that is not transient.
 async fn keep_alive_forever(session: &Session, ids: Vec<u64>) -> Failure {
     loop {
         let began = Instant::now();
         let pause = match keep_alive(session, ids.clone()).await {
             Ok(shortest) => shortest / 3,
-            // The time of a lease stands still while the cluster has no leader.
+            // Retrying is safe: leases expire by log time, which does not advance without a leader.
             Err(Failure::Api(error)) if is_transient(&error) => {
                 session
                     .out
@@ -145,7 +145,7 @@ fn is_transient(error: &Error) -> bool {
     )
 }
 
-/// Renews leases once. Returns the time of the shortest.
+/// Renews leases once. Returns the shortest TTL.
 async fn keep_alive(session: &Session, ids: Vec<u64>) -> Result<Duration, Failure> {
     let Kept { kept, missing } = session.writer()?.leases().keep_all_alive(ids).await?;
     let json = json!({
@@ -173,14 +173,14 @@ fn object(lease: &Lease) -> Value {
     })
 }
 
-fn time(lease: &Lease) -> String {
+fn ttl_text(lease: &Lease) -> String {
     format!("{} ms, {} ms left", lease.ttl_ms, lease.remaining_ms)
 }
 
 fn lines(lease: &Lease, keys: &[AttachedKey]) -> String {
     let mut lines = vec![
         ("lease", lease.id.to_string()),
-        ("time", time(lease)),
+        ("time", ttl_text(lease)),
         ("granted", format!("{} (revision {})", output::time(lease.granted_at_ms), lease.create_revision)),
         ("kept", format!("{} (revision {})", output::time(lease.kept_at_ms), lease.mod_revision)),
         ("by", output::visible(&lease.principal).into_owned()),
@@ -191,5 +191,5 @@ fn lines(lease: &Lease, keys: &[AttachedKey]) -> String {
 
 fn row(lease: &Lease) -> Vec<String> {
     let by = output::cell(&output::visible(&lease.principal));
-    vec![lease.id.to_string(), time(lease), output::time(lease.granted_at_ms), by]
+    vec![lease.id.to_string(), ttl_text(lease), output::time(lease.granted_at_ms), by]
 }

@@ -1,4 +1,5 @@
-//! `meshstore lock`: runs a command while holding a lock. `election campaign` uses the same code.
+//! `meshstore lock`: runs a command while holding a distributed lock, and passes it the fencing token.
+//! `election campaign` uses the same code.
 
 use std::{
     ffi::OsString,
@@ -116,7 +117,7 @@ async fn run_locked(
     grace: Duration,
     signals: Signals,
 ) -> Result<(), Failure> {
-    // Only this process keeps the lock, so the command must not outlive it.
+    // Only this process renews the lock's lease, so the command must not outlive it.
     let mut child = follow::command(command)?;
     child.env("MESHSTORE_LOCK", &guard.fence().lock);
     child.env("MESHSTORE_FENCING_TOKEN", guard.token().to_string()).env("MESHSTORE_LEASE", guard.lease().to_string());
@@ -158,7 +159,7 @@ async fn supervise(
     tokio::pin!(lost);
     let mut kill_at = None;
     loop {
-        let killing = async {
+        let grace_expired = async {
             match kill_at {
                 Some(at) => tokio::time::sleep_until(at).await,
                 None => std::future::pending().await,
@@ -174,7 +175,7 @@ async fn supervise(
                 eprint("the lock is lost: stopping the command");
                 send_signal(Signal::TERM);
             }
-            () = killing => {
+            () = grace_expired => {
                 eprint("the command has not stopped: killing it");
                 send_signal(Signal::KILL);
                 kill_at = Some(Instant::now() + grace.max(Duration::from_secs(1)));

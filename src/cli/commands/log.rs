@@ -92,8 +92,8 @@ impl Command {
                     session.out.answer(&entry_json(&entry), || entry_text(&entry))
                 }
                 None => {
-                    let paging = raft(session)?.read(Indexes { first: index, last: index }, 1).await?;
-                    let Some(entry) = paging.entries.first() else {
+                    let part = raft(session)?.read(Indexes { first: index, last: index }, 1).await?;
+                    let Some(entry) = part.entries.first() else {
                         return Err(Failure::Failed("the node sent no entry".into()));
                     };
                     session.out.answer(&raft_json(entry), || raft_text(entry))
@@ -154,33 +154,33 @@ async fn list_raft(session: &Session, first: Option<u64>, last: u64, paging: Pag
     if !request.cursor.is_empty() {
         return Err(Failure::usage("the Raft log has no cursors: give the first index"));
     }
-    let mut listed = log.read(Indexes { first: first.unwrap_or(0), last }, request.limit).await?;
-    if first.is_none() && listed.entries.is_empty() && listed.first_index > 0 {
-        listed = log.read(Indexes { first: listed.first_index, last }, request.limit).await?;
+    let mut part = log.read(Indexes { first: first.unwrap_or(0), last }, request.limit).await?;
+    if first.is_none() && part.entries.is_empty() && part.first_index > 0 {
+        part = log.read(Indexes { first: part.first_index, last }, request.limit).await?;
     }
     let wants_more = |newest: &&RaftEntry| paging.all && (last == 0 || newest.index < last);
-    while let Some(newest) = listed.entries.last().filter(wants_more) {
+    while let Some(newest) = part.entries.last().filter(wants_more) {
         let next = log.read(Indexes { first: newest.index + 1, last }, request.limit).await?;
         if next.entries.is_empty() {
             break;
         }
-        listed.entries.extend(next.entries);
+        part.entries.extend(next.entries);
     }
     let json = json!({
-        "node_id": listed.node_id, "first_index": listed.first_index, "committed_index": listed.committed_index,
-        "items": listed.entries.iter().map(raft_json).collect::<Vec<_>>(),
+        "node_id": part.node_id, "first_index": part.first_index, "committed_index": part.committed_index,
+        "items": part.entries.iter().map(raft_json).collect::<Vec<_>>(),
     });
-    session.out.answer(&json, || raft_list_text(&listed))
+    session.out.answer(&json, || raft_list_text(&part))
 }
 
-fn raft_list_text(listed: &RaftPart) -> String {
-    let rows = listed.entries.iter().map(|entry| {
+fn raft_list_text(part: &RaftPart) -> String {
+    let rows = part.entries.iter().map(|entry| {
         let (kind, what) = summary(entry);
         vec![entry.index.to_string(), entry.term.to_string(), kind.into(), output::cell(&what)]
     });
     let rows: Vec<_> = rows.collect();
     let range =
-        format!("node {} holds index {} to {} (committed)", listed.node_id, listed.first_index, listed.committed_index);
+        format!("node {} holds index {} to {} (committed)", part.node_id, part.first_index, part.committed_index);
     let list = if rows.is_empty() { "none".into() } else { table(&["index", "term", "kind", "what"], rows) };
     format!("{list}\n\n{range}")
 }

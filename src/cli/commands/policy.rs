@@ -1,4 +1,4 @@
-//! `meshstore policy`: permissions, roles and quotas.
+//! `meshstore policy`: access control (RBAC) with grants and roles, and quotas, including rate limits.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `meshstore recover`: repairs with the data directories of stopped nodes.
+//! `meshstore recover`: offline disaster recovery, after the loss of a quorum or of a node's log, vote or identity.
 
 use std::path::PathBuf;
 
@@ -95,12 +95,11 @@ fn position_json(position: Option<Position>) -> Value {
     position.map_or(Value::Null, |at| json!({ "term": at.term, "index": at.index }))
 }
 
-/// What was found in a directory, with one more member that the command adds.
+/// The state of a data directory as a JSON object, with one extra member.
 pub(crate) fn survivor_json(survivor: &Survivor, extra_name: &str, extra_value: Value) -> Value {
-    let at = position_json;
     let mut found = json!({
         "data": survivor.path, "node_id": survivor.node, "cluster_id": survivor.cluster.map(|id| hex(Some(id))),
-        "last": at(survivor.last), "committed": at(survivor.committed), "flushed": at(survivor.flushed),
+        "last": position_json(survivor.last), "committed": position_json(survivor.committed), "flushed": position_json(survivor.flushed),
         "flushed_revision": survivor.revision, "damage": survivor.damage,
     });
     if let Some(found) = found.as_object_mut() {
@@ -110,7 +109,6 @@ pub(crate) fn survivor_json(survivor: &Survivor, extra_name: &str, extra_value: 
 }
 
 fn survey_json(survey: &Survey) -> Value {
-    let at = position_json;
     let survivors = survey.survivors.iter().map(|survivor| {
         let vote = survivor.vote.map(|vote| json!({ "term": vote.term, "node_id": vote.node }));
         survivor_json(survivor, "vote", vote.into())
@@ -118,7 +116,7 @@ fn survey_json(survey: &Survey) -> Value {
     json!({
         "survivors": survivors.collect::<Vec<_>>(),
         "chosen": survey.chosen.and_then(|index| Some(&survey.survivors.get(index)?.path)),
-        "absent_voters": survey.absent, "quorum_survives": survey.quorum, "committed": at(survey.committed),
+        "absent_voters": survey.absent, "quorum_survives": survey.quorum, "committed": position_json(survey.committed),
     })
 }
 
@@ -238,9 +236,9 @@ fn apply(
 }
 
 /// The next steps for the first node of a new cluster.
-pub(crate) fn next_steps(setup: &Setup, config: &Config, made: &NewCluster) -> Vec<String> {
+pub(crate) fn next_steps(setup: &Setup, config: &Config, new_cluster: &NewCluster) -> Vec<String> {
     let node = &config.node;
-    let before = made
+    let before = new_cluster
         .before
         .as_ref()
         .map(|before| format!("The old files are in {}. Delete them when you no longer need them.", before.display()));

@@ -1,7 +1,7 @@
 //! `meshstore security`: creates a certificate authority in a directory, and the certificates and tokens that it issues.
 //! It contacts no node; the operator copies the files to the nodes.
 //!
-//! Nothing is overwritten unless `--replace` says so, and then each file is replaced as a whole, so that a node that
+//! Nothing is overwritten unless `--replace` says so, and then each file is replaced atomically, so that a node that
 //! reads it again finds the old one or the new one. Keys and tokens can be read by their owner only.
 
 use std::{
@@ -398,16 +398,16 @@ fn write_all(files: &[File<'_>], replace: bool) -> Result<(), Failure> {
     }
     for File { path, content, mode } in files {
         // Write to a temporary file and rename it, so that no reader sees a partial file.
-        let mut new = path.clone().into_os_string();
-        new.push(".new");
-        let written = || {
-            let _ = fs::remove_file(&new);
-            let mut file = OpenOptions::new().write(true).create_new(true).mode(*mode).open(&new)?;
+        let mut temporary = path.clone().into_os_string();
+        temporary.push(".new");
+        let write = || {
+            let _ = fs::remove_file(&temporary);
+            let mut file = OpenOptions::new().write(true).create_new(true).mode(*mode).open(&temporary)?;
             file.write_all(content.as_bytes())?;
             file.sync_all()?;
-            fs::rename(&new, path)
+            fs::rename(&temporary, path)
         };
-        written().map_err(|error| unwritable(path, &error))?;
+        write().map_err(|error| unwritable(path, &error))?;
     }
     Ok(())
 }

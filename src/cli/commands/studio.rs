@@ -27,7 +27,7 @@ impl Studio {
         }
         let answers = session.reader()?.cluster().status_of_all(false).await;
         let mut urls = answers.iter().filter_map(|(_, answer)| Some(answer.as_ref().ok()?.console_url.as_str()));
-        // Anything else could name a program or a file to the opener.
+        // Only web URLs: with any other text from a node, the opener could run a program or open a local file.
         let Some(url) = urls.find(|url| url.starts_with("http://") || url.starts_with("https://")) else {
             let answered: Result<Vec<_>, _> = answers.into_iter().map(|(_, answer)| answer).collect();
             answered?;

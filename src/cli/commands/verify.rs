@@ -34,9 +34,9 @@ impl Verify {
         for directory in self.directories {
             found.extend(recover::survey(&environment, &[directory])?.survivors);
         }
-        let json_of: Vec<Value> = found.iter().map(whole_json).collect();
+        let items: Vec<Value> = found.iter().map(directory_json).collect();
         let texts: Vec<String> = found.iter().map(text).collect();
-        Output::new(json).answer(&Value::Array(json_of), || texts.join("\n\n"))?;
+        Output::new(json).answer(&Value::Array(items), || texts.join("\n\n"))?;
         match found.iter().filter(|survivor| survivor.damage.is_some()).count() {
             0 => Ok(()),
             damaged => Err(Failure::Failed(format!("{damaged} of {} directories are damaged", found.len()))),
@@ -44,7 +44,7 @@ impl Verify {
     }
 }
 
-fn whole_json(survivor: &Survivor) -> Value {
+fn directory_json(survivor: &Survivor) -> Value {
     survivor_json(survivor, "whole", survivor.damage.is_none().into())
 }
 

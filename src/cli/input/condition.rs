@@ -1,4 +1,4 @@
-//! Conditions as people write them: `age>=18`, `status != 'done'`, `name startsWith A`.
+//! Parses the filter conditions of `--where`: `age>=18`, `status != 'done'`, `name startsWith A`.
 //!
 //! Forms of other languages that would be misread, such as `=>` and `!==`, are refused, and the error shows the right form. So is
 //! an unquoted text that may contain another condition.
@@ -80,13 +80,13 @@ fn build_filter(text: &str, field: &str, operator: Operator, value: &str) -> Res
     }
     let mut value = value.trim();
     let mut second = None;
-    if let Some((first, conjunction, other)) = split_conjunction(value).filter(|_| !operand(value).is_json) {
+    if let Some((first, conjunction, other)) = split_conjunction(value).filter(|_| !operand(value).is_delimited) {
         let first = first.trim();
         if !conjunction.eq_ignore_ascii_case("and") && conjunction != "&&" {
             return Err(format!("{text:?}: for `or`, write {{\"or\": [...]}} in the JSON form, which --help shows"));
         }
-        // It is not clear where a plain text ends.
-        if !operand(first).is_json {
+        // Ambiguous: the `and` may be part of the unquoted value.
+        if !operand(first).is_delimited {
             let before = text.get(..text.len() - value.len()).unwrap_or_default();
             return Err(format!(
                 "{text:?} may mean one condition or two: put text in quotes, or write --where '{before}{first}' --where '{other}'"
@@ -120,16 +120,16 @@ fn unquote(text: &str, quote: char) -> Option<&str> {
 struct Operand {
     json: String,
     /// Whether it was written as JSON or in quotes, so that it is clear where it ends.
-    is_json: bool,
+    is_delimited: bool,
 }
 
 /// Parses a value: JSON, a string in single quotes, or otherwise a plain string.
 fn operand(text: &str) -> Operand {
     if serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok() {
-        return Operand { json: text.to_owned(), is_json: true };
+        return Operand { json: text.to_owned(), is_delimited: true };
     }
     let inner = unquote(text, '\'').filter(|inner| !inner.contains('\''));
-    Operand { json: Json::from(inner.unwrap_or(text)).to_string(), is_json: inner.is_some() }
+    Operand { json: Json::from(inner.unwrap_or(text)).to_string(), is_delimited: inner.is_some() }
 }
 
 /// Splits a value that is followed by another condition: the value, the word between, and that condition.

@@ -25,19 +25,21 @@ pub(crate) fn command() -> Command {
 
 fn with_aliases(mut group: Command) -> Command {
     for (alias, names) in ALIASES {
-        let meant = names.iter().copied().find(|name| group.find_subcommand(name).is_some());
-        if let Some(meant) = meant.filter(|_| group.find_subcommand(alias).is_none()) {
-            group = group.mut_subcommands(|one| if one.get_name() == meant { one.visible_alias(alias) } else { one });
+        let target = names.iter().copied().find(|name| group.find_subcommand(name).is_some());
+        if let Some(target) = target.filter(|_| group.find_subcommand(alias).is_none()) {
+            group = group.mut_subcommands(|command| {
+                if command.get_name() == target { command.visible_alias(alias) } else { command }
+            });
         }
     }
     group.mut_subcommands(with_aliases)
 }
 
-/// Parses the command line. Errors: also help and version.
+/// Parses the command line. clap returns `--help` and `--version` as errors, too.
 pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<ArgMatches, clap::Error> {
-    let all = command();
-    let arguments = trailing_options::move_to_front(&all, arguments);
-    let matches = all.try_get_matches_from(&arguments).map_err(|error| {
+    let grammar = command();
+    let arguments = trailing_options::move_to_front(&grammar, arguments);
+    let matches = grammar.try_get_matches_from(&arguments).map_err(|error| {
         if !error.use_stderr() {
             return error;
         }

@@ -48,10 +48,10 @@ pub(crate) fn bytes_up_to(argument: &str, max: usize) -> Result<Vec<u8>, Failure
     }
 }
 
-/// The argument for a value that may be left out: then it is `-`, if something comes on standard input.
+/// Returns the argument, or `-` if it was left out and standard input has data.
 ///
-/// Errors: `Usage` at a terminal, and if standard input is empty. Otherwise a script with an unset variable would store nothing
-/// over a value.
+/// Errors: `Usage` at a terminal, and if standard input is empty. Otherwise a script with an unset variable would overwrite a
+/// value with an empty one.
 pub(crate) fn or_stdin(argument: Option<String>) -> Result<String, Failure> {
     if let Some(argument) = argument {
         return Ok(argument);
@@ -189,7 +189,7 @@ pub(crate) fn check_documents(argument: &str, text: &str) -> Result<(), Failure>
     FileKind::Documents.mistaken(text).map_or(Ok(()), |why| Err(Failure::usage(why).in_file(path)))
 }
 
-/// Deserializes the value of an argument, in YAML or JSON. Errors name file, line and place.
+/// Deserializes the value of an argument, in YAML or JSON. Errors name the file, the line and the field path.
 pub(crate) fn deserialize_argument<T: DeserializeOwned>(kind: FileKind, argument: &str) -> Result<T, Failure> {
     match file_argument(argument)? {
         Some(path) => {
@@ -199,7 +199,7 @@ pub(crate) fn deserialize_argument<T: DeserializeOwned>(kind: FileKind, argument
     }
 }
 
-/// Deserializes YAML or JSON. Errors name the line and the place, such as `nodes[3].port`, or say what else the text is.
+/// Deserializes YAML or JSON. Errors name the line and the field path, such as `nodes[3].port`, or say what else the text is.
 pub(crate) fn deserialize<T: DeserializeOwned>(kind: FileKind, text: &str) -> Result<T, Failure> {
     parse_yaml_or_json(text).map_err(|failure| explain_wrong_kind(kind, text, failure))
 }

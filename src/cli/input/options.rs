@@ -145,8 +145,8 @@ pub(crate) fn file(flag: &str, path: &Path) -> Result<Vec<u8>, Failure> {
 
 /// Parses a duration: `10s`, `500ms`, `2m`, `1h`, `30d`, `2w`, or `0` without a unit.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let none = (text == "0").then_some(Duration::ZERO);
-    none.or_else(|| connection_string::parse_duration(text))
+    let zero = (text == "0").then_some(Duration::ZERO);
+    zero.or_else(|| connection_string::parse_duration(text))
         .ok_or_else(|| "write a time like 500ms, 10s, 2m, 1h or 30d".to_owned())
 }
 
@@ -160,7 +160,8 @@ pub(crate) fn point_in_time(text: &str) -> Result<u64, &'static str> {
         let time = OffsetDateTime::parse(text, &Rfc3339).ok()?;
         u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok()
     };
-    read(&whole).ok_or(match read(&format!("{whole}Z")).or_else(|| read(&format!("{whole}:00Z"))) {
+    let with_time_zone = read(&format!("{whole}Z")).or_else(|| read(&format!("{whole}:00Z")));
+    read(&whole).ok_or(match with_time_zone {
         Some(_) => "the time zone is missing: append Z for UTC, like 2026-12-18T12:00:00Z, or an offset like +01:00",
         None => "write a time like 2026-12-18T12:00:00Z or 2026-12-18, or how long ago, like 1h or 30d",
     })

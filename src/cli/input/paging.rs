@@ -1,4 +1,4 @@
-//! `--limit`, `--cursor` and `--all`: which part of a list a command fetches.
+//! Cursor pagination: `--limit`, `--cursor` and `--all` select the part of a list that a command fetches.
 
 use clap::Args;
 

@@ -20,14 +20,14 @@ pub(crate) fn is_dash(path: impl AsRef<Path>) -> bool {
     path.as_ref().as_os_str() == "-"
 }
 
-/// All of standard input, as keys, certificates or a configuration. It is kept, since a command may read its settings repeatedly.
+/// All of standard input, as keys, certificates or a configuration. It is cached, since a command may read its settings repeatedly.
 pub(crate) fn settings() -> Result<Vec<u8>, Failure> {
-    static READ: OnceLock<Vec<u8>> = OnceLock::new();
-    if let Some(read) = READ.get() {
+    static CACHE: OnceLock<Vec<u8>> = OnceLock::new();
+    if let Some(read) = CACHE.get() {
         return Ok(read.clone());
     }
     let read = input::file("-", SETTINGS_BYTES)?;
-    Ok(READ.get_or_init(|| read).clone())
+    Ok(CACHE.get_or_init(|| read).clone())
 }
 
 /// Standard input as text, cached like [`settings`].
@@ -38,16 +38,18 @@ pub(crate) fn settings_text() -> Result<String, Failure> {
 /// Errors: `-` is given for a directory; or for the file of an option and for another argument, which would find the pipe empty.
 pub(crate) fn check(command: &Command, matches: &ArgMatches) -> Result<(), clap::Error> {
     let dashes = dashes(command, matches);
-    let takes =
+    let has_value_name =
         |argument: &Arg, kind: &str| argument.get_value_names().unwrap_or_default().iter().any(|name| name == kind);
-    let refused = |text: String| Err(clap::Error::raw(ErrorKind::InvalidValue, text + "\n"));
-    if let Some(directory) = dashes.iter().find(|argument| takes(argument, "DIR") || takes(argument, "PLACE")) {
-        return refused(format!("{} cannot be a pipe: for a directory named -, write ./-", name(directory)));
+    let usage_error = |text: String| Err(clap::Error::raw(ErrorKind::InvalidValue, text + "\n"));
+    if let Some(directory) =
+        dashes.iter().find(|argument| has_value_name(argument, "DIR") || has_value_name(argument, "PLACE"))
+    {
+        return usage_error(format!("{} cannot be a pipe: for a directory named -, write ./-", name(directory)));
     }
-    let is_file_option = |argument: &&Arg| !argument.is_positional() && takes(argument, "FILE");
+    let is_file_option = |argument: &&Arg| !argument.is_positional() && has_value_name(argument, "FILE");
     match dashes.as_slice() {
         [one, other, ..] if dashes.iter().any(is_file_option) => {
-            refused(format!("only one argument can be a pipe, but {} and {} are both -", name(one), name(other)))
+            usage_error(format!("only one argument can be a pipe, but {} and {} are both -", name(one), name(other)))
         }
         _ => Ok(()),
     }

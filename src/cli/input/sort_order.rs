@@ -1,4 +1,4 @@
-//! Sort orders as people write them: `item, -at`, `at desc`, `at:desc`, `{"at": -1}`.
+//! Parses the sort orders of `--sort` and of index definitions: `item, -at`, `at desc`, `at:desc`, `{"at": -1}`.
 
 use meshstore_client::SortField;
 use serde_json::Value as Json;

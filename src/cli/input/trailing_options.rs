@@ -13,21 +13,21 @@ pub(crate) fn move_to_front(command: &Command, arguments: impl IntoIterator<Item
     let mut arguments = arguments.into_iter();
     let mut arranged: Vec<OsString> = arguments.by_ref().take(1).collect();
     let mut path = vec![command];
-    let is_list = |path: &[&Command]| {
+    let takes_hyphen_list = |path: &[&Command]| {
         let mut all = path.last().into_iter().flat_map(|command| command.get_positionals());
         all.any(|arg| {
             arg.is_allow_hyphen_values_set() && arg.get_num_args().is_some_and(|count| count.max_values() > 1)
         })
     };
-    while !is_list(&path) {
+    while !takes_hyphen_list(&path) {
         let Some(argument) = arguments.next() else { return arranged };
         let text = argument.to_string_lossy().into_owned();
-        let inner = path.last().and_then(|command| command.find_subcommand(&text));
+        let subcommand = path.last().and_then(|command| command.find_subcommand(&text));
         let is_option = text.starts_with('-');
         arranged.push(argument);
-        match inner {
+        match subcommand {
             _ if takes_next(&path, &text) => arranged.extend(arguments.next()),
-            Some(inner) => path.push(inner),
+            Some(subcommand) => path.push(subcommand),
             None if is_option && text != "--" => {}
             // The rest belongs to a command without such a list.
             None => {

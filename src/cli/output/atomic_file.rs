@@ -1,4 +1,4 @@
-//! A file that gets its name only when it is complete and synced to disk.
+//! Creates a file atomically: write a temporary file, fsync it, rename it, and fsync the directory.
 
 use std::{
     fs::{self, File, Permissions},

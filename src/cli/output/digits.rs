@@ -17,22 +17,22 @@ pub(crate) fn read(text: &str) -> Result<Value, serde_json::Error> {
     replaced(text, |number| is_changed(number).then(|| format!("\"{}{number}\"", *MARK))).parse()
 }
 
-/// The output, with the numbers as they were read.
-pub(crate) fn written(output: &str) -> Cow<'_, str> {
+/// Turns the marked strings in serialized output back into the original numbers.
+pub(crate) fn restore_numbers(output: &str) -> Cow<'_, str> {
     if !output.contains(MARK.as_str()) {
         return Cow::Borrowed(output);
     }
     let quoted = format!("\"{}", *MARK);
-    let mut written = String::with_capacity(output.len());
+    let mut result = String::with_capacity(output.len());
     let mut rest = output;
     while let Some((before, from)) = rest.split_once(&quoted) {
         let (number, after) = from.split_once('"').unwrap_or((from, ""));
-        written.extend([before, number]);
+        result.extend([before, number]);
         rest = after;
     }
-    written.push_str(rest);
+    result.push_str(rest);
     // YAML, for example, writes such strings without quotes.
-    Cow::Owned(written.replace(MARK.as_str(), ""))
+    Cow::Owned(result.replace(MARK.as_str(), ""))
 }
 
 #[cfg(test)]
@@ -51,7 +51,7 @@ mod tests {
             "[]",
         ] {
             let value = json!({ "is": read(text).unwrap() });
-            assert_eq!(written(&value.to_string()), format!("{{\"is\":{text}}}"));
+            assert_eq!(restore_numbers(&value.to_string()), format!("{{\"is\":{text}}}"));
         }
         assert_eq!(read("{\"a\": 1}").unwrap(), json!({ "a": 1 }));
         assert!(read("1.2.3").is_err());

@@ -1,4 +1,4 @@
-//! The output of `--explain`: how a query was executed.
+//! The output of `--explain`: the query plan and its execution statistics.
 
 use meshstore_client::{Access, Explanation};
 use serde_json::{Value as Json, json};

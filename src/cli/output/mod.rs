@@ -59,7 +59,7 @@ impl Output {
     /// Writes a line of text.
     pub(crate) fn line(&self, text: &str) -> Result<(), Failure> {
         let mut stdout = io::stdout().lock();
-        writeln!(stdout, "{}", digits::written(text))?;
+        writeln!(stdout, "{}", digits::restore_numbers(text))?;
         Ok(stdout.flush()?)
     }
 

@@ -1,4 +1,4 @@
-//! Gives the files that root writes into a data directory to the owner of that directory.
+//! Changes the owner (chown) of the files that root writes into a data directory to the owner of that directory.
 //!
 //! Operators restore with `sudo`, but the node runs as a user of its own, who could not open root's files. A directory that does
 //! not exist yet gets the owner of the one in which it is created.
@@ -20,9 +20,9 @@ pub(crate) struct Owner {
     /// The data directory.
     data: PathBuf,
     /// The outermost directory on the way to it that does not exist yet.
-    missing: Option<PathBuf>,
+    first_missing_dir: Option<PathBuf>,
     /// The entries of the data directory before the command ran.
-    before: BTreeSet<PathBuf>,
+    entries_before: BTreeSet<PathBuf>,
 }
 
 impl Owner {
@@ -30,9 +30,9 @@ impl Owner {
         let inspect = || {
             let data = std::path::absolute(data)?;
             let metadata = fs::metadata(nearest_existing(&data)?)?;
-            let missing = data.ancestors().take_while(|path| !path.exists()).last().map(Path::to_owned);
-            let before = if data.is_dir() { entries(&data)? } else { BTreeSet::new() };
-            Ok(Self { uid: metadata.uid(), gid: metadata.gid(), data, missing, before })
+            let first_missing_dir = data.ancestors().take_while(|path| !path.exists()).last().map(Path::to_owned);
+            let entries_before = if data.is_dir() { entries(&data)? } else { BTreeSet::new() };
+            Ok(Self { uid: metadata.uid(), gid: metadata.gid(), data, first_missing_dir, entries_before })
         };
         inspect().map_err(|error: io::Error| file_error(&error, data))
     }
@@ -56,13 +56,14 @@ impl Owner {
     }
 
     fn chown_written(&self, has_succeeded: bool) -> io::Result<()> {
-        if let Some(created) = &self.missing {
+        if let Some(created) = &self.first_missing_dir {
             return self.chown_tree(created);
         }
         // A failed command leaves its lock file. It may also have refused a directory that is no node's, whose files must stay
         // as they are.
-        let is_ours =
-            |path: &&PathBuf| if has_succeeded { !path.ends_with("lost+found") } else { !self.before.contains(*path) };
+        let is_ours = |path: &&PathBuf| {
+            if has_succeeded { !path.ends_with("lost+found") } else { !self.entries_before.contains(*path) }
+        };
         entries(&self.data)?.iter().filter(is_ours).try_for_each(|path| self.chown_tree(path))
     }
 

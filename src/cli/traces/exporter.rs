@@ -35,7 +35,7 @@ pub(super) fn build(variables: &mut Variables, runtime: &Runtime) -> Result<Span
         return Err(format!("the protocol http/json is not supported; set {name} to http/protobuf or grpc"));
     }
     let is_grpc = variables.choice(&name, &["http/protobuf", "grpc"]) == Some("grpc");
-    // The exporter reads this one itself, and only the warning is missing.
+    // The exporter reads this variable itself; this call only warns of an unsupported value.
     variables.choice(&variables.exporter_variable("COMPRESSION"), &["gzip", "none"]);
     let collector = Collector {
         url: if is_grpc { grpc_url(variables) } else { http_url(variables)? },

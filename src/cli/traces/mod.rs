@@ -32,7 +32,7 @@ pub(super) struct Traces {
 
 impl Traces {
     /// Starts to export under a service name and with attributes, unless the variables give others. `None` if traces are off, or
-    /// cannot be sent. `warn` is told of that, and of each variable that has no effect.
+    /// cannot be sent. `warn` is called with the reason, and for each variable that is ignored.
     pub(super) fn start(service: &'static str, attributes: Vec<KeyValue>, warn: fn(&str)) -> Option<Self> {
         let mut variables = Variables::from_env();
         let started = is_enabled(&mut variables).then(|| Self::export(&mut variables, service, attributes));
@@ -63,7 +63,7 @@ impl Drop for Traces {
 }
 
 /// Starts the span of a command, below the one that the variables `TRACEPARENT` and `TRACESTATE` name. Without an exporter nothing is
-/// recorded, but the nodes still hear of that parent.
+/// recorded, but that parent is still propagated to the nodes.
 pub(super) fn command(name: String) -> Context {
     let variables = Variables::from_env();
     let parent = telemetry::context_of_headers(variables.get("TRACEPARENT"), variables.get("TRACESTATE"));

@@ -1,4 +1,4 @@
-//! `meshstore backup create`.
+//! `meshstore backup create`: streams a backup to a file, a pipe, a directory or an S3 bucket, optionally encrypted with age.
 
 use std::{
     io::{
@@ -67,7 +67,7 @@ async fn into_pipe(session: &Session, recipients: &Recipients) -> Result<(), Fai
         return Err(Failure::usage("standard output is a terminal: pipe the backup into a program, or name a file"));
     }
     let written = fetch(session, &mut out, recipients).await.and_then(|_| Ok(out.flush()?));
-    // Other commands end quietly if nobody reads on. Half a backup must not pass for a whole one.
+    // Other commands exit with 0 on a broken pipe. Here that would report a truncated backup as a success.
     written.map_err(|failure| match failure {
         Failure::OutputClosed => Failure::Failed("standard output was closed before the backup was complete".into()),
         failure => failure,

@@ -111,9 +111,10 @@ impl Extract {
         let source = collection(from, name)?;
         let Some(to) = to else {
             let live = collection(&session.reader()?, name)?;
-            let mut old = Pages::new(&live);
-            let mut new = Pages::new(&source);
-            let found = transfer::compare_parts(async || old.next().await, async || new.next().await).await?;
+            let mut live_pages = Pages::new(&live);
+            let mut backup_pages = Pages::new(&source);
+            let found =
+                transfer::compare_parts(async || live_pages.next().await, async || backup_pages.next().await).await?;
             return print_difference(session, name, &found);
         };
         let live = collection(&session.writer()?, to)?;
@@ -152,7 +153,7 @@ const OWNER: &str = "_owner";
 const PERSON: &str = "person/";
 
 /// The schema to use while documents are copied. Its rules are turned off, because some documents may be older than
-/// their schema and not fit it. References must be enforced from the start, so a schema that has any is used
+/// their schema and not fit it. References (foreign keys) must be enforced from the start, so a schema that has any is used
 /// unchanged.
 fn schema_during_copy(text: &str, schema: &CollectionSchema) -> Result<String, Failure> {
     if text.is_empty() || schema.fields.values().any(|rules| !rules.references.is_empty()) {
@@ -198,7 +199,7 @@ fn owner(name: &str) -> &str {
     name.split_once('.').map_or(name, |(owner, _)| owner)
 }
 
-/// Checks that nothing has this name yet.
+/// Checks that nothing has this name yet. `info` is the result of looking the name up.
 fn check_free(info: Result<(), Error>, name: &str) -> Result<(), Failure> {
     match info {
         Err(Error::NotFound { .. }) => Ok(()),

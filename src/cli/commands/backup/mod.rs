@@ -1,4 +1,4 @@
-//! `meshstore backup`: all that a cluster holds as of one revision, in one file.
+//! `meshstore backup`: a backup is a consistent snapshot of the whole cluster at one revision, in one file.
 
 mod create;
 mod extract;
@@ -167,24 +167,24 @@ impl Command {
     }
 }
 
-/// Runs `work` in a new directory that only the owner can read, and removes it afterwards, also after Ctrl-C: what is
-/// unpacked there is not encrypted, even if the backup is.
+/// Creates a directory in `parent` that only the owner can read, and calls `work` with an unused path in it. Removes the
+/// directory afterwards, also after Ctrl-C: what is unpacked there is not encrypted, even if the backup is.
 pub(crate) async fn with_private_dir<T>(
     environment: &Environment,
-    room: &Path,
+    parent: &Path,
     work: impl AsyncFnOnce(PathBuf) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let directory = room.join(format!("meshstore-backup-{:016x}", environment.clock.random() >> 64));
+    let directory = parent.join(format!("meshstore-backup-{:016x}", environment.clock.random() >> 64));
     fs::DirBuilder::new().mode(0o700).create(&directory).map_err(|error| file_error(&error, &directory))?;
     let to_remove = directory.clone();
-    let interrupted = tokio::spawn(async move {
+    let ctrl_c_handler = tokio::spawn(async move {
         if tokio::signal::ctrl_c().await.is_ok() {
             let _ = fs::remove_dir_all(&to_remove);
             std::process::exit(INTERRUPTED);
         }
     });
     let result = work(directory.join("node")).await;
-    interrupted.abort();
+    ctrl_c_handler.abort();
     let removed = fs::remove_dir_all(&directory).map_err(|error| file_error(&error, &directory));
     result.and_then(|result| removed.map(|()| result))
 }

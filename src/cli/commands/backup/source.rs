@@ -42,7 +42,7 @@ pub(crate) struct SourceArgs {
 }
 
 impl SourceArgs {
-    /// Finds the backup. A pipe is found as a file.
+    /// Locates the backup. A pipe is returned as [`BackupSource::File`].
     pub(super) async fn find(&self, environment: &Environment) -> Result<BackupSource, Failure> {
         // `-` means standard input, even if a directory has that name.
         if pipe::is_dash(&self.backup) && self.cluster.is_none() {
@@ -51,33 +51,33 @@ impl SourceArgs {
         Ok(backup::find_of_cluster(&environment.disk, &self.backup, self.cluster.as_deref()).await?)
     }
 
-    /// Finds the backup and opens it. One from a pipe is copied to a temporary file in `room`.
-    pub(super) async fn open(&self, environment: &Environment, room: &Path) -> Result<BackupFile, Failure> {
-        self.open_found(environment, &self.find(environment).await?, room)
+    /// Finds the backup and opens it. One from a pipe is copied to a temporary file in `temp_dir`.
+    pub(super) async fn open(&self, environment: &Environment, temp_dir: &Path) -> Result<BackupFile, Failure> {
+        self.open_found(environment, &self.find(environment).await?, temp_dir)
     }
 
     /// Opens a backup that [`Self::find`] has located.
     pub(super) fn open_found(
         &self,
         environment: &Environment,
-        named: &BackupSource,
-        room: &Path,
+        source: &BackupSource,
+        temp_dir: &Path,
     ) -> Result<BackupFile, Failure> {
         let key = self.identity.as_deref().map(private_key).transpose()?;
         let Some(mut pipe) = self.pipe()? else {
-            return Ok(named.open(&environment.disk, key.as_ref(), read_progress())?);
+            return Ok(source.open(&environment.disk, key.as_ref(), read_progress())?);
         };
         let name = input::name(&self.backup);
         // A backup is checked against its length, and decrypting seeks to its end.
         let mut copy = || {
-            let temporary = tempfile::NamedTempFile::new_in(room)?;
+            let temporary = tempfile::NamedTempFile::new_in(temp_dir)?;
             let file = environment.disk.open(temporary.path(), OpenMode::Read)?;
             // This removes the name before anything is written, so nothing remains however the command ends.
             io::copy(&mut pipe, &mut temporary.into_file())?;
             Ok(file)
         };
         let file = copy().map_err(|error: io::Error| {
-            Failure::Failed(format!("cannot copy {name} to a temporary file in {}: {error}", room.display()))
+            Failure::Failed(format!("cannot copy {name} to a temporary file in {}: {error}", temp_dir.display()))
         })?;
         if file.is_empty()? {
             return Err(Failure::Failed(format!("{name} is empty, so it is no backup")));

@@ -13,27 +13,27 @@ use crate::{
     output::{Output, visible},
 };
 
-/// Checks a backup; with `room`, also by restoring it in that directory.
-pub(super) async fn verify(out: &Output, source: &SourceArgs, room: Option<PathBuf>) -> Result<(), Failure> {
+/// Checks a backup; with `restore_dir`, also by restoring it in that directory.
+pub(super) async fn verify(out: &Output, source: &SourceArgs, restore_dir: Option<PathBuf>) -> Result<(), Failure> {
     let environment = Environment::real();
-    let named = source.find(&environment).await?;
-    if let BackupSource::Stored(_, _, description) = &named
+    let location = source.find(&environment).await?;
+    if let BackupSource::Stored(_, _, description) = &location
         && source.identity.is_none()
-        && room.is_none()
+        && restore_dir.is_none()
         && !description.recipients.is_empty()
     {
-        named.compare(&environment.disk, read_progress())?;
+        location.compare(&environment.disk, read_progress())?;
         let what = "unchanged since it was written; pass --identity to check whether it can be restored";
-        let json = json!({ "backup": named.title(), "whole": true, "opened": false, "restored": false });
-        return out.answer(&json, || format!("{}: {what}", visible(&named.title())));
+        let json = json!({ "backup": location.title(), "whole": true, "opened": false, "restored": false });
+        return out.answer(&json, || format!("{}: {what}", visible(&location.title())));
     }
-    let backup = source.open_found(&environment, &named, &room.clone().unwrap_or_else(std::env::temp_dir))?;
+    let backup = source.open_found(&environment, &location, &restore_dir.clone().unwrap_or_else(std::env::temp_dir))?;
     let title = backup.path.display().to_string();
-    let restored = room.is_some();
-    let (contents, pairs) = match room {
-        Some(room) => {
+    let restored = restore_dir.is_some();
+    let (contents, pairs) = match restore_dir {
+        Some(restore_dir) => {
             let rehearse = async |directory: PathBuf| Ok(recover::rehearse(&environment, backup, &directory).await?);
-            with_private_dir(&environment, &room, rehearse).await?
+            with_private_dir(&environment, &restore_dir, rehearse).await?
         }
         None => backup.inspect().map(|(contents, pairs, _)| (contents, pairs))?,
     };

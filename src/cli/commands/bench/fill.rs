@@ -1,4 +1,4 @@
-//! `meshstore bench fill`: many small records, as fast as it goes.
+//! `meshstore bench fill`: bulk-loads small records. Also writes and deletes the keys that `bench` reads.
 
 use std::{
     sync::{

@@ -1,6 +1,6 @@
-//! `meshstore bench`: closed loops of clients against a running cluster.
+//! `meshstore bench`: a closed-loop benchmark of the throughput and latency of a running cluster.
 //!
-//! Each of N clients has one call under way at any time and begins the next when it has the answer. What is
+//! Each of N clients has one call in flight at any time and begins the next when it has the answer. What is
 //! reported is what a caller sees: retries count into the latency of their call, failed calls are counted
 //! apart. A warm-up before each measurement is thrown away.
 
@@ -122,7 +122,8 @@ struct Workload {
     value: Bytes,
     measure_from: Instant,
     end: Instant,
-    done: AtomicU64,
+    /// Completed calls, including those of the warm-up; only for the progress bar.
+    calls: AtomicU64,
 }
 
 impl Bench {
@@ -179,7 +180,7 @@ impl Run {
         let measure_from = Instant::now() + self.warm_up;
         let end = measure_from + Duration::from_secs(self.seconds);
         let workload =
-            Arc::new(Workload { op: self.op, keys: self.keys, value, measure_from, end, done: AtomicU64::new(0) });
+            Arc::new(Workload { op: self.op, keys: self.keys, value, measure_from, end, calls: AtomicU64::new(0) });
         let mut loops = JoinSet::new();
         for (number, client) in (0..count).zip(clients.iter().cycle()) {
             let rng = StdRng::seed_from_u64(self.seed.wrapping_add(u64::from(number)));
@@ -276,7 +277,7 @@ fn histogram() -> Result<Histogram<u64>, Failure> {
     Histogram::new_with_bounds(1, MAX_LATENCY_US, 3).map_err(|error| Failure::Failed(error.to_string()))
 }
 
-/// One client for each connection to a node; each has connections of its own.
+/// Creates `connections` clients, each with its own connection to each node.
 pub(crate) async fn connect(session: &Session, connections: u32) -> Result<Vec<Client>, Failure> {
     let mut clients = Vec::new();
     for _ in 0..connections {
@@ -313,13 +314,13 @@ async fn closed_loop(client: Client, workload: Arc<Workload>, mut rng: StdRng) -
         }
         let key = key(rng.random_range(0..workload.keys));
         let put = workload.op == Op::Put || (workload.op == Op::Mixed && rng.random());
-        let done =
+        let result =
             if put { state.put(&key, workload.value.clone()).await.map(drop) } else { state.get(&key).await.map(drop) };
-        workload.done.fetch_add(1, Ordering::Relaxed);
+        workload.calls.fetch_add(1, Ordering::Relaxed);
         if began < workload.measure_from {
             continue;
         }
-        match done {
+        match result {
             Ok(()) => {
                 let us = u64::try_from(began.elapsed().as_micros()).unwrap_or(MAX_LATENCY_US);
                 latency_us.saturating_record(us.clamp(1, MAX_LATENCY_US));
@@ -347,7 +348,7 @@ async fn show_progress(workload: &Workload, what: String) {
     while Instant::now() < workload.end {
         bar.set_position(u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX));
         let phase = if Instant::now() < workload.measure_from { "warming up" } else { "measuring" };
-        bar.set_message(format!("{phase}, {} calls", workload.done.load(Ordering::Relaxed)));
+        bar.set_message(format!("{phase}, {} calls", workload.calls.load(Ordering::Relaxed)));
         sleep_until(workload.end.min(Instant::now() + Duration::from_millis(200))).await;
     }
     bar.finish_and_clear();

@@ -191,11 +191,8 @@ impl Broker {
                     }
                 }
                 let errors = applied.collections.iter().map(|entry| &entry.error);
-                match errors
-                    .chain(applied.requests.iter().map(|entry| &entry.error))
-                    .filter(|entry| !entry.is_empty())
-                    .count()
-                {
+                let errors = errors.chain(applied.requests.iter().map(|entry| &entry.error));
+                match errors.filter(|error| !error.is_empty()).count() {
                     0 => Ok(()),
                     count => Err(Failure::Unmet(format!("{count} of the manifest's declarations cannot be applied"))),
                 }
@@ -228,7 +225,7 @@ fn applied_object(applied: &AppliedManifest) -> Json {
             "dropped_indexes": dropped_indexes, "error": error,
         })
     };
-    let request = |RequestedAccess { collection, permission, state: at, error }: &RequestedAccess| json!({ "collection": collection, "permission": permission.name(), "state": state_name(*at), "error": error });
+    let request = |RequestedAccess { collection, permission, state, error }: &RequestedAccess| json!({ "collection": collection, "permission": permission.name(), "state": state_name(*state), "error": error });
     json!({
         "service": service, "collections": collections.iter().map(collection).collect::<Vec<_>>(),
         "requests": requests.iter().map(request).collect::<Vec<_>>(), "warnings": warnings,
@@ -253,8 +250,8 @@ fn applied_lines(applied: &AppliedManifest, dry_run: bool) -> String {
             declare::index_changes(added_indexes, dropped_indexes, |_| None).iter().map(|line| format!("  {line}")),
         );
     }
-    for RequestedAccess { collection, permission, state: at, error } in requests {
-        let text = if error.is_empty() { state_text(*at) } else { error.as_str() };
+    for RequestedAccess { collection, permission, state, error } in requests {
+        let text = if error.is_empty() { state_text(*state) } else { error.as_str() };
         lines.push(format!("  {permission} access to {collection}: {text}"));
     }
     lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));

@@ -20,12 +20,12 @@ pub(super) async fn run(session: &Session, documents: &Documents) -> Result<(), 
     bar.finish_and_clear();
     let items = misfits.iter().map(|misfit| json!({ "id": misfit.id, "field": misfit.field, "rule": misfit.rule }));
     let json = json!({ "checked": checked, "misfits": items.collect::<Vec<_>>() });
-    let row = |text: &str| cell(&visible(text));
+    let escape = |text: &str| cell(&visible(text));
     session.out.answer(&json, || match misfits.is_empty() {
         true => format!("all {checked} documents fit"),
         false => table(
             &["id", "field", "what is wrong"],
-            misfits.iter().map(|misfit| vec![row(&misfit.id), row(&misfit.field), row(&misfit.rule)]),
+            misfits.iter().map(|misfit| vec![escape(&misfit.id), escape(&misfit.field), escape(&misfit.rule)]),
         ),
     })?;
     if misfits.is_empty() { Ok(()) } else { Err(Failure::Exit(crate::failure::CONFLICT)) }

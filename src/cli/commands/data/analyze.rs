@@ -1,4 +1,4 @@
-//! `meshstore data analyze`: statistics of queries from all nodes, the growth of collections, and suggestions.
+//! `meshstore data analyze`: query statistics (slow queries) from all nodes, the growth of collections, and suggestions.
 
 use clap::{Args, ValueEnum};
 use meshstore_client::{ClusterWide, CollectionSize, PastSize, Queries, ShapeUse};
@@ -174,9 +174,9 @@ fn shape_object(usage: &ShapeUse) -> Json {
 }
 
 fn size_object(size: &CollectionSize) -> Json {
-    let growth = |past: &Option<PastSize>, in_ms| {
-        past.as_ref().map(|past| {
-            let (documents, bytes) = past.growth(&size.collection, in_ms);
+    let growth = |earlier_size: &Option<PastSize>, period_ms| {
+        earlier_size.as_ref().map(|earlier_size| {
+            let (documents, bytes) = earlier_size.growth(&size.collection, period_ms);
             json!({ "documents": documents, "bytes": bytes })
         })
     };
@@ -188,10 +188,10 @@ fn size_object(size: &CollectionSize) -> Json {
 }
 
 fn size_row(size: &CollectionSize) -> Vec<String> {
-    let growth = |past: &Option<PastSize>, in_ms| match past {
+    let growth = |earlier_size: &Option<PastSize>, period_ms| match earlier_size {
         None => "not known yet".into(),
-        Some(past) => {
-            let (documents, bytes) = past.growth(&size.collection, in_ms);
+        Some(earlier_size) => {
+            let (documents, bytes) = earlier_size.growth(&size.collection, period_ms);
             format!("{documents:+} ({bytes:+} bytes)")
         }
     };

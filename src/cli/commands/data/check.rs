@@ -1,4 +1,5 @@
-//! `meshstore data check` and `validate`.
+//! `meshstore data check` and `validate`: schema validation of stored documents, and checks for unapplied migrations, unbuilt
+//! indexes and drift from the manifest.
 
 use std::path::Path;
 
@@ -18,8 +19,15 @@ use crate::{
 /// The exit code if a check fails.
 const CHECK_FAILED: u8 = crate::failure::CONFLICT;
 
-/// How many documents were checked, and those that do not fit, with their collections.
-async fn misfits(broker: &Broker, service: &str) -> Result<(u64, Vec<(String, Misfit)>), Failure> {
+struct Validation {
+    /// How many documents were checked.
+    checked: u64,
+    /// The schema violations, each with the name of its collection.
+    violations: Vec<(String, Misfit)>,
+}
+
+/// Validates all documents of a service against the schemas of their collections.
+async fn validate_documents(broker: &Broker, service: &str) -> Result<Validation, Failure> {
     let mut all = Vec::new();
     let mut checked = 0;
     for collection in broker.all_collections(service).await?.into_iter().filter(|entry| !entry.schema.is_empty()) {
@@ -37,22 +45,24 @@ async fn misfits(broker: &Broker, service: &str) -> Result<(u64, Vec<(String, Mi
         checked += scanned;
         bar.finish_and_clear();
     }
-    Ok((checked, all))
+    Ok(Validation { checked, violations: all })
 }
 
 pub(super) async fn validate(session: &Session, service: &str) -> Result<(), Failure> {
-    let (checked, found) = misfits(&session.reader()?.broker(service), service).await?;
+    let Validation { checked, violations } = validate_documents(&session.reader()?.broker(service), service).await?;
     let item = |(collection, entry): &(String, Misfit)| json!({ "collection": collection, "id": entry.id, "field": entry.field, "rule": entry.rule });
-    let json = json!({ "checked": checked, "misfits": found.iter().map(item).collect::<Vec<_>>() });
-    let row = |text: &str| cell(&visible(text));
-    session.out.answer(&json, || match found.is_empty() {
+    let json = json!({ "checked": checked, "misfits": violations.iter().map(item).collect::<Vec<_>>() });
+    let escape = |text: &str| cell(&visible(text));
+    session.out.answer(&json, || match violations.is_empty() {
         true => format!("all {checked} documents fit"),
         false => table(
             &["collection", "id", "field", "what is wrong"],
-            found.iter().map(|(name, entry)| vec![row(name), row(&entry.id), row(&entry.field), row(&entry.rule)]),
+            violations
+                .iter()
+                .map(|(name, entry)| vec![escape(name), escape(&entry.id), escape(&entry.field), escape(&entry.rule)]),
         ),
     })?;
-    if found.is_empty() { Ok(()) } else { Err(Failure::Exit(CHECK_FAILED)) }
+    if violations.is_empty() { Ok(()) } else { Err(Failure::Exit(CHECK_FAILED)) }
 }
 
 /// A check, and the problems that it found.
@@ -77,10 +87,11 @@ pub(super) async fn run(
         Err(failure) => return Err(failure),
     };
     checks.push(Check { name: "migrations are applied", problems: pending });
-    let open = started.iter().filter(|entry| matches!(entry.state, MigrationState::Running | MigrationState::Paused));
+    let in_progress =
+        started.iter().filter(|entry| matches!(entry.state, MigrationState::Running | MigrationState::Paused));
     checks.push(Check {
         name: "none is under way",
-        problems: open.map(|entry| format!("{} {}", entry.version, entry.name)).collect(),
+        problems: in_progress.map(|entry| format!("{} {}", entry.version, entry.name)).collect(),
     });
     let mut indexes = Vec::new();
     for collection in broker.all_collections(service).await? {
@@ -94,9 +105,10 @@ pub(super) async fn run(
         }
     }
     checks.push(Check { name: "indexes are built", problems: indexes });
-    let (_, found) = misfits(&broker, service).await?;
+    let violations = validate_documents(&broker, service).await?.violations;
     let describe = |(name, entry): (String, Misfit)| format!("{} of {name}: {} {}", entry.id, entry.field, entry.rule);
-    checks.push(Check { name: "documents fit their schemas", problems: found.into_iter().map(describe).collect() });
+    checks
+        .push(Check { name: "documents fit their schemas", problems: violations.into_iter().map(describe).collect() });
     if let Some(manifest) = manifest {
         let text = input::file_text(&manifest.to_string_lossy(), meshstore_api::limits::VALUE_BYTES)?;
         let applied = broker.apply(&text, ManifestOptions { strict: false, dry_run: true }).await?;

@@ -22,22 +22,22 @@ struct Summary {
     documents: u64,
 }
 
-fn json(done: &[Summary], dry_run: bool) -> Value {
+fn json(summaries: &[Summary], dry_run: bool) -> Value {
     let change = |step: &Planned| json!({ "change": step.change, "breaking": step.breaking });
-    let migration = |done: &Summary| {
-        let changes: Vec<Value> = done.changes.iter().map(change).collect();
-        json!({ "version": done.version, "name": done.name, "changes": changes, "documents": done.documents })
+    let migration = |summary: &Summary| {
+        let changes: Vec<Value> = summary.changes.iter().map(change).collect();
+        json!({ "version": summary.version, "name": summary.name, "changes": changes, "documents": summary.documents })
     };
-    json!({ "migrations": done.iter().map(migration).collect::<Vec<_>>(), "dry_run": dry_run })
+    json!({ "migrations": summaries.iter().map(migration).collect::<Vec<_>>(), "dry_run": dry_run })
 }
 
 /// The description of a migration, for people.
-fn summary_text(done: &Summary, word: &str) -> String {
-    let mut text = format!("{word} {} {}", done.version, visible(&done.name));
-    if done.documents > 0 {
-        text.push_str(&format!(" ({} documents)", done.documents));
+fn summary_text(summary: &Summary, word: &str) -> String {
+    let mut text = format!("{word} {} {}", summary.version, visible(&summary.name));
+    if summary.documents > 0 {
+        text.push_str(&format!(" ({} documents)", summary.documents));
     }
-    for Planned { change, breaking } in &done.changes {
+    for Planned { change, breaking } in &summary.changes {
         let mark = if *breaking { "  (breaking)" } else { "" };
         text.push_str(&format!("\n  {}{mark}", visible(change)));
     }
@@ -45,7 +45,11 @@ fn summary_text(done: &Summary, word: &str) -> String {
 }
 
 /// Waits until a migration is complete, and returns the number of its documents. Errors: why it failed.
-pub(super) async fn wait_for_completion(migrations: &Migrations, version: u64, back: bool) -> Result<u64, Failure> {
+pub(super) async fn wait_for_completion(
+    migrations: &Migrations,
+    version: u64,
+    is_rollback: bool,
+) -> Result<u64, Failure> {
     let bar = ProgressBar::new(0);
     let mut documents = 0;
     if let Ok(style) = ProgressStyle::with_template("{bar:40} {pos} of {len} documents, {eta} left") {
@@ -61,7 +65,7 @@ pub(super) async fn wait_for_completion(migrations: &Migrations, version: u64, b
     let migration = migrations.wait(version, show).await;
     bar.finish_and_clear();
     let migration = migration?;
-    let expected = if back { MigrationState::Withdrawn } else { MigrationState::Applied };
+    let expected = if is_rollback { MigrationState::Withdrawn } else { MigrationState::Applied };
     match migration.state {
         state if state == expected => Ok(documents),
         MigrationState::Paused => Err(Failure::Api(meshstore_api::Error::Refused(format!(
@@ -70,7 +74,7 @@ pub(super) async fn wait_for_completion(migrations: &Migrations, version: u64, b
         _ => Err(Failure::Api(meshstore_api::Error::Refused(format!(
             "migration {version} ({}) cannot be {}, and nothing was changed: {}",
             migration.name,
-            if back { "undone" } else { "applied" },
+            if is_rollback { "undone" } else { "applied" },
             migration.failed
         )))),
     }
@@ -93,23 +97,23 @@ pub(super) async fn up(
         .unwrap_or(0);
     let mut pending = migration_file::pending(migration_file::read_all(directory)?, &started)?;
     pending.retain(|file| to.is_none_or(|to| file.version <= to));
-    let mut all = Vec::new();
+    let mut summaries = Vec::new();
     for file in pending {
-        let changes = match dry_run && !all.is_empty() {
+        let changes = match dry_run && !summaries.is_empty() {
             // Its changes depend on the result of the migrations before it, which a dry run does not have.
             true => vec![],
             false => migrations.begin(file.to_new(after), dry_run).await.map_err(|error| file.refused(error))?,
         };
         let documents = if dry_run { 0 } else { wait_for_completion(&migrations, file.version, false).await? };
         after = file.version;
-        let done = Summary { version: file.version, name: file.name, changes, documents };
+        let summary = Summary { version: file.version, name: file.name, changes, documents };
         if !session.out.json {
-            session.out.line(&summary_text(&done, if dry_run { "would apply" } else { "applied" }))?;
+            session.out.line(&summary_text(&summary, if dry_run { "would apply" } else { "applied" }))?;
         }
-        all.push(done);
+        summaries.push(summary);
     }
-    match (session.out.json, all.is_empty()) {
-        (true, _) => session.out.line(&json(&all, dry_run).to_string()),
+    match (session.out.json, summaries.is_empty()) {
+        (true, _) => session.out.line(&json(&summaries, dry_run).to_string()),
         (false, true) => {
             let missing = match directory.exists() {
                 true => String::new(),
@@ -125,22 +129,22 @@ pub(super) async fn down(session: &Session, service: &str, to: Option<u64>, dry_
     let migrations = migrations(session, service)?;
     let mut applied = migrations.all().await?;
     applied.retain(|migration| migration.state == MigrationState::Applied);
-    let before = applied.iter().rev().nth(1).map_or(0, |migration| migration.version);
-    let target_version = to.unwrap_or(before);
-    let mut all = Vec::new();
+    let previous_version = applied.iter().rev().nth(1).map_or(0, |migration| migration.version);
+    let target_version = to.unwrap_or(previous_version);
+    let mut summaries = Vec::new();
     for Migration { version, name, .. } in
         applied.into_iter().rev().filter(|migration| migration.version > target_version)
     {
-        let changes = if dry_run && !all.is_empty() { vec![] } else { migrations.undo(version, dry_run).await? };
+        let changes = if dry_run && !summaries.is_empty() { vec![] } else { migrations.undo(version, dry_run).await? };
         let documents = if dry_run { 0 } else { wait_for_completion(&migrations, version, true).await? };
-        let done = Summary { version, name, changes, documents };
+        let summary = Summary { version, name, changes, documents };
         if !session.out.json {
-            session.out.line(&summary_text(&done, if dry_run { "would undo" } else { "undid" }))?;
+            session.out.line(&summary_text(&summary, if dry_run { "would undo" } else { "undid" }))?;
         }
-        all.push(done);
+        summaries.push(summary);
     }
-    match (session.out.json, all.is_empty()) {
-        (true, _) => session.out.line(&json(&all, dry_run).to_string()),
+    match (session.out.json, summaries.is_empty()) {
+        (true, _) => session.out.line(&json(&summaries, dry_run).to_string()),
         (false, true) => session.out.line("nothing to undo"),
         (false, false) => Ok(()),
     }

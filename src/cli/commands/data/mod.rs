@@ -1,4 +1,4 @@
-//! `meshstore data`: migrations and checks of a service's collections, their use and growth, and how long documents are kept.
+//! `meshstore data`: schema migrations, validation, query statistics, retention and code generation for a service's collections.
 
 mod analyze;
 mod archive;

@@ -1,4 +1,4 @@
-//! `meshstore data retention`: how long documents are kept.
+//! `meshstore data retention`: expiry (TTL) of documents by age, optionally with archiving.
 
 use std::time::Duration;
 

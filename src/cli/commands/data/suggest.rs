@@ -1,4 +1,4 @@
-//! Suggestions for slow queries, unused indexes and growing collections, each with the command to run.
+//! The index advisor: suggestions for slow queries, unused indexes and growing collections, each with the command to run.
 
 use std::collections::BTreeMap;
 
@@ -147,13 +147,13 @@ pub(super) fn suggest(
         if !is_wasteful || !is_slow || find_size(name).is_none_or(|size| has_index_on(size, &entry.wanted)) {
             continue;
         }
-        let known = missing.entry((name, format_fields(&entry.wanted))).or_default();
-        known.fields.clone_from(&entry.wanted);
-        known.total_us += entry.times.total_us;
-        known.calls += calls;
-        known.examined += entry.examined;
-        known.returned += entry.returned;
-        known.scans += entry.scans;
+        let candidate = missing.entry((name, format_fields(&entry.wanted))).or_default();
+        candidate.fields.clone_from(&entry.wanted);
+        candidate.total_us += entry.times.total_us;
+        candidate.calls += calls;
+        candidate.examined += entry.examined;
+        candidate.returned += entry.returned;
+        candidate.scans += entry.scans;
     }
     let mut missing: Vec<_> = missing.into_iter().collect();
     missing.sort_by_key(|(_, entry)| std::cmp::Reverse(entry.total_us));

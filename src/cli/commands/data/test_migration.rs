@@ -48,7 +48,7 @@ fn differences(before: &Snapshot, after: &Snapshot) -> Vec<String> {
     all.filter(|name| before.get(*name) != after.get(*name)).cloned().collect()
 }
 
-pub(super) async fn run(session: &Session, service: &str, directory: &Path, room: &Path) -> Result<(), Failure> {
+pub(super) async fn run(session: &Session, service: &str, directory: &Path, temp_root: &Path) -> Result<(), Failure> {
     let started = session.plain_client()?.migrations(service).all().await?;
     let pending = migration_file::pending(migration_file::read_all(directory)?, &started)?;
     if pending.is_empty() {
@@ -62,7 +62,7 @@ pub(super) async fn run(session: &Session, service: &str, directory: &Path, room
         .map(|migration| migration.version)
         .max();
     let environment = Environment::real();
-    with_private_dir(&environment, room, async |directory| {
+    with_private_dir(&environment, temp_root, async |directory| {
         let backup = fetch_to_file(session, &environment, &directory.with_extension("backup")).await?;
         let node = Loopback::restore(backup, &directory).await?;
         let result = match Client::connect([node.endpoint()]).await {
@@ -97,34 +97,34 @@ async fn test_all(
     let mut items = Vec::new();
     for file in pending {
         let before = snapshot(&broker, service).await?;
-        let begin = async |migrations: &Migrations| {
+        let apply = async |migrations: &Migrations| {
             migrations.begin(file.to_new(after), false).await?;
             wait_for_completion(migrations, file.version, false).await
         };
-        let documents = begin(&migrations).await.map_err(|why| step_failure(file, "applying it", why))?;
+        let documents = apply(&migrations).await.map_err(|why| step_failure(file, "applying it", why))?;
         let mut text = format!("{} {}: applied ({documents} documents)", file.version, visible(&file.name));
-        let mut other = Vec::new();
+        let mut not_restored = Vec::new();
         if let Down::Changes(_) = file.migration.down {
             let undo = async |migrations: &Migrations| {
                 migrations.undo(file.version, false).await?;
                 wait_for_completion(migrations, file.version, true).await
             };
             undo(&migrations).await.map_err(|why| step_failure(file, "undoing it", why))?;
-            other = differences(&before, &snapshot(&broker, service).await?);
-            text.push_str(&match other.as_slice() {
+            not_restored = differences(&before, &snapshot(&broker, service).await?);
+            text.push_str(&match not_restored.as_slice() {
                 [] => "; undone, with all data as before; applied again".into(),
                 some => {
                     let named: Vec<_> = some.iter().take(MAX_LISTED).map(|name| visible(name)).collect();
                     format!("; undone, but {} not as before: {}; applied again", some.len(), named.join(", "))
                 }
             });
-            begin(&migrations).await.map_err(|why| step_failure(file, "applying it again", why))?;
+            apply(&migrations).await.map_err(|why| step_failure(file, "applying it again", why))?;
         } else {
             text.push_str("; it cannot be undone");
         }
         after = file.version;
         items.push(json!({
-            "version": file.version, "name": file.name, "documents": documents, "not_as_before": other,
+            "version": file.version, "name": file.name, "documents": documents, "not_as_before": not_restored,
         }));
         if !session.out.json {
             session.out.line(&text)?;

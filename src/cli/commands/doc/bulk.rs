@@ -42,15 +42,15 @@ pub(super) async fn write(session: &Session, query: Find, limit: Limit) -> Resul
         Limit::Explicit(max) => max as usize,
         Limit::Default => PAGE as usize,
     };
-    let first = u32::try_from(max.min(limits::PAGE_MAX)).unwrap_or(u32::MAX);
-    let mut pages = query.limit(first).pages();
-    let mut left = max;
+    let page_size = u32::try_from(max.min(limits::PAGE_MAX)).unwrap_or(u32::MAX);
+    let mut pages = query.limit(page_size).pages();
+    let mut remaining = max;
     while let Some(page) = pages.next().await? {
         let lines: String =
-            page.items.iter().take(left).map(|document| format!("{}\n", one_line(&document.json))).collect();
+            page.items.iter().take(remaining).map(|document| format!("{}\n", one_line(&document.json))).collect();
         session.out.raw(lines.as_bytes())?;
-        left = left.saturating_sub(page.items.len());
-        if left == 0 {
+        remaining = remaining.saturating_sub(page.items.len());
+        if remaining == 0 {
             if matches!(limit, Limit::Default) && !page.next_cursor.is_empty() {
                 let note = format!(
                     "only the first {PAGE} documents are shown: use --all for all, or --limit for another number"
@@ -72,7 +72,7 @@ impl From<Unreadable> for Failure {
     }
 }
 
-/// Runs a change in batches, and prints its progress and result.
+/// Runs a change in batches, and prints its progress and result. `changed` is the verb for the summary, such as "deleted".
 pub(super) async fn in_batches<F>(
     session: &Session,
     changed: &str,
@@ -82,8 +82,8 @@ where
     F: Future<Output = Result<BatchProgress, BatchError>>,
 {
     let bar = counter();
-    let shown = bar.clone();
-    let done = change(Box::new(move |so_far| shown.set_position(so_far.matched))).await;
+    let progress_bar = bar.clone();
+    let done = change(Box::new(move |so_far| progress_bar.set_position(so_far.matched))).await;
     bar.finish_and_clear();
     let BatchProgress { matched, modified, behind } = done?;
     let json = json!({ "matched": matched, "modified": modified, "behind": behind });

@@ -104,7 +104,7 @@ struct Input<'a> {
     file: usize,
 }
 
-/// Documents that were read together, each with its place.
+/// Documents that were read together, each with its location.
 #[derive(Default)]
 struct Batch {
     texts: Vec<String>,
@@ -162,7 +162,7 @@ async fn insert_all<W: Write>(
     Ok(())
 }
 
-/// Inserts one part, and reports it. Errors: those of the insertion; if documents were refused, with the place of the first one.
+/// Inserts one part, and reports it. Errors: those of the insertion; if documents were refused, with the location of the first one.
 async fn insert_part<W: Write>(
     documents: &Documents,
     each: bool,
@@ -180,11 +180,11 @@ async fn insert_part<W: Write>(
     // The bar may be on the same terminal.
     bar.suspend(|| report.add(&results));
     let Err(error) = inserted else { return Ok(()) };
-    let refused = matches!(error, Error::InvalidArgument { .. } | Error::AlreadyExists { .. } | Error::Refused(_));
+    let is_refusal = matches!(error, Error::InvalidArgument { .. } | Error::AlreadyExists { .. } | Error::Refused(_));
     let rest = part.get(results.len()..).unwrap_or_default();
-    if refused
-        && let Some((at, why)) = documents.first_refused(rest).await
-        && let Some(location) = locations.get(results.len() + at)
+    if is_refusal
+        && let Some((index, why)) = documents.first_refused(rest).await
+        && let Some(location) = locations.get(results.len() + index)
     {
         let message = format!("{}: {why}", location.describe(arguments));
         return Err(Failure::WithMessage { message, error });

@@ -28,7 +28,7 @@ pub(super) struct Report<W> {
     first_part_lines: String,
     /// Text only: the lines of the refused documents.
     refused_lines: SpooledTempFile,
-    /// The first error of a write. The insertion goes on nevertheless, but nothing more is reported until its end.
+    /// The first error from writing the report. The insertion continues, but nothing more is reported until its end.
     error: Option<io::Error>,
 }
 

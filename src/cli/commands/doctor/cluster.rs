@@ -39,10 +39,14 @@ impl NodeReport {
         format!("node {}", self.status.node_id)
     }
 
-    /// Lower and upper bound of the node's clock offset from this machine, in milliseconds.
-    fn ahead_ms(&self) -> (i128, i128) {
-        let between = |later: u64, earlier: u64| i128::from(later) - i128::from(earlier);
-        (between(self.answer.answered_at_ms, self.received_ms), between(self.answer.received_at_ms, self.sent_ms))
+    /// Lower bound of how far the node's clock is ahead of this machine's.
+    fn min_offset_ms(&self) -> i128 {
+        i128::from(self.answer.answered_at_ms) - i128::from(self.received_ms)
+    }
+
+    /// Upper bound of how far the node's clock is ahead of this machine's.
+    fn max_offset_ms(&self) -> i128 {
+        i128::from(self.answer.received_at_ms) - i128::from(self.sent_ms)
     }
 }
 
@@ -76,7 +80,7 @@ pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> 
     let quorum = Quorum {
         voters: newest.members.iter().filter(|member| member.voter).map(|member| member.node_id).collect(),
         running: statuses.keys().copied().chain(reached.map(|trip| trip.node_id)).collect(),
-        serves: nodes.is_empty() || nodes.iter().any(|node| node.answer.not_ready.is_empty()),
+        has_ready_node: nodes.is_empty() || nodes.iter().any(|node| node.answer.not_ready.is_empty()),
     };
     let mut findings = vec![quorum.finding()];
     for member in newest.members.iter().filter(|member| !statuses.contains_key(&member.node_id)) {
@@ -87,8 +91,8 @@ pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> 
     findings.extend(unexamined);
     // Without a quorum no node is ready, which says nothing new.
     findings.extend(nodes.iter().filter(|_| !quorum.is_lost()).filter_map(unready));
-    findings
-        .push(versions(&statuses.values().map(|(_, status)| *status).collect::<Vec<_>>(), &nodes).needing_all_voters());
+    let all_statuses: Vec<_> = statuses.values().map(|(_, status)| *status).collect();
+    findings.push(versions(&all_statuses, &nodes).needing_all_voters());
     findings.extend(settings(&nodes).into_iter().map(Finding::needing_all_voters));
     findings.extend(clocks(&nodes));
     findings.extend(distances(&nodes));
@@ -183,34 +187,36 @@ fn settings(nodes: &[NodeReport]) -> Vec<Finding> {
     }
 }
 
-/// Compares the clocks of the nodes. Only a difference that the time on the network cannot explain counts.
+/// Measures the clock skew between the nodes. Only skew that network latency cannot explain counts.
 fn clocks(nodes: &[NodeReport]) -> Option<Finding> {
-    let first = nodes.iter().max_by_key(|node| node.ahead_ms().0).filter(|_| nodes.len() > 1)?;
-    let last = nodes.iter().min_by_key(|node| node.ahead_ms().1)?;
+    let most_ahead = nodes.iter().max_by_key(|node| node.min_offset_ms()).filter(|_| nodes.len() > 1)?;
+    let most_behind = nodes.iter().min_by_key(|node| node.max_offset_ms())?;
     let time = |ms: i128| Duration::from_millis(u64::try_from(ms).unwrap_or_default());
-    let apart = time(first.ahead_ms().0 - last.ahead_ms().1);
-    let found =
-        rules::clocks(format!("{} is {} ahead of {}", first.name(), format_duration(apart), last.name()), apart);
+    let min_skew = time(most_ahead.min_offset_ms() - most_behind.max_offset_ms());
+    let found = rules::clocks(
+        format!("{} is {} ahead of {}", most_ahead.name(), format_duration(min_skew), most_behind.name()),
+        min_skew,
+    );
     if found.level > Level::Ok {
         return Some(found);
     }
-    let at_most =
-        nodes.iter().map(|node| node.ahead_ms().1).max()? - nodes.iter().map(|node| node.ahead_ms().0).min()?;
-    Some(Finding::ok("clocks", format!("at most {} apart", format_duration(time(at_most + 1)))))
+    let max_skew_ms =
+        nodes.iter().map(NodeReport::max_offset_ms).max()? - nodes.iter().map(NodeReport::min_offset_ms).min()?;
+    Some(Finding::ok("clocks", format!("at most {} apart", format_duration(time(max_skew_ms + 1)))))
 }
 
 /// The members that cannot reach each other, and the longest round trip.
 fn distances(nodes: &[NodeReport]) -> Vec<Finding> {
     let trips = || nodes.iter().flat_map(|node| node.answer.round_trips.iter().map(move |trip| (node, trip)));
     let is_up = |id| nodes.iter().any(|node| node.status.node_id == id);
-    let cut = trips().filter(|(_, trip)| !trip.problem.is_empty() && is_up(trip.node_id)).map(|(node, trip)| {
+    let partitions = trips().filter(|(_, trip)| !trip.problem.is_empty() && is_up(trip.node_id)).map(|(node, trip)| {
         let member = node.status.members.iter().find(|member| member.node_id == trip.node_id);
         let address = member.map_or("", |member| &member.peer_address);
         let finding = format!("{} cannot reach node {} at {address}: {}", node.name(), trip.node_id, trip.problem);
         Finding::ok("ports", finding)
             .problem("open this port between all members, and check that its host name resolves there")
     });
-    let mut findings: Vec<_> = cut.collect();
+    let mut findings: Vec<_> = partitions.collect();
     if let Some((node, trip)) =
         trips().filter(|(_, trip)| trip.problem.is_empty()).max_by_key(|(_, trip)| trip.microseconds)
     {
@@ -225,7 +231,7 @@ fn distances(nodes: &[NodeReport]) -> Vec<Finding> {
     findings
 }
 
-/// The members that reach each other only until their connection closes.
+/// The members whose existing connection works, but that cannot open a new one.
 fn reconnections(nodes: &[NodeReport]) -> Vec<Finding> {
     let trips = nodes.iter().flat_map(|node| node.answer.round_trips.iter().map(move |trip| (node, trip)));
     let failing = trips.filter(|(_, trip)| !trip.reconnect_problem.is_empty()).map(|(node, trip)| {

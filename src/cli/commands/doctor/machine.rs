@@ -1,4 +1,4 @@
-//! Examines this machine for a node that does not run yet.
+//! Preflight checks of this machine for a node that does not run yet: ports, certificates, peers, fsync latency and limits.
 
 use std::{io, os::unix::fs::FileExt, path::Path, sync::Arc, time::Duration};
 
@@ -49,8 +49,8 @@ pub(super) async fn examine(setup: &Setup) -> Result<Vec<Finding>, Failure> {
             Some(security.net(&environment.net, Callers::Peers))
         }
         Some(Err(fault)) => {
-            let seen = Finding::ok("certificates", fault.to_string());
-            findings.push(seen.problem(
+            let finding = Finding::ok("certificates", fault.to_string());
+            findings.push(finding.problem(
                 "copy the files of this node here, readable by its user; `meshstore security cert` makes new ones",
             ));
             None
@@ -64,8 +64,8 @@ pub(super) async fn examine(setup: &Setup) -> Result<Vec<Finding>, Failure> {
             .await,
     );
     findings.extend(disk(&environment, &config).unwrap_or_else(|error| {
-        let seen = Finding::ok("disks", format!("cannot write to {}: {error}", config.data_dir.display()));
-        vec![seen.problem("run this as the user of the node, and give that user the directory")]
+        let finding = Finding::ok("disks", format!("cannot write to {}: {error}", config.data_dir.display()));
+        vec![finding.problem("run this as the user of the node, and give that user the directory")]
     }));
     net::raise_file_limit();
     findings.push(rules::open_files("this shell", net::file_limit()));
@@ -150,12 +150,12 @@ fn disk(environment: &Environment, config: &Config) -> io::Result<Vec<Finding>> 
 fn time_syncs(directory: &Path) -> io::Result<SyncLatency> {
     let file = tempfile::tempfile_in(directory)?;
     let offsets = (0..SYNCS).map(|block| block * BLOCK.len() as u64);
-    offsets.clone().try_for_each(|at| file.write_all_at(&[0; BLOCK.len()], at))?;
+    offsets.clone().try_for_each(|offset| file.write_all_at(&[0; BLOCK.len()], offset))?;
     file.sync_all()?;
     let end = Instant::now() + TIMEOUT;
     let mut times = Vec::new();
-    for at in offsets.take_while(|at| *at == 0 || Instant::now() < end) {
-        file.write_all_at(&BLOCK, at)?;
+    for offset in offsets.take_while(|offset| *offset == 0 || Instant::now() < end) {
+        file.write_all_at(&BLOCK, offset)?;
         let began = Instant::now();
         file.sync_data()?;
         times.push(began.elapsed());

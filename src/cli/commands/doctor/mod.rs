@@ -1,6 +1,6 @@
-//! `meshstore doctor`: looks at a running cluster, or at a machine before its node starts, and says what to change.
+//! `meshstore doctor`: diagnoses a running cluster, or a machine before its node starts (preflight checks), and says what to change.
 //!
-//! `cluster.rs` and `machine.rs` measure. `rules.rs` has the limits that both judge by, `tls.rs` judges certificates and tokens, and
+//! `cluster.rs` and `machine.rs` measure. `rules.rs` has the thresholds that both use, `tls.rs` judges certificates and tokens, and
 //! `quorum.rs` the members that are down. The worst finding comes first, and advice is given only if it can work now. Nothing is
 //! changed.
 

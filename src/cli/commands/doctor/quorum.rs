@@ -1,4 +1,4 @@
-//! Judges the members that are down, and holds back advice that cannot work without them.
+//! Checks the quorum: reports the members that are down, and postpones advice that cannot work without them.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ pub(super) struct Quorum {
     /// The members that answer the doctor, or another node.
     pub(super) running: BTreeSet<u64>,
     /// Whether a node is ready, which it is only with a leader that a majority follows.
-    pub(super) serves: bool,
+    pub(super) has_ready_node: bool,
 }
 
 impl Quorum {
@@ -47,7 +47,7 @@ impl Quorum {
                  `meshstore recover plan`"
             ));
         }
-        if !self.serves {
+        if !self.has_ready_node {
             let seen =
                 format!("no node is ready, although {running} of {voters} voters run: they may not form a quorum");
             return Finding::ok("members", seen)
@@ -79,7 +79,7 @@ impl Quorum {
         } else if self.running.contains(node_id) {
             "other nodes reach it, so it runs: open this port for clients, or renew its certificate if that has expired"
                 .into()
-        } else if self.serves && !self.is_lost() {
+        } else if self.has_ready_node && !self.is_lost() {
             format!("start it, or open its ports; if it is gone for good, run `meshstore member remove {node_id}`")
         } else {
             "start it, or open its ports".into()
@@ -88,7 +88,7 @@ impl Quorum {
 
     /// Replaces the advice that cannot work until all voters are back.
     pub(super) fn postpone(&self, findings: &mut [Finding]) {
-        if self.serves && self.down().is_empty() {
+        if self.has_ready_node && self.down().is_empty() {
             return;
         }
         for finding in findings.iter_mut().filter(|finding| finding.needs_all_voters && finding.level > Level::Ok) {
@@ -97,7 +97,7 @@ impl Quorum {
     }
 }
 
-/// Why a call failed, without what that would mean for a write.
+/// Why a call failed, without the part of the message that says whether a write may have been applied.
 pub(super) fn reason(error: &Error) -> String {
     match error {
         Error::Unavailable { reason, .. } | Error::Unknown(reason) | Error::Unauthenticated(reason) => reason.clone(),
@@ -111,8 +111,10 @@ mod tests {
 
     #[test]
     fn the_voters_that_are_down_count_against_those_that_may_fail() {
-        let seen = |running: &[u64], serves| {
-            Quorum { voters: (1..=5).collect(), running: running.iter().copied().collect(), serves }.finding().seen
+        let seen = |running: &[u64], has_ready_node| {
+            Quorum { voters: (1..=5).collect(), running: running.iter().copied().collect(), has_ready_node }
+                .finding()
+                .seen
         };
         assert_eq!(seen(&[1, 2, 3, 4, 5], true), "voters: 5, of which 2 may fail");
         assert_eq!(seen(&[1, 2, 3, 4], true), "voters: 5, of which 4 can be reached: 1 more may fail");

@@ -1,22 +1,23 @@
-//! The limits by which the doctor judges, as pure functions of what was measured. `subject` names the node or machine.
+//! The doctor's thresholds for fsync latency, disk space, open files, clock skew, round-trip time and certificate expiry, as pure
+//! functions of what was measured. `subject` names the node or machine.
 
 use std::time::Duration;
 
 use super::{Finding, Level};
 
 const DAY_MS: u64 = 86_400_000;
-/// Each write waits for a sync on a quorum, so usual syncs above this make every write slow.
+/// Each write waits for an fsync on a quorum, so a median above this makes every write slow.
 const SYNC_SLOW: Duration = Duration::from_millis(10);
 /// A sync above this delays answers to the leader by a heartbeat.
 const SYNC_STALLS: Duration = Duration::from_millis(100);
-/// With fewer open files, a listener takes less than 4,096 connections.
+/// With fewer open files, a listener accepts fewer than 4,096 connections.
 const MIN_OPEN_FILES: u64 = 16_384;
 /// Clocks that differ by more than this were not set by NTP.
-const CLOCKS_APART: Duration = Duration::from_secs(1);
+const CLOCK_SKEW_WARNING: Duration = Duration::from_secs(1);
 /// From here on, tokens and certificates visibly expire at different times on different nodes.
-const CLOCKS_FAR_APART: Duration = Duration::from_secs(60);
+const CLOCK_SKEW_PROBLEM: Duration = Duration::from_secs(60);
 
-/// A time with two or three digits.
+/// A duration with two or three significant digits.
 pub(super) fn format_duration(time: Duration) -> String {
     match time.as_secs_f64() * 1e3 {
         ms if ms < 1.0 => format!("{ms:.2} ms"),
@@ -26,7 +27,7 @@ pub(super) fn format_duration(time: Duration) -> String {
     }
 }
 
-/// How long syncs take.
+/// The latency of fsync.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SyncLatency {
     pub(super) median: Duration,
@@ -72,11 +73,11 @@ pub(super) fn open_files(subject: &str, limit: Option<u64>) -> Finding {
 }
 
 /// Judges two clocks that differ by at least this much.
-pub(super) fn clocks(finding: String, apart: Duration) -> Finding {
+pub(super) fn clocks(finding: String, skew: Duration) -> Finding {
     let advice = "run NTP (chrony, systemd-timesyncd) on every machine: times of records, retention, tokens and certificates use the clock";
-    match apart {
-        _ if apart > CLOCKS_FAR_APART => Finding::ok("clocks", finding).problem(advice),
-        _ if apart > CLOCKS_APART => Finding::ok("clocks", finding).warning(advice),
+    match skew {
+        _ if skew > CLOCK_SKEW_PROBLEM => Finding::ok("clocks", finding).problem(advice),
+        _ if skew > CLOCK_SKEW_WARNING => Finding::ok("clocks", finding).warning(advice),
         _ => Finding::ok("clocks", finding),
     }
 }

@@ -101,15 +101,15 @@ pub(super) fn certificates(ends: &[&TlsEndpoint], now_ms: u64) -> Vec<Finding> {
 
 /// The findings about the tokens of these nodes. Tokens that have expired do not count.
 pub(super) fn tokens(nodes: &[TlsEndpoint], now_ms: u64) -> Vec<Finding> {
-    let mut known = BTreeMap::new();
+    let mut tokens_by_node = BTreeMap::new();
     for TlsEndpoint { name, report, .. } in nodes {
         let Some(report) = report else { continue };
         let all = report.tokens.iter().map(|token| (token.expires_at_ms.unwrap_or(u64::MAX), token.name.as_str()));
-        known.insert(name, all.filter(|(expires_at_ms, _)| *expires_at_ms > now_ms).collect::<BTreeSet<_>>());
+        tokens_by_node.insert(name, all.filter(|(expires_at_ms, _)| *expires_at_ms > now_ms).collect::<BTreeSet<_>>());
     }
-    let all: BTreeSet<_> = known.values().flatten().copied().collect();
+    let all: BTreeSet<_> = tokens_by_node.values().flatten().copied().collect();
     let mut findings = Vec::new();
-    for (node, own) in &known {
+    for (node, own) in &tokens_by_node {
         let missing: Vec<_> = all.difference(own).map(|(_, name)| *name).collect();
         if !missing.is_empty() {
             findings.push(Finding::ok("tokens", format!("{node} does not know {}, which others accept", token_list(&missing))).problem(

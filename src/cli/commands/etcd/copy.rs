@@ -53,7 +53,7 @@ pub(super) struct Copier {
     to: Remote,
     /// All keys to be copied.
     all: RangeRequest,
-    /// Whether each lease that was met still exists at the source.
+    /// For each lease seen so far, whether it still exists at the source.
     leases: BTreeMap<i64, bool>,
     /// Operations that are not sent yet.
     batch: TxnRequest,
@@ -83,18 +83,18 @@ impl Copier {
 
     async fn pass(&mut self, pass: Pass) -> Result<Differences, Failure> {
         let mut found = Differences::default();
-        let mut rest = self.all.clone();
+        let mut source_range = self.all.clone();
         loop {
-            let mut same_keys = RangeRequest { revision: 0, ..rest.clone() };
-            let page = next_page(&mut self.from, &mut rest).await?;
+            let mut target_range = RangeRequest { revision: 0, ..source_range.clone() };
+            let page = next_page(&mut self.from, &mut source_range).await?;
             if page.more {
-                same_keys.range_end = rest.key.clone();
+                target_range.range_end = source_range.key.clone();
             }
-            if rest.revision == 0 {
-                rest.revision = page.header.map_or(0, |header| header.revision);
+            if source_range.revision == 0 {
+                source_range.revision = page.header.map_or(0, |header| header.revision);
             }
             found.keys += page.kvs.len() as u64;
-            self.reconcile(pass, page.kvs, same_keys, &mut found).await?;
+            self.reconcile(pass, page.kvs, target_range, &mut found).await?;
             if !page.more {
                 return self.send().await.map(|()| found);
             }
@@ -206,7 +206,7 @@ fn check_size(key: &[u8], value: &[u8]) -> Result<(), Failure> {
     )))
 }
 
-/// Reads a page, and moves the range behind it. Pages that would be too large are made smaller.
+/// Reads a page, and advances the range past it. Pages that would be too large are made smaller.
 async fn next_page(remote: &mut Remote, range: &mut RangeRequest) -> Result<RangeResponse, Failure> {
     loop {
         match remote.call::<_, RangeResponse>(path::RANGE, range).await {

@@ -1,4 +1,4 @@
-//! `meshstore etcd`: moves keys and leases between an etcd cluster and this one. Both are called by etcd's API.
+//! `meshstore etcd`: migrates keys and leases between an etcd cluster and this one. Both are called by etcd's API.
 
 mod copy;
 mod remote;
@@ -60,10 +60,13 @@ pub(crate) struct CopyArgs {
 impl Command {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         let (Self::Import(args) | Self::Export(args)) = &self;
-        let ours = connect_meshstore(session).await?;
-        let theirs = args.connect(session.options.timeout).await?;
-        let (from, to) = if matches!(self, Self::Import(_)) { (theirs, ours) } else { (ours, theirs) };
-        let mut copy = Copier::new(from, to, args.prefix.as_bytes());
+        let meshstore = connect_meshstore(session).await?;
+        let etcd_cluster = args.connect(session.options.timeout).await?;
+        let prefix = args.prefix.as_bytes();
+        let mut copy = match self {
+            Self::Import(_) => Copier::new(etcd_cluster, meshstore, prefix),
+            Self::Export(_) => Copier::new(meshstore, etcd_cluster, prefix),
+        };
         let done = copy.write(args.delete).await?;
         let remaining = copy.compare().await?;
         let deleted = if args.delete { done.extra } else { 0 };

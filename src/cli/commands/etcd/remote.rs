@@ -1,4 +1,4 @@
-//! A cluster that is called by etcd's API. Calls are repeated at other addresses, so they must do no harm if executed twice.
+//! A cluster that is called by etcd's API. Failed calls are retried at other addresses, so they must be idempotent.
 
 use std::{path::Path, time::Duration};
 
@@ -55,27 +55,28 @@ impl Remote {
     ) -> Result<Self, Failure> {
         let mut tls = None;
         if let Some(ca) = files.ca {
-            let trusting = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(file(name, ca)?));
+            let config = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(file(name, ca)?));
             tls = Some(match files.cert.zip(files.key) {
                 Some((cert, key)) => {
                     let key = file(name, key)?;
                     check_unencrypted(&key).map_err(|rule| Failure::usage(format!("the key for {name} {rule}")))?;
-                    trusting.identity(Identity::from_pem(file(name, cert)?, key))
+                    config.identity(Identity::from_pem(file(name, cert)?, key))
                 }
-                None => trusting,
+                None => config,
             });
         }
         let scheme = if tls.is_some() { "https://" } else { "http://" };
         let channel = |address: &String| {
-            let wrong = |why: &dyn std::fmt::Display| Failure::usage(format!("cannot call {name} at {address}: {why}"));
+            let usage_error =
+                |why: &dyn std::fmt::Display| Failure::usage(format!("cannot call {name} at {address}: {why}"));
             let bare = address.trim().trim_start_matches(scheme);
             if bare.contains("://") {
-                return Err(wrong(&"https:// needs --etcd-ca, and http:// excludes it"));
+                return Err(usage_error(&"https:// needs --etcd-ca, and http:// excludes it"));
             }
-            let endpoint = Endpoint::from_shared(format!("{scheme}{bare}")).map_err(|error| wrong(&error))?;
+            let endpoint = Endpoint::from_shared(format!("{scheme}{bare}")).map_err(|error| usage_error(&error))?;
             let endpoint = endpoint.connect_timeout(CONNECT_TIMEOUT).timeout(timeout.unwrap_or(CALL_TIMEOUT));
             let secured = tls.clone().map_or(Ok(endpoint.clone()), |tls| endpoint.tls_config(tls));
-            Ok(secured.map_err(|error| wrong(&error))?.connect_lazy())
+            Ok(secured.map_err(|error| usage_error(&error))?.connect_lazy())
         };
         let channels = addresses.iter().map(channel).collect::<Result<_, _>>()?;
         Ok(Self { name: format!("{name} at {}", addresses.join(",")), channels, token, login: None, timeout })
@@ -83,7 +84,7 @@ impl Remote {
 
     pub(super) async fn log_in(&mut self, name: &str, password: String) -> Result<(), Failure> {
         self.login = Some(AuthenticateRequest { name: name.into(), password });
-        self.renew().await.map_err(|status| self.failure(&status))
+        self.renew_token().await.map_err(|status| self.failure(&status))
     }
 
     pub(super) async fn call<Q, A>(&mut self, path: &'static str, request: &Q) -> Result<A, Status>
@@ -92,7 +93,7 @@ impl Remote {
         A: Message + Default + 'static,
     {
         match self.call_with_deadline(path, request).await {
-            Err(status) if INVALID_TOKEN.is(&status) && self.login.is_some() => self.renew().await?,
+            Err(status) if INVALID_TOKEN.is(&status) && self.login.is_some() => self.renew_token().await?,
             answer => return answer,
         }
         self.call_with_deadline(path, request).await
@@ -103,7 +104,7 @@ impl Remote {
         Failure::Failed(format!("{}: {}; repeat the command to go on", self.name, status.message()))
     }
 
-    async fn renew(&mut self) -> Result<(), Status> {
+    async fn renew_token(&mut self) -> Result<(), Status> {
         self.token = None;
         let login = self.login.clone().unwrap_or_default();
         self.token = Some(self.call_with_deadline::<_, AuthenticateResponse>(path::AUTHENTICATE, &login).await?.token);
@@ -130,7 +131,7 @@ impl Remote {
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,
     {
-        let mut last = Status::unavailable("there is no address");
+        let mut last_error = Status::unavailable("there is no address");
         for _ in 0..ROUNDS * self.channels.len() {
             let Some(channel) = self.channels.first().cloned() else { break };
             let mut request = Request::new(message.clone());
@@ -143,13 +144,13 @@ impl Remote {
             match grpc.unary(request, PathAndQuery::from_static(path), ProstCodec::default()).await {
                 Ok(answer) => return Ok(answer.into_inner()),
                 Err(status) if matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Cancelled) => {
-                    last = status
+                    last_error = status
                 }
                 Err(status) => return Err(status),
             }
             self.channels.rotate_left(1);
             tokio::time::sleep(PAUSE).await;
         }
-        Err(last)
+        Err(last_error)
     }
 }

@@ -92,15 +92,15 @@ impl SetMany {
 fn parse_sets(text: &str) -> Result<Vec<Set>, Failure> {
     let mut values = Values::new(text.as_bytes(), limits::TRANSACTION_BYTES);
     let mut sets = Vec::new();
-    while let Some((begin, text)) = values.next_value()? {
+    while let Some((start_line, text)) = values.next_value()? {
         let wrong = |line: u64, what: &str| Failure::usage(format!("line {line}: {what}"));
         let line: Line<'_> = serde_json::from_str(text).map_err(|error| {
             let (line, what) = locate_error_in(text, &error);
-            wrong(begin + line - 1, &what)
+            wrong(start_line + line - 1, &what)
         })?;
         let Line { key, value, metadata, create, if_version, if_revision, lease } = line;
         if if_version.is_some() && if_revision.is_some() {
-            return Err(wrong(begin, "use either if_version or if_revision, not both"));
+            return Err(wrong(start_line, "use either if_version or if_revision, not both"));
         }
         sets.push(Set {
             key,

@@ -25,7 +25,7 @@ use crate::{
     session::Session,
 };
 
-/// How often an export is started at most: it starts again if its revision could not be kept until the end.
+/// How often an export is started at most: it starts again if its revision expires before the end (`ViewTooOld`).
 const MAX_ATTEMPTS: u32 = 3;
 
 #[derive(Args, Debug)]
@@ -85,14 +85,14 @@ impl From<IfExists> for transfer::IfExists {
     }
 }
 
-/// A progress bar.
+/// A progress bar, and the callback that updates it.
 fn bar() -> (ProgressBar, impl FnMut(Progress) + Send) {
     let bar = ProgressBar::new(0).with_prefix("values");
     bar.set_style(progress::style("{prefix:>14} [{bar:30}] {human_pos}/{human_len} {per_sec} {eta}"));
-    let shown = bar.clone();
+    let callback_bar = bar.clone();
     (bar, move |Progress { done, of }: Progress| {
-        shown.set_length(of.max(done));
-        shown.set_position(done);
+        callback_bar.set_length(of.max(done));
+        callback_bar.set_position(done);
     })
 }
 

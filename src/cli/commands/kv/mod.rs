@@ -1,4 +1,4 @@
-//! `meshstore kv`: the storage contract.
+//! `meshstore kv`: the key-value API of the storage contract, with namespaces, history, queries and transactions.
 
 mod batch;
 mod export_import;

@@ -1,4 +1,4 @@
-//! `meshstore kv namespace`.
+//! `meshstore kv namespace`: manages namespaces, with their history depth and quotas.
 
 use clap::Subcommand;
 use meshstore_client::{Namespace, NamespaceChange, NamespaceSettings, Page, PageRequest};

@@ -7,7 +7,7 @@ use meshstore_api::limits;
 use meshstore_client::topology::{Changed, JoinPolicy, MeshChange, NodeChange, Topology};
 use serde_json::json;
 
-use super::{Attribution, file, item, key, names, policy, port, print_plan, render, writer};
+use super::{Attribution, file, item, names, policy, port, print_plan, read_join_key, render, writer};
 use crate::{
     failure::Failure,
     input::{self, options::duration},
@@ -195,7 +195,7 @@ impl Change {
                 }
                 let change = MeshChange { join: Some(join), description, ..MeshChange::default() };
                 let topology = writer(session, attribution)?;
-                let join_key = key(join_key)?;
+                let join_key = read_join_key(join_key)?;
                 let fields = new.fields(&topology, &node).await?;
                 let (mesh_id, node_id) = topology.create_mesh(&mesh, change, join_key, fields).await?;
                 let json = json!({ "mesh_id": mesh_id, "node_id": node_id });
@@ -207,7 +207,7 @@ impl Change {
                 let topology = writer(session, attribution)?;
                 let mesh_id = topology.mesh_by_name(&mesh).await?.value.id;
                 let fields = new.fields(&topology, &node).await?;
-                let node_id = topology.join_mesh(&mesh_id, key(join_key)?.as_deref(), fields).await?;
+                let node_id = topology.join_mesh(&mesh_id, read_join_key(join_key)?.as_deref(), fields).await?;
                 let json = json!({ "mesh_id": mesh_id, "node_id": node_id });
                 session.out.answer(&json, || format!("node {node} of mesh {mesh} has ID {node_id}"))
             }
@@ -259,8 +259,9 @@ async fn apply(
     attribution: Attribution,
 ) -> Result<(), Failure> {
     let text = input::file_text(&file, limits::TRANSACTION_BYTES)?;
-    let (spec, kept, join_key) = file::read(&text).map_err(|wrong| wrong.in_file(&file))?;
-    let topology = writer(session, attribution)?.keeping(kept);
+    let file::MeshDefinition { spec, omitted_lists, join_key } =
+        file::read(&text).map_err(|failure| failure.in_file(&file))?;
+    let topology = writer(session, attribution)?.keeping(omitted_lists);
     match confirm_within {
         _ if dry_run => print_plan(session, &topology, &topology.plan(spec, join_key).await?).await,
         None => {

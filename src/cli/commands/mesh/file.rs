@@ -114,12 +114,20 @@ fn version<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>,
     }
 }
 
-/// Reads a file. Returns the mesh that it describes, which lists it lacks, and the join key. Errors name the place,
-/// like `nodes[3].port`.
-pub(super) fn read(text: &str) -> Result<(Spec, Kept, Option<String>), Failure> {
+/// The content of a mesh file.
+#[derive(Debug, PartialEq)]
+pub(super) struct MeshDefinition {
+    pub(super) spec: Spec,
+    /// The lists that the file omits; `mesh apply` leaves these unchanged.
+    pub(super) omitted_lists: Kept,
+    pub(super) join_key: Option<String>,
+}
+
+/// Parses a file. Errors name the field path, like `nodes[3].port`.
+pub(super) fn read(text: &str) -> Result<MeshDefinition, Failure> {
     let file: File = input::deserialize(FileKind::Mesh, text)?;
     let File { mesh, regions, nodes, routes } = file;
-    let kept = Kept { nodes: nodes.is_none(), routes: routes.is_none() };
+    let omitted_lists = Kept { nodes: nodes.is_none(), routes: routes.is_none() };
     let region = |(index, part): (usize, RegionPart)| {
         let change = RegionChange {
             name: None,
@@ -167,7 +175,7 @@ pub(super) fn read(text: &str) -> Result<(Spec, Kept, Option<String>), Failure> 
         nodes: nodes.into_iter().flatten().enumerate().map(node).collect::<Result<_, Failure>>()?,
         routes: routes.into_iter().flatten().enumerate().map(route).collect::<Result<_, Failure>>()?,
     };
-    Ok((spec, kept, mesh.join_key))
+    Ok(MeshDefinition { spec, omitted_lists, join_key: mesh.join_key })
 }
 
 fn status(name: Option<String>, place: impl Fn() -> String) -> Result<Option<Status>, Failure> {
@@ -250,7 +258,7 @@ mod tests {
         match read(text) {
             Err(Failure::Usage(text)) => text,
             Err(other) => panic!("{other:?}"),
-            Ok((spec, ..)) => panic!("{spec:?}"),
+            Ok(MeshDefinition { spec, .. }) => panic!("{spec:?}"),
         }
     }
 
@@ -275,7 +283,7 @@ mod tests {
         let from_yaml = read(yaml).unwrap();
         let from_json = read(json).unwrap();
         assert_eq!(from_yaml, from_json);
-        assert_eq!(from_yaml.0.nodes[0].change.port, Some(7));
+        assert_eq!(from_yaml.spec.nodes[0].change.port, Some(7));
     }
 
     #[test]
@@ -291,7 +299,7 @@ mod tests {
 
     #[test]
     fn only_an_empty_list_says_that_there_are_none() {
-        let kept = |lists: &str| read(&format!("mesh: {{name: m}}\n{lists}")).unwrap().1;
+        let kept = |lists: &str| read(&format!("mesh: {{name: m}}\n{lists}")).unwrap().omitted_lists;
         assert_eq!(kept(""), Kept { nodes: true, routes: true });
         assert_eq!(kept("nodes:\nroutes: []"), Kept { nodes: true, routes: false });
         assert_eq!(kept("nodes: []"), Kept { nodes: false, routes: true });

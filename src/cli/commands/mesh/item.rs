@@ -254,7 +254,7 @@ impl Item {
         match self {
             Self::Change { mesh, name, description, join, join_key, status, attribution } => {
                 let topology = writer(session, attribution)?;
-                let join_key = super::key(join_key)?;
+                let join_key = super::read_join_key(join_key)?;
                 let mesh_id = topology.mesh_by_name(&mesh).await?.value.id;
                 let change = MeshChange { name, description, join, join_key_hash: None, status };
                 session.out.written(topology.modify_mesh(&mesh_id, change, join_key).await?)

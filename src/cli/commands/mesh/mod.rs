@@ -51,7 +51,8 @@ pub(crate) enum Command {
     Inspect(inspect::Inspect),
 }
 
-fn key(argument: Option<String>) -> Result<Option<String>, Failure> {
+/// Reads the value of `--join-key`, without the line break at the end of a file.
+fn read_join_key(argument: Option<String>) -> Result<Option<String>, Failure> {
     let text = argument.map(|argument| input::text(&argument)).transpose()?;
     Ok(text.map(|text| text.trim_end_matches(['\r', '\n']).to_owned()))
 }

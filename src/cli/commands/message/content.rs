@@ -21,8 +21,8 @@ pub(super) async fn store(messages: &Messages, message: Message) -> Result<Writt
         return Ok(messages.store(message).await?);
     }
     let bar = bar(message.content.len() as u64);
-    let shown = bar.clone();
-    let written = messages.store_large_with(message, Arc::new(move |sent| shown.set_position(sent))).await;
+    let callback_bar = bar.clone();
+    let written = messages.store_large_with(message, Arc::new(move |sent| callback_bar.set_position(sent))).await;
     bar.finish_and_clear();
     Ok(written?)
 }

@@ -1,4 +1,4 @@
-//! `meshstore message retention`.
+//! `meshstore message retention`: limits on the age and number of the messages to a receiver.
 
 use std::time::Duration;
 

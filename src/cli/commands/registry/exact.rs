@@ -50,12 +50,14 @@ mod tests {
         push("12345678901234567890.123456789").await.unwrap();
         let document = registry.contracts().get("z").await.unwrap().unwrap().document;
         let text = yaml::of(&document).unwrap();
-        let text = digits::written(&text);
+        let text = digits::restore_numbers(&text);
         assert!(
             text.contains("maximum: 12345678901234567890.123456789\n") && text.contains("multipleOf: 0.10\n"),
             "{text}"
         );
-        assert!(digits::written(&document.to_string()).contains(r#""maximum":12345678901234567890.123456789,"#));
+        assert!(
+            digits::restore_numbers(&document.to_string()).contains(r#""maximum":12345678901234567890.123456789,"#)
+        );
         // The same file changes nothing, another bound does.
         assert!(!push("12345678901234567890.1234567890").await.unwrap().changed);
         let message = push("12345678901234567890.999999999").await.unwrap_err().to_string();

@@ -138,7 +138,7 @@ fn change(Change { kind, field, from, to, breaking, hint }: &Change) -> String {
 }
 
 fn detail(Detail { field, from, to }: &Detail) -> String {
-    let shown = |value: &Value| cell(&digits::written(&value.to_string()));
+    let shown = |value: &Value| cell(&digits::restore_numbers(&value.to_string()));
     let text = match (from, to) {
         (Value::Null, to) => format!("added: {}", shown(to)),
         (from, Value::Null) => format!("removed: {}", shown(from)),

@@ -47,13 +47,13 @@ impl Serialize for Ordered<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         match self.0 {
             Value::Object(members) => {
-                let place = |name: &str| {
+                let rank = |name: &str| {
                     let first = FIRST.iter().position(|known| *known == name);
                     let last = LAST.iter().position(|known| *known == name).map(|at| FIRST.len() + 1 + at);
                     first.or(last).unwrap_or(FIRST.len())
                 };
                 let mut names: Vec<&String> = members.keys().collect();
-                names.sort_by_key(|name| (place(name), *name));
+                names.sort_by_key(|name| (rank(name), *name));
                 let mut map = to.serialize_map(Some(members.len()))?;
                 for name in names {
                     map.serialize_entry(name, &Ordered(members.get(name).unwrap_or(&Value::Null)))?;

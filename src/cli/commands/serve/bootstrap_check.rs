@@ -1,4 +1,5 @@
-//! Keeps node 1 of a cluster without a file from forming a second cluster, if it is started where its data is not.
+//! Prevents a split brain at bootstrap: without a configuration file, node 1 would form a second cluster if it were started with an
+//! empty data directory.
 //!
 //! With a file, a node asks the others before it forms a cluster. Without one it can only ask at their default ports.
 
@@ -12,7 +13,7 @@ use meshstore_platform::{
 
 use crate::failure::Failure;
 
-/// The default addresses of nodes 1 to 5 for each other.
+/// The default peer addresses of nodes 1 to 5.
 const PEERS: [&str; 5] = ["127.0.0.1:7501", "127.0.0.1:7502", "127.0.0.1:7503", "127.0.0.1:7504", "127.0.0.1:7505"];
 
 /// Errors: the node has no data, and a node at a default port has it as a member.

@@ -1,7 +1,8 @@
 //! Keeps a node that has run with a configuration file from running without one.
 //!
 //! Without its file a node would serve its data without TLS, permissions, audit trail and backups, merely because it was started
-//! in another directory. So only a data directory with a mark may run without a file, and a start with a file removes the mark.
+//! in another directory. So only a data directory with a marker file may run without a file, and a start with a file
+//! removes the marker.
 
 use std::path::Path;
 
@@ -15,7 +16,7 @@ use crate::failure::Failure;
 /// An empty file in the data directory.
 const MARKER: &str = "NO_CONFIG";
 
-/// Sets or removes the mark before a start. Errors: `Usage` if the directory needs a file; those of [`Directory::open`].
+/// Sets or removes the marker before a start. Errors: `Usage` if the directory needs a file; those of [`Directory::open`].
 pub(super) fn update(environment: &Environment, config: &Config, is_built_in: bool) -> Result<(), Failure> {
     let data = &config.data_dir;
     let marker = data.join(MARKER);
@@ -34,7 +35,7 @@ pub(super) fn update(environment: &Environment, config: &Config, is_built_in: bo
     set(environment, data, is_built_in)
 }
 
-/// Sets or removes the mark, whatever the directory was used for before.
+/// Sets or removes the marker, whatever the directory was used for before.
 pub(crate) fn set(environment: &Environment, data: &Path, is_built_in: bool) -> Result<(), Failure> {
     let disk = &environment.disk;
     let marker = data.join(MARKER);

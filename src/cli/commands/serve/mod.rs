@@ -123,15 +123,15 @@ fn start_traces(config: &Config) -> Option<Traces> {
 /// the reason.
 fn restart() -> Failure {
     tracing::warn!(target: LOG_TARGET, "restarting");
-    let cannot = |error: io::Error| Failure::Failed(format!("the node cannot restart itself: {error}"));
+    let restart_error = |error: io::Error| Failure::Failed(format!("the node cannot restart itself: {error}"));
     let mut arguments = env::args_os();
     let program = env::current_exe();
     match program.map(|program| restart_path(program, Path::new(SELF_EXE))) {
         Ok(program) => {
             let name = arguments.next().unwrap_or_else(|| program.clone().into());
-            cannot(process::Command::new(program).arg0(name).args(arguments).exec())
+            restart_error(process::Command::new(program).arg0(name).args(arguments).exec())
         }
-        Err(error) => cannot(error),
+        Err(error) => restart_error(error),
     }
 }
 

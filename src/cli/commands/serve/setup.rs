@@ -94,9 +94,9 @@ impl Setup {
         self.node_args.config.as_deref().unwrap_or(Path::new(FILE))
     }
 
-    /// Whether the node runs without a file.
+    /// Whether the node runs with the built-in configuration, without a configuration file.
     pub(crate) fn is_built_in(&self) -> bool {
-        // A node that is named and joins nobody belongs to a file. Without it, it would found a cluster of its own.
+        // `--node` without `--join` needs a configuration file. Without one the node would bootstrap a cluster of its own.
         let needs_file = self.node_args.config.is_some() || (self.node_args.node.is_some() && self.join.is_empty());
         !needs_file && matches!(Path::new(FILE).try_exists(), Ok(false))
     }
@@ -137,7 +137,7 @@ impl Setup {
         }
     }
 
-    /// This machine, as the node uses it.
+    /// The real disk, clock and network, with listeners bound to the address of `--listen`, if given.
     pub(crate) fn environment(&self) -> Environment {
         let real = Environment::real();
         match self.listen {

@@ -1,4 +1,4 @@
-//! Compares the answers of all nodes: whether they have the same data, and whether one leads with a quorum.
+//! Compares the answers of all nodes: whether replicas have diverged (by their state hashes), and whether a leader has a quorum.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -41,9 +41,11 @@ pub(super) enum Comparison {
         nodes: usize,
         applied_index: u64,
     },
+    /// The hashes differ at this applied index.
     Differ(u64),
     /// The cluster has one node.
     Alone,
+    /// No two nodes reported a hash at the same log position.
     TooFew,
 }
 
@@ -60,16 +62,16 @@ impl Comparison {
 
 /// Compares the hashes of nodes at the same position of the log.
 pub(super) fn compare(responses: &Responses) -> Comparison {
-    let mut at: BTreeMap<(u64, u64), Vec<(u64, &str)>> = BTreeMap::new();
+    let mut hashes_by_position: BTreeMap<(u64, u64), Vec<(u64, &str)>> = BTreeMap::new();
     for status in alive(responses) {
         if !status.state_hash.is_empty() {
-            let nodes = at.entry((status.applied_index, status.revision)).or_default();
+            let nodes = hashes_by_position.entry((status.applied_index, status.revision)).or_default();
             nodes.push((status.node_id, &status.state_hash));
         }
     }
     let alone = |status: &NodeStatus| status.members.len() == 1 && !status.state_hash.is_empty();
-    let mut equal = if alive(responses).any(alone) { Comparison::Alone } else { Comparison::TooFew };
-    for ((applied_index, _), mut nodes) in at {
+    let mut comparison = if alive(responses).any(alone) { Comparison::Alone } else { Comparison::TooFew };
+    for ((applied_index, _), mut nodes) in hashes_by_position {
         nodes.sort_unstable();
         // A node that was reached by two addresses is not two nodes.
         nodes.dedup_by_key(|(id, _)| *id);
@@ -78,14 +80,14 @@ pub(super) fn compare(responses: &Responses) -> Comparison {
             return Comparison::Differ(applied_index);
         }
         if nodes.len() > 1 {
-            equal = Comparison::Equal { nodes: nodes.len(), applied_index };
+            comparison = Comparison::Equal { nodes: nodes.len(), applied_index };
         }
     }
-    equal
+    comparison
 }
 
 /// Polls until all responding nodes are at the same log position, at most [`HASH_ROUNDS`] times.
-pub(super) async fn settle(client: &Client, mut responses: Responses) -> (Responses, Comparison) {
+pub(super) async fn poll_until_comparable(client: &Client, mut responses: Responses) -> (Responses, Comparison) {
     for round in 1..=HASH_ROUNDS {
         let comparison = compare(&responses);
         let alive = alive(&responses).count();

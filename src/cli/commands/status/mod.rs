@@ -8,7 +8,7 @@ use clap::Args;
 use meshstore_client::{Client, DiskSpace, ScheduledBackups, Status as NodeStatus};
 use serde_json::{Value, json};
 
-use self::compare::{Comparison, compare, settle, without_quorum};
+use self::compare::{Comparison, compare, poll_until_comparable, without_quorum};
 use crate::{
     failure::Failure,
     input::options::duration,
@@ -61,7 +61,7 @@ impl Status {
         let mut responses = client.cluster().status_of_all(self.hash).await;
         let mut comparison = compare(&responses);
         if self.hash {
-            (responses, comparison) = settle(client, responses).await;
+            (responses, comparison) = poll_until_comparable(client, responses).await;
         }
         let json = json!({
             "nodes": responses.iter().map(node_json).collect::<Vec<_>>(),

@@ -1,4 +1,6 @@
 //! Parses the file of `meshstore txn` into preconditions and operations.
+//!
+//! serde puts the name of a type into some parse errors. These texts are stable, so the `...Address` types pin them with `expecting`.
 
 use meshstore_api::model::file_kind::FileKind;
 use meshstore_client::{
@@ -28,9 +30,9 @@ struct Requirement {
     node_state: Option<String>,
     route: Option<String>,
     config: Option<String>,
-    log_entry: Option<LogEntryPlace>,
-    value: Option<ValuePlace>,
-    document: Option<DocumentPlace>,
+    log_entry: Option<LogEntryAddress>,
+    value: Option<ValueAddress>,
+    document: Option<DocumentAddress>,
     exists: Option<bool>,
     version: Option<u64>,
     mod_revision: Option<u64>,
@@ -115,23 +117,23 @@ enum Record {
     NodeState(String),
     Route(String),
     Config(String),
-    LogEntry(LogEntryPlace),
-    Value(ValuePlace),
+    LogEntry(LogEntryAddress),
+    Value(ValueAddress),
 }
 
-/// A value of the storage contract.
+/// Identifies a value of the storage contract.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields)]
-pub(super) struct ValuePlace {
+#[serde(deny_unknown_fields, expecting = "struct ValuePlace with 2 elements")]
+pub(super) struct ValueAddress {
     #[serde(default)]
     pub(super) namespace: String,
     pub(super) key: String,
 }
 
-/// A document of a collection.
+/// Identifies a document of a collection.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields)]
-pub(super) struct DocumentPlace {
+#[serde(deny_unknown_fields, expecting = "struct DocumentPlace with 2 elements")]
+pub(super) struct DocumentAddress {
     pub(super) collection: String,
     pub(super) id: String,
 }
@@ -140,8 +142,8 @@ pub(super) struct DocumentPlace {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Target {
     Record(RecordId),
-    Value(ValuePlace),
-    Document(DocumentPlace),
+    Value(ValueAddress),
+    Document(DocumentAddress),
 }
 
 /// One write of the transaction.
@@ -149,10 +151,10 @@ pub(super) enum Target {
 pub(super) enum Operation {
     Change(Change),
     SetValue(String, Set),
-    DeleteValue(ValuePlace),
+    DeleteValue(ValueAddress),
     Insert { collection: String, document: String },
     Update { collection: String, modification: Modification },
-    Replace { place: DocumentPlace, document: String },
+    Replace { address: DocumentAddress, document: String },
     DeleteDocuments { collection: String, filter: String },
 }
 
@@ -173,22 +175,22 @@ pub(super) enum Request {
     Interactive(Plan),
 }
 
-/// An entry of a group's log. `expecting` keeps the Rust name of the type out of parse errors, whose texts are stable.
+/// Identifies an entry of a group's log.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "struct Place with 3 elements")]
-struct LogEntryPlace {
+struct LogEntryAddress {
     group: String,
     term: u64,
     index: u64,
 }
 
-impl From<LogEntryPlace> for RecordId {
-    fn from(LogEntryPlace { group, term, index }: LogEntryPlace) -> Self {
+impl From<LogEntryAddress> for RecordId {
+    fn from(LogEntryAddress { group, term, index }: LogEntryAddress) -> Self {
         Self::LogEntry(EntryId { group, index, term })
     }
 }
 
-/// The transaction that a file describes. What is wrong is named with its place.
+/// The transaction that a file describes. Errors name the field path, like `change[2]`.
 pub(super) fn read(text: &str) -> Result<Request, Failure> {
     let file: File = input::deserialize(FileKind::Transaction, text)?;
     let mut plan = Plan { lease: file.lease, ..Plan::default() };
@@ -198,8 +200,8 @@ pub(super) fn read(text: &str) -> Result<Request, Failure> {
         })?);
     }
     for (index, step) in file.change.into_iter().enumerate() {
-        let wrong = |wrong| Failure::usage(format!("change[{index}]: {wrong}"));
-        plan.steps.push(operation(step).map_err(wrong)?);
+        let usage_error = |wrong| Failure::usage(format!("change[{index}]: {wrong}"));
+        plan.steps.push(operation(step).map_err(usage_error)?);
     }
     Ok(plan.one_call().map_or(Request::Interactive(plan), Request::OneCall))
 }
@@ -279,10 +281,10 @@ fn operation(step: Step) -> Result<Operation, String> {
             }
         }
         Step::ReplaceDocument { collection, id, document } => {
-            Operation::Replace { place: DocumentPlace { collection, id }, document: text(document) }
+            Operation::Replace { address: DocumentAddress { collection, id }, document: text(document) }
         }
         Step::DeleteDocuments { collection, filter } => Operation::DeleteDocuments { collection, filter: text(filter) },
-        Step::Delete(Record::Value(place)) => Operation::DeleteValue(place),
+        Step::Delete(Record::Value(address)) => Operation::DeleteValue(address),
         step => Operation::Change(change(step)?),
     })
 }
@@ -307,7 +309,7 @@ fn change(step: Step) -> Result<Change, String> {
         Step::Delete(Record::NodeState(node_id)) => Change::Delete(RecordId::NodeState(node_id)),
         Step::Delete(Record::Route(destination)) => Change::Delete(RecordId::Route(destination)),
         Step::Delete(Record::Config(key)) => Change::Delete(RecordId::Config(key)),
-        Step::Delete(Record::LogEntry(place)) => Change::Delete(place.into()),
+        Step::Delete(Record::LogEntry(address)) => Change::Delete(address.into()),
         _ => return Err("belongs to values or documents".into()),
     })
 }

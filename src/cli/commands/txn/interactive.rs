@@ -4,7 +4,7 @@ use meshstore_api::{Error, Result};
 use meshstore_client::{Change, Client, Condition, InteractiveTransaction, Isolation, RecordId, Written};
 
 use super::{
-    file::{DocumentPlace, Operation, Plan, Target, ValuePlace},
+    file::{DocumentAddress, Operation, Plan, Target, ValueAddress},
     unmet_text,
 };
 use crate::failure::Failure;
@@ -44,6 +44,7 @@ async fn attempt(transaction: InteractiveTransaction, plan: &Plan) -> Result<Wri
     Ok(transaction.commit().await?)
 }
 
+/// Whether a precondition holds; `current` is the result of [`current_version`].
 fn holds(condition: Condition, current: Option<(u64, u64)>) -> bool {
     match condition {
         Condition::Exists => current.is_some(),
@@ -56,20 +57,30 @@ fn holds(condition: Condition, current: Option<(u64, u64)>) -> bool {
 /// The target's version and the revision of its last write; `None` if it does not exist.
 async fn current_version(transaction: &InteractiveTransaction, target: &Target) -> Result<Option<(u64, u64)>> {
     let found = match target {
-        Target::Value(ValuePlace { namespace, key }) => {
+        Target::Value(ValueAddress { namespace, key }) => {
             let entry = transaction.kv(namespace).get(key).await;
             entry.map(|entry| (entry.metadata.version, entry.metadata.mod_revision))
         }
-        Target::Document(DocumentPlace { collection, id }) => {
+        Target::Document(DocumentAddress { collection, id }) => {
             let document = transaction.broker("").collection(collection).get(id).await;
             document.map(|document| (document.version, document.revision))
         }
         Target::Record(record) => match record {
-            RecordId::Message(id) => transaction.messages().get(id).await.map(|it| (it.version, it.mod_revision)),
-            RecordId::State(key) => transaction.state().get(key).await.map(|it| (it.version, it.mod_revision)),
-            RecordId::NodeState(id) => transaction.node_state().get(id).await.map(|it| (it.version, it.mod_revision)),
-            RecordId::Route(to) => transaction.routes().get(to).await.map(|it| (it.version, it.mod_revision)),
-            RecordId::Config(key) => transaction.config().get(key).await.map(|it| (it.version, it.mod_revision)),
+            RecordId::Message(id) => {
+                transaction.messages().get(id).await.map(|stored| (stored.version, stored.mod_revision))
+            }
+            RecordId::State(key) => {
+                transaction.state().get(key).await.map(|stored| (stored.version, stored.mod_revision))
+            }
+            RecordId::NodeState(id) => {
+                transaction.node_state().get(id).await.map(|stored| (stored.version, stored.mod_revision))
+            }
+            RecordId::Route(to) => {
+                transaction.routes().get(to).await.map(|stored| (stored.version, stored.mod_revision))
+            }
+            RecordId::Config(key) => {
+                transaction.config().get(key).await.map(|stored| (stored.version, stored.mod_revision))
+            }
             RecordId::LogEntry(entry) => {
                 let found = transaction.group_log(&entry.group).get(entry.index, Some(entry.term)).await;
                 found.map(|entry| (entry.stored.version, entry.stored.mod_revision))
@@ -89,14 +100,16 @@ async fn execute(transaction: &InteractiveTransaction, client: &Client, step: &O
         Operation::Change(Change::Delete(record)) => delete(transaction, record).await,
         Operation::Change(change) => write(client, change).await,
         Operation::SetValue(namespace, set) => client.kv(namespace).set(set.clone()).await.map(drop),
-        Operation::DeleteValue(ValuePlace { namespace, key }) => transaction.kv(namespace).delete(key).await.map(drop),
+        Operation::DeleteValue(ValueAddress { namespace, key }) => {
+            transaction.kv(namespace).delete(key).await.map(drop)
+        }
         Operation::Insert { collection, document } => {
             documents(collection).insert_texts(vec![document.clone()], false).await.map(drop)
         }
         Operation::Update { collection, modification } => {
             documents(collection).modify(modification.clone()).await.map(drop)
         }
-        Operation::Replace { place: DocumentPlace { collection, id }, document } => {
+        Operation::Replace { address: DocumentAddress { collection, id }, document } => {
             documents(collection).replace_json(id, document.clone(), None, false).await.map(drop)
         }
         Operation::DeleteDocuments { collection, filter } => {

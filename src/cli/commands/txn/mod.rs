@@ -60,11 +60,11 @@ pub(crate) struct Txn {
 impl Txn {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         let text = input::file_text(&self.file, limits::TRANSACTION_BYTES)?;
-        let request = read(&text).map_err(|wrong| wrong.in_file(&self.file))?;
+        let request = read(&text).map_err(|failure| failure.in_file(&self.file))?;
         let client = session.writer()?;
         let transaction = match request {
             Request::OneCall(transaction) => transaction,
-            Request::Interactive(request) => return session.out.written(interactive::run(&client, &request).await?),
+            Request::Interactive(plan) => return session.out.written(interactive::run(&client, &plan).await?),
         };
         let required = transaction.preconditions.clone();
         let Transacted { revision, leader_id, succeeded } = client.commit(transaction).await?;

@@ -45,7 +45,7 @@ pub(super) async fn run(out: &Output, command: &[String], change: &Value) -> Res
             None => child.env_remove(name),
         };
     }
-    let line = format!("{}\n", digits::written(&change.to_string()));
+    let line = format!("{}\n", digits::restore_numbers(&change.to_string()));
     let ended = tokio::task::spawn_blocking(move || run_with_input(child, &line)).await.map_err(io::Error::from)?;
     let status = ended.map_err(|error| Failure::usage(format!("cannot run {program}: {error}")))?;
     let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
@@ -72,7 +72,7 @@ fn replay_option(change: &Value, revision: u64) -> String {
 }
 
 fn text(value: &Value) -> String {
-    digits::written(&value.as_str().map_or_else(|| value.to_string(), str::to_owned)).into_owned()
+    digits::restore_numbers(&value.as_str().map_or_else(|| value.to_string(), str::to_owned)).into_owned()
 }
 
 fn run_with_input(mut command: Command, line: &str) -> io::Result<ExitStatus> {

@@ -1,4 +1,4 @@
-//! `meshstore watch`: shows changes as they happen.
+//! `meshstore watch`: prints a change stream, from now or from an earlier revision.
 //!
 //! A line for each change: `+` is new, `~` is different, `-` is gone, `=` is current content. With `--json` each line is an object.
 
@@ -192,18 +192,18 @@ impl Command {
             }
             Self::Topology { args } => (Target::Topology, None, args),
         };
-        let mut watching = session.reader()?.watch(target);
+        let mut builder = session.reader()?.watch(target);
         if first.is_some_and(|first| first.current) {
-            watching = watching.current();
+            builder = builder.current();
         }
         if let Some(revision) = args.after {
-            watching = watching.after(revision);
+            builder = builder.after(revision);
         }
         if let Some(every) = args.progress {
-            watching = watching.progress(every);
+            builder = builder.progress(every);
         }
         tokio::select! {
-            done = show(session, watching, &args) => done,
+            done = show(session, builder, &args) => done,
             // Ctrl-C is the normal end of a watch, and no error.
             ended = tokio::signal::ctrl_c() => Ok(ended?),
         }
@@ -223,9 +223,9 @@ fn arguments_of_documents(collection: Option<String>, filter: String, words: &mu
     }
 }
 
-async fn show(session: &Session, watching: WatchBuilder, args: &WatchArgs) -> Result<(), Failure> {
+async fn show(session: &Session, builder: WatchBuilder, args: &WatchArgs) -> Result<(), Failure> {
     let out = &session.out;
-    let mut watch = watching.start().await?;
+    let mut watch = builder.start().await?;
     let mut count = 0;
     while args.count.is_none_or(|max| count < max) {
         match watch.next().await? {
@@ -267,7 +267,7 @@ async fn show(session: &Session, watching: WatchBuilder, args: &WatchArgs) -> Re
     Ok(())
 }
 
-/// The name of a change in JSON, and its sign. After a resync nobody knows whether a record is new, so it counts as
+/// The name of a change in JSON, and its sign. After a resync it is unknown whether a record is new, so it counts as
 /// changed.
 fn kind(change: &Watched, resynced: bool) -> (&'static str, char) {
     let classify = |now: bool, before: bool| match (now, before) {
@@ -278,8 +278,8 @@ fn kind(change: &Watched, resynced: bool) -> (&'static str, char) {
     match change {
         // The version tells whether the value is new, even if the event lacks the previous value.
         Watched::Value { now, before, .. } => {
-            let first = now.as_ref().is_some_and(|entry| entry.metadata.version == 1);
-            classify(now.is_some(), before.is_some() || !first)
+            let is_first_version = now.as_ref().is_some_and(|entry| entry.metadata.version == 1);
+            classify(now.is_some(), before.is_some() || !is_first_version)
         }
         Watched::Attributes { .. } => ("attributes", '~'),
         Watched::Namespace(NamespaceEvent::Created) => ("namespace_created", '+'),
@@ -297,8 +297,8 @@ fn kind(change: &Watched, resynced: bool) -> (&'static str, char) {
 }
 
 fn stored_kind<T>(changed: &Changed<T>, classify: impl Fn(bool, bool) -> (&'static str, char)) -> (&'static str, char) {
-    let first = changed.now.as_ref().is_some_and(|stored| stored.version == 1);
-    classify(changed.now.is_some(), changed.before.is_some() || !first)
+    let is_first_version = changed.now.as_ref().is_some_and(|stored| stored.version == 1);
+    classify(changed.now.is_some(), changed.before.is_some() || !is_first_version)
 }
 
 fn object(revision: u64, event: &str, change: &Watched, resynced: bool) -> Value {

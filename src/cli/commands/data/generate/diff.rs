@@ -1,4 +1,4 @@
-//! The changes of a migration that turn existing collections into the declared ones, and those that undo it.
+//! Schema diff: the changes of a migration that turn existing collections into the declared ones, and those that undo it.
 //!
 //! A migration that has to check documents cannot create or drop collections. So these are created in a migration before it, and
 //! dropped in one after it. Within a migration, indexes and checks are dropped before the fields they use, and added after them.
@@ -79,7 +79,7 @@ fn create_collection(collection: &Collection) -> Change {
     })
 }
 
-/// Sorts collections so that each comes after those that it refers to.
+/// Sorts collections topologically: each comes after those that it refers to.
 fn in_dependency_order(mut remaining: Vec<&Collection>) -> Vec<&Collection> {
     let mut ordered = Vec::new();
     while !remaining.is_empty() {
@@ -208,7 +208,7 @@ impl<'c> CollectionDiff<'c> {
             self.rename(from, to);
         }
         self.set_schema();
-        self.fields();
+        self.diff_fields();
         for check in checks {
             let down = Change::DropCheck { collection: self.collection(), name: check.name.clone() };
             self.changes.add(add_check(self.collection(), check), down);
@@ -287,7 +287,8 @@ impl<'c> CollectionDiff<'c> {
         }
     }
 
-    fn fields(&mut self) {
+    /// Drops, changes and adds fields.
+    fn diff_fields(&mut self) {
         let before = self.current.fields.clone();
         let after = self.declared.fields.clone();
         for (field, rules) in before.iter().filter(|(field, _)| !after.contains_key(*field)) {
@@ -323,11 +324,11 @@ impl<'c> CollectionDiff<'c> {
             Some(fill(&self.name, field, value))
         };
         let fill_value = self.hints.fills.get(&format!("{}.{field}", self.name));
-        let first = backfill(before, after, fill_value);
-        let last = backfill(after, before, None);
-        self.changes.up.extend(first);
+        let up_backfill = backfill(before, after, fill_value);
+        let down_backfill = backfill(after, before, None);
+        self.changes.up.extend(up_backfill);
         self.changes.add(up, down);
-        self.changes.down.splice(0..0, last);
+        self.changes.down.splice(0..0, down_backfill);
     }
 
     fn add_field(&self, field: &str, rules: FieldRules) -> Change {
@@ -336,7 +337,7 @@ impl<'c> CollectionDiff<'c> {
     }
 }
 
-/// Adds a value to documents that lack a field.
+/// A backfill: sets a value in the documents that lack a field.
 fn fill(collection: &str, field: &str, value: &Value) -> Change {
     Change::Update {
         collection: collection.into(),

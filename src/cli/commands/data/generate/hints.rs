@@ -21,22 +21,24 @@ fn pairs<'c>(existing: &'c [Collection], declared: &'c [Collection]) -> Vec<Pair
     declared.iter().filter_map(same).collect()
 }
 
-/// Splits `users.mail=email` into collection, field and value.
-fn parse_assignment<'t>(
-    pairs: &[Pair<'_>],
-    text: &'t str,
-    option: &str,
-) -> Result<(String, &'t str, &'t str), Failure> {
-    let form = || {
+/// The value of `--rename` or `--fill`, such as `users.mail=email`.
+struct Assignment<'t> {
+    collection: String,
+    field: &'t str,
+    value: &'t str,
+}
+
+fn parse_assignment<'t>(pairs: &[Pair<'_>], text: &'t str, option: &str) -> Result<Assignment<'t>, Failure> {
+    let usage_error = || {
         Failure::usage(format!("{option} {}: must be COLLECTION.FIELD=..., with an existing collection", visible(text)))
     };
-    let (path, value) = text.split_once('=').ok_or_else(form)?;
+    let (path, value) = text.split_once('=').ok_or_else(usage_error)?;
     let field = pairs.iter().find_map(|(existing, _)| {
         let name = short_name(existing);
         Some((path.strip_prefix(&name)?.strip_prefix('.')?, name))
     });
-    let (field, name) = field.filter(|(field, _)| !field.is_empty() && !value.is_empty()).ok_or_else(form)?;
-    Ok((name, field, value))
+    let (field, name) = field.filter(|(field, _)| !field.is_empty() && !value.is_empty()).ok_or_else(usage_error)?;
+    Ok(Assignment { collection: name, field, value })
 }
 
 fn confirm(question: &str) -> Result<bool, Failure> {
@@ -68,7 +70,7 @@ pub(super) fn find_renames(
     let pairs = pairs(existing, declared);
     let mut notes = Vec::new();
     for text in options {
-        let (name, from, to) = parse_assignment(&pairs, text, "--rename")?;
+        let Assignment { collection: name, field: from, value: to } = parse_assignment(&pairs, text, "--rename")?;
         let pair = pairs.iter().find(|(existing, _)| short_name(existing) == name);
         let (removed, added) =
             pair.map(|(existing, declared)| removed_and_added(existing, declared)).unwrap_or_default();
@@ -133,7 +135,7 @@ pub(super) async fn find_populated(
     Ok(())
 }
 
-/// Collects the values for newly required fields. Errors: `Usage` if one is missing.
+/// Collects the backfill values for newly required fields. Errors: `Usage` if one is missing.
 pub(super) async fn find_fills(
     broker: &Broker,
     existing: &[Collection],
@@ -142,9 +144,9 @@ pub(super) async fn find_fills(
     hints: &mut Hints,
 ) -> Result<(), Failure> {
     let pairs = pairs(existing, declared);
-    let mut lacking = Vec::new();
+    let mut errors = Vec::new();
     for text in options {
-        let (name, field, value) = parse_assignment(&pairs, text, "--fill")?;
+        let Assignment { collection: name, field, value } = parse_assignment(&pairs, text, "--fill")?;
         let value =
             serde_json::from_str(&hints.digits.insert_placeholders(value)).unwrap_or_else(|_| Value::from(value));
         hints.fills.insert(format!("{name}.{field}"), value);
@@ -161,12 +163,12 @@ pub(super) async fn find_fills(
             }
             let without = broker.collection(existing.name.as_str()).count(&json!({ old: null })).await?;
             if without > 0 && rules.default.is_none() {
-                lacking.push(format!(
+                errors.push(format!(
                     "{path} is required, but {without} documents lack it: set a default in the manifest, or pass a value for them: \
                      --fill {path}=VALUE"
                 ));
             }
         }
     }
-    if lacking.is_empty() { Ok(()) } else { Err(Failure::usage(lacking.join("\n"))) }
+    if errors.is_empty() { Ok(()) } else { Err(Failure::usage(errors.join("\n"))) }
 }

@@ -28,7 +28,7 @@ use crate::{
     commands::backup::with_private_dir,
     failure::Failure,
     input,
-    output::{digits::written, parsed, visible},
+    output::{digits::restore_numbers, parsed, visible},
     session::Session,
 };
 
@@ -49,7 +49,7 @@ down:
 fn yaml_section(name: &str, part: &impl Serialize, digits: &Digits) -> Result<String, Failure> {
     let part = parsed(&digits.written(part)?);
     let text = yaml::to_string(&json!({ name: part })).map_err(Failure::Failed)?;
-    Ok(written(&text).into_owned())
+    Ok(restore_numbers(&text).into_owned())
 }
 
 /// The collections that a manifest declares, as an empty temporary node creates them.
@@ -60,8 +60,8 @@ async fn declared_collections(service: &str, manifest: &Path) -> Result<Vec<Coll
         let read = async {
             let broker = Client::connect([node.endpoint()]).await?.broker(service);
             let applied = broker.apply(&text, ManifestOptions { strict: false, dry_run: false }).await?;
-            match applied.collections.iter().find(|one| !one.error.is_empty()) {
-                Some(one) => Err(Failure::usage(format!("{}: {}", one.name, one.error))),
+            match applied.collections.iter().find(|collection| !collection.error.is_empty()) {
+                Some(collection) => Err(Failure::usage(format!("{}: {}", collection.name, collection.error))),
                 None => Ok(broker.all_collections(service).await?),
             }
         };
@@ -82,7 +82,7 @@ pub(super) struct Request<'w> {
     pub(super) fills: &'w [String],
 }
 
-/// The texts of migrations that change the collections to match a manifest, and possible renames to look at.
+/// The texts of migrations that change the collections to match a manifest, and a note for each possible rename.
 async fn migration_texts(
     session: &Session,
     service: &str,
@@ -90,11 +90,11 @@ async fn migration_texts(
     request: &Request<'_>,
 ) -> Result<(Vec<String>, Vec<String>), Failure> {
     let client = session.plain_client()?;
-    let waiting = migration_file::pending(
+    let pending_files = migration_file::pending(
         migration_file::read_all(request.directory)?,
         &client.migrations(service).all().await?,
     )?;
-    if let Some(file) = waiting.first() {
+    if let Some(file) = pending_files.first() {
         return Err(Failure::usage(format!(
             "{} is not applied yet: apply it first (`meshstore data migrate`), because the manifest is compared with the current collections",
             file.path.display()
@@ -104,13 +104,14 @@ async fn migration_texts(
     let mut existing = broker.all_collections(service).await?;
     let mut declared = declared_collections(service, manifest).await?;
     let mut hints = Hints::default();
-    for one in existing.iter_mut().chain(&mut declared) {
-        one.schema = hints.digits.insert_placeholders(&one.schema);
-        one.indexes
+    for collection in existing.iter_mut().chain(&mut declared) {
+        collection.schema = hints.digits.insert_placeholders(&collection.schema);
+        collection
+            .indexes
             .iter_mut()
             .for_each(|index| index.spec.filter = hints.digits.insert_placeholders(&index.spec.filter));
     }
-    let open = hints::find_renames(&existing, &declared, request.renames, &mut hints, !session.out.json)?;
+    let rename_notes = hints::find_renames(&existing, &declared, request.renames, &mut hints, !session.out.json)?;
     hints::find_populated(&broker, &existing, &declared, &mut hints).await?;
     hints::find_fills(&broker, &existing, &declared, request.fills, &mut hints).await?;
     let mut texts = Vec::new();
@@ -119,18 +120,18 @@ async fn migration_texts(
         let file = MigrationFile { description: String::new(), up, down: Down::Changes(down) };
         texts.push(yaml_section("up", &file.up, &hints.digits)? + &yaml_section("down", &file.down, &hints.digits)?);
     }
-    Ok((texts, open))
+    Ok((texts, rename_notes))
 }
 
 pub(super) async fn run(session: &Session, service: &str, request: &Request<'_>) -> Result<(), Failure> {
     let Request { name, manifest, directory, .. } = *request;
-    if name.is_empty() || !name.chars().all(|one| one.is_ascii_alphanumeric() || matches!(one, '_' | '-')) {
+    if name.is_empty() || !name.chars().all(|char| char.is_ascii_alphanumeric() || matches!(char, '_' | '-')) {
         return Err(Failure::usage(format!(
             "{:?} is not a valid name for a migration: use letters, digits, _ and -",
             visible(name)
         )));
     }
-    let (texts, open) = match manifest {
+    let (texts, rename_notes) = match manifest {
         None => (vec![TEMPLATE.to_owned()], vec![]),
         Some(manifest) => migration_texts(session, service, manifest, request).await?,
     };
@@ -146,10 +147,10 @@ pub(super) async fn run(session: &Session, service: &str, request: &Request<'_>)
         std::fs::File::create_new(&path)?.write_all(text.as_bytes())?;
         written.push(path.display().to_string());
     }
-    let json = json!({ "file": written.first(), "version": first, "files": written, "open": open });
+    let json = json!({ "file": written.first(), "version": first, "files": written, "open": rename_notes });
     session.out.answer(&json, || {
         let summary = written.iter().map(|path| format!("wrote {path}: read it before you apply it"));
-        summary.chain(open.iter().map(|open| visible(open).into_owned())).collect::<Vec<_>>().join("\n")
+        summary.chain(rename_notes.iter().map(|note| visible(note).into_owned())).collect::<Vec<_>>().join("\n")
     })
 }
 

@@ -35,10 +35,10 @@ fn write_struct(code: &mut Code, name: &str, fields: &Fields, collection: Option
     let _ = writeln!(text, "#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]\npub struct {name} {{");
     for (field, child) in &fields.inner {
         let identifier = field_name(field);
-        let place = format!("{name}{}", type_name(field));
+        let nested_name = format!("{name}{}", type_name(field));
         let kind = match child.inner.is_empty() {
-            true => kind(code, &place, &child.rules),
-            false => write_struct(code, &place, child, None),
+            true => kind(code, &nested_name, &child.rules),
+            false => write_struct(code, &nested_name, child, None),
         };
         write_doc_comment(&child.rules.description, "    ", &mut text);
         let mut serde = Vec::new();
@@ -62,10 +62,10 @@ fn write_struct(code: &mut Code, name: &str, fields: &Fields, collection: Option
     name
 }
 
-fn kind(code: &mut Code, place: &str, rules: &FieldRules) -> String {
+fn kind(code: &mut Code, enum_name: &str, rules: &FieldRules) -> String {
     let words: Option<Vec<&str>> = rules.values.iter().flatten().map(Value::as_str).collect();
     if let Some(words) = words.filter(|words| !words.is_empty()) {
-        return write_enum(code, place, &words);
+        return write_enum(code, enum_name, &words);
     }
     match rules.kind {
         FieldType::Object => "Map<String, Value>".into(),
@@ -85,8 +85,8 @@ fn scalar(kind: FieldType) -> &'static str {
 }
 
 /// Writes the enum of a field that allows these words. Returns its name.
-fn write_enum(code: &mut Code, place: &str, words: &[&str]) -> String {
-    let name = code.unique_name(place);
+fn write_enum(code: &mut Code, preferred_name: &str, words: &[&str]) -> String {
+    let name = code.unique_name(preferred_name);
     let mut text = format!(
         "\n#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]\npub enum {name} {{\n"
     );

@@ -46,11 +46,13 @@ async fn attempt(transaction: InteractiveTransaction, plan: &Plan) -> Result<Wri
 
 /// Whether a precondition holds; `current` is the result of [`current_version`].
 fn holds(condition: Condition, current: Option<(u64, u64)>) -> bool {
+    // For a missing record both are 0, as in the store's own guards.
+    let (version, mod_revision) = current.unwrap_or_default();
     match condition {
         Condition::Exists => current.is_some(),
         Condition::Missing => current.is_none(),
-        Condition::Version(expected) => current.is_some_and(|(version, _)| version == expected),
-        Condition::ModRevision(expected) => current.is_some_and(|(_, mod_revision)| mod_revision == expected),
+        Condition::Version(expected) => version == expected,
+        Condition::ModRevision(expected) => mod_revision == expected,
     }
 }
 

@@ -219,6 +219,16 @@ mod tests {
     }
 
     #[test]
+    fn fields_in_rust_are_distinct_and_no_keywords() {
+        let schema = json!({ "fields": { "other": {}, "userId": {}, "user_id": {}, "while": {} }});
+        let collection = Collection { name: "shop.notes".into(), schema: schema.to_string(), ..Collection::default() };
+        let file = rust::file("", &[DocumentType::new(&collection).unwrap()]);
+        let fields: Vec<_> = file.lines().filter_map(|line| line.strip_prefix("    pub ")?.split(':').next()).collect();
+        assert_eq!(fields, ["other_", "user_id", "user_id_", "r#while", "other"]);
+        assert!(file.contains("rename = \"other\"") && file.contains("rename = \"user_id\""), "{file}");
+    }
+
+    #[test]
     fn the_text_of_users_stays_text_in_python() {
         let file = python::file("", &notes());
         for line in [

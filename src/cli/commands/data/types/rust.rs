@@ -12,10 +12,11 @@ use serde::{Deserialize, Serialize};
 #[allow(unused_imports, reason = \"not every schema needs both\")]
 use serde_json::{Map, Value};
 ";
-const KEYWORDS: [&str; 38] = [
-    "as", "async", "await", "box", "break", "const", "continue", "dyn", "else", "enum", "extern", "false", "final",
-    "fn", "for", "gen", "if", "impl", "in", "let", "loop", "macro", "match", "mod", "move", "mut", "pub", "ref",
-    "return", "static", "struct", "trait", "true", "try", "type", "unsafe", "use", "where",
+const KEYWORDS: &[&str] = &[
+    "abstract", "as", "async", "await", "become", "box", "break", "const", "continue", "do", "dyn", "else", "enum",
+    "extern", "false", "final", "fn", "for", "gen", "if", "impl", "in", "let", "loop", "macro", "match", "mod", "move",
+    "mut", "override", "priv", "pub", "ref", "return", "static", "struct", "trait", "true", "try", "type", "typeof",
+    "unsafe", "unsized", "use", "virtual", "where", "while", "yield",
 ];
 
 /// The file with the types of some collections. `header` is its first comment.
@@ -33,8 +34,13 @@ fn write_struct(code: &mut Code, name: &str, fields: &Fields, collection: Option
     let mut text = String::from("\n");
     write_doc_comment(collection.map_or("", |collection| &collection.description), "", &mut text);
     let _ = writeln!(text, "#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]\npub struct {name} {{");
+    let is_open = collection.is_none_or(|collection| !collection.is_closed);
+    let mut taken = if is_open { vec!["other".to_owned()] } else { Vec::new() };
     for (field, child) in &fields.inner {
-        let identifier = field_name(field);
+        let mut identifier = field_name(field);
+        while taken.contains(&identifier) {
+            identifier = format!("{}_", identifier.trim_start_matches("r#"));
+        }
         let nested_name = format!("{name}{}", type_name(field));
         let kind = match child.inner.is_empty() {
             true => kind(code, &nested_name, &child.rules),
@@ -54,8 +60,9 @@ fn write_struct(code: &mut Code, name: &str, fields: &Fields, collection: Option
         }
         let kind = if child.rules.required { kind } else { format!("Option<{kind}>") };
         let _ = writeln!(text, "    pub {identifier}: {kind},");
+        taken.push(identifier);
     }
-    if collection.is_none_or(|collection| !collection.is_closed) {
+    if is_open {
         text.push_str("    /// All other fields.\n    #[serde(flatten)]\n    pub other: Map<String, Value>,\n");
     }
     let _ = writeln!(code.text, "{text}}}");

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, path::PathBuf};
 
 use clap::Args;
+use indicatif::ProgressBar;
 use meshstore_api::{
     Error, limits,
     model::{
@@ -21,7 +22,7 @@ use meshstore_embedded::Loopback;
 use meshstore_platform::Environment;
 use serde_json::json;
 
-use super::{SourceArgs, bar, with_private_dir};
+use super::{SourceArgs, with_private_dir};
 use crate::{failure::Failure, output::visible, session::Session};
 
 #[derive(Args, Debug)]
@@ -77,7 +78,7 @@ impl Extract {
                 for Index { name, fields, .. } in info.indexes {
                     live.kv(to.as_str()).create_index(&name, fields).await?;
                 }
-                let bar = bar(0, "");
+                let bar = ProgressBar::new(0);
                 let mut progress = |done: transfer::Progress| {
                     bar.set_length(done.of);
                     bar.set_position(done.done);
@@ -129,7 +130,7 @@ impl Extract {
             indexes: Some(info.indexes.into_iter().map(|index| index.spec).collect()),
         };
         live.declare(declaration).await?;
-        let bar = bar(info.documents, "");
+        let bar = ProgressBar::new(info.documents);
         let copying = copy_documents(&live, &source, &schema.owner_field, |written| bar.set_position(written));
         let written = copying.await.map_err(|error| {
             let advice = format!(

@@ -1,4 +1,4 @@
-// The frame of the console: the navigation, who is logged in, and the page that the address names.
+// The app shell of the console: the navigation, who is logged in, and the page that the URL names.
 
 import './style.css';
 
@@ -8,14 +8,14 @@ import { useEffect, useErrorBoundary, useLayoutEffect, useState } from 'preact/h
 import { Badge, Notice } from './parts/Notice';
 import { Tabs } from './parts/Tabs';
 import { LogOut, Login } from './shell/Login';
-import { isOpen, keepRefreshing, serving, type Serving } from './shell/nodes';
-import { keepCheckingQuorum, lacksQuorum } from './shell/quorum';
-import { link, route, type Route } from './shell/route';
-import { useShared } from './shell/shared';
+import { hasAccess, pollCurrentNode, currentNode, type ConsoleNode } from './shell/nodes';
+import { pollQuorum, lacksQuorum } from './shell/quorum';
+import { hrefOf, currentRoute, type Route } from './shell/route';
+import { useObservable } from './shell/shared';
 
 type View = (props: Route) => JSX.Element;
 
-/** All pages are in the one bundle. With `import()` the browser sets up only those that the user opens, and so starts sooner. */
+/** All pages are in one bundle. `import()` defers evaluating a page until the user opens it, which shortens the start. */
 const PAGES = new Map<string, () => Promise<View>>([
   ['Cluster', async () => (await import('./pages/cluster')).ClusterPage],
   ['Mesh', async () => (await import('./pages/mesh')).MeshPage],
@@ -28,15 +28,16 @@ const PAGES = new Map<string, () => Promise<View>>([
 ]);
 
 function Console(): JSX.Element {
-  const [node, place] = [useShared(serving), useShared(route)];
+  const node = useObservable(currentNode);
+  const route = useObservable(currentRoute);
   const tabs = [...PAGES.keys()].map((title) => {
-    return { title, href: link([title.toLowerCase()]), isCurrent: title.toLowerCase() === place.page };
+    return { title, href: hrefOf([title.toLowerCase()]), isCurrent: title.toLowerCase() === route.page };
   });
   const title = tabs.find(({ isCurrent }) => isCurrent)?.title ?? 'Not found';
   useEffect(() => {
     document.title = [title, node?.cluster, 'meshstore'].filter(Boolean).join(' · ');
   }, [title, node?.cluster]);
-  const isIn = node && isOpen(node);
+  const showsPages = node && hasAccess(node);
   return (
     <>
       <header class="top">
@@ -46,7 +47,7 @@ function Console(): JSX.Element {
         <a class="brand" href="#/">
           meshstore
         </a>
-        {isIn && <Tabs label="Pages" tabs={tabs} />}
+        {showsPages && <Tabs label="Pages" tabs={tabs} />}
         {node && <Connection node={node} />}
       </header>
       <main tabIndex={-1}>
@@ -55,19 +56,19 @@ function Console(): JSX.Element {
             Waiting for the node…
           </p>
         )}
-        {node && !node.answers && (
+        {node && !node.isReachable && (
           <Notice tone="bad" title="No node answers" command="meshstore status">
             What you see may be out of date. The page keeps trying.
           </Notice>
         )}
-        {node?.answers && <QuorumNotice node={node} />}
-        {node && (isIn ? <Page key={title} title={title} place={place} /> : <Login node={node} />)}
+        {node?.isReachable && <QuorumNotice node={node} />}
+        {node && (showsPages ? <Page key={title} title={title} route={route} /> : <Login node={node} />)}
       </main>
     </>
   );
 }
 
-function Connection({ node }: { node: Serving }): JSX.Element {
+function Connection({ node }: { node: ConsoleNode }): JSX.Element {
   return (
     <div class="row connection">
       {node.readOnly && <Badge>read-only</Badge>}
@@ -80,8 +81,8 @@ function Connection({ node }: { node: Serving }): JSX.Element {
   );
 }
 
-function QuorumNotice({ node }: { node: Serving }): JSX.Element | null {
-  if (!useShared(lacksQuorum)) return null;
+function QuorumNotice({ node }: { node: ConsoleNode }): JSX.Element | null {
+  if (!useObservable(lacksQuorum)) return null;
   return (
     <Notice tone="bad" title="No quorum: data can be neither read nor written" command="meshstore doctor">
       Node {node.nodeId} is not in touch with a majority of the nodes. An election ends by itself within seconds. If
@@ -90,16 +91,16 @@ function QuorumNotice({ node }: { node: Serving }): JSX.Element | null {
   );
 }
 
-function Page({ title, place }: { title: string; place: Route }): JSX.Element {
+function Page({ title, route }: { title: string; route: Route }): JSX.Element {
   const [error, reset] = useErrorBoundary((thrown) => reportError(thrown)) as [Error | undefined, () => void];
-  useEffect(reset, [place]);
-  const [Shown, setShown] = useState<View>();
+  useEffect(reset, [route]);
+  const [PageView, setPageView] = useState<View>();
   useLayoutEffect(() => {
-    void PAGES.get(title)?.().then((view) => setShown(() => view));
+    void PAGES.get(title)?.().then((view) => setPageView(() => view));
   }, []);
-  if (!PAGES.has(title)) return <h1>There is no page “{place.page}”</h1>;
-  if (!Shown) return <p class="quiet loading">Loading…</p>;
-  if (!error) return <Shown {...place} />;
+  if (!PAGES.has(title)) return <h1>There is no page “{route.page}”</h1>;
+  if (!PageView) return <p class="quiet loading">Loading…</p>;
+  if (!error) return <PageView {...route} />;
   return (
     <Notice tone="bad" title="The console cannot show this page">
       {error.message}
@@ -110,5 +111,5 @@ function Page({ title, place }: { title: string; place: Route }): JSX.Element {
 const root = document.querySelector('#console');
 root?.replaceChildren();
 if (root) render(<Console />, root);
-void keepRefreshing();
-void keepCheckingQuorum();
+void pollCurrentNode();
+void pollQuorum();

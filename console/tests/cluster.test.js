@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 
 import { alarms } from '../src/pages/cluster/alarms.ts';
-import { figures, flowBetween, parse, whole } from '../src/pages/cluster/metrics.ts';
+import { callStats, histogramBetween, parse, integerMetric } from '../src/pages/cluster/metrics.ts';
 import { HOSTILE, expectSound, launch, open, picture, start, until } from './support/browser.js';
 
 let browser;
@@ -176,10 +176,10 @@ describe('Cluster', () => {
       const bucket = (le, index) => `meshstore_access_seconds_bucket{access="read",le="${le}"} ${counts[index]}`;
       return parse(['0.001', '0.002', '+Inf'].map(bucket).join('\n'));
     };
-    const flow = flowBetween(reading(10, 10, 10), reading(110, 210, 210), 2, 'read');
-    expect(figures([flow, flow])).toEqual({ perSecond: 200, medianMs: 1, p99Ms: expect.closeTo(1.98) });
-    expect(flowBetween(reading(10, 10, 10), reading(1, 1, 1), 1, 'read')).toBeUndefined();
-    expect(whole(parse('meshstore_revision 18446744073709551615'), 'revision')).toBe(2n ** 64n - 1n);
+    const flow = histogramBetween(reading(10, 10, 10), reading(110, 210, 210), 2, 'read');
+    expect(callStats([flow, flow])).toEqual({ perSecond: 200, medianMs: 1, p99Ms: expect.closeTo(1.98) });
+    expect(histogramBetween(reading(10, 10, 10), reading(1, 1, 1), 1, 'read')).toBeUndefined();
+    expect(integerMetric(parse('meshstore_revision 18446744073709551615'), 'revision')).toBe(2n ** 64n - 1n);
   });
 });
 

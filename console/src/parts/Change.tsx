@@ -1,12 +1,12 @@
-// Everything that changes data goes through this dialog: it asks first, sends once, and says what came of it.
+// The confirmation dialog through which every write goes. It sends the write once, without retries, and shows its error.
 
 import { ConnectError } from '@connectrpc/connect';
 import type { ComponentChildren, JSX } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
 
 import { isTransient } from '../shell/api';
-import { serving } from '../shell/nodes';
-import { useShared } from '../shell/shared';
+import { currentNode } from '../shell/nodes';
+import { useObservable } from '../shell/shared';
 import { Failure } from './Loaded';
 import { Notice } from './Notice';
 
@@ -26,9 +26,9 @@ interface ChangeProps {
 }
 
 /** A button and its dialog. A read-only console shows neither. */
-export function Change(props: ChangeProps): JSX.Element | null {
+export function ChangeButton(props: ChangeProps): JSX.Element | null {
   const [isOpen, setOpen] = useState(false);
-  if (useShared(serving)?.readOnly) return null;
+  if (useObservable(currentNode)?.readOnly) return null;
   const open = (): void => {
     props.onOpen?.();
     setOpen(true);

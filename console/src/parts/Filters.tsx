@@ -1,12 +1,12 @@
-// A form whose fields are the query of the address, so that what it selects can be shared as a link.
+// A form whose fields are the query parameters of the URL, so that a filtered view can be shared as a link.
 
 import type { ComponentChildren, JSX } from 'preact';
 import { useLayoutEffect, useRef } from 'preact/hooks';
 
-import { go, link, type Route } from '../shell/route';
+import { navigate, hrefOf, type Route } from '../shell/route';
 
 interface FiltersProps {
-  place: Route;
+  route: Route;
   /** The text of the button. */
   verb: string;
   /** Called if the form is sent unchanged. */
@@ -14,27 +14,27 @@ interface FiltersProps {
   children: ComponentChildren;
 }
 
-export function Filters({ place, verb, onRepeat, children }: FiltersProps): JSX.Element {
+export function FilterForm({ route, verb, onRepeat, children }: FiltersProps): JSX.Element {
   const form = useRef<HTMLFormElement>(null);
-  const path = [place.page, ...place.path];
+  const path = [route.page, ...route.path];
   useLayoutEffect(() => {
     for (const field of form.current?.querySelectorAll<HTMLInputElement>('[name]') ?? []) {
-      field.value = place.query.get(field.name) ?? '';
+      field.value = route.query.get(field.name) ?? '';
     }
-  }, [String(place.query)]);
+  }, [String(route.query)]);
   const submit = (event: SubmitEvent): void => {
     event.preventDefault();
     const fields = [...new FormData(event.target as HTMLFormElement)];
-    const href = link(path, Object.fromEntries(fields.map(([name, value]) => [name, String(value).trim()])));
+    const href = hrefOf(path, Object.fromEntries(fields.map(([name, value]) => [name, String(value).trim()])));
     if (href === location.hash) onRepeat?.();
-    else go(href);
+    else navigate(href);
   };
   return (
     <form ref={form} class="row" onSubmit={submit}>
       {children}
       <button class="primary">{verb}</button>
-      {place.query.size > 0 && (
-        <button type="button" onClick={() => go(link(path))}>
+      {route.query.size > 0 && (
+        <button type="button" onClick={() => navigate(hrefOf(path))}>
           Clear
         </button>
       )}

@@ -1,4 +1,4 @@
-// Shows the result of a read: its value, why there is none, or that it is on its way.
+// Shows the result of a read: its value, its error, or that it is loading.
 
 import { Code, type ConnectError } from '@connectrpc/connect';
 import type { ComponentChildren, JSX } from 'preact';
@@ -6,17 +6,17 @@ import type { ComponentChildren, JSX } from 'preact';
 import { isTransient } from '../shell/api';
 import { lacksQuorum } from '../shell/quorum';
 import type { Read } from '../shell/read';
-import { useShared } from '../shell/shared';
+import { useObservable } from '../shell/shared';
 import { Notice } from './Notice';
 
 export function Failure({ error }: { error: ConnectError }): JSX.Element {
   // The error itself would only tell of a timeout.
-  if (useShared(lacksQuorum) && isTransient(error)) {
+  if (useObservable(lacksQuorum) && isTransient(error)) {
     return <Notice tone="warning" title="This cannot be read without a quorum" />;
   }
-  const denied = error.code === Code.PermissionDenied;
+  const isDenied = error.code === Code.PermissionDenied;
   return (
-    <Notice tone={denied ? 'warning' : 'bad'} title={denied ? 'Not permitted' : 'Failed'}>
+    <Notice tone={isDenied ? 'warning' : 'bad'} title={isDenied ? 'Not permitted' : 'Failed'}>
       {error.rawMessage}
     </Notice>
   );
@@ -29,14 +29,14 @@ export function Loaded<T>({
   read: Read<T>;
   children: (value: T) => ComponentChildren;
 }): JSX.Element {
-  const waiting = useShared(lacksQuorum) ? 'Waiting for a quorum…' : 'Loading…';
+  const loadingText = useObservable(lacksQuorum) ? 'Waiting for a quorum…' : 'Loading…';
   return (
     <>
       {read.error && <Failure error={read.error} />}
       {read.value !== undefined && children(read.value)}
       {read.value === undefined && !read.error && (
         <p class="quiet loading" role="status">
-          {waiting}
+          {loadingText}
         </p>
       )}
     </>

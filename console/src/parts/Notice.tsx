@@ -18,7 +18,7 @@ export function Badge({ tone = 'plain', children }: { tone?: Tone; children: Com
 interface NoticeProps {
   tone: Tone;
   title: string;
-  /** The command that helps. */
+  /** A CLI command that resolves or diagnoses the problem. */
   command?: string;
   children?: ComponentChildren;
 }
@@ -36,7 +36,7 @@ export function Notice({ tone, title, command, children }: NoticeProps): JSX.Ele
   );
 }
 
-/** In place of a list without items. `command` makes the first one. */
+/** The empty state of a list. `command` creates its first item. */
 export function Empty({ command, children }: { command?: string; children: ComponentChildren }): JSX.Element {
   return (
     <div class="empty">

@@ -1,4 +1,4 @@
-// A list that the node gives page by page, with buttons for the next and the previous one.
+// Cursor pagination: a list that is read page by page, with buttons for the next and the previous page.
 
 import { Code } from '@connectrpc/connect';
 import type { ComponentChildren, JSX } from 'preact';
@@ -8,23 +8,23 @@ import { useRead } from '../shell/read';
 import { Loaded } from './Loaded';
 
 interface PagedProps<Page> {
-  /** The list begins again when this changes. Strings, numbers and booleans. */
-  question: unknown[];
-  ask: (cursor: string, call: { signal: AbortSignal }) => Promise<Page>;
+  /** The list restarts at its first page when this changes. Its elements must be JSON. */
+  queryKey: unknown[];
+  fetcher: (cursor: string, call: { signal: AbortSignal }) => Promise<Page>;
   /** The first page is read again when this changes. Later pages keep the revision of the first. */
-  after?: unknown;
+  reloadOn?: unknown;
   /** `restart` shows the newest first page. */
   children: (page: Page, restart: () => void) => ComponentChildren;
 }
 
 export function Paged<Page extends { nextCursor: string }>(props: PagedProps<Page>): JSX.Element {
-  return <Pages key={JSON.stringify(props.question)} {...props} />;
+  return <Pages key={JSON.stringify(props.queryKey)} {...props} />;
 }
 
-function Pages<Page extends { nextCursor: string }>({ ask, after, children }: PagedProps<Page>): JSX.Element {
+function Pages<Page extends { nextCursor: string }>({ fetcher, reloadOn, children }: PagedProps<Page>): JSX.Element {
   const [cursors, setCursors] = useState<string[]>([]);
   const cursor = cursors.at(-1) ?? '';
-  const read = useRead((call) => ask(cursor, call), [cursor], { after: cursor ? undefined : after });
+  const read = useRead((call) => fetcher(cursor, call), [cursor], { reloadOn: cursor ? undefined : reloadOn });
   const next = read.value?.nextCursor;
   const restart = (): void => {
     setCursors([]);

@@ -4,10 +4,10 @@ import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
 import { Notice } from '../parts/Notice';
-import { HOME, knock, PAGE_PATH, post, refresh, type Serving } from './nodes';
+import { PAGE_URL, fetchNode, PAGE_PATH, post, refreshCurrentNode, type ConsoleNode } from './nodes';
 
-/** Sends a request to this node, and to the others as far as they answer, so that the page can go on through them. */
-async function tellAll(node: Serving, path: string, body: object): Promise<void> {
+/** Sends a request to this node and, best effort, to all others, so that the login state survives a failover. */
+async function broadcast(node: ConsoleNode, path: string, body: object): Promise<void> {
   // The cookie is for the page's path only, so that other applications behind the same proxy do not get it.
   const request = {
     headers: { 'content-type': 'application/json' },
@@ -16,24 +16,24 @@ async function tellAll(node: Serving, path: string, body: object): Promise<void>
   const answer = await post(node, path, request);
   if (!answer.ok) throw new Error(((await answer.json()) as { message: string }).message);
   const others = node.consoles.filter(({ nodeId }) => nodeId !== node.nodeId);
-  await Promise.allSettled(others.map(async ({ url }) => post(await knock(url), path, request)));
-  await refresh();
+  await Promise.allSettled(others.map(async ({ url }) => post(await fetchNode(url), path, request)));
+  await refreshCurrentNode();
 }
 
-export function LogOut({ node }: { node: Serving }): JSX.Element {
+export function LogOut({ node }: { node: ConsoleNode }): JSX.Element {
   const [failed, setFailed] = useState(false);
-  const logOut = (): Promise<void> => tellAll(node, '/console/logout', {}).catch(() => setFailed(true));
+  const logOut = (): Promise<void> => broadcast(node, '/console/logout', {}).catch(() => setFailed(true));
   return <button onClick={logOut}>{failed ? 'Not logged out: try again' : 'Log out'}</button>;
 }
 
-export function Login({ node }: { node: Serving }): JSX.Element {
+export function Login({ node }: { node: ConsoleNode }): JSX.Element {
   const [refusal, setRefusal] = useState<string>();
   const submit = (event: SubmitEvent): void => {
     event.preventDefault();
     const token = String(new FormData(event.target as HTMLFormElement).get('token')).trim();
-    tellAll(node, '/console/login', { token }).catch((error: Error) => setRefusal(error.message));
+    broadcast(node, '/console/login', { token }).catch((error: Error) => setRefusal(error.message));
   };
-  if (node.url !== HOME) {
+  if (node.url !== PAGE_URL) {
     return (
       <Notice tone="warning" title="The node of this page does not answer">
         You are not logged in at node {node.nodeId}, which does.{' '}

@@ -4,17 +4,17 @@ import type { DescService } from '@bufbuild/protobuf';
 import { Code, ConnectError, createClient, type Client } from '@connectrpc/connect';
 import { createConnectTransport } from '@connectrpc/connect-web';
 
-import { post, serving, type Serving } from './nodes';
+import { post, currentNode, type ConsoleNode } from './nodes';
 
-/** A client of a service. Its calls go to `node`, or else to the node that serves at that moment. They are never repeated. */
-export function client<S extends DescService>(service: S, node?: Serving): Client<S> {
+/** A client of a service. Its calls go to `node`, or else to the node that is current at the time. They are never retried. */
+export function client<S extends DescService>(service: S, node?: ConsoleNode): Client<S> {
   const send = async (path: RequestInfo | URL, request: RequestInit = {}): Promise<Response> => {
-    const asked = node ?? serving.value;
-    if (!asked) throw new ConnectError('no node has answered yet', Code.Unavailable);
-    return post(asked, String(path), request).catch((error: unknown) => {
+    const target = node ?? currentNode.value;
+    if (!target) throw new ConnectError('no node has answered yet', Code.Unavailable);
+    return post(target, String(path), request).catch((error: unknown) => {
       throw request.signal?.aborted
         ? error
-        : new ConnectError(`node ${asked.nodeId} does not answer`, Code.Unavailable);
+        : new ConnectError(`node ${target.nodeId} does not answer`, Code.Unavailable);
     });
   };
   return createClient(service, createConnectTransport({ baseUrl: '', fetch: send }));

@@ -1,9 +1,10 @@
-// The node that the page talks to. It begins with the one that served the page, and goes on with another when that falls silent.
+// The node that the page talks to, and failover: it starts with the node that served the page, and switches to another
+// when that stops answering.
 
-import { Shared } from './shared';
+import { Observable } from './shared';
 
 /** What a node answers to `GET /console/node`. */
-export interface Door {
+export interface ConsoleInfo {
   nodeId: string;
   cluster: string;
   readOnly: boolean;
@@ -11,92 +12,102 @@ export interface Door {
   authenticates: boolean;
   /** Who is logged in at this node; `null`: nobody. */
   principal: string | null;
-  /** Every POST must carry this, which other sites cannot read. */
+  /** The CSRF token. Every POST must carry it, and other sites cannot read it. */
   requestToken: string;
   /** The consoles of all members, this one too. */
   consoles: { nodeId: string; url: string }[];
 }
 
-export interface Serving extends Door {
+export interface ConsoleNode extends ConsoleInfo {
   url: string;
   /** False: no node answers, and this is the last one that did. */
-  answers: boolean;
+  isReachable: boolean;
 }
 
-const EVERY_MS = 500;
-const PATIENCE_MS = 1_200;
+const POLL_INTERVAL_MS = 500;
+const TIMEOUT_MS = 1_200;
 
 /** The path at which the browser sees the console: `/`, or another one behind a proxy. It ends with a slash. */
 export const PAGE_PATH = new URL('.', location.href).pathname;
 
 /** The URL of the console that served the page, without a slash at its end. */
-export const HOME = location.origin + PAGE_PATH.slice(0, -1);
+export const PAGE_URL = location.origin + PAGE_PATH.slice(0, -1);
 
 /** `undefined` until the first answer. */
-export const serving = new Shared<Serving | undefined>(undefined);
+export const currentNode = new Observable<ConsoleNode | undefined>(undefined);
 
 /** The origins that the page may call: the members when it was loaded, which its Content-Security-Policy names. */
-let callable: Set<string> | undefined;
+let callableOrigins: Set<string> | undefined;
 
-/** Through a proxy or a tunnel the page has an address that the other members do not know, and can call only its own node. */
-function withinReach({ nodeId, consoles }: Door): Door['consoles'] {
+/** The consoles that the page may call. Behind a proxy or a tunnel, whose origin the others do not know, only its own. */
+function callableConsoles({ nodeId, consoles }: ConsoleInfo): ConsoleInfo['consoles'] {
   const members = consoles.map((member) => ({ ...member, url: new URL(member.url).origin }));
   const origins = members.map(({ url }) => url);
-  callable ??= new Set(origins.includes(HOME) ? origins : []);
-  return callable.size > 0 ? members.filter(({ url }) => callable?.has(url)) : [{ nodeId, url: HOME }];
+  callableOrigins ??= new Set(origins.includes(PAGE_URL) ? origins : []);
+  return callableOrigins.size > 0
+    ? members.filter(({ url }) => callableOrigins?.has(url))
+    : [{ nodeId, url: PAGE_URL }];
 }
 
-export async function knock(url: string, patienceMs = PATIENCE_MS): Promise<Serving> {
+/** Asks the console at `url` which node it is, and who is logged in there. */
+export async function fetchNode(url: string, timeoutMs = TIMEOUT_MS): Promise<ConsoleNode> {
   const answer = await fetch(`${url}/console/node`, {
     credentials: 'include',
-    signal: AbortSignal.timeout(patienceMs),
+    signal: AbortSignal.timeout(timeoutMs),
   });
   if (!answer.ok) throw new Error(await answer.text());
-  const door = (await answer.json()) as Door;
-  return { ...door, consoles: withinReach(door), url, answers: true };
+  const info = (await answer.json()) as ConsoleInfo;
+  return { ...info, consoles: callableConsoles(info), url, isReachable: true };
 }
 
-/** `fetch` at the console of a node, with the cookie and the token against forged requests. */
-export function post(node: Serving, path: string, request: RequestInit): Promise<Response> {
+/** A POST to the console of a node, with the login cookie and the CSRF token. */
+export function post(node: ConsoleNode, path: string, request: RequestInit): Promise<Response> {
   const headers = new Headers(request.headers);
   headers.set('x-request-token', node.requestToken);
   return fetch(node.url + path, { ...request, method: 'POST', headers, credentials: 'include' });
 }
 
-/** Whether the page may call this node. */
-export function isOpen(node: Serving): boolean {
+/** Whether the user is logged in at this node, or it needs no login. */
+export function hasAccess(node: ConsoleNode): boolean {
   return !node.authenticates || node.principal !== null;
 }
 
-/** The node that serves, as long as it is of use. Else the first at which the user is logged in, else the page's own. */
-async function choose(last: Serving | undefined): Promise<Serving> {
-  const same = await knock(last?.url ?? HOME).catch(() => undefined);
-  if (same && (isOpen(same) || same.url === HOME)) return same;
-  const urls = new Set([HOME, ...(last?.consoles.map(({ url }) => url) ?? [])]);
-  const knocks = [...urls].map((url) => knock(url, 5 * PATIENCE_MS));
-  const useful = knocks.map(async (knocked) => {
-    const node = await knocked;
-    if (isOpen(node) || node.url === HOME) return node;
+/**
+ * Keeps the current node while it is usable: the user has access, or it served the page. Else takes the first usable
+ * node that answers, else any that answers.
+ */
+async function selectNode(last: ConsoleNode | undefined): Promise<ConsoleNode> {
+  const current = await fetchNode(last?.url ?? PAGE_URL).catch(() => undefined);
+  if (current && (hasAccess(current) || current.url === PAGE_URL)) return current;
+  const urls = new Set([PAGE_URL, ...(last?.consoles.map(({ url }) => url) ?? [])]);
+  const requests = [...urls].map((url) => fetchNode(url, 5 * TIMEOUT_MS));
+  const usable = requests.map(async (reply) => {
+    const node = await reply;
+    if (hasAccess(node) || node.url === PAGE_URL) return node;
     throw new Error('not logged in');
   });
-  return Promise.any(useful).catch(() => Promise.any(knocks));
+  return Promise.any(usable).catch(() => Promise.any(requests));
 }
 
-let [begun, shown] = [0, 0];
+/** Refreshes are numbered, because they can overlap. */
+let lastStarted = 0;
+let lastApplied = 0;
 
-/** Asks the node that serves, and all if that does not answer. */
-export async function refresh(): Promise<void> {
-  const [last, turn] = [serving.value, (begun += 1)];
-  const next = await choose(last).catch(() => last && { ...last, answers: false });
+/** Polls the current node, and fails over if it does not answer. */
+export async function refreshCurrentNode(): Promise<void> {
+  lastStarted += 1;
+  const sequence = lastStarted;
+  const last = currentNode.value;
+  const next = await selectNode(last).catch(() => last && { ...last, isReachable: false });
   // An answer from before a login must not replace one from after it.
-  if (turn < shown) return;
-  shown = turn;
-  if (JSON.stringify(next) !== JSON.stringify(serving.value)) serving.value = next;
+  if (sequence < lastApplied) return;
+  lastApplied = sequence;
+  if (JSON.stringify(next) !== JSON.stringify(currentNode.value)) currentNode.value = next;
 }
 
-export async function keepRefreshing(): Promise<never> {
+export async function pollCurrentNode(): Promise<never> {
   for (;;) {
-    await refresh();
-    await new Promise((resume) => setTimeout(resume, EVERY_MS));
+    await refreshCurrentNode();
+    await new Promise((resume) => setTimeout(resume, POLL_INTERVAL_MS));
   }
 }

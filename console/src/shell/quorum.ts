@@ -1,34 +1,34 @@
-// Whether the node that serves is in touch with a majority of its cluster. Without one, reads and writes only time out.
+// Whether the current node is in contact with a quorum. Without one, reads and writes only time out.
 
-import { serving } from './nodes';
-import { Shared } from './shared';
+import { currentNode } from './nodes';
+import { Observable } from './shared';
 
-const EVERY_MS = 1_000;
-const GIVE_UP_MS = 5_000;
+const POLL_INTERVAL_MS = 1_000;
+const TIMEOUT_MS = 5_000;
 
-/** Among the reasons for which a node is not ready, those that say that it hears no quorum, itself or through a leader. */
-const CUT_OFF = /no quorum|the last known leader/;
+/** The reasons of `/readyz` that mean that the node has lost contact with the quorum, or with the leader. */
+const NO_QUORUM = /no quorum|the last known leader/;
 
-export const lacksQuorum = new Shared(false);
+export const lacksQuorum = new Observable(false);
 
 /** Asks `/readyz`, which needs no login and answers at once. */
-async function isCutOff(url: string): Promise<boolean> {
-  const answer = await fetch(`${url}/readyz`, { cache: 'no-store', signal: AbortSignal.timeout(GIVE_UP_MS) });
-  return CUT_OFF.test(await answer.text()) && !answer.ok;
+async function reportsNoQuorum(url: string): Promise<boolean> {
+  const answer = await fetch(`${url}/readyz`, { cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT_MS) });
+  return NO_QUORUM.test(await answer.text()) && !answer.ok;
 }
 
 async function checkQuorum(): Promise<void> {
-  const node = serving.value;
-  // If the node does not answer at all, the frame says that instead.
-  const lacks = node?.answers === true && (await isCutOff(node.url).catch(() => false));
-  if (lacks !== lacksQuorum.value) lacksQuorum.value = lacks;
+  const node = currentNode.value;
+  // If the node does not answer at all, `main.tsx` shows another notice.
+  const isLacking = node?.isReachable === true && (await reportsNoQuorum(node.url).catch(() => false));
+  if (isLacking !== lacksQuorum.value) lacksQuorum.value = isLacking;
 }
 
-export async function keepCheckingQuorum(): Promise<never> {
-  // The first reads begin as soon as a node serves, and may fail before the next check is due.
-  serving.subscribe(() => void checkQuorum());
+export async function pollQuorum(): Promise<never> {
+  // The first reads begin as soon as a node has answered, and may fail before the next check is due.
+  currentNode.subscribe(() => void checkQuorum());
   for (;;) {
-    await new Promise((resume) => setTimeout(resume, EVERY_MS));
+    await new Promise((resume) => setTimeout(resume, POLL_INTERVAL_MS));
     await checkQuorum();
   }
 }

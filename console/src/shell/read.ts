@@ -1,70 +1,73 @@
-// Hooks that keep what a component shows fresh: reads, and watches.
+// Hooks that fetch data and keep it fresh: by polling, by retries, and by watches.
 
 import { Code, ConnectError } from '@connectrpc/connect';
 import { useEffect, useState } from 'preact/hooks';
 
 import { client, isTransient } from './api';
-import { serving } from './nodes';
-import { useShared } from './shared';
+import { currentNode } from './nodes';
+import { useObservable } from './shared';
 import type { MessageInitShape } from '@bufbuild/protobuf';
 import { Watch, type WatchRequestSchema } from '../generated/meshstore/v1/watch_pb';
 
 const RETRY_MS = 500;
 
 export interface Read<T> {
-  /** The last answer to this question; `undefined` before the first. */
+  /** The last result for this query key; `undefined` before the first. */
   value: T | undefined;
   error: ConnectError | undefined;
-  /** Asks again, and keeps the value meanwhile. */
+  /** Reads again, and keeps the value meanwhile. */
   reload: () => void;
 }
 
 export interface ReadOptions {
-  /** Asks again so long after each answer. */
+  /** The polling interval, counted from each response. */
   everyMs?: number;
-  /** Asks again when this changes, and keeps the value meanwhile. For the result of `useChanges`. */
-  after?: unknown;
+  /** Reads again when this changes, and keeps the value meanwhile. For the result of `useChanges`. */
+  reloadOn?: unknown;
 }
 
-/** Reads again when `question` or the serving node changes, and after a transient error. */
+/**
+ * Runs `fetcher`, and again when `queryKey` or the current node changes, or after a transient error. A new `queryKey`
+ * discards the value.
+ */
 export function useRead<T>(
-  ask: (call: { signal: AbortSignal }) => Promise<T>,
-  question: unknown[],
-  { everyMs, after }: ReadOptions = {},
+  fetcher: (call: { signal: AbortSignal }) => Promise<T>,
+  queryKey: unknown[],
+  { everyMs, reloadOn }: ReadOptions = {},
 ): Read<T> {
-  const key = JSON.stringify(question, (_, part: unknown) => (typeof part === 'bigint' ? String(part) : part));
+  const key = JSON.stringify(queryKey, (_, part: unknown) => (typeof part === 'bigint' ? String(part) : part));
   const [answer, setAnswer] = useState<{ key: string; value?: T; error?: ConnectError }>();
   const [reloads, setReloads] = useState(0);
-  const url = useShared(serving)?.url;
+  const url = useObservable(currentNode)?.url;
   useEffect(() => {
-    const ended = new AbortController();
+    const controller = new AbortController();
     let timer: number | undefined;
     let timeouts = 0;
     const read = async (): Promise<void> => {
       let pauseMs = everyMs;
       try {
-        const value = await ask({ signal: ended.signal });
-        if (!ended.signal.aborted) setAnswer({ key, value });
+        const value = await fetcher({ signal: controller.signal });
+        if (!controller.signal.aborted) setAnswer({ key, value });
       } catch (thrown) {
-        if (ended.signal.aborted) return;
+        if (controller.signal.aborted) return;
         const error = ConnectError.from(thrown);
-        const passes = isTransient(error);
-        setAnswer((last) => ({ key, error, value: passes && last?.key === key ? last.value : undefined }));
+        const isRetryable = isTransient(error);
+        setAnswer((last) => ({ key, error, value: isRetryable && last?.key === key ? last.value : undefined }));
         timeouts = error.code === Code.DeadlineExceeded ? timeouts + 1 : 0;
-        // A query that is too slow would be too slow again.
-        pauseMs = passes && timeouts < 2 ? RETRY_MS : undefined;
-        if (passes) pauseMs ??= everyMs;
+        // A query that has timed out twice in a row is not retried: it would time out again.
+        pauseMs = isRetryable && timeouts < 2 ? RETRY_MS : undefined;
+        if (isRetryable) pauseMs ??= everyMs;
       }
-      if (pauseMs !== undefined && !ended.signal.aborted) timer = setTimeout(read, pauseMs);
+      if (pauseMs !== undefined && !controller.signal.aborted) timer = setTimeout(read, pauseMs);
     };
     void read();
     return () => {
-      ended.abort();
+      controller.abort();
       clearTimeout(timer);
     };
-  }, [key, url, reloads, everyMs, after]);
-  const own = answer?.key === key ? answer : undefined;
-  return { value: own?.value, error: own?.error, reload: () => setReloads((count) => count + 1) };
+  }, [key, url, reloads, everyMs, reloadOn]);
+  const current = answer?.key === key ? answer : undefined;
+  return { value: current?.value, error: current?.error, reload: () => setReloads((count) => count + 1) };
 }
 
 /**
@@ -73,9 +76,9 @@ export function useRead<T>(
  */
 export function useChanges(request: MessageInitShape<typeof WatchRequestSchema>): number {
   const [changes, setChanges] = useState(0);
-  const url = useShared(serving)?.url;
+  const url = useObservable(currentNode)?.url;
   useEffect(() => {
-    const ended = new AbortController();
+    const controller = new AbortController();
     let timer: number | undefined;
     const changed = (): void => {
       timer ??= setTimeout(() => {
@@ -84,20 +87,20 @@ export function useChanges(request: MessageInitShape<typeof WatchRequestSchema>)
       }, RETRY_MS);
     };
     void (async () => {
-      while (!ended.signal.aborted) {
+      while (!controller.signal.aborted) {
         try {
-          for await (const { told } of client(Watch).watch(request, { signal: ended.signal })) {
+          for await (const { told } of client(Watch).watch(request, { signal: controller.signal })) {
             if (told.case !== 'progress') changed();
           }
         } catch (thrown) {
-          // The reads of the page show a refusal.
+          // A permanent error needs no notice here: the reads of the page get it too.
           if (!isTransient(ConnectError.from(thrown))) return;
         }
         await new Promise((resume) => setTimeout(resume, RETRY_MS));
       }
     })();
     return () => {
-      ended.abort();
+      controller.abort();
       clearTimeout(timer);
     };
   }, [JSON.stringify(request), url]);

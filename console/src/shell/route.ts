@@ -1,6 +1,6 @@
-// Where the user is: `#/page/part/part?name=value`. Everything that a page shows follows from it, so that links can be shared.
+// The router. The URL's hash, `#/page/part/part?name=value`, determines all that a page shows, so that links can be shared.
 
-import { Shared } from './shared';
+import { Observable } from './shared';
 
 export interface Route {
   page: string;
@@ -8,7 +8,7 @@ export interface Route {
   query: URLSearchParams;
 }
 
-function decoded(part: string): string {
+function decodeSegment(part: string): string {
   try {
     return decodeURIComponent(part);
   } catch {
@@ -16,28 +16,28 @@ function decoded(part: string): string {
   }
 }
 
-function current(): Route {
-  const [place = '', ...query] = location.hash.replace(/^#\/?/, '').split('?');
-  const [page, ...path] = place.split('/').map(decoded);
+function parseLocation(): Route {
+  const [pathname = '', ...query] = location.hash.replace(/^#\/?/, '').split('?');
+  const [page, ...path] = pathname.split('/').map(decodeSegment);
   return { page: page || 'cluster', path, query: new URLSearchParams(query.join('?')) };
 }
 
-export const route = new Shared(current());
-addEventListener('hashchange', () => (route.value = current()));
+export const currentRoute = new Observable(parseLocation());
+addEventListener('hashchange', () => (currentRoute.value = parseLocation()));
 
-/** The `href` of a place. Empty values are left out of the query. */
-export function link(path: string[], query: Record<string, string | undefined> = {}): string {
-  const given = Object.entries(query).filter((pair): pair is [string, string] => Boolean(pair[1]));
-  const place = `#/${path.map((part) => encodeURIComponent(part.toWellFormed())).join('/')}`;
-  return given.length > 0 ? `${place}?${new URLSearchParams(given)}` : place;
+/** The `href` of a path and a query. Empty values are left out of the query. */
+export function hrefOf(path: string[], query: Record<string, string | undefined> = {}): string {
+  const parameters = Object.entries(query).filter((pair): pair is [string, string] => Boolean(pair[1]));
+  const pathname = `#/${path.map((part) => encodeURIComponent(part.toWellFormed())).join('/')}`;
+  return parameters.length > 0 ? `${pathname}?${new URLSearchParams(parameters)}` : pathname;
 }
 
-/** The `href` of the current place, with these parts of the query changed. */
-export function linkHere(changed: Record<string, string | undefined>): string {
-  const { page, path, query } = route.value;
-  return link([page, ...path], { ...Object.fromEntries(query), ...changed });
+/** The `href` of the current route, with these query parameters changed. */
+export function hrefWithQuery(changes: Record<string, string | undefined>): string {
+  const { page, path, query } = currentRoute.value;
+  return hrefOf([page, ...path], { ...Object.fromEntries(query), ...changes });
 }
 
-export function go(href: string): void {
+export function navigate(href: string): void {
   location.hash = href;
 }

@@ -1,8 +1,8 @@
-// A value that lives outside of components, and renders those that use it when it changes.
+// Global state: an observable value outside of components, which re-renders those that use it when it changes.
 
 import { useEffect, useState } from 'preact/hooks';
 
-export class Shared<T> {
+export class Observable<T> {
   #value: T;
   readonly #listeners = new Set<(value: T) => void>();
 
@@ -19,7 +19,7 @@ export class Shared<T> {
     for (const listener of this.#listeners) listener(value);
   }
 
-  /** Calls `listener` now and after each change. Returns the function that ends this. */
+  /** Calls `listener` now and after each change. Returns the function that unsubscribes. */
   subscribe(listener: (value: T) => void): () => void {
     this.#listeners.add(listener);
     listener(this.#value);
@@ -27,7 +27,7 @@ export class Shared<T> {
   }
 }
 
-export function useShared<T>(shared: Shared<T>): T {
+export function useObservable<T>(shared: Observable<T>): T {
   const [, setValue] = useState(shared.value);
   useEffect(() => shared.subscribe((value) => setValue(() => value)), [shared]);
   return shared.value;

@@ -1,4 +1,4 @@
-// The operations of the trail, the newest first, and the filters that select them.
+// The audit log: its operations, the newest first, and the filters that select them.
 
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
@@ -9,14 +9,14 @@ import { Badge, Empty } from '../../parts/Notice';
 import { Paged } from '../../parts/Paged';
 import { Table, type Column } from '../../parts/Table';
 import { client } from '../../shell/api';
-import { link, linkHere, type Route } from '../../shell/route';
-import { Filters } from '../../parts/Filters';
+import { hrefOf, hrefWithQuery, type Route } from '../../shell/route';
+import { FilterForm } from '../../parts/Filters';
 import { CHANGES, OTHERS, isChange, reasonOf } from './operations';
 
-const ROWS = 50;
-/** The trail has no indexes. After so many calls the user decides whether the search goes on. */
-const CALLS = 20;
-/** In place of the name of an operation. The node has no such filter, so it is applied here. */
+const PAGE_SIZE = 50;
+/** The trail has no indexes, so a search is a scan. After this many calls the user decides whether it continues. */
+const MAX_CALLS = 20;
+/** A pseudo-operation that selects all writes. The node has no such filter, so it is applied here. */
 const ALL_CHANGES = 'changes';
 
 const OUTCOMES = new Map([
@@ -33,7 +33,7 @@ const ALLOWED_BY = new Map([
   ['reference', 'with a deleted document'],
 ]);
 
-function moment(text: string | null): bigint | undefined {
+function parseEpochMs(text: string | null): bigint | undefined {
   const epochMs = Date.parse(text ?? '');
   return Number.isNaN(epochMs) ? undefined : BigInt(Math.max(epochMs, 0));
 }
@@ -42,8 +42,8 @@ async function list(query: URLSearchParams, from: string, call: { signal: AbortS
   const text = (name: string): string => query.get(name) ?? '';
   const onlyChanges = text('operation') === ALL_CHANGES;
   const filter = {
-    sinceMs: moment(query.get('since')),
-    untilMs: moment(query.get('until')),
+    sinceMs: parseEpochMs(query.get('since')),
+    untilMs: parseEpochMs(query.get('until')),
     principal: text('principal'),
     service: text('service'),
     collection: text('collection'),
@@ -53,8 +53,8 @@ async function list(query: URLSearchParams, from: string, call: { signal: AbortS
   };
   const rows: AuditedOperation[] = [];
   let cursor = from;
-  for (let calls = 0; calls < CALLS && rows.length < ROWS; calls += 1) {
-    const page = { cursor, limit: onlyChanges ? 5 * ROWS : ROWS - rows.length };
+  for (let calls = 0; calls < MAX_CALLS && rows.length < PAGE_SIZE; calls += 1) {
+    const page = { cursor, limit: onlyChanges ? 5 * PAGE_SIZE : PAGE_SIZE - rows.length };
     const { operations, nextCursor } = await client(Audit).list({ ...filter, page }, call);
     rows.push(...operations.filter(({ operation }) => !onlyChanges || isChange(operation)));
     cursor = nextCursor;
@@ -63,17 +63,17 @@ async function list(query: URLSearchParams, from: string, call: { signal: AbortS
   return { rows, nextCursor: cursor };
 }
 
-export function Trail(place: Route): JSX.Element {
-  const [repeats, setRepeats] = useState(0);
-  const { query } = place;
+export function Trail(route: Route): JSX.Element {
+  const [reloads, setReloads] = useState(0);
+  const { query } = route;
   return (
     <div class="stack audit-trail">
-      <Filters place={place} verb="Show" onRepeat={() => setRepeats(repeats + 1)}>
+      <FilterForm route={route} verb="Show" onRepeat={() => setReloads(reloads + 1)}>
         <Fields />
-      </Filters>
-      <Paged question={[String(query), repeats]} ask={(cursor, call) => list(query, cursor, call)}>
+      </FilterForm>
+      <Paged queryKey={[String(query), reloads]} fetcher={(cursor, call) => list(query, cursor, call)}>
         {({ rows, nextCursor }) => {
-          if (rows.length > 0) return <Table label="Operations" columns={COLUMNS} rows={rows} rowKey={recordOf} />;
+          if (rows.length > 0) return <Table label="Operations" columns={COLUMNS} rows={rows} rowKey={recordId} />;
           if (nextCursor) return <Empty>Nothing matches in this part of the trail. “Next” looks further back.</Empty>;
           if (query.size > 0) return <Empty>No operation matches.</Empty>;
           return <Empty>Nothing is recorded yet. Operations on collections and on permissions appear here.</Empty>;
@@ -133,15 +133,15 @@ function Fields(): JSX.Element {
   );
 }
 
-function recordOf({ recorded, ordinal, part }: AuditedOperation): string {
+function recordId({ recorded, ordinal, part }: AuditedOperation): string {
   return `${recorded}.${ordinal}.${part}`;
 }
 
 /** A value, as a link to the operations that have it. */
-function narrows(name: string, value: string): JSX.Element | null {
+function filterLink(name: string, value: string): JSX.Element | null {
   if (!value) return null;
   return (
-    <a class="narrows" href={linkHere({ [name]: value })}>
+    <a class="narrows" href={hrefWithQuery({ [name]: value })}>
       {value}
     </a>
   );
@@ -153,13 +153,13 @@ const COLUMNS: Column<AuditedOperation>[] = [
     title: 'Who',
     cell: ({ principal, service }) => (
       <>
-        {narrows('principal', principal)}
+        {filterLink('principal', principal)}
         {service && principal !== `service/${service}` && <div class="quiet">for {service}</div>}
       </>
     ),
   },
   { title: 'Did', cell: ({ operation }) => (isChange(operation) ? <strong>{operation}</strong> : operation) },
-  { title: 'Collection', cell: ({ collection }) => narrows('collection', collection) },
+  { title: 'Collection', cell: ({ collection }) => filterLink('collection', collection) },
   { title: 'Count', isNumber: true, cell: (row) => (row.count > 0n ? count(row.count) : '') },
   { title: 'Outcome', cell: (row) => <Outcome row={row} /> },
   { title: 'Details', cell: (row) => <Details row={row} /> },
@@ -185,7 +185,7 @@ function Refusal({ row }: { row: AuditedOperation }): JSX.Element {
       <Badge tone="bad">refused</Badge>{' '}
       {needed && hasRules && (
         <>
-          <a href={link(['grants', 'why'], { principal: row.principal, needed })}>Why?</a>
+          <a href={hrefOf(['grants', 'why'], { principal: row.principal, needed })}>Why?</a>
           <div>
             needs <code>{needed}</code>
           </div>
@@ -202,7 +202,7 @@ function Details({ row }: { row: AuditedOperation }): JSX.Element {
       <summary>{row.filter ? <code>{row.filter}</code> : <span class="quiet">no filter</span>}</summary>
       <dl class="facts">
         <dt>Record</dt>
-        <dd>{recordOf(row)}</dd>
+        <dd>{recordId(row)}</dd>
         <dt>Revision</dt>
         <dd>{count(row.revision)}</dd>
         <dt>Trace id</dt>

@@ -1,19 +1,19 @@
-// Checks the trail against its seals, part by part, and says what was found.
+// Verifies the hash chain (the seals) of the audit log page by page, and shows any tampering.
 
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
 import { Audit, type AuditFlaw } from '../../generated/meshstore/v1/audit_pb';
-import { count, counted } from '../../parts/format';
+import { count, pluralize } from '../../parts/format';
 import { Failure } from '../../parts/Loaded';
 import { Notice } from '../../parts/Notice';
 import { Table, type Column } from '../../parts/Table';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
 
-const FLAWS_SHOWN = 200;
+const MAX_FLAWS = 200;
 
-interface Found {
+interface Verification {
   seals: bigint;
   operations: bigint;
   dropped: bigint;
@@ -23,8 +23,16 @@ interface Found {
   known: boolean;
 }
 
-async function verify(knownSeal: string, call: { signal: AbortSignal }, onPart: (seals: bigint) => void) {
-  const sum: Found = { seals: 0n, operations: 0n, dropped: 0n, unsealed: 0n, flaws: [], lastSeal: '', known: false };
+async function verify(knownSeal: string, call: { signal: AbortSignal }, onProgress: (seals: bigint) => void) {
+  const sum: Verification = {
+    seals: 0n,
+    operations: 0n,
+    dropped: 0n,
+    unsealed: 0n,
+    flaws: [],
+    lastSeal: '',
+    known: false,
+  };
   let cursor = '';
   do {
     const part = await client(Audit).verify({ cursor, knownSeal }, call);
@@ -32,18 +40,18 @@ async function verify(knownSeal: string, call: { signal: AbortSignal }, onPart: 
     sum.flaws = sum.flaws.concat(part.flaws);
     sum.lastSeal = part.lastSeal || sum.lastSeal;
     sum.known ||= part.known;
-    onPart(sum.seals);
+    onProgress(sum.seals);
     cursor = part.nextCursor;
   } while (cursor);
   return sum;
 }
 
 export function Verify(): JSX.Element {
-  const [asked, setAsked] = useState<{ run: number; seal: string }>();
+  const [request, setRequest] = useState<{ run: number; seal: string }>();
   const submit = (event: SubmitEvent): void => {
     event.preventDefault();
     const seal = String(new FormData(event.target as HTMLFormElement).get('seal')).trim();
-    setAsked({ run: (asked?.run ?? 0) + 1, seal });
+    setRequest({ run: (request?.run ?? 0) + 1, seal });
   };
   return (
     <>
@@ -58,7 +66,7 @@ export function Verify(): JSX.Element {
         </label>
         <button class="primary">Verify the trail</button>
       </form>
-      {asked && <Check key={asked.run} seal={asked.seal} />}
+      {request && <Check key={request.run} seal={request.seal} />}
     </>
   );
 }
@@ -67,10 +75,10 @@ function Check({ seal }: { seal: string }): JSX.Element {
   const [seals, setSeals] = useState(0n);
   const { value, error } = useRead((call) => verify(seal, call, setSeals), [seal]);
   if (error) return <Failure error={error} />;
-  if (value) return <Result found={value} hasSeal={seal !== ''} />;
+  if (value) return <Result verification={value} hasSeal={seal !== ''} />;
   return (
     <p class="quiet loading" role="status">
-      Checking… {counted(seals, 'seal')} so far.
+      Checking… {pluralize(seals, 'seal')} so far.
     </p>
   );
 }
@@ -80,8 +88,8 @@ const FLAW_COLUMNS: Column<AuditFlaw>[] = [
   { title: 'What is wrong', cell: ({ what }) => what },
 ];
 
-function Result({ found, hasSeal }: { found: Found; hasSeal: boolean }): JSX.Element {
-  const { flaws, lastSeal, known } = found;
+function Result({ verification, hasSeal }: { verification: Verification; hasSeal: boolean }): JSX.Element {
+  const { flaws, lastSeal, known } = verification;
   const isMissing = hasSeal && !known;
   return (
     <>
@@ -92,10 +100,14 @@ function Result({ found, hasSeal }: { found: Found; hasSeal: boolean }): JSX.Ele
       )}
       {flaws.length > 0 && (
         <>
-          <Notice tone="bad" title={`The trail has ${counted(flaws.length, 'flaw')}`} command="meshstore audit verify">
-            {flaws.length > FLAWS_SHOWN && `The first ${FLAWS_SHOWN} are below. `}The command lists them all.
+          <Notice
+            tone="bad"
+            title={`The trail has ${pluralize(flaws.length, 'flaw')}`}
+            command="meshstore audit verify"
+          >
+            {flaws.length > MAX_FLAWS && `The first ${MAX_FLAWS} are below. `}The command lists them all.
           </Notice>
-          <Table label="Flaws" columns={FLAW_COLUMNS} rows={flaws.slice(0, FLAWS_SHOWN)} />
+          <Table label="Flaws" columns={FLAW_COLUMNS} rows={flaws.slice(0, MAX_FLAWS)} />
         </>
       )}
       {flaws.length === 0 && !isMissing && (
@@ -107,12 +119,12 @@ function Result({ found, hasSeal }: { found: Found; hasSeal: boolean }): JSX.Ele
         <dl class="facts">
           <dt>Sealed</dt>
           <dd>
-            {counted(found.operations, 'operation')}, by {counted(found.seals, 'seal')}
+            {pluralize(verification.operations, 'operation')}, by {pluralize(verification.seals, 'seal')}
           </dd>
           <dt>Not sealed yet</dt>
-          <dd>{count(found.unsealed)}</dd>
+          <dd>{count(verification.unsealed)}</dd>
           <dt>Oldest ones deleted</dt>
-          <dd>{count(found.dropped)}</dd>
+          <dd>{count(verification.dropped)}</dd>
         </dl>
         {lastSeal && (
           <>

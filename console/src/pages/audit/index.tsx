@@ -5,23 +5,23 @@ import './audit.css';
 import type { JSX } from 'preact';
 
 import { Tabs } from '../../parts/Tabs';
-import { link, type Route } from '../../shell/route';
+import { hrefOf, type Route } from '../../shell/route';
 import { Trail } from './Trail';
 import { Verify } from './Verify';
 
-export function AuditPage(place: Route): JSX.Element {
-  const verifies = place.path[0] === 'verify';
-  const refusals = !verifies && place.query.get('outcome') === 'refused';
+export function AuditPage(route: Route): JSX.Element {
+  const showsVerify = route.path[0] === 'verify';
+  const showsRefusals = !showsVerify && route.query.get('outcome') === 'refused';
   const tabs = [
-    { title: 'Operations', href: link(['audit']), isCurrent: !verifies && !refusals },
-    { title: 'Refusals', href: link(['audit'], { outcome: 'refused' }), isCurrent: refusals },
-    { title: 'Verify', href: link(['audit', 'verify']), isCurrent: verifies },
+    { title: 'Operations', href: hrefOf(['audit']), isCurrent: !showsVerify && !showsRefusals },
+    { title: 'Refusals', href: hrefOf(['audit'], { outcome: 'refused' }), isCurrent: showsRefusals },
+    { title: 'Verify', href: hrefOf(['audit', 'verify']), isCurrent: showsVerify },
   ];
   return (
     <>
       <h1>Audit</h1>
       <Tabs label="Audit" tabs={tabs} />
-      {verifies ? <Verify /> : <Trail {...place} />}
+      {showsVerify ? <Verify /> : <Trail {...route} />}
     </>
   );
 }

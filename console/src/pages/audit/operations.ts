@@ -1,5 +1,5 @@
 // The operations of the trail, and the rule that each needs. The trail records that a call was refused, but not why: the reason
-// follows from who asked for what.
+// is inferred here from the principal, the operation and its target.
 
 import type { AuditedOperation } from '../../generated/meshstore/v1/audit_pb';
 
@@ -27,7 +27,7 @@ export function isChange(operation: string): boolean {
 export interface Reason {
   /** The rule that the call needed. */
   needed?: string;
-  /** What else refuses such a call. */
+  /** Another possible cause of the refusal. */
   remark?: string;
 }
 
@@ -39,7 +39,7 @@ function collectionsOf(service: string): string {
   return service ? `collection:${service}.*` : 'collection';
 }
 
-/** What a grant is about. A role counts as everything, and so does a record that was cut. */
+/** The resource of a granted rule; `*` for a role, and for a record that was truncated. */
 function grantedResource(filter: string): string {
   try {
     const [permission, ...resource] = (JSON.parse(filter) as { granted: string }).granted.split(' ');
@@ -50,8 +50,8 @@ function grantedResource(filter: string): string {
 }
 
 export function reasonOf({ operation, principal, service, collection, filter }: AuditedOperation): Reason {
-  const administers = isChange(operation) || ADMINISTERING_READS.includes(operation);
-  const permission = WRITES.includes(operation) ? 'write' : administers ? 'admin' : 'read';
+  const needsAdmin = isChange(operation) || ADMINISTERING_READS.includes(operation);
+  const permission = WRITES.includes(operation) ? 'write' : needsAdmin ? 'admin' : 'read';
   if (operation === 'left-out') return { remark: 'There were too many refusals to record each.' };
   if (operation.endsWith('-rule')) return { needed: `admin ${grantedResource(filter)}` };
   if (operation.endsWith('-role')) return { needed: 'admin *' };

@@ -11,8 +11,8 @@ import type {
 import { bytes, count, duration, time } from '../../parts/format';
 import { Badge, type Tone } from '../../parts/Notice';
 
-/** The clock of the browser may be behind that of the node. */
-function since(epochMs: bigint): string {
+/** The time since then, at least a second: the browser's clock may be behind the node's. */
+function elapsedSince(epochMs: bigint): string {
   return duration(Math.max(Math.round((Date.now() - Number(epochMs)) / 1_000), 1) * 1_000);
 }
 
@@ -45,7 +45,7 @@ function Card({ title, headline, badge, facts, children }: CardProps): JSX.Eleme
   );
 }
 
-export function Running({ running }: { running: RunningBackup }): JSX.Element {
+export function RunningCard({ running }: { running: RunningBackup }): JSX.Element {
   const { atMs, bytes: written, aboutBytes } = running;
   // The size is an estimate, so the bar is never full before the backup is.
   const share = aboutBytes > 0n ? Math.min(Number(written) / Number(aboutBytes), 0.99) : undefined;
@@ -54,13 +54,13 @@ export function Running({ running }: { running: RunningBackup }): JSX.Element {
     <Card title="A backup is being made" headline={headline}>
       <progress aria-label="Progress of the backup" value={share} />
       <p class="quiet">
-        It began {since(atMs)} ago, at {time(atMs)}. Reads and writes go on meanwhile.
+        It began {elapsedSince(atMs)} ago, at {time(atMs)}. Reads and writes go on meanwhile.
       </p>
     </Card>
   );
 }
 
-export function Last({ last }: { last: ScheduledBackup | undefined }): JSX.Element {
+export function LastBackupCard({ last }: { last: ScheduledBackup | undefined }): JSX.Element {
   if (!last) {
     return (
       <Card title="Last backup" headline="None yet">
@@ -75,10 +75,10 @@ export function Last({ last }: { last: ScheduledBackup | undefined }): JSX.Eleme
     Revision: count(last.revision),
     File: <code>{last.backup}</code>,
   };
-  return <Card title="Last backup" headline={`${since(last.atMs)} ago`} facts={facts} />;
+  return <Card title="Last backup" headline={`${elapsedSince(last.atMs)} ago`} facts={facts} />;
 }
 
-export function Schedule({ backups }: { backups: ScheduledBackups }): JSX.Element {
+export function ScheduleCard({ backups }: { backups: ScheduledBackups }): JSX.Element {
   const { everyMs, last, made, failure, running } = backups;
   const dueMs = last && !failure ? Number(last.atMs + everyMs) : 0;
   const facts = {
@@ -99,14 +99,30 @@ export function placeOf(backup: string): string {
   return backup.slice(0, backup.lastIndexOf('/'));
 }
 
-function outcome({ problem, restored, hindered }: BackupTrial): [Tone, string, string] {
-  if (problem && hindered) return ['warning', 'Could not be tried', `This says nothing about the backup: ${problem}.`];
-  if (problem) return ['bad', 'Not restorable', `The backup is damaged: ${problem}.`];
-  if (restored) return ['good', 'Restored', 'The leader restored the backup, read all of it, and compared the totals.'];
-  return ['good', 'Unchanged', 'The file is as it was written. It was not restored, because no node has its key.'];
+function outcome({ problem, restored, hindered }: BackupTrial): { tone: Tone; verdict: string; meaning: string } {
+  if (problem && hindered) {
+    return {
+      tone: 'warning',
+      verdict: 'Could not be tried',
+      meaning: `This says nothing about the backup: ${problem}.`,
+    };
+  }
+  if (problem) return { tone: 'bad', verdict: 'Not restorable', meaning: `The backup is damaged: ${problem}.` };
+  if (restored) {
+    return {
+      tone: 'good',
+      verdict: 'Restored',
+      meaning: 'The leader restored the backup, read all of it, and compared the totals.',
+    };
+  }
+  return {
+    tone: 'good',
+    verdict: 'Unchanged',
+    meaning: 'The file is as it was written. It was not restored, because no node has its key.',
+  };
 }
 
-export function Trial({ trial }: { trial: BackupTrial | undefined }): JSX.Element {
+export function TrialCard({ trial }: { trial: BackupTrial | undefined }): JSX.Element {
   if (!trial) {
     return (
       <Card title="Trial restore" headline="None yet">
@@ -117,11 +133,11 @@ export function Trial({ trial }: { trial: BackupTrial | undefined }): JSX.Elemen
       </Card>
     );
   }
-  const [tone, verdict, meaning] = outcome(trial);
+  const { tone, verdict, meaning } = outcome(trial);
   const badge = <Badge tone={tone}>{verdict}</Badge>;
   const facts = { Ended: time(trial.atMs), File: <code>{trial.backup}</code> };
   return (
-    <Card title="Trial restore" headline={`${since(trial.atMs)} ago`} badge={badge} facts={facts}>
+    <Card title="Trial restore" headline={`${elapsedSince(trial.atMs)} ago`} badge={badge} facts={facts}>
       <p>{meaning}</p>
     </Card>
   );

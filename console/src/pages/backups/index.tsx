@@ -5,14 +5,14 @@ import './backups.css';
 import type { JSX } from 'preact';
 
 import { Cluster, type ScheduledBackups, type StatusResponse } from '../../generated/meshstore/v1/cluster_pb';
-import { counted, shellWord, time } from '../../parts/format';
+import { pluralize, shellQuote, time } from '../../parts/format';
 import { Loaded } from '../../parts/Loaded';
 import { Notice } from '../../parts/Notice';
 import { client } from '../../shell/api';
-import { serving } from '../../shell/nodes';
+import { currentNode } from '../../shell/nodes';
 import { useRead } from '../../shell/read';
 import { statusAt } from '../cluster/probes';
-import { Last, Running, Schedule, Trial, placeOf } from './Cards';
+import { LastBackupCard, RunningCard, ScheduleCard, TrialCard, placeOf } from './Cards';
 
 const EXAMPLE = `[backup]
 place = "/var/backups/mesh"  # or s3://BUCKET/PREFIX
@@ -22,7 +22,7 @@ trial_every = 7              # restore each seventh on trial`;
 /** Every node knows the results, but only the leader knows of the backup that it is making. */
 async function statusOfLeader(call: { signal: AbortSignal }): Promise<StatusResponse> {
   const own = await client(Cluster).status({}, call);
-  const leader = serving.value?.consoles.find(({ nodeId }) => nodeId === String(own.leaderId));
+  const leader = currentNode.value?.consoles.find(({ nodeId }) => nodeId === String(own.leaderId));
   if (!leader || own.role === 'leader') return own;
   return (await statusAt(leader.url, 1_000).catch(() => undefined)) ?? own;
 }
@@ -36,7 +36,7 @@ export function BackupsPage(): JSX.Element {
         {({ backups }) => (
           <>
             {backups ? <Scheduled backups={backups} /> : <Unscheduled />}
-            <Commands place={backups?.last ? shellWord(placeOf(backups.last.backup)) : 'PLACE'} />
+            <Commands place={backups?.last ? shellQuote(placeOf(backups.last.backup)) : 'PLACE'} />
           </>
         )}
       </Loaded>
@@ -54,15 +54,15 @@ function Scheduled({ backups }: { backups: ScheduledBackups }): JSX.Element {
         </Notice>
       )}
       {failure && (
-        <Notice tone="warning" title={`${counted(failure.times, 'attempt')} failed`}>
+        <Notice tone="warning" title={`${pluralize(failure.times, 'attempt')} failed`}>
           At {time(failure.atMs)}, on node {String(failure.nodeId)}: {failure.reason}. The leader tries again.
         </Notice>
       )}
-      {running && <Running running={running} />}
+      {running && <RunningCard running={running} />}
       <div class="grid">
-        <Last last={backups.last} />
-        <Schedule backups={backups} />
-        <Trial trial={backups.trial} />
+        <LastBackupCard last={backups.last} />
+        <ScheduleCard backups={backups} />
+        <TrialCard trial={backups.trial} />
       </div>
     </>
   );

@@ -1,4 +1,4 @@
-// Lines over time, drawn by uPlot in the colours of the page. Whoever shows a chart gives its figures as text, too.
+// A time-series chart, drawn by uPlot in the colours of the page. For accessibility, callers also show its values as text.
 
 import 'uplot/dist/uPlot.min.css';
 
@@ -9,7 +9,7 @@ import uPlot from 'uplot';
 import { time } from '../../parts/format';
 
 /** The time axis spans at least this. */
-const LEAST_SECONDS = 15;
+const MIN_SPAN_SECONDS = 15;
 
 export interface Line {
   /** `null`: a gap. */
@@ -26,46 +26,51 @@ interface ChartProps {
   lines: Line[];
   format: (value: number) => string;
   showsTime?: boolean;
-  /** Gets the second under the pointer. */
+  /** Called with the time under the pointer. */
   onPoint: (second: number | undefined) => void;
 }
 
 /** The first line has the `color` of the element. Only `seconds` and the values of the lines may change. */
 export function Chart(props: ChartProps): JSX.Element {
-  const holder = useRef<HTMLDivElement>(null);
+  const container = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot>(null);
   const hasValues = props.seconds.length > 0;
   useEffect(() => {
-    const element = holder.current;
-    // Making a chart takes time, which the figures of the nodes should not wait for.
+    const element = container.current;
+    // Creating a chart is slow, so it is put off until there is data, and does not delay the first render.
     if (!element || !hasValues) return undefined;
-    const made = new uPlot(options(element, props), [[]], element);
-    plot.current = made;
-    const sizes = new ResizeObserver(() => made.setSize({ width: element.clientWidth, height: element.clientHeight }));
-    sizes.observe(element);
-    const [scheme, repaint] = [matchMedia('(prefers-color-scheme: dark)'), () => made.redraw(false)];
+    const chart = new uPlot(options(element, props), [[]], element);
+    plot.current = chart;
+    const resizeObserver = new ResizeObserver(() =>
+      chart.setSize({ width: element.clientWidth, height: element.clientHeight }),
+    );
+    resizeObserver.observe(element);
+    const scheme = matchMedia('(prefers-color-scheme: dark)');
+    const repaint = () => chart.redraw(false);
     scheme.addEventListener('change', repaint);
     return () => {
       scheme.removeEventListener('change', repaint);
-      sizes.disconnect();
-      made.destroy();
+      resizeObserver.disconnect();
+      chart.destroy();
     };
   }, [hasValues]);
   useEffect(() => {
     plot.current?.setData([props.seconds, ...props.lines.map(({ values }) => values)]);
   }, [props.seconds.at(-1)]);
-  return <div ref={holder} class="chart" role="img" aria-label={props.label} />;
+  return <div ref={container} class="chart" role="img" aria-label={props.label} />;
 }
 
 function options(element: HTMLElement, { group, lines, format, showsTime, onPoint }: ChartProps): uPlot.Options {
   // A canvas knows no CSS variables, so the style sheet puts the colours into properties that the browser resolves.
   const colour = (property: 'color' | 'caretColor' | 'outlineColor') => () => getComputedStyle(element)[property];
-  const [ink, quiet, faint] = [colour('color'), colour('caretColor'), colour('outlineColor')];
-  const axis = { stroke: quiet, font: '11px system-ui, sans-serif', ticks: { show: false }, gap: 6 };
+  const lineColour = colour('color');
+  const labelColour = colour('caretColor');
+  const gridColour = colour('outlineColor');
+  const axis = { stroke: labelColour, font: '11px system-ui, sans-serif', ticks: { show: false }, gap: 6 };
   const series = lines.map(({ isDashed }): uPlot.Series => {
-    const points = { show: false, filter: lonePoints, size: 4, fill: ink };
-    if (isDashed) return { stroke: ink, width: 1.25, dash: [4, 3], points };
-    return { stroke: ink, width: 2, fill: (plot) => fade(plot, ink()), points };
+    const points = { show: false, filter: lonePoints, size: 4, fill: lineColour };
+    if (isDashed) return { stroke: lineColour, width: 1.25, dash: [4, 3], points };
+    return { stroke: lineColour, width: 2, fill: (plot) => fade(plot, lineColour()), points };
   });
   return {
     width: element.clientWidth,
@@ -74,8 +79,8 @@ function options(element: HTMLElement, { group, lines, format, showsTime, onPoin
     legend: { show: false },
     cursor: { y: false, drag: { x: false }, points: { show: false }, sync: { key: group } },
     scales: {
-      x: { time: false, range: (_, first, last) => [Math.min(first, last - LEAST_SECONDS), last] },
-      y: { range: (_, __, most) => [0, (most || 1) * 1.15] },
+      x: { time: false, range: (_, first, last) => [Math.min(first, last - MIN_SPAN_SECONDS), last] },
+      y: { range: (_, __, max) => [0, (max || 1) * 1.15] },
     },
     axes: [
       {
@@ -91,7 +96,7 @@ function options(element: HTMLElement, { group, lines, format, showsTime, onPoin
         ...axis,
         size: 56,
         space: 26,
-        grid: { stroke: faint, width: 1 },
+        grid: { stroke: gridColour, width: 1 },
         values: (_, values) => values.map((value) => (value === 0 ? '0' : format(value))),
       },
     ],

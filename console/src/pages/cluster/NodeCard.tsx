@@ -1,12 +1,12 @@
-// One member of the cluster: its role, how it is, and how far its log is.
+// One member of the cluster: its role, its health, and its positions in the Raft log.
 
 import type { JSX } from 'preact';
 
-import { bytes, count, counted, time } from '../../parts/format';
+import { bytes, count, pluralize, time } from '../../parts/format';
 import { Badge, type Tone } from '../../parts/Notice';
 import { Fact } from './Fact';
 import type { Health, Member } from './members';
-import { capital } from './words';
+import { capitalize } from './words';
 
 const HEALTH: Record<Health, [Tone, string]> = {
   asking: ['plain', 'Asking…'],
@@ -23,13 +23,13 @@ const POSITIONS = [
   ['flushed', 'Flushed'],
 ] as const;
 
-function shown<T>(value: T | undefined, format: (value: T) => string): string {
+function formatOrDash<T>(value: T | undefined, format: (value: T) => string): string {
   return value === undefined ? '–' : format(value);
 }
 
-function whereabouts({ health, heardAtMs, address }: Member): string {
+function subtitle({ health, lastSeenAtMs, address }: Member): string {
   const remark = {
-    silent: heardAtMs && `last heard at ${time(heardAtMs).slice(-8)}`,
+    silent: lastSeenAtMs && `last heard at ${time(lastSeenAtMs).slice(-8)}`,
     indirect: 'out of this browser’s reach',
   }[health as string];
   return [address, remark].filter(Boolean).join(' · ');
@@ -48,25 +48,25 @@ export function NodeCard({ member }: { member: Member }): JSX.Element {
         <div>
           <div class="row apart">
             <h2>
-              Node {id} {role && <span class="heading-aside">{capital(role)}</span>}
+              Node {id} {role && <span class="heading-aside">{capitalize(role)}</span>}
             </h2>
             <Badge tone={tone}>{state}</Badge>
           </div>
-          <p class="quiet">{whereabouts(member)}</p>
+          <p class="quiet">{subtitle(member)}</p>
         </div>
       </header>
       <dl class="member-gauges">
-        <Fact name="Lag">{shown(lag, (entries) => counted(entries, 'entry', 'entries'))}</Fact>
-        <Fact name="Memory">{shown(member.memoryBytes, bytes)}</Fact>
+        <Fact name="Lag">{formatOrDash(lag, (entries) => pluralize(entries, 'entry', 'entries'))}</Fact>
+        <Fact name="Memory">{formatOrDash(member.memoryBytes, bytes)}</Fact>
         <Fact name="Disk free">
-          {shown(disk?.freeBytes, bytes)}{' '}
+          {formatOrDash(disk?.freeBytes, bytes)}{' '}
           {disk?.short && <Badge tone={disk.full ? 'bad' : 'warning'}>{disk.full ? 'full' : 'short'}</Badge>}
         </Fact>
       </dl>
       <dl class="member-log">
         {POSITIONS.map(([position, name]) => (
           <Fact key={position} name={name}>
-            {shown(log[position], count)}
+            {formatOrDash(log[position], count)}
           </Fact>
         ))}
       </dl>

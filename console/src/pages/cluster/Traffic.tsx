@@ -1,35 +1,35 @@
-// Writes and reads of the whole cluster: how many a second, and how long they take. The browser collects the history.
+// Throughput and latency of the writes and reads of the whole cluster. The browser collects the history.
 
 import type { JSX } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
 
 import { duration, time } from '../../parts/format';
-import { Shared, useShared } from '../../shell/shared';
+import { Observable, useObservable } from '../../shell/shared';
 import { Chart } from './Chart';
 import { Fact } from './Fact';
-import { figures, type Access, type Figures } from './metrics';
+import { callStats, type Access, type CallStats } from './metrics';
 import { probes } from './probes';
 
-const KEPT_SECONDS = 300;
-/** Figures of a node count for so long, and the lines break if there are none for so long. */
-const FRESH_SECONDS = 3;
+const HISTORY_SECONDS = 300;
+/** A node's sample is used for this long. A longer time without samples is a gap in the lines. */
+const MAX_SAMPLE_AGE_SECONDS = 3;
 
 /** Without figures: a gap. */
-type Point = { second: number } & Partial<Record<Access, Figures>>;
+type Point = { second: number } & Partial<Record<Access, CallStats>>;
 
 /** Outlives the page, so that the lines are still there after a look at another one. */
-const history = new Shared<Point[]>([]);
+const history = new Observable<Point[]>([]);
 
-function record(): void {
+function recordPoint(): void {
   const second = Date.now() / 1_000;
-  const fresh = [...probes.value.values()].flatMap(({ flows }) => {
-    return flows && performance.now() - flows.atMs < FRESH_SECONDS * 1_000 ? [flows] : [];
+  const fresh = [...probes.value.values()].flatMap(({ histograms }) => {
+    return histograms && performance.now() - histograms.atMs < MAX_SAMPLE_AGE_SECONDS * 1_000 ? [histograms] : [];
   });
-  const kept = history.value.filter((point) => point.second > second - KEPT_SECONDS && point.second < second);
+  const kept = history.value.filter((point) => point.second > second - HISTORY_SECONDS && point.second < second);
   const last = kept.at(-1);
-  if (last && second - last.second > FRESH_SECONDS) kept.push({ second: last.second + 1 });
-  const sum = (access: Access): Figures | undefined => {
-    return fresh.length > 0 ? figures(fresh.map((flows) => flows[access])) : undefined;
+  if (last && second - last.second > MAX_SAMPLE_AGE_SECONDS) kept.push({ second: last.second + 1 });
+  const sum = (access: Access): CallStats | undefined => {
+    return fresh.length > 0 ? callStats(fresh.map((histograms) => histograms[access])) : undefined;
   };
   if (!last && fresh.length === 0) return;
   history.value = [...kept, { second, read: sum('read'), write: sum('write') }];
@@ -41,10 +41,10 @@ function rate(perSecond: number): string {
 
 export function Traffic(): JSX.Element {
   useEffect(() => {
-    const timer = setInterval(record, 1_000);
+    const timer = setInterval(recordPoint, 1_000);
     return () => clearInterval(timer);
   }, []);
-  const points = useShared(history);
+  const points = useObservable(history);
   return (
     <div class="traffic">
       <Calls title="Writes" access="write" points={points} />
@@ -54,15 +54,15 @@ export function Traffic(): JSX.Element {
 }
 
 function Calls({ title, access, points }: { title: string; access: Access; points: Point[] }): JSX.Element {
-  const [pointed, setPointed] = useState<number>();
-  const now = (points.find(({ second }) => second === pointed) ?? points.at(-1))?.[access];
-  const values = (figure: keyof Figures): (number | null)[] => points.map((point) => point[access]?.[figure] ?? null);
-  const chart = { group: access, seconds: points.map(({ second }) => second), onPoint: setPointed };
+  const [hoveredSecond, setHoveredSecond] = useState<number>();
+  const now = (points.find(({ second }) => second === hoveredSecond) ?? points.at(-1))?.[access];
+  const values = (figure: keyof CallStats): (number | null)[] => points.map((point) => point[access]?.[figure] ?? null);
+  const chart = { group: access, seconds: points.map(({ second }) => second), onPoint: setHoveredSecond };
   return (
     <section class={`card calls ${access}`} aria-label={title}>
       <header class="row apart">
         <h2>
-          {title} {pointed && <span class="heading-aside">at {time(pointed * 1_000).slice(-8)}</span>}
+          {title} {hoveredSecond && <span class="heading-aside">at {time(hoveredSecond * 1_000).slice(-8)}</span>}
         </h2>
         <p class="calls-rate">
           <strong>{now ? rate(now.perSecond) : '–'}</strong> <span class="quiet">a second</span>

@@ -2,8 +2,8 @@
 
 import { bytes } from '../../parts/format';
 import type { Member, Overview } from './members';
-import { whole } from './metrics';
-import { sentence } from './words';
+import { integerMetric } from './metrics';
+import { toSentence } from './words';
 
 export interface Alarm {
   tone: 'bad' | 'warning' | 'plain';
@@ -14,32 +14,37 @@ export interface Alarm {
 
 const TONES = ['bad', 'warning', 'plain'];
 
-export function alarms({ members, best }: Overview): Alarm[] {
+export function alarms({ members, bestStatus }: Overview): Alarm[] {
   const answering = members.filter(({ health }) => health !== 'silent');
-  const lost = lostLead(members);
+  const noQuorum = quorumAlarm(members);
   const found = [
-    lost,
-    ...members.map((member) => member.health === 'silent' && silent(member)),
+    noQuorum,
+    ...members.map((member) => member.health === 'silent' && unreachableAlarm(member)),
     // Without a leader all nodes are unready for that one reason.
-    ...answering.map((member) => member.health === 'unready' && !lost && unready(member)),
-    ...answering.flatMap((member) => [refusesWrites(member), diverged(member), lacksRoom(member), verifies(member)]),
-    best?.backups?.alarm && {
+    ...answering.map((member) => member.health === 'unready' && !noQuorum && notReadyAlarm(member)),
+    ...answering.flatMap((member) => [
+      writesRefusedAlarm(member),
+      divergenceAlarm(member),
+      diskAlarm(member),
+      verificationAlarm(member),
+    ]),
+    bestStatus?.backups?.alarm && {
       tone: 'bad',
       title: 'The backups need attention',
-      text: `${best.backups.alarm}.`,
+      text: `${bestStatus.backups.alarm}.`,
       command: 'meshstore backup status',
     },
-    mixedVersions(answering),
+    mixedVersionsAlarm(answering),
   ].filter(Boolean) as Alarm[];
   const distinct = new Map(found.map((alarm) => [alarm.title, alarm]));
   return [...distinct.values()].toSorted((one, other) => TONES.indexOf(one.tone) - TONES.indexOf(other.tone));
 }
 
-function lostLead(members: Member[]): Alarm | undefined {
+function quorumAlarm(members: Member[]): Alarm | undefined {
   const voters = members.filter(({ isVoter }) => isVoter);
   const answering = voters.filter(({ health }) => health !== 'silent');
   const needed = Math.floor(voters.length / 2) + 1;
-  // If no node answers, the frame says so; it may be the browser that is cut off.
+  // If no node answers, `main.tsx` says so; it may be the browser that is cut off.
   if (answering.length === 0) return undefined;
   if (answering.length < needed) {
     return {
@@ -55,12 +60,12 @@ function lostLead(members: Member[]): Alarm | undefined {
   return {
     tone: 'bad',
     title: 'No node is ready',
-    text: `${sentence(answering[0]?.reason ?? '')} If this lasts, check the network between the nodes.`,
+    text: `${toSentence(answering[0]?.reason ?? '')} If this lasts, check the network between the nodes.`,
     command: 'meshstore status --watch',
   };
 }
 
-function silent({ id }: Member): Alarm {
+function unreachableAlarm({ id }: Member): Alarm {
   return {
     tone: 'bad',
     title: `Node ${id} does not answer`,
@@ -69,37 +74,37 @@ function silent({ id }: Member): Alarm {
   };
 }
 
-function unready({ id, reason = '', role }: Member): Alarm {
-  const holdsUpOthers = role === 'leader' && /^(the disk|applying)/.test(reason);
+function notReadyAlarm({ id, reason = '', role }: Member): Alarm {
+  const isSlowLeader = role === 'leader' && /^(the disk|applying)/.test(reason);
   return {
     tone: 'warning',
     title: `Node ${id} is not ready`,
-    text: sentence(reason),
-    command: holdsUpOthers ? 'meshstore member transfer' : 'meshstore status --watch',
+    text: toSentence(reason),
+    command: isSlowLeader ? 'meshstore member transfer' : 'meshstore status --watch',
   };
 }
 
-function refusesWrites({ status, metrics }: Member): Alarm | undefined {
-  if (!(status ? status.writesRefused : whole(metrics, 'writes_refused'))) return undefined;
+function writesRefusedAlarm({ status, metrics }: Member): Alarm | undefined {
+  if (!(status ? status.writesRefused : integerMetric(metrics, 'writes_refused'))) return undefined;
   return {
     tone: 'bad',
     title: 'Writes that grow the data are refused',
-    text: `${sentence(status?.writesRefused ?? 'too few voters have room on their disks')} To see what takes the space:`,
+    text: `${toSentence(status?.writesRefused ?? 'too few voters have room on their disks')} To see what takes the space:`,
     command: 'meshstore data analyze',
   };
 }
 
-function diverged({ id, status, metrics }: Member): Alarm | undefined {
-  if (!(status ? status.divergence : whole(metrics, 'state_diverged'))) return undefined;
+function divergenceAlarm({ id, status, metrics }: Member): Alarm | undefined {
+  if (!(status ? status.divergence : integerMetric(metrics, 'state_diverged'))) return undefined;
   return {
     tone: 'bad',
     title: 'The data of the nodes differs',
-    text: sentence(status?.divergence ?? `node ${id} has reported it`),
+    text: toSentence(status?.divergence ?? `node ${id} has reported it`),
     command: 'meshstore status --hash',
   };
 }
 
-function lacksRoom({ id, disk }: Member): Alarm | undefined {
+function diskAlarm({ id, disk }: Member): Alarm | undefined {
   if (!disk?.short) return undefined;
   return {
     tone: disk.full ? 'bad' : 'warning',
@@ -111,7 +116,7 @@ function lacksRoom({ id, disk }: Member): Alarm | undefined {
   };
 }
 
-function verifies({ id, status }: Member): Alarm | undefined {
+function verificationAlarm({ id, status }: Member): Alarm | undefined {
   if (status?.verifyingPercent === undefined) return undefined;
   return {
     tone: 'plain',
@@ -120,13 +125,13 @@ function verifies({ id, status }: Member): Alarm | undefined {
   };
 }
 
-function mixedVersions(members: Member[]): Alarm | undefined {
+function mixedVersionsAlarm(members: Member[]): Alarm | undefined {
   const known = members.filter(({ version }) => version);
   if (new Set(known.map(({ version }) => version)).size < 2) return undefined;
   return {
     tone: 'plain',
     title: 'The nodes run different versions',
-    text: `${sentence(known.map(({ id, version }) => `node ${id} runs ${version}`).join(', '))} Upgrade them one by one.`,
+    text: `${toSentence(known.map(({ id, version }) => `node ${id} runs ${version}`).join(', '))} Upgrade them one by one.`,
     command: 'meshstore member list',
   };
 }

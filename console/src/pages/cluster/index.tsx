@@ -8,9 +8,9 @@ import { Cluster, type StatusResponse } from '../../generated/meshstore/v1/clust
 import { bytes, count } from '../../parts/format';
 import { Badge, Notice } from '../../parts/Notice';
 import { client } from '../../shell/api';
-import { serving } from '../../shell/nodes';
+import { currentNode } from '../../shell/nodes';
 import { useRead } from '../../shell/read';
-import { useShared } from '../../shell/shared';
+import { useObservable } from '../../shell/shared';
 import { alarms, type Alarm } from './alarms';
 import { Fact } from './Fact';
 import { overview, type Member } from './members';
@@ -19,29 +19,29 @@ import { useProbes } from './probes';
 import { Traffic } from './Traffic';
 
 export function ClusterPage(): JSX.Element {
-  const node = useShared(serving);
-  const listed = useRead((call) => client(Cluster).listMembers({}, { ...call, timeoutMs: 5_000 }), [], {
+  const node = useObservable(currentNode);
+  const memberList = useRead((call) => client(Cluster).listMembers({}, { ...call, timeoutMs: 5_000 }), [], {
     everyMs: 1_000,
   });
-  const cluster = overview(useProbes(), listed, node?.consoles.map(({ nodeId }) => nodeId) ?? []);
-  const raised = alarms(cluster);
+  const cluster = overview(useProbes(), memberList, node?.consoles.map(({ nodeId }) => nodeId) ?? []);
+  const activeAlarms = alarms(cluster);
   return (
     <>
       <div class="row apart">
         <div class="row">
           <h1>Cluster</h1>
-          <Summary members={cluster.members} raised={raised} />
+          <Summary members={cluster.members} activeAlarms={activeAlarms} />
         </div>
-        <Totals status={cluster.best} />
+        <Totals status={cluster.bestStatus} />
       </div>
       <div class="grid">
         {cluster.members.map((member) => (
           <NodeCard key={member.id} member={member} />
         ))}
       </div>
-      {raised.length > 0 && (
+      {activeAlarms.length > 0 && (
         <section class="grid alarms" aria-label="Alarms">
-          {raised.map(({ text, ...alarm }) => (
+          {activeAlarms.map(({ text, ...alarm }) => (
             <Notice key={alarm.title} {...alarm}>
               {text}
             </Notice>
@@ -53,10 +53,10 @@ export function ClusterPage(): JSX.Element {
   );
 }
 
-function Summary({ members, raised }: { members: Member[]; raised: Alarm[] }): JSX.Element {
+function Summary({ members, activeAlarms }: { members: Member[]; activeAlarms: Alarm[] }): JSX.Element {
   if (members.some(({ health }) => health === 'asking')) return <span class="quiet loading">Asking the nodes…</span>;
   const answering = members.filter(({ health }) => health !== 'silent').length;
-  const worst = raised.find(({ tone }) => tone !== 'plain');
+  const worst = activeAlarms.find(({ tone }) => tone !== 'plain');
   const nodes = members.length === 1 ? 'node answers' : 'nodes answer';
   return (
     <span class="row cluster-health">

@@ -1,7 +1,7 @@
-// One picture of each member, from what it says itself, from its metrics, and from what the leader says about it.
+// Merges what is known of each member: its own status, its metrics, and the leader's view of it.
 
 import type { ListMembersResponse, StatusResponse } from '../../generated/meshstore/v1/cluster_pb';
-import { whole } from './metrics';
+import { integerMetric } from './metrics';
 import type { Probe } from './probes';
 
 /** `indirect`: the browser has never reached the node, but the leader does. */
@@ -29,73 +29,80 @@ export interface Member extends Probe {
 }
 
 /** The answer to `ListMembers`. Neither field is set while the first call is under way. */
-export interface Listed {
+export interface MemberListRead {
   value?: ListMembersResponse;
   error?: unknown;
 }
 
 export interface Overview {
   members: Member[];
-  /** The status of the node that knows most. */
-  best?: StatusResponse;
+  /** The status of the most up-to-date node; see `rank`. */
+  bestStatus?: StatusResponse;
 }
 
-export function overview(probes: ReadonlyMap<string, Probe>, listed: Listed, knownIds: string[]): Overview {
-  const list = listed.error ? undefined : listed.value;
-  const ranked = [...probes.values()].toSorted((one, other) => rank(other) - rank(one));
-  const best = ranked.find(({ status }) => status)?.status;
-  const leader = ranked.find(({ pulse, metrics }) => pulse === 'ready' && whole(metrics, 'is_leader') === 1n);
-  const recorded = best?.members ?? [];
-  const ids = recorded.length > 0 ? recorded.map(({ nodeId }) => String(nodeId)) : knownIds;
+export function overview(probes: ReadonlyMap<string, Probe>, memberList: MemberListRead, knownIds: string[]): Overview {
+  const list = memberList.error ? undefined : memberList.value;
+  const byRank = [...probes.values()].toSorted((one, other) => rank(other) - rank(one));
+  const bestStatus = byRank.find(({ status }) => status)?.status;
+  const leader = byRank.find(
+    ({ readiness, metrics }) => readiness === 'ready' && integerMetric(metrics, 'is_leader') === 1n,
+  );
+  const membership = bestStatus?.members ?? [];
+  const ids = membership.length > 0 ? membership.map(({ nodeId }) => String(nodeId)) : knownIds;
   const members = ids.map((id): Member => {
     const probe = probes.get(id) ?? {};
     const { status, metrics } = probe;
-    const record = recorded.find(({ nodeId }) => String(nodeId) === id);
-    const told = list?.members.find(({ member }) => String(member?.nodeId) === id);
+    const record = membership.find(({ nodeId }) => String(nodeId) === id);
+    const leaderView = list?.members.find(({ member }) => String(member?.nodeId) === id);
     const isVoter = record?.voter ?? true;
-    const leads = metrics ? whole(metrics, 'is_leader') === 1n : told?.member?.leader;
+    const isLeader = metrics ? integerMetric(metrics, 'is_leader') === 1n : leaderView?.member?.leader;
     return {
       ...probe,
       id,
       isVoter,
-      health: health(probe, told && !told.unreachable, Boolean(listed.value ?? listed.error)),
+      health: health(probe, leaderView && !leaderView.unreachable, Boolean(memberList.value ?? memberList.error)),
       address: record?.clientAddress,
-      role: status?.role ?? (leads === undefined ? undefined : leads ? 'leader' : isVoter ? 'follower' : 'learner'),
-      version: status?.version ?? (told?.version || undefined),
+      role:
+        status?.role ?? (isLeader === undefined ? undefined : isLeader ? 'leader' : isVoter ? 'follower' : 'learner'),
+      version: status?.version ?? (leaderView?.version || undefined),
       log: {
-        last: whole(metrics, 'log_last_index') ?? status?.lastLogIndex ?? told?.member?.matchedIndex,
-        committed: whole(metrics, 'log_committed_index') ?? status?.committedIndex,
-        applied: whole(metrics, 'log_applied_index') ?? status?.appliedIndex,
-        flushed: whole(metrics, 'flushed_index') ?? status?.flushedIndex,
+        last: integerMetric(metrics, 'log_last_index') ?? status?.lastLogIndex ?? leaderView?.member?.matchedIndex,
+        committed: integerMetric(metrics, 'log_committed_index') ?? status?.committedIndex,
+        applied: integerMetric(metrics, 'log_applied_index') ?? status?.appliedIndex,
+        flushed: integerMetric(metrics, 'flushed_index') ?? status?.flushedIndex,
       },
-      // The nodes answer at slightly different moments, so the difference of their positions would be no lag.
-      lag: whole(leader?.metrics, `member_lag_entries{member="${id}"}`) ?? told?.lag,
-      disk: status?.disk ?? diskOf(probe) ?? told?.member?.disk,
-      memoryBytes: whole(metrics, 'memory_bytes'),
+      // The leader's figure. The nodes are polled at slightly different times, so their positions cannot be subtracted.
+      lag: integerMetric(leader?.metrics, `member_lag_entries{member="${id}"}`) ?? leaderView?.lag,
+      disk: status?.disk ?? diskOf(probe) ?? leaderView?.member?.disk,
+      memoryBytes: integerMetric(metrics, 'memory_bytes'),
     };
   });
-  return { members, best };
+  return { members, bestStatus };
 }
 
-/** Higher for a node that knows more: it answers, it is in a later term, it leads. */
-function rank({ pulse, status, metrics }: Probe): number {
-  const term = Number(status?.term ?? whole(metrics, 'term') ?? 0);
-  const leads = status ? status.role === 'leader' : whole(metrics, 'is_leader') === 1n;
-  return pulse === 'silent' ? -1 : 2 * term + Number(leads);
+/** Higher for a more up-to-date node: first by whether it answers, then by term, then the leader. */
+function rank({ readiness, status, metrics }: Probe): number {
+  const term = Number(status?.term ?? integerMetric(metrics, 'term') ?? 0);
+  const isLeader = status ? status.role === 'leader' : integerMetric(metrics, 'is_leader') === 1n;
+  return readiness === 'silent' ? -1 : 2 * term + Number(isLeader);
 }
 
-function health({ pulse, heardAtMs }: Probe, leaderReachesIt: boolean | undefined, leaderWasAsked: boolean): Health {
-  if (pulse === 'ready' || pulse === 'unready') return pulse;
-  if (heardAtMs) return 'silent';
+function health(
+  { readiness, lastSeenAtMs }: Probe,
+  leaderReachesIt: boolean | undefined,
+  leaderWasAsked: boolean,
+): Health {
+  if (readiness === 'ready' || readiness === 'unready') return readiness;
+  if (lastSeenAtMs) return 'silent';
   // A node that was never heard may be behind a firewall, or have no HTTP address.
   if (leaderReachesIt) return 'indirect';
   return leaderWasAsked ? 'silent' : 'asking';
 }
 
 function diskOf({ metrics }: Probe): Disk | undefined {
-  const [freeBytes, neededBytes, alarm = 0n] = ['free_bytes', 'needed_bytes', 'alarm'].map((name) => {
-    return whole(metrics, `disk_${name}`);
-  });
+  const freeBytes = integerMetric(metrics, 'disk_free_bytes');
+  const neededBytes = integerMetric(metrics, 'disk_needed_bytes');
+  const alarm = integerMetric(metrics, 'disk_alarm') ?? 0n;
   if (freeBytes === undefined || neededBytes === undefined) return undefined;
   return { freeBytes, neededBytes, short: alarm > 0n, full: alarm > 1n };
 }

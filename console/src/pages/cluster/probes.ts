@@ -1,107 +1,110 @@
-// Asks every node, from the browser, how it is. Each node is asked on its own, so that one that hangs delays no other.
+// Health checks: the browser polls every node, each on its own, so that one that hangs delays no other.
 //
-// `/readyz` is the pulse: it is cheap, and does not wait for the node's storage. Metrics and status give the figures.
+// `/readyz` decides whether a node is up: it is cheap, and does not wait for storage. Metrics and status add the numbers.
 
 import { useEffect } from 'preact/hooks';
 
 import { Cluster, type StatusResponse } from '../../generated/meshstore/v1/cluster_pb';
 import { client } from '../../shell/api';
-import { isOpen, knock, serving } from '../../shell/nodes';
-import { Shared, useShared } from '../../shell/shared';
-import { flowBetween, parse, type Flow, type Metrics } from './metrics';
+import { hasAccess, fetchNode, currentNode } from '../../shell/nodes';
+import { Observable, useObservable } from '../../shell/shared';
+import { histogramBetween, parse, type Histogram, type Metrics } from './metrics';
 
-/** A node that freezes is silent at most `PULSE_MS + SILENT_MS` later. One that dies refuses the next request at once. */
-const PULSE_MS = 400;
-const SILENT_MS = 1_200;
-const FIGURES_MS = 1_000;
-/** A request goes on for so long, so that a node that is only slow is heard again. */
-const GIVE_UP_MS = 5_000;
+/** A node that hangs counts as silent after at most `READINESS_INTERVAL_MS + SILENT_AFTER_MS`; a dead one at the next poll. */
+const READINESS_INTERVAL_MS = 400;
+const SILENT_AFTER_MS = 1_200;
+const METRICS_INTERVAL_MS = 1_000;
+/** Longer than `SILENT_AFTER_MS`, so that the answer of a node that is only slow still arrives. */
+const TIMEOUT_MS = 5_000;
 
-/** What the browser has heard of one node. Figures stay when the node falls silent. */
+/** The latest results for one node. Status and metrics are kept when it stops answering. */
 export interface Probe {
   /** `undefined` until the first request has ended. */
-  pulse?: 'ready' | 'unready' | 'silent';
+  readiness?: 'ready' | 'unready' | 'silent';
   /** Why the node is not ready. */
   reason?: string;
   /** When the node last answered, in milliseconds since 1970. */
-  heardAtMs?: number;
+  lastSeenAtMs?: number;
   /** `undefined` also if the browser is not logged in at this node. */
   status?: StatusResponse;
   metrics?: Metrics;
-  flows?: { atMs: number; read: Flow; write: Flow };
+  histograms?: { atMs: number; read: Histogram; write: Histogram };
 }
 
 /** By the ids of the nodes. */
-export const probes = new Shared<ReadonlyMap<string, Probe>>(new Map());
+export const probes = new Observable<ReadonlyMap<string, Probe>>(new Map());
 
-type Note = (news: Probe) => void;
+type UpdateProbe = (fields: Probe) => void;
 
 /** Keeps `probes` fresh as long as the component is shown. */
 export function useProbes(): ReadonlyMap<string, Probe> {
-  const node = useShared(serving);
-  // The address in the browser's bar may be the only one that works, as through a tunnel.
+  const node = useObservable(currentNode);
+  // The URL in the browser's bar may be the only one that works, as through a tunnel.
   const urls = new Map(node?.consoles.map(({ nodeId, url }) => [nodeId, url]));
   if (node) urls.set(node.nodeId, node.url);
   useEffect(() => {
-    const ended = new AbortController();
+    const controller = new AbortController();
     for (const [id, url] of urls) {
-      const note: Note = (news) => {
-        if (!ended.signal.aborted) probes.value = new Map(probes.value).set(id, { ...probes.value.get(id), ...news });
+      const update: UpdateProbe = (fields) => {
+        if (!controller.signal.aborted)
+          probes.value = new Map(probes.value).set(id, { ...probes.value.get(id), ...fields });
       };
-      void repeat(() => feelPulse(url, note), PULSE_MS, ended.signal);
-      void repeat(metricsReader(url, note), FIGURES_MS, ended.signal);
-      void repeat(() => statusAt(url).then((status) => note({ status })), FIGURES_MS, ended.signal);
+      void poll(() => checkReadiness(url, update), READINESS_INTERVAL_MS, controller.signal);
+      void poll(metricsReader(url, update), METRICS_INTERVAL_MS, controller.signal);
+      void poll(() => statusAt(url).then((status) => update({ status })), METRICS_INTERVAL_MS, controller.signal);
     }
-    return () => ended.abort();
+    return () => controller.abort();
   }, [JSON.stringify([...urls])]);
   useEffect(() => () => void (probes.value = new Map()), []);
-  return useShared(probes);
+  return useObservable(probes);
 }
 
 /** The status of the node at `url`; `undefined` if the browser is not logged in there. */
-export async function statusAt(url: string, timeoutMs = GIVE_UP_MS): Promise<StatusResponse | undefined> {
-  const node = serving.value?.url === url ? serving.value : await knock(url, timeoutMs);
-  if (!isOpen(node)) return undefined;
+export async function statusAt(url: string, timeoutMs = TIMEOUT_MS): Promise<StatusResponse | undefined> {
+  const node = currentNode.value?.url === url ? currentNode.value : await fetchNode(url, timeoutMs);
+  if (!hasAccess(node)) return undefined;
   return client(Cluster, node).status({}, { timeoutMs });
 }
 
-/** Keeps to its beat after a slow step, so that all nodes are asked at the same moment, and their positions can be compared. */
-async function repeat(step: () => Promise<void>, everyMs: number, ended: AbortSignal): Promise<void> {
-  const begunMs = performance.now();
-  while (!ended.aborted) {
-    // Only the pulse says that a node does not answer.
+/** Runs `step` at a fixed rate, without drift, so that all nodes are polled together and their positions are comparable. */
+async function poll(step: () => Promise<void>, everyMs: number, signal: AbortSignal): Promise<void> {
+  const startMs = performance.now();
+  while (!signal.aborted) {
+    // Errors are ignored: only the readiness check marks a node as silent.
     await step().catch(() => undefined);
-    await new Promise((resume) => setTimeout(resume, everyMs - ((performance.now() - begunMs) % everyMs)));
+    await new Promise((resume) => setTimeout(resume, everyMs - ((performance.now() - startMs) % everyMs)));
   }
 }
 
 async function get(url: string): Promise<{ ok: boolean; text: string }> {
-  const answer = await fetch(url, { cache: 'no-store', signal: AbortSignal.timeout(GIVE_UP_MS) });
+  const answer = await fetch(url, { cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT_MS) });
   return { ok: answer.ok, text: await answer.text() };
 }
 
-async function feelPulse(url: string, note: Note): Promise<void> {
-  const late = setTimeout(() => note({ pulse: 'silent' }), SILENT_MS);
+async function checkReadiness(url: string, update: UpdateProbe): Promise<void> {
+  const silenceTimer = setTimeout(() => update({ readiness: 'silent' }), SILENT_AFTER_MS);
   try {
     const { ok, text } = await get(`${url}/readyz`);
     const reason = ok ? undefined : text.replace(/^not ready: /, '').trim();
-    note({ pulse: ok ? 'ready' : 'unready', reason, heardAtMs: Date.now() });
+    update({ readiness: ok ? 'ready' : 'unready', reason, lastSeenAtMs: Date.now() });
   } catch {
-    note({ pulse: 'silent' });
+    update({ readiness: 'silent' });
   }
-  clearTimeout(late);
+  clearTimeout(silenceTimer);
 }
 
-function metricsReader(url: string, note: Note): () => Promise<void> {
+function metricsReader(url: string, update: UpdateProbe): () => Promise<void> {
   let last: { metrics: Metrics; atMs: number } | undefined;
   return async () => {
     const { ok, text } = await get(`${url}/metrics`);
     if (!ok) return;
-    const [before, metrics, atMs] = [last, parse(text), performance.now()];
+    const before = last;
+    const metrics = parse(text);
+    const atMs = performance.now();
     last = { metrics, atMs };
     const [read, write] = (['read', 'write'] as const).map((access) => {
-      return before && flowBetween(before.metrics, metrics, (atMs - before.atMs) / 1_000, access);
+      return before && histogramBetween(before.metrics, metrics, (atMs - before.atMs) / 1_000, access);
     });
-    note({ metrics, flows: read && write && { atMs, read, write } });
+    update({ metrics, histograms: read && write && { atMs, read, write } });
   };
 }

@@ -1,9 +1,9 @@
 // The nodes word their reasons as parts of a line in a log; the console shows them as sentences.
 
-export function capital(text: string): string {
+export function capitalize(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1);
 }
 
-export function sentence(text: string): string {
-  return `${capital(text)}.`;
+export function toSentence(text: string): string {
+  return `${capitalize(text)}.`;
 }

@@ -1,17 +1,17 @@
-// Editing and deleting an item. Both are refused if somebody else has changed it since it was read; the dialog then shows
-// the other version, and keeps what was typed.
+// Editing and deleting an item, with optimistic concurrency control: both are refused if it has changed since it was read.
+// The dialog then shows the other version, and keeps what was typed.
 
 import { Code, ConnectError } from '@connectrpc/connect';
 import type { JSX } from 'preact';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 
-import { Change } from '../../parts/Change';
+import { ChangeButton } from '../../parts/Change';
 import { time } from '../../parts/format';
 import { Badge } from '../../parts/Notice';
-import { WholeContent, shortened } from './Content';
+import { WholeContent, truncate } from './Content';
 import { Editor } from './Editor';
 import type { Item, Source } from './items';
-import { inLayoutOf, indented, mistake } from './json';
+import { inLayoutOf, prettyPrint, jsonError } from './json';
 
 export interface ActionProps {
   source: Source;
@@ -22,17 +22,17 @@ export interface ActionProps {
 }
 
 export function Actions(props: ActionProps & { isDeleted: boolean }): JSX.Element {
-  const place = useRef<HTMLDivElement>(null);
+  const container = useRef<HTMLDivElement>(null);
   const wasDeleted = useRef(props.isDeleted);
   useLayoutEffect(() => {
     // The button that had the focus is gone.
-    if (props.isDeleted && !wasDeleted.current) place.current?.focus();
+    if (props.isDeleted && !wasDeleted.current) container.current?.focus();
   }, [props.isDeleted]);
   const { content } = props.item;
-  // A field of a browser drops carriage returns, which would change text that nobody has touched.
+  // A textarea drops carriage returns, which would change text that the user has not edited.
   const isEditable = content.kind === 'json' || (content.kind === 'text' && !content.text.includes('\r'));
   return (
-    <div class="data-actions" ref={place} tabIndex={-1}>
+    <div class="data-actions" ref={container} tabIndex={-1}>
       {props.isDeleted && <Badge>Deleted</Badge>}
       {!props.isDeleted && props.source.replace && isEditable && <Edit {...props} />}
       {!props.isDeleted && <Delete {...props} />}
@@ -40,45 +40,45 @@ export function Actions(props: ActionProps & { isDeleted: boolean }): JSX.Elemen
   );
 }
 
-interface Condition {
+interface ConditionalWrite {
   /** The version that the user has seen, on which the change depends. */
   base: Item;
   /** The version of somebody else, after a change was refused because of it. */
   theirs: Item | undefined;
-  begin: (item: Item) => void;
+  setBase: (item: Item) => void;
   send: (change: () => Promise<unknown> | undefined) => Promise<void>;
 }
 
-function useCondition({ source, item, onNewer }: ActionProps): Condition {
+function useConditionalWrite({ source, item, onNewer }: ActionProps): ConditionalWrite {
   const [{ base, theirs }, setVersions] = useState<{ base: Item; theirs?: Item }>({ base: item });
   const explain = async (refusal: ConnectError): Promise<ConnectError> => {
     if (![Code.Aborted, Code.NotFound].includes(refusal.code)) return refusal;
     const now = await source.read(base.key).catch((thrown: unknown) => ConnectError.from(thrown));
-    const lost = (verb: string): ConnectError =>
+    const conflict = (verb: string): ConnectError =>
       new ConnectError(`Somebody else ${verb} this ${source.noun} first, so your change was not made.`, Code.Aborted);
-    if (now instanceof ConnectError) return now.code === Code.NotFound ? lost('deleted') : refusal;
+    if (now instanceof ConnectError) return now.code === Code.NotFound ? conflict('deleted') : refusal;
     if (now.revision === base.revision) return refusal;
     setVersions({ base, theirs: now });
     onNewer(now);
-    return lost('changed');
+    return conflict('changed');
   };
-  const send: Condition['send'] = async (change) => {
+  const send: ConditionalWrite['send'] = async (change) => {
     try {
       await change();
     } catch (thrown) {
       throw await explain(ConnectError.from(thrown));
     }
   };
-  return { base, theirs, send, begin: (seen) => setVersions({ base: seen }) };
+  return { base, theirs, send, setBase: (seen) => setVersions({ base: seen }) };
 }
 
-/** `choice` is the text of the button with which the user accepts that version as the one to change. */
-function Theirs({ condition, choice }: { condition: Condition; choice: string }): JSX.Element | null {
-  const { theirs, begin } = condition;
+/** `acceptLabel` is the text of the button with which the user accepts that version as the one to change. */
+function TheirVersion({ write, acceptLabel }: { write: ConditionalWrite; acceptLabel: string }): JSX.Element | null {
+  const { theirs, setBase } = write;
   if (!theirs) return null;
   const accept = (event: Event): void => {
     (event.target as Element).closest('dialog')?.focus();
-    begin(theirs);
+    setBase(theirs);
   };
   return (
     <section class="data-version" aria-label="Their version">
@@ -86,7 +86,7 @@ function Theirs({ condition, choice }: { condition: Condition; choice: string })
       <WholeContent content={theirs.content} />
       <div>
         <button type="button" onClick={accept}>
-          {choice}
+          {acceptLabel}
         </button>
       </div>
     </section>
@@ -95,57 +95,64 @@ function Theirs({ condition, choice }: { condition: Condition; choice: string })
 
 function Edit(props: ActionProps): JSX.Element {
   const { source, item, onNewer } = props;
-  const condition = useCondition(props);
-  const { base } = condition;
-  const typed = useRef<{ revision: bigint; text: string }>(undefined);
-  const [stored, isJson] = ['text' in base.content ? base.content.text : '', base.content.kind === 'json'];
-  // JSON that has lines of its own is edited as it is. Other JSON gets lines for the editor only.
-  const isLaidOut = isJson && (!stored.trim().includes('\n') || stored.includes('\r'));
+  const write = useConditionalWrite(props);
+  const { base } = write;
+  const draft = useRef<{ revision: bigint; text: string }>(undefined);
+  const stored = 'text' in base.content ? base.content.text : '';
+  const isJson = base.content.kind === 'json';
+  // Multi-line JSON is edited as it is stored. Other JSON is indented for the editor only.
+  const isReindented = isJson && (!stored.trim().includes('\n') || stored.includes('\r'));
   const save = async (): Promise<void> => {
-    if (typed.current?.revision !== base.revision) return;
-    const wrong = isJson && mistake(typed.current.text);
-    if (wrong) throw new ConnectError(`This is not JSON: ${wrong}`, Code.InvalidArgument);
-    const text = isLaidOut ? inLayoutOf(stored, typed.current.text) : typed.current.text;
+    if (draft.current?.revision !== base.revision) return;
+    const syntaxError = isJson && jsonError(draft.current.text);
+    if (syntaxError) throw new ConnectError(`This is not JSON: ${syntaxError}`, Code.InvalidArgument);
+    const text = isReindented ? inLayoutOf(stored, draft.current.text) : draft.current.text;
     if (text === stored) return;
-    await condition.send(() => source.replace?.(base, text));
+    await write.send(() => source.replace?.(base, text));
     // The change is made. If it cannot be read back, the row stays as it was until the next refresh.
     await source.read(base.key).then(onNewer, () => undefined);
   };
   const open = (): void => {
-    typed.current = undefined;
-    condition.begin(item);
+    draft.current = undefined;
+    write.setBase(item);
   };
   return (
-    <Change label="Edit" title={`Edit the ${source.noun} ${shortened(item.key)}`} verb="Save" onOpen={open} send={save}>
+    <ChangeButton
+      label="Edit"
+      title={`Edit the ${source.noun} ${truncate(item.key)}`}
+      verb="Save"
+      onOpen={open}
+      send={save}
+    >
       <Editor
         key={String(base.revision)}
-        begin={() => (isLaidOut ? indented(stored) : stored)}
+        initialText={() => (isReindented ? prettyPrint(stored) : stored)}
         isJson={isJson}
-        onInput={(text) => (typed.current = { revision: base.revision, text })}
+        onInput={(text) => (draft.current = { revision: base.revision, text })}
       />
       <p class="quiet">It is saved only if nobody else has changed it meanwhile. {source.editNote}</p>
-      <Theirs condition={condition} choice="Drop my edit, and edit their version" />
-    </Change>
+      <TheirVersion write={write} acceptLabel="Drop my edit, and edit their version" />
+    </ChangeButton>
   );
 }
 
 function Delete(props: ActionProps): JSX.Element {
   const { source, item, onDeleted } = props;
-  const condition = useCondition(props);
+  const write = useConditionalWrite(props);
   return (
-    <Change
+    <ChangeButton
       label="Delete"
-      title={`Delete the ${source.noun} ${shortened(item.key)}?`}
+      title={`Delete the ${source.noun} ${truncate(item.key)}?`}
       isDangerous
-      onOpen={() => condition.begin(item)}
-      send={() => condition.send(() => source.remove(condition.base))}
-      onDone={() => onDeleted(condition.base)}
+      onOpen={() => write.setBase(item)}
+      send={() => write.send(() => source.remove(write.base))}
+      onDone={() => onDeleted(write.base)}
     >
       <div class="data-version">
-        <WholeContent content={condition.base.content} />
+        <WholeContent content={write.base.content} />
       </div>
       <p class="quiet">It is deleted only if nobody else has changed it meanwhile. {source.deleteNote}</p>
-      <Theirs condition={condition} choice="Go on with their version" />
-    </Change>
+      <TheirVersion write={write} acceptLabel="Go on with their version" />
+    </ChangeButton>
   );
 }

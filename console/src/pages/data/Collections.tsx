@@ -3,7 +3,7 @@
 import type { JSX } from 'preact';
 
 import { Broker, type Collection } from '../../generated/meshstore/v1/broker_pb';
-import { bytes, count, counted } from '../../parts/format';
+import { bytes, count, pluralize } from '../../parts/format';
 import { Loaded } from '../../parts/Loaded';
 import { Empty } from '../../parts/Notice';
 import { Paged } from '../../parts/Paged';
@@ -11,16 +11,16 @@ import { Table, type Column } from '../../parts/Table';
 import { Tabs } from '../../parts/Tabs';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
-import { link, type Route } from '../../shell/route';
+import { hrefOf, type Route } from '../../shell/route';
 import { PAGE_SIZE } from './items';
-import { OF_DOCUMENTS } from './notation';
+import { DOCUMENT_DIALECT } from './notation';
 import { Query } from './Query';
 import { Schema, declaredFields } from './Schema';
 import { Search } from './Search';
 import { documentItem, documents } from './sources';
 
 export function CollectionLink({ name }: { name: string }): JSX.Element {
-  return <a href={link(['data', 'collections', name])}>{name}</a>;
+  return <a href={hrefOf(['data', 'collections', name])}>{name}</a>;
 }
 
 const COLUMNS: Column<Collection>[] = [
@@ -30,7 +30,7 @@ const COLUMNS: Column<Collection>[] = [
     title: 'Schema',
     cell: ({ name, schemaJson }) =>
       schemaJson ? (
-        <a href={link(['data', 'collections', name, 'schema'])}>declared</a>
+        <a href={hrefOf(['data', 'collections', name, 'schema'])}>declared</a>
       ) : (
         <span class="quiet">none</span>
       ),
@@ -47,8 +47,8 @@ export function Collections({ path: [, name, part], query }: Route): JSX.Element
     <>
       <Search fields={{ service: 'Service' }} />
       <Paged
-        question={[owner]}
-        ask={(cursor, call) => client(Broker).listCollections({ owner, page: { cursor } }, call)}
+        queryKey={[owner]}
+        fetcher={(cursor, call) => client(Broker).listCollections({ owner, page: { cursor } }, call)}
       >
         {({ collections }) =>
           collections.length > 0 ? (
@@ -65,15 +65,15 @@ export function Collections({ path: [, name, part], query }: Route): JSX.Element
 }
 
 function OneCollection({ name, showsSchema }: { name: string; showsSchema: boolean }): JSX.Element {
-  const ask = async (call: { signal: AbortSignal }): Promise<Collection | undefined> =>
+  const fetcher = async (call: { signal: AbortSignal }): Promise<Collection | undefined> =>
     (await client(Broker).showCollection({ collection: name }, call)).collection;
-  const read = useRead(ask, [name], { after: showsSchema });
+  const read = useRead(fetcher, [name], { reloadOn: showsSchema });
   const tabs = [
-    { title: 'Documents', href: link(['data', 'collections', name]), isCurrent: !showsSchema },
-    { title: 'Schema and indexes', href: link(['data', 'collections', name, 'schema']), isCurrent: showsSchema },
+    { title: 'Documents', href: hrefOf(['data', 'collections', name]), isCurrent: !showsSchema },
+    { title: 'Schema and indexes', href: hrefOf(['data', 'collections', name, 'schema']), isCurrent: showsSchema },
   ];
   const { value } = read;
-  const facts = value && [counted(value.documents, 'document'), bytes(value.bytes), value.description];
+  const facts = value && [pluralize(value.documents, 'document'), bytes(value.bytes), value.description];
   return (
     <>
       <div class="row data-title">
@@ -96,11 +96,12 @@ function OneCollection({ name, showsSchema }: { name: string; showsSchema: boole
 }
 
 function Documents(props: { collection: Collection; onStale: () => void }): JSX.Element {
-  const [broker, collection] = [client(Broker), props.collection.name];
+  const broker = client(Broker);
+  const collection = props.collection.name;
   return (
     <Query
       source={documents(collection)}
-      dialect={OF_DOCUMENTS}
+      dialect={DOCUMENT_DIALECT}
       declared={declaredFields(props.collection)}
       example='{"field": {"$gte": 18}}'
       find={async ({ filter, sort, cursor }, call) => {

@@ -1,4 +1,4 @@
-// A field that offers what may be typed next: arrows choose, Enter takes, Escape closes, and Tab always leaves.
+// An input with autocompletion: arrows select, Enter accepts, Escape closes, and Tab always leaves.
 // The completion of prism-code-editor cannot serve here: it writes `style` attributes, which the page's policy forbids.
 
 import type { JSX } from 'preact';
@@ -6,7 +6,7 @@ import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 
 import type { Completion, Option } from './complete';
 
-interface CompletingProps {
+interface AutocompleteProps {
   label: string;
   name: string;
   /** The field shows this whenever it changes. */
@@ -15,33 +15,34 @@ interface CompletingProps {
   complete: (text: string, caret: number) => Completion;
 }
 
-export function Completing({ label, name, value, placeholder, complete }: CompletingProps): JSX.Element {
-  const [id, input] = [useId(), useRef<HTMLInputElement>(null)];
-  const [offer, setOffer] = useState<Completion & { active?: number }>();
-  const { options = [], active } = offer ?? {};
+export function Autocomplete({ label, name, value, placeholder, complete }: AutocompleteProps): JSX.Element {
+  const id = useId();
+  const input = useRef<HTMLInputElement>(null);
+  const [completion, setCompletion] = useState<Completion & { active?: number }>();
+  const { options = [], active } = completion ?? {};
   useLayoutEffect(() => {
     if (input.current) input.current.value = value;
   }, [value]);
-  const show = (): void => setOffer(complete(input.current?.value ?? '', input.current?.selectionStart ?? 0));
-  const take = ({ typed: [before, behind] }: Option): void => {
-    if (!offer) return;
-    input.current?.setRangeText(before + behind, offer.from, offer.to);
-    input.current?.setSelectionRange(offer.from + before.length, offer.from + before.length);
+  const show = (): void => setCompletion(complete(input.current?.value ?? '', input.current?.selectionStart ?? 0));
+  const accept = ({ typed: [before, behind] }: Option): void => {
+    if (!completion) return;
+    input.current?.setRangeText(before + behind, completion.from, completion.to);
+    input.current?.setSelectionRange(completion.from + before.length, completion.from + before.length);
     show();
   };
-  const press = (event: KeyboardEvent): void => {
+  const onKeyDown = (event: KeyboardEvent): void => {
     if (event.isComposing) return;
-    const chosen = options[active ?? -1];
+    const activeOption = options[active ?? -1];
     if (event.key === 'ArrowDown' || event.key === 'ArrowUp') {
       const next = event.key === 'ArrowDown' ? (active ?? -1) + 1 : (active ?? 0) + options.length - 1;
-      if (offer && options.length > 0) setOffer({ ...offer, active: next % options.length });
+      if (completion && options.length > 0) setCompletion({ ...completion, active: next % options.length });
       else show();
       event.preventDefault();
-    } else if (event.key === 'Enter' && chosen) {
-      take(chosen);
+    } else if (event.key === 'Enter' && activeOption) {
+      accept(activeOption);
       event.preventDefault();
     } else if (['Enter', 'Escape', 'ArrowLeft', 'ArrowRight', 'Home', 'End'].includes(event.key)) {
-      setOffer(undefined);
+      setCompletion(undefined);
     }
   };
   return (
@@ -62,11 +63,11 @@ export function Completing({ label, name, value, placeholder, complete }: Comple
           aria-activedescendant={active === undefined ? undefined : `${id}-${active}`}
           onInput={show}
           onClick={show}
-          onKeyDown={press}
-          onBlur={() => setOffer(undefined)}
+          onKeyDown={onKeyDown}
+          onBlur={() => setCompletion(undefined)}
         />
       </label>
-      <Options id={id} options={options} active={active} take={take} />
+      <Options id={id} options={options} active={active} accept={accept} />
     </div>
   );
 }
@@ -75,9 +76,9 @@ function Options(props: {
   id: string;
   options: Option[];
   active?: number;
-  take: (option: Option) => void;
+  accept: (option: Option) => void;
 }): JSX.Element {
-  const { id, options, active, take } = props;
+  const { id, options, active, accept } = props;
   useLayoutEffect(() => {
     document.getElementById(`${id}-${active}`)?.scrollIntoView({ block: 'nearest' });
   }, [active]);
@@ -91,7 +92,7 @@ function Options(props: {
           id={`${id}-${index}`}
           role="option"
           aria-selected={index === active}
-          onClick={() => take(option)}
+          onClick={() => accept(option)}
         >
           <code>{option.label}</code> <span class="quiet">{option.detail}</span>
         </li>

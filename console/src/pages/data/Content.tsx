@@ -5,28 +5,28 @@ import { useMemo, useState } from 'preact/hooks';
 
 import { bytes, count } from '../../parts/format';
 import type { Content } from './items';
-import { indented, mistake, plain, tokens, typeOf } from './json';
+import { prettyPrint, jsonError, unquote, tokenize, typeOf } from './json';
 
 const CELL_LENGTH = 120;
 const FOLDED_LENGTH = 2_000;
 /** Longer JSON has no colours, because an element for each token would make the page slow. */
-export const COLOURED_LENGTH = 50_000;
+export const MAX_HIGHLIGHTED_LENGTH = 50_000;
 
-export function shortened(text: string): string {
+export function truncate(text: string): string {
   return text.length > CELL_LENGTH ? `${text.slice(0, CELL_LENGTH).toWellFormed()}…` : text;
 }
 
 /** A JSON value in one line. Text has quotes only where it could be taken for something else, as `"12"` could. */
 export function Brief({ json }: { json: string }): JSX.Element {
   const type = typeOf(json);
-  if (type !== 'string') return <code class={`data-${type}`}>{shortened(json)}</code>;
-  const text = shortened(plain(json));
-  return <>{text && text === text.trim() && mistake(text) ? text : `"${text}"`}</>;
+  if (type !== 'string') return <code class={`data-${type}`}>{truncate(json)}</code>;
+  const text = truncate(unquote(json));
+  return <>{text && text === text.trim() && jsonError(text) ? text : `"${text}"`}</>;
 }
 
-function hex(data: Uint8Array, most: number): string {
-  const shown = Array.from(data.subarray(0, most), (byte) => byte.toString(16).padStart(2, '0'));
-  return shown.join(' ') + (data.length > most ? ' …' : '');
+function hex(data: Uint8Array, maxBytes: number): string {
+  const shown = Array.from(data.subarray(0, maxBytes), (byte) => byte.toString(16).padStart(2, '0'));
+  return shown.join(' ') + (data.length > maxBytes ? ' …' : '');
 }
 
 export function BriefContent({ content }: { content: Content }): JSX.Element {
@@ -38,11 +38,11 @@ export function BriefContent({ content }: { content: Content }): JSX.Element {
       </span>
     );
   }
-  return content.kind === 'json' ? <Brief json={content.text.trim()} /> : <>{shortened(content.text)}</>;
+  return content.kind === 'json' ? <Brief json={content.text.trim()} /> : <>{truncate(content.text)}</>;
 }
 
-function coloured(json: string): (JSX.Element | string)[] {
-  const all = tokens(json);
+function highlight(json: string): (JSX.Element | string)[] {
+  const all = tokenize(json);
   return all.flatMap(({ text, at }, index) => {
     const next = all[index + 1];
     const gap = json.slice(at + text.length, next?.at);
@@ -62,12 +62,12 @@ export function WholeContent({ content }: { content: Content }): JSX.Element {
   const whole = useMemo(() => {
     if (content.kind === 'bytes') return hex(content.data, Infinity);
     if (content.kind === 'large') return `${bytes(content.size)}, too large to show. Fetch it with: ${content.command}`;
-    return content.kind === 'json' ? indented(content.text) : content.text;
+    return content.kind === 'json' ? prettyPrint(content.text) : content.text;
   }, [content]);
   const shown = isUnfolded ? whole : whole.slice(0, FOLDED_LENGTH);
   return (
     <>
-      <pre>{content.kind === 'json' && shown.length <= COLOURED_LENGTH ? coloured(shown) : shown}</pre>
+      <pre>{content.kind === 'json' && shown.length <= MAX_HIGHLIGHTED_LENGTH ? highlight(shown) : shown}</pre>
       {whole.length > FOLDED_LENGTH && (
         <div>
           <button type="button" aria-expanded={isUnfolded} onClick={() => setUnfolded(!isUnfolded)}>

@@ -7,18 +7,18 @@ import type { JSX } from 'preact';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { createEditor } from 'prism-code-editor';
 
-import { COLOURED_LENGTH } from './Content';
+import { MAX_HIGHLIGHTED_LENGTH } from './Content';
 
 interface EditorProps {
   /** Gives the first text. It is called when the editor appears, so closed dialogs cost nothing. */
-  begin: () => string;
+  initialText: () => string;
   isJson: boolean;
   onInput: (text: string) => void;
 }
 
-export function Editor({ begin, isJson, onInput }: EditorProps): JSX.Element {
-  const [text] = useState(begin);
-  if (isJson && text.length <= COLOURED_LENGTH) return <JsonEditor text={text} onInput={onInput} />;
+export function Editor({ initialText, isJson, onInput }: EditorProps): JSX.Element {
+  const [text] = useState(initialText);
+  if (isJson && text.length <= MAX_HIGHLIGHTED_LENGTH) return <JsonEditor text={text} onInput={onInput} />;
   return (
     <textarea
       class="data-editor"
@@ -32,12 +32,12 @@ export function Editor({ begin, isJson, onInput }: EditorProps): JSX.Element {
 }
 
 function JsonEditor({ text, onInput }: { text: string; onInput: EditorProps['onInput'] }): JSX.Element {
-  const place = useRef<HTMLDivElement>(null);
+  const container = useRef<HTMLDivElement>(null);
   useLayoutEffect(() => {
-    const editor = createEditor(place.current, { language: 'json', value: text, wordWrap: true });
+    const editor = createEditor(container.current, { language: 'json', value: text, wordWrap: true });
     editor.textarea.setAttribute('aria-label', 'Content');
     editor.on('update', onInput);
     return () => editor.remove();
   }, []);
-  return <div class="data-editor" ref={place} />;
+  return <div class="data-editor" ref={container} />;
 }

@@ -1,19 +1,19 @@
-// A page of items as a table. The node sorts them, so a heading changes the address, which the shared table cannot do.
+// A page of items as a table. The node sorts them, so a click on a heading changes the URL, which `Table` cannot do.
 
 import type { ComponentChildren, JSX } from 'preact';
 import { useLayoutEffect, useMemo, useRef } from 'preact/hooks';
 
-import { counted, time } from '../../parts/format';
-import { go, linkHere, route } from '../../shell/route';
-import { Brief, BriefContent, shortened } from './Content';
-import { grid, type GridColumn, type Item, type Source } from './items';
-import { pathPart, plain, typeOf } from './json';
-import { orderOf, written } from './notation';
+import { pluralize, time } from '../../parts/format';
+import { navigate, hrefWithQuery, currentRoute } from '../../shell/route';
+import { Brief, BriefContent, truncate } from './Content';
+import { gridColumns, type GridColumn, type Item, type Source } from './items';
+import { pathPart, unquote, typeOf } from './json';
+import { parseOrder, formatOrder } from './notation';
 
-const MOST_COLUMNS = 30;
+const MAX_COLUMNS = 30;
 
 /** The field whose heading was just pressed. The sorted table is a new one, and its heading takes the focus back. */
-let pressed: string | undefined;
+let fieldToRefocus: string | undefined;
 
 interface ItemTableProps {
   source: Source;
@@ -23,8 +23,8 @@ interface ItemTableProps {
 }
 
 export function ItemTable({ source, items, isDeleted, actions }: ItemTableProps): JSX.Element {
-  const all = useMemo(() => grid(source, items), [items]);
-  const columns = all.slice(0, MOST_COLUMNS).map((column) => {
+  const all = useMemo(() => gridColumns(source, items), [items]);
+  const columns = all.slice(0, MAX_COLUMNS).map((column) => {
     const types = new Set(items.map((_, row) => typeOf(column.json(row) ?? 'null')));
     types.delete('null');
     return { ...column, align: types.size === 1 && types.has('number') ? 'number' : undefined };
@@ -36,7 +36,7 @@ export function ItemTable({ source, items, isDeleted, actions }: ItemTableProps)
           <thead>
             <tr>
               {columns.map((column, index) => (
-                <Heading key={index} column={column} align={column.align} isSortable={source.spreads} />
+                <Heading key={index} column={column} align={column.align} isSortable={source.hasMemberColumns} />
               ))}
               <th scope="col">Changed</th>
               <th scope="col">
@@ -59,9 +59,9 @@ export function ItemTable({ source, items, isDeleted, actions }: ItemTableProps)
           </tbody>
         </table>
       </div>
-      {all.length > MOST_COLUMNS && (
+      {all.length > MAX_COLUMNS && (
         <p class="quiet">
-          The table leaves out {counted(all.length - MOST_COLUMNS, 'field')}. The JSON view and the downloads have all.
+          The table leaves out {pluralize(all.length - MAX_COLUMNS, 'field')}. The JSON view and the downloads have all.
         </p>
       )}
     </>
@@ -71,22 +71,22 @@ export function ItemTable({ source, items, isDeleted, actions }: ItemTableProps)
 function Heading(props: { column: GridColumn; align?: string; isSortable?: boolean }): JSX.Element {
   const { title, part } = props.column;
   const field = part === 'member' ? pathPart(title) : title;
-  const [first] = orderOf(route.value.query.get('sort') ?? '');
+  const [first] = parseOrder(currentRoute.value.query.get('sort') ?? '');
   const direction = first?.field === field ? (first.descending ? 'descending' : 'ascending') : undefined;
-  const next = direction === 'descending' ? '' : written([{ field, descending: direction === 'ascending' }]);
+  const next = direction === 'descending' ? '' : formatOrder([{ field, descending: direction === 'ascending' }]);
   // A name with a comma, or a sign in front, cannot be written in a sort order.
-  const isSortable = props.isSortable && orderOf(field)[0]?.field === field;
+  const isSortable = props.isSortable && parseOrder(field)[0]?.field === field;
   const button = useRef<HTMLButtonElement>(null);
   useLayoutEffect(() => {
-    if (pressed !== field) return;
-    pressed = undefined;
+    if (fieldToRefocus !== field) return;
+    fieldToRefocus = undefined;
     if (document.activeElement === document.body) button.current?.focus();
   }, []);
   const sort = (): void => {
-    pressed = field;
-    go(linkHere({ sort: next }));
+    fieldToRefocus = field;
+    navigate(hrefWithQuery({ sort: next }));
   };
-  const name = title.trim() ? shortened(title) : `"${title}"`;
+  const name = title.trim() ? truncate(title) : `"${title}"`;
   return (
     <th scope="col" class={props.align} aria-sort={direction}>
       {isSortable ? (
@@ -105,7 +105,7 @@ function Cell({ column, item, json }: { column: GridColumn; item: Item; json?: s
   if (column.part === 'key') return <code title={item.key}>{item.key}</code>;
   if (column.part === 'content') return <BriefContent content={item.content} />;
   if (column.part === 'envelope' && typeOf(json) === 'string') {
-    return <a href={linkHere({ [column.title]: plain(json) })}>{plain(json)}</a>;
+    return <a href={hrefWithQuery({ [column.title]: unquote(json) })}>{unquote(json)}</a>;
   }
   return <Brief json={json} />;
 }

@@ -4,9 +4,9 @@
 import type { ComponentChildren, JSX } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
 
-import { counted, time } from '../../parts/format';
+import { pluralize, time } from '../../parts/format';
 import { Paged } from '../../parts/Paged';
-import { linkHere, route } from '../../shell/route';
+import { hrefWithQuery, currentRoute } from '../../shell/route';
 import { Actions } from './Actions';
 import { Brief, WholeContent } from './Content';
 import { download } from './download';
@@ -15,9 +15,9 @@ import { ItemTable } from './ItemTable';
 
 interface ListingProps {
   source: Source;
-  question: unknown[];
-  ask: (cursor: string, call: { signal: AbortSignal }) => Promise<ItemPage>;
-  /** In place of a page without items. */
+  queryKey: unknown[];
+  fetcher: (cursor: string, call: { signal: AbortSignal }) => Promise<ItemPage>;
+  /** Shown instead of a page without items. */
   empty: ComponentChildren;
   /** Above each page. */
   above?: (page: ItemPage) => ComponentChildren;
@@ -25,50 +25,51 @@ interface ListingProps {
   onStale?: () => void;
 }
 
-/** The newest that is known of items, by key. */
-type Known = Map<string, { item: Item; isDeleted: boolean }>;
+/** The items that the user has edited or deleted, by key. They override the page that was read. */
+type Overrides = Map<string, { item: Item; isDeleted: boolean }>;
 
 export function Listing(props: ListingProps): JSX.Element {
-  const [known, setKnown] = useState<Known>(new Map());
-  const note = (item: Item, isDeleted: boolean): void => {
-    setKnown((last) => new Map(last).set(item.key, { item, isDeleted }));
+  const [overrides, setOverrides] = useState<Overrides>(new Map());
+  const override = (item: Item, isDeleted: boolean): void => {
+    setOverrides((last) => new Map(last).set(item.key, { item, isDeleted }));
     props.onStale?.();
   };
   return (
-    <Paged question={props.question} ask={props.ask}>
-      {(page, restart) => <Page {...props} page={page} known={known} note={note} restart={restart} />}
+    <Paged queryKey={props.queryKey} fetcher={props.fetcher}>
+      {(page, restart) => <Page {...props} page={page} overrides={overrides} override={override} restart={restart} />}
     </Paged>
   );
 }
 
 interface PageProps extends ListingProps {
   page: ItemPage;
-  known: Known;
-  note: (item: Item, isDeleted: boolean) => void;
+  overrides: Overrides;
+  override: (item: Item, isDeleted: boolean) => void;
   restart: () => void;
 }
 
-function Page({ source, page, known, note, restart, above, empty, onStale }: PageProps): JSX.Element {
+function Page({ source, page, overrides, override, restart, above, empty, onStale }: PageProps): JSX.Element {
   const newest = (item: Item): Item => {
-    const other = known.get(item.key)?.item;
+    const other = overrides.get(item.key)?.item;
     return other && other.revision >= item.revision ? other : item;
   };
-  const items = useMemo(() => page.items.map(newest), [page, known]);
-  const isDeleted = (item: Item): boolean => known.get(item.key)?.item === item && !!known.get(item.key)?.isDeleted;
+  const items = useMemo(() => page.items.map(newest), [page, overrides]);
+  const isDeleted = (item: Item): boolean =>
+    overrides.get(item.key)?.item === item && !!overrides.get(item.key)?.isDeleted;
   const actions = (item: Item): JSX.Element => (
     <Actions
       source={source}
       item={item}
       isDeleted={isDeleted(item)}
-      onNewer={(newer) => note(newer, false)}
-      onDeleted={(last) => note(last, true)}
+      onNewer={(newer) => override(newer, false)}
+      onDeleted={(last) => override(last, true)}
     />
   );
   const refresh = (): void => {
     restart();
     onStale?.();
   };
-  const isJson = route.value.query.get('view') === 'json';
+  const isJson = currentRoute.value.query.get('view') === 'json';
   return (
     <>
       {above?.(page)}
@@ -93,15 +94,15 @@ function Tools(props: { source: Source; items: Item[]; isJson: boolean; refresh:
     <div class="row apart">
       <div class="row">
         <nav class="data-switch" aria-label="View">
-          <a href={linkHere({ view: undefined })} aria-current={!isJson}>
+          <a href={hrefWithQuery({ view: undefined })} aria-current={!isJson}>
             Table
           </a>
-          <a href={linkHere({ view: 'json' })} aria-current={isJson}>
+          <a href={hrefWithQuery({ view: 'json' })} aria-current={isJson}>
             JSON
           </a>
         </nav>
         <span class="quiet" role="status">
-          {counted(items.length, source.noun)} on this page
+          {pluralize(items.length, source.noun)} on this page
         </span>
       </div>
       <div class="row">

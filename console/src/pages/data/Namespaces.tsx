@@ -3,27 +3,27 @@
 import type { JSX } from 'preact';
 
 import { Storage, type NamespaceInfo } from '../../generated/meshstore/v1/storage_pb';
-import { bytes, count, counted, shellWord } from '../../parts/format';
+import { bytes, count, pluralize, shellQuote } from '../../parts/format';
 import { Loaded } from '../../parts/Loaded';
 import { Empty } from '../../parts/Notice';
 import { Paged } from '../../parts/Paged';
 import { Table, type Column } from '../../parts/Table';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
-import { link, type Route } from '../../shell/route';
+import { hrefOf, type Route } from '../../shell/route';
 import { PAGE_SIZE } from './items';
-import { OF_VALUES, valueFilter } from './notation';
+import { VALUE_DIALECT, valueFilter } from './notation';
 import { Query } from './Query';
 import { Search } from './Search';
 import { valueItem, values } from './sources';
 
 export function NamespaceLink({ name }: { name: string }): JSX.Element {
-  return <a href={link(['data', 'namespaces', name])}>{name}</a>;
+  return <a href={hrefOf(['data', 'namespaces', name])}>{name}</a>;
 }
 
 function limits({ settings }: NamespaceInfo): string {
   const most = [
-    settings?.maxEntries && counted(settings.maxEntries, 'value'),
+    settings?.maxEntries && pluralize(settings.maxEntries, 'value'),
     settings?.maxBytes && bytes(settings.maxBytes),
   ];
   return most.filter(Boolean).join(', ');
@@ -52,8 +52,8 @@ export function Namespaces({ path: [, name], query }: Route): JSX.Element {
     <>
       <Search fields={{ name: 'Name contains' }} />
       <Paged
-        question={[pattern]}
-        ask={(cursor, call) => client(Storage).matchNamespaces({ pattern, page: { cursor } }, call)}
+        queryKey={[pattern]}
+        fetcher={(cursor, call) => client(Storage).matchNamespaces({ pattern, page: { cursor } }, call)}
       >
         {({ namespaces }) =>
           namespaces.length > 0 ? (
@@ -74,7 +74,7 @@ function OneNamespace({ name }: { name: string }): JSX.Element {
     <>
       <div class="row data-title">
         <h2>{name}</h2>
-        <span class="quiet">{value && `${counted(value.entries, 'value')} · ${bytes(value.bytes)}`}</span>
+        <span class="quiet">{value && `${pluralize(value.entries, 'value')} · ${bytes(value.bytes)}`}</span>
       </div>
       <Loaded read={read}>{(info) => info && <Values info={info} onStale={read.reload} />}</Loaded>
     </>
@@ -82,13 +82,14 @@ function OneNamespace({ name }: { name: string }): JSX.Element {
 }
 
 function Values({ info, onStale }: { info: NamespaceInfo; onStale: () => void }): JSX.Element {
-  const [storage, namespace] = [client(Storage), info.name];
+  const storage = client(Storage);
+  const namespace = info.name;
   const indexed = info.indexes.flatMap(({ fields }) => fields.map(({ field }) => [field, ''] as const));
   const declared = [['$key', 'the key'], ['$value', 'the whole value'], ...indexed] as const;
   return (
     <Query
       source={values(namespace)}
-      dialect={OF_VALUES}
+      dialect={VALUE_DIALECT}
       declared={new Map(declared.map(([path, type]) => [path, { type, values: new Set() }]))}
       example='{"$key": {"$startsWith": "user:"}, "field": {"$gte": 18}}'
       find={async ({ filter, sort, cursor }, call) => {
@@ -97,7 +98,7 @@ function Values({ info, onStale }: { info: NamespaceInfo; onStale: () => void })
         return { ...page, items: page.entries.map(valueItem) };
       }}
       count={(filter, call) => storage.count({ namespace, filter: valueFilter(filter) }, call)}
-      empty={<Empty command={`meshstore kv set KEY 1 -n ${shellWord(namespace)}`}>There are no values yet.</Empty>}
+      empty={<Empty command={`meshstore kv set KEY 1 -n ${shellQuote(namespace)}`}>There are no values yet.</Empty>}
       onStale={onStale}
     />
   );

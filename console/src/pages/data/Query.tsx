@@ -1,20 +1,20 @@
-// Finds documents or values: the filter and the order, how the node has executed them, and what it has found.
+// The query form for documents or values: filter and sort order, the query plan, and the results.
 
 import type { ComponentChildren, JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
 import type { QueryExplanation } from '../../generated/meshstore/v1/storage_pb';
-import { counted } from '../../parts/format';
+import { pluralize } from '../../parts/format';
 import { Loaded } from '../../parts/Loaded';
 import { Badge, Empty } from '../../parts/Notice';
 import { useRead } from '../../shell/read';
-import { go, link, linkHere, route } from '../../shell/route';
-import { closed, completeFilter, completeSort, withFieldsOf, type Fields } from './complete';
-import { Completing } from './Completing';
-import { explained, isWasteful } from './explain';
+import { navigate, hrefOf, hrefWithQuery, currentRoute } from '../../shell/route';
+import { closeBrackets, completeFilter, completeSort, withFieldsOf, type Fields } from './complete';
+import { Autocomplete } from './Completing';
+import { describePlan, isWasteful } from './explain';
 import type { ItemPage, Source } from './items';
 import { Listing } from './Listing';
-import { orderOf, type Dialect, type Order } from './notation';
+import { parseOrder, type Dialect, type Order } from './notation';
 
 type Call = { signal: AbortSignal };
 
@@ -32,39 +32,40 @@ interface QueryProps {
 }
 
 export function Query({ source, dialect, declared, example, find, count, empty, onStale }: QueryProps): JSX.Element {
-  const [filter, sort] = [route.value.query.get('filter') ?? '', route.value.query.get('sort') ?? ''];
+  const filter = currentRoute.value.query.get('filter') ?? '';
+  const sort = currentRoute.value.query.get('sort') ?? '';
   const [fields, setFields] = useState(declared);
-  const [repeats, setRepeats] = useState(0);
+  const [reloads, setReloads] = useState(0);
   const submit = (event: SubmitEvent): void => {
     event.preventDefault();
     const form = new FormData(event.target as HTMLFormElement);
-    const wanted = { filter: closed(String(form.get('filter'))), sort: String(form.get('sort')).trim() };
-    if (wanted.filter === filter && wanted.sort === sort) setRepeats(repeats + 1);
-    else go(linkHere(wanted));
+    const submitted = { filter: closeBrackets(String(form.get('filter'))), sort: String(form.get('sort')).trim() };
+    if (submitted.filter === filter && submitted.sort === sort) setReloads(reloads + 1);
+    else navigate(hrefWithQuery(submitted));
   };
-  const ask = async (cursor: string, call: Call): Promise<ItemPage> => {
-    const page = await find({ filter, sort: orderOf(sort), cursor }, call);
+  const fetcher = async (cursor: string, call: Call): Promise<ItemPage> => {
+    const page = await find({ filter, sort: parseOrder(sort), cursor }, call);
     setFields((known) => withFieldsOf(known, page.items));
     return page;
   };
   const above = ({ explanation, nextCursor }: ItemPage): ComponentChildren =>
     (filter || sort) && (
       <div class="row apart data-explained">
-        {explanation && <Explained explanation={explanation} noun={source.noun} />}
-        {filter && nextCursor && <Count ask={(call) => count(filter, call)} />}
+        {explanation && <QueryPlan explanation={explanation} noun={source.noun} />}
+        {filter && nextCursor && <Count fetcher={(call) => count(filter, call)} />}
       </div>
     );
   return (
     <>
       <form class="row" role="search" onSubmit={submit}>
-        <Completing
+        <Autocomplete
           label="Filter"
           name="filter"
           value={filter}
           placeholder={example}
           complete={(text, caret) => completeFilter(text, caret, fields, dialect)}
         />
-        <Completing
+        <Autocomplete
           label="Sort by"
           name="sort"
           value={sort}
@@ -75,8 +76,8 @@ export function Query({ source, dialect, declared, example, find, count, empty, 
       </form>
       <Listing
         source={source}
-        question={[filter, sort, repeats]}
-        ask={ask}
+        queryKey={[filter, sort, reloads]}
+        fetcher={fetcher}
         above={above}
         empty={filter ? <Empty>No {source.noun} matches this filter.</Empty> : empty}
         onStale={onStale}
@@ -85,25 +86,25 @@ export function Query({ source, dialect, declared, example, find, count, empty, 
   );
 }
 
-function Explained({ explanation, noun }: { explanation: QueryExplanation; noun: string }): JSX.Element {
-  const wastes = isWasteful(explanation);
+function QueryPlan({ explanation, noun }: { explanation: QueryExplanation; noun: string }): JSX.Element {
+  const isCostly = isWasteful(explanation);
   return (
     <p>
-      {wastes && <Badge tone="warning">costly</Badge>}
-      {!wastes && explanation.access.case === 'index' && <Badge tone="good">indexed</Badge>}{' '}
-      {explained(explanation, noun)}{' '}
-      {wastes && noun === 'document' && <a href={link(['data', 'queries'])}>See whether an index would help</a>}
+      {isCostly && <Badge tone="warning">costly</Badge>}
+      {!isCostly && explanation.access.case === 'index' && <Badge tone="good">indexed</Badge>}{' '}
+      {describePlan(explanation, noun)}{' '}
+      {isCostly && noun === 'document' && <a href={hrefOf(['data', 'queries'])}>See whether an index would help</a>}
     </p>
   );
 }
 
-/** Counting may read every item, so it waits until somebody wants to know. */
-function Count({ ask }: { ask: (call: Call) => Promise<{ count: bigint }> }): JSX.Element {
+/** Counting may scan every item, so it is done only on request. */
+function Count({ fetcher }: { fetcher: (call: Call) => Promise<{ count: bigint }> }): JSX.Element {
   const [clicks, setClicks] = useState(0);
-  const read = useRead(async (call) => (clicks > 0 ? (await ask(call)).count : 0n), [clicks]);
+  const read = useRead(async (call) => (clicks > 0 ? (await fetcher(call)).count : 0n), [clicks]);
   return (
     <div class="row">
-      {clicks > 0 && <Loaded read={read}>{(all) => <b role="status">{counted(all, 'match', 'matches')}</b>}</Loaded>}
+      {clicks > 0 && <Loaded read={read}>{(all) => <b role="status">{pluralize(all, 'match', 'matches')}</b>}</Loaded>}
       <button onClick={() => setClicks(clicks + 1)}>Count all matches</button>
     </div>
   );

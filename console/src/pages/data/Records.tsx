@@ -13,7 +13,8 @@ import { Search } from './Search';
 import { CONFIGURATION, MESSAGES, STATE, messageItem, stateItem } from './sources';
 
 export function Messages({ query }: Route): JSX.Element {
-  const [from, to] = [query.get('from') || undefined, query.get('to') || undefined];
+  const from = query.get('from') || undefined;
+  const to = query.get('to') || undefined;
   const which = [from && ` from ${from}`, to && ` to ${to}`].filter(Boolean).join('');
   const command = which ? undefined : 'meshstore message store --from node-1 --to node-2 hello';
   return (
@@ -21,8 +22,8 @@ export function Messages({ query }: Route): JSX.Element {
       <Search fields={{ from: 'Sender', to: 'Receiver' }} />
       <Listing
         source={MESSAGES}
-        question={[from, to]}
-        ask={async (cursor, call) => {
+        queryKey={[from, to]}
+        fetcher={async (cursor, call) => {
           const page = await client(Mesh).listMessages({ from, to, page: { cursor, limit: PAGE_SIZE } }, call);
           return { ...page, items: page.messages.map(messageItem) };
         }}
@@ -47,8 +48,8 @@ export function State({ query }: Route): JSX.Element {
       <Search fields={{ prefix: 'Key begins with' }} />
       <Listing
         source={STATE}
-        question={[prefix]}
-        ask={async (cursor, call) => {
+        queryKey={[prefix]}
+        fetcher={async (cursor, call) => {
           const page = await client(Mesh).listState({ prefix, page: { cursor, limit: PAGE_SIZE } }, call);
           return { ...page, items: page.values.map(stateItem) };
         }}
@@ -73,8 +74,8 @@ export function Configuration({ query }: Route): JSX.Element {
       <Search fields={{ prefix: 'Key begins with' }} />
       <Listing
         source={CONFIGURATION}
-        question={[prefix]}
-        ask={async (cursor, call) => {
+        queryKey={[prefix]}
+        fetcher={async (cursor, call) => {
           const page = await client(Mesh).listConfigKeys({ prefix, page: { cursor, limit: PAGE_SIZE } }, call);
           return { ...page, items: (await Promise.all(page.keys.map(valueOf))).flat() };
         }}

@@ -3,14 +3,14 @@
 import type { JSX } from 'preact';
 
 import type { Collection, DocumentIndexStatus } from '../../generated/meshstore/v1/broker_pb';
-import { bytes, count, counted, duration, time } from '../../parts/format';
+import { bytes, count, pluralize, duration, time } from '../../parts/format';
 import { Badge, Empty } from '../../parts/Notice';
 import { Table, type Column } from '../../parts/Table';
-import { link } from '../../shell/route';
+import { hrefOf } from '../../shell/route';
 import type { Fields } from './complete';
 import { WholeContent } from './Content';
-import { members, plain, typeOf } from './json';
-import { written } from './notation';
+import { members, unquote, typeOf } from './json';
+import { formatOrder } from './notation';
 
 type Field = { path: string; rules: Map<string, string> };
 
@@ -32,7 +32,7 @@ export function declaredFields(collection: Collection): Fields {
     fields.set(path, { type, values: new Set(values) });
   add('_id', 'string');
   for (const { path, rules } of fieldsOf(collection)) {
-    add(path, plain(rules.get('type') ?? ''), members(rules.get('enum') ?? '').values());
+    add(path, unquote(rules.get('type') ?? ''), members(rules.get('enum') ?? '').values());
   }
   const indexed = collection.indexes.flatMap(({ index }) => index?.fields.map(({ field }) => field) ?? []);
   for (const path of [...indexed, ...members(collection.schemaHintJson).keys()]) if (!fields.has(path)) add(path);
@@ -41,7 +41,7 @@ export function declaredFields(collection: Collection): Fields {
 
 export function IndexState({ status }: { status: DocumentIndexStatus }): JSX.Element {
   if (status.ready) return <Badge tone="good">ready</Badge>;
-  if (!status.failed) return <Badge tone="warning">being built: {counted(status.built, 'document')} read</Badge>;
+  if (!status.failed) return <Badge tone="warning">being built: {pluralize(status.built, 'document')} read</Badge>;
   return (
     <>
       <Badge tone="bad">failed</Badge> {status.failed}
@@ -52,7 +52,7 @@ export function IndexState({ status }: { status: DocumentIndexStatus }): JSX.Ele
 function Rules({ rules, owner }: { rules: Field['rules']; owner: string }): JSX.Element {
   const shown = [...rules].filter(([name, json]) => name !== 'type' && (json !== 'false' || name === 'default'));
   const target = (name: string): string =>
-    link(['data', 'collections', name.includes('.') ? name : `${owner}.${name}`]);
+    hrefOf(['data', 'collections', name.includes('.') ? name : `${owner}.${name}`]);
   return (
     <div class="row">
       {shown.map(([name, json]) => {
@@ -61,7 +61,7 @@ function Rules({ rules, owner }: { rules: Field['rules']; owner: string }): JSX.
         return (
           <span key={name}>
             <span class="quiet">{name}</span>{' '}
-            {isLink ? <a href={target(plain(json))}>{plain(json)}</a> : <code>{json}</code>}
+            {isLink ? <a href={target(unquote(json))}>{unquote(json)}</a> : <code>{json}</code>}
           </span>
         );
       })}
@@ -69,17 +69,17 @@ function Rules({ rules, owner }: { rules: Field['rules']; owner: string }): JSX.
   );
 }
 
-function Declared({ collection }: { collection: Collection }): JSX.Element {
+function DeclaredSchema({ collection }: { collection: Collection }): JSX.Element {
   const schema = members(collection.schemaJson);
-  const setting = (name: string): string => plain(schema.get(name) ?? '');
+  const setting = (name: string): string => unquote(schema.get(name) ?? '');
   const columns: Column<Field>[] = [
     { title: 'Field', cell: ({ path }) => <code>{path}</code> },
-    { title: 'Type', cell: ({ rules }) => plain(rules.get('type') ?? '"any"') },
+    { title: 'Type', cell: ({ rules }) => unquote(rules.get('type') ?? '"any"') },
     { title: 'Rules', cell: ({ rules }) => <Rules rules={rules} owner={collection.owner} /> },
   ];
   const checks = [...members(schema.get('checks') ?? '').values()].map(members).map((check) => ({
-    name: plain(check.get('name') ?? ''),
-    rule: plain(check.get('that') ?? check.get('filter') ?? ''),
+    name: unquote(check.get('name') ?? ''),
+    rule: unquote(check.get('that') ?? check.get('filter') ?? ''),
   }));
   return (
     <>
@@ -118,7 +118,7 @@ function AsJson({ title, text }: { title: string; text: string }): JSX.Element {
 
 const INDEXES: Column<DocumentIndexStatus>[] = [
   { title: 'Index', cell: ({ index }) => index?.name },
-  { title: 'Fields', cell: ({ index }) => <code>{written(index?.fields ?? [])}</code> },
+  { title: 'Fields', cell: ({ index }) => <code>{formatOrder(index?.fields ?? [])}</code> },
   {
     title: 'Kind',
     cell: ({ index }) => {
@@ -135,7 +135,7 @@ export function Schema({ collection }: { collection: Collection }): JSX.Element 
     <>
       <h3>Schema</h3>
       {schemaJson ? (
-        <Declared collection={collection} />
+        <DeclaredSchema collection={collection} />
       ) : (
         <Empty command={`meshstore broker declare ${name} --schema @schema.yaml`}>
           This collection has no schema: it takes any JSON object.

@@ -1,21 +1,21 @@
-// Fields that narrow a list. What they hold is part of the address.
+// Search fields that filter a list. Their values are query parameters of the URL.
 
 import type { JSX } from 'preact';
 import { useLayoutEffect, useRef } from 'preact/hooks';
 
-import { go, linkHere, route } from '../../shell/route';
+import { navigate, hrefWithQuery, currentRoute } from '../../shell/route';
 
-/** `fields` has the labels, by their names in the address. */
+/** `fields` has the labels, by the names of the query parameters. */
 export function Search({ fields }: { fields: Record<string, string> }): JSX.Element {
   const form = useRef<HTMLFormElement>(null);
-  const { query } = route.value;
+  const { query } = currentRoute.value;
   const inputs = (): HTMLInputElement[] => [...(form.current?.querySelectorAll('input') ?? [])];
   useLayoutEffect(() => {
     for (const input of inputs()) input.value = query.get(input.name) ?? '';
   }, [query]);
   const submit = (event: SubmitEvent): void => {
     event.preventDefault();
-    go(linkHere(Object.fromEntries(inputs().map(({ name, value }) => [name, value]))));
+    navigate(hrefWithQuery(Object.fromEntries(inputs().map(({ name, value }) => [name, value]))));
   };
   return (
     <form ref={form} class="row" role="search" onSubmit={submit}>

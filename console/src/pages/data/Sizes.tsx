@@ -5,7 +5,7 @@ import type { JSX } from 'preact';
 import type { Collection } from '../../generated/meshstore/v1/broker_pb';
 import { Insight, type CollectionSize, type PastSize } from '../../generated/meshstore/v1/insight_pb';
 import { Storage, type NamespaceInfo } from '../../generated/meshstore/v1/storage_pb';
-import { bytes, count, counted, duration } from '../../parts/format';
+import { bytes, count, pluralize, duration } from '../../parts/format';
 import { Loaded } from '../../parts/Loaded';
 import { Empty, Notice } from '../../parts/Notice';
 import { Table, type Column } from '../../parts/Table';
@@ -15,12 +15,12 @@ import { DAY_MS, growsForEver, growth } from './analysis';
 import { CollectionLink } from './Collections';
 import { NamespaceLink } from './Namespaces';
 
-const MOST_ROWS = 100;
+const MAX_ROWS = 100;
 
-type Sized = Collection & { size: CollectionSize };
+type SizedCollection = Collection & { size: CollectionSize };
 
 /** All collections that the user may read. */
-export function allSizes(call: { signal: AbortSignal }): Promise<Sized[]> {
+export function allSizes(call: { signal: AbortSignal }): Promise<SizedCollection[]> {
   return allPages(async (cursor) => {
     const { sizes, nextCursor } = await client(Insight).listSizes({ page: { cursor, limit: 1_000 } }, call);
     return { items: sizes.flatMap((size) => (size.collection ? [{ ...size.collection, size }] : [])), nextCursor };
@@ -38,21 +38,21 @@ function growthColumn(
   title: string,
   past: (size: CollectionSize) => PastSize | undefined,
   spanMs: bigint,
-): Column<Sized> {
-  const grown = (row: Sized): ReturnType<typeof growth> | undefined => {
+): Column<SizedCollection> {
+  const growthOf = (row: SizedCollection): ReturnType<typeof growth> | undefined => {
     const then = past(row.size);
     return then && growth(row, then, spanMs);
   };
   const sign = (number: bigint): string => (number > 0n ? '+' : '');
-  const cell = (row: Sized): JSX.Element | string => {
-    const by = grown(row);
+  const cell = (row: SizedCollection): JSX.Element | string => {
+    const by = growthOf(row);
     if (!by) return <span class="quiet">not known yet</span>;
     return `${sign(by.documents)}${count(by.documents)} (${sign(by.bytes)}${bytes(by.bytes)})`;
   };
-  return { title, cell, sortBy: (row) => grown(row)?.bytes ?? 0n, isNumber: true };
+  return { title, cell, sortBy: (row) => growthOf(row)?.bytes ?? 0n, isNumber: true };
 }
 
-const OF_COLLECTIONS: Column<Sized>[] = [
+const COLLECTION_COLUMNS: Column<SizedCollection>[] = [
   { title: 'Collection', cell: ({ name }) => <CollectionLink name={name} />, sortBy: ({ name }) => name },
   {
     title: 'Documents',
@@ -74,12 +74,12 @@ const OF_COLLECTIONS: Column<Sized>[] = [
   },
 ];
 
-const OF_NAMESPACES: Column<NamespaceInfo>[] = [
+const NAMESPACE_COLUMNS: Column<NamespaceInfo>[] = [
   { title: 'Namespace', cell: ({ name }) => <NamespaceLink name={name} />, sortBy: ({ name }) => name },
   { title: 'Values', cell: ({ entries }) => count(entries), sortBy: ({ entries }) => entries, isNumber: true },
 ];
 
-/** The largest first, with a bar for each size behind the first of `columns`. */
+/** A table of the largest rows. A column with a bar for the size is inserted after the first of `columns`. */
 function BySize<Row extends { bytes: bigint }>(props: {
   noun: string;
   rows: Row[];
@@ -87,13 +87,13 @@ function BySize<Row extends { bytes: bigint }>(props: {
 }): JSX.Element {
   const { noun, rows, columns } = props;
   if (rows.length === 0) return <Empty>There are no {noun}s that you may read.</Empty>;
-  const largest = rows.toSorted((one, other) => Number(other.bytes - one.bytes)).slice(0, MOST_ROWS);
+  const largest = rows.toSorted((one, other) => Number(other.bytes - one.bytes)).slice(0, MAX_ROWS);
   const total = rows.reduce((all, row) => all + row.bytes, 0n);
   const size: Column<Row> = {
     title: 'Size',
     sortBy: (row) => row.bytes,
     cell: (row) => (
-      <div class="data-size" title={counted(row.bytes, 'byte')}>
+      <div class="data-size" title={pluralize(row.bytes, 'byte')}>
         {bytes(row.bytes)}
         <div class="data-bar">
           <div style={{ width: `${(100 * Number(row.bytes)) / Number(total || 1n)}%` }} />
@@ -104,15 +104,15 @@ function BySize<Row extends { bytes: bigint }>(props: {
   return (
     <>
       <p class="quiet">
-        {bytes(total)} in {counted(rows.length, noun)}.{' '}
-        {rows.length > MOST_ROWS && `These are the ${MOST_ROWS} largest.`}
+        {bytes(total)} in {pluralize(rows.length, noun)}.{' '}
+        {rows.length > MAX_ROWS && `These are the ${MAX_ROWS} largest.`}
       </p>
       <Table label={`Sizes of ${noun}s`} columns={columns.toSpliced(1, 0, size)} rows={largest} />
     </>
   );
 }
 
-function CollectionSizes({ rows }: { rows: Sized[] }): JSX.Element {
+function CollectionSizes({ rows }: { rows: SizedCollection[] }): JSX.Element {
   const growing = rows.filter(({ size }) => growsForEver(size));
   return (
     <>
@@ -124,7 +124,7 @@ function CollectionSizes({ rows }: { rows: Sized[] }): JSX.Element {
           command={`meshstore data retention set ${name} --after 365d --archive`}
         />
       ))}
-      <BySize noun="collection" rows={rows} columns={OF_COLLECTIONS} />
+      <BySize noun="collection" rows={rows} columns={COLLECTION_COLUMNS} />
       {rows.some(({ size }) => !size.dayAgo) && (
         <p class="quiet">
           Sizes are recorded daily, from feature level 13 of the cluster on. The first migration or{' '}
@@ -136,13 +136,14 @@ function CollectionSizes({ rows }: { rows: Sized[] }): JSX.Element {
 }
 
 export function Sizes(): JSX.Element {
-  const [collections, namespaces] = [useRead(allSizes, []), useRead(allNamespaces, [])];
+  const collections = useRead(allSizes, []);
+  const namespaces = useRead(allNamespaces, []);
   return (
     <>
       <h2>Collections</h2>
       <Loaded read={collections}>{(rows) => <CollectionSizes rows={rows} />}</Loaded>
       <h2>Namespaces</h2>
-      <Loaded read={namespaces}>{(rows) => <BySize noun="namespace" rows={rows} columns={OF_NAMESPACES} />}</Loaded>
+      <Loaded read={namespaces}>{(rows) => <BySize noun="namespace" rows={rows} columns={NAMESPACE_COLUMNS} />}</Loaded>
     </>
   );
 }

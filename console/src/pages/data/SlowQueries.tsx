@@ -1,4 +1,4 @@
-// The queries that took the most time on all nodes together, and the indexes that would make them faster.
+// Slow queries and the index advisor: the queries that took the most time on all nodes, and the indexes that they lack.
 
 import { ConnectError } from '@connectrpc/connect';
 import type { JSX } from 'preact';
@@ -6,55 +6,55 @@ import { useEffect, useState } from 'preact/hooks';
 
 import { Broker, type Collection } from '../../generated/meshstore/v1/broker_pb';
 import { Insight, type ShowQueriesResponse } from '../../generated/meshstore/v1/insight_pb';
-import { Change } from '../../parts/Change';
-import { count, counted, duration, shellWord, time } from '../../parts/format';
+import { ChangeButton } from '../../parts/Change';
+import { count, pluralize, duration, shellQuote, time } from '../../parts/format';
 import { Loaded } from '../../parts/Loaded';
 import { Badge, Empty, Notice } from '../../parts/Notice';
 import { Table, type Column } from '../../parts/Table';
 import { client } from '../../shell/api';
-import { knock, serving } from '../../shell/nodes';
+import { fetchNode, currentNode } from '../../shell/nodes';
 import { useRead, type Read } from '../../shell/read';
 import {
   examinedPerResult,
-  freeName,
+  unusedIndexName,
   p99Us,
-  serves,
+  hasIndexFor,
   shapesOf,
   suggestions,
   type Shape,
   type Suggestion,
 } from './analysis';
 import { CollectionLink } from './Collections';
-import { written } from './notation';
+import { formatOrder } from './notation';
 import { IndexState } from './Schema';
 import { allSizes } from './Sizes';
 
-const MOST_ROWS = 100;
-const MOST_SUGGESTIONS = 9;
-const PATIENCE_MS = 10_000;
+const MAX_ROWS = 100;
+const MAX_SUGGESTIONS = 9;
+const TIMEOUT_MS = 10_000;
 const BUILD_CHECK_MS = 1_000;
 
 interface Statistics {
   answers: ShowQueriesResponse[];
-  silent: { nodeId: string; why: string }[];
+  failures: { nodeId: string; why: string }[];
 }
 
 /** Each node knows only its own queries. It is an error only if the node that serves the page refuses. */
-async function askAll({ signal }: { signal: AbortSignal }): Promise<Statistics> {
-  const others = serving.value?.consoles.filter(({ nodeId }) => nodeId !== serving.value?.nodeId) ?? [];
-  const statistics: Statistics = { answers: [await client(Insight).showQueries({}, { signal })], silent: [] };
-  const asked = others.map(async ({ nodeId, url }) => {
+async function fetchStatistics({ signal }: { signal: AbortSignal }): Promise<Statistics> {
+  const others = currentNode.value?.consoles.filter(({ nodeId }) => nodeId !== currentNode.value?.nodeId) ?? [];
+  const statistics: Statistics = { answers: [await client(Insight).showQueries({}, { signal })], failures: [] };
+  const requests = others.map(async ({ nodeId, url }) => {
     try {
-      const node = await knock(url, PATIENCE_MS);
-      statistics.answers.push(await client(Insight, node).showQueries({}, { signal, timeoutMs: PATIENCE_MS }));
+      const node = await fetchNode(url, TIMEOUT_MS);
+      statistics.answers.push(await client(Insight, node).showQueries({}, { signal, timeoutMs: TIMEOUT_MS }));
     } catch (thrown) {
-      statistics.silent.push({
+      statistics.failures.push({
         nodeId,
         why: thrown instanceof ConnectError ? thrown.rawMessage : 'it does not answer',
       });
     }
   });
-  await Promise.all(asked);
+  await Promise.all(requests);
   return statistics;
 }
 
@@ -95,19 +95,20 @@ const COLUMNS: Column<Shape>[] = [
 ];
 
 export function SlowQueries(): JSX.Element {
-  const [statistics, sizes] = [useRead(askAll, []), useRead(allSizes, [])];
+  const statistics = useRead(fetchStatistics, []);
+  const sizes = useRead(allSizes, []);
   const refresh = (): void => {
     statistics.reload();
     sizes.reload();
   };
   return (
     <Loaded read={statistics}>
-      {({ answers, silent }) => {
+      {({ answers, failures }) => {
         const shapes = shapesOf(answers);
         const sinceMs = Math.min(...answers.map((answer) => Number(answer.sinceMs)));
         return (
           <>
-            {silent.map(({ nodeId, why }) => (
+            {failures.map(({ nodeId, why }) => (
               <Notice key={nodeId} tone="warning" title={`The queries of node ${nodeId} are missing`}>
                 Reason: {why}.
               </Notice>
@@ -118,12 +119,12 @@ export function SlowQueries(): JSX.Element {
               <button onClick={refresh}>Refresh</button>
             </div>
             <p class="quiet">
-              On {counted(answers.length, 'node')}, each since its start, the first since {time(sinceMs)}. Queries that
-              differ only in their values count as one.{' '}
-              {(shapes.length > MOST_ROWS || answers.some(({ forgotten }) => forgotten)) && 'Minor ones are left out.'}
+              On {pluralize(answers.length, 'node')}, each since its start, the first since {time(sinceMs)}. Queries
+              that differ only in their values count as one.{' '}
+              {(shapes.length > MAX_ROWS || answers.some(({ forgotten }) => forgotten)) && 'Minor ones are left out.'}
             </p>
             {shapes.length > 0 ? (
-              <Table label="Queries" columns={COLUMNS} rows={shapes.slice(0, MOST_ROWS)} />
+              <Table label="Queries" columns={COLUMNS} rows={shapes.slice(0, MAX_ROWS)} />
             ) : (
               <Empty>There were no queries in collections that you administer.</Empty>
             )}
@@ -135,9 +136,9 @@ export function SlowQueries(): JSX.Element {
 }
 
 function Suggestions({ shapes, sizes }: { shapes: Shape[]; sizes: Read<Collection[]> }): JSX.Element {
-  // The indexes that were created here, as pairs of collection and name. They stay in sight, to show how far they are.
-  const [created, setCreated] = useState<[string, string][]>([]);
-  const states = created.flatMap(([collection, name]) => {
+  // The indexes that were created here stay listed, to show the progress of their builds.
+  const [created, setCreated] = useState<{ collection: string; name: string }[]>([]);
+  const states = created.flatMap(({ collection, name }) => {
     const { indexes } = sizes.value?.find((one) => one.name === collection) ?? {};
     const status = indexes?.find(({ index }) => index?.name === name);
     return status ? [{ collection, name, status }] : [];
@@ -147,8 +148,8 @@ function Suggestions({ shapes, sizes }: { shapes: Shape[]; sizes: Read<Collectio
     const timer = setTimeout(sizes.reload, BUILD_CHECK_MS);
     return () => clearTimeout(timer);
   }, [sizes.value]);
-  const note = (collection: string, name: string): void => {
-    setCreated((last) => [...last, [collection, name]]);
+  const onCreated = (collection: string, name: string): void => {
+    setCreated((last) => [...last, { collection, name }]);
     sizes.reload();
   };
   return (
@@ -166,11 +167,15 @@ function Suggestions({ shapes, sizes }: { shapes: Shape[]; sizes: Read<Collectio
           return (
             <>
               <div class="data-suggestions">
-                {all.slice(0, MOST_SUGGESTIONS).map((one) => (
-                  <Suggested key={`${one.collection.name} ${written(one.fields)}`} {...one} onCreated={note} />
+                {all.slice(0, MAX_SUGGESTIONS).map((one) => (
+                  <SuggestionCard
+                    key={`${one.collection.name} ${formatOrder(one.fields)}`}
+                    {...one}
+                    onCreated={onCreated}
+                  />
                 ))}
               </div>
-              {all.length > MOST_SUGGESTIONS && <p class="quiet">These are the most useful of {all.length}.</p>}
+              {all.length > MAX_SUGGESTIONS && <p class="quiet">These are the most useful of {all.length}.</p>}
             </>
           );
         }}
@@ -179,29 +184,35 @@ function Suggestions({ shapes, sizes }: { shapes: Shape[]; sizes: Read<Collectio
   );
 }
 
-function Suggested(props: Suggestion & { onCreated: (collection: string, name: string) => void }): JSX.Element {
+function SuggestionCard(props: Suggestion & { onCreated: (collection: string, name: string) => void }): JSX.Element {
   const { fields, why, onCreated } = props;
-  const [collection, on] = [props.collection.name, fields.map(({ field }) => field).join(' and ')];
+  const collection = props.collection.name;
+  const fieldNames = fields.map(({ field }) => field).join(' and ');
   const create = async (): Promise<void> => {
     // Declaring would bring back a collection that was dropped meanwhile, so it is looked up first.
     const now = (await client(Broker).showCollection({ collection })).collection ?? props.collection;
-    const { name } = freeName(now, fields);
+    const { name } = unusedIndexName(now, fields);
     const request = { collection, indexes: { indexes: [{ name, fields }] } };
-    if (!serves(now, fields)) await client(Broker).requestCollection(request);
+    if (!hasIndexFor(now, fields)) await client(Broker).requestCollection(request);
     onCreated(collection, name);
   };
   return (
-    <article class="card data-suggestion" aria-label={`Index on ${on} in ${collection}`}>
+    <article class="card data-suggestion" aria-label={`Index on ${fieldNames} in ${collection}`}>
       <div>
         <h3>
-          On {on} in <CollectionLink name={collection} />
+          On {fieldNames} in <CollectionLink name={collection} />
         </h3>
         <p>{why}</p>
-        {freeName(props.collection, fields).isUsual && (
-          <code class="command">{`meshstore broker declare ${collection} --index=${shellWord(written(fields))}`}</code>
+        {unusedIndexName(props.collection, fields).isUsual && (
+          <code class="command">{`meshstore broker declare ${collection} --index=${shellQuote(formatOrder(fields))}`}</code>
         )}
       </div>
-      <Change label="Create the index" title={`Create an index on ${on} in ${collection}?`} verb="Create" send={create}>
+      <ChangeButton
+        label="Create the index"
+        title={`Create an index on ${fieldNames} in ${collection}?`}
+        verb="Create"
+        send={create}
+      >
         <p>
           It is built in the background, and queries use it once it is complete. It takes space, and makes each write to
           the collection a little slower. The other indexes stay.
@@ -209,7 +220,7 @@ function Suggested(props: Suggestion & { onCreated: (collection: string, name: s
         <p class="quiet">
           If the service has a manifest, add the index there, too: applying a manifest drops all others.
         </p>
-      </Change>
+      </ChangeButton>
     </article>
   );
 }

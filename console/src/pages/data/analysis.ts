@@ -7,15 +7,15 @@ import type {
   QueryShape,
   ShowQueriesResponse,
 } from '../../generated/meshstore/v1/insight_pb';
-import { count, counted } from '../../parts/format';
-import { EXAMINED, IN_VAIN } from './explain';
+import { count, pluralize } from '../../parts/format';
+import { COSTLY_EXAMINED, COSTLY_EXAMINED_PER_RESULT } from './explain';
 import type { Order } from './notation';
 
 export const DAY_MS = 86_400_000n;
-/** Growth by fewer documents a day needs no limit. */
-const GROWTH = 10_000n;
+/** Documents a day. Slower growth needs no retention. */
+const FAST_GROWTH = 10_000n;
 /** The service that owns the collections of the contract registry, which the store looks after itself. */
-const OWN = 'registry';
+const REGISTRY_SERVICE = 'registry';
 
 export type Shape = QueryShape & { calls: bigint };
 
@@ -45,7 +45,7 @@ function sum(one: Shape, other: Shape): Shape {
 }
 
 /** One sum for each key, those that took the most time first. */
-function summed(shapes: Shape[], keyOf: (shape: Shape) => string[]): Shape[] {
+function sumBy(shapes: Shape[], keyOf: (shape: Shape) => string[]): Shape[] {
   const groups = Map.groupBy(shapes, (shape) => JSON.stringify(keyOf(shape)));
   return [...groups.values()].map((group) => group.reduce(sum)).toSorted((a, b) => Number(b.totalUs - a.totalUs));
 }
@@ -53,14 +53,22 @@ function summed(shapes: Shape[], keyOf: (shape: Shape) => string[]): Shape[] {
 export function shapesOf(answers: ShowQueriesResponse[]): Shape[] {
   const calls = ({ times }: QueryShape): bigint => Object.values(times).reduce((all, some) => all + some, 0n);
   const shapes = answers.flatMap((answer) => answer.shapes).map((shape) => ({ ...shape, calls: calls(shape) }));
-  return summed(shapes, ({ collection, operation, filter, sort }) => [collection, operation, filter, sort]);
+  return sumBy(shapes, ({ collection, operation, filter, sort }) => [collection, operation, filter, sort]);
 }
 
-/** 99 of 100 calls took at most so many microseconds. `QueryShape.times` explains the keys. */
+/** The 99th percentile of latency, in microseconds. `QueryShape.times` explains the buckets of the histogram. */
 export function p99Us({ times, calls, maxUs }: Shape): number {
-  let left = calls - calls / 100n;
-  const key = Number(Object.entries(times).find(([, some]) => (left -= some) <= 0n)?.[0] ?? 0);
-  return Math.min(key < 8 ? key : (9 + (key % 8)) * 2 ** (Math.floor(key / 8) - 1) - 1, Number(maxUs));
+  let callsLeft = calls - calls / 100n;
+  let bucket = 0;
+  for (const [key, callsInBucket] of Object.entries(times)) {
+    callsLeft -= callsInBucket;
+    if (callsLeft <= 0n) {
+      bucket = Number(key);
+      break;
+    }
+  }
+  const upperBoundUs = bucket < 8 ? bucket : (9 + (bucket % 8)) * 2 ** (Math.floor(bucket / 8) - 1) - 1;
+  return Math.min(upperBoundUs, Number(maxUs));
 }
 
 export function examinedPerResult({ examined, returned }: Shape): bigint {
@@ -68,33 +76,31 @@ export function examinedPerResult({ examined, returned }: Shape): bigint {
 }
 
 /** Whether an index begins with these fields. */
-export function serves({ indexes }: Collection, wanted: Order[]): boolean {
+export function hasIndexFor({ indexes }: Collection, wanted: Order[]): boolean {
   return indexes.some(
     ({ index }) =>
       index && !index.text && !index.filterJson && wanted.every(({ field }, at) => index.fields[at]?.field === field),
   );
 }
 
-/** The missing indexes, the most useful first. Those that differ only in their directions count as one, as in `serves`. */
+/** The missing indexes, the most useful first. Those that differ only in their directions count as one, as in `hasIndexFor`. */
 export function suggestions(shapes: Shape[], collections: Collection[]): Suggestion[] {
   const slow = shapes.filter((shape) => {
-    const isInVain = shape.scans > 0n || examinedPerResult(shape) >= IN_VAIN;
-    return shape.wanted.length > 0 && isInVain && shape.examined / atLeastOne(shape.calls) >= EXAMINED;
+    const isInefficient = shape.scans > 0n || examinedPerResult(shape) >= COSTLY_EXAMINED_PER_RESULT;
+    return shape.wanted.length > 0 && isInefficient && shape.examined / atLeastOne(shape.calls) >= COSTLY_EXAMINED;
   });
-  return summed(slow, ({ collection, wanted }) => [collection, ...wanted.map(({ field }) => field)]).flatMap(
-    (shape) => {
-      const collection = collections.find(({ name }) => name === shape.collection);
-      if (!collection || serves(collection, shape.wanted)) return [];
-      const why = shape.scans
-        ? `${counted(shape.scans, 'call')} went through all ${counted(collection.documents, 'document')}.`
-        : `${counted(shape.calls, 'call')} examined ${count(examinedPerResult(shape))} documents per result.`;
-      return [{ collection, fields: shape.wanted, why }];
-    },
-  );
+  return sumBy(slow, ({ collection, wanted }) => [collection, ...wanted.map(({ field }) => field)]).flatMap((shape) => {
+    const collection = collections.find(({ name }) => name === shape.collection);
+    if (!collection || hasIndexFor(collection, shape.wanted)) return [];
+    const why = shape.scans
+      ? `${pluralize(shape.scans, 'call')} went through all ${pluralize(collection.documents, 'document')}.`
+      : `${pluralize(shape.calls, 'call')} examined ${count(examinedPerResult(shape))} documents per result.`;
+    return [{ collection, fields: shape.wanted, why }];
+  });
 }
 
 /** The usual name of an index. It gets a number if it is taken, because declaring it would replace the other index. */
-export function freeName({ indexes }: Collection, fields: Order[]): { name: string; isUsual: boolean } {
+export function unusedIndexName({ indexes }: Collection, fields: Order[]): { name: string; isUsual: boolean } {
   const usual = fields.map(({ field, descending }) => `${field}_${descending ? -1 : 1}`).join('_');
   let name = usual;
   for (let number = 2; indexes.some(({ index }) => index?.name === name); number += 1) name = `${usual}_${number}`;
@@ -109,7 +115,7 @@ export function growth(now: Collection, past: PastSize, spanMs: bigint): { docum
 
 /** Whether a collection grows fast, and nothing ever deletes its documents. */
 export function growsForEver({ collection, dayAgo, keptMs }: CollectionSize): boolean {
-  if (!collection || !dayAgo || collection.owner === OWN) return false;
+  if (!collection || !dayAgo || collection.owner === REGISTRY_SERVICE) return false;
   const { ttlMs, maxDocuments, maxBytes } = collection.settings ?? {};
-  return growth(collection, dayAgo, DAY_MS).documents >= GROWTH && !(keptMs || ttlMs || maxDocuments || maxBytes);
+  return growth(collection, dayAgo, DAY_MS).documents >= FAST_GROWTH && !(keptMs || ttlMs || maxDocuments || maxBytes);
 }

@@ -1,18 +1,19 @@
 // The shown page as a file. JSON has the stored text; CSV is made safe to open in a spreadsheet.
 
-import { contentJson, grid, type Item, type Source } from './items';
-import { objectOf, plain, typeOf } from './json';
+import { contentJson, gridColumns, type Item, type Source } from './items';
+import { objectOf, unquote, typeOf } from './json';
 
 export function asJson(source: Source, items: Item[]): string {
   const lines = items.map(({ key, envelope = [], content }) => {
     if (source.noun === 'document') return contentJson(content);
-    const [keyName, contentName] = source.noun === 'message' ? ['id', 'content'] : ['key', 'value'];
+    const keyName = source.noun === 'message' ? 'id' : 'key';
+    const contentName = source.noun === 'message' ? 'content' : 'value';
     return objectOf([[keyName, JSON.stringify(key)], ...envelope, [contentName, contentJson(content)]]);
   });
   return `[\n${lines.join(',\n')}\n]\n`;
 }
 
-/** An apostrophe goes before what would be a formula. Also behind a semicolon, where many spreadsheets begin a new cell. */
+/** Against CSV injection, an apostrophe goes before a formula: also after a semicolon, where many spreadsheets start a cell. */
 function textCell(text: string): string {
   const harmless = text.replace(/(^|;)(?=[\s"]*[=+\-@＝＋－＠])/g, "$1'");
   return `"${harmless.replaceAll('"', '""')}"`;
@@ -20,11 +21,11 @@ function textCell(text: string): string {
 
 function cell(json: string | undefined): string {
   if (json === undefined) return '';
-  return ['string', 'object', 'list'].includes(typeOf(json)) ? textCell(plain(json)) : json;
+  return ['string', 'object', 'list'].includes(typeOf(json)) ? textCell(unquote(json)) : json;
 }
 
 export function asCsv(source: Source, items: Item[]): string {
-  const columns = grid(source, items);
+  const columns = gridColumns(source, items);
   const rows = items.map((_, row) => columns.map(({ json }) => cell(json(row))));
   const lines = [columns.map(({ title }) => textCell(title)), ...rows].map((cells) => `${cells.join(',')}\r\n`);
   // Without the byte order mark Excel does not read the file as UTF-8.
@@ -32,8 +33,8 @@ export function asCsv(source: Source, items: Item[]): string {
 }
 
 export function download(source: Source, items: Item[], format: 'json' | 'csv'): void {
-  const [text, type] =
-    format === 'csv' ? [asCsv(source, items), 'text/csv'] : [asJson(source, items), 'application/json'];
+  const text = format === 'csv' ? asCsv(source, items) : asJson(source, items);
+  const type = format === 'csv' ? 'text/csv' : 'application/json';
   const anchor = document.createElement('a');
   anchor.href = URL.createObjectURL(new Blob([text], { type }));
   anchor.download = `${source.name.replace(/[^\w.-]+/g, '_')}.${format}`;

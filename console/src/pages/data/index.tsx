@@ -6,7 +6,7 @@ import type { JSX } from 'preact';
 
 import { Empty } from '../../parts/Notice';
 import { Tabs } from '../../parts/Tabs';
-import { link, type Route } from '../../shell/route';
+import { hrefOf, type Route } from '../../shell/route';
 import { Collections } from './Collections';
 import { Namespaces } from './Namespaces';
 import { Configuration, Messages, State } from './Records';
@@ -23,9 +23,9 @@ const VIEWS: { name: string; title: string; View: (props: Route) => JSX.Element 
   { name: 'queries', title: 'Slow queries', View: SlowQueries },
 ];
 
-export function DataPage(place: Route): JSX.Element {
-  const wanted = place.path[0] || 'collections';
-  const tabs = VIEWS.map(({ name, title }) => ({ title, href: link(['data', name]), isCurrent: name === wanted }));
+export function DataPage(route: Route): JSX.Element {
+  const wanted = route.path[0] || 'collections';
+  const tabs = VIEWS.map(({ name, title }) => ({ title, href: hrefOf(['data', name]), isCurrent: name === wanted }));
   const View = VIEWS.find(({ name }) => name === wanted)?.View;
   return (
     <>
@@ -33,7 +33,7 @@ export function DataPage(place: Route): JSX.Element {
         <h1>Data</h1>
         <Tabs label="Kinds of data" tabs={tabs} />
       </div>
-      {View ? <View {...place} /> : <Empty>There is no view “{wanted}”.</Empty>}
+      {View ? <View {...route} /> : <Empty>There is no view “{wanted}”.</Empty>}
     </>
   );
 }

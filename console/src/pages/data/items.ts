@@ -14,7 +14,7 @@ export type Content =
 export interface Item {
   key: string;
   content: Content;
-  /** The revision that last wrote it. Every change has the condition that this still holds. */
+  /** The revision that last wrote it. Every write is a compare-and-swap on this. */
   revision: bigint;
   version: bigint;
   updatedAtMs: bigint;
@@ -29,7 +29,7 @@ export interface ItemPage {
   explanation?: QueryExplanation;
 }
 
-/** A place with items. `replace` and `remove` fail with `Aborted` or `NotFound` if the item has changed since it was read. */
+/** A data source. `replace` and `remove` fail with `Aborted` or `NotFound` if the item has changed since it was read. */
 export interface Source {
   /** The name of the list, and of its downloads. */
   name: string;
@@ -37,8 +37,8 @@ export interface Source {
   keyName: string;
   contentName: string;
   /** The members of objects are columns of their own. */
-  spreads?: boolean;
-  /** What else comes of an edit, and of a deletion. */
+  hasMemberColumns?: boolean;
+  /** Side effects of an edit and of a deletion, for their dialogs. */
   editNote?: string;
   deleteNote?: string;
   read: (key: string) => Promise<Item>;
@@ -72,9 +72,9 @@ export interface GridColumn {
 }
 
 /** The columns of the table and of the CSV file. Members come in the order in which they first appear. */
-export function grid(source: Source, items: Item[]): GridColumn[] {
+export function gridColumns(source: Source, items: Item[]): GridColumn[] {
   const spread = items.map(({ content }) => {
-    const isObject = source.spreads && content.kind === 'json' && typeOf(content.text) === 'object';
+    const isObject = source.hasMemberColumns && content.kind === 'json' && typeOf(content.text) === 'object';
     return isObject ? members(content.text) : undefined;
   });
   const names = new Set(spread.flatMap((row) => [...(row?.keys() ?? [])]));

@@ -12,17 +12,17 @@ export interface Token {
 export type JsonType = 'string' | 'number' | 'boolean' | 'null' | 'object' | 'list';
 
 const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"?|[[\]{}:,]|[^\s"[\]{}:,]+/g;
-const MOST_INDENTS = 32;
-/** With more changed tokens than this a text counts as written anew: comparing it would take seconds. */
-const MOST_EDITS = 2_000;
+const MAX_INDENTS = 32;
+/** With more changed tokens than this, the layout is not preserved: the diff would take seconds. */
+const MAX_EDITS = 2_000;
 
 /** Also cuts text that is not yet valid, such as a filter while it is typed. */
-export function tokens(json: string): Token[] {
+export function tokenize(json: string): Token[] {
   return Array.from(json.matchAll(TOKEN), (match) => ({ text: match[0], at: match.index }));
 }
 
-export const opens = (token?: string): boolean => token === '{' || token === '[';
-export const closes = (token?: string): boolean => token === '}' || token === ']';
+export const isOpening = (token?: string): boolean => token === '{' || token === '[';
+export const isClosing = (token?: string): boolean => token === '}' || token === ']';
 
 export function typeOf(json: string): JsonType {
   const types: Record<string, JsonType> = { '"': 'string', '{': 'object', '[': 'list', t: 'boolean', f: 'boolean' };
@@ -31,7 +31,7 @@ export function typeOf(json: string): JsonType {
 }
 
 /** Why the text is not JSON; `undefined` if it is. */
-export function mistake(text: string): string | undefined {
+export function jsonError(text: string): string | undefined {
   try {
     JSON.parse(text);
     return undefined;
@@ -41,25 +41,30 @@ export function mistake(text: string): string | undefined {
 }
 
 /** A string without its quotes and escapes; everything else as it is written. */
-export function plain(json: string): string {
+export function unquote(json: string): string {
   return typeOf(json) === 'string' ? (JSON.parse(json) as string) : json;
 }
 
 /** The members of an object, or the elements of a list by position, each as it is written. Other values have none. */
 export function members(json: string): Map<string, string> {
   const found = new Map<string, string>();
-  let [depth, from] = [0, 0];
+  let depth = 0;
+  let from = 0;
   let name: string | undefined;
-  for (const { text, at } of tokens(json)) {
+  for (const { text, at } of tokenize(json)) {
     if (depth === 1 && text === ':') {
-      [name, from] = [plain(json.slice(from, at)), at + 1];
-    } else if (depth === 1 && (text === ',' || closes(text))) {
+      name = unquote(json.slice(from, at));
+      from = at + 1;
+    } else if (depth === 1 && (text === ',' || isClosing(text))) {
       const value = json.slice(from, at).trim();
       if (value) found.set(name ?? String(found.size), value);
       from = at + 1;
     }
-    if (opens(text) && depth++ === 0) from = at + 1;
-    if (closes(text)) depth -= 1;
+    if (isOpening(text)) {
+      if (depth === 0) from = at + 1;
+      depth += 1;
+    }
+    if (isClosing(text)) depth -= 1;
   }
   return found;
 }
@@ -73,16 +78,16 @@ export function pathPart(name: string): string {
   return name.replace(/[.\\]/g, '\\$&');
 }
 
-/** With a line for each member. */
-export function indented(json: string): string {
+/** Pretty-prints, with a line for each member. */
+export function prettyPrint(json: string): string {
   let depth = 0;
-  const all = tokens(json);
-  const line = (): string => `\n${'  '.repeat(Math.min(depth, MOST_INDENTS))}`;
+  const all = tokenize(json);
+  const line = (): string => `\n${'  '.repeat(Math.min(depth, MAX_INDENTS))}`;
   const parts = all.map(({ text }, index) => {
-    if (opens(text)) depth += 1;
-    if (closes(text)) depth -= 1;
-    if (opens(text)) return closes(all[index + 1]?.text) ? text : text + line();
-    if (closes(text)) return opens(all[index - 1]?.text) ? text : line() + text;
+    if (isOpening(text)) depth += 1;
+    if (isClosing(text)) depth -= 1;
+    if (isOpening(text)) return isClosing(all[index + 1]?.text) ? text : text + line();
+    if (isClosing(text)) return isOpening(all[index - 1]?.text) ? text : line() + text;
     if (text === ',') return text + line();
     return text === ':' ? ': ' : text;
   });
@@ -91,20 +96,22 @@ export function indented(json: string): string {
 
 /** The tokens of `edited` in the layout of `stored`: each token that has stayed keeps the white space before it. */
 export function inLayoutOf(stored: string, edited: string): string {
-  const old = tokens(stored);
-  const wanted = tokens(edited).map(({ text }) => text);
+  const old = tokenize(stored);
+  const wanted = tokenize(edited).map(({ text }) => text);
   const before = old.map(({ text }) => text);
-  const steps = diffArrays(before, wanted, { maxEditLength: MOST_EDITS });
+  const steps = diffArrays(before, wanted, { maxEditLength: MAX_EDITS });
   if (!steps) return wanted.join('');
   const gap = (index: number): string => {
     const last = old[index - 1];
     return stored.slice(last ? last.at + last.text.length : 0, old[index]?.at);
   };
-  let [result, next, freed] = ['', 0, ''];
+  let result = '';
+  let next = 0;
+  let removedGap = '';
   for (const { value, added, removed } of steps) {
-    if (added) result += freed + value.join('');
+    if (added) result += removedGap + value.join('');
     else if (!removed) result += value.map((text, index) => gap(next + index) + text).join('');
-    freed = removed ? gap(next) : '';
+    removedGap = removed ? gap(next) : '';
     if (!added) next += value.length;
   }
   return result + gap(old.length);

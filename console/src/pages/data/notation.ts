@@ -5,7 +5,7 @@ import type { MessageInitShape } from '@bufbuild/protobuf';
 import { Code, ConnectError } from '@connectrpc/connect';
 
 import { FilterOperator, type FilterSchema } from '../../generated/meshstore/v1/storage_pb';
-import { members, mistake, typeOf } from './json';
+import { members, jsonError, typeOf } from './json';
 
 type Filter = MessageInitShape<typeof FilterSchema>;
 
@@ -56,9 +56,9 @@ const COMBINING: Operator[] = [
   NOT,
 ];
 
-export const OF_VALUES: Dialect = { onFields: ON_VALUES, combining: COMBINING };
+export const VALUE_DIALECT: Dialect = { onFields: ON_VALUES, combining: COMBINING };
 
-export const OF_DOCUMENTS: Dialect = {
+export const DOCUMENT_DIALECT: Dialect = {
   onFields: [
     ...COMMON,
     { name: '$regex', meaning: 'matches a regular expression', around: TEXT },
@@ -74,15 +74,15 @@ export const OF_DOCUMENTS: Dialect = {
   combining: [...COMBINING, { name: '$text', meaning: 'search the text index', around: ['{"$search": "', '"}'] }],
 };
 
-/** Reads `item, -at`. */
-export function orderOf(text: string): Order[] {
+/** Parses a sort order such as `item, -at`. */
+export function parseOrder(text: string): Order[] {
   const fields = text.split(',').map((field) => field.trim());
   return fields
     .filter(Boolean)
     .map((field) => ({ field: field.replace(/^[-+]/, ''), descending: field.startsWith('-') }));
 }
 
-export function written(order: Order[]): string {
+export function formatOrder(order: Order[]): string {
   return order.map(({ field, descending }) => (descending ? `-${field}` : field)).join(',');
 }
 
@@ -100,13 +100,13 @@ function onField(field: string, json: string): Filter[] {
   });
 }
 
-function translated(json: string): Filter {
+function translateFilter(json: string): Filter {
   if (typeOf(json) !== 'object') refuse('it must be an object, such as {"age": {"$gte": 18}}');
   const filters = [...members(json)].flatMap(([name, value]): Filter[] => {
-    if (name === '$not') return [{ filter: { case: 'not', value: translated(value) } }];
+    if (name === '$not') return [{ filter: { case: 'not', value: translateFilter(value) } }];
     if (!['$and', '$or', '$nor'].includes(name)) return onField(name, value);
     if (typeOf(value) !== 'list') refuse(`${name} takes a list of filters`);
-    const list = { filters: [...members(value).values()].map(translated) };
+    const list = { filters: [...members(value).values()].map(translateFilter) };
     const joined: Filter = { filter: { case: name === '$and' ? 'all' : 'any', value: list } };
     return [name === '$nor' ? { filter: { case: 'not', value: joined } } : joined];
   });
@@ -116,6 +116,6 @@ function translated(json: string): Filter {
 /** The filter of the service Storage for a typed one. Throws `InvalidArgument`. */
 export function valueFilter(text: string): Filter | undefined {
   if (!text) return undefined;
-  const wrong = mistake(text);
-  return wrong ? refuse(wrong) : translated(text);
+  const syntaxError = jsonError(text);
+  return syntaxError ? refuse(syntaxError) : translateFilter(text);
 }

@@ -12,7 +12,7 @@ import {
   type GetStateResponse,
 } from '../../generated/meshstore/v1/mesh_pb';
 import { Storage, type StorageEntry, type StorageMetadata } from '../../generated/meshstore/v1/storage_pb';
-import { shellWord } from '../../parts/format';
+import { shellQuote } from '../../parts/format';
 import { client } from '../../shell/api';
 import { contentOf, type Content, type Item, type Source } from './items';
 
@@ -20,15 +20,17 @@ type RecordKind = 'message' | 'state' | 'config';
 
 const LEASE_NOTE = 'If the value is attached to a lease, saving detaches it: it then stays until it is deleted.';
 
-const encoded = (text: string): Uint8Array => new TextEncoder().encode(text);
+const utf8 = (text: string): Uint8Array => new TextEncoder().encode(text);
 
-function given<T>(part: T | undefined): T {
+function required<T>(part: T | undefined): T {
   if (part === undefined) throw new ConnectError('the answer of the node is incomplete', Code.Internal);
   return part;
 }
 
-function stamps(written?: Version | StorageMetadata): Pick<Item, 'revision' | 'version' | 'updatedAtMs'> {
-  const { modRevision, version, updatedAtMs } = given(written);
+function versionFields(
+  metadataOrVersion?: Version | StorageMetadata,
+): Pick<Item, 'revision' | 'version' | 'updatedAtMs'> {
+  const { modRevision, version, updatedAtMs } = required(metadataOrVersion);
   return { revision: modRevision, version, updatedAtMs };
 }
 
@@ -43,9 +45,9 @@ export function documents(collection: string): Source {
     noun: 'document',
     keyName: '_id',
     contentName: 'document',
-    spreads: true,
+    hasMemberColumns: true,
     deleteNote: 'Documents that refer to it are deleted or changed, too, if their schema says so.',
-    read: async (id) => documentItem(given((await broker.getDocument({ collection, id })).document)),
+    read: async (id) => documentItem(required((await broker.getDocument({ collection, id })).document)),
     replace: ({ key, revision }, documentJson) =>
       broker.replace({ collection, id: key, documentJson, ifRevision: revision }),
     remove: async ({ key, revision }) => {
@@ -57,31 +59,31 @@ export function documents(collection: string): Source {
 }
 
 export function valueItem({ key, value, metadata }: StorageEntry): Item {
-  const stored = given(value).value;
+  const stored = required(value).value;
   const content: Content =
-    stored.case === 'json' ? { kind: 'json', text: stored.value } : contentOf(given(stored.value));
-  return { key, content, lease: metadata?.lease, ...stamps(metadata) };
+    stored.case === 'json' ? { kind: 'json', text: stored.value } : contentOf(required(stored.value));
+  return { key, content, lease: metadata?.lease, ...versionFields(metadata) };
 }
 
 export function values(namespace: string): Source {
   const storage = client(Storage);
-  const unchanged = ({ revision }: Item) => ({ condition: { case: 'modRevision' as const, value: revision } });
+  const ifUnchanged = ({ revision }: Item) => ({ condition: { case: 'modRevision' as const, value: revision } });
   return {
     name: namespace,
     noun: 'value',
     keyName: '$key',
     contentName: '$value',
-    spreads: true,
-    read: async (key) => valueItem(given((await storage.get({ namespace, key })).entry)),
+    hasMemberColumns: true,
+    read: async (key) => valueItem(required((await storage.get({ namespace, key })).entry)),
     replace: (item, text) => {
       const value =
         item.content.kind === 'json'
           ? { case: 'json' as const, value: text }
-          : { case: 'data' as const, value: encoded(text) };
-      const set = { key: item.key, value: { value }, lease: item.lease, condition: unchanged(item) };
+          : { case: 'data' as const, value: utf8(text) };
+      const set = { key: item.key, value: { value }, lease: item.lease, condition: ifUnchanged(item) };
       return storage.set({ namespace, set });
     },
-    remove: (item) => storage.delete({ namespace, key: item.key, condition: unchanged(item) }),
+    remove: (item) => storage.delete({ namespace, key: item.key, condition: ifUnchanged(item) }),
   };
 }
 
@@ -96,8 +98,8 @@ async function transact(kind: RecordKind, item: Item, change?: MessageInitShape<
 }
 
 export function messageItem({ message, version }: GetMessageResponse): Item {
-  const { id, from, to, timestamp, content, large } = given(message);
-  const command = `meshstore message get ${shellWord(id)} --output FILE`;
+  const { id, from, to, timestamp, content, large } = required(message);
+  const command = `meshstore message get ${shellQuote(id)} --output FILE`;
   return {
     key: id,
     content: large ? { kind: 'large', size: large.size, command } : contentOf(content),
@@ -106,7 +108,7 @@ export function messageItem({ message, version }: GetMessageResponse): Item {
       ['to', JSON.stringify(to)],
       ['timestamp', String(timestamp)],
     ],
-    ...stamps(version),
+    ...versionFields(version),
   };
 }
 
@@ -120,7 +122,7 @@ export const MESSAGES: Source = {
 };
 
 export function stateItem({ key, value, version }: GetStateResponse): Item {
-  return { key, content: contentOf(value), ...stamps(version) };
+  return { key, content: contentOf(value), ...versionFields(version) };
 }
 
 export const STATE: Source = {
@@ -131,7 +133,7 @@ export const STATE: Source = {
   editNote: LEASE_NOTE,
   read: async (key) => stateItem(await client(Mesh).getState({ key })),
   replace: (item, text) =>
-    transact('state', item, { change: { case: 'putState', value: { key: item.key, value: encoded(text) } } }),
+    transact('state', item, { change: { case: 'putState', value: { key: item.key, value: utf8(text) } } }),
   remove: (item) => transact('state', item),
 };
 
@@ -143,7 +145,7 @@ export const CONFIGURATION: Source = {
   editNote: LEASE_NOTE,
   read: async (key) => {
     const { valueJson, version } = await client(Mesh).getConfig({ key });
-    return { key, content: { kind: 'json', text: valueJson }, ...stamps(version) };
+    return { key, content: { kind: 'json', text: valueJson }, ...versionFields(version) };
   },
   replace: (item, json) => transact('config', item, { change: { case: 'saveConfig', value: { key: item.key, json } } }),
   remove: (item) => transact('config', item),

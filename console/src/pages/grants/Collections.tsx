@@ -4,41 +4,50 @@ import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
 import { Broker, Permission, type AccessGrant, type Collection } from '../../generated/meshstore/v1/broker_pb';
-import { Change } from '../../parts/Change';
+import { ChangeButton } from '../../parts/Change';
 import { Loaded } from '../../parts/Loaded';
 import { Empty } from '../../parts/Notice';
 import { Paged } from '../../parts/Paged';
 import { Table, type Column } from '../../parts/Table';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
-import { link, type Route } from '../../shell/route';
-import { Filters } from '../../parts/Filters';
-import { GIVEN_COLUMNS, Lifetime, PermissionField, ReasonField, permissionName, textOf, wholeOf } from './fields';
+import { hrefOf, type Route } from '../../shell/route';
+import { FilterForm } from '../../parts/Filters';
+import {
+  GRANT_COLUMNS,
+  LifetimeField,
+  PermissionField,
+  ReasonField,
+  permissionName,
+  textOf,
+  integerOf,
+} from './fields';
 
 /** The grants of each collection take a call of their own. */
 const COLLECTIONS_SHOWN = 20;
 const GRANTEES_SHOWN = 5;
 
 const COLUMNS: Column<Collection>[] = [
-  { title: 'Collection', cell: ({ name }) => <a href={link(['grants', 'collections', name])}>{name}</a> },
+  { title: 'Collection', cell: ({ name }) => <a href={hrefOf(['grants', 'collections', name])}>{name}</a> },
   { title: 'Owner', cell: ({ owner }) => owner },
   { title: 'Shared with', cell: ({ name }) => <Grantees collection={name} /> },
 ];
 
-export function Collections(place: Route): JSX.Element {
-  const [collection, owner] = [place.path[1], place.query.get('owner') ?? ''];
+export function Collections(route: Route): JSX.Element {
+  const collection = route.path[1];
+  const owner = route.query.get('owner') ?? '';
   if (collection) return <Grants collection={collection} />;
   return (
     <>
-      <Filters place={place} verb="Show">
+      <FilterForm route={route} verb="Show">
         <label>
           Owner
           <input name="owner" placeholder="shop" />
         </label>
-      </Filters>
+      </FilterForm>
       <Paged
-        question={[owner]}
-        ask={(cursor, call) =>
+        queryKey={[owner]}
+        fetcher={(cursor, call) =>
           client(Broker).listCollections({ owner, page: { cursor, limit: COLLECTIONS_SHOWN } }, call)
         }
       >
@@ -71,22 +80,22 @@ export function Grantees({ collection }: { collection: string }): JSX.Element {
 
 function Grants({ collection }: { collection: string }): JSX.Element {
   const [changes, setChanges] = useState(0);
-  const changed = (): void => setChanges((before) => before + 1);
+  const reload = (): void => setChanges((before) => before + 1);
   const columns: Column<AccessGrant>[] = [
     { title: 'Service', cell: ({ service }) => <strong>{service}</strong> },
     { title: 'May', cell: ({ permission }) => permissionName(permission) },
-    ...GIVEN_COLUMNS,
-    { title: 'Actions', cell: (grant) => <Revoke grant={grant} onDone={changed} /> },
+    ...GRANT_COLUMNS,
+    { title: 'Actions', cell: (grant) => <Revoke grant={grant} onDone={reload} /> },
   ];
   return (
     <>
       <div class="row apart">
         <h2>Grants on {collection}</h2>
-        <Share collection={collection} onDone={changed} />
+        <Share collection={collection} onDone={reload} />
       </div>
       <Paged
-        question={[collection, changes]}
-        ask={(cursor, call) => client(Broker).listGrants({ collection, page: { cursor } }, call)}
+        queryKey={[collection, changes]}
+        fetcher={(cursor, call) => client(Broker).listGrants({ collection, page: { cursor } }, call)}
       >
         {({ grants }) =>
           grants.length > 0 ? (
@@ -97,8 +106,8 @@ function Grants({ collection }: { collection: string }): JSX.Element {
         }
       </Paged>
       <p class="quiet">
-        <a href={link(['grants'])}>Rules of the cluster</a> can allow more. The audit trail shows{' '}
-        <a href={link(['audit'], { collection })}>who has used it</a>.
+        <a href={hrefOf(['grants'])}>Rules of the cluster</a> can allow more. The audit trail shows{' '}
+        <a href={hrefOf(['audit'], { collection })}>who has used it</a>.
       </p>
     </>
   );
@@ -111,28 +120,28 @@ function Share({ collection, onDone }: { collection: string; onDone: () => void 
       targetService: textOf(fields, 'service'),
       permission: Number(textOf(fields, 'permission')),
       reason: textOf(fields, 'reason'),
-      ttlMs: wholeOf(fields, 'ttl'),
+      ttlMs: integerOf(fields, 'ttl'),
     });
   return (
-    <Change label="Grant…" title={`Share ${collection}`} verb="Grant" send={send} onDone={onDone}>
+    <ChangeButton label="Grant…" title={`Share ${collection}`} verb="Grant" send={send} onDone={onDone}>
       <label>
         Service
         <input name="service" placeholder="billing" required />
       </label>
       <PermissionField first={Permission.READ} />
-      <Lifetime />
+      <LifetimeField />
       <ReasonField />
-    </Change>
+    </ChangeButton>
   );
 }
 
 function Revoke({ grant: { collection, service }, onDone }: { grant: AccessGrant; onDone: () => void }): JSX.Element {
   const send = (): Promise<unknown> => client(Broker).revokeAccess({ collection, targetService: service });
   return (
-    <Change label="Revoke" title="Revoke this grant?" isDangerous send={send} onDone={onDone}>
+    <ChangeButton label="Revoke" title="Revoke this grant?" isDangerous send={send} onDone={onDone}>
       <p>
         {service} loses its grant on {collection} at once.
       </p>
-    </Change>
+    </ChangeButton>
   );
 }

@@ -1,16 +1,16 @@
-// Quotas: how often somebody may call, and how much a service may store.
+// Quotas: rate limits of callers, and storage limits of services.
 
 import type { JSX } from 'preact';
 
 import { Policy, type Quota } from '../../generated/meshstore/v1/policy_pb';
-import { Change } from '../../parts/Change';
+import { ChangeButton } from '../../parts/Change';
 import { bytes, count } from '../../parts/format';
 import { Loaded } from '../../parts/Loaded';
 import { Empty } from '../../parts/Notice';
 import { Table, type Column } from '../../parts/Table';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
-import { GRANTEES, textOf, wholeOf } from './fields';
+import { GRANTEE_PLACEHOLDER, textOf, integerOf } from './fields';
 
 const LIMITS = [
   { name: 'callsPerSecond', title: 'Calls a second on each node' },
@@ -57,9 +57,9 @@ function Actions({ quota, onDone }: { quota: Quota; onDone: () => void }): JSX.E
   return (
     <div class="row">
       <PutQuota quota={quota} onDone={onDone} />
-      <Change label="Delete" title={`Delete the quota of ${quota.of}?`} isDangerous send={send} onDone={onDone}>
+      <ChangeButton label="Delete" title={`Delete the quota of ${quota.of}?`} isDangerous send={send} onDone={onDone}>
         <p>A more general quota counts then, if there is one.</p>
-      </Change>
+      </ChangeButton>
     </div>
   );
 }
@@ -69,17 +69,23 @@ function PutQuota({ quota, onDone }: { quota?: Quota; onDone: () => void }): JSX
     client(Policy).putQuota({
       quota: {
         of: textOf(fields, 'of'),
-        callsPerSecond: Number(wholeOf(fields, 'callsPerSecond')),
-        maxDocuments: wholeOf(fields, 'maxDocuments'),
-        maxBytes: wholeOf(fields, 'maxBytes'),
+        callsPerSecond: Number(integerOf(fields, 'callsPerSecond')),
+        maxDocuments: integerOf(fields, 'maxDocuments'),
+        maxBytes: integerOf(fields, 'maxBytes'),
       },
     });
   const heading = quota ? `Edit the quota of ${quota.of}` : 'New quota';
   return (
-    <Change label={quota ? 'Edit' : 'New quota…'} title={heading} verb="Save" send={send} onDone={onDone}>
+    <ChangeButton label={quota ? 'Edit' : 'New quota…'} title={heading} verb="Save" send={send} onDone={onDone}>
       <label>
         Of
-        <input name="of" defaultValue={quota?.of} readOnly={quota !== undefined} placeholder={GRANTEES} required />
+        <input
+          name="of"
+          defaultValue={quota?.of}
+          readOnly={quota !== undefined}
+          placeholder={GRANTEE_PLACEHOLDER}
+          required
+        />
       </label>
       {LIMITS.map(({ name, title }) => (
         <label key={name}>
@@ -94,6 +100,6 @@ function PutQuota({ quota, onDone }: { quota?: Quota; onDone: () => void }): JSX
           />
         </label>
       ))}
-    </Change>
+    </ChangeButton>
   );
 }

@@ -4,22 +4,22 @@ import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
 import { Broker, type AccessRequest } from '../../generated/meshstore/v1/broker_pb';
-import { Change } from '../../parts/Change';
+import { ChangeButton } from '../../parts/Change';
 import { time } from '../../parts/format';
 import { Badge, Empty } from '../../parts/Notice';
 import { Paged } from '../../parts/Paged';
 import { Table, type Column } from '../../parts/Table';
 import { client } from '../../shell/api';
-import { link, type Route } from '../../shell/route';
-import { Filters } from '../../parts/Filters';
-import { Lifetime, PermissionField, permissionName, textOf, wholeOf } from './fields';
+import { hrefOf, type Route } from '../../shell/route';
+import { FilterForm } from '../../parts/Filters';
+import { LifetimeField, PermissionField, permissionName, textOf, integerOf } from './fields';
 
 const COLUMNS: Column<AccessRequest>[] = [
   { title: 'Service', cell: ({ service }) => <strong>{service}</strong> },
   { title: 'Asks to', cell: ({ permission }) => permissionName(permission) },
   {
     title: 'Collection',
-    cell: ({ collection }) => <a href={link(['grants', 'collections', collection])}>{collection}</a>,
+    cell: ({ collection }) => <a href={hrefOf(['grants', 'collections', collection])}>{collection}</a>,
   },
   { title: 'Reason', cell: ({ reason }) => reason },
   {
@@ -34,14 +34,15 @@ const COLUMNS: Column<AccessRequest>[] = [
   { title: 'Since', cell: ({ atMs }) => <time>{time(atMs)}</time> },
 ];
 
-export function Requests(place: Route): JSX.Element {
+export function Requests(route: Route): JSX.Element {
   const [changes, setChanges] = useState(0);
-  const changed = (): void => setChanges((before) => before + 1);
-  const [owner, denied] = [place.query.get('owner') ?? '', place.query.has('denied')];
-  const decide: Column<AccessRequest> = { title: 'Actions', cell: (one) => <Decide request={one} onDone={changed} /> };
+  const reload = (): void => setChanges((before) => before + 1);
+  const owner = route.query.get('owner') ?? '';
+  const denied = route.query.has('denied');
+  const decide: Column<AccessRequest> = { title: 'Actions', cell: (one) => <Decide request={one} onDone={reload} /> };
   return (
     <>
-      <Filters place={place} verb="Show" onRepeat={changed}>
+      <FilterForm route={route} verb="Show" onRepeat={reload}>
         <label>
           Owner
           <input name="owner" placeholder="shop" />
@@ -53,10 +54,10 @@ export function Requests(place: Route): JSX.Element {
             <option value="too">open and denied</option>
           </select>
         </label>
-      </Filters>
+      </FilterForm>
       <Paged
-        question={[owner, denied, changes]}
-        ask={(cursor, call) => client(Broker).listAccessRequests({ owner, denied, page: { cursor } }, call)}
+        queryKey={[owner, denied, changes]}
+        fetcher={(cursor, call) => client(Broker).listAccessRequests({ owner, denied, page: { cursor } }, call)}
       >
         {({ requests }) =>
           requests.length > 0 ? (
@@ -83,19 +84,19 @@ function Decide({ request, onDone }: { request: AccessRequest; onDone: () => voi
       ...named,
       allow: true,
       permission: Number(textOf(fields, 'permission')),
-      ttlMs: wholeOf(fields, 'ttl'),
+      ttlMs: integerOf(fields, 'ttl'),
     });
   const deny = (): Promise<unknown> => client(Broker).decideAccessRequest({ ...named, allow: false });
   return (
     <div class="row">
-      <Change label="Approve" title={`Let ${service} use ${collection}?`} send={approve} onDone={onDone}>
+      <ChangeButton label="Approve" title={`Let ${service} use ${collection}?`} send={approve} onDone={onDone}>
         <PermissionField first={permission} />
-        <Lifetime />
-      </Change>
+        <LifetimeField />
+      </ChangeButton>
       {!deniedBy && (
-        <Change label="Deny" title={`Deny the request of ${service}?`} isDangerous send={deny} onDone={onDone}>
+        <ChangeButton label="Deny" title={`Deny the request of ${service}?`} isDangerous send={deny} onDone={onDone}>
           <p>The request for {collection} is kept as denied, and you can still approve it later.</p>
-        </Change>
+        </ChangeButton>
       )}
     </div>
   );

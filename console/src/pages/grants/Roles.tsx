@@ -3,7 +3,7 @@
 import type { JSX } from 'preact';
 
 import { Policy, type Role } from '../../generated/meshstore/v1/policy_pb';
-import { Change } from '../../parts/Change';
+import { ChangeButton } from '../../parts/Change';
 import { Loaded } from '../../parts/Loaded';
 import { Badge } from '../../parts/Notice';
 import { Table, type Column } from '../../parts/Table';
@@ -53,9 +53,9 @@ function Actions({ role, onDone }: { role: Role; onDone: () => void }): JSX.Elem
   return (
     <div class="row">
       <PutRole role={role} onDone={onDone} />
-      <Change label="Delete" title={`Delete the role ${role.name}?`} isDangerous send={send} onDone={onDone}>
+      <ChangeButton label="Delete" title={`Delete the role ${role.name}?`} isDangerous send={send} onDone={onDone}>
         <p>Everybody who has it loses it at once.</p>
-      </Change>
+      </ChangeButton>
     </div>
   );
 }
@@ -64,12 +64,13 @@ function PutRole({ role, onDone }: { role?: Role; onDone: () => void }): JSX.Ele
   const send = (fields: FormData): Promise<unknown> => {
     const lines = textOf(fields, 'rules').split('\n');
     const rules = lines.map((line) => line.trim()).filter(Boolean);
-    const [name, description] = [textOf(fields, 'name'), textOf(fields, 'description')];
+    const name = textOf(fields, 'name');
+    const description = textOf(fields, 'description');
     return client(Policy).putRole({ role: { name, description, rules } });
   };
   const title = role ? `Edit the role ${role.name}` : 'New role';
   return (
-    <Change label={role ? 'Edit' : 'New role…'} title={title} verb="Save" send={send} onDone={onDone}>
+    <ChangeButton label={role ? 'Edit' : 'New role…'} title={title} verb="Save" send={send} onDone={onDone}>
       <label>
         Name
         <input name="name" defaultValue={role?.name} readOnly={role !== undefined} required />
@@ -83,6 +84,6 @@ function PutRole({ role, onDone }: { role?: Role; onDone: () => void }): JSX.Ele
         <textarea name="rules" rows={6} defaultValue={role?.rules.join('\n')} placeholder="read config" required />
       </label>
       {!role && <p class="quiet">If a role has this name already, it is replaced.</p>}
-    </Change>
+    </ChangeButton>
   );
 }

@@ -3,40 +3,45 @@
 import type { JSX } from 'preact';
 
 import { Policy, type HeldRule } from '../../generated/meshstore/v1/policy_pb';
-import { shellWord } from '../../parts/format';
+import { shellQuote } from '../../parts/format';
 import { Loaded } from '../../parts/Loaded';
 import { Badge, Empty, Notice } from '../../parts/Notice';
 import { Table, type Column } from '../../parts/Table';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
-import { link, type Route } from '../../shell/route';
-import { Filters } from '../../parts/Filters';
+import { hrefOf, type Route } from '../../shell/route';
+import { FilterForm } from '../../parts/Filters';
 import { Grant } from './Rules';
 
 /** Each includes those before it. */
 const PERMISSIONS = ['read', 'write', 'admin'];
 
-function parts(rule: string): [permission: string, resource: string] {
+function splitRule(rule: string): [permission: string, resource: string] {
   const [permission = '', ...resource] = rule.split(' ');
   return [permission, resource.join(' ')];
 }
 
 /** How a rule relates to the needed one. This only labels the rows; the verdict is the node's. */
-function Fit({ rule, needed }: { rule: string; needed: string }): JSX.Element {
-  const [[may, on], [wants, of]] = [parts(rule), parts(needed)];
-  const whole = (resource: string): string => (/[:*]/.test(resource) ? resource : `${resource}:*`);
-  const [held, asked] = [whole(on), whole(of)];
-  const reaches = held.endsWith('*') ? asked.startsWith(held.slice(0, -1)) : asked === held;
-  if (!reaches) return <span class="quiet">does not cover it</span>;
-  const isEnough = PERMISSIONS.indexOf(may) >= PERMISSIONS.indexOf(wants);
-  return <Badge tone={isEnough ? 'good' : 'warning'}>{isEnough ? 'allows it' : `only ${may}`}</Badge>;
+function RuleMatch({ rule, needed }: { rule: string; needed: string }): JSX.Element {
+  const [heldPermission, heldResource] = splitRule(rule);
+  const [neededPermission, neededResource] = splitRule(needed);
+  const asPattern = (resource: string): string => (/[:*]/.test(resource) ? resource : `${resource}:*`);
+  const heldPattern = asPattern(heldResource);
+  const neededPattern = asPattern(neededResource);
+  const covers = heldPattern.endsWith('*')
+    ? neededPattern.startsWith(heldPattern.slice(0, -1))
+    : neededPattern === heldPattern;
+  if (!covers) return <span class="quiet">does not cover it</span>;
+  const isEnough = PERMISSIONS.indexOf(heldPermission) >= PERMISSIONS.indexOf(neededPermission);
+  return <Badge tone={isEnough ? 'good' : 'warning'}>{isEnough ? 'allows it' : `only ${heldPermission}`}</Badge>;
 }
 
-export function Why(place: Route): JSX.Element {
-  const [principal, needed] = [place.query.get('principal'), place.query.get('needed')];
+export function ExplainRefusal(route: Route): JSX.Element {
+  const principal = route.query.get('principal');
+  const needed = route.query.get('needed');
   return (
     <>
-      <Filters place={place} verb="Explain">
+      <FilterForm route={route} verb="Explain">
         <label>
           Who
           <input name="principal" placeholder="service/billing" required />
@@ -45,13 +50,13 @@ export function Why(place: Route): JSX.Element {
           Wants to
           <input name="needed" placeholder="write collection:shop.orders" required />
         </label>
-      </Filters>
+      </FilterForm>
       {principal && needed ? (
         <Explanation principal={principal} needed={needed} />
       ) : (
         <Empty>
           Name a caller and a permission, or choose one of the{' '}
-          <a href={link(['audit'], { outcome: 'refused' })}>refusals in the audit trail</a>.
+          <a href={hrefOf(['audit'], { outcome: 'refused' })}>refusals in the audit trail</a>.
         </Empty>
       )}
     </>
@@ -66,9 +71,9 @@ function Explanation({ principal, needed }: { principal: string; needed: string 
     { title: 'Rule', cell: ({ rule }) => <code>{rule}</code>, sortBy: ({ rule }) => rule },
     { title: 'Through', cell: ({ through }) => through, sortBy: ({ through }) => through },
     { title: 'Granted to', cell: ({ to }) => to },
-    { title: 'For this call', cell: ({ rule }) => <Fit rule={rule} needed={needed} /> },
+    { title: 'For this call', cell: ({ rule }) => <RuleMatch rule={rule} needed={needed} /> },
   ];
-  const command = `meshstore policy grant ${[principal, ...parts(needed)].map(shellWord).join(' ')}`;
+  const command = `meshstore policy grant ${[principal, ...splitRule(needed)].map(shellQuote).join(' ')}`;
   return (
     <Loaded read={read}>
       {({ allowed, held }) => (

@@ -16,14 +16,14 @@ const LIFETIMES: [string, number][] = [
   ['30 days', 30 * 24 * HOUR_MS],
 ];
 
-export const GRANTEES = 'person/ada, service/billing, service/* or *';
+export const GRANTEE_PLACEHOLDER = 'person/ada, service/billing, service/* or *';
 
 export function textOf(fields: FormData, name: string): string {
   return String(fields.get(name) ?? '').trim();
 }
 
 /** An empty field counts as 0. */
-export function wholeOf(fields: FormData, name: string): bigint {
+export function integerOf(fields: FormData, name: string): bigint {
   return BigInt(textOf(fields, name));
 }
 
@@ -32,7 +32,7 @@ export function permissionName(permission: Permission): string {
 }
 
 /** The field `ttl`, in milliseconds. */
-export function Lifetime(): JSX.Element {
+export function LifetimeField(): JSX.Element {
   return (
     <label>
       Lasts
@@ -73,14 +73,14 @@ export function ReasonField(): JSX.Element {
   );
 }
 
-interface Given {
+interface GrantDetails {
   reason: string;
   grantedBy: string;
   grantedAtMs: bigint;
   ttlMs: bigint;
 }
 
-export const GIVEN_COLUMNS: Column<Given>[] = [
+export const GRANT_COLUMNS: Column<GrantDetails>[] = [
   { title: 'Reason', cell: ({ reason }) => reason },
   { title: 'By', cell: ({ grantedBy }) => grantedBy },
   { title: 'Since', cell: ({ grantedAtMs }) => <time>{time(grantedAtMs)}</time> },

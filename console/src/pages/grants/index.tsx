@@ -1,4 +1,4 @@
-// The page Grants: who may do what, who asks for more, and why somebody was refused.
+// The page Grants, for access control (RBAC): who may do what, who asks for more, and why somebody was refused.
 
 import './grants.css';
 
@@ -6,33 +6,33 @@ import type { JSX } from 'preact';
 
 import { Empty, Notice } from '../../parts/Notice';
 import { Tabs } from '../../parts/Tabs';
-import { serving } from '../../shell/nodes';
-import { link, type Route } from '../../shell/route';
-import { useShared } from '../../shell/shared';
+import { currentNode } from '../../shell/nodes';
+import { hrefOf, type Route } from '../../shell/route';
+import { useObservable } from '../../shell/shared';
 import { Collections } from './Collections';
 import { Quotas } from './Quotas';
 import { Requests } from './Requests';
 import { Roles } from './Roles';
 import { Rules } from './Rules';
-import { Why } from './Why';
+import { ExplainRefusal } from './Why';
 
-const PARTS: { name: string; title: string; Shown: (place: Route) => JSX.Element }[] = [
-  { name: 'rules', title: 'Rules', Shown: Rules },
-  { name: 'roles', title: 'Roles', Shown: Roles },
-  { name: 'quotas', title: 'Quotas', Shown: Quotas },
-  { name: 'collections', title: 'Collections', Shown: Collections },
-  { name: 'requests', title: 'Requests', Shown: Requests },
-  { name: 'why', title: 'Why refused?', Shown: Why },
+const PARTS: { name: string; title: string; View: (route: Route) => JSX.Element }[] = [
+  { name: 'rules', title: 'Rules', View: Rules },
+  { name: 'roles', title: 'Roles', View: Roles },
+  { name: 'quotas', title: 'Quotas', View: Quotas },
+  { name: 'collections', title: 'Collections', View: Collections },
+  { name: 'requests', title: 'Requests', View: Requests },
+  { name: 'why', title: 'Why refused?', View: ExplainRefusal },
 ];
 
-export function GrantsPage(place: Route): JSX.Element {
-  const part = PARTS.find(({ name }) => name === (place.path[0] || 'rules'));
+export function GrantsPage(route: Route): JSX.Element {
+  const part = PARTS.find(({ name }) => name === (route.path[0] || 'rules'));
   const tabs = PARTS.map(({ name, title }) => ({
     title,
-    href: link(['grants', name]),
+    href: hrefOf(['grants', name]),
     isCurrent: name === part?.name,
   }));
-  const node = useShared(serving);
+  const node = useObservable(currentNode);
   return (
     <div class="stack grants">
       <h1>Grants</h1>
@@ -43,7 +43,7 @@ export function GrantsPage(place: Route): JSX.Element {
           <code>[tls]</code>.
         </Notice>
       )}
-      {part ? <part.Shown {...place} /> : <Empty>There is nothing at this address.</Empty>}
+      {part ? <part.View {...route} /> : <Empty>There is nothing at this address.</Empty>}
     </div>
   );
 }

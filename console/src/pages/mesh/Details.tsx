@@ -1,20 +1,29 @@
-// The panel beside the map when a node, a route, a region or a path is chosen.
+// The panel beside the map when a node, a route, a region or a path is selected.
 
 import type { ComponentChildren, JSX } from 'preact';
 
 import type { RegionInfo } from '../../generated/meshstore/v1/topology_pb';
-import { count, counted, time } from '../../parts/format';
+import { count, pluralize, time } from '../../parts/format';
 import { Notice } from '../../parts/Notice';
-import { Applied, Load, NodeLink, NodeLinks, RouteLink, Status } from './bits';
-import { decimal, nodeFacts, present, regionFacts, routeFacts, type Facts, type Link, type Node } from './network';
-import { choose, type Chosen, type Scene } from './scene';
+import { AppliedBadge, Load, NodeLink, NodeLinks, RouteLink, Status } from './bits';
+import {
+  decimal,
+  nodeFacts,
+  withoutAbsent,
+  regionFacts,
+  routeFacts,
+  type Facts,
+  type Link,
+  type Node,
+} from './network';
+import { selectionHref, type MapSelection, type Scene } from './scene';
 
-const MOST_LISTED = 50;
+const MAX_LISTED = 50;
 const LONGEST_JSON = 2_000;
 
-/** `undefined` if nothing is chosen. */
+/** `undefined` if nothing is selected. */
 export function details(scene: Scene): JSX.Element | undefined {
-  const { node, link, region, path } = scene.chosen;
+  const { node, link, region, path } = scene.selection;
   if (node) return <NodeDetails node={node} scene={scene} />;
   if (link) return <LinkDetails link={link} scene={scene} />;
   if (region) return <RegionDetails region={region} scene={scene} />;
@@ -25,7 +34,7 @@ function Heading({ kind, isAbsent, children }: { kind: string; isAbsent?: boolea
   return (
     <div class="heading">
       <p class="kind">{isAbsent ? `${kind}, not in this revision` : kind}</p>
-      <a href={choose()}>Close</a>
+      <a href={selectionHref()}>Close</a>
       <h2>{children}</h2>
     </div>
   );
@@ -48,7 +57,7 @@ export function LinkList({ links, scene }: { links: Link[]; scene: Scene }): JSX
       {links.map((link) => (
         <li key={link.id}>
           <RouteLink link={link} />
-          {scene.loads.most > 0 ? <Load link={link} loads={scene.loads} /> : `cost ${decimal(link.info.cost)}`}
+          {scene.loads.max > 0 ? <Load link={link} loads={scene.loads} /> : `cost ${decimal(link.info.cost)}`}
         </li>
       ))}
     </ul>
@@ -56,10 +65,11 @@ export function LinkList({ links, scene }: { links: Link[]; scene: Scene }): JSX
 }
 
 function NodeDetails({ node, scene }: { node: Node; scene: Scene }): JSX.Element {
-  const [report, region] = [scene.reports.get(node.id), node.region?.regionName];
+  const report = scene.reports.get(node.id);
+  const region = node.region?.regionName;
   const more = {
-    Region: region && <a href={choose({ region })}>{region}</a>,
-    Applied: report && <Applied report={report} />,
+    Region: region && <a href={selectionHref({ region })}>{region}</a>,
+    Applied: report && <AppliedBadge report={report} />,
     Reported: report?.reportedAtMs ? time(report.reportedAtMs) : '',
   };
   return (
@@ -70,11 +80,11 @@ function NodeDetails({ node, scene }: { node: Node; scene: Scene }): JSX.Element
       <FactList facts={nodeFacts(node.info, node.region)} more={more} />
       <section>
         <h3>
-          {node.links.length > MOST_LISTED && `The first ${MOST_LISTED} of `}
-          {counted(node.links.length, 'route')}
-          {scene.loads.most > 0 && node.links.length > 0 && ', with load'}
+          {node.links.length > MAX_LISTED && `The first ${MAX_LISTED} of `}
+          {pluralize(node.links.length, 'route')}
+          {scene.loads.max > 0 && node.links.length > 0 && ', with load'}
         </h3>
-        <LinkList links={node.links.slice(0, MOST_LISTED)} scene={scene} />
+        <LinkList links={node.links.slice(0, MAX_LISTED)} scene={scene} />
       </section>
     </>
   );
@@ -82,7 +92,7 @@ function NodeDetails({ node, scene }: { node: Node; scene: Scene }): JSX.Element
 
 function LinkDetails({ link, scene: { loads } }: { link: Link; scene: Scene }): JSX.Element {
   const more = {
-    Load: loads.most > 0 && `${count(loads.byLink.get(link.id) ?? 0)} of ${counted(loads.paths, 'path')}`,
+    Load: loads.max > 0 && `${count(loads.byLink.get(link.id) ?? 0)} of ${pluralize(loads.paths, 'path')}`,
     From: <NodeLink node={link.source} />,
     To: <NodeLink node={link.target} />,
   };
@@ -97,11 +107,11 @@ function LinkDetails({ link, scene: { loads } }: { link: Link; scene: Scene }): 
 }
 
 function RegionDetails({ region, scene }: { region: RegionInfo; scene: Scene }): JSX.Element {
-  const nodes = present(scene.network.nodes).filter(({ info }) => info.regionId === region.regionId);
+  const nodes = withoutAbsent(scene.network.nodes).filter(({ info }) => info.regionId === region.regionId);
   return (
     <>
       <Heading kind="Region">{region.regionName}</Heading>
-      <FactList facts={regionFacts(region)} more={{ Nodes: <NodeLinks nodes={nodes} most={MOST_LISTED} /> }} />
+      <FactList facts={regionFacts(region)} more={{ Nodes: <NodeLinks nodes={nodes} limit={MAX_LISTED} /> }} />
     </>
   );
 }
@@ -119,7 +129,7 @@ export function Figures({ figures }: { figures: Record<string, string> }): JSX.E
   );
 }
 
-function PathDetails({ path, isPast }: { path: NonNullable<Chosen['path']>; isPast: boolean }): JSX.Element {
+function PathDetails({ path, isPast }: { path: NonNullable<MapSelection['path']>; isPast: boolean }): JSX.Element {
   const { nodes, links, problem, destination, json } = path;
   const sum = (field: 'cost' | 'latency'): string => decimal(links.reduce((all, { info }) => all + info[field], 0));
   return (

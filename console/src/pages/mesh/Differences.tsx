@@ -6,15 +6,15 @@ import { useState } from 'preact/hooks';
 import { count } from '../../parts/format';
 import { MARK_SIGNS, type Difference } from './network';
 
-const AT_FIRST = 30;
+const INITIAL_ROWS = 30;
 
 export function Differences({ differences }: { differences: Difference[] }): JSX.Element {
-  const [most, setMost] = useState(AT_FIRST);
+  const [limit, setLimit] = useState(INITIAL_ROWS);
   if (differences.length === 0) return <p class="quiet">Nothing differs.</p>;
   return (
     <>
       <ul class="mesh-differences" aria-label="Differences">
-        {differences.slice(0, most).map(({ id, kind, name, mark, fields }) => (
+        {differences.slice(0, limit).map(({ id, kind, name, mark, fields }) => (
           <li key={id}>
             <span class={`mesh-mark ${mark}`} aria-hidden="true">
               {MARK_SIGNS[mark]}
@@ -33,8 +33,8 @@ export function Differences({ differences }: { differences: Difference[] }): JSX
           </li>
         ))}
       </ul>
-      {differences.length > most && (
-        <button type="button" onClick={() => setMost(most * 5)}>
+      {differences.length > limit && (
+        <button type="button" onClick={() => setLimit(limit * 5)}>
           Show more of {count(differences.length)}
         </button>
       )}

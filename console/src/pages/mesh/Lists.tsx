@@ -9,15 +9,15 @@ import { Loaded } from '../../parts/Loaded';
 import { Badge, Empty } from '../../parts/Notice';
 import { Table, type Column } from '../../parts/Table';
 import { Tabs } from '../../parts/Tabs';
-import { linkHere } from '../../shell/route';
-import { Applied, Load, NodeLink, NodeLinks, RouteLink, Status } from './bits';
+import { hrefWithQuery } from '../../shell/route';
+import { AppliedBadge, Load, NodeLink, NodeLinks, RouteLink, Status } from './bits';
 import { causeOf, type Step } from './history';
 import { byRegion } from './Lines';
-import { addressOf, coordinatesOf, decimal, present, type Link, type Node } from './network';
+import { addressOf, coordinatesOf, decimal, withoutAbsent, type Link, type Node } from './network';
 import type { Path } from './routing';
-import { choose, travel, type Scene } from './scene';
+import { selectionHref, revisionHref, type Scene } from './scene';
 
-const AT_FIRST = 50;
+const INITIAL_ROWS = 50;
 
 const LISTS: [string, string, (props: { scene: Scene }) => JSX.Element][] = [
   ['', 'Nodes', Nodes],
@@ -29,7 +29,11 @@ const LISTS: [string, string, (props: { scene: Scene }) => JSX.Element][] = [
 
 export function Lists({ scene, list }: { scene: Scene; list: string }): JSX.Element {
   const [current, , List] = LISTS.find(([name]) => name === list) ?? ['', '', Nodes];
-  const tabs = LISTS.map(([name, title]) => ({ title, href: linkHere({ list: name }), isCurrent: name === current }));
+  const tabs = LISTS.map(([name, title]) => ({
+    title,
+    href: hrefWithQuery({ list: name }),
+    isCurrent: name === current,
+  }));
   return (
     <div class="stack mesh-lists">
       <Tabs label="Lists" tabs={tabs} />
@@ -44,18 +48,18 @@ interface ListingProps<Row> {
   columns: (Column<Row> | false)[];
   rowKey: (row: Row) => string;
   /** The text in which the user searches. */
-  words: (row: Row) => string;
+  searchText: (row: Row) => string;
 }
 
 /** A table with a search field, which grows on demand. It can be sorted once it has all its rows. */
-function Listing<Row>({ label, rows, columns, rowKey, words }: ListingProps<Row>): JSX.Element {
+function Listing<Row>({ label, rows, columns, rowKey, searchText }: ListingProps<Row>): JSX.Element {
   const [search, setSearch] = useState('');
-  const [most, setMost] = useState(AT_FIRST);
-  const found = rows.filter((row) => words(row).toLowerCase().includes(search.trim().toLowerCase()));
-  const isCut = found.length > most;
+  const [limit, setLimit] = useState(INITIAL_ROWS);
+  const found = rows.filter((row) => searchText(row).toLowerCase().includes(search.trim().toLowerCase()));
+  const isTruncated = found.length > limit;
   const shown = columns
     .filter((column) => column !== false)
-    .map((each) => (isCut ? { ...each, sortBy: undefined } : each));
+    .map((each) => (isTruncated ? { ...each, sortBy: undefined } : each));
   return (
     <>
       <div class="row apart">
@@ -67,29 +71,29 @@ function Listing<Row>({ label, rows, columns, rowKey, words }: ListingProps<Row>
           onInput={(event) => setSearch(event.currentTarget.value)}
         />
         <span class="quiet" role="status">
-          {count(Math.min(found.length, most))} of {count(rows.length)} shown
+          {count(Math.min(found.length, limit))} of {count(rows.length)} shown
         </span>
       </div>
       {found.length > 0 ? (
-        <Table label={label} columns={shown} rows={found.slice(0, most)} rowKey={rowKey} />
+        <Table label={label} columns={shown} rows={found.slice(0, limit)} rowKey={rowKey} />
       ) : (
         <Empty>Nothing matches “{search}”.</Empty>
       )}
-      {isCut && (
+      {isTruncated && (
         <div class="row end">
-          <button onClick={() => setMost(most * 4)}>Show more</button>
+          <button onClick={() => setLimit(limit * 4)}>Show more</button>
         </div>
       )}
     </>
   );
 }
 
-function numbers<Row>(title: string, value: (row: Row) => number): Column<Row> {
+function numberColumn<Row>(title: string, value: (row: Row) => number): Column<Row> {
   return { title, cell: (row) => decimal(value(row)), sortBy: value, isNumber: true };
 }
 
 function Nodes({ scene: { network, reports } }: { scene: Scene }): JSX.Element {
-  const nodes = present(network.nodes);
+  const nodes = withoutAbsent(network.nodes);
   if (nodes.length === 0)
     return <Empty command="meshstore mesh join MESH NODE --address HOST">There are no nodes.</Empty>;
   const region = (node: Node): string => node.region?.regionName ?? '';
@@ -98,33 +102,33 @@ function Nodes({ scene: { network, reports } }: { scene: Scene }): JSX.Element {
     { title: 'Status', cell: ({ info }) => <Status status={info.status} />, sortBy: ({ info }) => info.status },
     reports.size > 0 && {
       title: 'Applied revision',
-      cell: ({ id }) => <Applied report={reports.get(id)} />,
+      cell: ({ id }) => <AppliedBadge report={reports.get(id)} />,
       sortBy: ({ id }) => reports.get(id)?.revision ?? 0n,
     },
     { title: 'Region', cell: region, sortBy: region },
     { title: 'Address', cell: ({ info }) => <code>{addressOf(info)}</code> },
-    numbers('Routes', ({ links }) => links.length),
+    numberColumn('Routes', ({ links }) => links.length),
   ];
-  const words = (node: Node): string => `${node.name} ${region(node)} ${addressOf(node.info)} ${node.info.status}`;
-  return <Listing label="Nodes" rows={nodes} columns={columns} rowKey={({ id }) => id} words={words} />;
+  const searchText = (node: Node): string => `${node.name} ${region(node)} ${addressOf(node.info)} ${node.info.status}`;
+  return <Listing label="Nodes" rows={nodes} columns={columns} rowKey={({ id }) => id} searchText={searchText} />;
 }
 
 function Routes({ scene: { network, loads } }: { scene: Scene }): JSX.Element {
-  const links = present(network.links);
+  const links = withoutAbsent(network.links);
   if (links.length === 0) return <Empty command="meshstore mesh route add FROM TO">There are no routes.</Empty>;
   const columns: ListingProps<Link>['columns'] = [
     { title: 'Route', cell: (link) => <RouteLink link={link} />, sortBy: ({ name }) => name },
     { title: 'Status', cell: ({ info }) => <Status status={info.status} />, sortBy: ({ info }) => info.status },
-    numbers('Cost', ({ info }) => info.cost),
-    numbers('Latency, ms', ({ info }) => info.latency),
-    numbers('Bandwidth, Mbit/s', ({ info }) => info.bandwidth),
-    loads.most > 0 && {
-      ...numbers('Load, paths', ({ id }) => loads.byLink.get(id) ?? 0),
+    numberColumn('Cost', ({ info }) => info.cost),
+    numberColumn('Latency, ms', ({ info }) => info.latency),
+    numberColumn('Bandwidth, Mbit/s', ({ info }) => info.bandwidth),
+    loads.max > 0 && {
+      ...numberColumn('Load, paths', ({ id }) => loads.byLink.get(id) ?? 0),
       cell: (link) => <Load link={link} loads={loads} />,
     },
   ];
-  const words = ({ name, info }: Link): string => `${name} ${info.status}`;
-  return <Listing label="Routes" rows={links} columns={columns} rowKey={({ id }) => id} words={words} />;
+  const searchText = ({ name, info }: Link): string => `${name} ${info.status}`;
+  return <Listing label="Routes" rows={links} columns={columns} rowKey={({ id }) => id} searchText={searchText} />;
 }
 
 function Regions({ scene: { network } }: { scene: Scene }): JSX.Element {
@@ -134,36 +138,45 @@ function Regions({ scene: { network } }: { scene: Scene }): JSX.Element {
   const columns: Column<RegionInfo>[] = [
     {
       title: 'Region',
-      cell: ({ regionName }) => <a href={choose({ region: regionName })}>{regionName}</a>,
+      cell: ({ regionName }) => <a href={selectionHref({ region: regionName })}>{regionName}</a>,
       sortBy: ({ regionName }) => regionName,
     },
     { title: 'Status', cell: ({ status }) => <Status status={status} /> },
     { title: 'Type', cell: ({ regionType }) => regionType },
     { title: 'Location', cell: ({ regionLocation }) => regionLocation },
     { title: 'Coordinates', cell: coordinatesOf },
-    { title: 'Nodes', cell: ({ regionName }) => <NodeLinks nodes={members.get(regionName) ?? []} most={4} /> },
+    { title: 'Nodes', cell: ({ regionName }) => <NodeLinks nodes={members.get(regionName) ?? []} limit={4} /> },
   ];
   const rows = network.regions.toSorted((one, other) => (one.regionName < other.regionName ? -1 : 1));
-  const words = (region: RegionInfo): string => `${region.regionName} ${region.regionType} ${region.regionLocation}`;
-  return <Listing label="Regions" rows={rows} columns={columns} rowKey={({ regionId }) => regionId} words={words} />;
+  const searchText = (region: RegionInfo): string =>
+    `${region.regionName} ${region.regionType} ${region.regionLocation}`;
+  return (
+    <Listing
+      label="Regions"
+      rows={rows}
+      columns={columns}
+      rowKey={({ regionId }) => regionId}
+      searchText={searchText}
+    />
+  );
 }
 
-function Routing({ scene: { table, paths } }: { scene: Scene }): JSX.Element {
-  const way = ({ nodes, problem }: Path): string => problem ?? nodes.map(({ name }) => name).join(' → ');
+function Routing({ scene: { routingTable, paths } }: { scene: Scene }): JSX.Element {
+  const describePath = ({ nodes, problem }: Path): string => problem ?? nodes.map(({ name }) => name).join(' → ');
   const columns: Column<[string, Path]>[] = [
-    { title: 'Destination', cell: ([path]) => <a href={choose({ path })}>{path}</a> },
+    { title: 'Destination', cell: ([path]) => <a href={selectionHref({ path })}>{path}</a> },
     {
       title: 'Path',
       cell: ([, path]) => (
         <>
-          {path.problem && <Badge tone="warning">no path</Badge>} {way(path)}
+          {path.problem && <Badge tone="warning">no path</Badge>} {describePath(path)}
         </>
       ),
     },
     { title: 'Hops', cell: ([, { links, problem }]) => !problem && count(links.length), isNumber: true },
   ];
   return (
-    <Loaded read={table}>
+    <Loaded read={routingTable}>
       {({ entries, isComplete }) =>
         entries.size === 0 ? (
           <Empty command={`meshstore route save FROM/TO '{"next_hop": "NODE"}'`}>The routing table is empty.</Empty>
@@ -177,7 +190,7 @@ function Routing({ scene: { table, paths } }: { scene: Scene }): JSX.Element {
               rows={[...paths]}
               columns={columns}
               rowKey={([key]) => key}
-              words={([key, path]) => `${key} ${way(path)}`}
+              searchText={([key, path]) => `${key} ${describePath(path)}`}
             />
           </>
         )
@@ -192,7 +205,7 @@ function History({ scene: { steps, step: current } }: { scene: Scene }): JSX.Ele
     {
       title: 'Revision',
       cell: (step) => (
-        <a href={travel(step)} aria-current={step === current} onClick={showMap}>
+        <a href={revisionHref(step)} aria-current={step === current} onClick={showMap}>
           {String(step.revision)}
         </a>
       ),
@@ -203,7 +216,9 @@ function History({ scene: { steps, step: current } }: { scene: Scene }): JSX.Ele
     { title: 'Why', cell: ({ reason }) => reason },
     { title: 'Items', cell: ({ edits }) => count(edits.length), isNumber: true },
   ];
-  const words = (step: Step): string => `${step.revision} ${time(step.atMs)} ${step.author} ${step.reason}`;
+  const searchText = (step: Step): string => `${step.revision} ${time(step.atMs)} ${step.author} ${step.reason}`;
   const rowKey = ({ revision }: Step): string => String(revision);
-  return <Listing label="History" rows={steps.toReversed()} columns={columns} rowKey={rowKey} words={words} />;
+  return (
+    <Listing label="History" rows={steps.toReversed()} columns={columns} rowKey={rowKey} searchText={searchText} />
+  );
 }

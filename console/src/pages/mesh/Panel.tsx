@@ -1,40 +1,41 @@
-// The panel beside the map: what is chosen, else the change that the user has stepped back to, else the mesh in short.
+// The panel beside the map: the selection, else the past change that is shown, else an overview of the mesh.
 
 import type { JSX } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
 
-import { count, counted, time } from '../../parts/format';
+import { count, pluralize, time } from '../../parts/format';
 import { Loaded } from '../../parts/Loaded';
 import { Tabs } from '../../parts/Tabs';
-import { go, linkHere } from '../../shell/route';
+import { navigate, hrefWithQuery } from '../../shell/route';
 import { NodeLinks } from './bits';
 import { Figures, LinkList, details } from './Details';
 import { Differences } from './Differences';
 import { causeOf, type Step } from './history';
-import { present, type Link } from './network';
-import { choose, type Scene } from './scene';
+import { withoutAbsent, type Link } from './network';
+import { selectionHref, type Scene } from './scene';
 
 export function Panel({ scene, query }: { scene: Scene; query: URLSearchParams }): JSX.Element {
-  const choice = ['node', 'route', 'region', 'path'].map((kind) => query.get(kind)).join();
-  const [panel, last] = [useRef<HTMLElement>(null), useRef(choice)];
-  // A choice in a table is answered up here, perhaps out of view; and a link in the panel is gone once it was followed.
+  const selectionKey = ['node', 'route', 'region', 'path'].map((kind) => query.get(kind)).join();
+  const panel = useRef<HTMLElement>(null);
+  const last = useRef(selectionKey);
+  // Take the focus: a selection made in a table shows up here, perhaps off screen, and a link in the panel vanishes when clicked.
   useEffect(() => {
     const isOnMap = document.activeElement?.closest('.mesh-chart, .mesh-time');
-    if (last.current !== choice && !isOnMap) panel.current?.focus();
-    last.current = choice;
+    if (last.current !== selectionKey && !isOnMap) panel.current?.focus();
+    last.current = selectionKey;
     panel.current?.scrollTo(0, 0);
-  }, [choice]);
+  }, [selectionKey]);
   return (
     <section ref={panel} class="mesh-panel" aria-label="Details" tabIndex={0}>
-      {details(scene) ?? (scene.step ? <Past scene={scene} step={scene.step} /> : <Overview scene={scene} />)}
+      {details(scene) ?? (scene.step ? <PastChange scene={scene} step={scene.step} /> : <Overview scene={scene} />)}
     </section>
   );
 }
 
-function Past({ scene, step }: { scene: Scene; step: Step }): JSX.Element {
+function PastChange({ scene, step }: { scene: Scene; step: Step }): JSX.Element {
   const tabs = [
-    { title: 'This change', href: linkHere({ against: undefined }), isCurrent: !scene.isAgainstNow },
-    { title: 'Changed since', href: linkHere({ against: 'now' }), isCurrent: scene.isAgainstNow },
+    { title: 'This change', href: hrefWithQuery({ against: undefined }), isCurrent: !scene.comparesWithNow },
+    { title: 'Changed since', href: hrefWithQuery({ against: 'now' }), isCurrent: scene.comparesWithNow },
   ];
   return (
     <>
@@ -59,15 +60,16 @@ function Past({ scene, step }: { scene: Scene; step: Step }): JSX.Element {
 }
 
 function Overview({ scene }: { scene: Scene }): JSX.Element {
-  const { network, loads, table } = scene;
-  const [nodes, links] = [present(network.nodes), present(network.links)];
+  const { network, loads, routingTable } = scene;
+  const nodes = withoutAbsent(network.nodes);
+  const links = withoutAbsent(network.links);
   const load = ({ id }: Link): number => loads.byLink.get(id) ?? 0;
   const busiest = links.filter(load).toSorted((one, other) => load(other) - load(one));
   const figures = { Nodes: count(nodes.length), Routes: count(links.length), Regions: count(network.regions.length) };
   return (
     <>
       <Figures figures={figures} />
-      {scene.waiting && (
+      {scene.pendingStep && (
         <section>
           <h2>What waits to be confirmed</h2>
           <Differences differences={network.differences} />
@@ -81,13 +83,13 @@ function Overview({ scene }: { scene: Scene }): JSX.Element {
       )}
       <section>
         <h2>Busiest routes</h2>
-        <Loaded read={table}>
+        <Loaded read={routingTable}>
           {({ entries, isComplete }) => (
             <>
               {busiest.length > 0 && <LinkList links={busiest.slice(0, 4)} scene={scene} />}
               <p class="quiet small">
                 {busiest.length > 0
-                  ? `Load: how many of the routing table’s ${counted(loads.paths, 'path')} use a route.`
+                  ? `Load: how many of the routing table’s ${pluralize(loads.paths, 'path')} use a route.`
                   : 'No load is known: no path through this mesh was found in the routing table.'}
                 {!isComplete && ` Only its first ${count(entries.size)} entries are counted.`}
               </p>
@@ -95,19 +97,20 @@ function Overview({ scene }: { scene: Scene }): JSX.Element {
           )}
         </Loaded>
       </section>
-      {(loads.most > 0 || table.value?.isComplete === false) && nodes.length > 1 && <PathForm scene={scene} />}
+      {(loads.max > 0 || routingTable.value?.isComplete === false) && nodes.length > 1 && <PathForm scene={scene} />}
     </>
   );
 }
 
 /** The nodes by the revision that they have applied, the newest first. */
 function Rollout({ scene: { network, reports }, revision }: { scene: Scene; revision: bigint }): JSX.Element {
-  const nodes = present(network.nodes);
+  const nodes = withoutAbsent(network.nodes);
   const groups = [...Map.groupBy(nodes, ({ id }) => reports.get(id)?.revision ?? 0n)].toSorted(([one], [other]) =>
     Number(other - one),
   );
-  const current = nodes.filter(({ id }) => reports.get(id)?.standing === 'current').length;
-  const standing = (applied: bigint): string => (applied >= revision ? 'current' : applied > 0n ? 'behind' : 'silent');
+  const current = nodes.filter(({ id }) => reports.get(id)?.syncState === 'current').length;
+  const syncStateOf = (applied: bigint): string =>
+    applied >= revision ? 'current' : applied > 0n ? 'behind' : 'silent';
   const lagging = groups.filter(([applied]) => applied < revision);
   if (groups.every(([applied]) => applied === 0n)) {
     return (
@@ -120,11 +123,11 @@ function Rollout({ scene: { network, reports }, revision }: { scene: Scene; revi
   return (
     <>
       <p>
-        {count(current)} of {counted(nodes.length, 'node')} at revision {String(revision)}
+        {count(current)} of {pluralize(nodes.length, 'node')} at revision {String(revision)}
       </p>
       <div class="mesh-rollout" aria-hidden="true">
         {groups.slice(0, 50).map(([applied, members]) => (
-          <span key={applied} class={standing(applied)} style={{ flexGrow: members.length }} />
+          <span key={applied} class={syncStateOf(applied)} style={{ flexGrow: members.length }} />
         ))}
       </div>
       {lagging.length > 0 && (
@@ -132,7 +135,7 @@ function Rollout({ scene: { network, reports }, revision }: { scene: Scene; revi
           {lagging.slice(0, 5).flatMap(([applied, members]) => [
             <dt key={applied}>{applied > 0n ? `Still at ${applied}` : 'No report'}</dt>,
             <dd key={`${applied}.`}>
-              <NodeLinks nodes={members} most={3} />
+              <NodeLinks nodes={members} limit={3} />
             </dd>,
           ])}
         </dl>
@@ -142,13 +145,13 @@ function Rollout({ scene: { network, reports }, revision }: { scene: Scene; revi
 }
 
 function PathForm({ scene }: { scene: Scene }): JSX.Element {
-  const nodes = present(scene.network.nodes);
+  const nodes = withoutAbsent(scene.network.nodes);
   const submit = (event: SubmitEvent): void => {
     event.preventDefault();
     const fields = new FormData(event.target as HTMLFormElement);
     const [from, to] = ['from', 'to'].map((end) => nodes.find(({ id }) => id === fields.get(end)));
     const byIds = `${from?.id}/${to?.id}`;
-    go(choose({ path: scene.paths.has(byIds) ? byIds : `${from?.name}/${to?.name}` }));
+    navigate(selectionHref({ path: scene.paths.has(byIds) ? byIds : `${from?.name}/${to?.name}` }));
   };
   const options = (ordered: typeof nodes): JSX.Element[] =>
     ordered.map(({ id, name }) => (

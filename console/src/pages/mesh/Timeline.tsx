@@ -1,11 +1,11 @@
-// The history of a mesh as a line in time: a stop for each change, and a last one for now.
+// The history of a mesh as a slider: a stop for each change, and a last one for now.
 
 import type { JSX } from 'preact';
 
-import { counted, time } from '../../parts/format';
-import { go } from '../../shell/route';
+import { pluralize, time } from '../../parts/format';
+import { navigate } from '../../shell/route';
 import { causeOf, type Step } from './history';
-import { travel, type Scene } from './scene';
+import { revisionHref, type Scene } from './scene';
 
 /** The line shows so many changes at once. */
 const WINDOW = 60;
@@ -31,7 +31,7 @@ function positionsOf(stops: (Step | undefined)[]): number[] {
   return sums.map((each) => (100 * each) / (sum || 1));
 }
 
-function told(step: Step | undefined): string {
+function describeStep(step: Step | undefined): string {
   if (!step) return 'Now';
   return `Revision ${step.revision}, ${time(step.atMs)}: ${step.author} ${causeOf(step)}`;
 }
@@ -42,7 +42,7 @@ export function Timeline({ scene: { steps, step } }: { scene: Scene }): JSX.Elem
   const start = Math.max(0, end - WINDOW);
   const stops = [...steps, undefined].slice(start, end);
   const positions = positionsOf(stops);
-  const goTo = (wanted: number): void => go(travel(steps[Math.max(0, Math.min(wanted, steps.length))]));
+  const goTo = (wanted: number): void => navigate(revisionHref(steps[Math.max(0, Math.min(wanted, steps.length))]));
   const onKeyDown = (event: KeyboardEvent): void => {
     const move = KEYS[event.key];
     if (move === undefined || event.altKey || event.metaKey) return;
@@ -55,7 +55,8 @@ export function Timeline({ scene: { steps, step } }: { scene: Scene }): JSX.Elem
     const distances = positions.map((position) => Math.abs(left + (position * width) / 100 - event.clientX));
     goTo(start + distances.indexOf(Math.min(...distances)));
   };
-  const [first, last] = [stops[0], stops.at(-1)];
+  const first = stops[0];
+  const last = stops.at(-1);
   return (
     <div class="mesh-time">
       <button aria-disabled={index === 0} onClick={() => goTo(index - 1)}>
@@ -69,25 +70,25 @@ export function Timeline({ scene: { steps, step } }: { scene: Scene }): JSX.Elem
         aria-valuemin={0}
         aria-valuemax={steps.length}
         aria-valuenow={index}
-        aria-valuetext={told(step)}
+        aria-valuetext={describeStep(step)}
         onKeyDown={onKeyDown}
         onPointerDown={point}
         onPointerMove={point}
       >
         <span class="past" style={{ width: `${positions[index - start]}%` }} />
-        {stops.map((stop, place) => (
+        {stops.map((stop, offset) => (
           <span
-            key={start + place}
+            key={start + offset}
             class={`stop ${stop?.cause.case ?? 'now'} ${stop === step ? 'here' : ''}`}
-            style={{ left: `${positions[place]}%`, '--size': Math.min(Math.log10(1 + (stop?.edits.length ?? 0)), 2) }}
-            title={told(stop)}
+            style={{ left: `${positions[offset]}%`, '--size': Math.min(Math.log10(1 + (stop?.edits.length ?? 0)), 2) }}
+            title={describeStep(stop)}
           >
             {stop && (stop === step || stops.length <= 12) && <small>{String(stop.revision)}</small>}
           </span>
         ))}
         <span class="ends">
           <span>{first && time(first.atMs)}</span>
-          <span>{counted(steps.length, 'change')}</span>
+          <span>{pluralize(steps.length, 'change')}</span>
           <span>{last ? time(last.atMs) : 'now'}</span>
         </span>
       </div>

@@ -1,17 +1,17 @@
-// The change that waits to be confirmed: how long it has left, and the buttons that keep it or take it back.
+// The change that awaits confirmation (commit confirmed): its countdown, and the buttons that confirm it or roll it back.
 
 import { Code, ConnectError } from '@connectrpc/connect';
 import type { JSX } from 'preact';
 import { useEffect, useMemo, useState } from 'preact/hooks';
 
 import { Topology } from '../../generated/meshstore/v1/topology_pb';
-import { Change } from '../../parts/Change';
+import { ChangeButton } from '../../parts/Change';
 import { client } from '../../shell/api';
 import { Differences } from './Differences';
 import { stateAt, type Step } from './history';
 import { differencesOf } from './network';
 
-interface WaitingProps {
+interface PendingChangeProps {
   history: Step[];
   step: Step;
   /** Any mesh that exists: the change may be of another one. */
@@ -23,10 +23,10 @@ function noteOf(fields: FormData): { reason: string } {
   return { reason: String(fields.get('reason')) };
 }
 
-export function Waiting({ history, step, meshId, onDone }: WaitingProps): JSX.Element {
+export function PendingChange({ history, step, meshId, onDone }: PendingChangeProps): JSX.Element {
   const { revision, author, reason } = step;
   const differences = useMemo(() => differencesOf(stateAt(history, revision - 1n), stateAt(history)), [history]);
-  const takeBack = async (fields: FormData): Promise<unknown> => {
+  const rollBack = async (fields: FormData): Promise<unknown> => {
     // A rollback has no condition, and would also undo what others have done since this change was confirmed.
     const { pending } = await client(Topology).showMesh({ meshId });
     if (pending?.revision !== revision) {
@@ -56,12 +56,18 @@ export function Waiting({ history, step, meshId, onDone }: WaitingProps): JSX.El
         </p>
       </div>
       <div class="row">
-        <Change label="Confirm" title={`Confirm revision ${revision}`} send={confirm} onDone={onDone}>
+        <ChangeButton label="Confirm" title={`Confirm revision ${revision}`} send={confirm} onDone={onDone}>
           {form('This stays:')}
-        </Change>
-        <Change label="Take back" title={`Take back revision ${revision}`} isDangerous send={takeBack} onDone={onDone}>
+        </ChangeButton>
+        <ChangeButton
+          label="Take back"
+          title={`Take back revision ${revision}`}
+          isDangerous
+          send={rollBack}
+          onDone={onDone}
+        >
           {form('This is undone:')}
-        </Change>
+        </ChangeButton>
       </div>
     </section>
   );

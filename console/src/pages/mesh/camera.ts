@@ -1,4 +1,4 @@
-// Which part of the plane the map shows: moved by mouse, fingers, buttons and keys.
+// Pan and zoom of the map, by mouse, touch, buttons and keys.
 
 import { select } from 'd3-selection';
 import { zoom, zoomIdentity, type D3ZoomEvent, type ZoomTransform } from 'd3-zoom';
@@ -20,12 +20,13 @@ export interface Camera {
 const ARROWS: Record<string, Point> = { ArrowLeft: [1, 0], ArrowRight: [-1, 0], ArrowUp: [0, 1], ArrowDown: [0, -1] };
 const KEY_STEP_PX = 80;
 
-function fitted(points: Point[], [width, height]: Point): ZoomTransform {
+function transformToFit(points: Point[], [width, height]: Point): ZoomTransform {
   const span = (axis: 0 | 1): Point => {
     const values = points.length > 0 ? points.map((point) => point[axis]) : [0];
     return [Math.min(...values), Math.max(...values)];
   };
-  const [[left, right], [top, bottom]] = [span(0), span(1)];
+  const [left, right] = span(0);
+  const [top, bottom] = span(1);
   const margin = Math.min(44, width / 12);
   const scale = Math.min((width - 3 * margin) / (right - left), (height - 2 * margin) / (bottom - top), 1.6);
   return zoomIdentity
@@ -41,15 +42,15 @@ function isForMap(event: MouseEvent | TouchEvent): boolean {
   return event.type === 'wheel' ? hasFocus || event.ctrlKey : event.button === 0;
 }
 
-/** Begins with `home` in view, and keeps what it was last told to show in view when the map is resized. */
-export function useCamera(element: RefObject<HTMLDivElement | null>, home: Point[]): Camera {
+/** Begins with `homePoints` in view, and keeps what it was last told to show in view when the map is resized. */
+export function useCamera(element: RefObject<HTMLDivElement | null>, homePoints: Point[]): Camera {
   const [view, setView] = useState({ size: [0, 0] as Point, transform: zoomIdentity });
-  const framed = useRef<Point[] | undefined>(home);
+  const framed = useRef<Point[] | undefined>(homePoints);
   const behaviour = useMemo(() => zoom<HTMLDivElement, unknown>().scaleExtent([0.02, 200]).filter(isForMap), []);
   const sizeNow = (): Point => [element.current?.clientWidth ?? 0, element.current?.clientHeight ?? 0];
   const target = (): Parameters<typeof behaviour>[0] => select(element.current as HTMLDivElement);
   const show = (points: Point[]): void => {
-    behaviour.transform(target(), fitted(points, sizeNow()));
+    behaviour.transform(target(), transformToFit(points, sizeNow()));
     framed.current = points;
   };
   useLayoutEffect(() => {
@@ -58,7 +59,7 @@ export function useCamera(element: RefObject<HTMLDivElement | null>, home: Point
       setView({ size: sizeNow(), transform });
     });
     target().call(behaviour);
-    show(home);
+    show(homePoints);
     const observer = new ResizeObserver(() =>
       framed.current ? show(framed.current) : setView((last) => ({ ...last, size: sizeNow() })),
     );
@@ -68,11 +69,12 @@ export function useCamera(element: RefObject<HTMLDivElement | null>, home: Point
   const zoomBy = (factor: number): void => behaviour.scaleBy(target(), factor);
   const onKeyDown = (event: KeyboardEvent): void => {
     if (event.ctrlKey || event.metaKey || event.altKey) return;
-    const [arrow, step] = [ARROWS[event.key], KEY_STEP_PX / view.transform.k];
+    const arrow = ARROWS[event.key];
+    const step = KEY_STEP_PX / view.transform.k;
     if (arrow) behaviour.translateBy(target(), arrow[0] * step, arrow[1] * step);
     else if (event.key === '+' || event.key === '=') zoomBy(1.5);
     else if (event.key === '-') zoomBy(1 / 1.5);
-    else if (event.key === '0') show(home);
+    else if (event.key === '0') show(homePoints);
     else return;
     event.preventDefault();
   };

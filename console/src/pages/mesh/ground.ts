@@ -1,22 +1,22 @@
-// The ground of the map: the land, if any node has coordinates, and the place of each node on it.
+// The base map: the outline of the land, if any node has coordinates, and the position of each node on it.
 
 import { useMemo } from 'preact/hooks';
 
 import { Mesh } from '../../generated/meshstore/v1/mesh_pb';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
-import { laidOut, projected, projectionFor, type Places, type Point } from './layout';
+import { layOut, projectNodes, projectionFor, type Positions, type Point } from './layout';
 import { networkOf, type Node } from './network';
 import { outlineIn, type Outline } from './outline';
 import { fieldsOf } from './routing';
 import type { Scene } from './scene';
 
-const MOST_PAGES = 5;
+const MAX_PAGES = 5;
 
-export interface Ground {
+export interface Basemap {
   outline: Outline | undefined;
-  places: Places;
-  /** The nodes whose place on the land means nothing. */
+  positions: Positions;
+  /** The nodes without coordinates, whose position on the land means nothing. */
   unplaced: Set<string>;
 }
 
@@ -26,48 +26,52 @@ function pointOf({ longitude, latitude }: { longitude?: unknown; latitude?: unkn
 }
 
 /** The coordinates that nodes have saved in their state, by its key. */
-async function statedPlaces(call: { signal: AbortSignal }): Promise<Places> {
-  const places: Places = new Map();
-  let [cursor, pages] = ['', 0];
+async function fetchStateCoordinates(call: { signal: AbortSignal }): Promise<Positions> {
+  const positions: Positions = new Map();
+  let cursor = '';
+  let pages = 0;
   do {
+    pages += 1;
     const page = await client(Mesh).listNodeStates({ page: { limit: 1_000, cursor } }, call);
     for (const { nodeId, stateJson } of page.nodeStates) {
       const point = pointOf(fieldsOf(stateJson));
-      if (point) places.set(nodeId, point);
+      if (point) positions.set(nodeId, point);
     }
     cursor = page.nextCursor;
-  } while (cursor && ++pages < MOST_PAGES);
-  return places;
+  } while (cursor && pages < MAX_PAGES);
+  return positions;
 }
 
-function coordinatesOf(nodes: Node[], stated: Places | undefined): Places {
-  const places: Places = new Map();
+function coordinatesOf(nodes: Node[], stateCoordinates: Positions | undefined): Positions {
+  const positions: Positions = new Map();
   for (const { id, name, region } of nodes) {
-    const point = pointOf(region ?? {}) ?? stated?.get(id) ?? stated?.get(name);
-    if (point) places.set(id, point);
+    const point = pointOf(region ?? {}) ?? stateCoordinates?.get(id) ?? stateCoordinates?.get(name);
+    if (point) positions.set(id, point);
   }
-  return places;
+  return positions;
 }
 
-/** `undefined` until it is known which nodes have coordinates. Who may not read node states gets those of the regions only. */
-export function useGround({ network, now, steps, meshId }: Scene): Ground | undefined {
+/** `undefined` until it is known which nodes have coordinates. Without access to node states, only regions supply them. */
+export function useBasemap({ network, now, steps, meshId }: Scene): Basemap | undefined {
   const nodes = useMemo(() => [...networkOf(now, now, []).nodes, ...network.nodes], [now, network]);
   const needsStates = nodes.some(({ region }) => !pointOf(region ?? {}));
-  const stated = useRead(async (call) => (needsStates ? statedPlaces(call) : new Map()), [], {
+  const stateCoordinates = useRead(async (call) => (needsStates ? fetchStateCoordinates(call) : new Map()), [], {
     everyMs: needsStates ? 10_000 : undefined,
   });
-  const isKnown = stated.value !== undefined || stated.error !== undefined;
-  const coordinates = coordinatesOf(isKnown ? nodes : [], stated.value);
+  const isKnown = stateCoordinates.value !== undefined || stateCoordinates.error !== undefined;
+  const coordinates = coordinatesOf(isKnown ? nodes : [], stateCoordinates.value);
   // The projection is chosen once, so that the land does not turn when a node joins.
-  const [projection, outline] = useMemo(() => {
-    const chosen = coordinates.size > 0 ? projectionFor([...coordinates.values()]) : undefined;
-    return [chosen, chosen && outlineIn(chosen)] as const;
-  }, [coordinates.size > 0]);
-  const places = useMemo(
-    () => laidOut(isKnown ? steps : [], meshId, projection ? projected(coordinates, projection) : new Map()),
+  const hasCoordinates = coordinates.size > 0;
+  const projection = useMemo(
+    () => (hasCoordinates ? projectionFor([...coordinates.values()]) : undefined),
+    [hasCoordinates],
+  );
+  const outline = useMemo(() => projection && outlineIn(projection), [projection]);
+  const positions = useMemo(
+    () => layOut(isKnown ? steps : [], meshId, projection ? projectNodes(coordinates, projection) : new Map()),
     [isKnown, steps.length, projection, JSON.stringify([...coordinates])],
   );
   if (!isKnown) return undefined;
   const unplaced = new Set(outline ? nodes.map(({ id }) => id).filter((id) => !coordinates.has(id)) : []);
-  return { outline, places, unplaced };
+  return { outline, positions, unplaced };
 }

@@ -31,8 +31,9 @@ export interface State {
 /** All changes, the oldest first. After the first read it asks only for newer ones, and keeps the array if there are none. */
 export function useHistory(): Read<Step[]> {
   const known = useRef<Step[]>([]);
-  const ask = async (call: { signal: AbortSignal }): Promise<Step[]> => {
-    const [before, added] = [known.current, [] as Step[]];
+  const fetcher = async (call: { signal: AbortSignal }): Promise<Step[]> => {
+    const before = known.current;
+    const added: Step[] = [];
     let cursor = '';
     do {
       const request = { sinceRevision: before.at(-1)?.revision, page: { limit: 1_000, cursor } };
@@ -47,10 +48,10 @@ export function useHistory(): Read<Step[]> {
     if (added.length > 0) known.current = [...before, ...added];
     return known.current;
   };
-  return useRead(ask, [], { everyMs: EVERY_MS });
+  return useRead(fetcher, [], { everyMs: EVERY_MS });
 }
 
-function record({ meshes, nodes, routes, regions }: State, { item }: TopologyItem, exists: boolean): void {
+function applyEdit({ meshes, nodes, routes, regions }: State, { item }: TopologyItem, exists: boolean): void {
   const keep = <T>(items: Map<string, T>, id: string, value: T): unknown =>
     exists ? items.set(id, value) : items.delete(id);
   if (item.case === 'mesh') keep(meshes, item.value.meshId, item.value);
@@ -66,14 +67,14 @@ export function stateAt(history: Step[], revision?: bigint): State {
     if (revision !== undefined && step.revision > revision) break;
     for (const { before, after } of step.edits) {
       const item = after ?? before;
-      if (item) record(state, item, after !== undefined);
+      if (item) applyEdit(state, item, after !== undefined);
     }
   }
   return state;
 }
 
 /** One mesh, its nodes, their routes and their regions. */
-export function partOf(state: State, meshId: string): State {
+export function restrictToMesh(state: State, meshId: string): State {
   const only = <T>(items: Map<string, T>, keep: (item: T) => boolean): Map<string, T> =>
     new Map([...items].filter(([, item]) => keep(item)));
   const nodes = only(state.nodes, (node) => node.meshId === meshId);
@@ -88,7 +89,8 @@ export function partOf(state: State, meshId: string): State {
 
 /** The changes that concern a mesh, with their confirmations. */
 export function stepsOf(history: Step[], meshId: string): Step[] {
-  const [ids, steps] = [new Set([meshId]), [] as Step[]];
+  const ids = new Set([meshId]);
+  const steps: Step[] = [];
   for (const step of history) {
     const items = step.edits.flatMap(({ before, after }) => [before?.item, after?.item]);
     for (const item of items) {
@@ -106,7 +108,7 @@ export function stepsOf(history: Step[], meshId: string): Step[] {
 }
 
 /** The change that waits to be confirmed. Nothing else can change meanwhile, so it is the last one. */
-export function waitingIn(history: Step[]): Step | undefined {
+export function pendingStepOf(history: Step[]): Step | undefined {
   const last = history.at(-1);
   return last?.cause.case === 'applyToConfirmMs' ? last : undefined;
 }

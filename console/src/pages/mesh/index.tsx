@@ -1,5 +1,5 @@
 // The Mesh page: a mesh as a map, now or at any revision of its history.
-// Its address: `#/mesh/NAME?at=REVISION&against=now&list=LIST`, with one of `node`, `route`, `region` and `path`.
+// Its URL: `#/mesh/NAME?at=REVISION&against=now&list=LIST`, with one of `node`, `route`, `region` and `path`.
 
 import './map.css';
 import './mesh.css';
@@ -10,21 +10,21 @@ import { useMemo } from 'preact/hooks';
 import type { MeshInfo } from '../../generated/meshstore/v1/topology_pb';
 import { Loaded } from '../../parts/Loaded';
 import { Empty } from '../../parts/Notice';
-import { go, link, type Route } from '../../shell/route';
+import { navigate, hrefOf, type Route } from '../../shell/route';
 import { Status } from './bits';
-import { Chart } from './Chart';
-import { stateAt, useHistory, waitingIn, type Step } from './history';
+import { MeshMap } from './Chart';
+import { stateAt, useHistory, pendingStepOf, type Step } from './history';
 import { Lists } from './Lists';
 import { Panel } from './Panel';
 import { useScene } from './scene';
 import { Timeline } from './Timeline';
-import { Waiting } from './Waiting';
+import { PendingChange } from './Waiting';
 
 export function MeshPage({ path: [name], query }: Route): JSX.Element {
   const read = useHistory();
   const meshes = useMemo(() => [...stateAt(read.value ?? []).meshes.values()], [read.value]);
   const mesh = meshes.find(({ meshName, meshId }) => !name || name === meshName || name === meshId);
-  const waiting = waitingIn(read.value ?? []);
+  const pendingStep = pendingStepOf(read.value ?? []);
   return (
     <>
       <Title mesh={mesh} meshes={meshes} />
@@ -41,8 +41,14 @@ export function MeshPage({ path: [name], query }: Route): JSX.Element {
           const { meshId } = mesh;
           return (
             <>
-              {waiting && (
-                <Waiting key={waiting.revision} history={history} step={waiting} meshId={meshId} onDone={read.reload} />
+              {pendingStep && (
+                <PendingChange
+                  key={pendingStep.revision}
+                  history={history}
+                  step={pendingStep}
+                  meshId={meshId}
+                  onDone={read.reload}
+                />
               )}
               <Stage key={meshId} history={history} meshId={meshId} query={query} />
             </>
@@ -62,7 +68,10 @@ function Title({ mesh, meshes }: { mesh: MeshInfo | undefined; meshes: MeshInfo[
       {meshes.some((other) => other !== mesh) && (
         <label>
           Mesh
-          <select value={mesh?.meshName ?? ''} onChange={(event) => go(link(['mesh', event.currentTarget.value]))}>
+          <select
+            value={mesh?.meshName ?? ''}
+            onChange={(event) => navigate(hrefOf(['mesh', event.currentTarget.value]))}
+          >
             {!mesh && <option value="">Choose one</option>}
             {meshes.map(({ meshId, meshName }) => (
               <option key={meshId} value={meshName}>
@@ -81,7 +90,7 @@ function Stage({ history, meshId, query }: { history: Step[]; meshId: string; qu
   return (
     <>
       <div class="mesh-stage">
-        <Chart scene={scene} />
+        <MeshMap scene={scene} />
         <Timeline scene={scene} />
         <Panel scene={scene} query={query} />
       </div>

@@ -1,8 +1,8 @@
-// Finds room for the texts on the map, so that none covers a node or another text. What finds none is left out.
+// Label placement: no label covers a node or another label. One that does not fit is left out.
 
 import type { Point } from './layout';
 
-const LONGEST = 24;
+const MAX_LETTERS = 24;
 const SIDES: Point[] = [
   [1, 0],
   [-1, 0],
@@ -14,14 +14,14 @@ const SIDES: Point[] = [
   [-0.8, 0.8],
 ];
 
-/** The middle, and half of the width and the height. */
+/** The centre, and half of the width and the height. */
 type Box = [number, number, number, number];
 
 const ruler = document.createElement('canvas').getContext('2d');
 
-export function shortened(text: string): string {
+export function truncate(text: string): string {
   const letters = Array.from(text);
-  return letters.length > LONGEST ? `${letters.slice(0, LONGEST - 1).join('')}…` : text;
+  return letters.length > MAX_LETTERS ? `${letters.slice(0, MAX_LETTERS - 1).join('')}…` : text;
 }
 
 export function widthOf(text: string, sizePx: number): number {
@@ -29,7 +29,7 @@ export function widthOf(text: string, sizePx: number): number {
   return ruler?.measureText(text).width ?? text.length * sizePx * 0.6;
 }
 
-export class Room {
+export class LabelPlacer {
   readonly #size: Point;
   readonly #taken: Box[] = [];
   readonly #lines: Point[] = [];
@@ -39,26 +39,26 @@ export class Room {
     this.#size = size;
   }
 
-  /** Keeps texts off a node. */
-  block([x, y]: Point, radius: number): void {
+  /** Adds a node, which no label may cover. */
+  addNode([x, y]: Point, radius: number): void {
     this.#taken.push([x, y, radius, radius]);
     this.#nodes.push([x, y]);
   }
 
-  /** Points of a line, which texts avoid if they can. */
-  shun(points: Point[]): void {
+  /** Adds the points of a line, which labels avoid if they can. */
+  addLine(points: Point[]): void {
     this.#lines.push(...points);
   }
 
-  /** Takes the first of these middles at which a text has room. */
-  at(middles: Point[], [width, height]: Point): Point | undefined {
-    const found = middles.find(([x, y]) => this.#isFree([x, y, width / 2, height / 2]));
+  /** Reserves the first of these centres at which a label fits. */
+  placeAt(centres: Point[], [width, height]: Point): Point | undefined {
+    const found = centres.find(([x, y]) => this.#isFree([x, y, width / 2, height / 2]));
     if (found) this.#taken.push([...found, width / 2, height / 2]);
     return found;
   }
 
-  /** Takes room beside a circle, on the side with the fewest lines, and if it can, nearer to it than to any other node. */
-  beside([x, y]: Point, radius: number, [width, height]: Point): Point | undefined {
+  /** Reserves space beside a circle: on the side with the fewest lines, and if possible nearer to it than to any other node. */
+  placeBeside([x, y]: Point, radius: number, [width, height]: Point): Point | undefined {
     const near = this.#lines.filter((point) => Math.abs(point[0] - x) < width + 20 && Math.abs(point[1] - y) < 40);
     const sides = SIDES.map(([right, down]) => {
       const middle: Point = [
@@ -74,14 +74,17 @@ export class Room {
           Math.max(Math.abs(node[1] - middle[1]) - height / 2, 0),
         );
       const isMisleading = this.#nodes.some((node) => gap(node) < gap([x, y]));
-      return { middle, flaws: crossing.length + (isMisleading ? 100 : 0) };
+      return { middle, penalty: crossing.length + (isMisleading ? 100 : 0) };
     });
-    const best = sides.toSorted((one, other) => one.flaws - other.flaws).map(({ middle }) => middle);
-    return this.at(best, [width, height]);
+    const best = sides.toSorted((one, other) => one.penalty - other.penalty).map(({ middle }) => middle);
+    return this.placeAt(best, [width, height]);
   }
 
-  #isFree([x, y, wide, high]: Box): boolean {
-    if (x < wide || y < high || x + wide > this.#size[0] || y + high > this.#size[1]) return false;
-    return this.#taken.every((box) => Math.abs(box[0] - x) >= box[2] + wide || Math.abs(box[1] - y) >= box[3] + high);
+  #isFree([x, y, halfWidth, halfHeight]: Box): boolean {
+    if (x < halfWidth || y < halfHeight || x + halfWidth > this.#size[0] || y + halfHeight > this.#size[1])
+      return false;
+    return this.#taken.every(
+      (box) => Math.abs(box[0] - x) >= box[2] + halfWidth || Math.abs(box[1] - y) >= box[3] + halfHeight,
+    );
   }
 }

@@ -9,7 +9,7 @@ export type Facts = Record<string, string>;
 
 export const MARK_SIGNS: Record<Mark, string> = { added: '+', removed: '−', changed: '~' };
 
-interface Drawn {
+interface MapItem {
   id: string;
   name: string;
   mark: Mark | undefined;
@@ -17,14 +17,14 @@ interface Drawn {
   isAbsent: boolean;
 }
 
-export interface Node extends Drawn {
+export interface Node extends MapItem {
   info: NodeInfo;
   region: RegionInfo | undefined;
   links: Link[];
 }
 
-/** A route of the mesh. The name keeps it apart from the routes of the routing table, and from the page's address. */
-export interface Link extends Drawn {
+/** A route of the mesh. The name keeps it apart from the routes of the routing table, and from the router's `Route`. */
+export interface Link extends MapItem {
   info: RouteInfo;
   source: Node;
   target: Node;
@@ -69,7 +69,7 @@ export function byName<T extends { name: string }>(one: T, other: T): number {
   return one.name < other.name ? -1 : Number(one.name > other.name);
 }
 
-export function present<T extends Drawn>(items: T[]): T[] {
+export function withoutAbsent<T extends MapItem>(items: T[]): T[] {
   return items.filter(({ isAbsent }) => !isAbsent);
 }
 
@@ -79,7 +79,8 @@ export function addressOf({ ipAddress, port }: NodeInfo): string {
 
 export function coordinatesOf({ latitude, longitude }: RegionInfo): string {
   if (latitude === undefined || longitude === undefined) return '';
-  const [north, east] = [decimal(Math.abs(latitude)), decimal(Math.abs(longitude))];
+  const north = decimal(Math.abs(latitude));
+  const east = decimal(Math.abs(longitude));
   return `${north}° ${latitude < 0 ? 'S' : 'N'}, ${east}° ${longitude < 0 ? 'W' : 'E'}`;
 }
 
@@ -128,20 +129,36 @@ function routeName(route: RouteInfo, nodes: State['nodes']): string {
   return `${source} ${route.bidirectional ? '↔' : '→'} ${target}`;
 }
 
-function described({ meshes, nodes, routes, regions }: State): Map<string, [Difference['kind'], string, Facts]> {
-  const all = new Map<string, [Difference['kind'], string, Facts]>();
-  for (const [id, mesh] of meshes) all.set(id, ['mesh', mesh.meshName, meshFacts(mesh)]);
-  for (const [id, node] of nodes) all.set(id, ['node', node.nodeName, nodeFacts(node, regions.get(node.regionId))]);
-  for (const [id, route] of routes) all.set(id, ['route', routeName(route, nodes), routeFacts(route)]);
-  for (const [id, region] of regions) all.set(id, ['region', region.regionName, regionFacts(region)]);
+interface Description {
+  kind: Difference['kind'];
+  name: string;
+  facts: Facts;
+}
+
+/** Every item of a state, by its id. */
+function describeItems({ meshes, nodes, routes, regions }: State): Map<string, Description> {
+  const all = new Map<string, Description>();
+  for (const [id, mesh] of meshes) {
+    all.set(id, { kind: 'mesh', name: mesh.meshName, facts: meshFacts(mesh) });
+  }
+  for (const [id, node] of nodes) {
+    all.set(id, { kind: 'node', name: node.nodeName, facts: nodeFacts(node, regions.get(node.regionId)) });
+  }
+  for (const [id, route] of routes) {
+    all.set(id, { kind: 'route', name: routeName(route, nodes), facts: routeFacts(route) });
+  }
+  for (const [id, region] of regions) {
+    all.set(id, { kind: 'region', name: region.regionName, facts: regionFacts(region) });
+  }
   return all;
 }
 
 /** What happened between two states. */
 export function differencesOf(earlier: State, later: State): Difference[] {
-  const [before, after] = [described(earlier), described(later)];
-  const differences = [...new Map([...before, ...after])].flatMap(([id, [kind, name, facts]]): Difference[] => {
-    const old = before.get(id)?.[2];
+  const before = describeItems(earlier);
+  const after = describeItems(later);
+  const differences = [...new Map([...before, ...after])].flatMap(([id, { kind, name, facts }]): Difference[] => {
+    const old = before.get(id)?.facts;
     if (!old || !after.has(id)) return [{ id, kind, name, mark: old ? 'removed' : 'added', fields: [] }];
     const fields = Object.entries(facts)
       .map(([field, value]) => ({ name: field, before: old[field] ?? '', after: value }))
@@ -165,12 +182,13 @@ export function networkOf(shown: State, other: State, differences: Difference[])
   }
   const links: Link[] = [];
   for (const [id, info] of new Map([...other.routes, ...shown.routes])) {
-    const [source, target] = [nodes.get(info.sourceNodeId), nodes.get(info.targetNodeId)];
+    const source = nodes.get(info.sourceNodeId);
+    const target = nodes.get(info.targetNodeId);
     if (!source || !target) continue;
     const name = routeName(info, infos);
     links.push({ id, name, info, source, target, mark: marks.get(id), isAbsent: !shown.routes.has(id) });
   }
   links.sort(byName);
-  for (const link of present(links)) for (const end of new Set([link.source, link.target])) end.links.push(link);
+  for (const link of withoutAbsent(links)) for (const end of new Set([link.source, link.target])) end.links.push(link);
   return { nodes: [...nodes.values()].toSorted(byName), links, regions: [...shown.regions.values()], differences };
 }

@@ -1,4 +1,4 @@
-// Everything that the parts of the page show, from the address and from what the store answers.
+// The view model of the Mesh page: all that map, timeline, panel and tables show, derived from the URL and the store's data.
 
 import { useMemo } from 'preact/hooks';
 
@@ -10,108 +10,126 @@ import {
 } from '../../generated/meshstore/v1/topology_pb';
 import { client } from '../../shell/api';
 import { useRead, type Read } from '../../shell/read';
-import { linkHere } from '../../shell/route';
-import { partOf, stateAt, stepsOf, waitingIn, type State, type Step } from './history';
+import { hrefWithQuery } from '../../shell/route';
+import { restrictToMesh, stateAt, stepsOf, pendingStepOf, type State, type Step } from './history';
 import { differencesOf, networkOf, type Link, type Network, type Node } from './network';
-import { entriesOnWay, loadsOf, tracerIn, useRoutingTable, type Loads, type Path, type RoutingTable } from './routing';
+import {
+  fetchEntriesOnPath,
+  loadsOf,
+  tracerIn,
+  useRoutingTable,
+  type Loads,
+  type Path,
+  type RoutingTable,
+} from './routing';
 
-interface Moment {
+/** The mesh at the revision that the URL names, and its differences from the revision that it is compared with. */
+interface Snapshot {
   /** The changes of this mesh. */
   steps: Step[];
-  /** The change that the user has stepped back to; `undefined`: the mesh is shown as it is now. */
+  /** The past change that is shown; `undefined`: the mesh is shown as it is now. */
   step: Step | undefined;
   /** The differences are those from `step` to now, instead of those that `step` made. */
-  isAgainstNow: boolean;
-  /** The change of this mesh that waits to be confirmed. Its differences are shown unless the user has stepped back. */
-  waiting: Step | undefined;
+  comparesWithNow: boolean;
+  /** The change of this mesh that awaits confirmation. Its differences are shown unless `step` is set. */
+  pendingStep: Step | undefined;
   now: State;
   network: Network;
 }
 
-export interface Chosen {
+/** What the user has selected on the map or in a table. */
+export interface MapSelection {
   node?: Node;
   link?: Link;
   region?: RegionInfo;
   path?: Path & { destination: string; json: string | undefined };
 }
 
-export interface Scene extends Moment {
+export interface Scene extends Snapshot {
   meshId: string;
-  table: Read<RoutingTable>;
+  routingTable: Read<RoutingTable>;
   /** By destination. */
   paths: Map<string, Path>;
-  /** None in the past, since the routing table has no history. */
+  /** Empty while a past revision is shown, since the routing table has no history. */
   loads: Loads;
   applied: Read<ShowAppliedResponse>;
-  /** By the id of the node. None in the past. */
-  reports: Map<string, Report>;
-  chosen: Chosen;
+  /** By the id of the node. Empty while a past revision is shown. */
+  reports: Map<string, AppliedReport>;
+  selection: MapSelection;
 }
 
-export interface Report extends Pick<AppliedInfo, 'revision' | 'reportedAtMs'> {
-  standing: 'current' | 'behind' | 'silent';
+/** The revision that a node has reported as applied. `silent`: it has never reported. */
+export interface AppliedReport extends Pick<AppliedInfo, 'revision' | 'reportedAtMs'> {
+  syncState: 'current' | 'behind' | 'silent';
 }
 
-/** The `href` that chooses one thing, or nothing. */
-export function choose(what: { node?: string; route?: string; region?: string; path?: string } = {}): string {
-  return linkHere({ node: undefined, route: undefined, region: undefined, path: undefined, ...what });
+/** The `href` that selects one thing. Without an argument it clears the selection. */
+export function selectionHref(target: { node?: string; route?: string; region?: string; path?: string } = {}): string {
+  return hrefWithQuery({ node: undefined, route: undefined, region: undefined, path: undefined, ...target });
 }
 
 /** The `href` of the mesh after a change; without one, of the mesh as it is now. */
-export function travel(step?: Step): string {
-  const nothing = { node: undefined, route: undefined, region: undefined };
-  return linkHere(step ? { ...nothing, at: String(step.revision) } : { at: undefined, against: undefined });
+export function revisionHref(step?: Step): string {
+  const noSelection = { node: undefined, route: undefined, region: undefined };
+  return hrefWithQuery(step ? { ...noSelection, at: String(step.revision) } : { at: undefined, against: undefined });
 }
 
-function momentOf(history: Step[], meshId: string, at: string, isAgainstNow: boolean): Moment {
+function snapshotOf(history: Step[], meshId: string, atRevision: string, comparesWithNow: boolean): Snapshot {
   const steps = stepsOf(history, meshId);
-  const step = /^\d+$/.test(at) ? (steps.findLast(({ revision }) => revision <= BigInt(at)) ?? steps[0]) : undefined;
-  const waiting = waitingIn(history) === steps.at(-1) ? steps.at(-1) : undefined;
-  const meshAt = (revision?: bigint): State => partOf(stateAt(history, revision), meshId);
+  const step = /^\d+$/.test(atRevision)
+    ? (steps.findLast(({ revision }) => revision <= BigInt(atRevision)) ?? steps[0])
+    : undefined;
+  const pendingStep = pendingStepOf(history) === steps.at(-1) ? steps.at(-1) : undefined;
+  const meshAt = (revision?: bigint): State => restrictToMesh(stateAt(history, revision), meshId);
   const now = meshAt();
-  const moment = { steps, step, waiting, now, isAgainstNow: isAgainstNow && step !== undefined };
-  const change = step ?? waiting;
-  if (!change) return { ...moment, network: networkOf(now, now, []) };
+  const snapshot = { steps, step, pendingStep, now, comparesWithNow: comparesWithNow && step !== undefined };
+  const change = step ?? pendingStep;
+  if (!change) return { ...snapshot, network: networkOf(now, now, []) };
   const shown = meshAt(change.revision);
-  if (moment.isAgainstNow) return { ...moment, network: networkOf(shown, now, differencesOf(shown, now)) };
+  if (snapshot.comparesWithNow) return { ...snapshot, network: networkOf(shown, now, differencesOf(shown, now)) };
   const before = meshAt(change.revision - 1n);
-  return { ...moment, network: networkOf(shown, before, differencesOf(before, shown)) };
+  return { ...snapshot, network: networkOf(shown, before, differencesOf(before, shown)) };
 }
 
-function reportsOf(applied: ShowAppliedResponse | undefined): Map<string, Report> {
-  const reports = new Map<string, Report>();
+function reportsOf(applied: ShowAppliedResponse | undefined): Map<string, AppliedReport> {
+  const reports = new Map<string, AppliedReport>();
   for (const { nodeId, revision, reportedAtMs } of applied?.nodes ?? []) {
-    const standing = revision >= (applied?.revision ?? 0n) ? 'current' : reportedAtMs > 0n ? 'behind' : 'silent';
-    reports.set(nodeId, { revision, reportedAtMs, standing });
+    const syncState = revision >= (applied?.revision ?? 0n) ? 'current' : reportedAtMs > 0n ? 'behind' : 'silent';
+    reports.set(nodeId, { revision, reportedAtMs, syncState });
   }
   return reports;
 }
 
 export function useScene(history: Step[], meshId: string, query: URLSearchParams): Scene {
-  const [at, isAgainstNow] = [query.get('at') ?? '', query.get('against') === 'now'];
-  const moment = useMemo(() => momentOf(history, meshId, at, isAgainstNow), [history, meshId, at, isAgainstNow]);
-  const { network, step } = moment;
+  const atRevision = query.get('at') ?? '';
+  const comparesWithNow = query.get('against') === 'now';
+  const snapshot = useMemo(
+    () => snapshotOf(history, meshId, atRevision, comparesWithNow),
+    [history, meshId, atRevision, comparesWithNow],
+  );
+  const { network, step } = snapshot;
   const applied = useRead((call) => client(Topology).showApplied({ nodes: { meshId } }, call), [meshId], {
     everyMs: 2_000,
-    after: history,
+    reloadOn: history,
   });
 
-  const table = useRoutingTable();
+  const routingTable = useRoutingTable();
   const trace = useMemo(() => tracerIn(network), [network]);
-  const [paths, loads] = useMemo(() => {
-    const entries = table.value?.entries ?? new Map<string, string>();
-    const all = new Map([...entries.keys()].map((key) => [key, trace(entries, key)]));
-    return [all, loadsOf(step ? [] : all.values())] as const;
-  }, [trace, table.value, step]);
+  const paths = useMemo(() => {
+    const entries = routingTable.value?.entries ?? new Map<string, string>();
+    return new Map([...entries.keys()].map((key) => [key, trace(entries, key)]));
+  }, [trace, routingTable.value, step]);
+  const loads = useMemo(() => loadsOf(step ? [] : paths.values()), [paths, step]);
 
   const destination = query.get('path') ?? '';
-  const isBeyond = destination !== '' && table.value?.isComplete === false;
-  const ask = async (call: { signal: AbortSignal }): Promise<Map<string, string> | undefined> =>
-    isBeyond ? entriesOnWay(trace, destination, call) : undefined;
-  const beyond = useRead(ask, [destination, isBeyond], { after: paths });
-  const entries = isBeyond ? beyond.value : table.value?.entries;
+  // If the routing table was too large to be read whole, the entries of the selected path are fetched one by one.
+  const needsPathLookup = destination !== '' && routingTable.value?.isComplete === false;
+  const fetchPathEntries = async (call: { signal: AbortSignal }): Promise<Map<string, string> | undefined> =>
+    needsPathLookup ? fetchEntriesOnPath(trace, destination, call) : undefined;
+  const pathLookup = useRead(fetchPathEntries, [destination, needsPathLookup], { reloadOn: paths });
+  const entries = needsPathLookup ? pathLookup.value : routingTable.value?.entries;
 
-  const chosen = useMemo((): Chosen => {
+  const selection = useMemo((): MapSelection => {
     const node = network.nodes.find(({ name }) => name === query.get('node'));
     const link = network.links.find(({ id }) => id === query.get('route'));
     const region = network.regions.find(({ regionName }) => regionName === query.get('region'));
@@ -119,5 +137,5 @@ export function useScene(history: Step[], meshId: string, query: URLSearchParams
     return { path: { ...trace(entries, destination), destination, json: entries.get(destination) } };
   }, [trace, query, entries]);
   const reports = reportsOf(step ? undefined : applied.value);
-  return { ...moment, meshId, table, paths, loads, applied, reports, chosen };
+  return { ...snapshot, meshId, routingTable, paths, loads, applied, reports, selection };
 }

@@ -1,11 +1,11 @@
-// One migration: its state, how far it is, what it does, and the buttons that steer it.
+// One migration: its state, its progress, its steps, and the buttons that pause, resume, cancel or undo it.
 
 import { parse, stringify } from 'lossless-json';
 import type { JSX } from 'preact';
 
 import { MigrationState, MigrationSteer, Migrations, type Migration } from '../../generated/meshstore/v1/migrations_pb';
-import { Change } from '../../parts/Change';
-import { count, counted, time } from '../../parts/format';
+import { ChangeButton } from '../../parts/Change';
+import { count, pluralize, time } from '../../parts/format';
 import { Loaded } from '../../parts/Loaded';
 import { Badge, Notice } from '../../parts/Notice';
 import { client } from '../../shell/api';
@@ -33,7 +33,8 @@ export function Card(props: CardProps): JSX.Element {
   const { service, migration, isLast } = props;
   const { version, name, author, begunAtMs, changedAtMs, back, work } = migration;
   const { description, up, down } = parse(migration.migrationJson) as MigrationFile;
-  const [{ words, tone }, failure] = [stateOf(migration), failureOf(migration)];
+  const { words, tone } = stateOf(migration);
+  const failure = failureOf(migration);
   return (
     <article class="card migration" aria-label={`Migration ${version} of ${service}`}>
       <div class="row apart">
@@ -45,7 +46,7 @@ export function Card(props: CardProps): JSX.Element {
             <Badge tone={tone}>{words}</Badge>
           </span>
         </div>
-        {isUnderWay(migration) && <Steering {...props} />}
+        {isUnderWay(migration) && <Controls {...props} />}
         {isLast && Array.isArray(down) && <Undo {...props} />}
       </div>
       {description && <p>{description}</p>}
@@ -56,14 +57,14 @@ export function Card(props: CardProps): JSX.Element {
       )}
       {isUnderWay(migration) &&
         work.map(({ collection, done, documents }) => (
-          <Work key={collection} of={collection} done={done} all={documents} />
+          <Progress key={collection} of={collection} done={done} all={documents} />
         ))}
       <p class="quiet">
         By {author}, first begun {time(begunAtMs)}.{!isUnderWay(migration) && ` Ended ${time(changedAtMs)}.`}
       </p>
       <details>
         <summary>
-          {counted(up.length, 'step')}
+          {pluralize(up.length, 'step')}
           {Array.isArray(down) ? ', and the way back' : '; it cannot be undone'}
         </summary>
         <Steps title="Up" steps={up} />
@@ -73,8 +74,8 @@ export function Card(props: CardProps): JSX.Element {
   );
 }
 
-/** A bar for work that goes through documents. */
-export function Work({ of, done, all }: { of: string; done: bigint; all: bigint }): JSX.Element {
+/** A progress bar for a job that scans documents. */
+export function Progress({ of, done, all }: { of: string; done: bigint; all: bigint }): JSX.Element {
   // Documents may be deleted after they were read.
   const total = all > done ? all : done;
   const percent = total > 0n ? Number((100n * done) / total) : 0;
@@ -83,7 +84,7 @@ export function Work({ of, done, all }: { of: string; done: bigint; all: bigint 
       <div class="row apart">
         <span>{of}</span>
         <span>
-          {count(done)} of {counted(total, 'document')}, <strong>{percent} %</strong>
+          {count(done)} of {pluralize(total, 'document')}, <strong>{percent} %</strong>
         </span>
       </div>
       <progress aria-label={of} max={100} value={percent} />
@@ -106,8 +107,8 @@ function Steps({ title, steps }: { title: string; steps: Step[] }): JSX.Element 
   );
 }
 
-function Steering({ service, migration, onChange }: CardProps): JSX.Element {
-  const steering = (steer: MigrationSteer, label: string) => ({
+function Controls({ service, migration, onChange }: CardProps): JSX.Element {
+  const controlProps = (steer: MigrationSteer, label: string) => ({
     label,
     title: `${label} migration ${migration.version} of ${service}?`,
     send: () => client(Migrations).steerMigration({ service, steer }),
@@ -117,17 +118,17 @@ function Steering({ service, migration, onChange }: CardProps): JSX.Element {
   return (
     <div class="row">
       {migration.state === MigrationState.PAUSED ? (
-        <Change key="resume" {...steering(MigrationSteer.RESUME, 'Resume')}>
+        <ChangeButton key="resume" {...controlProps(MigrationSteer.RESUME, 'Resume')}>
           <p>It goes on where it stopped, and takes effect when all documents are checked.</p>
-        </Change>
+        </ChangeButton>
       ) : (
-        <Change key="pause" {...steering(MigrationSteer.PAUSE, 'Pause')}>
+        <ChangeButton key="pause" {...controlProps(MigrationSteer.PAUSE, 'Pause')}>
           <p>No more documents are checked until you resume it. Writes must still fit both versions.</p>
-        </Change>
+        </ChangeButton>
       )}
-      <Change {...steering(MigrationSteer.CANCEL, 'Give up')} isDangerous>
+      <ChangeButton {...controlProps(MigrationSteer.CANCEL, 'Give up')} isDangerous>
         <p>It is cancelled, and the collections stay as they were. It can be begun again.</p>
-      </Change>
+      </ChangeButton>
     </div>
   );
 }
@@ -135,13 +136,19 @@ function Steering({ service, migration, onChange }: CardProps): JSX.Element {
 function Undo({ service, migration: { version }, onChange }: CardProps): JSX.Element {
   const send = (): Promise<unknown> => client(Migrations).undoMigration({ service, version });
   return (
-    <Change label="Undo" title={`Undo migration ${version} of ${service}?`} isDangerous send={send} onDone={onChange}>
-      <Plan service={service} version={version} />
-    </Change>
+    <ChangeButton
+      label="Undo"
+      title={`Undo migration ${version} of ${service}?`}
+      isDangerous
+      send={send}
+      onDone={onChange}
+    >
+      <UndoPlan service={service} version={version} />
+    </ChangeButton>
   );
 }
 
-function Plan({ service, version }: { service: string; version: bigint }): JSX.Element {
+function UndoPlan({ service, version }: { service: string; version: bigint }): JSX.Element {
   const read = useRead(
     (call) => client(Migrations).undoMigration({ service, version, dryRun: true }, call),
     [service, version],

@@ -12,9 +12,9 @@ import { Badge, Empty, Notice } from '../../parts/Notice';
 import { Table, type Column } from '../../parts/Table';
 import { allPages, client } from '../../shell/api';
 import { useRead } from '../../shell/read';
-import { link } from '../../shell/route';
-import { Card, Work } from './Card';
-import { IDLE_EVERY_MS, RUNNING_EVERY_MS, inEffect, isUnderWay, migrationsOf, stateOf } from './state';
+import { hrefOf } from '../../shell/route';
+import { Card, Progress } from './Card';
+import { IDLE_EVERY_MS, RUNNING_EVERY_MS, lastApplied, isUnderWay, migrationsOf, stateOf } from './state';
 
 interface Service {
   name: string;
@@ -22,8 +22,8 @@ interface Service {
   migrations: Migration[] | undefined;
 }
 
-/** `refused` remembers the services that the user may not see, since asking again would fill the audit trail with refusals. */
-async function survey(refused: Set<string>, call: { signal: AbortSignal }) {
+/** `deniedServices` remembers what the user may not see, since asking again would fill the audit trail with refusals. */
+async function fetchOverview(deniedServices: Set<string>, call: { signal: AbortSignal }) {
   const collections = await allPages(async (cursor) => {
     const page = await client(Broker).listCollections({ page: { cursor, limit: 1_000 } }, call);
     return { items: page.collections, nextCursor: page.nextCursor };
@@ -31,10 +31,10 @@ async function survey(refused: Set<string>, call: { signal: AbortSignal }) {
   const services: Service[] = [];
   for (const name of new Set(collections.map(({ owner }) => owner))) {
     try {
-      services.push({ name, migrations: refused.has(name) ? undefined : await migrationsOf(name, call) });
+      services.push({ name, migrations: deniedServices.has(name) ? undefined : await migrationsOf(name, call) });
     } catch (error) {
       if (ConnectError.from(error).code !== Code.PermissionDenied) throw error;
-      refused.add(name);
+      deniedServices.add(name);
       services.push({ name, migrations: undefined });
     }
   }
@@ -49,13 +49,13 @@ function latest({ migrations }: Service): Migration | undefined {
 }
 
 function versionOf({ migrations }: Service): bigint {
-  return inEffect(migrations ?? [])?.version ?? 0n;
+  return lastApplied(migrations ?? [])?.version ?? 0n;
 }
 
 const COLUMNS: Column<Service>[] = [
   {
     title: 'Service',
-    cell: ({ name }) => <a href={link(['migrations'], { service: name })}>{name}</a>,
+    cell: ({ name }) => <a href={hrefOf(['migrations'], { service: name })}>{name}</a>,
     sortBy: ({ name }) => name,
   },
   { title: 'Version', isNumber: true, cell: (service) => String(versionOf(service) || ''), sortBy: versionOf },
@@ -83,8 +83,8 @@ const COLUMNS: Column<Service>[] = [
 ];
 
 export function Overview(): JSX.Element {
-  const [refused] = useState(() => new Set<string>());
-  const read = useRead((call) => survey(refused, call), [], { everyMs: IDLE_EVERY_MS });
+  const [deniedServices] = useState(() => new Set<string>());
+  const read = useRead((call) => fetchOverview(deniedServices, call), [], { everyMs: IDLE_EVERY_MS });
   return (
     <Loaded read={read}>
       {({ collections, services }) => {
@@ -95,15 +95,17 @@ export function Overview(): JSX.Element {
             </Empty>
           );
         }
-        const busy = services.flatMap(({ name, migrations = [] }) =>
+        const activeCards = services.flatMap(({ name, migrations = [] }) =>
           migrations
             .filter(isUnderWay)
-            .map((one) => <Live key={`${name} ${one.version}`} service={name} seen={one} onChange={read.reload} />),
+            .map((one) => (
+              <LiveCard key={`${name} ${one.version}`} service={name} listed={one} onChange={read.reload} />
+            )),
         );
         return (
           <>
             <h2>Under way</h2>
-            {busy.length > 0 ? busy : <Empty>No migration is under way.</Empty>}
+            {activeCards.length > 0 ? activeCards : <Empty>No migration is under way.</Empty>}
             <Indexes collections={collections} />
             <h2>Services</h2>
             <Table label="Services" columns={COLUMNS} rows={services} rowKey={({ name }) => name} />
@@ -114,15 +116,23 @@ export function Overview(): JSX.Element {
   );
 }
 
-/** A migration that is read more often than the survey, for as long as that has `seen` it running. */
-function Live({ service, seen, onChange }: { service: string; seen: Migration; onChange: () => void }): JSX.Element {
-  const runs = seen.state === MigrationState.RUNNING;
+/** A migration that is polled faster than the overview, while the overview's copy (`listed`) is running. */
+function LiveCard({
+  service,
+  listed,
+  onChange,
+}: {
+  service: string;
+  listed: Migration;
+  onChange: () => void;
+}): JSX.Element {
+  const isRunning = listed.state === MigrationState.RUNNING;
   const { value } = useRead(
-    async (call) => (runs ? (await migrationsOf(service, call, seen.version - 1n))[0] : undefined),
-    [runs],
-    { everyMs: runs ? RUNNING_EVERY_MS : undefined, after: seen },
+    async (call) => (isRunning ? (await migrationsOf(service, call, listed.version - 1n))[0] : undefined),
+    [isRunning],
+    { everyMs: isRunning ? RUNNING_EVERY_MS : undefined, reloadOn: listed },
   );
-  return <Card service={service} migration={value ?? seen} onChange={onChange} />;
+  return <Card service={service} migration={value ?? listed} onChange={onChange} />;
 }
 
 /** Indexes that were declared without a migration, and are not ready. */
@@ -132,7 +142,7 @@ function Indexes({ collections }: { collections: Collection[] }): JSX.Element | 
       .filter(({ ready }) => !ready)
       .map(({ index, failed, built }) => {
         const title = `Index ${index?.name} of ${name}`;
-        if (!failed) return <Work key={title} of={title} done={built} all={documents} />;
+        if (!failed) return <Progress key={title} of={title} done={built} all={documents} />;
         return (
           <Notice key={title} tone="warning" title={`${title} could not be built`}>
             {failed}

@@ -4,12 +4,12 @@ import type { JSX } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
 
 import { MigrationState } from '../../generated/meshstore/v1/migrations_pb';
-import { counted, shellWord } from '../../parts/format';
+import { pluralize, shellQuote } from '../../parts/format';
 import { Loaded } from '../../parts/Loaded';
 import { Empty } from '../../parts/Notice';
 import { useRead } from '../../shell/read';
 import { Card } from './Card';
-import { IDLE_EVERY_MS, RUNNING_EVERY_MS, inEffect, isUnderWay, migrationsOf } from './state';
+import { IDLE_EVERY_MS, RUNNING_EVERY_MS, lastApplied, isUnderWay, migrationsOf } from './state';
 
 const CARDS = 20;
 
@@ -17,16 +17,17 @@ export function Service({ service }: { service: string }): JSX.Element {
   const [everyMs, setEveryMs] = useState(IDLE_EVERY_MS);
   const [shown, setShown] = useState(CARDS);
   const read = useRead((call) => migrationsOf(service, call), [service], { everyMs });
-  const runs = read.value?.some(({ state }) => state === MigrationState.RUNNING);
-  useEffect(() => setEveryMs(runs ? RUNNING_EVERY_MS : IDLE_EVERY_MS), [runs]);
+  const isRunning = read.value?.some(({ state }) => state === MigrationState.RUNNING);
+  useEffect(() => setEveryMs(isRunning ? RUNNING_EVERY_MS : IDLE_EVERY_MS), [isRunning]);
   return (
     <Loaded read={read}>
       {(all) => {
         if (all.length === 0) {
-          const command = `meshstore data generate NAME --service ${shellWord(service)}`;
+          const command = `meshstore data generate NAME --service ${shellQuote(service)}`;
           return <Empty command={command}>{service} has no migrations.</Empty>;
         }
-        const [last, isBusy] = [inEffect(all), all.some(isUnderWay)];
+        const last = lastApplied(all);
+        const isBusy = all.some(isUnderWay);
         return (
           <>
             <h2>{last ? `${service} is at version ${last.version}` : `No migration of ${service} is in effect`}</h2>
@@ -45,7 +46,7 @@ export function Service({ service }: { service: string }): JSX.Element {
             {all.length > shown && (
               <div class="row">
                 <button onClick={() => setShown(shown + CARDS)}>Show older</button>
-                <span class="quiet">{counted(all.length - shown, 'older migration')}</span>
+                <span class="quiet">{pluralize(all.length - shown, 'older migration')}</span>
               </div>
             )}
           </>

@@ -5,21 +5,21 @@ import './migrations.css';
 import type { JSX } from 'preact';
 
 import type { Route } from '../../shell/route';
-import { Filters } from '../../parts/Filters';
+import { FilterForm } from '../../parts/Filters';
 import { Overview } from './Overview';
 import { Service } from './Service';
 
-export function MigrationsPage(place: Route): JSX.Element {
-  const service = place.query.get('service');
+export function MigrationsPage(route: Route): JSX.Element {
+  const service = route.query.get('service');
   return (
     <>
       <h1>Migrations</h1>
-      <Filters place={place} verb="Show">
+      <FilterForm route={route} verb="Show">
         <label>
           Service
           <input name="service" placeholder="all" />
         </label>
-      </Filters>
+      </FilterForm>
       {service ? <Service key={service} service={service} /> : <Overview />}
     </>
   );

@@ -26,7 +26,7 @@ export function isUnderWay({ state }: Migration): boolean {
   return state === MigrationState.RUNNING || state === MigrationState.PAUSED;
 }
 
-export function inEffect(migrations: Migration[]): Migration | undefined {
+export function lastApplied(migrations: Migration[]): Migration | undefined {
   // One that is being undone stays in effect until that is done.
   return migrations.findLast((one) => one.state === MigrationState.APPLIED || (isUnderWay(one) && one.back));
 }

@@ -2,27 +2,27 @@
 
 import type { JSX } from 'preact';
 
-import { counted, time } from '../../parts/format';
+import { pluralize, time } from '../../parts/format';
 import { Loaded } from '../../parts/Loaded';
 import { Empty } from '../../parts/Notice';
 import { Paged } from '../../parts/Paged';
 import { Table, type Column } from '../../parts/Table';
 import { useRead } from '../../shell/read';
 import type { Route } from '../../shell/route';
-import { Filters } from '../../parts/Filters';
+import { FilterForm } from '../../parts/Filters';
 import { member, text } from './document';
 import { list, search, type Contract, type Hit } from './items';
 import { ContractLink, STATUSES, Status, spaced } from './labels';
 
 /** The most that the node gives. */
-const HITS = 100;
+const MAX_HITS = 100;
 
 const COLUMNS: Column<Contract>[] = [
   { title: 'Contract', cell: ({ id, name }) => <ContractLink id={id} name={name} /> },
   { title: 'Version', cell: ({ version }) => version },
   { title: 'Status', cell: ({ status }) => <Status status={status} /> },
   { title: 'Team', cell: ({ owner }) => owner },
-  { title: 'Purpose', cell: ({ document }) => shortened(text(member(document, 'description'), 'purpose')) },
+  { title: 'Purpose', cell: ({ document }) => truncate(text(member(document, 'description'), 'purpose')) },
   { title: 'Changed', cell: (contract) => <time>{time(contract.updated_at_ms)}</time> },
 ];
 
@@ -33,17 +33,18 @@ const HIT_COLUMNS: Column<Hit>[] = [
   { title: 'Id', cell: (hit) => <code>{hit.contract_id}</code> },
 ];
 
-function shortened(words: string): string {
+function truncate(words: string): string {
   return words.length > 160 ? `${words.slice(0, 160)}…` : words;
 }
 
-export function Contracts(place: Route): JSX.Element {
-  const given = (name: string): string | undefined => place.query.get(name) || undefined;
-  const [words, personal] = [given('words'), given('personal')];
-  const filter = { status: given('status'), owner: given('team'), has_pii: personal && personal === 'yes' };
+export function Contracts(route: Route): JSX.Element {
+  const parameter = (name: string): string | undefined => route.query.get(name) || undefined;
+  const words = parameter('words');
+  const personal = parameter('personal');
+  const filter = { status: parameter('status'), owner: parameter('team'), has_pii: personal && personal === 'yes' };
   return (
     <>
-      <Filters place={place} verb="Search">
+      <FilterForm route={route} verb="Search">
         <label class="registry-words">
           Words
           <input name="words" type="search" placeholder={'customer "order number" -test'} />
@@ -71,15 +72,19 @@ export function Contracts(place: Route): JSX.Element {
             <option value="no">without</option>
           </select>
         </label>
-      </Filters>
-      {words ? <Hits words={words} filter={filter} /> : <Listed filter={filter} isFiltered={place.query.size > 0} />}
+      </FilterForm>
+      {words ? (
+        <Hits words={words} filter={filter} />
+      ) : (
+        <ContractList filter={filter} isFiltered={route.query.size > 0} />
+      )}
     </>
   );
 }
 
-function Listed({ filter, isFiltered }: { filter: object; isFiltered: boolean }): JSX.Element {
+function ContractList({ filter, isFiltered }: { filter: object; isFiltered: boolean }): JSX.Element {
   return (
-    <Paged question={[filter]} ask={(cursor, call) => list('contracts', { filter, cursor }, call)}>
+    <Paged queryKey={[filter]} fetcher={(cursor, call) => list('contracts', { filter, cursor }, call)}>
       {({ items, total }) => {
         if (total === 0n && isFiltered) return <Empty>No contract matches.</Empty>;
         if (total === 0n) {
@@ -92,7 +97,7 @@ function Listed({ filter, isFiltered }: { filter: object; isFiltered: boolean })
         return (
           <>
             <p class="quiet" role="status">
-              {counted(total, 'contract')}, the newest first
+              {pluralize(total, 'contract')}, the newest first
             </p>
             <Table label="Contracts" columns={COLUMNS} rows={items} rowKey={({ id }) => id} />
           </>
@@ -103,7 +108,7 @@ function Listed({ filter, isFiltered }: { filter: object; isFiltered: boolean })
 }
 
 function Hits({ words, filter }: { words: string; filter: object }): JSX.Element {
-  const read = useRead((call) => search(words, { filter, limit: HITS }, call), [words, filter]);
+  const read = useRead((call) => search(words, { filter, limit: MAX_HITS }, call), [words, filter]);
   return (
     <Loaded read={read}>
       {(hits) =>
@@ -112,9 +117,9 @@ function Hits({ words, filter }: { words: string; filter: object }): JSX.Element
         ) : (
           <>
             <p class="quiet" role="status">
-              {hits.length < HITS
-                ? `${counted(hits.length, 'match', 'matches')}, the best first`
-                : `The best ${HITS} matches`}
+              {hits.length < MAX_HITS
+                ? `${pluralize(hits.length, 'match', 'matches')}, the best first`
+                : `The best ${MAX_HITS} matches`}
             </p>
             <Table label="Matches" columns={HIT_COLUMNS} rows={hits} rowKey={(hit) => hit.contract_id} />
           </>

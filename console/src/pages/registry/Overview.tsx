@@ -3,7 +3,7 @@
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
-import { counted, time } from '../../parts/format';
+import { pluralize, time } from '../../parts/format';
 import { Badge, Empty } from '../../parts/Notice';
 import { Table, type Column } from '../../parts/Table';
 import { fieldsOf, member, nameIn, rolesOf, schemasOf, teamOf, text, type Field } from './document';
@@ -24,7 +24,8 @@ export function Facts({ facts }: { facts: Record<string, string> }): JSX.Element
 
 export function Overview({ contract }: { contract: Contract }): JSX.Element {
   const { document } = contract;
-  const [description, schemas] = [member(document, 'description'), schemasOf(document)];
+  const description = member(document, 'description');
+  const schemas = schemasOf(document);
   const facts = {
     Purpose: text(description, 'purpose'),
     Usage: text(description, 'usage'),
@@ -43,10 +44,10 @@ export function Overview({ contract }: { contract: Contract }): JSX.Element {
         <Facts facts={facts} />
       </div>
       {schemas.length === 0 && <Empty>It describes no schema.</Empty>}
-      {schemas.length > 0 && <h3>{counted(schemas.length, 'schema')}</h3>}
+      {schemas.length > 0 && <h3>{pluralize(schemas.length, 'schema')}</h3>}
       <div>
         {schemas.map((schema) => (
-          <Schema key={schema.place} schema={schema} beginsOpen={schemas.length <= SCHEMAS_OPEN} />
+          <Schema key={schema.fieldPath} schema={schema} beginsOpen={schemas.length <= SCHEMAS_OPEN} />
         ))}
       </div>
     </>
@@ -71,7 +72,7 @@ function Schema({ schema, beginsOpen }: { schema: Field; beginsOpen: boolean }):
   const [isOpen, setOpen] = useState(beginsOpen);
   const fields = fieldsOf(schema);
   const columns: Column<Field>[] = [
-    { title: 'Field', cell: (field) => <code>{nameIn(schema, field)}</code>, sortBy: ({ place }) => place },
+    { title: 'Field', cell: (field) => <code>{nameIn(schema, field)}</code>, sortBy: ({ fieldPath }) => fieldPath },
     { title: 'Type', cell: ({ value }) => text(value, 'logicalType') },
     { title: 'Stored as', cell: ({ value }) => text(value, 'physicalType') },
     { title: 'Rules', cell: (field) => <Rules {...field} /> },
@@ -80,11 +81,11 @@ function Schema({ schema, beginsOpen }: { schema: Field; beginsOpen: boolean }):
   return (
     <details class="registry-schema" open={isOpen} onToggle={(event) => setOpen(event.currentTarget.open)}>
       <summary>
-        <strong>{schema.place}</strong> <span class="quiet">{counted(fields.length, 'field')}</span>{' '}
+        <strong>{schema.fieldPath}</strong> <span class="quiet">{pluralize(fields.length, 'field')}</span>{' '}
         {[schema, ...fields].some(({ value }) => isPersonal(value)) && <Badge tone="warning">personal data</Badge>}
       </summary>
       {isOpen && <p class="quiet">{text(schema.value, 'description')}</p>}
-      {isOpen && fields.length > 0 && <Table label={`Fields of ${schema.place}`} columns={columns} rows={fields} />}
+      {isOpen && fields.length > 0 && <Table label={`Fields of ${schema.fieldPath}`} columns={columns} rows={fields} />}
     </details>
   );
 }

@@ -5,12 +5,12 @@ import { Code, ConnectError } from '@connectrpc/connect';
 import type { JSX } from 'preact';
 
 import { Broker } from '../../generated/meshstore/v1/broker_pb';
-import { counted } from '../../parts/format';
+import { pluralize } from '../../parts/format';
 import { Empty } from '../../parts/Notice';
 import { Paged } from '../../parts/Paged';
 import { Table, type Column } from '../../parts/Table';
 import { allPages, client } from '../../shell/api';
-import { link } from '../../shell/route';
+import { hrefOf } from '../../shell/route';
 import { Grantees } from '../grants/Collections';
 import { fieldsOf, nameIn, rolesOf, schemasOf, teamOf, text, type Field } from './document';
 import { get, list, type Contract } from './items';
@@ -56,9 +56,9 @@ async function withPersonalData(cursor: string, call: Call) {
   return { contracts, total, nextCursor, collections: mayBeHere ? await collectionNames(call) : [] };
 }
 
-export function Personal(): JSX.Element {
+export function PersonalData(): JSX.Element {
   return (
-    <Paged question={[]} ask={withPersonalData}>
+    <Paged queryKey={[]} fetcher={withPersonalData}>
       {({ contracts, total, collections }) =>
         total === 0n ? (
           <Empty>
@@ -66,7 +66,7 @@ export function Personal(): JSX.Element {
           </Empty>
         ) : (
           <>
-            <p class="quiet">{counted(total, 'contract')} with personal data</p>
+            <p class="quiet">{pluralize(total, 'contract')} with personal data</p>
             {contracts.map((contract) => (
               <Card key={contract.id} contract={contract} collections={collections} />
             ))}
@@ -87,7 +87,7 @@ function Card({ contract, collections }: { contract: Contract; collections: stri
   const schemas = schemasOf(document).filter((schema) => marked(schema).length > 0);
   const isHere = (schema: Field): boolean => collections.includes(physicalName(schema));
   const columns: Column<Field>[] = [
-    { title: 'Schema', cell: ({ place }) => place },
+    { title: 'Schema', cell: ({ fieldPath }) => fieldPath },
     { title: 'Personal data', cell: (schema) => <code>{marked(schema).join(', ')}</code> },
   ];
   if (schemas.some(isHere)) {
@@ -119,8 +119,8 @@ function Card({ contract, collections }: { contract: Contract; collections: stri
 function Users({ collection }: { collection: string }): JSX.Element {
   return (
     <>
-      <a href={link(['grants', 'collections', collection])}>{collection}</a>, shared with{' '}
-      <Grantees collection={collection} />. <a href={link(['audit'], { collection })}>Who has used it?</a>
+      <a href={hrefOf(['grants', 'collections', collection])}>{collection}</a>, shared with{' '}
+      <Grantees collection={collection} />. <a href={hrefOf(['audit'], { collection })}>Who has used it?</a>
     </>
   );
 }

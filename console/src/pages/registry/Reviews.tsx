@@ -3,13 +3,13 @@
 import type { ComponentChildren, JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
-import { Change } from '../../parts/Change';
-import { shellWord, time } from '../../parts/format';
+import { ChangeButton } from '../../parts/Change';
+import { shellQuote, time } from '../../parts/format';
 import { Empty } from '../../parts/Notice';
 import { Paged } from '../../parts/Paged';
-import { serving } from '../../shell/nodes';
-import { link } from '../../shell/route';
-import { useShared } from '../../shell/shared';
+import { currentNode } from '../../shell/nodes';
+import { hrefOf } from '../../shell/route';
+import { useObservable } from '../../shell/shared';
 import { act, list, type Approval, type Contract } from './items';
 import { ContractLink, Status } from './labels';
 
@@ -23,7 +23,10 @@ export function OpenReviews(): JSX.Element {
   return (
     <>
       <h2>Waiting for a reviewer</h2>
-      <Paged question={[decisions]} ask={(cursor, call) => list('contracts', { filter, cursor, limit: CARDS }, call)}>
+      <Paged
+        queryKey={[decisions]}
+        fetcher={(cursor, call) => list('contracts', { filter, cursor, limit: CARDS }, call)}
+      >
         {({ items }) =>
           items.length > 0 ? (
             items.map((contract) => <ReviewCard key={contract.id} contract={contract} onDone={decided} />)
@@ -41,7 +44,7 @@ export function OpenReviews(): JSX.Element {
 /** The last review of one contract, and all its requests for approval. */
 export function ReviewsOf({ contract, onDone }: { contract: Contract; onDone: () => void }): JSX.Element {
   const isDraft = ['proposed', 'draft'].includes(contract.status);
-  const command = isDraft ? `meshstore registry submit ${shellWord(contract.id)} --to WHO` : undefined;
+  const command = isDraft ? `meshstore registry submit ${shellQuote(contract.id)} --to WHO` : undefined;
   return (
     <>
       {contract.review ? (
@@ -55,7 +58,7 @@ export function ReviewsOf({ contract, onDone }: { contract: Contract; onDone: ()
   );
 }
 
-function Said({ children }: { children: string }): JSX.Element | null {
+function Quote({ children }: { children: string }): JSX.Element | null {
   return children ? <blockquote class="registry-said">{children}</blockquote> : null;
 }
 
@@ -85,17 +88,17 @@ function ReviewCard({ contract, onDone }: { contract: Contract; onDone: () => vo
         {review.submitted_by} asked {review.reviewers.join(' or ')}{' '}
         <span class="quiet">on {time(review.submitted_at_ms)}</span>
       </p>
-      <Said>{review.message}</Said>
+      <Quote>{review.message}</Quote>
       {review.rejected_by && <p>{review.rejected_by} has rejected it before.</p>}
       {review.decided_by && (
         <p>
           {review.decided_by} {verdict} it <span class="quiet">on {time(review.decided_at_ms)}</span>
         </p>
       )}
-      <Said>{review.feedback}</Said>
+      <Quote>{review.feedback}</Quote>
       {isOpen && (
         <p>
-          <a href={link(['registry', 'contracts', id, 'versions'])}>See what has changed</a>
+          <a href={hrefOf(['registry', 'contracts', id, 'versions'])}>See what has changed</a>
         </p>
       )}
     </article>
@@ -104,7 +107,7 @@ function ReviewCard({ contract, onDone }: { contract: Contract; onDone: () => vo
 
 function Approvals({ filter, empty, onDone }: { filter: object; empty: string; onDone?: () => void }): JSX.Element {
   return (
-    <Paged question={[filter]} ask={(cursor, call) => list('approvals', { filter, cursor, limit: CARDS }, call)}>
+    <Paged queryKey={[filter]} fetcher={(cursor, call) => list('approvals', { filter, cursor, limit: CARDS }, call)}>
       {({ items }, restart) => {
         const decided = (): void => {
           restart();
@@ -124,8 +127,8 @@ function ApprovalCard({ request, onDone }: { request: Approval; onDone: () => vo
     ...approvals.map(({ approver, comments }) => [`${approver} approved it`, comments] as const),
     ...rejections.map(({ rejector, reason }) => [`${rejector} rejected it`, reason] as const),
   ];
-  const send = (approves: boolean, said: string, by: string): Promise<unknown> =>
-    act('approvals', id, approves ? { approve: { comments: said } } : { reject: { reason: said } }, by);
+  const send = (approves: boolean, comment: string, by: string): Promise<unknown> =>
+    act('approvals', id, approves ? { approve: { comments: comment } } : { reject: { reason: comment } }, by);
   return (
     <article class="card registry-card" aria-label={`Approval of ${contract}`}>
       <div class="row apart">
@@ -145,11 +148,11 @@ function ApprovalCard({ request, onDone }: { request: Approval; onDone: () => vo
         {request.requested_by} asked {approvers.join(' and ')}{' '}
         <span class="quiet">on {time(request.created_at_ms)}</span>
       </p>
-      <Said>{request.notes}</Said>
-      {answers.map(([who, said], index) => (
+      <Quote>{request.notes}</Quote>
+      {answers.map(([who, comment], index) => (
         <div key={index}>
           <p>{who}</p>
-          <Said>{said}</Said>
+          <Quote>{comment}</Quote>
         </div>
       ))}
       {status === 'pending' && <p class="quiet">Waiting for {awaited.join(' and ')}.</p>}
@@ -161,16 +164,16 @@ interface DecideProps {
   subject: string;
   deciders: string[];
   /** `by` is empty where the node knows who is logged in. */
-  send: (approves: boolean, said: string, by: string) => Promise<unknown>;
+  send: (approves: boolean, comment: string, by: string) => Promise<unknown>;
   onDone: () => void;
   /** What an approval leads to. */
   children: ComponentChildren;
 }
 
 function Decide({ subject, deciders, send, onDone, children }: DecideProps): JSX.Element {
-  const sending = (approves: boolean) => (fields: FormData) =>
+  const senderFor = (approves: boolean) => (fields: FormData) =>
     send(approves, String(fields.get('said')).trim(), String(fields.get('by') ?? '').trim());
-  const name = !useShared(serving)?.authenticates && (
+  const name = !useObservable(currentNode)?.authenticates && (
     <label>
       Your name
       <input name="by" placeholder={deciders.join(' or ')} required />
@@ -178,22 +181,22 @@ function Decide({ subject, deciders, send, onDone, children }: DecideProps): JSX
   );
   return (
     <div class="row">
-      <Change label="Approve" title={`Approve ${subject}?`} send={sending(true)} onDone={onDone}>
+      <ChangeButton label="Approve" title={`Approve ${subject}?`} send={senderFor(true)} onDone={onDone}>
         <p>{children}</p>
         {name}
         <label>
           Comment (optional)
           <textarea name="said" rows={3} />
         </label>
-      </Change>
-      <Change label="Reject" title={`Reject ${subject}?`} isDangerous send={sending(false)} onDone={onDone}>
+      </ChangeButton>
+      <ChangeButton label="Reject" title={`Reject ${subject}?`} isDangerous send={senderFor(false)} onDone={onDone}>
         <p>A draft that was rejected needs another approval to become active.</p>
         {name}
         <label>
           Reason
           <textarea name="said" rows={3} required />
         </label>
-      </Change>
+      </ChangeButton>
     </div>
   );
 }

@@ -1,12 +1,12 @@
-// Two versions of a contract side by side. What is the same is folded, and what breaks consumers is marked.
+// A side-by-side diff of two versions of a contract. Unchanged lines are folded, and breaking changes are marked.
 
 import type { JSX } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
 
-import { counted } from '../../parts/format';
+import { pluralize } from '../../parts/format';
 import { Badge } from '../../parts/Notice';
 import type { FieldChange, Version } from './items';
-import { linesOf, paired, shows, type Line, type Pair } from './lines';
+import { linesOf, pairLines, belongsToChange, type Line, type Pair } from './lines';
 
 /** Unchanged lines around each change. */
 const CONTEXT = 3;
@@ -21,7 +21,7 @@ interface Fold {
 }
 
 /** `opened`: the starts of the folds that the user has opened. */
-function folded(pairs: Pair[], opened: number[]): (Pair | Fold)[] {
+function foldUnchanged(pairs: Pair[], opened: number[]): (Pair | Fold)[] {
   const isFar = pairs.map(
     (_, at) => !pairs.slice(Math.max(at - CONTEXT, 0), at + CONTEXT + 1).some(({ differs }) => differs),
   );
@@ -30,18 +30,29 @@ function folded(pairs: Pair[], opened: number[]): (Pair | Fold)[] {
     const other = isFar.indexOf(!isFar[start], start);
     const end = other < 0 ? pairs.length : other;
     const folds = isFar[start] && end - start > CONTEXT && !opened.includes(start);
-    runs.push(folds ? [{ start, length: end - start, next: pairs[end]?.after?.place ?? '' }] : pairs.slice(start, end));
+    runs.push(
+      folds ? [{ start, length: end - start, next: pairs[end]?.after?.fieldPath ?? '' }] : pairs.slice(start, end),
+    );
     start = end;
   }
   return runs.flat();
 }
 
-export function Sides({ from, to, breaking }: { from: Version; to: Version; breaking: FieldChange[] }): JSX.Element {
-  const pairs = useMemo(() => paired(linesOf(from.document), linesOf(to.document)), [from, to]);
+export function SideBySide({
+  from,
+  to,
+  breaking,
+}: {
+  from: Version;
+  to: Version;
+  breaking: FieldChange[];
+}): JSX.Element {
+  const pairs = useMemo(() => pairLines(linesOf(from.document), linesOf(to.document)), [from, to]);
   const [opened, setOpened] = useState<number[]>([]);
   const [shown, setShown] = useState(ROWS);
-  const rows = folded(pairs, opened);
-  const breaks = (line?: Line): boolean => line !== undefined && breaking.some((change) => shows(line, change));
+  const rows = foldUnchanged(pairs, opened);
+  const breaks = (line?: Line): boolean =>
+    line !== undefined && breaking.some((change) => belongsToChange(line, change));
   const open = (fold: Fold): void => {
     setOpened([...opened, fold.start]);
     setShown(shown + fold.length);
@@ -59,7 +70,7 @@ export function Sides({ from, to, breaking }: { from: Version; to: Version; brea
     <tr key={fold.start}>
       <td class="fold" colSpan={2}>
         <button onClick={() => open(fold)}>
-          Show {counted(fold.length, 'unchanged line')}
+          Show {pluralize(fold.length, 'unchanged line')}
           {fold.next && `, up to ${fold.next}`}
         </button>
       </td>
@@ -81,7 +92,7 @@ export function Sides({ from, to, breaking }: { from: Version; to: Version; brea
       {rows.length > shown && (
         <div class="row">
           <button onClick={() => setShown(shown + ROWS)}>Show more lines</button>
-          <span class="quiet">{counted(rows.length - shown, 'line')} left</span>
+          <span class="quiet">{pluralize(rows.length - shown, 'line')} left</span>
         </div>
       )}
     </>

@@ -3,17 +3,17 @@
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
-import { counted, time } from '../../parts/format';
+import { pluralize, time } from '../../parts/format';
 import { Loaded } from '../../parts/Loaded';
 import { Badge, Empty, Notice } from '../../parts/Notice';
 import { Table, type Column } from '../../parts/Table';
 import { allPages } from '../../shell/api';
 import { useRead } from '../../shell/read';
-import { go, linkHere } from '../../shell/route';
+import { navigate, hrefWithQuery } from '../../shell/route';
 import { inline } from './document';
 import { difference, get, list, type Contract, type Difference, type FieldChange, type Version } from './items';
 import { spaced } from './labels';
-import { Sides } from './Sides';
+import { SideBySide } from './Sides';
 
 const VERSIONS_SHOWN = 5;
 const CHANGES_SHOWN = 25;
@@ -33,7 +33,10 @@ export function Versions({ contract, query }: { contract: Contract; query: URLSe
         const choice = (title: string, name: string, value: string): JSX.Element => (
           <label>
             {title}
-            <select value={value} onChange={(event) => go(linkHere({ from, to, [name]: event.currentTarget.value }))}>
+            <select
+              value={value}
+              onChange={(event) => navigate(hrefWithQuery({ from, to, [name]: event.currentTarget.value }))}
+            >
               {names.map((version) => (
                 <option key={version}>{version}</option>
               ))}
@@ -63,23 +66,23 @@ export function Versions({ contract, query }: { contract: Contract; query: URLSe
   );
 }
 
-/** A table that begins with its first `most` rows. */
-function Shortened<Row>({
+/** A table that begins with its first `limit` rows. */
+function TruncatedTable<Row>({
   label,
   columns,
   rows,
-  most,
+  limit,
 }: {
   label: string;
   columns: Column<Row>[];
   rows: Row[];
-  most: number;
+  limit: number;
 }): JSX.Element {
   const [isWhole, setWhole] = useState(false);
   return (
     <>
-      <Table label={label} columns={columns} rows={isWhole ? rows : rows.slice(0, most)} />
-      {rows.length > most && (
+      <Table label={label} columns={columns} rows={isWhole ? rows : rows.slice(0, limit)} />
+      {rows.length > limit && (
         <div class="row">
           <button onClick={() => setWhole(!isWhole)}>
             Show {isWhole ? 'fewer' : `all ${rows.length}`} {label.toLowerCase()}
@@ -99,7 +102,7 @@ function History({ versions }: { versions: Version[] }): JSX.Element {
           {one === versions.at(-1) ? (
             one.version
           ) : (
-            <a href={linkHere({ from: undefined, to: one.version })}>{one.version}</a>
+            <a href={hrefWithQuery({ from: undefined, to: one.version })}>{one.version}</a>
           )}{' '}
           {one.is_breaking && <Badge tone="bad">breaking</Badge>}
         </>
@@ -109,7 +112,7 @@ function History({ versions }: { versions: Version[] }): JSX.Element {
     { title: 'By', cell: (one) => one.created_by },
     { title: 'When', cell: (one) => <time>{time(one.created_at_ms)}</time> },
   ];
-  return <Shortened label="Versions" columns={columns} rows={versions} most={VERSIONS_SHOWN} />;
+  return <TruncatedTable label="Versions" columns={columns} rows={versions} limit={VERSIONS_SHOWN} />;
 }
 
 function Comparison({ contract, from, to }: { contract: Contract; from: string; to: string }): JSX.Element {
@@ -125,13 +128,13 @@ function Comparison({ contract, from, to }: { contract: Contract; from: string; 
   );
   return (
     <Loaded read={read}>
-      {([found, before, after]) => {
-        const breaking = found.changes.filter((change) => change.breaking);
+      {([diff, before, after]) => {
+        const breaking = diff.changes.filter((change) => change.breaking);
         return (
           <>
-            <Verdict between={`From ${from} to ${to}`} found={found} compatibility={compatibility} />
-            <Changes found={found} />
-            <Sides from={before} to={after} breaking={breaking} />
+            <Verdict between={`From ${from} to ${to}`} diff={diff} compatibility={compatibility} />
+            <Changes diff={diff} />
+            <SideBySide from={before} to={after} breaking={breaking} />
           </>
         );
       }}
@@ -141,13 +144,13 @@ function Comparison({ contract, from, to }: { contract: Contract; from: string; 
 
 interface VerdictProps {
   between: string;
-  found: Difference;
+  diff: Difference;
   compatibility: string;
 }
 
-function Verdict({ between, found, compatibility }: VerdictProps): JSX.Element {
-  const breaking = found.changes.filter((change) => change.breaking).length;
-  const others = found.sections.filter((section) => section !== 'schema');
+function Verdict({ between, diff, compatibility }: VerdictProps): JSX.Element {
+  const breaking = diff.changes.filter((change) => change.breaking).length;
+  const others = diff.sections.filter((section) => section !== 'schema');
   const rest = others.length > 0 && ` Outside of the schemas these sections differ: ${others.join(', ')}.`;
   if (compatibility === 'none') {
     return (
@@ -156,7 +159,7 @@ function Verdict({ between, found, compatibility }: VerdictProps): JSX.Element {
       </Notice>
     );
   }
-  const verdict = breaking > 0 ? counted(breaking, 'breaking change') : 'nothing breaks';
+  const verdict = breaking > 0 ? pluralize(breaking, 'breaking change') : 'nothing breaks';
   return (
     <Notice tone={breaking > 0 ? 'bad' : 'good'} title={`${between}: ${verdict}`}>
       The contract promises {compatibility} compatibility.{rest}
@@ -186,7 +189,7 @@ const CHANGE_COLUMNS: Column<FieldChange>[] = [
   },
 ];
 
-function Changes({ found: { changes, details } }: { found: Difference }): JSX.Element | null {
+function Changes({ diff: { changes, details } }: { diff: Difference }): JSX.Element | null {
   const described = details.map((detail) => {
     const kind = detail.from === null ? 'added' : detail.to === null ? 'removed' : 'changed';
     return { ...detail, kind, breaking: false, hint: '' };
@@ -195,7 +198,7 @@ function Changes({ found: { changes, details } }: { found: Difference }): JSX.El
   if (rows.length === 0) return null;
   return (
     <div class="stack registry-changes">
-      <Shortened label="Changes" columns={CHANGE_COLUMNS} rows={rows} most={CHANGES_SHOWN} />
+      <TruncatedTable label="Changes" columns={CHANGE_COLUMNS} rows={rows} limit={CHANGES_SHOWN} />
     </div>
   );
 }

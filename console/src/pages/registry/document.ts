@@ -3,7 +3,7 @@
 import { LosslessNumber } from 'lossless-json';
 
 /** The names of v2.2, by those of today. */
-const OLDER = new Map([
+const LEGACY_NAMES = new Map([
   ['schema', ['dataset']],
   ['properties', ['columns']],
   ['name', ['table', 'column']],
@@ -18,7 +18,7 @@ export function isObject(value: unknown): value is Record<string, unknown> {
 
 export function member(value: unknown, name: string): unknown {
   if (!isObject(value)) return undefined;
-  return [name, ...(OLDER.get(name) ?? [])].map((known) => value[known]).find((found) => found !== undefined);
+  return [name, ...(LEGACY_NAMES.get(name) ?? [])].map((known) => value[known]).find((found) => found !== undefined);
 }
 
 export function text(value: unknown, name: string): string {
@@ -41,37 +41,37 @@ export function inline(value: unknown): string {
 
 export interface Field {
   /** As the registry writes it: `orders.lines[].price`, `orders.labels{value}`. */
-  place: string;
+  fieldPath: string;
   value: unknown;
 }
 
 /** The fields that are directly in a schema or field. */
-function within({ place, value }: Field): Field[] {
+function childFields({ fieldPath, value }: Field): Field[] {
   const named = elements(value, 'properties').map((field) => ({
-    place: `${place}.${text(field, 'name')}`,
+    fieldPath: `${fieldPath}.${text(field, 'name')}`,
     value: field,
   }));
   const inMap = ['key', 'value'].map((part) => ({
-    place: `${place}{${part}}`,
+    fieldPath: `${fieldPath}{${part}}`,
     value: member(member(value, 'map'), part),
   }));
-  return [...named, { place: `${place}[]`, value: member(value, 'items') }, ...inMap].filter((field) =>
+  return [...named, { fieldPath: `${fieldPath}[]`, value: member(value, 'items') }, ...inMap].filter((field) =>
     isObject(field.value),
   );
 }
 
 /** All fields of a schema, the nested ones too. */
 export function fieldsOf(schema: Field): Field[] {
-  return within(schema).flatMap((field) => [field, ...fieldsOf(field)]);
+  return childFields(schema).flatMap((field) => [field, ...fieldsOf(field)]);
 }
 
 export function schemasOf(document: unknown): Field[] {
-  return elements(document, 'schema').map((value) => ({ place: text(value, 'name'), value }));
+  return elements(document, 'schema').map((value) => ({ fieldPath: text(value, 'name'), value }));
 }
 
-/** The place of a field without the name of its schema. */
+/** The path of a field without the name of its schema. */
 export function nameIn(schema: Field, field: Field): string {
-  return field.place.slice(schema.place.length).replace(/^\./, '');
+  return field.fieldPath.slice(schema.fieldPath.length).replace(/^\./, '');
 }
 
 /** The members of the team who have not left it. */

@@ -8,48 +8,49 @@ import { Loaded } from '../../parts/Loaded';
 import { Notice } from '../../parts/Notice';
 import { Tabs } from '../../parts/Tabs';
 import { useRead } from '../../shell/read';
-import { link, type Route } from '../../shell/route';
+import { hrefOf, type Route } from '../../shell/route';
 import { Contracts } from './Contracts';
 import { get } from './items';
 import { ContractLink, Status } from './labels';
 import { Overview } from './Overview';
-import { Personal } from './Personal';
+import { PersonalData } from './Personal';
 import { OpenReviews, ReviewsOf } from './Reviews';
 import { Versions } from './Versions';
 
-export function RegistryPage(place: Route): JSX.Element {
-  const [part, id] = place.path;
-  if (part === 'contracts' && id) return <ContractPage key={id} id={id} place={place} />;
-  const [reviews, personal] = [part === 'reviews', part === 'personal'];
+export function RegistryPage(route: Route): JSX.Element {
+  const [part, id] = route.path;
+  if (part === 'contracts' && id) return <ContractPage key={id} id={id} route={route} />;
+  const reviews = part === 'reviews';
+  const personal = part === 'personal';
   const tabs = [
-    { title: 'Contracts', href: link(['registry']), isCurrent: !reviews && !personal },
-    { title: 'Reviews', href: link(['registry', 'reviews']), isCurrent: reviews },
-    { title: 'Personal data', href: link(['registry', 'personal']), isCurrent: personal },
+    { title: 'Contracts', href: hrefOf(['registry']), isCurrent: !reviews && !personal },
+    { title: 'Reviews', href: hrefOf(['registry', 'reviews']), isCurrent: reviews },
+    { title: 'Personal data', href: hrefOf(['registry', 'personal']), isCurrent: personal },
   ];
   return (
     <div class="stack registry">
       <h1>Registry</h1>
       <Tabs label="Registry" tabs={tabs} />
       {reviews && <OpenReviews />}
-      {personal && <Personal />}
-      {!reviews && !personal && <Contracts {...place} />}
+      {personal && <PersonalData />}
+      {!reviews && !personal && <Contracts {...route} />}
     </div>
   );
 }
 
-function ContractPage({ id, place }: { id: string; place: Route }): JSX.Element {
-  const part = ['versions', 'reviews'].find((name) => name === place.path[2]) ?? 'overview';
-  const read = useRead((call) => get('contracts', id, call), [id], { after: part });
+function ContractPage({ id, route }: { id: string; route: Route }): JSX.Element {
+  const part = ['versions', 'reviews'].find((name) => name === route.path[2]) ?? 'overview';
+  const read = useRead((call) => get('contracts', id, call), [id], { reloadOn: part });
   const tabs = ['Overview', 'Versions', 'Reviews'].map((title) => {
     const name = title.toLowerCase();
-    return { title, href: link(['registry', 'contracts', id, name]), isCurrent: name === part };
+    return { title, href: hrefOf(['registry', 'contracts', id, name]), isCurrent: name === part };
   });
   const deprecation = read.value?.deprecation;
   return (
     <div class="stack registry">
       <div class="row">
         <h1>
-          <a href={link(['registry'])}>Registry</a> / {read.value?.name || id}
+          <a href={hrefOf(['registry'])}>Registry</a> / {read.value?.name || id}
         </h1>
         {read.value && <span class="quiet">{read.value.version}</span>}
         {read.value && <Status status={read.value.status} />}
@@ -69,7 +70,7 @@ function ContractPage({ id, place }: { id: string; place: Route }): JSX.Element 
             <Tabs label="Contract" tabs={tabs} />
             <h2 class="unseen">{tabs.find(({ isCurrent }) => isCurrent)?.title}</h2>
             {part === 'overview' && <Overview contract={contract} />}
-            {part === 'versions' && <Versions contract={contract} query={place.query} />}
+            {part === 'versions' && <Versions contract={contract} query={route.query} />}
             {part === 'reviews' && <ReviewsOf contract={contract} onDone={read.reload} />}
           </>
         )}

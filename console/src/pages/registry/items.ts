@@ -86,7 +86,7 @@ interface Repositories {
   approvals: Approval;
 }
 
-export interface Part<Item> {
+export interface ItemPage<Item> {
   items: Item[];
   total: bigint;
   nextCursor: string;
@@ -95,7 +95,7 @@ export interface Part<Item> {
 type Call = { signal: AbortSignal };
 
 /** Numbers that JavaScript would write differently stay as they are written. */
-function parsed<Item>(json = 'null'): Item {
+function parseItem<Item>(json = 'null'): Item {
   const number = (text: string): unknown => (String(Number(text)) === text ? Number(text) : new LosslessNumber(text));
   return parse(json, null, number) as Item;
 }
@@ -105,7 +105,7 @@ export async function get<Name extends keyof Repositories>(
   id: string,
   call: Call,
 ): Promise<Repositories[Name]> {
-  return parsed((await client(Registry).getRegistryItem({ repository, id }, call)).itemsJson[0]);
+  return parseItem((await client(Registry).getRegistryItem({ repository, id }, call)).itemsJson[0]);
 }
 
 /** The newest items first. The cursor is the number of items to skip. */
@@ -113,11 +113,11 @@ export async function list<Name extends keyof Repositories>(
   repository: Name,
   { filter, cursor = '', limit = 50 }: { filter: object; cursor?: string; limit?: number },
   call: Call,
-): Promise<Part<Repositories[Name]>> {
+): Promise<ItemPage<Repositories[Name]>> {
   const request = { repository, filterJson: JSON.stringify(filter), offset: BigInt(cursor), limit };
   const { itemsJson, total } = await client(Registry).listRegistryItems(request, call);
   const end = request.offset + BigInt(itemsJson.length);
-  const items = itemsJson.map((json) => parsed<Repositories[Name]>(json));
+  const items = itemsJson.map((json) => parseItem<Repositories[Name]>(json));
   return { items, total, nextCursor: items.length > 0 && end < total ? String(end) : '' };
 }
 
@@ -130,11 +130,11 @@ export async function search(
     { words, filterJson: JSON.stringify(filter), limit },
     call,
   );
-  return itemsJson.map((json) => parsed<Hit>(json));
+  return itemsJson.map((json) => parseItem<Hit>(json));
 }
 
 export async function difference(between: { id: string; from: string; to: string }, call: Call): Promise<Difference> {
-  return parsed((await client(Registry).diffContract(between, call)).itemsJson[0]);
+  return parseItem((await client(Registry).diffContract(between, call)).itemsJson[0]);
 }
 
 export function act(repository: keyof Repositories, id: string, action: object, by: string): Promise<unknown> {

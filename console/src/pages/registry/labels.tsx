@@ -3,7 +3,7 @@
 import type { JSX } from 'preact';
 
 import { Badge, type Tone } from '../../parts/Notice';
-import { link } from '../../shell/route';
+import { hrefOf } from '../../shell/route';
 
 export const STATUSES = ['proposed', 'draft', 'pending_review', 'active', 'deprecated', 'retired'];
 
@@ -26,5 +26,5 @@ export function Status({ status }: { status: string }): JSX.Element {
 }
 
 export function ContractLink({ id, name }: { id: string; name?: string }): JSX.Element {
-  return <a href={link(['registry', 'contracts', id])}>{name?.trim() || id}</a>;
+  return <a href={hrefOf(['registry', 'contracts', id])}>{name?.trim() || id}</a>;
 }

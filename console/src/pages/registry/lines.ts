@@ -9,8 +9,8 @@ import type { FieldChange } from './items';
 /** The node sends members in alphabetical order. People expect these first, and those with much in them last. */
 const FIRST = ['name', 'table', 'column', 'property', 'username', 'role', 'id', 'version', 'status', 'logicalType'];
 const LAST = ['items', 'map', 'properties', 'columns', 'schema', 'dataset'];
-/** Finding the fewest differences takes time in the square of their number. Beyond this, all lines count as changed. */
-const MOST_EDITS = 3_000;
+/** The diff takes quadratic time in the number of edits. Beyond this, all lines count as changed. */
+const MAX_EDITS = 3_000;
 
 /** The members in which a kind of change shows. Other kinds concern the whole field. */
 const MEMBERS = new Map([
@@ -23,7 +23,7 @@ export interface Line {
   number: number;
   text: string;
   /** The schema or field to which it belongs; empty: none. */
-  place: string;
+  fieldPath: string;
   /** The members that lead from there to the line. */
   path: string[];
 }
@@ -34,7 +34,7 @@ export interface Pair {
   differs: boolean;
 }
 
-function ordered(value: Record<string, unknown>): [string, unknown][] {
+function sortedMembers(value: Record<string, unknown>): [string, unknown][] {
   const rank = (name: string): number =>
     FIRST.includes(name) ? FIRST.indexOf(name) - FIRST.length : LAST.indexOf(name) + 1;
   return Object.entries(value).toSorted(([one], [other]) => rank(one) - rank(other));
@@ -52,33 +52,33 @@ function isNested(value: unknown): boolean {
 
 export function linesOf(document: unknown): Line[] {
   const fields = schemasOf(document).flatMap((schema) => [schema, ...fieldsOf(schema)]);
-  const places = new Map(fields.map(({ value, place }) => [value, place]));
+  const places = new Map(fields.map(({ value, fieldPath }) => [value, fieldPath]));
   const lines: Line[] = [];
   // `lead` begins the first line of the value; it has the dash of a list.
-  const write = (value: unknown, lead: string, outer: { place: string; path: string[] }): void => {
+  const write = (value: unknown, lead: string, outer: { fieldPath: string; path: string[] }): void => {
     const own = places.get(value);
-    const { place, path } = own === undefined ? outer : { place: own, path: [] };
+    const { fieldPath, path } = own === undefined ? outer : { fieldPath: own, path: [] };
     const front = (index: number): string => (index === 0 ? lead : ' '.repeat(lead.length));
     if (!isNested(value)) {
-      lines.push({ number: lines.length + 1, text: lead + scalar(value), place, path });
+      lines.push({ number: lines.length + 1, text: lead + scalar(value), fieldPath, path });
     } else if (Array.isArray(value)) {
-      value.forEach((element, index) => write(element, `${front(index)}- `, { place, path }));
+      value.forEach((element, index) => write(element, `${front(index)}- `, { fieldPath, path }));
     } else if (isObject(value)) {
-      ordered(value).forEach(([name, inner], index) => {
-        const at = { place, path: [...path, name] };
+      sortedMembers(value).forEach(([name, inner], index) => {
+        const at = { fieldPath, path: [...path, name] };
         const text = `${front(index)}${name}:${isNested(inner) ? '' : ` ${scalar(inner)}`}`;
         lines.push({ number: lines.length + 1, text, ...at });
         if (isNested(inner)) write(inner, ' '.repeat(lead.length + 2), at);
       });
     }
   };
-  write(document, '', { place: '', path: [] });
+  write(document, '', { fieldPath: '', path: [] });
   return lines;
 }
 
 /** Pairs changed lines of the same member. The others stand alone. */
-function changed(removed: Line[], added: Line[]): Pair[] {
-  const memberOf = ({ place, path }: Line): string => JSON.stringify([place, path]);
+function pairChangedLines(removed: Line[], added: Line[]): Pair[] {
+  const memberOf = ({ fieldPath, path }: Line): string => JSON.stringify([fieldPath, path]);
   const members = added.map(memberOf);
   const pairs: Pair[] = [];
   let next = 0;
@@ -95,30 +95,37 @@ function changed(removed: Line[], added: Line[]): Pair[] {
   return pairs;
 }
 
-export function paired(before: Line[], after: Line[]): Pair[] {
-  const comparator = (one: Line, other: Line): boolean => one.text === other.text && one.place === other.place;
-  const parts = diffArrays(before, after, { comparator, maxEditLength: MOST_EDITS });
-  if (!parts) return changed(before, after);
+export function pairLines(before: Line[], after: Line[]): Pair[] {
+  const comparator = (one: Line, other: Line): boolean => one.text === other.text && one.fieldPath === other.fieldPath;
+  const parts = diffArrays(before, after, { comparator, maxEditLength: MAX_EDITS });
+  if (!parts) return pairChangedLines(before, after);
   const runs: Pair[][] = [];
-  let [removed, added, left]: [Line[], Line[], number] = [[], [], 0];
+  let removed: Line[] = [];
+  let added: Line[] = [];
+  let beforeIndex = 0;
   for (const part of parts) {
     if (part.added) added = part.value;
     else if (part.removed) removed = part.value;
     else {
-      const same = part.value.map((line, index) => ({ before: before[left + index], after: line, differs: false }));
-      runs.push(changed(removed, added), same);
-      [removed, added] = [[], []];
+      const same = part.value.map((line, index) => ({
+        before: before[beforeIndex + index],
+        after: line,
+        differs: false,
+      }));
+      runs.push(pairChangedLines(removed, added), same);
+      removed = [];
+      added = [];
     }
-    if (!part.added) left += part.count;
+    if (!part.added) beforeIndex += part.count;
   }
-  return [...runs.flat(), ...changed(removed, added)];
+  return [...runs.flat(), ...pairChangedLines(removed, added)];
 }
 
 /** Whether a line is one of those that make up a change. */
-export function shows(line: Line, { field, kind }: FieldChange): boolean {
-  if (!field.startsWith(line.place) && !line.place.startsWith(field)) return false;
-  const named = /^ \((\w+)\)$/.exec(field.slice(line.place.length))?.[1];
+export function belongsToChange(line: Line, { field, kind }: FieldChange): boolean {
+  if (!field.startsWith(line.fieldPath) && !line.fieldPath.startsWith(field)) return false;
+  const named = /^ \((\w+)\)$/.exec(field.slice(line.fieldPath.length))?.[1];
   if (named) return line.path.includes(named);
   const members = MEMBERS.get(kind.split('_')[0] ?? '');
-  return line.place === field && (members ?? FIRST.slice(0, 3)).includes(line.path[0] ?? '');
+  return line.fieldPath === field && (members ?? FIRST.slice(0, 3)).includes(line.path[0] ?? '');
 }

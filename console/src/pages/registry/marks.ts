@@ -1,5 +1,5 @@
-// Recognises the marks of personal data. The node says which contracts have some, but not in which fields; so this repeats the
-// rules of src/domain/registry/odcs/personal.rs.
+// Recognises the marks of personal data (PII). The node says which contracts have some, but not in which fields; so this
+// repeats the rules of src/domain/registry/odcs/personal.rs.
 
 import { elements, isObject, member, text } from './document';
 
@@ -11,17 +11,17 @@ const MARK = new RegExp(
 const CLASS = /^((data)?(classification|sensitivity)|privacy(class)?|datacategory|confidentiality)$/;
 const NO = /^(|false|no|none|n|0|null)$/;
 
-function bare(word: string): string {
+function normalize(word: string): string {
   return word.toLowerCase().replaceAll(/[^\p{L}\p{N}]/gu, '');
 }
 
 function isMark(word: string): boolean {
-  return MARK.test(bare(word));
+  return MARK.test(normalize(word));
 }
 
 function isSet(value: unknown): boolean {
   if (Array.isArray(value) || isObject(value)) return Object.keys(value).length > 0;
-  return typeof value === 'string' ? !NO.test(bare(value)) : Boolean(Number(value));
+  return typeof value === 'string' ? !NO.test(normalize(value)) : Boolean(Number(value));
 }
 
 /** A tag is a word, or a name with a value: `classification:PII`, `pii=true`. */
@@ -32,8 +32,8 @@ function isMarkedTag(tag: unknown): boolean {
   return isMark(tag.slice(0, at)) ? isSet(tag.slice(at + 1)) : isMark(tag.slice(at + 1));
 }
 
-function saysSo(value: unknown): boolean {
-  if (Array.isArray(value)) return value.some(saysSo);
+function containsMark(value: unknown): boolean {
+  if (Array.isArray(value)) return value.some(containsMark);
   if (isObject(value)) return Object.entries(value).some(([name, inner]) => isMark(name) && isSet(inner));
   return isMarkedTag(value);
 }
@@ -41,8 +41,9 @@ function saysSo(value: unknown): boolean {
 /** Whether a contract, schema or field is itself marked. */
 export function isPersonal(value: unknown): boolean {
   const isMarking = (property: unknown): boolean => {
-    const [name, given] = [text(property, 'property'), member(property, 'value')];
-    return (isMark(name) && isSet(given)) || (CLASS.test(bare(name)) && saysSo(given));
+    const name = text(property, 'property');
+    const given = member(property, 'value');
+    return (isMark(name) && isSet(given)) || (CLASS.test(normalize(name)) && containsMark(given));
   };
   const tags = [...elements(value, 'tags'), text(value, 'classification')];
   return tags.some(isMarkedTag) || elements(value, 'customProperties').some(isMarking);

@@ -1,4 +1,4 @@
-//! Opens and closes the backends, and hands each its calls.
+//! Opens and closes the backends, and dispatches calls to them.
 
 use std::{fmt::Display, path::PathBuf, time::Duration};
 
@@ -41,7 +41,7 @@ pub async fn open(settings: Settings) -> Either<Store, Refusal> {
     value_or_refusal(Backend::open(settings).await.map(Store::new))
 }
 
-/// Where the data is.
+/// An embedded store, or the client of a cluster.
 #[derive(Clone)]
 pub(crate) enum Backend {
     Memory(Memory),
@@ -114,7 +114,7 @@ fn builder(settings: Settings) -> Result<Builder> {
     })
 }
 
-/// Tells the program why its store cannot be opened or closed.
+/// The error for a store that cannot be opened or closed.
 fn unavailable(fault: impl Display) -> Error {
     Error::Unavailable { reason: fault.to_string(), leader: None }
 }

@@ -18,7 +18,7 @@ export interface BatchAnswer {
   error?: MeshstoreError;
 }
 
-/** Runs a call of the throwing form. Errors that are not the package's, such as those of a caller's getter, are thrown on. */
+/** Runs a call that throws, and wraps its result or its `MeshstoreError`. Other errors, as of a caller's getter, are rethrown. */
 export async function answer<Result, Empty>(call: () => Promise<Result>, empty: Empty): Promise<Answer<Result, Empty>> {
   try {
     return { success: true, ...(await call()) };

@@ -1,4 +1,4 @@
-// What the package needs from a place that stores data: the calls of the gRPC API, as protobuf messages.
+// The interface that every backend implements: the calls of the gRPC API, as protobuf messages.
 //
 // Everything above this interface is the same for all backends: the checks of arguments, JSON, paging, and both forms of the API.
 
@@ -12,7 +12,7 @@ import {
 
 import { refused, Unavailable } from './errors.js';
 import type { WatchRequest, WatchResponse } from './generated/meshstore/v1/watch_pb.js';
-import { Writes } from './writes.js';
+import { WriteTracker } from './writes.js';
 
 /** What a backend can do besides values, namespaces, metadata and queries. */
 export interface Abilities {
@@ -50,7 +50,7 @@ export interface Backend {
 /** An open backend. It refuses what the backend cannot do, and closes it after the calls in progress. */
 export class Connection {
   readonly backend: Backend;
-  readonly writes = new Writes();
+  readonly writes = new WriteTracker();
   readonly #calls = new Set<Promise<unknown>>();
   readonly #watches = new Set<AbortController>();
   #closing: Promise<void> | undefined;
@@ -84,6 +84,7 @@ export class Connection {
     return this.backend.watch(request, stop.signal);
   }
 
+  /** Throws `Refused` unless the backend has this capability. */
   need(ability: keyof Abilities): void {
     if (!this.backend.abilities[ability]) throw this.#unsupported(ability);
   }

@@ -3,14 +3,14 @@
 import { ConnectBackend } from './backends/connect/backend.js';
 import { IndexedDbBackend } from './backends/indexeddb/backend.js';
 import { invalid } from './errors.js';
-import { checked, type Options } from './options.js';
+import { checkOptions, type Options } from './options.js';
 import { Storage } from './storage.js';
 
 export * from './exports.js';
 
 /** Opens a store. Throws `InvalidArgument`, `Unauthenticated`, or `Unavailable` if it cannot be opened or reached. */
 export async function open(given: Options): Promise<Storage> {
-  const options = checked(given);
+  const options = checkOptions(given);
   switch (options.backend) {
     case 'cluster':
       return new Storage(await ConnectBackend.open(options), options);

@@ -2,7 +2,7 @@
 
 import { expected, invalid, unlessMissing } from './errors.js';
 import { Broker } from './generated/meshstore/v1/broker_pb.js';
-import { between, flag, listOf, members, name, required, text, uint64, type Check } from './input.js';
+import { between, flag, listOf, members, nonEmptyText, required, text, uint64, type Check } from './input.js';
 import { jsonObject, type JsonText } from './json.js';
 import { pages, type PageRequest } from './pages.js';
 import * as requests from './requests.js';
@@ -99,7 +99,7 @@ export interface Updated {
   upsertedId?: string;
 }
 
-/** On the wire 0 means all, which a caller who has computed its limit does not mean. */
+/** A limit. 0 is refused: on the wire it means all, which is not what a caller who has computed it wants. */
 const positive: Check<bigint> = (value, argument) => BigInt(between(1, Number.MAX_SAFE_INTEGER)(value, argument));
 
 const CHANGE = { limit: positive, ifRevision: uint64 };
@@ -118,7 +118,7 @@ export class Collection<T extends object = Record<string, unknown>> {
   /** @internal */
   constructor(scope: Scope, { service, collection }: { service: string; collection: string }) {
     scope.connection.need('collections');
-    this.name = name(collection, 'collection');
+    this.name = nonEmptyText(collection, 'collection');
     this.#scope = scope;
     this.#collection = { service, collection };
   }

@@ -113,7 +113,7 @@ export class OutcomeUnknown extends MeshstoreError {
 
 export const LONGEST_DEADLINE_MS = 300_000;
 
-/** The classes by `ErrorInfo.reason`. All other reasons leave the outcome open. */
+/** The classes by `ErrorInfo.reason`. All other reasons become `OutcomeUnknown`. */
 const CLASSES = new Map<string, typeof MeshstoreError>([
   ['INVALID_ARGUMENT', InvalidArgument],
   ['NOT_FOUND', NotFound],
@@ -163,7 +163,7 @@ export function refused(text: string): Refused {
   return new Refused(`refused: ${text}`, { text });
 }
 
-/** A field that every answer has. */
+/** Unwraps a field that every response must have. Throws `OutcomeUnknown` if it is missing. */
 export function expected<T>(field: T | undefined): T {
   if (field === undefined) throw new OutcomeUnknown('unexpected answer: a required field is missing');
   return field;

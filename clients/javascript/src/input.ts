@@ -1,6 +1,7 @@
-// Checks of arguments. Types do not bind callers in plain JavaScript, and a misspelled option must not be ignored.
+// Run-time validation of arguments. Plain JavaScript is not type-checked, and a misspelled option must be an error.
 //
-// Only the type of an argument is checked here. Lengths, names and other rules are the store's to check.
+// Checked here: types, ranges of numbers, and that a string can be sent unchanged. Length limits and naming rules are left to
+// the store.
 
 import { invalid } from './errors.js';
 
@@ -37,14 +38,14 @@ export const text: Check<string> = (value, argument) => {
   return value;
 };
 
-export const name: Check<string> = (value, argument) => {
+export const nonEmptyText: Check<string> = (value, argument) => {
   if (value === '') throw invalid(argument, 'must not be empty');
   return text(value, argument);
 };
 
 /** A text that is sent as an HTTP header. */
-export const header: Check<string> = (value, argument) => {
-  const given = name(value, argument);
+export const headerValue: Check<string> = (value, argument) => {
+  const given = nonEmptyText(value, argument);
   if (!/^[!-~]+$/.test(given)) throw invalid(argument, 'must consist of visible ASCII characters');
   return given;
 };
@@ -97,7 +98,10 @@ export const object: Check<Record<string, unknown>> = (value, argument) => {
   return value;
 };
 
-/** Checks an object whose members are all optional. Members that are `undefined` count as absent; unknown ones are refused. */
+/**
+ * Checks an options object, each member by its entry in `checks`. All are optional: `undefined` counts as absent. Unknown
+ * members are refused.
+ */
 export function members<Checks extends Record<string, Check<unknown>>>(
   given: unknown,
   checks: Checks,

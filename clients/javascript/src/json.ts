@@ -1,10 +1,10 @@
-// Writes values as JSON, and refuses those that `JSON.stringify` would change or drop without a word.
+// Writes values as JSON, and refuses those that `JSON.stringify` would change or drop silently.
 
 import { invalid } from './errors.js';
 import { isPlainObject, kindOf, text, type Check } from './input.js';
 
 /** The deepest nesting that a store takes. */
-const DEPTH = 64;
+const MAX_DEPTH = 64;
 
 /**
  * A JSON text that is stored and read byte for byte, for example because it has numbers beyond 2^53. It can stand for a whole
@@ -43,20 +43,20 @@ function findViolation(value: unknown, parents: object[]): Violation | undefined
     return { path: '', rule: `is ${kindOf(value)}, which JSON does not have; ${adviceFor(value)}` };
   }
   if (parents.includes(value)) return { path: '', rule: 'contains itself, which JSON cannot express' };
-  if (parents.length === DEPTH) return { path: '', rule: `is nested more than ${DEPTH} levels deep` };
+  if (parents.length === MAX_DEPTH) return { path: '', rule: `is nested more than ${MAX_DEPTH} levels deep` };
   if (Object.getOwnPropertySymbols(value).some((key) => Object.prototype.propertyIsEnumerable.call(value, key))) {
     return { path: '', rule: 'has a symbol as a key, which JSON does not have' };
   }
   parents.push(value);
   for (const [key, member] of Array.isArray(value) ? value.entries() : Object.entries(value)) {
     const violation = findViolation(member, parents);
-    if (violation) return { path: step(key) + violation.path, rule: violation.rule };
+    if (violation) return { path: pathSegment(key) + violation.path, rule: violation.rule };
   }
   parents.pop();
   return undefined;
 }
 
-function step(key: string | number): string {
+function pathSegment(key: string | number): string {
   return typeof key === 'string' && /^[\w$]+$/.test(key) ? `.${key}` : `[${JSON.stringify(key)}]`;
 }
 

@@ -5,7 +5,7 @@
 import type { KeyvStoreAdapter, StoredData } from 'keyv';
 
 import { unlessMissing } from './errors.js';
-import { members, name } from './input.js';
+import { members, nonEmptyText } from './input.js';
 import type { Namespace } from './namespace.js';
 import type { Storage } from './storage.js';
 
@@ -21,7 +21,7 @@ export class KeyvMeshstore implements KeyvStoreAdapter {
 
   /** `namespace` is the one of the store in which all keys are kept. Default: `keyv`. You close the store yourself. */
   constructor(storage: Storage, options: { namespace?: string } = {}) {
-    this.#values = storage.namespace(members(options, { namespace: name }).namespace ?? 'keyv');
+    this.#values = storage.namespace(members(options, { namespace: nonEmptyText }).namespace ?? 'keyv');
   }
 
   get<Value>(key: string): Promise<StoredData<Value> | undefined> {

@@ -1,9 +1,9 @@
-// The throwing, typed form of the calls for values.
+// The key-value API of one namespace, typed, and with errors as exceptions.
 
 import { expected, invalid, unlessMissing } from './errors.js';
 import { Storage as Service, type StorageQueryResponse } from './generated/meshstore/v1/storage_pb.js';
 import { NamespaceChange_Kind, type WatchChange } from './generated/meshstore/v1/watch_pb.js';
-import { flag, listOf, members, name, text, uint64 } from './input.js';
+import { flag, listOf, members, nonEmptyText, text, uint64 } from './input.js';
 import { jsonObject, type JsonText } from './json.js';
 import { allPages, type PageRequest } from './pages.js';
 import * as requests from './requests.js';
@@ -25,7 +25,7 @@ export interface WatchKeysOptions extends WatchOptions {
 }
 
 /**
- * The values of a namespace: JSON, or bytes as a `Uint8Array`. `T` is your word for what is stored; it is not checked at run time.
+ * The values of a namespace: JSON, or bytes as a `Uint8Array`. `T` is their declared type, and is not checked at run time.
  *
  * The first write creates the namespace. Until then all calls but `tryGet`, `clear` and `watch` throw `NotFound`.
  */
@@ -35,7 +35,7 @@ export class Namespace<T = unknown> {
 
   /** @internal */
   constructor(scope: Scope, namespace: string) {
-    this.name = name(namespace, 'namespace');
+    this.name = nonEmptyText(namespace, 'namespace');
     this.#scope = scope;
   }
 

@@ -1,8 +1,8 @@
-// The throwing form of the calls for namespaces themselves.
+// Creates, changes, lists and deletes namespaces, with errors as exceptions.
 
 import { expected } from './errors.js';
 import { Storage as Service } from './generated/meshstore/v1/storage_pb.js';
-import { between, flag, members, name, text, uint32, uint64 } from './input.js';
+import { between, flag, members, nonEmptyText, text, uint32, uint64 } from './input.js';
 import { jsonObject } from './json.js';
 import { allPages } from './pages.js';
 import * as results from './results.js';
@@ -25,7 +25,7 @@ export class Namespaces {
     return this.#scope.write(async () => {
       const { metadata: metadataJson, ...settings } = members(options, SETTINGS);
       if (settings.history) this.#scope.connection.need('history');
-      const request = { name: name(namespace, 'namespace'), metadataJson, settings };
+      const request = { name: nonEmptyText(namespace, 'namespace'), metadataJson, settings };
       return (await this.#scope.call(method.createNamespace, request)).revision;
     });
   }
@@ -35,7 +35,7 @@ export class Namespaces {
     return this.#scope.write(async () => {
       const { metadata: metadataJson, ...settings } = members(options, SETTINGS);
       if (settings.history) this.#scope.connection.need('history');
-      const request = { name: name(namespace, 'namespace'), metadataJson, ...settings };
+      const request = { name: nonEmptyText(namespace, 'namespace'), metadataJson, ...settings };
       return (await this.#scope.call(method.modifyNamespace, request)).revision;
     });
   }
@@ -43,13 +43,13 @@ export class Namespaces {
   /** Deletes a namespace. Throws `Refused` if it holds values, unless `recursive` is set. */
   delete(namespace: string, options: { recursive?: boolean } = {}): Promise<bigint> {
     return this.#scope.write(async () => {
-      const request = { name: name(namespace, 'namespace'), ...members(options, { recursive: flag }) };
+      const request = { name: nonEmptyText(namespace, 'namespace'), ...members(options, { recursive: flag }) };
       return (await this.#scope.call(method.deleteNamespace, request)).revision;
     });
   }
 
   async show(namespace: string): Promise<NamespaceInfo> {
-    const answer = await this.#scope.call(method.showNamespace, { name: name(namespace, 'namespace') });
+    const answer = await this.#scope.call(method.showNamespace, { name: nonEmptyText(namespace, 'namespace') });
     return results.namespace(expected(answer.namespace), this.#scope.parse);
   }
 

@@ -3,14 +3,14 @@
 import { openNative } from './backends/native.js';
 import { Observed } from './backends/observed.js';
 import { invalid } from './errors.js';
-import { checked, type Options } from './options.js';
+import { checkOptions, type Options } from './options.js';
 import { Storage } from './storage.js';
 
 export * from './exports.js';
 
 /** Opens a store. Throws `InvalidArgument`, `Unauthenticated`, or `Unavailable` if it cannot be opened or reached. */
 export async function open(given: Options): Promise<Storage> {
-  const options = checked(given);
+  const options = checkOptions(given);
   if (options.backend === 'indexeddb') {
     throw invalid('backend', 'indexeddb exists only in browsers; Node.js has memory, file, sqlite and cluster');
   }

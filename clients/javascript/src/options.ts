@@ -3,13 +3,13 @@
 import { invalid, LONGEST_DEADLINE_MS } from './errors.js';
 import {
   between,
-  header,
+  headerValue,
   isBytes,
   kindOf,
   unchecked,
   listOf,
   members,
-  name,
+  nonEmptyText,
   object,
   oneOf,
   required,
@@ -59,13 +59,13 @@ export interface Config {
 
 /** Errors about an address quote it, so it must not hold a secret. */
 const address: Check<string> = (value, argument) => {
-  const given = name(value, argument);
+  const given = nonEmptyText(value, argument);
   if (/@|token=/i.test(given)) throw invalid(argument, 'must not contain credentials; use the option token');
   return given;
 };
 
 const pem: Check<string> = (value, argument) =>
-  isBytes(value) ? new TextDecoder().decode(value) : name(value, argument);
+  isBytes(value) ? new TextDecoder().decode(value) : nonEmptyText(value, argument);
 
 const tls: Check<Tls> = (value, argument) => {
   const { ca, cert, key } = members(value, { ca: pem, cert: pem, key: pem }, argument);
@@ -74,7 +74,7 @@ const tls: Check<Tls> = (value, argument) => {
 };
 
 /** A token is usually read from a file, which ends with a line break. */
-const token: Check<string> = (value, argument) => header(name(value, argument).trim(), argument);
+const token: Check<string> = (value, argument) => headerValue(nonEmptyText(value, argument).trim(), argument);
 
 /** As the standard demands, a header that is not valid is left out. It does not fail the call. */
 function traceHeader(valid: RegExp): Check<() => string | undefined> {
@@ -100,7 +100,7 @@ function cluster(given: unknown): ClusterOptions {
     deadlineMs,
     token,
     tls,
-    service: name,
+    service: nonEmptyText,
   };
   const options = members(given, { ...checks, traceparent, tracestate });
   if (options.url !== undefined && options.addresses) throw invalid('url', 'cannot be combined with addresses');
@@ -111,18 +111,22 @@ function cluster(given: unknown): ClusterOptions {
 }
 
 function onDisk(backend: 'file' | 'sqlite'): (given: unknown) => Options {
-  return (given) => ({ backend, path: required(members(given, { backend: unchecked, path: name }).path, 'path') });
+  return (given) => ({
+    backend,
+    path: required(members(given, { backend: unchecked, path: nonEmptyText }).path, 'path'),
+  });
 }
 
 const readerOf = oneOf<(given: unknown) => Options>({
   memory: (given) => ({ ...members(given, { backend: unchecked }), backend: 'memory' }),
   file: onDisk('file'),
   sqlite: onDisk('sqlite'),
-  indexeddb: (given) => ({ ...members(given, { backend: unchecked, name }), backend: 'indexeddb' }),
+  indexeddb: (given) => ({ ...members(given, { backend: unchecked, name: nonEmptyText }), backend: 'indexeddb' }),
   cluster,
 });
 
-export function checked(given: unknown): Options {
+/** Validates the options of `open` for the backend that they name. */
+export function checkOptions(given: unknown): Options {
   return readerOf(object(given, 'options')['backend'], 'backend')(given);
 }
 

@@ -1,4 +1,4 @@
-// Walks over the pages of a list.
+// Cursor pagination: iterates over the pages of a list.
 
 import type { Page } from './types.js';
 
@@ -8,7 +8,7 @@ export interface PageRequest {
   cursor?: string;
 }
 
-interface Walk {
+interface PagingOptions {
   /** The most items on one page. */
   pageLimit: number;
   /** The most items on all pages together. */
@@ -21,7 +21,7 @@ type Read<T> = (request: PageRequest) => Promise<Page<T>>;
 /** Yields the items of each page. A page may be shorter than its limit, so only the cursor says whether it is the last. */
 export async function* pages<T>(
   read: Read<T>,
-  { pageLimit, limit = Infinity, offset }: Walk,
+  { pageLimit, limit = Infinity, offset }: PagingOptions,
 ): AsyncGenerator<T[], void> {
   let left = limit;
   let start: Omit<PageRequest, 'limit'> = { offset };
@@ -33,8 +33,8 @@ export async function* pages<T>(
   } while (start.cursor && left > 0);
 }
 
-export async function allPages<T>(read: Read<T>, walk: Walk): Promise<T[]> {
+export async function allPages<T>(read: Read<T>, options: PagingOptions): Promise<T[]> {
   const all: T[][] = [];
-  for await (const items of pages(read, walk)) all.push(items);
+  for await (const items of pages(read, options)) all.push(items);
   return all.flat();
 }

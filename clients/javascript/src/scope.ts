@@ -4,11 +4,11 @@ import type { DescMessage, DescMethodUnary, MessageInitShape, MessageShape } fro
 
 import type { Connection } from './backend.js';
 import { refused } from './errors.js';
-import { flag, header, members } from './input.js';
+import { flag, headerValue, members } from './input.js';
 import { parser, type Parse } from './results.js';
 import type { ScopeOptions } from './types.js';
 
-export const transactionId = header;
+export const transactionId = headerValue;
 
 export class Scope {
   readonly connection: Connection;
@@ -33,9 +33,9 @@ export class Scope {
     return this.connection.call(method, request, this.#transactionId);
   }
 
-  /** Runs a write, with the checks of its arguments. If it fails in a transaction, the commit will know. */
+  /** Runs a write, including the validation of its arguments. In a transaction a failure is recorded, and blocks the commit. */
   write<R>(write: () => Promise<R>): Promise<R> {
-    return this.connection.writes.throwing(this.#transactionId, write);
+    return this.connection.writes.trackThrowing(this.#transactionId, write);
   }
 
   /** The connection for a watch, which sees only what is committed. */

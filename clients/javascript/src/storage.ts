@@ -1,6 +1,7 @@
-// An open store: the facade of the storage contract, whose calls answer with `{ success, ... }`, and the way to the throwing form.
+// An open store. The API has two forms: the methods here, which return `{ success, ... }` as the storage contract demands,
+// and the handles from `namespace`, `namespaces`, `collection` and `transactions`, which throw (the "throwing form").
 //
-// Each method of the facade is a call of the throwing form, with its result or its error put into an answer.
+// Each method of this facade calls the throwing form, and wraps its result or its error in an answer.
 
 import { answer, batchAnswer, type Answer, type BatchAnswer } from './answers.js';
 import { Connection, type Backend } from './backend.js';
@@ -15,7 +16,7 @@ import { Scope } from './scope.js';
 import { Transactions } from './transactions.js';
 import type * as t from './types.js';
 
-/** Where a call of the facade takes place. */
+/** The namespace and the transaction of a call. */
 export interface Place extends t.ScopeOptions {
   /** Default: `default`. */
   namespace?: string;
@@ -256,9 +257,9 @@ export class Storage {
     return this.#answerWrite(options, async () => write(...this.#splitOptions<unknown, Rest>(options)));
   }
 
-  /** Also calls that take no `transactionId` come here: one that is given it fails, and the commit must know. */
+  /** Also used by calls that take no `transactionId`: if one is passed anyway, the call fails, and that must block the commit. */
   #answerWrite<Result>(options: object | null, write: () => Promise<Result>): Promise<Answer<Result>> {
     const transactionId = (options as Place | null)?.transactionId;
-    return answer(() => this.#connection.writes.answering(transactionId, write), {});
+    return answer(() => this.#connection.writes.trackAnswering(transactionId, write), {});
   }
 }

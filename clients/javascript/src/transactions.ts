@@ -1,4 +1,4 @@
-// The throwing form of the calls for transactions.
+// Interactive transactions: begin, commit, rollback and retries, with errors as exceptions.
 
 import type { Connection } from './backend.js';
 import { refused, TransactionAborted } from './errors.js';
@@ -10,7 +10,7 @@ import type { Begun, TransactionOptions } from './types.js';
 const { method } = Service;
 
 /** How often `run` begins a transaction before it gives up. */
-const ATTEMPTS = 10;
+const MAX_ATTEMPTS = 10;
 /** The longest wait before the second attempt, in milliseconds. It doubles with each further one. */
 const FIRST_WAIT_MS = 4;
 
@@ -82,7 +82,7 @@ export class Transactions {
       } catch (error) {
         // The first error is the one that matters. A transaction that cannot be rolled back ends by its timeout.
         await this.rollback(id).catch(() => undefined);
-        if (!(error instanceof TransactionAborted) || attempt === ATTEMPTS) throw error;
+        if (!(error instanceof TransactionAborted) || attempt === MAX_ATTEMPTS) throw error;
       }
       await new Promise((resolve) => setTimeout(resolve, Math.random() * FIRST_WAIT_MS * 2 ** (attempt - 1)));
     }

@@ -34,7 +34,7 @@ export const WATCH = { current: flag, after: uint64, signal };
 
 interface Source<T> extends WatchOptions {
   what: MessageInitShape<typeof WatchRequestSchema>['what'];
-  /** Returns `undefined` for what callers are not told. */
+  /** Returns `undefined` for events that are not passed on to the caller. */
   convert: (change: WatchChange['change'], revision: bigint) => Change<T> | undefined;
 }
 

@@ -21,7 +21,7 @@ interface TransactionWrites extends Outcome {
   pending: Set<Promise<unknown>>;
 }
 
-export class Writes {
+export class WriteTracker {
   /** By the ids of the transactions, the oldest first. */
   readonly #transactions = new Map<string, TransactionWrites>();
 
@@ -29,12 +29,12 @@ export class Writes {
    * Makes a write of the throwing form. An unmet condition does not count as a failure: the caller has to catch it, and may act on
    * it within the transaction, as in "insert, or else update".
    */
-  throwing<R>(transactionId: string | undefined, write: () => Promise<R>): Promise<R> {
+  trackThrowing<R>(transactionId: string | undefined, write: () => Promise<R>): Promise<R> {
     return this.#track(transactionId, write, isUnmetCondition);
   }
 
-  /** Makes a write whose error becomes an answer. That is easy to overlook, so every error counts. */
-  answering<R>(transactionId: string | undefined, write: () => Promise<R>): Promise<R> {
+  /** Makes a write of the `{ success }` form. Its error is easy to overlook, so every error counts as a failure. */
+  trackAnswering<R>(transactionId: string | undefined, write: () => Promise<R>): Promise<R> {
     return this.#track(transactionId, write, () => false);
   }
 

@@ -5,7 +5,7 @@
     db = meshstore.connect("meshstore://127.0.0.1:7401")
     db.state.put("greeting", "hello mesh")
 
-`meshstore.aio` has the same names for asyncio.
+`meshstore.aio` is the same API for asyncio.
 """
 
 from __future__ import annotations
@@ -104,7 +104,7 @@ __version__ = _native.VERSION
 
 _T = TypeVar("_T")
 
-# For annotations.
+# Type aliases for annotations: the generic classes in their blocking mode.
 Client = _client.Client[Blocking]
 Store = _client.Store[Blocking]
 Transaction = _client.Transaction[Blocking]

@@ -49,7 +49,7 @@ class Data(Handle[M]):
         name = getattr(model, "__collection__", None) if name is None else name
         if name is None:
             raise invalid("name", f"is required, since {model.__name__} has no __collection__")
-        _typed.shape_of(model)
+        _typed.shape_of(model)  # Fails early if the annotations cannot be resolved.
         return Collection(self._link, name, model)
 
     def namespace(self, name: str = "default") -> Namespace[M]:
@@ -189,17 +189,17 @@ class Store(Data[M]):
     ) -> Coroutine[Any, Any, T]: ...
     @operation  # type: ignore[misc, operator]
     async def transact(self, body: Callable[[Any], object], *, timeout: Seconds = 30) -> Any:
-        """Runs `body` in a serializable transaction, and again after each abort until `timeout`. Returns its result."""
+        """Runs `body` in a serializable transaction, and retries it after each abort until `timeout`. Returns its result."""
         deadline = time.monotonic() + milliseconds("timeout", timeout) / 1000
-        pause = 0.005
+        backoff_s = 0.005
         while True:
             try:
                 return await self._attempt(body, self.transaction(timeout=timeout))
             except TransactionAborted:
-                pause = min(2 * pause, 0.5)
-                if time.monotonic() + pause >= deadline:
+                backoff_s = min(2 * backoff_s, 0.5)
+                if time.monotonic() + backoff_s >= deadline:
                     raise
-            await self._mode.sleep(random.uniform(0, pause))
+            await self._mode.sleep(random.uniform(0, backoff_s))
 
     async def _attempt(self, body: Callable[[Any], object], request: TransactionRequest[M]) -> object:
         transaction = await request._enter()

@@ -88,7 +88,7 @@ class Collection(Handle[M], Generic[M, T]):
             description=description,
             schema_json=_optional_json("schema", schema),
             schema_hint_json=_optional_json("schema_hint", schema_hint),
-            settings=await self._settings(limits),
+            settings=await self._complete_limits(limits),
             indexes=None if indexes is None else {"indexes": [_index(one) for one in as_list("indexes", indexes)]},
         )
         return str(response["collection_id"])
@@ -115,13 +115,13 @@ class Collection(Handle[M], Generic[M, T]):
     async def get(self, id: Id) -> T | None:
         """The document with this id."""
         document = await self._get(id)
-        return None if document is None else self._read(document)
+        return None if document is None else self._decode(document)
 
     @operation
     async def entry(self, id: Id) -> Entry[T] | None:
         """The document with its revision and times."""
         document = await self._get(id)
-        return None if document is None else entry_of(document["id"], self._read(document), document)
+        return None if document is None else entry_of(document["id"], self._decode(document), document)
 
     def find(
         self,
@@ -144,10 +144,15 @@ class Collection(Handle[M], Generic[M, T]):
             "projection": None if fields is None else {"include": as_list("fields", fields) or ["_id"]},
             "related": as_list("related", related),
         }
-        read = self._read
-        first = {"skip": skip}
         return Pages(
-            self._link, "Broker/Find", request, items="documents", read=read, limit=limit, flat=True, first=first
+            self._link,
+            "Broker/Find",
+            request,
+            items="documents",
+            read=self._decode,
+            limit=limit,
+            flat=True,
+            first={"skip": skip},
         )
 
     @operation
@@ -188,7 +193,7 @@ class Collection(Handle[M], Generic[M, T]):
         """Changes the first document that matches, and returns it as it is now, or as it was `before`."""
         change = self._update_fields(filter, update, upsert=upsert)
         response = await self._call("FindAndUpdate", **change, sort=sort_fields(sort), upsert=upsert, before=before)
-        return None if response["document"] is None else self._read(response["document"])
+        return None if response["document"] is None else self._decode(response["document"])
 
     @write_operation
     async def replace(self, id: Id, document: T, *, upsert: bool = False, if_revision: int | None = None) -> int:
@@ -206,7 +211,8 @@ class Collection(Handle[M], Generic[M, T]):
     async def update_in_batches(self, filter: Filter, update: Mapping[str, Any]) -> Updated:
         """Changes any number of documents, each once, but not atomically. An error says how far it got."""
         change = self._update_fields(filter, update)
-        return Updated(*await self._in_batches(change["filter_json"], change["update_json"]))
+        matched, modified = await self._in_batches(change["filter_json"], change["update_json"])
+        return Updated(matched, modified)
 
     @write_operation
     async def delete_in_batches(self, filter: Filter) -> int:
@@ -237,7 +243,7 @@ class Collection(Handle[M], Generic[M, T]):
     def watch(self, filter: Filter, *, after: int | None = None, current: bool = False) -> Watch[M, T]:
         """The changes of documents that match. One that no longer matches appears as deleted."""
         target = {"documents": {**self._target, "filter_json": self._dumps_members("filter", filter)}}
-        return Watch(self._link, target, self._read, after=after, current=current)
+        return Watch(self._link, target, self._decode, after=after, current=current)
 
     def __repr__(self) -> str:
         return f"<Collection {self.name!r}{'' if self._model is None else ' of ' + self._model.__name__}>"
@@ -245,7 +251,7 @@ class Collection(Handle[M], Generic[M, T]):
     async def _call(self, method: str, **request: object) -> Fields:
         return await self._link.call(f"Broker/{method}", {**self._target, **request})
 
-    async def _settings(self, limits: Fields) -> Fields | None:
+    async def _complete_limits(self, limits: Fields) -> Fields | None:
         """A request has all limits or none, so those that are None are filled in with the present ones."""
         given = {name: limit for name, limit in limits.items() if limit is not None}
         if len(given) in (0, len(limits)):
@@ -261,6 +267,7 @@ class Collection(Handle[M], Generic[M, T]):
         return None if response is None else response["document"]
 
     async def _in_batches(self, filter: str, update: str | None) -> tuple[int, int]:
+        """Updates the documents, or without `update` deletes them. Returns how many matched, and how many changed."""
         return await self._mode.wait(self._link.connection.in_batches(self._link.service, self.name, filter, update))
 
     def _update_fields(self, filter: Filter, update: Mapping[str, Any], *, upsert: bool = False) -> dict[str, str]:
@@ -270,7 +277,7 @@ class Collection(Handle[M], Generic[M, T]):
             update_json = _preserve_filter_types(filter_json, update_json)
         return {"filter_json": filter_json, "update_json": update_json}
 
-    def _read(self, document: Fields) -> T:
+    def _decode(self, document: Fields) -> T:
         return self._loads(document["json"])
 
 

@@ -122,10 +122,10 @@ def _datetime(time: datetime) -> str:
     except OverflowError:
         raise _EncodeError("a datetime must be in the years 1 to 9999 in UTC") from None
     # One zone and one length, so that times are also in order where they are compared as strings.
-    return _marked(in_utc.isoformat(timespec="microseconds") + "Z")
+    return _write_marked(in_utc.isoformat(timespec="microseconds") + "Z")
 
 
-def _marked(text: str) -> str:
+def _write_marked(text: str) -> str:
     return '"' + text.replace("-", _HYPHEN, 1) + '"'
 
 
@@ -141,9 +141,9 @@ _WRITERS: dict[type, Callable[[Any], str]] = {
     list: _array,
     tuple: _array,
     datetime: _datetime,
-    date: lambda day: _marked(day.isoformat()),
+    date: lambda day: _write_marked(day.isoformat()),
     Decimal: _decimal,
-    UUID: lambda uuid: _marked(str(uuid)),
+    UUID: lambda uuid: _write_marked(str(uuid)),
 }
 
 
@@ -159,7 +159,7 @@ def loads(text: str, parse_float: Callable[[str], object] | None = None) -> Any:
     def replace_marked(string: re.Match[str]) -> str:
         if string[1] is None:
             return string[0]
-        marked.append(_unmarked(string[1].replace(_HYPHEN, "-")))
+        marked.append(_parse_marked(string[1].replace(_HYPHEN, "-")))
         return "NaN"
 
     plain = _STRING.sub(replace_marked, text)
@@ -172,7 +172,7 @@ def number(text: str) -> float | Decimal:
     return Decimal(text) if text.endswith(_EXPONENT) else float(text)
 
 
-def _unmarked(text: str) -> object:
+def _parse_marked(text: str) -> object:
     try:
         if len(text) == len("2026-01-31"):
             return date.fromisoformat(text)

@@ -119,8 +119,8 @@ class Lock(Scope[M, HeldLock[M]]):
         self._value = data("value", value)
         self._ttl_ms = milliseconds("ttl", ttl)
         self._wait_ms = timeout_ms(timeout)
-        # Threads may share this object. There are several entries only if all but the newest are lost, so each `with` ends
-        # the oldest.
+        # One entry for each open `with`; threads may share this object. There are several only if the older holders have
+        # lost the lock. An exit releases the oldest, so that a former holder never releases the current one's lock.
         self._entered: deque[HeldLock[M]] = deque()
 
     @operation

@@ -1,7 +1,7 @@
-"""One API for threads and for asyncio.
+"""One implementation of the API for both blocking (sync) and asyncio (async) callers.
 
 Each operation is written once, as a coroutine that waits only through its mode. `Asyncio` suspends it until the event loop
-delivers the outcome. `Blocking` waits on the spot, so the coroutine never suspends, and is run to its end without a loop. The
+delivers the outcome. `Blocking` blocks the thread, so the coroutine never suspends, and is run to its end without a loop. The
 mode is also a type parameter, by which a type checker knows whether a call must be awaited.
 
 Frameworks and mocks ask a method whether it is a coroutine function before they call it. So the classes as they are written
@@ -92,7 +92,7 @@ class Asyncio:
 
     @staticmethod
     async def finish(*pendings: Pending[Any]) -> None:
-        """Makes calls that release something. If the task is cancelled, as anyio does at every `await`, they go on without it."""
+        """Makes shielded clean-up calls: they complete even if the task is cancelled, as anyio does at every `await`."""
         await asyncio.gather(*map(_start, pendings))
 
     @staticmethod

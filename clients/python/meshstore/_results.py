@@ -1,4 +1,4 @@
-"""What reads return: a value with its version, and an iterator over all pages."""
+"""What reads return: a value with its version, and an iterator that does the cursor pagination of lists."""
 
 from __future__ import annotations
 

@@ -41,6 +41,7 @@ class _Shape(NamedTuple):
 
 @functools.cache
 def shape_of(model: type) -> _Shape:
+    """How the fields of a dataclass map to the members of a document."""
     try:
         # With local names given, a field called `date` or `list` does not hide the type.
         hints = typing.get_type_hints(model, localns={model.__name__: model})
@@ -74,18 +75,18 @@ def dumps(model: type, instance: object) -> str:
 def dumps_members(name: str, value: object) -> str:
     """Writes a JSON object in which dataclasses and enums may occur, such as an update of a typed collection."""
     try:
-        return _json.dumps_object(name, _plain(value))
+        return _json.dumps_object(name, _to_json_value(value))
     except RecursionError:
         raise invalid(name, "is nested too deeply, or contains itself") from None
 
 
-def _plain(value: object) -> object:
+def _to_json_value(value: object) -> object:
     if isinstance(value, Enum):
         return value.value
     if isinstance(value, (list, tuple)):
-        return [_plain(item) for item in value]
+        return [_to_json_value(item) for item in value]
     if isinstance(value, Mapping):
-        return {name: _plain(member) for name, member in value.items()}
+        return {name: _to_json_value(member) for name, member in value.items()}
     if not dataclasses.is_dataclass(value) or isinstance(value, type):
         return value
     model: type = type(value)
@@ -99,7 +100,7 @@ def _plain(value: object) -> object:
     for field in fields:
         if field.omit_none and members[field.member] is None:
             del members[field.member]
-    return _plain({**members, **others})
+    return _to_json_value({**members, **others})
 
 
 class _Number:

@@ -1,4 +1,4 @@
-"""Values by key, in namespaces."""
+"""The key-value API: values by key, in namespaces."""
 
 from __future__ import annotations
 

@@ -59,6 +59,7 @@ class Watch(Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
         self._stream: _native.Watch | None = None
         self._closed = False
         self._changes: deque[Callable[[], Change[T]]] = deque()
+        # The revisions to resume after: while `_changes` still holds some, and once they have all been returned.
         self._revision = self._next_revision = after
         if isinstance(self._mode, Blocking):
             Blocking.run(self._start())
@@ -112,7 +113,8 @@ class Watch(Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
         has_waited = False
         while not self._closed:
             if self._changes:
-                return self._changes.popleft()()
+                decode_change = self._changes.popleft()
+                return decode_change()
             if event := stream.take():
                 self._unpack(*event)
                 continue

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 R = TypeVar("R")
 
-# Answers about the data, on which programs act within the transaction, as in "insert, or else update".
+# Not failures: programs handle these within the transaction, as in "insert, or else update".
 _UNMET_CONDITIONS = (AlreadyExists, ConditionFailed, NotFound)
 
 
@@ -50,7 +50,7 @@ class WriteTracker:
             self._in_flight.remove(write)
 
     def check(self) -> None:
-        """Raises an exception unless all writes have succeeded, or met with a condition that does not hold."""
+        """Raises an exception if a write has failed or is still in flight. An unmet condition is no failure."""
         if isinstance(self._failure, TransactionAborted):
             raise self._failure
         if self._failure is not None:

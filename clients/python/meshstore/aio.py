@@ -1,4 +1,4 @@
-"""The names of `meshstore`, for asyncio.
+"""The asyncio client: the same API as `meshstore`, but calls are awaited.
 
     async with meshstore.aio.connect("meshstore://127.0.0.1:7401") as db:
         await db.state.put("greeting", "hello mesh")

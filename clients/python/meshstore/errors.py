@@ -1,6 +1,6 @@
 """The exceptions, one for each thing that a caller can do next.
 
-Nothing was changed unless the exception is an `OutcomeUnknown`.
+Nothing was changed unless the exception is an `OutcomeUnknown`, or comes from a call that works in batches.
 """
 
 from __future__ import annotations

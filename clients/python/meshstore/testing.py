@@ -88,10 +88,10 @@ class LocalCluster:
                     env=env,
                     start_new_session=True,
                 )
-        until = time.monotonic() + _START_TIMEOUT_S
+        deadline = time.monotonic() + _START_TIMEOUT_S
         for id, process in self._processes.items():
             while not _is_ready(self._ports[id]["http"]):
-                if process.poll() is not None or time.monotonic() > until:
+                if process.poll() is not None or time.monotonic() > deadline:
                     raise RuntimeError(
                         f"node {id} did not start; its log ends with:\n{self._log(id).read_text()[-2000:]}"
                     )

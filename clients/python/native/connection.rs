@@ -103,7 +103,7 @@ impl Connection {
         self.pending(|client| async move { Ok(LeaseGuard::from_lease(runtime, client.leases().grant(ttl).await?)) })
     }
 
-    /// Takes a lock. With `wait_ms` 0 it does not wait, and the outcome is `None` if the lock is taken.
+    /// Acquires a lock. With `wait_ms` 0 it does not wait, and the outcome is `None` if somebody else holds it.
     fn lock(&self, name: &Bound<'_, PyAny>, value: Vec<u8>, ttl_ms: u64, wait_ms: u64) -> PyResult<Pending> {
         let runtime = self.0.runtime;
         let name = text("name", name)?;

@@ -1,4 +1,4 @@
-//! Brings the outcomes of calls to an event loop of asyncio.
+//! A completion queue that delivers the outcomes of calls to an asyncio event loop (the self-pipe trick).
 //!
 //! The runtime puts outcomes into a list, and makes a socket readable, which the loop watches. So one wake-up of the loop
 //! delivers all outcomes that have arrived meanwhile, and the runtime never waits for the GIL.

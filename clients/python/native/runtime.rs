@@ -1,4 +1,4 @@
-//! The runtime of this process, and the values that belong to it.
+//! Fork safety: the tokio runtime of this process, and the values that belong to it.
 //!
 //! A child of `fork` inherits memory, but no threads. So it starts a runtime of its own, refuses to use what it has inherited,
 //! and never drops it: that could wait for a mutex that a vanished thread holds, or release a lock of the parent.

@@ -81,6 +81,7 @@ impl Watch {
 }
 
 impl Shared {
+    /// Waits for the next event and queues it, unless one is queued already.
     async fn receive(&self) {
         let mut stream = self.stream.lock().await;
         let has_event = !locked(&self.events).is_empty();

@@ -1,6 +1,6 @@
 // Watches for the stores inside this process, which have no stream of changes.
 //
-// Such a store is open only once, so all its writes pass through here. While a watch is open they are made one after the other,
+// Such a store has a single handle, so all its writes pass through here. While a watch is open they are serialised,
 // and the watched keys that a write names are read before and after it. So a watch sees each change once and in order, and
 // nothing of a write that was refused. Without a watch, writes run side by side as usual.
 
@@ -54,10 +54,10 @@ export class Observed implements Backend {
   ): Promise<MessageShape<O>> {
     const call = (): Promise<MessageShape<O>> => this.#store.call(method, request, transactionId);
     if (isMessage(request, v1.RollbackTransactionRequestSchema))
-      return call().finally(() => this.#end(request.transaction));
+      return call().finally(() => this.#forgetTransaction(request.transaction));
     if (isMessage(request, v1.CommitTransactionRequestSchema)) {
       const answer = await this.#write(call, () => this.#transactions.get(request.transaction)?.targets ?? []);
-      this.#end(request.transaction);
+      this.#forgetTransaction(request.transaction);
       return answer;
     }
     const targets = writeTargets(request);
@@ -127,14 +127,14 @@ export class Observed implements Backend {
     const nowMs = performance.now();
     for (const [id, { sinceMs }] of this.#transactions) {
       if (nowMs - sinceMs < TRANSACTION_RETENTION_MS) break;
-      this.#end(id);
+      this.#forgetTransaction(id);
     }
     const transaction = this.#transactions.get(transactionId) ?? { sinceMs: nowMs, targets: [] };
     transaction.targets.push(...targets);
     this.#transactions.set(transactionId, transaction);
   }
 
-  #end(transactionId: string): void {
+  #forgetTransaction(transactionId: string): void {
     this.#transactions.delete(transactionId);
   }
 

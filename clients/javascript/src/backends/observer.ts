@@ -13,7 +13,7 @@ import {
 } from '../generated/meshstore/v1/watch_pb.js';
 
 /** The most writes that may wait for a reader. */
-const BACKLOG = 10_000;
+const MAX_BACKLOG = 10_000;
 
 /** What a write may change. Without a key it deletes all values of the namespace, and without a namespace those of all. */
 export interface WriteTarget {
@@ -44,7 +44,7 @@ export class Observer {
     return keys?.case === 'key' ? key === keys.value : key.startsWith(keys?.value ?? '');
   }
 
-  /** Whether the watch is running, and must be told of this. */
+  /** Whether the watch is running, and a write to this target concerns it. */
   covers({ namespace = this.namespace, key }: WriteTarget): boolean {
     return this.#state === 'running' && namespace === this.namespace && (key === undefined || this.selects(key));
   }
@@ -59,8 +59,10 @@ export class Observer {
   notify(revision: bigint, outcomes: Outcome[]): void {
     const changes = outcomes.filter((outcome) => this.covers(outcome)).flatMap(changeOf);
     if (changes.length === 0) return;
-    if (this.#waiting.length < BACKLOG) return this.#push({ case: 'changes', value: { revision, changes } });
-    this.fail(new NoLongerCovered(`the watch is ${BACKLOG} writes behind; watch again with current, and read faster`));
+    if (this.#waiting.length < MAX_BACKLOG) return this.#push({ case: 'changes', value: { revision, changes } });
+    this.fail(
+      new NoLongerCovered(`the watch is ${MAX_BACKLOG} writes behind; watch again with current, and read faster`),
+    );
   }
 
   /** Ends the watch, after the messages that are waiting. */

@@ -7,14 +7,14 @@ import { DeadlineExceeded, invalid, Unavailable } from '../../errors.js';
 import { Cluster, Session as Sessions } from '../../generated/meshstore/v1/cluster_pb.js';
 import type { WatchRequest, WatchResponse } from '../../generated/meshstore/v1/watch_pb.js';
 import type { ClusterOptions } from '../../options.js';
-import { endsSession, Nodes, type Call } from './nodes.js';
+import { isSessionExpired, Nodes, type Call } from './nodes.js';
 import { Session } from './session.js';
 import { ResumingWatch } from './watch.js';
 
-/** How many sessions one write may find expired. */
+/** How many sessions one write tries, if each turns out to have expired. */
 const MAX_SESSIONS = 3;
 /** The largest request that a node takes. It may close the connection on a larger one, which would look like a lost answer. */
-const REQUEST_BYTES = (4 << 20) + (64 << 10);
+const MAX_REQUEST_BYTES = (4 << 20) + (64 << 10);
 
 export class ConnectBackend implements Backend {
   readonly name = 'cluster';
@@ -56,18 +56,20 @@ export class ConnectBackend implements Backend {
     transactionId?: string,
   ): Promise<MessageShape<O>> {
     const bytes = toBinary(method.input, request).length;
-    if (bytes > REQUEST_BYTES) throw invalid('request', `must be at most ${REQUEST_BYTES} bytes (it has ${bytes})`);
+    if (bytes > MAX_REQUEST_BYTES)
+      throw invalid('request', `must be at most ${MAX_REQUEST_BYTES} bytes (it has ${bytes})`);
     const call = this.#nodes.begin({ writes: 'attempt' in method.input.field, transactionId });
     if (!call.writes) return this.#nodes.send(method, () => request, call);
     for (let sessions = 1; ; sessions += 1) {
-      const opened = (this.#session ??= this.#openSession(call));
+      const opening = (this.#session ??= this.#openSession(call));
       try {
-        return await (
-          await opened
-        ).run((attempt) => this.#nodes.send(method, () => ({ ...request, attempt: attempt() }), call));
+        const session = await opening;
+        return await session.run((attempt) =>
+          this.#nodes.send(method, () => ({ ...request, attempt: attempt() }), call),
+        );
       } catch (error) {
-        if (!endsSession(error)) throw error;
-        if (this.#session === opened) this.#session = undefined;
+        if (!isSessionExpired(error)) throw error;
+        if (this.#session === opening) this.#session = undefined;
         // Another session does not know whether an earlier attempt was executed.
         if (call.mayHaveApplied || sessions === MAX_SESSIONS) throw error;
       }

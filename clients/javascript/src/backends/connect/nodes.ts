@@ -1,6 +1,6 @@
-// The nodes of a cluster, as a browser reaches them: by the Connect protocol, one attempt after the other.
+// Retries, backoff and failover over the nodes of a cluster, which a browser reaches by the Connect protocol.
 //
-// Every node takes every call, so no leader is searched. Calls stay with one node until it fails, and then go to the next.
+// Followers forward writes, so the leader need not be found. Calls stay with one node until it fails, then go to the next.
 
 import type { DescMessage, DescMethodUnary, MessageInitShape, MessageShape } from '@bufbuild/protobuf';
 import { Code, ConnectError, type Transport } from '@connectrpc/connect';
@@ -22,7 +22,7 @@ import {
 import type { ClusterOptions } from '../../options.js';
 
 const DEADLINE_MS = 10_000;
-/** The time for the first attempt, so that a silent node does not use up the deadline. It doubles each time it has passed. */
+/** Timeout of the first attempt, so that a silent node does not use up the deadline. It doubles after each slow failure. */
 const FIRST_ATTEMPT_MS = 2_500;
 const FIRST_WAIT_MS = 20;
 const LONGEST_WAIT_MS = 1_000;
@@ -75,7 +75,7 @@ export class Nodes {
   }
 
   /** Moves on from a node that has failed, unless another call has done so already. */
-  leave(node: Node): void {
+  failOverFrom(node: Node): void {
     if (node === this.current) this.#current = (this.#current + 1) % this.count;
   }
 
@@ -116,7 +116,7 @@ export class Nodes {
         if (!isTransient(error)) throw finalError(error, call);
         call.mayHaveApplied ||= call.writes && error.mayHaveApplied;
         if (performance.now() - sentAt > attemptMs / 2) attemptMs *= 2;
-        if (!(error instanceof Conflict || error instanceof QuotaExceeded)) this.leave(node);
+        if (!(error instanceof Conflict || error instanceof QuotaExceeded)) this.failOverFrom(node);
         await this.#waitForNextAttempt(error, call, failures);
       }
     }
@@ -153,10 +153,10 @@ export function errorAt({ url }: Node, thrown: unknown): MeshstoreError {
 /** Whether the same request may succeed later, or at another node. */
 export function isTransient(error: MeshstoreError): boolean {
   const kinds = [Unavailable, OutcomeUnknown, DeadlineExceeded, Conflict, QuotaExceeded];
-  return kinds.some((kind) => error instanceof kind) && !endsSession(error);
+  return kinds.some((kind) => error instanceof kind) && !isSessionExpired(error);
 }
 
-export function endsSession(error: unknown): boolean {
+export function isSessionExpired(error: unknown): boolean {
   return error instanceof MeshstoreError && error.details['reason'] === 'SESSION_EXPIRED';
 }
 
@@ -168,7 +168,7 @@ export function sleep(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
-/** Some refusals come before the session is asked, so they say nothing about an earlier attempt. */
+/** These errors are raised before deduplication, so they do not tell whether an earlier attempt was applied. */
 function finalError(error: MeshstoreError, call: Call): MeshstoreError {
   const early = [Unauthenticated, PermissionDenied, InvalidArgument].some((kind) => error instanceof kind);
   if (!early || !call.mayHaveApplied) return error;

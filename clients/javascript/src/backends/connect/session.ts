@@ -1,4 +1,4 @@
-// A session, in which a write is executed once however often it is sent.
+// A client session, for deduplication: a write is executed exactly once, however often it is retried.
 //
 // Each write has a sequence number, which it keeps for all its attempts. The store remembers the outcomes from the lowest
 // unanswered number up, but only 1,024 of them; so a write waits while it is too far ahead of the oldest one.

@@ -1,4 +1,4 @@
-// A watch that goes on at another node when its own stops, falls silent or is cut off from the others.
+// A watch that resumes at another node when its own stops, falls silent or is partitioned from the others.
 //
 // It continues after the last revision that it has passed on completely. So the parts of a transaction, and those of the current
 // content, are held back until the last one has arrived: nothing is missing, and nothing comes twice.
@@ -11,7 +11,7 @@ import { backoffMs, errorAt, isTransient, sleep, type Node, type Nodes } from '.
 
 /** How often the node is asked to report its progress. */
 const PROGRESS_MS = 1_000;
-/** A node that says nothing for so long, or whose data is so old, is left. */
+/** The watch fails over if a node sends nothing for this long, or its data is this stale. */
 const IDLE_TIMEOUT_MS = 5_000;
 const MAX_IDLE_TIMEOUT_MS = 300_000;
 
@@ -22,9 +22,9 @@ export class ResumingWatch {
   /** The failures since the last message. */
   #failures = 0;
   /** The nodes that no longer have the changes which this watch needs. */
-  readonly #lacking = new Set<Node>();
-  #lackingSince = 0;
-  /** Doubles each time it has passed, since a large message may need longer on a slow link. A report of progress resets it. */
+  readonly #compactedNodes = new Set<Node>();
+  #firstCompactedAt = 0;
+  /** Doubles after each timeout, since a large message may need longer on a slow link. A progress message resets it. */
   #idleTimeoutMs = IDLE_TIMEOUT_MS;
 
   constructor(nodes: Nodes, request: WatchRequest) {
@@ -49,17 +49,20 @@ export class ResumingWatch {
             : this.#nodes.deadlineExceeded(start, `a watch; ${error.message}`);
         }
       }
-      this.#nodes.leave(node);
+      this.#nodes.failOverFrom(node);
       await sleep(backoffMs(this.#failures++));
     }
   }
 
   #canResumeAfter(error: MeshstoreError, node: Node): boolean {
     if (error instanceof NoLongerCovered) {
-      if (this.#lacking.size === 0) this.#lackingSince = performance.now();
-      this.#lacking.add(node);
+      if (this.#compactedNodes.size === 0) this.#firstCompactedAt = performance.now();
+      this.#compactedNodes.add(node);
       // Nodes that do not answer may have the changes. They are waited for as long as a call may take.
-      return this.#lacking.size < this.#nodes.count && performance.now() - this.#lackingSince < this.#nodes.deadlineMs;
+      return (
+        this.#compactedNodes.size < this.#nodes.count &&
+        performance.now() - this.#firstCompactedAt < this.#nodes.deadlineMs
+      );
     }
     return isTransient(error) || error instanceof ViewTooOld;
   }
@@ -76,7 +79,7 @@ export class ResumingWatch {
         continue;
       }
       this.#failures = 0;
-      this.#lacking.clear();
+      this.#compactedNodes.clear();
       if (told.case === 'progress' && told.value.ageMs > IDLE_TIMEOUT_MS) throw new Unavailable('the node is cut off');
       if (told.case === undefined || (told.case === 'progress' && parts.length > 0)) continue;
       parts.push(message);

@@ -13,7 +13,7 @@ import { reads } from './reads.js';
 import { STORES, Tables, type Schema, type Transaction } from './tables.js';
 import { writes } from './writes.js';
 
-const FORMAT = 1;
+const SCHEMA_VERSION = 1;
 
 export class IndexedDbBackend implements Backend {
   readonly name = 'indexeddb';
@@ -35,11 +35,11 @@ export class IndexedDbBackend implements Backend {
 
   static async open(name: string): Promise<IndexedDbBackend> {
     if (typeof indexedDB === 'undefined') throw new Unavailable('unavailable: this runtime has no IndexedDB');
-    const database: IDBPDatabase<Schema> = await openDB<Schema>(name, FORMAT, {
+    const database: IDBPDatabase<Schema> = await openDB<Schema>(name, SCHEMA_VERSION, {
       upgrade: (created) => STORES.forEach((store) => created.createObjectStore(store)),
       // Another tab wants to delete the database, and would wait for ever.
       blocking: () => database.close(),
-    }).catch((error: unknown) => Promise.reject(failure(error)));
+    }).catch((error: unknown) => Promise.reject(toMeshstoreError(error)));
     if (STORES.every((store) => database.objectStoreNames.contains(store))) return new IndexedDbBackend(database);
     database.close();
     throw new Unavailable(
@@ -61,7 +61,7 @@ export class IndexedDbBackend implements Backend {
       const [answer] = await Promise.all([run(transaction, (tables) => handler(tables, request)), transaction.done]);
       return create(method.output, answer);
     } catch (error) {
-      throw failure(error);
+      throw toMeshstoreError(error);
     }
   }
 
@@ -80,7 +80,7 @@ async function run<R>(transaction: Transaction, work: (tables: Tables) => Promis
   }
 }
 
-function failure(error: unknown): MeshstoreError {
+function toMeshstoreError(error: unknown): MeshstoreError {
   if (error instanceof MeshstoreError) return error;
   if (error instanceof DOMException && error.name === 'QuotaExceededError') {
     return new QuotaExceeded('no room: the browser gives this site no more space');

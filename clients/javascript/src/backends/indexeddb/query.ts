@@ -9,7 +9,7 @@ import {
   type StorageEntry,
 } from '../../generated/meshstore/v1/storage_pb.js';
 import { isPlainObject } from '../../input.js';
-import { compareTexts, parsed, split } from './rules.js';
+import { compareTexts, parseJson, splitEscaped } from './rules.js';
 
 /** A value with its JSON parsed. Bytes have no `$value`. */
 export interface Row {
@@ -19,7 +19,7 @@ export interface Row {
   $metadata: unknown;
 }
 
-type Test<T> = (subject: T) => boolean;
+type Predicate<T> = (subject: T) => boolean;
 
 export function rowOf(entry: StorageEntry): Row {
   const { value } = expected(entry.value);
@@ -27,21 +27,21 @@ export function rowOf(entry: StorageEntry): Row {
   return { entry, $key: entry.key, $value: value.case === 'json' ? JSON.parse(value.value) : undefined, $metadata };
 }
 
-/** Checks a filter, and returns its test. Without a filter everything matches. */
-export function testOf(given: Filter | undefined, argument = 'filter'): Test<Row> {
+/** Validates a filter, and returns its predicate. Without a filter everything matches. */
+export function compileFilter(given: Filter | undefined, argument = 'filter'): Predicate<Row> {
   const filter = given?.filter;
   switch (filter?.case) {
     case 'all': {
-      const tests = filter.value.filters.map((part, index) => testOf(part, `${argument}.and[${index}]`));
+      const tests = filter.value.filters.map((part, index) => compileFilter(part, `${argument}.and[${index}]`));
       return (row) => tests.every((test) => test(row));
     }
     case 'any': {
       if (filter.value.filters.length === 0) throw invalid(`${argument}.or`, 'must not be empty');
-      const tests = filter.value.filters.map((part, index) => testOf(part, `${argument}.or[${index}]`));
+      const tests = filter.value.filters.map((part, index) => compileFilter(part, `${argument}.or[${index}]`));
       return (row) => tests.some((test) => test(row));
     }
     case 'not': {
-      const test = testOf(filter.value, `${argument}.not`);
+      const test = compileFilter(filter.value, `${argument}.not`);
       return (row) => !test(row);
     }
     case 'field': {
@@ -54,8 +54,8 @@ export function testOf(given: Filter | undefined, argument = 'filter'): Test<Row
   }
 }
 
-/** Checks sort fields, and returns their order. Values without a field come last in both directions. */
-export function orderOf(fields: SortField[]): (left: Row, right: Row) => number {
+/** Validates sort fields, and returns their comparator. Values without a field come last in both directions. */
+export function compileSort(fields: SortField[]): (left: Row, right: Row) => number {
   const readers = fields.map(({ field, descending }, index) => ({
     read: readerOf(field, `sort[${index}]`),
     descending,
@@ -73,7 +73,7 @@ export function orderOf(fields: SortField[]): (left: Row, right: Row) => number 
 }
 
 function readerOf(field: string, argument: string): (row: Row) => unknown {
-  const steps = split(field, '.', argument);
+  const steps = splitEscaped(field, '.', argument);
   if (steps.includes('')) throw invalid(argument, 'must be a path without empty names, like address.city');
   const [root = ''] = steps;
   if (field === '$key') return (row) => row.$key;
@@ -87,8 +87,8 @@ function memberOf(value: unknown, step: string): unknown {
   return isPlainObject(value) && Object.hasOwn(value, step) ? value[step] : undefined;
 }
 
-function conditionOf({ operator, valueJson }: FieldCondition, argument: string): Test<unknown> {
-  const operand = parsed(argument, valueJson);
+function conditionOf({ operator, valueJson }: FieldCondition, argument: string): Predicate<unknown> {
+  const operand = parseJson(argument, valueJson);
   switch (operator) {
     case Operator.EQ:
     case Operator.NE:

@@ -3,7 +3,7 @@
 import { notFound, refused } from '../../errors.js';
 import type { StorageEntry } from '../../generated/meshstore/v1/storage_pb.js';
 import type { Handlers } from './handlers.js';
-import { orderOf, rowOf, testOf } from './query.js';
+import { compileSort, rowOf, compileFilter } from './query.js';
 import { checkCount, checkKey, matcher } from './rules.js';
 import type { Tables } from './tables.js';
 
@@ -13,7 +13,7 @@ export const reads: Handlers = {
   async get(tables, { namespace, key, includeMetadata, asOfRevision }) {
     if (asOfRevision !== undefined)
       throw refused('the backend indexeddb does not support history, as its properties say');
-    return { entry: projectEntry(await existing(tables, namespace, key), includeMetadata) };
+    return { entry: projectEntry(await requireEntry(tables, namespace, key), includeMetadata) };
   },
 
   async has(tables, { namespace, key }) {
@@ -41,8 +41,8 @@ export const reads: Handlers = {
   },
 
   async query(tables, request) {
-    const test = testOf(request.filter);
-    const order = orderOf(request.sort);
+    const test = compileFilter(request.filter);
+    const order = compileSort(request.sort);
     await tables.namespace(request.namespace);
     const rows = (await tables.values(request.namespace)).map(rowOf).filter(test).toSorted(order);
     const { items, ...page } = tables.page(rows, request);
@@ -50,13 +50,13 @@ export const reads: Handlers = {
   },
 
   async count(tables, { namespace, filter }) {
-    const test = testOf(filter);
+    const test = compileFilter(filter);
     const { entries } = await tables.namespace(namespace);
     return { count: filter ? BigInt((await tables.values(namespace)).map(rowOf).filter(test).length) : entries };
   },
 
   async getMetadata(tables, { namespace, key }) {
-    return { metadata: (await existing(tables, namespace, key)).metadata };
+    return { metadata: (await requireEntry(tables, namespace, key)).metadata };
   },
 
   async showNamespace(tables, { name }) {
@@ -85,7 +85,7 @@ export const reads: Handlers = {
   },
 };
 
-export async function existing(tables: Tables, namespace: string, key: string): Promise<StorageEntry> {
+export async function requireEntry(tables: Tables, namespace: string, key: string): Promise<StorageEntry> {
   checkKey(key);
   await tables.namespace(namespace);
   const entry = await tables.value(namespace, key);

@@ -29,7 +29,7 @@ export function checkName(name: string): void {
 
 export function checkValue({ value }: StorageValue): void {
   checkSize('value', value.value ?? '', VALUE_BYTES);
-  if (value.case === 'json') parsed('value', value.value);
+  if (value.case === 'json') parseJson('value', value.value);
 }
 
 export function checkCount(field: string, items: unknown[], { min, max }: { min: number; max: number }): void {
@@ -37,15 +37,15 @@ export function checkCount(field: string, items: unknown[], { min, max }: { min:
 }
 
 /** Checks metadata, and merges it into what is there. */
-export function merged(metadataJson: string, presentJson = '{}'): string {
-  const metadata = parsed('metadata', metadataJson);
+export function mergeMetadata(metadataJson: string, presentJson = '{}'): string {
+  const metadata = parseJson('metadata', metadataJson);
   if (!isPlainObject(metadata)) throw invalid('metadata', 'must be a JSON object');
   const result = presentJson === '{}' ? metadataJson : JSON.stringify({ ...JSON.parse(presentJson), ...metadata });
   checkSize('metadata', result, METADATA_BYTES);
   return result;
 }
 
-export function parsed(field: string, json: string): unknown {
+export function parseJson(field: string, json: string): unknown {
   try {
     return JSON.parse(json);
   } catch {
@@ -66,7 +66,7 @@ export function compareTexts(left: string, right: string): number {
 }
 
 /** Splits at a separator. A backslash makes the separator, or another backslash, an ordinary character. */
-export function split(text: string, separator: string, field: string): string[] {
+export function splitEscaped(text: string, separator: string, field: string): string[] {
   const parts: string[] = [];
   let part = '';
   for (const [token, escaped] of text.matchAll(/\\(.?)|./gsu)) {
@@ -81,7 +81,7 @@ export function split(text: string, separator: string, field: string): string[] 
 
 /** The test for a pattern in which `*` stands for any characters. It never backtracks, unlike a regular expression. */
 export function matcher(pattern: string): (key: string) => boolean {
-  const [first = '', ...middle] = split(pattern || '*', '*', 'pattern');
+  const [first = '', ...middle] = splitEscaped(pattern || '*', '*', 'pattern');
   const last = middle.pop();
   return (key) => {
     if (last === undefined) return key === first;

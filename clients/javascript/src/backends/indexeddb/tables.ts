@@ -41,7 +41,10 @@ export class Tables {
 
   /** Notes that the call changes something, and returns the next version of what it changes. */
   async change(present?: Omit<Version, '$typeName'>): Promise<Omit<Version, '$typeName'>> {
-    if (!this.#changed) await this.#transaction.objectStore('state').put((this.revision += 1n), 'revision');
+    if (!this.#changed) {
+      this.revision += 1n;
+      await this.#transaction.objectStore('state').put(this.revision, 'revision');
+    }
     this.#changed = true;
     return {
       createdAtMs: present?.version ? present.createdAtMs : this.nowMs,

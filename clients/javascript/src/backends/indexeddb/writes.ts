@@ -14,8 +14,8 @@ import {
 import { VersionSchema } from '../../generated/meshstore/v1/common_pb.js';
 import * as v1 from '../../generated/meshstore/v1/storage_pb.js';
 import type { Handlers } from './handlers.js';
-import { existing } from './reads.js';
-import { checkCount, checkKey, checkValue, merged, storedBytes } from './rules.js';
+import { requireEntry } from './reads.js';
+import { checkCount, checkKey, checkValue, mergeMetadata, storedBytes } from './rules.js';
 import { DEFAULT_NAMESPACE, emptyNamespace, type Tables } from './tables.js';
 
 const BATCH = { min: 1, max: 1_024 };
@@ -28,9 +28,9 @@ export const writes: Handlers = {
 
   async setMany(tables, { namespace, sets, perKey }) {
     checkCount('sets', sets, BATCH);
-    const last = sets.filter(({ key }, index) => sets.findLastIndex((set) => set.key === key) === index);
+    const lastPerKey = sets.filter(({ key }, index) => sets.findLastIndex((set) => set.key === key) === index);
     const results = await writeWithinLimits(tables, namespace, (target) =>
-      each(last, { perKey }, async (set) => ({ version: await setValue(tables, target, set) })),
+      changeEach(lastPerKey, { perKey }, async (set) => ({ version: await setValue(tables, target, set) })),
     );
     return { results };
   },
@@ -44,16 +44,18 @@ export const writes: Handlers = {
     checkCount('keys', keys, BATCH);
     const target = await tables.namespace(namespace);
     const deletions = keys.map((key, index) => ({ key, condition: conditions[index] }));
-    const first = deletions.filter(({ key }, index) => keys.indexOf(key) === index);
+    const firstPerKey = deletions.filter(({ key }, index) => keys.indexOf(key) === index);
     return {
-      results: await each(first, { perKey }, async (one) => ({ deleted: await deleteValue(tables, target, one) })),
+      results: await changeEach(firstPerKey, { perKey }, async (one) => ({
+        deleted: await deleteValue(tables, target, one),
+      })),
     };
   },
 
   async setMetadata(tables, { namespace, key, metadataJson, merge = true, ifAttributesRevision }) {
-    const entry = await existing(tables, namespace, key);
+    const entry = await requireEntry(tables, namespace, key);
     const metadata = expected(entry.metadata);
-    const attributesJson = merged(metadataJson, merge ? metadata.attributesJson : undefined);
+    const attributesJson = mergeMetadata(metadataJson, merge ? metadata.attributesJson : undefined);
     if (ifAttributesRevision !== undefined && ifAttributesRevision !== metadata.attributesRevision) {
       throw conditionFailed(`the metadata of ${key} was last written at revision ${metadata.attributesRevision}`);
     }
@@ -66,7 +68,7 @@ export const writes: Handlers = {
   },
 
   async createNamespace(tables, { name, metadataJson, settings }) {
-    const namespace = { ...emptyNamespace(name), metadataJson: merged(metadataJson || '{}'), settings };
+    const namespace = { ...emptyNamespace(name), metadataJson: mergeMetadata(metadataJson || '{}'), settings };
     if (await tables.findNamespace(name)) throw alreadyExists('namespace', name);
     await tables.putNamespace(namespace);
     return { revision: tables.revision };
@@ -75,7 +77,7 @@ export const writes: Handlers = {
   async modifyNamespace(tables, { name, metadataJson, maxEntries, maxBytes }) {
     const namespace = await tables.namespace(name);
     const settings = expected(namespace.settings);
-    if (metadataJson !== undefined) namespace.metadataJson = merged(metadataJson);
+    if (metadataJson !== undefined) namespace.metadataJson = mergeMetadata(metadataJson);
     settings.maxEntries = maxEntries ?? settings.maxEntries;
     settings.maxBytes = maxBytes ?? settings.maxBytes;
     await tables.putNamespace({ ...namespace, version: create(VersionSchema, await tables.change(namespace.version)) });
@@ -112,14 +114,15 @@ async function writeWithinLimits<R>(
   const result = await write(target);
   const { maxEntries, maxBytes } = expected(target.settings);
   if (maxEntries > 0n && target.entries > maxEntries && target.entries > before.entries)
-    throw full(name, `${maxEntries} values`);
-  if (maxBytes > 0n && target.bytes > maxBytes && target.bytes > before.bytes) throw full(name, `${maxBytes} bytes`);
+    throw namespaceFull(name, `${maxEntries} values`);
+  if (maxBytes > 0n && target.bytes > maxBytes && target.bytes > before.bytes)
+    throw namespaceFull(name, `${maxBytes} bytes`);
   if (tables.revision > before.revision) await tables.putNamespace(target);
   return result;
 }
 
 /** Changes one key after the other. `change` checks before it writes, so that with `perKey` a refusal leaves no trace. */
-async function each<Item extends { key: string }, Result>(
+async function changeEach<Item extends { key: string }, Result>(
   items: Item[],
   { perKey }: { perKey: boolean },
   change: (item: Item) => Promise<Result>,
@@ -143,7 +146,7 @@ async function setValue(tables: Tables, target: v1.NamespaceInfo, set: v1.SetVal
   checkValue(expected(value));
   const present = await tables.value(target.name, key);
   const { attributesJson = '{}', attributesRevision = 0n } = present?.metadata ?? {};
-  const attributes = metadataJson === undefined ? attributesJson : merged(metadataJson, attributesJson);
+  const attributes = metadataJson === undefined ? attributesJson : mergeMetadata(metadataJson, attributesJson);
   if (present && !overwrite) throw alreadyExists('value', `${key} in namespace ${target.name}`);
   checkCondition({ key, condition }, present);
   const version = await tables.change(present?.metadata);
@@ -194,6 +197,6 @@ function alreadyExists(kind: string, name: string): AlreadyExists {
   return new AlreadyExists(`${kind} exists already: ${name}`, { kind, name });
 }
 
-function full(namespace: string, limit: string): QuotaExceeded {
+function namespaceFull(namespace: string, limit: string): QuotaExceeded {
   return new QuotaExceeded(`no room: storage capacity exceeded: the namespace ${namespace} may hold at most ${limit}`);
 }

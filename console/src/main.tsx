@@ -5,13 +5,13 @@ import './style.css';
 import { render, type JSX } from 'preact';
 import { useEffect, useErrorBoundary, useLayoutEffect, useState } from 'preact/hooks';
 
-import { Badge, Notice } from './parts/Notice';
-import { Tabs } from './parts/Tabs';
+import { Badge, Notice } from './components/Notice';
+import { Tabs } from './components/Tabs';
 import { LogOut, Login } from './shell/Login';
-import { hasAccess, pollCurrentNode, currentNode, type ConsoleNode } from './shell/nodes';
-import { pollQuorum, lacksQuorum } from './shell/quorum';
-import { hrefOf, currentRoute, type Route } from './shell/route';
-import { useObservable } from './shell/shared';
+import { currentNode, hasAccess, pollCurrentNode, type ConsoleNode } from './shell/nodes';
+import { useObservable } from './shell/observable';
+import { lacksQuorum, pollQuorum } from './shell/quorum';
+import { currentRoute, hrefOf, type Route } from './shell/route';
 
 type View = (props: Route) => JSX.Element;
 

@@ -3,8 +3,8 @@
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
-import { Notice } from '../parts/Notice';
-import { PAGE_URL, fetchNode, PAGE_PATH, post, refreshCurrentNode, type ConsoleNode } from './nodes';
+import { Notice } from '../components/Notice';
+import { PAGE_PATH, PAGE_URL, fetchNode, post, refreshCurrentNode, type ConsoleNode } from './nodes';
 
 /** Sends a request to this node and, best effort, to all others, so that the login state survives a failover. */
 async function broadcast(node: ConsoleNode, path: string, body: object): Promise<void> {

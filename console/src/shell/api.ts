@@ -4,7 +4,7 @@ import type { DescService } from '@bufbuild/protobuf';
 import { Code, ConnectError, createClient, type Client } from '@connectrpc/connect';
 import { createConnectTransport } from '@connectrpc/connect-web';
 
-import { post, currentNode, type ConsoleNode } from './nodes';
+import { currentNode, post, type ConsoleNode } from './nodes';
 
 /** A client of a service. Its calls go to `node`, or else to the node that is current at the time. They are never retried. */
 export function client<S extends DescService>(service: S, node?: ConsoleNode): Client<S> {

@@ -1,7 +1,7 @@
 // The node that the page talks to, and failover: it starts with the node that served the page, and switches to another
 // when that stops answering.
 
-import { Observable } from './shared';
+import { Observable } from './observable';
 
 /** What a node answers to `GET /console/node`. */
 export interface ConsoleInfo {

@@ -1,7 +1,7 @@
 // Whether the current node is in contact with a quorum. Without one, reads and writes only time out.
 
 import { currentNode } from './nodes';
-import { Observable } from './shared';
+import { Observable } from './observable';
 
 const POLL_INTERVAL_MS = 1_000;
 const TIMEOUT_MS = 5_000;

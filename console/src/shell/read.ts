@@ -5,7 +5,7 @@ import { useEffect, useState } from 'preact/hooks';
 
 import { client, isTransient } from './api';
 import { currentNode } from './nodes';
-import { useObservable } from './shared';
+import { useObservable } from './observable';
 import type { MessageInitShape } from '@bufbuild/protobuf';
 import { Watch, type WatchRequestSchema } from '../generated/meshstore/v1/watch_pb';
 

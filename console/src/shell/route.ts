@@ -1,6 +1,6 @@
 // The router. The URL's hash, `#/page/part/part?name=value`, determines all that a page shows, so that links can be shared.
 
-import { Observable } from './shared';
+import { Observable } from './observable';
 
 export interface Route {
   page: string;

@@ -3,14 +3,14 @@
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
+import { FilterForm } from '../../components/FilterForm';
+import { Badge, Empty } from '../../components/Notice';
+import { Paged } from '../../components/Paged';
+import { Table, type Column } from '../../components/Table';
+import { count, time } from '../../format';
 import { Audit, AuditOutcome, type AuditedOperation } from '../../generated/meshstore/v1/audit_pb';
-import { count, time } from '../../parts/format';
-import { Badge, Empty } from '../../parts/Notice';
-import { Paged } from '../../parts/Paged';
-import { Table, type Column } from '../../parts/Table';
 import { client } from '../../shell/api';
 import { hrefOf, hrefWithQuery, type Route } from '../../shell/route';
-import { FilterForm } from '../../parts/Filters';
 import { CHANGES, OTHERS, isChange, reasonOf } from './operations';
 
 const PAGE_SIZE = 50;

@@ -3,11 +3,11 @@
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
+import { Failure } from '../../components/Loaded';
+import { Notice } from '../../components/Notice';
+import { Table, type Column } from '../../components/Table';
+import { count, pluralize } from '../../format';
 import { Audit, type AuditFlaw } from '../../generated/meshstore/v1/audit_pb';
-import { count, pluralize } from '../../parts/format';
-import { Failure } from '../../parts/Loaded';
-import { Notice } from '../../parts/Notice';
-import { Table, type Column } from '../../parts/Table';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
 

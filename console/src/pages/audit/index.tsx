@@ -4,7 +4,7 @@ import './audit.css';
 
 import type { JSX } from 'preact';
 
-import { Tabs } from '../../parts/Tabs';
+import { Tabs } from '../../components/Tabs';
 import { hrefOf, type Route } from '../../shell/route';
 import { Trail } from './Trail';
 import { Verify } from './Verify';

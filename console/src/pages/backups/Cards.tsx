@@ -2,14 +2,14 @@
 
 import type { ComponentChildren, JSX } from 'preact';
 
+import { Badge, type Tone } from '../../components/Notice';
+import { bytes, count, duration, time } from '../../format';
 import type {
   BackupTrial,
   RunningBackup,
   ScheduledBackup,
   ScheduledBackups,
 } from '../../generated/meshstore/v1/cluster_pb';
-import { bytes, count, duration, time } from '../../parts/format';
-import { Badge, type Tone } from '../../parts/Notice';
 
 /** The time since then, at least a second: the browser's clock may be behind the node's. */
 function elapsedSince(epochMs: bigint): string {

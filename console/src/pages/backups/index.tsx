@@ -4,10 +4,10 @@ import './backups.css';
 
 import type { JSX } from 'preact';
 
+import { Loaded } from '../../components/Loaded';
+import { Notice } from '../../components/Notice';
+import { pluralize, shellQuote, time } from '../../format';
 import { Cluster, type ScheduledBackups, type StatusResponse } from '../../generated/meshstore/v1/cluster_pb';
-import { pluralize, shellQuote, time } from '../../parts/format';
-import { Loaded } from '../../parts/Loaded';
-import { Notice } from '../../parts/Notice';
 import { client } from '../../shell/api';
 import { currentNode } from '../../shell/nodes';
 import { useRead } from '../../shell/read';

@@ -6,7 +6,7 @@ import type { JSX } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
 import uPlot from 'uplot';
 
-import { time } from '../../parts/format';
+import { time } from '../../format';
 
 /** The time axis spans at least this. */
 const MIN_SPAN_SECONDS = 15;

@@ -2,11 +2,11 @@
 
 import type { JSX } from 'preact';
 
-import { bytes, count, pluralize, time } from '../../parts/format';
-import { Badge, type Tone } from '../../parts/Notice';
+import { Badge, type Tone } from '../../components/Notice';
+import { bytes, count, pluralize, time } from '../../format';
 import { Fact } from './Fact';
 import type { Health, Member } from './members';
-import { capitalize } from './words';
+import { capitalize } from './sentences';
 
 const HEALTH: Record<Health, [Tone, string]> = {
   asking: ['plain', 'Asking…'],

@@ -3,8 +3,8 @@
 import type { JSX } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
 
-import { duration, time } from '../../parts/format';
-import { Observable, useObservable } from '../../shell/shared';
+import { duration, time } from '../../format';
+import { Observable, useObservable } from '../../shell/observable';
 import { Chart } from './Chart';
 import { Fact } from './Fact';
 import { callStats, type Access, type CallStats } from './metrics';

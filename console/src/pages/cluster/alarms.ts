@@ -1,9 +1,9 @@
 // What needs the attention of an operator, in words, each with the command that helps. The worst comes first.
 
-import { bytes } from '../../parts/format';
+import { bytes } from '../../format';
 import type { Member, Overview } from './members';
 import { integerMetric } from './metrics';
-import { toSentence } from './words';
+import { toSentence } from './sentences';
 
 export interface Alarm {
   tone: 'bad' | 'warning' | 'plain';

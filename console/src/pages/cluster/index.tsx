@@ -4,13 +4,13 @@ import './cluster.css';
 
 import type { JSX } from 'preact';
 
+import { Badge, Notice } from '../../components/Notice';
+import { bytes, count } from '../../format';
 import { Cluster, type StatusResponse } from '../../generated/meshstore/v1/cluster_pb';
-import { bytes, count } from '../../parts/format';
-import { Badge, Notice } from '../../parts/Notice';
 import { client } from '../../shell/api';
 import { currentNode } from '../../shell/nodes';
+import { useObservable } from '../../shell/observable';
 import { useRead } from '../../shell/read';
-import { useObservable } from '../../shell/shared';
 import { alarms, type Alarm } from './alarms';
 import { Fact } from './Fact';
 import { overview, type Member } from './members';

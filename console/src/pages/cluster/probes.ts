@@ -6,8 +6,8 @@ import { useEffect } from 'preact/hooks';
 
 import { Cluster, type StatusResponse } from '../../generated/meshstore/v1/cluster_pb';
 import { client } from '../../shell/api';
-import { hasAccess, fetchNode, currentNode } from '../../shell/nodes';
-import { Observable, useObservable } from '../../shell/shared';
+import { currentNode, fetchNode, hasAccess } from '../../shell/nodes';
+import { Observable, useObservable } from '../../shell/observable';
 import { histogramBetween, parse, type Histogram, type Metrics } from './metrics';
 
 /** A node that hangs counts as silent after at most `READINESS_INTERVAL_MS + SILENT_AFTER_MS`; a dead one at the next poll. */

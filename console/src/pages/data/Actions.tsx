@@ -5,13 +5,13 @@ import { Code, ConnectError } from '@connectrpc/connect';
 import type { JSX } from 'preact';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 
-import { ChangeButton } from '../../parts/Change';
-import { time } from '../../parts/format';
-import { Badge } from '../../parts/Notice';
+import { ChangeButton } from '../../components/ChangeButton';
+import { Badge } from '../../components/Notice';
+import { time } from '../../format';
 import { WholeContent, truncate } from './Content';
 import { Editor } from './Editor';
 import type { Item, Source } from './items';
-import { inLayoutOf, prettyPrint, jsonError } from './json';
+import { inLayoutOf, jsonError, prettyPrint } from './json';
 
 export interface ActionProps {
   source: Source;

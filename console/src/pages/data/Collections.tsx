@@ -2,19 +2,19 @@
 
 import type { JSX } from 'preact';
 
+import { Loaded } from '../../components/Loaded';
+import { Empty } from '../../components/Notice';
+import { Paged } from '../../components/Paged';
+import { Table, type Column } from '../../components/Table';
+import { Tabs } from '../../components/Tabs';
+import { bytes, count, pluralize } from '../../format';
 import { Broker, type Collection } from '../../generated/meshstore/v1/broker_pb';
-import { bytes, count, pluralize } from '../../parts/format';
-import { Loaded } from '../../parts/Loaded';
-import { Empty } from '../../parts/Notice';
-import { Paged } from '../../parts/Paged';
-import { Table, type Column } from '../../parts/Table';
-import { Tabs } from '../../parts/Tabs';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
 import { hrefOf, type Route } from '../../shell/route';
 import { PAGE_SIZE } from './items';
-import { DOCUMENT_DIALECT } from './notation';
 import { Query } from './Query';
+import { DOCUMENT_DIALECT } from './querySyntax';
 import { Schema, declaredFields } from './Schema';
 import { Search } from './Search';
 import { documentItem, documents } from './sources';

@@ -3,9 +3,9 @@
 import type { JSX } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
 
-import { bytes, count } from '../../parts/format';
+import { bytes, count } from '../../format';
 import type { Content } from './items';
-import { prettyPrint, jsonError, unquote, tokenize, typeOf } from './json';
+import { jsonError, prettyPrint, tokenize, typeOf, unquote } from './json';
 
 const CELL_LENGTH = 120;
 const FOLDED_LENGTH = 2_000;

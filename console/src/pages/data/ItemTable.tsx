@@ -3,12 +3,12 @@
 import type { ComponentChildren, JSX } from 'preact';
 import { useLayoutEffect, useMemo, useRef } from 'preact/hooks';
 
-import { pluralize, time } from '../../parts/format';
-import { navigate, hrefWithQuery, currentRoute } from '../../shell/route';
+import { pluralize, time } from '../../format';
+import { currentRoute, hrefWithQuery, navigate } from '../../shell/route';
 import { Brief, BriefContent, truncate } from './Content';
 import { gridColumns, type GridColumn, type Item, type Source } from './items';
-import { pathPart, unquote, typeOf } from './json';
-import { parseOrder, formatOrder } from './notation';
+import { pathPart, typeOf, unquote } from './json';
+import { formatOrder, parseOrder } from './querySyntax';
 
 const MAX_COLUMNS = 30;
 

@@ -4,9 +4,9 @@
 import type { ComponentChildren, JSX } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
 
-import { pluralize, time } from '../../parts/format';
-import { Paged } from '../../parts/Paged';
-import { hrefWithQuery, currentRoute } from '../../shell/route';
+import { Paged } from '../../components/Paged';
+import { pluralize, time } from '../../format';
+import { currentRoute, hrefWithQuery } from '../../shell/route';
 import { Actions } from './Actions';
 import { Brief, WholeContent } from './Content';
 import { download } from './download';

@@ -2,18 +2,18 @@
 
 import type { JSX } from 'preact';
 
+import { Loaded } from '../../components/Loaded';
+import { Empty } from '../../components/Notice';
+import { Paged } from '../../components/Paged';
+import { Table, type Column } from '../../components/Table';
+import { bytes, count, pluralize, shellQuote } from '../../format';
 import { Storage, type NamespaceInfo } from '../../generated/meshstore/v1/storage_pb';
-import { bytes, count, pluralize, shellQuote } from '../../parts/format';
-import { Loaded } from '../../parts/Loaded';
-import { Empty } from '../../parts/Notice';
-import { Paged } from '../../parts/Paged';
-import { Table, type Column } from '../../parts/Table';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
 import { hrefOf, type Route } from '../../shell/route';
 import { PAGE_SIZE } from './items';
-import { VALUE_DIALECT, valueFilter } from './notation';
 import { Query } from './Query';
+import { VALUE_DIALECT, valueFilter } from './querySyntax';
 import { Search } from './Search';
 import { valueItem, values } from './sources';
 

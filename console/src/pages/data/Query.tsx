@@ -3,18 +3,18 @@
 import type { ComponentChildren, JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
+import { Loaded } from '../../components/Loaded';
+import { Badge, Empty } from '../../components/Notice';
+import { pluralize } from '../../format';
 import type { QueryExplanation } from '../../generated/meshstore/v1/storage_pb';
-import { pluralize } from '../../parts/format';
-import { Loaded } from '../../parts/Loaded';
-import { Badge, Empty } from '../../parts/Notice';
 import { useRead } from '../../shell/read';
-import { navigate, hrefOf, hrefWithQuery, currentRoute } from '../../shell/route';
-import { closeBrackets, completeFilter, completeSort, withFieldsOf, type Fields } from './complete';
-import { Autocomplete } from './Completing';
+import { currentRoute, hrefOf, hrefWithQuery, navigate } from '../../shell/route';
+import { Autocomplete } from './Autocomplete';
+import { closeBrackets, completeFilter, completeSort, withFieldsOf, type Fields } from './completion';
 import { describePlan, isWasteful } from './explain';
 import type { ItemPage, Source } from './items';
 import { Listing } from './Listing';
-import { parseOrder, type Dialect, type Order } from './notation';
+import { parseOrder, type Dialect, type Order } from './querySyntax';
 
 type Call = { signal: AbortSignal };
 

@@ -3,8 +3,8 @@
 import { Code, ConnectError } from '@connectrpc/connect';
 import type { JSX } from 'preact';
 
+import { Empty } from '../../components/Notice';
 import { Mesh } from '../../generated/meshstore/v1/mesh_pb';
-import { Empty } from '../../parts/Notice';
 import { client } from '../../shell/api';
 import type { Route } from '../../shell/route';
 import { PAGE_SIZE, type Item } from './items';

@@ -2,15 +2,15 @@
 
 import type { JSX } from 'preact';
 
+import { Badge, Empty } from '../../components/Notice';
+import { Table, type Column } from '../../components/Table';
+import { bytes, count, duration, pluralize, time } from '../../format';
 import type { Collection, DocumentIndexStatus } from '../../generated/meshstore/v1/broker_pb';
-import { bytes, count, pluralize, duration, time } from '../../parts/format';
-import { Badge, Empty } from '../../parts/Notice';
-import { Table, type Column } from '../../parts/Table';
 import { hrefOf } from '../../shell/route';
-import type { Fields } from './complete';
+import type { Fields } from './completion';
 import { WholeContent } from './Content';
-import { members, unquote, typeOf } from './json';
-import { formatOrder } from './notation';
+import { members, typeOf, unquote } from './json';
+import { formatOrder } from './querySyntax';
 
 type Field = { path: string; rules: Map<string, string> };
 

@@ -3,7 +3,7 @@
 import type { JSX } from 'preact';
 import { useLayoutEffect, useRef } from 'preact/hooks';
 
-import { navigate, hrefWithQuery, currentRoute } from '../../shell/route';
+import { currentRoute, hrefWithQuery, navigate } from '../../shell/route';
 
 /** `fields` has the labels, by the names of the query parameters. */
 export function Search({ fields }: { fields: Record<string, string> }): JSX.Element {

@@ -2,13 +2,13 @@
 
 import type { JSX } from 'preact';
 
+import { Loaded } from '../../components/Loaded';
+import { Empty, Notice } from '../../components/Notice';
+import { Table, type Column } from '../../components/Table';
+import { bytes, count, duration, pluralize } from '../../format';
 import type { Collection } from '../../generated/meshstore/v1/broker_pb';
 import { Insight, type CollectionSize, type PastSize } from '../../generated/meshstore/v1/insight_pb';
 import { Storage, type NamespaceInfo } from '../../generated/meshstore/v1/storage_pb';
-import { bytes, count, pluralize, duration } from '../../parts/format';
-import { Loaded } from '../../parts/Loaded';
-import { Empty, Notice } from '../../parts/Notice';
-import { Table, type Column } from '../../parts/Table';
 import { allPages, client } from '../../shell/api';
 import { useRead } from '../../shell/read';
 import { DAY_MS, growsForEver, growth } from './analysis';

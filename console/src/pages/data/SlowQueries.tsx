@@ -4,28 +4,28 @@ import { ConnectError } from '@connectrpc/connect';
 import type { JSX } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
 
+import { ChangeButton } from '../../components/ChangeButton';
+import { Loaded } from '../../components/Loaded';
+import { Badge, Empty, Notice } from '../../components/Notice';
+import { Table, type Column } from '../../components/Table';
+import { count, duration, pluralize, shellQuote, time } from '../../format';
 import { Broker, type Collection } from '../../generated/meshstore/v1/broker_pb';
 import { Insight, type ShowQueriesResponse } from '../../generated/meshstore/v1/insight_pb';
-import { ChangeButton } from '../../parts/Change';
-import { count, pluralize, duration, shellQuote, time } from '../../parts/format';
-import { Loaded } from '../../parts/Loaded';
-import { Badge, Empty, Notice } from '../../parts/Notice';
-import { Table, type Column } from '../../parts/Table';
 import { client } from '../../shell/api';
-import { fetchNode, currentNode } from '../../shell/nodes';
+import { currentNode, fetchNode } from '../../shell/nodes';
 import { useRead, type Read } from '../../shell/read';
 import {
   examinedPerResult,
-  unusedIndexName,
-  p99Us,
   hasIndexFor,
+  p99Us,
   shapesOf,
   suggestions,
+  unusedIndexName,
   type Shape,
   type Suggestion,
 } from './analysis';
 import { CollectionLink } from './Collections';
-import { formatOrder } from './notation';
+import { formatOrder } from './querySyntax';
 import { IndexState } from './Schema';
 import { allSizes } from './Sizes';
 

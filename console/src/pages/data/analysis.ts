@@ -1,5 +1,6 @@
 // Adds up the statistics of all nodes, and draws the conclusions that `meshstore data analyze` draws.
 
+import { count, pluralize } from '../../format';
 import type { Collection } from '../../generated/meshstore/v1/broker_pb';
 import type {
   CollectionSize,
@@ -7,9 +8,8 @@ import type {
   QueryShape,
   ShowQueriesResponse,
 } from '../../generated/meshstore/v1/insight_pb';
-import { count, pluralize } from '../../parts/format';
 import { COSTLY_EXAMINED, COSTLY_EXAMINED_PER_RESULT } from './explain';
-import type { Order } from './notation';
+import type { Order } from './querySyntax';
 
 export const DAY_MS = 86_400_000n;
 /** Documents a day. Slower growth needs no retention. */

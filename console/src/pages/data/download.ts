@@ -1,7 +1,7 @@
 // The shown page as a file. JSON has the stored text; CSV is made safe to open in a spreadsheet.
 
 import { contentJson, gridColumns, type Item, type Source } from './items';
-import { objectOf, unquote, typeOf } from './json';
+import { objectOf, typeOf, unquote } from './json';
 
 export function asJson(source: Source, items: Item[]): string {
   const lines = items.map(({ key, envelope = [], content }) => {

@@ -1,7 +1,7 @@
 // The query plan (EXPLAIN), in plain words.
 
+import { pluralize } from '../../format';
 import type { QueryExplanation } from '../../generated/meshstore/v1/storage_pb';
-import { pluralize } from '../../parts/format';
 
 /** Queries that examine fewer items are fast enough. The same bounds as in `meshstore data analyze`. */
 export const COSTLY_EXAMINED = 100n;

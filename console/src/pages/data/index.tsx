@@ -4,8 +4,8 @@ import './data.css';
 
 import type { JSX } from 'preact';
 
-import { Empty } from '../../parts/Notice';
-import { Tabs } from '../../parts/Tabs';
+import { Empty } from '../../components/Notice';
+import { Tabs } from '../../components/Tabs';
 import { hrefOf, type Route } from '../../shell/route';
 import { Collections } from './Collections';
 import { Namespaces } from './Namespaces';

@@ -3,6 +3,7 @@
 import type { MessageInitShape } from '@bufbuild/protobuf';
 import { Code, ConnectError } from '@connectrpc/connect';
 
+import { shellQuote } from '../../format';
 import { Broker, type Document } from '../../generated/meshstore/v1/broker_pb';
 import type { Version } from '../../generated/meshstore/v1/common_pb';
 import {
@@ -12,7 +13,6 @@ import {
   type GetStateResponse,
 } from '../../generated/meshstore/v1/mesh_pb';
 import { Storage, type StorageEntry, type StorageMetadata } from '../../generated/meshstore/v1/storage_pb';
-import { shellQuote } from '../../parts/format';
 import { client } from '../../shell/api';
 import { contentOf, type Content, type Item, type Source } from './items';
 

@@ -3,24 +3,24 @@
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
+import { ChangeButton } from '../../components/ChangeButton';
+import { FilterForm } from '../../components/FilterForm';
+import { Loaded } from '../../components/Loaded';
+import { Empty } from '../../components/Notice';
+import { Paged } from '../../components/Paged';
+import { Table, type Column } from '../../components/Table';
 import { Broker, Permission, type AccessGrant, type Collection } from '../../generated/meshstore/v1/broker_pb';
-import { ChangeButton } from '../../parts/Change';
-import { Loaded } from '../../parts/Loaded';
-import { Empty } from '../../parts/Notice';
-import { Paged } from '../../parts/Paged';
-import { Table, type Column } from '../../parts/Table';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
 import { hrefOf, type Route } from '../../shell/route';
-import { FilterForm } from '../../parts/Filters';
 import {
   GRANT_COLUMNS,
   LifetimeField,
   PermissionField,
   ReasonField,
+  integerOf,
   permissionName,
   textOf,
-  integerOf,
 } from './fields';
 
 /** The grants of each collection take a call of their own. */

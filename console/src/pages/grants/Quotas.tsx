@@ -2,15 +2,15 @@
 
 import type { JSX } from 'preact';
 
+import { ChangeButton } from '../../components/ChangeButton';
+import { Loaded } from '../../components/Loaded';
+import { Empty } from '../../components/Notice';
+import { Table, type Column } from '../../components/Table';
+import { bytes, count } from '../../format';
 import { Policy, type Quota } from '../../generated/meshstore/v1/policy_pb';
-import { ChangeButton } from '../../parts/Change';
-import { bytes, count } from '../../parts/format';
-import { Loaded } from '../../parts/Loaded';
-import { Empty } from '../../parts/Notice';
-import { Table, type Column } from '../../parts/Table';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
-import { GRANTEE_PLACEHOLDER, textOf, integerOf } from './fields';
+import { GRANTEE_PLACEHOLDER, integerOf, textOf } from './fields';
 
 const LIMITS = [
   { name: 'callsPerSecond', title: 'Calls a second on each node' },

@@ -3,16 +3,16 @@
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
+import { ChangeButton } from '../../components/ChangeButton';
+import { FilterForm } from '../../components/FilterForm';
+import { Badge, Empty } from '../../components/Notice';
+import { Paged } from '../../components/Paged';
+import { Table, type Column } from '../../components/Table';
+import { time } from '../../format';
 import { Broker, type AccessRequest } from '../../generated/meshstore/v1/broker_pb';
-import { ChangeButton } from '../../parts/Change';
-import { time } from '../../parts/format';
-import { Badge, Empty } from '../../parts/Notice';
-import { Paged } from '../../parts/Paged';
-import { Table, type Column } from '../../parts/Table';
 import { client } from '../../shell/api';
 import { hrefOf, type Route } from '../../shell/route';
-import { FilterForm } from '../../parts/Filters';
-import { LifetimeField, PermissionField, permissionName, textOf, integerOf } from './fields';
+import { LifetimeField, PermissionField, integerOf, permissionName, textOf } from './fields';
 
 const COLUMNS: Column<AccessRequest>[] = [
   { title: 'Service', cell: ({ service }) => <strong>{service}</strong> },

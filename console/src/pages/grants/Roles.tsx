@@ -2,11 +2,11 @@
 
 import type { JSX } from 'preact';
 
+import { ChangeButton } from '../../components/ChangeButton';
+import { Loaded } from '../../components/Loaded';
+import { Badge } from '../../components/Notice';
+import { Table, type Column } from '../../components/Table';
 import { Policy, type Role } from '../../generated/meshstore/v1/policy_pb';
-import { ChangeButton } from '../../parts/Change';
-import { Loaded } from '../../parts/Loaded';
-import { Badge } from '../../parts/Notice';
-import { Table, type Column } from '../../parts/Table';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
 import { textOf } from './fields';

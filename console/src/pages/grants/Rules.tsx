@@ -3,15 +3,15 @@
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
+import { ChangeButton } from '../../components/ChangeButton';
+import { FilterForm } from '../../components/FilterForm';
+import { Empty } from '../../components/Notice';
+import { Paged } from '../../components/Paged';
+import { Table, type Column } from '../../components/Table';
 import { Policy, type PolicyGrant } from '../../generated/meshstore/v1/policy_pb';
-import { ChangeButton } from '../../parts/Change';
-import { Empty } from '../../parts/Notice';
-import { Paged } from '../../parts/Paged';
-import { Table, type Column } from '../../parts/Table';
 import { client } from '../../shell/api';
 import type { Route } from '../../shell/route';
-import { FilterForm } from '../../parts/Filters';
-import { GRANT_COLUMNS, GRANTEE_PLACEHOLDER, LifetimeField, ReasonField, textOf, integerOf } from './fields';
+import { GRANTEE_PLACEHOLDER, GRANT_COLUMNS, LifetimeField, ReasonField, integerOf, textOf } from './fields';
 
 export function Rules(route: Route): JSX.Element {
   const [changes, setChanges] = useState(0);

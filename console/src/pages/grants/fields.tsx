@@ -2,9 +2,9 @@
 
 import type { JSX } from 'preact';
 
+import type { Column } from '../../components/Table';
+import { time } from '../../format';
 import { Permission } from '../../generated/meshstore/v1/broker_pb';
-import { time } from '../../parts/format';
-import type { Column } from '../../parts/Table';
 
 const HOUR_MS = 3_600_000;
 const LIFETIMES: [string, number][] = [

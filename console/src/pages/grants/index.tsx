@@ -4,17 +4,17 @@ import './grants.css';
 
 import type { JSX } from 'preact';
 
-import { Empty, Notice } from '../../parts/Notice';
-import { Tabs } from '../../parts/Tabs';
+import { Empty, Notice } from '../../components/Notice';
+import { Tabs } from '../../components/Tabs';
 import { currentNode } from '../../shell/nodes';
+import { useObservable } from '../../shell/observable';
 import { hrefOf, type Route } from '../../shell/route';
-import { useObservable } from '../../shell/shared';
 import { Collections } from './Collections';
+import { ExplainRefusal } from './ExplainRefusal';
 import { Quotas } from './Quotas';
 import { Requests } from './Requests';
 import { Roles } from './Roles';
 import { Rules } from './Rules';
-import { ExplainRefusal } from './Why';
 
 const PARTS: { name: string; title: string; View: (route: Route) => JSX.Element }[] = [
   { name: 'rules', title: 'Rules', View: Rules },

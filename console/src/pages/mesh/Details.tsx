@@ -2,21 +2,21 @@
 
 import type { ComponentChildren, JSX } from 'preact';
 
+import { Notice } from '../../components/Notice';
+import { count, pluralize, time } from '../../format';
 import type { RegionInfo } from '../../generated/meshstore/v1/topology_pb';
-import { count, pluralize, time } from '../../parts/format';
-import { Notice } from '../../parts/Notice';
-import { AppliedBadge, Load, NodeLink, NodeLinks, RouteLink, Status } from './bits';
 import {
   decimal,
   nodeFacts,
-  withoutAbsent,
   regionFacts,
   routeFacts,
+  withoutAbsent,
   type Facts,
   type Link,
   type Node,
 } from './network';
 import { selectionHref, type MapSelection, type Scene } from './scene';
+import { AppliedBadge, Load, NodeLink, NodeLinks, RouteLink, Status } from './widgets';
 
 const MAX_LISTED = 50;
 const LONGEST_JSON = 2_000;

@@ -3,7 +3,7 @@
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
-import { count } from '../../parts/format';
+import { count } from '../../format';
 import { MARK_SIGNS, type Difference } from './network';
 
 const INITIAL_ROWS = 30;

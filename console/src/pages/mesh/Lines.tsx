@@ -2,10 +2,10 @@
 
 import type { JSX } from 'preact';
 
-import { pluralize } from '../../parts/format';
+import { pluralize } from '../../format';
 import { navigate } from '../../shell/route';
-import { convexHull, type Positions, type Point } from './layout';
-import { decimal, withoutAbsent, toneOf, type Link, type Node } from './network';
+import { convexHull, type Point, type Positions } from './layout';
+import { decimal, toneOf, withoutAbsent, type Link, type Node } from './network';
 import { selectionHref, type Scene } from './scene';
 
 /** More routes than these make the map slow, and grey all over. */

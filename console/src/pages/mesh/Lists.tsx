@@ -3,19 +3,19 @@
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
+import { Loaded } from '../../components/Loaded';
+import { Badge, Empty } from '../../components/Notice';
+import { Table, type Column } from '../../components/Table';
+import { Tabs } from '../../components/Tabs';
+import { count, time } from '../../format';
 import type { RegionInfo } from '../../generated/meshstore/v1/topology_pb';
-import { count, time } from '../../parts/format';
-import { Loaded } from '../../parts/Loaded';
-import { Badge, Empty } from '../../parts/Notice';
-import { Table, type Column } from '../../parts/Table';
-import { Tabs } from '../../parts/Tabs';
 import { hrefWithQuery } from '../../shell/route';
-import { AppliedBadge, Load, NodeLink, NodeLinks, RouteLink, Status } from './bits';
 import { causeOf, type Step } from './history';
 import { byRegion } from './Lines';
 import { addressOf, coordinatesOf, decimal, withoutAbsent, type Link, type Node } from './network';
 import type { Path } from './routing';
-import { selectionHref, revisionHref, type Scene } from './scene';
+import { revisionHref, selectionHref, type Scene } from './scene';
+import { AppliedBadge, Load, NodeLink, NodeLinks, RouteLink, Status } from './widgets';
 
 const INITIAL_ROWS = 50;
 

@@ -3,16 +3,16 @@
 import type { JSX } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
 
-import { count, pluralize, time } from '../../parts/format';
-import { Loaded } from '../../parts/Loaded';
-import { Tabs } from '../../parts/Tabs';
-import { navigate, hrefWithQuery } from '../../shell/route';
-import { NodeLinks } from './bits';
+import { Loaded } from '../../components/Loaded';
+import { Tabs } from '../../components/Tabs';
+import { count, pluralize, time } from '../../format';
+import { hrefWithQuery, navigate } from '../../shell/route';
 import { Figures, LinkList, details } from './Details';
 import { Differences } from './Differences';
 import { causeOf, type Step } from './history';
 import { withoutAbsent, type Link } from './network';
 import { selectionHref, type Scene } from './scene';
+import { NodeLinks } from './widgets';
 
 export function Panel({ scene, query }: { scene: Scene; query: URLSearchParams }): JSX.Element {
   const selectionKey = ['node', 'route', 'region', 'path'].map((kind) => query.get(kind)).join();

@@ -2,7 +2,7 @@
 
 import type { JSX } from 'preact';
 
-import { pluralize, time } from '../../parts/format';
+import { pluralize, time } from '../../format';
 import { navigate } from '../../shell/route';
 import { causeOf, type Step } from './history';
 import { revisionHref, type Scene } from './scene';

@@ -2,6 +2,7 @@
 
 import { useRef } from 'preact/hooks';
 
+import { duration } from '../../format';
 import {
   Topology,
   type HistoryEntry,
@@ -11,7 +12,6 @@ import {
   type RouteInfo,
   type TopologyItem,
 } from '../../generated/meshstore/v1/topology_pb';
-import { duration } from '../../parts/format';
 import { client } from '../../shell/api';
 import { useRead, type Read } from '../../shell/read';
 

@@ -7,18 +7,18 @@ import './mesh.css';
 import type { JSX } from 'preact';
 import { useMemo } from 'preact/hooks';
 
+import { Loaded } from '../../components/Loaded';
+import { Empty } from '../../components/Notice';
 import type { MeshInfo } from '../../generated/meshstore/v1/topology_pb';
-import { Loaded } from '../../parts/Loaded';
-import { Empty } from '../../parts/Notice';
-import { navigate, hrefOf, type Route } from '../../shell/route';
-import { Status } from './bits';
-import { MeshMap } from './Chart';
-import { stateAt, useHistory, pendingStepOf, type Step } from './history';
+import { hrefOf, navigate, type Route } from '../../shell/route';
+import { pendingStepOf, stateAt, useHistory, type Step } from './history';
 import { Lists } from './Lists';
+import { MeshMap } from './MeshMap';
 import { Panel } from './Panel';
+import { PendingChange } from './PendingChange';
 import { useScene } from './scene';
 import { Timeline } from './Timeline';
-import { PendingChange } from './Waiting';
+import { Status } from './widgets';
 
 export function MeshPage({ path: [name], query }: Route): JSX.Element {
   const read = useHistory();

@@ -1,7 +1,7 @@
 // What the map and the tables show: a mesh at one revision, with what differs from another.
 
+import type { Tone } from '../../components/Notice';
 import type { MeshInfo, NodeInfo, RegionInfo, RouteInfo } from '../../generated/meshstore/v1/topology_pb';
-import type { Tone } from '../../parts/Notice';
 import type { State } from './history';
 
 export type Mark = 'added' | 'removed' | 'changed';

@@ -11,7 +11,7 @@ import {
 import { client } from '../../shell/api';
 import { useRead, type Read } from '../../shell/read';
 import { hrefWithQuery } from '../../shell/route';
-import { restrictToMesh, stateAt, stepsOf, pendingStepOf, type State, type Step } from './history';
+import { pendingStepOf, restrictToMesh, stateAt, stepsOf, type State, type Step } from './history';
 import { differencesOf, networkOf, type Link, type Network, type Node } from './network';
 import {
   fetchEntriesOnPath,

@@ -3,11 +3,11 @@
 import { parse, stringify } from 'lossless-json';
 import type { JSX } from 'preact';
 
+import { ChangeButton } from '../../components/ChangeButton';
+import { Loaded } from '../../components/Loaded';
+import { Badge, Notice } from '../../components/Notice';
+import { count, pluralize, time } from '../../format';
 import { MigrationState, MigrationSteer, Migrations, type Migration } from '../../generated/meshstore/v1/migrations_pb';
-import { ChangeButton } from '../../parts/Change';
-import { count, pluralize, time } from '../../parts/format';
-import { Loaded } from '../../parts/Loaded';
-import { Badge, Notice } from '../../parts/Notice';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
 import { failureOf, isUnderWay, stateOf } from './state';

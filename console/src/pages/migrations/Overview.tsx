@@ -4,17 +4,17 @@ import { Code, ConnectError } from '@connectrpc/connect';
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
+import { Loaded } from '../../components/Loaded';
+import { Badge, Empty, Notice } from '../../components/Notice';
+import { Table, type Column } from '../../components/Table';
+import { time } from '../../format';
 import { Broker, type Collection } from '../../generated/meshstore/v1/broker_pb';
 import { MigrationState, type Migration } from '../../generated/meshstore/v1/migrations_pb';
-import { time } from '../../parts/format';
-import { Loaded } from '../../parts/Loaded';
-import { Badge, Empty, Notice } from '../../parts/Notice';
-import { Table, type Column } from '../../parts/Table';
 import { allPages, client } from '../../shell/api';
 import { useRead } from '../../shell/read';
 import { hrefOf } from '../../shell/route';
 import { Card, Progress } from './Card';
-import { IDLE_EVERY_MS, RUNNING_EVERY_MS, lastApplied, isUnderWay, migrationsOf, stateOf } from './state';
+import { IDLE_EVERY_MS, RUNNING_EVERY_MS, isUnderWay, lastApplied, migrationsOf, stateOf } from './state';
 
 interface Service {
   name: string;

@@ -3,13 +3,13 @@
 import type { JSX } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
 
+import { Loaded } from '../../components/Loaded';
+import { Empty } from '../../components/Notice';
+import { pluralize, shellQuote } from '../../format';
 import { MigrationState } from '../../generated/meshstore/v1/migrations_pb';
-import { pluralize, shellQuote } from '../../parts/format';
-import { Loaded } from '../../parts/Loaded';
-import { Empty } from '../../parts/Notice';
 import { useRead } from '../../shell/read';
 import { Card } from './Card';
-import { IDLE_EVERY_MS, RUNNING_EVERY_MS, lastApplied, isUnderWay, migrationsOf } from './state';
+import { IDLE_EVERY_MS, RUNNING_EVERY_MS, isUnderWay, lastApplied, migrationsOf } from './state';
 
 const CARDS = 20;
 

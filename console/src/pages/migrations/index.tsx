@@ -4,8 +4,8 @@ import './migrations.css';
 
 import type { JSX } from 'preact';
 
+import { FilterForm } from '../../components/FilterForm';
 import type { Route } from '../../shell/route';
-import { FilterForm } from '../../parts/Filters';
 import { Overview } from './Overview';
 import { Service } from './Service';
 

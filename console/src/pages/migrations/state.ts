@@ -1,7 +1,7 @@
 // Reads the migrations of a service, and puts their states into words.
 
+import type { Tone } from '../../components/Notice';
 import { MigrationState, Migrations, type Migration } from '../../generated/meshstore/v1/migrations_pb';
-import type { Tone } from '../../parts/Notice';
 import { allPages, client } from '../../shell/api';
 
 /** Migrations cannot be watched, and the audit trail records each read. So only what runs is read often. */

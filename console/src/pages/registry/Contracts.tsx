@@ -2,14 +2,14 @@
 
 import type { JSX } from 'preact';
 
-import { pluralize, time } from '../../parts/format';
-import { Loaded } from '../../parts/Loaded';
-import { Empty } from '../../parts/Notice';
-import { Paged } from '../../parts/Paged';
-import { Table, type Column } from '../../parts/Table';
+import { FilterForm } from '../../components/FilterForm';
+import { Loaded } from '../../components/Loaded';
+import { Empty } from '../../components/Notice';
+import { Paged } from '../../components/Paged';
+import { Table, type Column } from '../../components/Table';
+import { pluralize, time } from '../../format';
 import { useRead } from '../../shell/read';
 import type { Route } from '../../shell/route';
-import { FilterForm } from '../../parts/Filters';
 import { member, text } from './document';
 import { list, search, type Contract, type Hit } from './items';
 import { ContractLink, STATUSES, Status, spaced } from './labels';

@@ -3,12 +3,12 @@
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
-import { pluralize, time } from '../../parts/format';
-import { Badge, Empty } from '../../parts/Notice';
-import { Table, type Column } from '../../parts/Table';
+import { Badge, Empty } from '../../components/Notice';
+import { Table, type Column } from '../../components/Table';
+import { pluralize, time } from '../../format';
 import { fieldsOf, member, nameIn, rolesOf, schemasOf, teamOf, text, type Field } from './document';
 import type { Contract } from './items';
-import { isPersonal } from './marks';
+import { isPersonal } from './pii';
 
 /** With more schemas than this, all begin folded. */
 const SCHEMAS_OPEN = 3;

@@ -3,13 +3,13 @@
 import type { ComponentChildren, JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
-import { ChangeButton } from '../../parts/Change';
-import { shellQuote, time } from '../../parts/format';
-import { Empty } from '../../parts/Notice';
-import { Paged } from '../../parts/Paged';
+import { ChangeButton } from '../../components/ChangeButton';
+import { Empty } from '../../components/Notice';
+import { Paged } from '../../components/Paged';
+import { shellQuote, time } from '../../format';
 import { currentNode } from '../../shell/nodes';
+import { useObservable } from '../../shell/observable';
 import { hrefOf } from '../../shell/route';
-import { useObservable } from '../../shell/shared';
 import { act, list, type Approval, type Contract } from './items';
 import { ContractLink, Status } from './labels';
 

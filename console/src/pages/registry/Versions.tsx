@@ -3,17 +3,17 @@
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
-import { pluralize, time } from '../../parts/format';
-import { Loaded } from '../../parts/Loaded';
-import { Badge, Empty, Notice } from '../../parts/Notice';
-import { Table, type Column } from '../../parts/Table';
+import { Loaded } from '../../components/Loaded';
+import { Badge, Empty, Notice } from '../../components/Notice';
+import { Table, type Column } from '../../components/Table';
+import { pluralize, time } from '../../format';
 import { allPages } from '../../shell/api';
 import { useRead } from '../../shell/read';
-import { navigate, hrefWithQuery } from '../../shell/route';
+import { hrefWithQuery, navigate } from '../../shell/route';
 import { inline } from './document';
 import { difference, get, list, type Contract, type Difference, type FieldChange, type Version } from './items';
 import { spaced } from './labels';
-import { SideBySide } from './Sides';
+import { SideBySide } from './SideBySide';
 
 const VERSIONS_SHOWN = 5;
 const CHANGES_SHOWN = 25;

@@ -4,16 +4,16 @@ import './registry.css';
 
 import type { JSX } from 'preact';
 
-import { Loaded } from '../../parts/Loaded';
-import { Notice } from '../../parts/Notice';
-import { Tabs } from '../../parts/Tabs';
+import { Loaded } from '../../components/Loaded';
+import { Notice } from '../../components/Notice';
+import { Tabs } from '../../components/Tabs';
 import { useRead } from '../../shell/read';
 import { hrefOf, type Route } from '../../shell/route';
 import { Contracts } from './Contracts';
 import { get } from './items';
 import { ContractLink, Status } from './labels';
 import { Overview } from './Overview';
-import { PersonalData } from './Personal';
+import { PersonalData } from './PersonalData';
 import { OpenReviews, ReviewsOf } from './Reviews';
 import { Versions } from './Versions';
 

@@ -2,7 +2,7 @@
 
 import type { JSX } from 'preact';
 
-import { Badge, type Tone } from '../../parts/Notice';
+import { Badge, type Tone } from '../../components/Notice';
 import { hrefOf } from '../../shell/route';
 
 export const STATUSES = ['proposed', 'draft', 'pending_review', 'active', 'deprecated', 'retired'];

@@ -5,7 +5,7 @@ import { useMemo } from 'preact/hooks';
 import { Mesh } from '../../generated/meshstore/v1/mesh_pb';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
-import { layOut, projectNodes, projectionFor, type Positions, type Point } from './layout';
+import { layOut, projectNodes, projectionFor, type Point, type Positions } from './layout';
 import { networkOf, type Node } from './network';
 import { outlineIn, type Outline } from './outline';
 import { fieldsOf } from './routing';

@@ -3,11 +3,11 @@
 import type { JSX } from 'preact';
 
 import { navigate } from '../../shell/route';
+import type { Basemap } from './basemap';
 import type { Camera } from './camera';
-import type { Basemap } from './ground';
 import { LabelPlacer, truncate, widthOf } from './labels';
 import type { Point } from './layout';
-import { pointOnCurve, byRegion, curveOf, type Curve } from './Lines';
+import { byRegion, curveOf, pointOnCurve, type Curve } from './Lines';
 import { MARK_SIGNS, decimal, statusWord, toneOf, type Link, type Node } from './network';
 import { selectionHref, type Scene } from './scene';
 

@@ -4,19 +4,19 @@
 import { Code, ConnectError } from '@connectrpc/connect';
 import type { JSX } from 'preact';
 
+import { Empty } from '../../components/Notice';
+import { Paged } from '../../components/Paged';
+import { Table, type Column } from '../../components/Table';
+import { pluralize } from '../../format';
 import { Broker } from '../../generated/meshstore/v1/broker_pb';
-import { pluralize } from '../../parts/format';
-import { Empty } from '../../parts/Notice';
-import { Paged } from '../../parts/Paged';
-import { Table, type Column } from '../../parts/Table';
 import { allPages, client } from '../../shell/api';
 import { hrefOf } from '../../shell/route';
 import { Grantees } from '../grants/Collections';
 import { fieldsOf, nameIn, rolesOf, schemasOf, teamOf, text, type Field } from './document';
 import { get, list, type Contract } from './items';
 import { ContractLink, Status } from './labels';
-import { isPersonal } from './marks';
 import { Facts } from './Overview';
+import { isPersonal } from './pii';
 
 /** A list has no schemas, so each contract takes a call of its own. */
 const CARDS = 10;

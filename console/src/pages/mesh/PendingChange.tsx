@@ -4,8 +4,8 @@ import { Code, ConnectError } from '@connectrpc/connect';
 import type { JSX } from 'preact';
 import { useEffect, useMemo, useState } from 'preact/hooks';
 
+import { ChangeButton } from '../../components/ChangeButton';
 import { Topology } from '../../generated/meshstore/v1/topology_pb';
-import { ChangeButton } from '../../parts/Change';
 import { client } from '../../shell/api';
 import { Differences } from './Differences';
 import { stateAt, type Step } from './history';

@@ -2,8 +2,8 @@
 
 import type { JSX } from 'preact';
 
-import { count } from '../../parts/format';
-import { Badge } from '../../parts/Notice';
+import { Badge } from '../../components/Notice';
+import { count } from '../../format';
 import { statusWord, toneOf, type Link, type Node } from './network';
 import type { Loads } from './routing';
 import { selectionHref, type AppliedReport } from './scene';

@@ -4,9 +4,9 @@ import { Code, type ConnectError } from '@connectrpc/connect';
 import type { ComponentChildren, JSX } from 'preact';
 
 import { isTransient } from '../shell/api';
+import { useObservable } from '../shell/observable';
 import { lacksQuorum } from '../shell/quorum';
 import type { Read } from '../shell/read';
-import { useObservable } from '../shell/shared';
 import { Notice } from './Notice';
 
 export function Failure({ error }: { error: ConnectError }): JSX.Element {

@@ -6,7 +6,7 @@ import { useEffect, useRef, useState } from 'preact/hooks';
 
 import { isTransient } from '../shell/api';
 import { currentNode } from '../shell/nodes';
-import { useObservable } from '../shell/shared';
+import { useObservable } from '../shell/observable';
 import { Failure } from './Loaded';
 import { Notice } from './Notice';
 

@@ -1,8 +1,8 @@
 // Autocompletion of filters and sort orders: fields, operators, and values that were seen. It makes no calls.
 
 import type { Item } from './items';
-import { isClosing, members, jsonError, isOpening, pathPart, unquote, tokenize, typeOf, type Token } from './json';
-import type { Dialect, Operator } from './notation';
+import { isClosing, isOpening, jsonError, members, pathPart, tokenize, typeOf, unquote, type Token } from './json';
+import type { Dialect, Operator } from './querySyntax';
 
 /** Fields by their paths, each with some of its values as JSON texts. */
 export type Fields = Map<string, { type: string; values: Set<string> }>;

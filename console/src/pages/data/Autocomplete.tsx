@@ -4,7 +4,7 @@
 import type { JSX } from 'preact';
 import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 
-import type { Completion, Option } from './complete';
+import type { Completion, Option } from './completion';
 
 interface AutocompleteProps {
   label: string;

@@ -5,7 +5,7 @@ import type { MessageInitShape } from '@bufbuild/protobuf';
 import { Code, ConnectError } from '@connectrpc/connect';
 
 import { FilterOperator, type FilterSchema } from '../../generated/meshstore/v1/storage_pb';
-import { members, jsonError, typeOf } from './json';
+import { jsonError, members, typeOf } from './json';
 
 type Filter = MessageInitShape<typeof FilterSchema>;
 

@@ -3,10 +3,10 @@
 import type { JSX } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
 
-import { pluralize } from '../../parts/format';
-import { Badge } from '../../parts/Notice';
+import { Badge } from '../../components/Notice';
+import { pluralize } from '../../format';
 import type { FieldChange, Version } from './items';
-import { linesOf, pairLines, belongsToChange, type Line, type Pair } from './lines';
+import { belongsToChange, linesOf, pairLines, type Line, type Pair } from './lineDiff';
 
 /** Unchanged lines around each change. */
 const CONTEXT = 3;

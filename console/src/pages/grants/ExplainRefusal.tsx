@@ -2,15 +2,15 @@
 
 import type { JSX } from 'preact';
 
+import { FilterForm } from '../../components/FilterForm';
+import { Loaded } from '../../components/Loaded';
+import { Badge, Empty, Notice } from '../../components/Notice';
+import { Table, type Column } from '../../components/Table';
+import { shellQuote } from '../../format';
 import { Policy, type HeldRule } from '../../generated/meshstore/v1/policy_pb';
-import { shellQuote } from '../../parts/format';
-import { Loaded } from '../../parts/Loaded';
-import { Badge, Empty, Notice } from '../../parts/Notice';
-import { Table, type Column } from '../../parts/Table';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
 import { hrefOf, type Route } from '../../shell/route';
-import { FilterForm } from '../../parts/Filters';
 import { Grant } from './Rules';
 
 /** Each includes those before it. */

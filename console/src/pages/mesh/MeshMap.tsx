@@ -3,15 +3,15 @@
 import type { JSX } from 'preact';
 import { useEffect, useMemo, useRef } from 'preact/hooks';
 
-import { count, pluralize } from '../../parts/format';
+import { count, pluralize } from '../../format';
 import { navigate } from '../../shell/route';
+import { useBasemap, type Basemap } from './basemap';
 import { useCamera } from './camera';
-import { useBasemap, type Basemap } from './ground';
 import { withoutOutliers, type Point } from './layout';
 import { Lines, MAX_LINES, drawnLinks, highlightedIds } from './Lines';
+import { Dot, MAX_LABELS, Markers, isWithin, styleOf, type NodeStyle } from './Markers';
 import { MARK_SIGNS, withoutAbsent, type Node } from './network';
 import { selectionHref, type Scene } from './scene';
-import { Dot, MAX_LABELS, Markers, isWithin, styleOf, type NodeStyle } from './Signs';
 
 const STYLE_LABELS: [NodeStyle, string][] = [
   ['current', 'up to date'],

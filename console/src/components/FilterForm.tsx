@@ -3,7 +3,7 @@
 import type { ComponentChildren, JSX } from 'preact';
 import { useLayoutEffect, useRef } from 'preact/hooks';
 
-import { navigate, hrefOf, type Route } from '../shell/route';
+import { hrefOf, navigate, type Route } from '../shell/route';
 
 interface FiltersProps {
   route: Route;

@@ -306,8 +306,8 @@ fn is_version(text: &str) -> bool {
     let is_number = |part: &&str| {
         !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit()) && (*part == "0" || !part.starts_with('0'))
     };
-    let is_rest = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.');
-    numbers.len() == 3 && numbers.iter().all(is_number) && suffix.len() != 1 && suffix.bytes().all(is_rest)
+    let is_suffix_byte = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.');
+    numbers.len() == 3 && numbers.iter().all(is_number) && suffix.len() != 1 && suffix.bytes().all(is_suffix_byte)
 }
 
 fn check_endpoints(problems: &mut Problems, spec: &Map<String, Value>) {
@@ -402,7 +402,7 @@ fn read_index(problems: &mut Problems, location: &str, item: &Value) -> Option<I
     if !kind.is_empty() && !["ascending", "descending", "compound", "unique", "text"].contains(&kind) {
         problems.add(&child_location(location, "type"), "must be one of ascending, descending, compound, unique, text");
     }
-    let flagged = problems.flag(&child_location(location, "unique"), members.get("unique")).unwrap_or_default();
+    let unique_flag = problems.flag(&child_location(location, "unique"), members.get("unique")).unwrap_or_default();
     let fields_location = child_location(location, "fields");
     let names = problems.list(&fields_location, members.get("fields"));
     if names.is_empty() {
@@ -415,7 +415,7 @@ fn read_index(problems: &mut Problems, location: &str, item: &Value) -> Option<I
     let fields = names.iter().enumerate().map(field).collect();
     let name = problems.optional_text(&child_location(location, "name"), members.get("name")).to_owned();
     let text = (kind == "text").then(TextIndex::default);
-    Some(IndexSpec { name, fields, unique: flagged || kind == "unique", filter: String::new(), text })
+    Some(IndexSpec { name, fields, unique: unique_flag || kind == "unique", filter: String::new(), text })
 }
 
 fn read_request(problems: &mut Problems, location: &str, item: &Value) -> Option<Request> {
@@ -468,7 +468,7 @@ pub fn apply(view: &View, actor: &Actor, manifest: &Manifest) -> Result<(Option<
     for Request { collection, permission, reason } in &manifest.requests {
         let submitted = requests::submit(view, &manifest.service, collection, *permission, reason);
         let (state, error) = match submitted {
-            Ok((state, guards, operations)) => {
+            Ok(requests::Submission { state, guards, operations }) => {
                 batch.extend(guards, operations);
                 (state, String::new())
             }

@@ -20,8 +20,9 @@
 //! A collection can be migrated ([`migration`]) without rewriting its documents: each is stored as it was written, and
 //! brought to the collection's current [`shape`] when it is read.
 //!
-//! Every write is decided on a view. It is guarded by all that it relied on (the collection, the grant that allows it, and
-//! the documents that it changes), so if any of these has changed when the write is applied, it is refused and decided again.
+//! Writes use optimistic concurrency control. Each is computed on a view, and guarded by all that it relied on (the
+//! collection, the grant that allows it, and the documents that it changes). If one of these has changed when the write is
+//! applied, it is refused and retried on a newer view.
 
 pub mod access;
 pub mod collection;

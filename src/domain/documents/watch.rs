@@ -1,11 +1,11 @@
-//! Watches on the documents of a collection that match a filter.
+//! Watches (change streams) on the documents of a collection that match a filter.
 //!
-//! A watcher is told of nothing else: a document that comes to match is created, and one that no longer matches is deleted.
+//! A document that begins to match is reported as created, and one that no longer matches as deleted.
 //! So the initial content, the changes, and what a client merges after a reset all describe the same set.
 //!
 //! A watch ends with its collection: another one under the same name may have another owner. It also ends with the right to
-//! read it. This is checked whenever the watcher's grant changes, and before each message on the newest view, so nothing is
-//! told that was written after a revocation. A watch that begins at an older revision also shows what was there before the
+//! read it. This is checked whenever the watcher's grant changes, and before each message on the newest view, so nothing
+//! that was written after a revocation is sent. A watch that begins at an older revision also shows what was there before the
 //! grant, to those who may read now.
 
 use meshstore_api::{
@@ -79,6 +79,7 @@ impl DocumentWatch {
         *key == self.record || self.grant.as_ref() == Some(key)
     }
 
+    /// The scopes whose changes concern this watch.
     pub(crate) fn scopes(&self) -> Vec<ScopeId> {
         let mut scopes = vec![self.definition_scope()];
         scopes.extend(self.grant.as_ref().map(Key::scope));

@@ -1,7 +1,7 @@
-//! Access to collections: the owner may do everything, other services what was granted to them.
+//! Access control (ACLs) for collections: the owner may do everything, other services what was granted to them.
 //!
 //! A grant is a record, which the core itself deletes when it expires. A write is guarded by the grant that allows it, so
-//! none is applied that was decided before the grant ended.
+//! none is applied after the grant was revoked or has expired.
 //!
 //! The cluster's own rules ([`policy`]) apply as well. A caller to whom they allow a call is marked so
 //! ([`by_rule`](Actor::by_rule)), and needs neither ownership nor a grant.
@@ -15,12 +15,8 @@ use meshstore_api::{
     model::{
         Key, Principal, Record, ScopeId,
         document::{Grant, Permission},
-        key::{
-            prefix_end, {self},
-        },
-        keyspace::{
-            NO_SCOPE, {self},
-        },
+        key::{self, prefix_end},
+        keyspace::{self, NO_SCOPE},
         kind,
         mesh::{Page, PageRequest},
         policy::{EffectiveRule, Resource, Rule, Surface},
@@ -28,18 +24,14 @@ use meshstore_api::{
     },
 };
 use meshstore_core::View;
-use meshstore_store::codec::{
-    Kind, {self},
-};
+use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
 #[doc(hidden)] // Released name.
 pub use self::owner_permission as owned;
 #[doc(hidden)] // Released name.
 pub use self::service_permissions as held;
-use super::collection::{
-    Collection, {self},
-};
+use super::collection::{self, Collection};
 #[expect(deprecated, reason = "keeps the released paths")]
 #[doc(hidden)] // Released name.
 pub use super::compat::revoke;
@@ -198,26 +190,26 @@ fn key_prefix(collection: &str) -> Vec<u8> {
     key_prefix
 }
 
-/// The position of a service's grant or request for a collection, in the scope of grants or of requests.
-pub(super) fn position(collection: &str, service: &str) -> Vec<u8> {
+/// The key of a service's grant or request for a collection, without the prefix of its scope.
+pub(super) fn user_key(collection: &str, service: &str) -> Vec<u8> {
     [key_prefix(collection).as_slice(), service.as_bytes()].concat()
 }
 
-/// The collection and the service of a [`position`].
-pub(super) fn parse_position(position: &[u8]) -> Option<(String, String)> {
-    let (collection, service) = key::unescape(position)?;
+/// The collection and the service of a [`user_key`].
+pub(super) fn parse_user_key(user_key: &[u8]) -> Option<(String, String)> {
+    let (collection, service) = key::unescape(user_key)?;
     Some((String::from_utf8(collection).ok()?, String::from_utf8(service.to_vec()).ok()?))
 }
 
 /// The key of a service's grant on a collection.
 pub(super) fn grant_key(collection: &str, service: &str) -> Key {
-    SCOPE.key(&position(collection, service))
+    SCOPE.key(&user_key(collection, service))
 }
 
 fn decode_grant(view: &View, key: &Key, record: &Record) -> Result<Grant> {
     let corrupt = |why: String| view.fault(Fault::bug(format!("the grant {key} cannot be read: {why}")));
     let (collection, service) =
-        parse_position(&key.user_bytes()).ok_or_else(|| corrupt("its key is malformed".into()))?;
+        parse_user_key(&key.user_bytes()).ok_or_else(|| corrupt("its key is malformed".into()))?;
     let stored: StoredGrant = codec::decode(Kind::Grant, &record.value).map_err(|error| corrupt(error.to_string()))?;
     let StoredGrant { permission, reason, granted_by, ttl_ms } = stored;
     Ok(Grant {
@@ -275,12 +267,12 @@ pub fn may(view: &View, actor: &Actor, name: &str, required: Permission) -> bool
 /// cluster's rules only for the collection that the call names, so they are evaluated here.
 pub(super) fn check_indirect(view: &View, actor: &Actor, name: &str, required: Permission) -> Result<Option<Compare>> {
     let principal = actor.principal();
-    let granted = match (actor.service(), &principal) {
+    let grant_check = match (actor.service(), &principal) {
         (None, Principal::Anonymous) => return Ok(None),
         (None, _) => None,
         (Some(_), _) => Some(check(view, actor, name, required)),
     };
-    match granted {
+    match grant_check {
         Some(Ok(guard)) => Ok(guard),
         // A principal that acts as another service has that service's permissions only.
         Some(Err(denied)) if principal != Principal::Service(actor.name().into()) => Err(denied),
@@ -399,7 +391,7 @@ pub fn grant(view: &View, actor: &Actor, grant: &Grant) -> Result<Write> {
         ..Put::value(codec::encode(Kind::Grant, &stored))
     };
     let put = Operation::Put { key: grant_key(found.name(), service), put };
-    // The grant also returns the service's request for access, if there is one.
+    // The grant settles the service's request for access, if there is one.
     Ok(Write::guarded(guards, vec![put, requests::delete(found.name(), service)]))
 }
 

@@ -46,13 +46,13 @@ struct StoredRequest {
 }
 
 fn request_key(collection: &str, service: &str) -> Key {
-    SCOPE.key(&access::position(collection, service))
+    SCOPE.key(&access::user_key(collection, service))
 }
 
 fn decode_request(view: &View, key: &Key, record: &Record) -> Result<AccessRequest> {
     let corrupt = |why: String| view.fault(Fault::bug(format!("the access request {key} cannot be read: {why}")));
     let (collection, service) =
-        access::parse_position(&key.user_bytes()).ok_or_else(|| corrupt("its key is malformed".into()))?;
+        access::parse_user_key(&key.user_bytes()).ok_or_else(|| corrupt("its key is malformed".into()))?;
     let stored = codec::decode(Kind::AccessRequest, &record.value);
     let StoredRequest { permission, reason, denied_by } = stored.map_err(|error| corrupt(error.to_string()))?;
     let permission = permission.into();
@@ -67,15 +67,21 @@ fn put(request: &AccessRequest) -> Operation {
     Operation::Put { key: request_key(collection, service), put: Put::value(value) }
 }
 
-/// Requests access for a service. Returns the state of the request, and the guards and operations for the transaction.
-/// Errors: `InvalidArgument`.
+/// The state of a request for access, and what it adds to the transaction.
+pub(in crate::documents) struct Submission {
+    pub(in crate::documents) state: RequestState,
+    pub(in crate::documents) guards: Vec<Compare>,
+    pub(in crate::documents) operations: Vec<Operation>,
+}
+
+/// Requests access for a service. Errors: `InvalidArgument`.
 pub(in crate::documents) fn submit(
     view: &View,
     service: &str,
     collection: &str,
     permission: Permission,
     reason: &str,
-) -> Result<(RequestState, Vec<Compare>, Vec<Operation>)> {
+) -> Result<Submission> {
     let collection = collection::check_full_name(collection)?;
     check::check_length("reason", reason.len(), MAX_REASON_BYTES)?;
     if collection.split_once('.').is_some_and(|(owner, _)| owner == service) {
@@ -84,7 +90,7 @@ pub(in crate::documents) fn submit(
     let (granted, guard) = access::granted_permission(view, collection, service)?;
     let mut guards = vec![guard];
     if granted.is_some_and(|granted| granted >= permission) {
-        return Ok((RequestState::Granted, guards, vec![]));
+        return Ok(Submission { state: RequestState::Granted, guards, operations: vec![] });
     }
     let key = request_key(collection, service);
     let record = view.record(&key)?;
@@ -101,12 +107,12 @@ pub(in crate::documents) fn submit(
     Ok(match before {
         // A denial also covers every greater permission.
         Some(before) if !before.denied_by.is_empty() && permission >= before.permission => {
-            (RequestState::Denied, guards, vec![])
+            Submission { state: RequestState::Denied, guards, operations: vec![] }
         }
         Some(before) if before.denied_by.is_empty() && before.permission == permission && before.reason == reason => {
-            (RequestState::Pending, guards, vec![])
+            Submission { state: RequestState::Pending, guards, operations: vec![] }
         }
-        _ => (RequestState::Pending, guards, vec![put(&request)]),
+        _ => Submission { state: RequestState::Pending, guards, operations: vec![put(&request)] },
     })
 }
 
@@ -158,7 +164,7 @@ pub(in crate::documents) fn delete(collection: &str, service: &str) -> Operation
 
 /// Deletes all requests for a collection.
 pub(in crate::documents) fn delete_all(collection: &str) -> Operation {
-    let start = access::position(collection, "");
+    let start = access::user_key(collection, "");
     let end = prefix_end(&start).map(|end| SCOPE.key(&end).as_bytes().clone()).unwrap_or_default();
     Operation::DeleteRange { start: SCOPE.key(&start), end }
 }

@@ -1,8 +1,8 @@
-//! Row-level access: in a collection whose schema has an owner field, callers who do not administer it see and write only
-//! their own documents.
+//! Row-level security (RLS): in a collection whose schema has an owner field, callers who do not administer it see and write
+//! only their own documents.
 //!
-//! A row filter does this, which is added to whatever the caller searches for. Whatever else could reveal other documents is
-//! removed where it arises: a text search ranks visible documents only, the core's refusals are reported without ids
+//! This is enforced by a row filter, which is added to every query of the caller. Whatever else could reveal other documents
+//! is removed where it arises: a text search ranks visible documents only, the core's refusals are reported without ids
 //! ([`Meaning`](crate::Meaning)), and each document that would be deleted along with another is checked
 //! ([`write`](crate::documents::write)).
 //!
@@ -40,7 +40,8 @@ pub(in crate::documents) struct RowFilter {
     field: String,
     /// How documents name the caller as their owner.
     name: String,
-    owned: Matcher,
+    /// Matches the documents that the caller owns.
+    matcher: Matcher,
 }
 
 /// The row filter of the actor; `None` if it sees all rows.
@@ -86,7 +87,7 @@ pub(in crate::documents) fn recheck_access(
 pub(in crate::documents) struct RestrictedFilter<'m> {
     pub(in crate::documents) matcher: Cow<'m, Matcher>,
     /// Row filter of the caller; `None` if all rows are visible.
-    pub(in crate::documents) visible: Option<Matcher>,
+    pub(in crate::documents) row_filter: Option<Matcher>,
 }
 
 /// A filter, limited to the rows that the actor sees.
@@ -102,9 +103,10 @@ pub(in crate::documents) fn restrict_for<'m>(
 /// A filter, limited by a row filter; `None`: all rows are visible.
 pub(in crate::documents) fn restrict<'m>(rows: Option<&RowFilter>, matcher: &'m Matcher) -> RestrictedFilter<'m> {
     match rows {
-        None => RestrictedFilter { matcher: Cow::Borrowed(matcher), visible: None },
-        Some(RowFilter { owned, .. }) => {
-            RestrictedFilter { matcher: Cow::Owned(matcher.clone().and(owned.clone())), visible: Some(owned.clone()) }
+        None => RestrictedFilter { matcher: Cow::Borrowed(matcher), row_filter: None },
+        Some(RowFilter { matcher: row_filter, .. }) => {
+            let matcher = Cow::Owned(matcher.clone().and(row_filter.clone()));
+            RestrictedFilter { matcher, row_filter: Some(row_filter.clone()) }
         }
     }
 }
@@ -132,17 +134,17 @@ impl RowFilter {
             Principal::Service(name) => name.clone(),
             other => other.to_string(),
         };
-        Ok(Self { field: field.into(), name, owned: Matcher::parse(&owner_filter(field, principal).to_string())? })
+        Ok(Self { field: field.into(), name, matcher: Matcher::parse(&owner_filter(field, principal).to_string())? })
     }
 
     /// The row filter.
     pub(in crate::documents) fn matcher(&self) -> &Matcher {
-        &self.owned
+        &self.matcher
     }
 
     /// Whether the row filter matches a document.
     pub(in crate::documents) fn sees(&self, document: &Document<'_>) -> bool {
-        self.owned.matches(document)
+        self.matcher.matches(document)
     }
 
     /// A new document, whose owner field is filled in with the caller if it is missing.

@@ -25,7 +25,7 @@ use crate::{
     documents::{
         access::{self, Actor, requests},
         index,
-        schema::{Schema, StoredRelation, direct_referrers, update_relation_records},
+        schema::{ReferenceField, Schema, StoredRelation, direct_referrers, update_relation_records},
         shape::Shapes,
     },
     json,
@@ -195,7 +195,7 @@ impl<'v> CollectionBatch<'v> {
             return Err(Error::invalid("settings.ttl_ms", "", rule));
         }
         let was_self_referencing = collection.blocks_deletes_in(collection);
-        let new_schema = self.apply_schema(collection, empty, declaration.schema.as_deref(), &mut changes)?;
+        let schema_changed = self.apply_schema(collection, empty, declaration.schema.as_deref(), &mut changes)?;
         if (!was_self_referencing || old_ttl_ms.is_none())
             && collection.ttl_ms().is_some()
             && collection.blocks_deletes_in(collection)
@@ -203,18 +203,18 @@ impl<'v> CollectionBatch<'v> {
             let rule = "must be 0: its documents refer to each other, which would prevent them from expiring";
             return Err(Error::invalid("settings.ttl_ms", "", rule));
         }
-        changed |= new_schema;
+        changed |= schema_changed;
         declared.changed = changed && !declared.created;
         if declared.created || changed {
             changes.operations.push(collection.set_scope());
         }
-        if let Some((specs, exactly)) =
-            target_indexes(collection, declaration, exactly, new_schema.then_some(old_schema_indexes))?
+        if let Some(TargetIndexes { specs, drop_others }) =
+            target_indexes(collection, declaration, exactly, schema_changed.then_some(old_schema_indexes))?
         {
             let name = collection.name.clone();
             let index_rules = index::IndexRules::for_schema(view, collection.schema())?;
             let mut plan = index::Plan { name: &name, scopes, declared, empty, index_rules };
-            let (indexes, operations) = plan.apply(&collection.indexes, specs, exactly)?;
+            let (indexes, operations) = plan.apply(&collection.indexes, specs, drop_others)?;
             if !operations.is_empty() {
                 collection.check_not_migrating()?;
             }
@@ -251,14 +251,15 @@ impl<'v> CollectionBatch<'v> {
         collection.check_not_migrating()?;
         schema.iter().try_for_each(|schema| schema.check_consistent(collection.schema()))?;
         let mut relations = Vec::new();
-        for (field, target, on_delete) in schema.iter().flat_map(|schema| schema.references()) {
-            relations.push(self.relation(collection, field, target, on_delete, &mut changes.guards)?);
+        for ReferenceField { name: field, target, on_delete } in schema.iter().flat_map(|schema| schema.references()) {
+            relations.push(self.resolve_relation(collection, field, target, on_delete, &mut changes.guards)?);
         }
         let modes = |schema: Option<&Schema>| -> Vec<OnDelete> {
-            schema.into_iter().flat_map(Schema::references).map(|(_, _, on_delete)| on_delete).collect()
+            schema.into_iter().flat_map(Schema::references).map(|field| field.on_delete).collect()
         };
-        let same = relations == collection.relations && modes(schema.as_deref()) == modes(collection.schema());
-        if !same && !empty {
+        let same_references =
+            relations == collection.relations && modes(schema.as_deref()) == modes(collection.schema());
+        if !same_references && !empty {
             let name = &collection.name;
             return Err(Error::Refused(format!(
                 "{name} holds documents: fields that refer to other documents can only be declared or changed while it is empty"
@@ -271,7 +272,7 @@ impl<'v> CollectionBatch<'v> {
     }
 
     /// Resolves a reference field. Its target collection must exist, or be created earlier in this transaction.
-    pub(super) fn relation(
+    pub(super) fn resolve_relation(
         &self,
         source: &Collection,
         field: &str,
@@ -329,14 +330,21 @@ fn schema_indexes(collection: &Collection) -> Vec<IndexSpec> {
     collection.schema().map(Schema::indexes).unwrap_or_default()
 }
 
-/// The indexes that a collection is to have, and whether all others are dropped; `None`: they stay as they are.
+/// The indexes that a collection is to have.
+struct TargetIndexes {
+    specs: Vec<IndexSpec>,
+    /// Whether existing indexes that are not in `specs` are dropped.
+    drop_others: bool,
+}
+
+/// The indexes that a declaration calls for; `None`: they stay as they are.
 /// `old_schema_indexes`: the indexes that the previous schema required, if the schema changes.
 fn target_indexes(
     collection: &Collection,
     declaration: &Declaration,
     exactly: bool,
     old_schema_indexes: Option<Vec<IndexSpec>>,
-) -> Result<Option<(Vec<IndexSpec>, bool)>> {
+) -> Result<Option<TargetIndexes>> {
     let required = schema_indexes(collection);
     let has_failed_index = required
         .iter()
@@ -360,8 +368,8 @@ fn target_indexes(
             specs.push(spec);
         }
     }
-    let exactly = old_schema_indexes.is_some() || (exactly && declaration.indexes.is_some());
-    Ok(Some((index::check_all(&specs)?, exactly)))
+    let drop_others = old_schema_indexes.is_some() || (exactly && declaration.indexes.is_some());
+    Ok(Some(TargetIndexes { specs: index::check_all(&specs)?, drop_others }))
 }
 
 fn create(name: &str, owner: String, scopes: &mut Scopes) -> Result<Collection> {

@@ -72,7 +72,7 @@ pub fn sample(view: &View, now_ms: u64, mut sizes: Vec<(String, Account)>) -> Re
 }
 
 /// The newest sample that is at least this many days old.
-fn days_ago(view: &View, now_ms: u64, days: u64) -> Result<Option<StoredSample>> {
+fn sample_days_ago(view: &View, now_ms: u64, days: u64) -> Result<Option<StoredSample>> {
     // A day may have no sample, or a late one, because there was no leader.
     for ago in days..=2 * days + 1 {
         let Some(day) = (now_ms / DAY_MS).checked_sub(ago) else { break };
@@ -94,9 +94,9 @@ pub fn size_history(
     now_ms: u64,
     collections: Vec<(document::Collection, bool)>,
 ) -> Result<Vec<CollectionSize>> {
-    let day = days_ago(view, now_ms, 1)?;
-    let week = days_ago(view, now_ms, 7)?;
-    let past = |sample: &Option<StoredSample>, name: &str| {
+    let day = sample_days_ago(view, now_ms, 1)?;
+    let week = sample_days_ago(view, now_ms, 7)?;
+    let past_size = |sample: &Option<StoredSample>, name: &str| {
         let sample = sample.as_ref()?;
         let position = sample.collections.binary_search_by(|size| size.name.as_str().cmp(name)).ok()?;
         let StoredSize { documents, bytes, .. } = sample.collections.get(position)?;
@@ -108,9 +108,9 @@ pub fn size_history(
             None => vec![],
         };
         let kept_ms = retention::retention_ms(view, &collection.name)?;
-        let past = |sample| past(sample, &collection.name).filter(|_| with_history);
-        let day_ago = past(&day);
-        let week_ago = past(&week);
+        let size_in = |sample| past_size(sample, &collection.name).filter(|_| with_history);
+        let day_ago = size_in(&day);
+        let week_ago = size_in(&week);
         Ok(CollectionSize { collection, indexed_at_ms, day_ago, week_ago, kept_ms })
     };
     collections.into_iter().map(size).collect()

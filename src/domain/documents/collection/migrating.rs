@@ -15,13 +15,13 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 
-use super::{Collection, CollectionBatch, stored::StoredNext};
+use super::{Collection, CollectionBatch, stored::StoredPendingMigration};
 use crate::{
     documents::{
         DecodedDocument, access,
         index::{self, Index},
         json::path::{Document, Metadata},
-        schema::{self, Link, Schema, StoredRelation, update_relation_records},
+        schema::{self, Link, ReferenceField, Schema, StoredRelation, update_relation_records},
         shape::{Step, Steps},
     },
     scopes::Scopes,
@@ -65,8 +65,8 @@ impl MigratedDocument {
 }
 
 impl PendingMigration {
-    pub(super) fn open(stored: StoredNext) -> Result<Self> {
-        let StoredNext { migration, steps, schema, relations, dropped, indexes, texts } = stored;
+    pub(super) fn open(stored: StoredPendingMigration) -> Result<Self> {
+        let StoredPendingMigration { migration, steps, schema, relations, dropped, indexes, texts } = stored;
         Ok(Self {
             migration,
             steps: Steps::parse(&steps)?,
@@ -77,8 +77,8 @@ impl PendingMigration {
         })
     }
 
-    pub(super) fn stored(&self) -> StoredNext {
-        StoredNext {
+    pub(super) fn stored(&self) -> StoredPendingMigration {
+        StoredPendingMigration {
             migration: self.migration,
             steps: self.steps.text().into(),
             schema: schema_text(self.schema.as_deref()),
@@ -196,7 +196,7 @@ impl Collection {
     pub(in crate::documents) fn changes_references(&self) -> bool {
         let Some(next) = &self.next else { return false };
         let before = reference_targets(self.schema(), &self.relations)
-            .map(|(field, target)| Some((next.steps.renamed(field)?, target)));
+            .map(|(field, target)| Some((next.steps.name_after(field)?, target)));
         let after = reference_targets(next.schema.as_deref(), &next.relations)
             .map(|(field, target)| (field.to_owned(), target));
         before.collect::<Option<BTreeMap<_, _>>>() != Some(after.collect())
@@ -208,7 +208,7 @@ fn reference_targets<'a>(
     schema: Option<&'a Schema>,
     relations: &'a [StoredRelation],
 ) -> impl Iterator<Item = (&'a str, (u32, OnDelete))> {
-    let modes = schema.into_iter().flat_map(|schema| schema.references().map(|(_, _, on_delete)| on_delete));
+    let modes = schema.into_iter().flat_map(|schema| schema.references().map(|field| field.on_delete));
     relations.iter().zip(modes).map(|(relation, on_delete)| (relation.field.as_str(), (relation.scope, on_delete)))
 }
 
@@ -248,7 +248,12 @@ impl CollectionBatch<'_> {
     /// Begins to migrate a collection to `target`, which takes effect once all documents have been checked.
     ///
     /// Errors: `NotFound`; `PermissionDenied`; `InvalidArgument`; `Refused` if it is being migrated already.
-    pub(in crate::documents) fn prepare(&mut self, name: &str, migration: u64, target: &MigrationTarget) -> Result<()> {
+    pub(in crate::documents) fn begin_migration(
+        &mut self,
+        name: &str,
+        migration: u64,
+        target: &MigrationTarget,
+    ) -> Result<()> {
         let (mut collection, grant_guard) = access::open_for(self.view, self.actor, name, Permission::Admin)?;
         collection.check_not_migrating()?;
         let mut guards = vec![collection.guard()];
@@ -256,8 +261,10 @@ impl CollectionBatch<'_> {
         let schema = Schema::parse_optional(&target.schema)?;
         schema.iter().try_for_each(|schema| schema.check_consistent(collection.schema()))?;
         let mut relations = Vec::new();
-        for (field, referenced, on_delete) in schema.iter().flat_map(|schema| schema.references()) {
-            relations.push(self.relation(&collection, field, referenced, on_delete, &mut guards)?);
+        for ReferenceField { name: field, target: referenced, on_delete } in
+            schema.iter().flat_map(|schema| schema.references())
+        {
+            relations.push(self.resolve_relation(&collection, field, referenced, on_delete, &mut guards)?);
         }
         let steps = Steps::new(&target.steps)?;
         collection.shapes.check_capacity(name, &steps)?;
@@ -266,7 +273,7 @@ impl CollectionBatch<'_> {
         let specs: Vec<IndexSpec> = target.indexes.iter().cloned().chain(required.into_iter().filter(lacks)).collect();
         let specs = index::check_all(&specs)?;
         let index_rules = index::IndexRules::for_schema(self.view, schema.as_deref())?;
-        let (dropped, indexes) =
+        let index::MigrationIndexes { dropped, added: indexes } =
             index::plan_migration(&collection.indexes, specs, &steps, &index_rules, &mut self.scopes)?;
         let mut operations: Vec<Operation> = indexes.iter().flat_map(|index| index.create(name, true)).collect();
         operations.extend(update_relation_records(

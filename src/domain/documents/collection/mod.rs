@@ -39,7 +39,7 @@ pub use self::{
 };
 use self::{
     migrating::PendingMigration,
-    stored::{Migrated, StoredCollection, WithSchema},
+    stored::{CollectionV3, CollectionV4, StoredCollection},
 };
 #[expect(deprecated, reason = "keeps the released paths")]
 #[doc(hidden)] // Released name.
@@ -82,6 +82,7 @@ pub struct Collection {
     schema: Option<Arc<Schema>>,
     relations: Vec<StoredRelation>,
     shapes: Shapes,
+    /// The migration that is running on it, if any.
     next: Option<Box<PendingMigration>>,
     /// `None` while the collection is being created.
     record: Option<Record>,
@@ -90,8 +91,8 @@ pub struct Collection {
 /// Checks the name of a service, or of a collection without its service. Errors: `InvalidArgument` naming `field`.
 pub(super) fn check_name_part<'n>(field: &str, name: &'n str) -> Result<&'n str> {
     check::check_name(field, name, MAX_NAME_PART_BYTES)?;
-    let is_part = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
-    match name.bytes().all(is_part) {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
+    match name.bytes().all(is_allowed) {
         true => Ok(name),
         false => Err(Error::invalid(field, name, "must be letters, digits, _ and -")),
     }
@@ -100,8 +101,8 @@ pub(super) fn check_name_part<'n>(field: &str, name: &'n str) -> Result<&'n str>
 /// Checks the full name of a collection. Errors: `InvalidArgument`.
 pub(super) fn check_full_name(name: &str) -> Result<&str> {
     let (service, collection) = name.split_once('.').unwrap_or((name, ""));
-    let part = |part| check_name_part("collection", part).is_ok();
-    match part(service) && part(collection) {
+    let is_valid = |part| check_name_part("collection", part).is_ok();
+    match is_valid(service) && is_valid(collection) {
         true => Ok(name),
         false => {
             let rule = "must be SERVICE.COLLECTION, each of up to 128 letters, digits, _ and -";
@@ -134,9 +135,9 @@ impl Collection {
     /// Decodes the record of a collection.
     pub(super) fn open(view: &View, name: &str, record: Record) -> Result<Self> {
         let corrupt = |why: String| view.fault(Fault::bug(format!("the collection {name:?} cannot be read: {why}")));
-        let Migrated { collection, shape, shapes, next } =
-            Migrated::decode(&record.value).map_err(|error| corrupt(error.to_string()))?;
-        let WithSchema { collection: stored, texts, schema, relations } = collection;
+        let CollectionV4 { collection, shape, shapes, next } =
+            CollectionV4::decode(&record.value).map_err(|error| corrupt(error.to_string()))?;
+        let CollectionV3 { collection: stored, texts, schema, relations } = collection;
         let open = || -> Result<Self> {
             let indexes = stored.indexes.iter().map(|definition| Index::open(definition.clone(), &texts));
             Ok(Self {
@@ -268,14 +269,14 @@ impl Collection {
     /// The operation that stores the collection's record.
     pub(super) fn put(&self) -> Operation {
         let indexes = self.indexes.iter().map(|index| index.definition.clone()).collect();
-        let collection = WithSchema {
+        let collection = CollectionV3 {
             collection: StoredCollection { indexes, ..self.stored.clone() },
             texts: self.indexes.iter().filter_map(Index::stored_text).collect(),
             schema: self.schema().map(|schema| schema.text().to_owned()).unwrap_or_default(),
             relations: self.relations.clone(),
         };
         let next = self.next.as_ref().map(|next| next.stored());
-        let stored = Migrated { collection, shape: self.shapes.current(), shapes: self.shapes.stored(), next };
+        let stored = CollectionV4 { collection, shape: self.shapes.current(), shapes: self.shapes.stored(), next };
         Operation::Put { key: record_key(&self.name), put: Put::value(stored.encode()) }
     }
 
@@ -297,7 +298,9 @@ impl Collection {
         let Some(row_filter) = row_level::row_filter(view, actor, self)? else {
             return Ok((info, Some(self.documents())));
         };
-        (info.documents, info.bytes) = read::visible_size(view, self, &row_filter)?;
+        let size = read::visible_size(view, self, &row_filter)?;
+        info.documents = size.documents;
+        info.bytes = size.bytes;
         // How far an index is built, and why it failed, would reveal something about other callers' documents.
         for index in &mut info.indexes {
             index.state = IndexState::Ready;
@@ -342,8 +345,8 @@ pub fn drop(view: &View, actor: &Actor, name: &str) -> Result<Write> {
     batch.write().ok_or_else(|| Error::Unexpected("a collection that takes nothing to be dropped".into()))
 }
 
-/// Describes a collection. Also returns the scope of its documents, whose account has their number and size. If the actor
-/// sees only its own documents, the scope is `None` and their number and size are already filled in.
+/// Describes a collection. Also returns the scope of its documents, for which the core counts their number and size. If the
+/// actor sees only its own documents, the scope is `None` and their number and size are already filled in.
 ///
 /// Errors: `InvalidArgument`; `NotFound`; `PermissionDenied`.
 pub fn show(view: &View, actor: &Actor, name: &str) -> Result<(document::Collection, Option<ScopeId>)> {

@@ -1,5 +1,5 @@
 //! What is stored in the record of a collection. Each version adds what the one before has no room for, and is only written
-//! if a collection needs it, so that older programs can read all others.
+//! if a collection needs it, so that older versions of meshstore can still read all other collections.
 
 use bytes::Bytes;
 use meshstore_store::codec::{self, DecodeError, Kind};
@@ -24,14 +24,14 @@ pub(super) struct StoredCollection {
 
 /// Frozen (kind `Collection`, version 2): a collection with a text index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct WithText {
+struct CollectionV2 {
     collection: StoredCollection,
     texts: Vec<StoredText>,
 }
 
 /// Frozen (kind `Collection`, version 3): a collection with a schema.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct WithSchema {
+pub(super) struct CollectionV3 {
     pub(super) collection: StoredCollection,
     pub(super) texts: Vec<StoredText>,
     /// JSON, as it was declared; or empty.
@@ -42,18 +42,18 @@ pub(super) struct WithSchema {
 
 /// Frozen (kind `Collection`, version 4): a collection that has been migrated, or is being migrated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Migrated {
-    pub(super) collection: WithSchema,
+pub(super) struct CollectionV4 {
+    pub(super) collection: CollectionV3,
     /// The shape in which documents are written now.
     pub(super) shape: u32,
     /// The steps from older shapes to the current one.
     pub(super) shapes: Vec<StoredShape>,
-    pub(super) next: Option<StoredNext>,
+    pub(super) next: Option<StoredPendingMigration>,
 }
 
 /// What a collection is to become by a migration under way. Frozen (in kind `Collection`, version 4).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct StoredNext {
+pub(super) struct StoredPendingMigration {
     /// The version of the migration.
     pub(super) migration: u64,
     /// JSON.
@@ -68,33 +68,35 @@ pub(super) struct StoredNext {
     pub(super) texts: Vec<StoredText>,
 }
 
-impl Migrated {
+impl CollectionV4 {
+    /// Decodes a record of any version.
     pub(super) fn decode(value: &[u8]) -> Result<Self, DecodeError> {
         let envelope = codec::open(value, Kind::Collection, 4)?;
-        let plain = |collection| Self { collection, shape: 0, shapes: vec![], next: None };
-        let bare =
-            |collection, texts| plain(WithSchema { collection, texts, schema: String::new(), relations: vec![] });
+        let from_v3 = |collection| Self { collection, shape: 0, shapes: vec![], next: None };
+        let from_v2 =
+            |collection, texts| from_v3(CollectionV3 { collection, texts, schema: String::new(), relations: vec![] });
         Ok(match envelope.version {
-            1 => bare(codec::decode_payload(envelope.payload)?, vec![]),
+            1 => from_v2(codec::decode_payload(envelope.payload)?, vec![]),
             2 => {
-                let WithText { collection, texts } = codec::decode_payload(envelope.payload)?;
-                bare(collection, texts)
+                let CollectionV2 { collection, texts } = codec::decode_payload(envelope.payload)?;
+                from_v2(collection, texts)
             }
-            3 => plain(codec::decode_payload(envelope.payload)?),
+            3 => from_v3(codec::decode_payload(envelope.payload)?),
             _ => codec::decode_payload(envelope.payload)?,
         })
     }
 
+    /// Encodes the record in the oldest version that can hold it.
     pub(super) fn encode(self) -> Bytes {
         let sealed = |version, payload: &[u8]| codec::seal(Kind::Collection, version, 0, payload);
         if self.shape > 0 || self.next.is_some() {
             return sealed(4, &codec::encode_payload(&self));
         }
-        let WithSchema { collection, texts, schema, relations } = self.collection;
+        let CollectionV3 { collection, texts, schema, relations } = self.collection;
         match (schema.is_empty(), texts.is_empty()) {
             (true, true) => codec::encode(Kind::Collection, &collection),
-            (true, false) => sealed(2, &codec::encode_payload(&WithText { collection, texts })),
-            (false, _) => sealed(3, &codec::encode_payload(&WithSchema { collection, texts, schema, relations })),
+            (true, false) => sealed(2, &codec::encode_payload(&CollectionV2 { collection, texts })),
+            (false, _) => sealed(3, &codec::encode_payload(&CollectionV3 { collection, texts, schema, relations })),
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The record of a collection says where its documents are, and has its schema, indexes and shapes. So only the two records
 //! are exchanged, and no document is written. What belongs to the name stays with it: grants, requests for access, and how
-//! long documents are kept. Watchers stay with the name, too, and are told that the content is another
+//! long documents are kept. Watches stay with the name, too, but must start over, since its whole content changes
 //! ([`watch`](crate::documents::watch)).
 //!
 //! A collection to which others refer cannot be swapped: references name documents, not collections. They would go on to

@@ -9,7 +9,7 @@ use meshstore_core::View;
 use super::{Collection, SCOPE};
 use crate::{Write, list::successor};
 
-/// Bytes that the core's accounts count for a record besides its key and value.
+/// Bytes that the core's size accounting charges for a record in addition to its key and value.
 pub(in crate::documents) const RECORD_OVERHEAD: u64 = 64;
 
 /// The scopes of the documents of all collections of a service.
@@ -28,8 +28,8 @@ pub fn documents_of(view: &View, owner: &str) -> Result<Vec<ScopeId>> {
     }
 }
 
-/// The number of documents that a write adds, and by how many bytes the stored documents grow, as the core's accounts count
-/// them.
+/// The number of documents that a write adds, and the bytes by which it grows the stored documents, including the overhead of
+/// each new record.
 pub fn added(view: &View, write: &Write) -> Result<(u64, u64)> {
     let mut documents = 0;
     let mut before = 0;

@@ -1,4 +1,5 @@
-//! Translates a filter into conditions that indexes can serve. Each of them holds for every document that the filter matches.
+//! Translates a filter into conditions that indexes can serve (sargable predicates), for the query planner. Each of them
+//! holds for every document that the filter matches.
 //!
 //! An index either orders the datetimes of a field by time, under another name ([`path::datetime_index_path`]); or, if it was
 //! declared before the field was, it orders them as strings. In the second case, everything within a day of the datetime is
@@ -17,7 +18,7 @@ use crate::{
     },
     query::{
         Field,
-        filter::{self as query, Check},
+        filter::{Check, Test},
         value::{Segment, Value},
     },
 };
@@ -25,12 +26,12 @@ use crate::{
 /// The conditions found so far.
 struct ConditionCollector<'m> {
     datetimes: &'m [Vec<Segment>],
-    conjuncts: Vec<query::Test>,
+    conjuncts: Vec<Test>,
 }
 
 impl Matcher {
     /// The conditions that an index can serve. `datetimes`: the fields that the schema declares as such.
-    pub(in crate::documents) fn conjuncts(&self, datetimes: &[Vec<Segment>]) -> Vec<query::Test> {
+    pub(in crate::documents) fn conjuncts(&self, datetimes: &[Vec<Segment>]) -> Vec<Test> {
         let mut collector = ConditionCollector { datetimes, conjuncts: Vec::new() };
         collector.add_node(&self.root, None);
         collector.conjuncts
@@ -101,7 +102,7 @@ impl ConditionCollector<'_> {
             (Node::Field(Path::Id, conditions), None) => {
                 for condition in conditions {
                     if let Some(check) = index_check(condition, |operand| Some(operand.value.clone())) {
-                        self.conjuncts.push(query::Test { field: Field::Key, check });
+                        self.conjuncts.push(Test { field: Field::Key, check });
                     }
                 }
             }
@@ -132,7 +133,7 @@ impl ConditionCollector<'_> {
     /// ones for an index that orders strings.
     fn add_comparison(&mut self, path: &[Segment], condition: &Condition) {
         let mut push = |path: Vec<Segment>, check: Option<Check>| {
-            self.conjuncts.extend(check.map(|check| query::Test { field: Field::Value(path), check }));
+            self.conjuncts.extend(check.map(|check| Test { field: Field::Value(path), check }));
         };
         let is_explicit_date = match condition {
             Condition::Equal(operand) | Condition::Relates(_, operand) => operand.is_explicit_date,

@@ -22,7 +22,7 @@ use crate::{
         },
         text::TextQuery,
     },
-    query::{decimal::Decimal, filter as query, value::Value},
+    query::{self, decimal::Decimal, filter::Check, value::Value},
 };
 
 /// Longest pattern of a regular expression, in bytes.
@@ -216,7 +216,7 @@ impl Parser {
                 .collect::<Result<_>>()
                 .map(Condition::In)
         };
-        let check = |operator| query::check(operator, text, location);
+        let check = |operator| query::filter::check(operator, text, location);
         match name {
             "$eq" => operand(location, text).map(Condition::Equal),
             "$ne" => operand(location, text).map(|operand| Condition::Not(vec![Condition::Equal(operand)])),
@@ -228,7 +228,7 @@ impl Parser {
             "$nin" => one_of().map(|one_of| Condition::Not(vec![one_of])),
             "$all" => self.all(text, location),
             "$startsWith" => match check(Operator::StartsWith)? {
-                query::Check::StartsWith(prefix) => Ok(Condition::StartsWith(prefix)),
+                Check::StartsWith(prefix) => Ok(Condition::StartsWith(prefix)),
                 other => Ok(Condition::Contains(other)),
             },
             "$contains" => check(Operator::Contains).map(Condition::Contains),

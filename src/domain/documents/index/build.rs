@@ -33,13 +33,13 @@ pub(in crate::documents) fn checked_entries<'i>(
     let mut entries = Vec::new();
     for index in indexes {
         let violation = |why| Ok(Err(Violation { progress: index.progress_key(), why }));
-        let from = entries.len();
+        let first_new = entries.len();
         match index.add_entries(document, &mut entries) {
             Err(Error::InvalidArgument { rule, .. }) => return violation(format!("a document {rule}")),
             result => result?,
         }
         // Unique indexes that are still being built are checked, too: the entries of all indexes are written together.
-        for entry in entries.iter().skip(from).filter(|entry| entry.unique) {
+        for entry in entries.iter().skip(first_new).filter(|entry| entry.unique) {
             if let Some(owner) = view.owner(entry.scope, &entry.key)?.filter(|owner| owner != key) {
                 let owner = String::from_utf8_lossy(&owner.user_bytes()).into_owned();
                 return violation(format!("the documents {owner} and {id} have the same in its fields"));
@@ -56,7 +56,7 @@ impl BackfillTarget for Collection {
         let corrupt = |error| view.fault(Fault::bug(format!("the record {key} cannot be read: {error}")));
         let progress: Progress = codec::decode(Kind::CollectionIndex, &record.value).map_err(corrupt)?;
         let Progress { collection: name, built, behind, .. } = progress;
-        Ok(behind.map(|behind| Checkpoint { target: name, processed: built, last_key: behind }))
+        Ok(behind.map(|last_key| Checkpoint { target: name, processed: built, last_key }))
     }
 
     fn find(view: &View, key: &Key, name: &str) -> Result<Option<Self>> {
@@ -118,9 +118,9 @@ impl BackfillTarget for Collection {
         _: &View,
         progress: &Key,
         built: u64,
-        behind: Option<Bytes>,
+        last_key: Option<Bytes>,
     ) -> Result<(Vec<Compare>, Vec<Operation>)> {
-        let updated = Progress { collection: self.name().into(), built, behind, failed: String::new() };
+        let updated = Progress { collection: self.name().into(), built, behind: last_key, failed: String::new() };
         let put = Put::value(codec::encode(Kind::CollectionIndex, &updated));
         Ok((vec![], vec![Operation::Put { key: progress.clone(), put }]))
     }

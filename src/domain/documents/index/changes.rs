@@ -12,15 +12,22 @@ use crate::{
     scopes::Scopes,
 };
 
-/// Plans the indexes for a migration: the scopes of those that will be dropped, and those that are added. An index on a field
-/// that the steps change has to be rebuilt. Errors: `InvalidArgument` if there are too many.
+/// How a migration changes the indexes of a collection.
+pub(in crate::documents) struct MigrationIndexes {
+    /// The indexes that will be dropped, by the scopes of their entries.
+    pub(in crate::documents) dropped: Vec<u32>,
+    pub(in crate::documents) added: Vec<Index>,
+}
+
+/// Plans the indexes for a migration. An index on a field that the steps change has to be rebuilt. Errors: `InvalidArgument`
+/// if there are too many.
 pub(in crate::documents) fn plan_migration(
     existing: &[Index],
     specs: Vec<IndexSpec>,
     steps: &Steps,
     index_rules: &IndexRules,
     scopes: &mut Scopes,
-) -> Result<(Vec<u32>, Vec<Index>)> {
+) -> Result<MigrationIndexes> {
     check::check_count("indexes", specs.len(), limits::INDEXES)?;
     let is_retained = |index: &&Index| {
         let untouched = steps.is_empty()
@@ -30,8 +37,9 @@ pub(in crate::documents) fn plan_migration(
     let dropped = existing.iter().filter(|index| !is_retained(index)).map(Index::scope).collect();
     let retained: Vec<String> =
         existing.iter().filter(is_retained).map(|index| index.definition.name.clone()).collect();
-    let added = specs.iter().filter(|spec| !retained.contains(&spec.name));
-    Ok((dropped, added.map(|spec| Index::new(spec.clone(), scopes, index_rules)).collect::<Result<_>>()?))
+    let new_specs = specs.iter().filter(|spec| !retained.contains(&spec.name));
+    let added = new_specs.map(|spec| Index::new(spec.clone(), scopes, index_rules)).collect::<Result<_>>()?;
+    Ok(MigrationIndexes { dropped, added })
 }
 
 /// The change of a collection's indexes to those that are declared.
@@ -45,13 +53,13 @@ pub(in crate::documents) struct Plan<'p> {
 }
 
 impl Plan<'_> {
-    /// Returns the resulting indexes, and the operations that create and drop indexes. With `exactly`, those not in `specs`
-    /// are dropped. Errors: `Refused` if there are too many.
+    /// Returns the resulting indexes, and the operations that create and drop indexes. With `drop_others`, those not in
+    /// `specs` are dropped. Errors: `Refused` if there are too many.
     pub(in crate::documents) fn apply(
         &mut self,
         existing: &[Index],
         specs: Vec<IndexSpec>,
-        exactly: bool,
+        drop_others: bool,
     ) -> Result<(Vec<Index>, Vec<Operation>)> {
         let mut indexes = Vec::new();
         let mut operations = Vec::new();
@@ -59,7 +67,7 @@ impl Plan<'_> {
             let spec = specs.iter().find(|spec| spec.name == index.definition.name);
             let keep = match spec {
                 Some(spec) => *spec == index.spec() && !index.definition.failed && self.index_rules.can_keep(index),
-                None => !exactly,
+                None => !drop_others,
             };
             if keep {
                 indexes.push(index.clone());

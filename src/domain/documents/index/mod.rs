@@ -1,10 +1,10 @@
-//! Indexes on fields of the documents of a collection.
+//! Secondary indexes on the documents of a collection: compound, multikey, unique, partial and full-text.
 //!
 //! **An index** is its definition, in the record of its collection; a scope of the core that holds the entries of each
 //! document; and a record of how far it is built. Documents own their entries, so the core deletes them together. Every write
 //! of a document puts its entries into all indexes, including those that are not built yet. None can be missed: creating an
-//! index changes the collection's record, by which every such write is guarded. [`Build`] enters the documents that were
-//! there before.
+//! index changes the collection's record, by which every such write is guarded. [`Build`] backfills the documents that
+//! were there before.
 //!
 //! **Entries.** A field has an entry for every value under its path, and for every element of a value that is a list
 //! ([`key::components`]); an index on several fields has one for every combination. So one rule holds whatever a filter asks:
@@ -55,7 +55,7 @@ use serde::{Deserialize, Serialize};
 pub use self::build::Build;
 use self::definition::IndexedField;
 pub(super) use self::{
-    changes::{Plan, plan_migration},
+    changes::{MigrationIndexes, Plan, plan_migration},
     definition::{Definition, IndexRules},
     spec::{auto_name, check_all},
 };
@@ -343,7 +343,7 @@ impl Index {
         Ok(keys)
     }
 
-    /// The entry of a document that has just one in the index.
+    /// The key of a document in an index that is not multikey, where each document has exactly one entry.
     pub(super) fn entry(index: &SearchIndex, document: &Document<'_>) -> Vec<u8> {
         let component = |By { field, descending }: &By| {
             let (path, datetimes) = match field {
@@ -430,12 +430,16 @@ pub(crate) fn unique_labels(collection: &Collection) -> Vec<(u32, String)> {
     unique.map(|index| (index.definition.unique, index.label(collection.name()))).collect()
 }
 
-/// The complete indexes that can serve a filter, and the names of the indexes that are still being built.
-pub(super) fn usable_indexes(
-    view: &View,
-    collection: &Collection,
-    matcher: &Matcher,
-) -> Result<(Vec<SearchIndex>, Vec<String>)> {
+/// The indexes that the query planner can choose from.
+pub(super) struct UsableIndexes {
+    /// The complete indexes that can serve the filter.
+    pub(super) ready: Vec<SearchIndex>,
+    /// The names of the indexes that are still being built.
+    pub(super) building: Vec<String>,
+}
+
+/// Finds the indexes that can serve a filter.
+pub(super) fn usable_indexes(view: &View, collection: &Collection, matcher: &Matcher) -> Result<UsableIndexes> {
     let mut ready = Vec::new();
     let mut building = Vec::new();
     for index in collection.indexes.iter().filter(|index| !index.definition.failed && index.text.is_none()) {
@@ -445,5 +449,5 @@ pub(super) fn usable_indexes(
             None => {}
         }
     }
-    Ok((ready, building))
+    Ok(UsableIndexes { ready, building })
 }

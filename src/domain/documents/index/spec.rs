@@ -54,7 +54,7 @@ fn normalize(spec: &IndexSpec, position: usize) -> Result<IndexSpec> {
     if !Matcher::parse(filter).map_err(|error| prefix_error(&location, error))?.suits_partial_index() {
         return Err(invalid("must test only the content of the documents, without $regex and $text".into()));
     }
-    let declared =
+    let text_index =
         text.as_ref().map(|text| text::normalize(&format!("{location}.text"), text, fields.len())).transpose()?;
     if text.is_some() && (*unique || !filter.trim().is_empty() || fields.iter().any(|field| field.descending)) {
         let rule = "covers all documents and has no order: the index must not be unique, descending, or have a filter";
@@ -74,7 +74,7 @@ fn normalize(spec: &IndexSpec, position: usize) -> Result<IndexSpec> {
             "must not be blank or contain control characters",
         ));
     }
-    Ok(IndexSpec { name, fields: fields.clone(), unique: *unique, filter: filter.trim().to_owned(), text: declared })
+    Ok(IndexSpec { name, fields: fields.clone(), unique: *unique, filter: filter.trim().to_owned(), text: text_index })
 }
 
 /// Prepends `location` to the field of an `InvalidArgument` error.

@@ -70,9 +70,9 @@ fn order_lists(left: &str, right: &str) -> Ordering {
 fn order_objects(left: &str, right: &str) -> Ordering {
     let Ok(left_members) = Tree::members(left) else { return left.cmp(right) };
     let Ok(right_members) = Tree::members(right) else { return left.cmp(right) };
-    let kind = |text: &str| Value::read(text).as_ref().map(type_rank);
+    let rank = |text: &str| Value::read(text).as_ref().map(type_rank);
     let pairs = left_members.iter().zip(&right_members).map(|((left_name, left), (right_name, right))| {
-        kind(left).cmp(&kind(right)).then_with(|| left_name.cmp(right_name)).then_with(|| order_json(left, right))
+        rank(left).cmp(&rank(right)).then_with(|| left_name.cmp(right_name)).then_with(|| order_json(left, right))
     });
     pairs.into_iter().find(|order| order.is_ne()).unwrap_or_else(|| left_members.len().cmp(&right_members.len()))
 }

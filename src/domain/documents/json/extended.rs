@@ -96,8 +96,8 @@ pub(crate) fn convert_value(location: &str, text: &str) -> Result<Option<String>
 fn parse_date(inner: &str) -> Option<String> {
     let ms = match inner.as_bytes().first()? {
         b'"' => {
-            let position = datetime::parse(&serde_json::from_str::<String>(inner).ok()?)?;
-            i64::try_from(position.unix_timestamp_nanos().div_euclid(1_000_000)).ok()?
+            let instant = datetime::parse(&serde_json::from_str::<String>(inner).ok()?)?;
+            i64::try_from(instant.unix_timestamp_nanos().div_euclid(1_000_000)).ok()?
         }
         b'{' => {
             let (name, ms) = only_member(inner)?;

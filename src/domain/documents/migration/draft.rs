@@ -227,16 +227,16 @@ impl Draft {
     /// Renames a field in the schema, the indexes and the documents.
     pub(super) fn rename(&mut self, from: &str, to: &str) -> Result<()> {
         self.check_unused(from)?;
-        let renamed =
+        let new_name =
             |name: &str| is_within(name, from).then(|| format!("{to}{}", name.get(from.len()..).unwrap_or_default()));
         if let Some(schema) = &mut self.schema {
             if schema.fields.keys().any(|name| is_within(name, to)) {
                 return Err(Error::Refused(format!("{} already has a field {to}", self.name)));
             }
             let fields = std::mem::take(&mut schema.fields);
-            schema.fields = fields.into_iter().map(|(name, rules)| (renamed(&name).unwrap_or(name), rules)).collect();
+            schema.fields = fields.into_iter().map(|(name, rules)| (new_name(&name).unwrap_or(name), rules)).collect();
             for field in [&mut schema.primary_key, &mut schema.owner_field] {
-                if let Some(new) = renamed(field) {
+                if let Some(new) = new_name(field) {
                     *field = new;
                 }
             }
@@ -245,7 +245,7 @@ impl Draft {
             let has_auto_name = index.name == auto_name(index);
             let mut is_affected = false;
             for by in &mut index.fields {
-                if let Some(new) = renamed(&by.field) {
+                if let Some(new) = new_name(&by.field) {
                     by.field = new;
                     is_affected = true;
                 }

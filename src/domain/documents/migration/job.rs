@@ -1,4 +1,4 @@
-//! The job that goes through the documents of collections that are migrated: see
+//! The backfill of a migration, which validates and reindexes the documents of its collections: see
 //! [`search::backfill`](crate::search::backfill).
 
 use std::cell::Cell;
@@ -38,7 +38,7 @@ pub struct MigratingCollection {
     /// `None`: the collection was dropped after the migration had ended.
     collection: Option<Collection>,
     /// The oldest shape of the documents that this step has processed.
-    oldest: Cell<u32>,
+    oldest_shape: Cell<u32>,
 }
 
 /// The service to which the record of a [`Head`] belongs; `None`: the key is of another record.
@@ -63,8 +63,8 @@ impl BackfillTarget for MigratingCollection {
             return Ok(None);
         };
         let active = work.tasks.into_iter().filter(|_| !work.paused);
-        let checkpoint = |Task { collection: name, done: built, behind, .. }| {
-            behind.map(|behind| Checkpoint { target: name, processed: built, last_key: behind })
+        let checkpoint = |Task { collection: name, done: processed, behind, .. }| {
+            behind.map(|last_key| Checkpoint { target: name, processed, last_key })
         };
         Ok(active.filter_map(checkpoint).next())
     }
@@ -73,7 +73,7 @@ impl BackfillTarget for MigratingCollection {
         let Some(service) = service_of(key) else { return Ok(None) };
         let (head, _) = read_head(view, &service)?;
         let collection = Collection::find(view, name)?;
-        Ok(Some(Self { service, head, name: name.into(), collection, oldest: Cell::new(u32::MAX) }))
+        Ok(Some(Self { service, head, name: name.into(), collection, oldest_shape: Cell::new(u32::MAX) }))
     }
 
     fn guard(&self) -> Compare {
@@ -95,7 +95,7 @@ impl BackfillTarget for MigratingCollection {
     ) -> Result<std::result::Result<Option<Operation>, Violation>> {
         let Some(collection) = &self.collection else { return Ok(Ok(None)) };
         let violation = |why| Ok(Err(Violation { progress: key.clone(), why }));
-        self.oldest.set(self.oldest.get().min(collection.shape_of(view, key, record)?));
+        self.oldest_shape.set(self.oldest_shape.get().min(collection.shape_of(view, key, record)?));
         let decoded = collection.decode(view, key, record)?;
         let document = decoded.document(record);
         let migrated = match collection.migrate_document(&document) {
@@ -140,23 +140,23 @@ impl BackfillTarget for MigratingCollection {
     }
 
     fn give_up(&self, view: &View, Violation { why, .. }: Violation) -> Result<(Vec<Compare>, Vec<Operation>)> {
-        give_up(view, &self.service, self.head.clone(), &why)
+        abort(view, &self.service, self.head.clone(), &why)
     }
 
     fn save_progress(
         &self,
         view: &View,
         _: &Key,
-        built: u64,
-        behind: Option<Bytes>,
+        processed: u64,
+        last_key: Option<Bytes>,
     ) -> Result<(Vec<Compare>, Vec<Operation>)> {
         let mut head = self.head.clone();
         let no_work = || view.fault(Fault::bug(format!("a migration of {} has no work", self.service)));
         let work = head.work.as_mut().ok_or_else(no_work)?;
         if let Some(task) = work.tasks.iter_mut().find(|task| task.collection == self.name) {
-            task.done = built;
-            task.behind = behind;
-            task.oldest = task.oldest.min(self.oldest.get());
+            task.done = processed;
+            task.behind = last_key;
+            task.oldest = task.oldest.min(self.oldest_shape.get());
         }
         if work.tasks.iter().any(|task| task.behind.is_some()) {
             return Ok((vec![], vec![head.put(&self.service)]));
@@ -165,12 +165,12 @@ impl BackfillTarget for MigratingCollection {
         if work.ends {
             return Ok((vec![], vec![Head { work: None, ..head }.put(&self.service)]));
         }
-        take_effect(view, &self.service, work)
+        commit(view, &self.service, work)
     }
 }
 
 /// Commits a migration: switches all of its collections to their new definitions in one transaction.
-fn take_effect(view: &View, service: &str, work: Work) -> Result<(Vec<Compare>, Vec<Operation>)> {
+fn commit(view: &View, service: &str, work: Work) -> Result<(Vec<Compare>, Vec<Operation>)> {
     let (migration, _) = StoredMigration::find(view, service, work.version)?;
     let applied = if work.back { migration.after } else { work.version };
     tracing::info!(service, migration = work.version, undone = work.back, "a migration has taken effect");
@@ -179,8 +179,8 @@ fn take_effect(view: &View, service: &str, work: Work) -> Result<(Vec<Compare>, 
     })
 }
 
-/// Gives up a migration: the collections stay as they were.
-pub(super) fn give_up(view: &View, service: &str, head: Head, why: &str) -> Result<(Vec<Compare>, Vec<Operation>)> {
+/// Aborts a migration: the collections stay as they were.
+pub(super) fn abort(view: &View, service: &str, head: Head, why: &str) -> Result<(Vec<Compare>, Vec<Operation>)> {
     let Head { applied, work: Some(work) } = head else {
         return Err(Error::Unexpected(format!("no migration of {service} is under way")));
     };
@@ -215,7 +215,7 @@ fn finish(
         operations.push(finalized.put());
     }
     operations.push(migration.put(service, work.version));
-    let rest = (!tasks.is_empty()).then_some(Work { ends: true, paused: false, tasks, ..work });
-    operations.extend([Head { applied, work: rest }.put(service), scopes.operation()]);
+    let cleanup = (!tasks.is_empty()).then_some(Work { ends: true, paused: false, tasks, ..work });
+    operations.extend([Head { applied, work: cleanup }.put(service), scopes.operation()]);
     Ok((guards, operations))
 }

@@ -1,5 +1,5 @@
-//! Migrations change the schema, indexes and documents of a service's collections, in the order of their versions, and can be
-//! undone.
+//! Online schema migrations change the schema, indexes and documents of a service's collections, in the order of their
+//! versions, and can be undone.
 //!
 //! A migration that affects no existing documents is one transaction. Otherwise each collection notes what it is to become
 //! ([`migrating`](super::collection::migrating)), and the leader runs a job ([`job`]) through its documents. The job checks
@@ -10,8 +10,9 @@
 //! What is written in the meantime must fit the collection both before and after the migration. Otherwise it is refused, with
 //! the migration that is in its way.
 //!
-//! One record for each service says which version is in effect and how far the work is. Whoever begins or steers a migration
-//! writes this record, so they exclude each other. Each migration is stored with what undoes it, since its file may be lost.
+//! One record for each service says which version is in effect and how far the work is. Every call that begins, pauses,
+//! resumes or cancels a migration is guarded by this record and writes it, so these calls are serialised. Each migration is
+//! stored with what undoes it, since its file may be lost.
 
 mod datetimes;
 mod draft;
@@ -151,7 +152,8 @@ impl Head {
         let mut versions = BTreeSet::new();
         let mut last = self.applied;
         while last > 0 && versions.insert(last) {
-            last = StoredMigration::find(view, service, last)?.0.after;
+            let (migration, _) = StoredMigration::find(view, service, last)?;
+            last = migration.after;
         }
         Ok(versions)
     }
@@ -367,14 +369,11 @@ fn execute_plan(
         for draft in &drafts {
             batch.add(&draft.name, &draft.declaration(&context)?, true)?;
             // This relies on the collection having no documents, so it is guarded by that.
-            let scope = draft.existing.as_ref().filter(|_| draft.affects_documents().unwrap_or(true));
-            batch.extend(
-                scope
-                    .map(|existing| Compare::unchanged_since(existing.documents(), view.revision()))
-                    .into_iter()
-                    .collect(),
-                vec![],
-            );
+            if let Some(existing) = &draft.existing
+                && draft.affects_documents().unwrap_or(true)
+            {
+                batch.extend(vec![Compare::unchanged_since(existing.documents(), view.revision())], vec![]);
+            }
         }
         head.applied = if migration.back { migration.after } else { version };
     } else {
@@ -387,7 +386,7 @@ fn execute_plan(
             return Err(Error::Refused(rule));
         }
         for draft in &drafts {
-            batch.prepare(&draft.name, version, &draft.target(&context)?)?;
+            batch.begin_migration(&draft.name, version, &draft.target(&context)?)?;
         }
         let tasks = drafts.iter().map(|draft| Task::new(&draft.name)).collect();
         head.work = Some(Work { version, back: migration.back, paused: false, ends: false, tasks });
@@ -408,7 +407,7 @@ pub fn steer(view: &View, actor: &Actor, steer: Steer) -> Result<Write> {
         Steer::Pause => work.paused = true,
         Steer::Resume => work.paused = false,
         Steer::Cancel => {
-            let (mut guards, operations) = job::give_up(view, service, head, "it was cancelled")?;
+            let (mut guards, operations) = job::abort(view, service, head, "it was cancelled")?;
             guards.push(guard);
             return Ok(Write::guarded(guards, operations));
         }

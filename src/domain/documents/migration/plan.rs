@@ -40,12 +40,12 @@ impl Plan {
     }
 
     fn draft(&mut self, view: &View, actor: &Actor, name: &str) -> Result<&mut Draft> {
-        let index = self.position(view, actor, name)?;
+        let index = self.draft_index(view, actor, name)?;
         self.drafts.get_mut(index).ok_or_else(|| Error::Unexpected("a draft that is not there".into()))
     }
 
-    /// The index of a collection's draft.
-    fn position(&mut self, view: &View, actor: &Actor, name: &str) -> Result<usize> {
+    /// The index of a collection's draft, which is created on first use.
+    fn draft_index(&mut self, view: &View, actor: &Actor, name: &str) -> Result<usize> {
         let full_name = own_name(actor, name)?;
         if self.dropped.contains(&full_name) {
             return Err(Error::Refused(format!("{full_name} is dropped by an earlier change")));
@@ -149,7 +149,7 @@ impl Plan {
                 Planned { change: format!("{collection}: loses the check {name:?}"), breaking: true }
             }
             Change::Update { collection, filter, update } => {
-                let index = self.position(view, actor, collection)?;
+                let index = self.draft_index(view, actor, collection)?;
                 self.drafts.get_mut(index).map_or(Ok(()), |draft| draft.update(filter, update, &self.context))?;
                 Planned { change: format!("{collection}: documents are updated"), breaking: false }
             }

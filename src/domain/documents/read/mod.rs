@@ -1,8 +1,9 @@
-//! Reads: documents by id, pages of those that a filter matches, their number, and the distinct values of a field.
+//! Reads: documents by id, pages of those that a filter matches, their number, and the distinct values of a field. The query
+//! planner, the executor and cursor pagination are in [`crate::search`].
 //!
 //! How a search was executed (its index, how much it examined) is reported to the view by `View::searched`, and not returned.
-//! A handler that wants to know listens on its view. So nothing between the two has to pass it on, even if a search is
-//! restarted on another thread, or decided again because another write was faster.
+//! A handler that wants these statistics listens on its view. So no function in between has to pass them on, even if a search
+//! is restarted on another thread, or retried after a write conflict.
 
 pub(super) mod projection;
 pub mod query_shape;
@@ -162,7 +163,7 @@ impl Search {
             ..Documents::new(&collection, &restricted, &self.order, &self.projection)
         };
         let ResultPage { items, next_cursor, mut explanation } = documents.page(view, &self.paging)?;
-        if restricted.visible.is_some() {
+        if restricted.row_filter.is_some() {
             // How the search was executed would reveal something about other callers' documents.
             explanation = Explanation { returned: explanation.returned, ..Explanation::default() };
         }
@@ -180,7 +181,7 @@ pub(super) struct Documents<'s> {
     collection: &'s Collection,
     matcher: &'s Matcher,
     /// Row filter of the caller; `None` if all rows are visible.
-    visible: Option<&'s Matcher>,
+    row_filter: Option<&'s Matcher>,
     order: &'s Order,
     projection: &'s Projection,
     /// The text that is searched for, and the text index.
@@ -194,7 +195,7 @@ pub(super) struct Documents<'s> {
 impl<'s> Documents<'s> {
     pub(super) fn new(
         collection: &'s Collection,
-        RestrictedFilter { matcher, visible }: &'s RestrictedFilter<'_>,
+        RestrictedFilter { matcher, row_filter }: &'s RestrictedFilter<'_>,
         order: &'s Order,
         projection: &'s Projection,
     ) -> Self {
@@ -202,7 +203,7 @@ impl<'s> Documents<'s> {
         Self {
             collection,
             matcher,
-            visible: visible.as_ref(),
+            row_filter: row_filter.as_ref(),
             order,
             projection,
             text,
@@ -213,10 +214,10 @@ impl<'s> Documents<'s> {
 
     /// Whether the caller sees the document with this id.
     fn sees(&self, view: &View, id: &[u8]) -> Result<bool> {
-        let Some(visible) = self.visible else { return Ok(true) };
+        let Some(row_filter) = self.row_filter else { return Ok(true) };
         let key = self.collection.documents().key(id);
         let Some(record) = view.record(&key)? else { return Ok(false) };
-        Ok(visible.matches(&self.collection.decode(view, &key, &record)?.document(&record)))
+        Ok(row_filter.matches(&self.collection.decode(view, &key, &record)?.document(&record)))
     }
 
     /// A page of the documents that match.
@@ -228,7 +229,8 @@ impl<'s> Documents<'s> {
         let datetimes = self.collection.datetimes();
         let conjuncts = self.matcher.conjuncts(datetimes);
         let conjuncts: Vec<_> = conjuncts.iter().collect();
-        let (indexes, building) = index::usable_indexes(view, self.collection, self.matcher)?;
+        let index::UsableIndexes { ready: indexes, building } =
+            index::usable_indexes(view, self.collection, self.matcher)?;
         let (plan, keys_examined) = plan(view, &indexes, &conjuncts, self.order.index_order(datetimes).as_deref())?;
         let explanation = Explanation { access: plan.access(), keys_examined, building, ..Explanation::default() };
         self.run(view, paging, explanation, &plan)
@@ -281,7 +283,7 @@ impl<'s> Documents<'s> {
         }
         let conjuncts = self.matcher.conjuncts(self.collection.datetimes());
         let conjuncts: Vec<_> = conjuncts.iter().collect();
-        let (indexes, _) = index::usable_indexes(view, self.collection, self.matcher)?;
+        let indexes = index::usable_indexes(view, self.collection, self.matcher)?.ready;
         let (plan, keys_examined) = plan(&indexes, &conjuncts)?;
         let paging = Paging::all();
         let access = plan.access();
@@ -366,19 +368,25 @@ pub fn count_documents(view: &View, actor: &Actor, name: &str, filter: &str) -> 
     Documents::new(&collection, &restricted, &Order::default(), &Projection::default()).count(view)
 }
 
-/// The number of documents that a row filter matches, and their bytes as the core's accounts count them.
-pub(super) fn visible_size(view: &View, collection: &Collection, row_filter: &RowFilter) -> Result<(u64, u64)> {
+/// The number of documents that a caller sees, and their bytes including the overhead of each record.
+pub(super) struct VisibleSize {
+    pub(super) documents: u64,
+    pub(super) bytes: u64,
+}
+
+/// Measures the documents that a row filter matches.
+pub(super) fn visible_size(view: &View, collection: &Collection, row_filter: &RowFilter) -> Result<VisibleSize> {
     let order = Order::default();
     let projection = Projection::default();
     let mut count = 0;
     let mut bytes = 0;
-    let own = RestrictedFilter { matcher: Cow::Borrowed(row_filter.matcher()), visible: None };
+    let own = RestrictedFilter { matcher: Cow::Borrowed(row_filter.matcher()), row_filter: None };
     Documents::new(collection, &own, &order, &projection).visit(view, |key, record| {
         count += 1;
         bytes += (key.as_bytes().len() + record.value.len()) as u64 + usage::RECORD_OVERHEAD;
         Ok(true)
     })?;
-    Ok((count, bytes))
+    Ok(VisibleSize { documents: count, bytes })
 }
 
 /// The scope of the documents of a collection; `None` if the actor sees only its own. Errors: see [`count_documents`].

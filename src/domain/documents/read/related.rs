@@ -1,4 +1,4 @@
-//! Returns related documents along with those that a query finds, so that nobody has to fetch each by itself.
+//! Joins along references: returns related documents with those that a query finds, which saves a call for each.
 //!
 //! A field that refers to documents adds the documents that it names; `collection.field` adds those that refer to the found
 //! document by that field. They are in the member `_related`, under the name by which they were requested. They count towards
@@ -90,8 +90,8 @@ fn resolve_join<'n>(view: &View, actor: &Actor, collection: &Collection, name: &
     let rest = parts.next();
     let short = second.map(|_| format!("{}.{first}", collection.owner()));
     let qualified = second.filter(|_| rest.is_some()).map(|second| format!("{first}.{second}"));
-    let hidden = |name: String| access::check_indirect(view, actor, &name, Permission::Read).is_err();
-    Err(if short.into_iter().chain(qualified).any(hidden) { denied(actor, name) } else { unknown() })
+    let is_unreadable = |name: String| access::check_indirect(view, actor, &name, Permission::Read).is_err();
+    Err(if short.into_iter().chain(qualified).any(is_unreadable) { denied(actor, name) } else { unknown() })
 }
 
 fn denied(actor: &Actor, name: &str) -> Error {
@@ -130,7 +130,7 @@ impl Join<'_> {
             // searched instead.
             let mut found = Vec::new();
             let order = Order::default();
-            let restricted = RestrictedFilter { matcher: Cow::Borrowed(own), visible: None };
+            let restricted = RestrictedFilter { matcher: Cow::Borrowed(own), row_filter: None };
             Documents::new(&self.other, &restricted, &order, &projection).visit(view, |key, _| {
                 found.extend(load(&key, Some(&id))?);
                 Ok(found.len() < MAX_RELATED)
@@ -140,13 +140,13 @@ impl Join<'_> {
         if self.is_reverse {
             let mut found = Vec::new();
             let mut last = None;
-            let mut left = MAX_EXAMINED;
+            let mut examine_budget = MAX_EXAMINED;
             // A referrer may refer to the document by another field, so one page of them may not be enough.
-            while found.len() < MAX_RELATED && left > 0 {
+            while found.len() < MAX_RELATED && examine_budget > 0 {
                 let referrers = view.referrers_in(key, self.other.documents(), last.as_ref(), MAX_RELATED)?;
                 let Some(end) = referrers.last() else { break };
                 last = Some(end.clone());
-                left = left.saturating_sub(referrers.len());
+                examine_budget = examine_budget.saturating_sub(referrers.len());
                 for referrer in &referrers {
                     if found.len() < MAX_RELATED {
                         found.extend(load(referrer, Some(&id))?);

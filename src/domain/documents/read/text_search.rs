@@ -34,7 +34,7 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// The window of a page with these terms. Errors: `InvalidArgument`, see [`Paging::new`].
+    /// The window of a page. Errors: `InvalidArgument`, see [`Paging::new`].
     pub(super) fn new(limit: Option<u32>, offset: u64, cursor: &str, fingerprint: u64, sorted: bool) -> Result<Self> {
         let offset = usize::try_from(offset).unwrap_or(usize::MAX);
         let after = Cursor::parse(cursor, fingerprint)?.map(|cursor| cursor.position);
@@ -85,7 +85,7 @@ impl Documents<'_> {
             Error::Refused(format!("{name} has no text index, which $text needs; declare one on the fields to search"))
         })?;
         let sees = |id: &Bytes| self.sees(view, id);
-        let ranking = index.search(view, text_query, self.visible.map(|_| &sees as _))?;
+        let ranking = index.search(view, text_query, self.row_filter.map(|_| &sees as _))?;
         Ok(Some(TextResult { index, ranking }))
     }
 

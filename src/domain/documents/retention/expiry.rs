@@ -144,13 +144,14 @@ fn time_ms(value: &Value<'_>) -> Option<u64> {
         Value::Text(text) => {
             let text = std::str::from_utf8(text).ok()?;
             let day = || Date::parse(text, format_description!("[year]-[month]-[day]")).ok();
-            let at = OffsetDateTime::parse(text, &Rfc3339).ok().or_else(|| Some(day()?.midnight().assume_utc()))?;
+            let instant =
+                OffsetDateTime::parse(text, &Rfc3339).ok().or_else(|| Some(day()?.midnight().assume_utc()))?;
             // Programs write year 1 or the Unix epoch for an unset date.
-            if at.year() <= 1 || at == OffsetDateTime::UNIX_EPOCH {
+            if instant.year() <= 1 || instant == OffsetDateTime::UNIX_EPOCH {
                 return None;
             }
             // Dates before 1970 count as 1970.
-            Some(u64::try_from(at.unix_timestamp_nanos() / 1_000_000).unwrap_or_default())
+            Some(u64::try_from(instant.unix_timestamp_nanos() / 1_000_000).unwrap_or_default())
         }
         _ => None,
     }
@@ -231,7 +232,7 @@ pub fn scan(
     let end = until.map(successor);
     loop {
         let page = view.records(collection.documents(), &start, end.as_deref(), PAGE_SIZE)?;
-        let ended = page.len() < PAGE_SIZE;
+        let is_last_page = page.len() < PAGE_SIZE;
         for (key, record) in &page {
             part.looked += 1;
             start = successor(&key.user_bytes());
@@ -260,7 +261,7 @@ pub fn scan(
                 return Ok(Some(part));
             }
         }
-        if ended {
+        if is_last_page {
             return Ok(Some(part));
         }
     }
@@ -294,11 +295,16 @@ pub fn delete(view: &View, policy: &Policy, due: &[ExpiredDocument], mut limit: 
         match batch.write(view, &current, &collection, &scanner) {
             // Together they may affect too many others, or one of them cannot be deleted while the rest can. So fewer are
             // tried.
-            Err(Error::Refused(_) | Error::InvalidArgument { .. }) if batch.found.len() > 1 => {
-                limit = batch.found.len() / 2;
+            Err(Error::Refused(_) | Error::InvalidArgument { .. }) if batch.roots.len() > 1 => {
+                limit = batch.roots.len() / 2;
             }
             Err(error @ (Error::Refused(_) | Error::InvalidArgument { .. })) => {
-                return Ok(Some(Deletion { write: None, taken: batch.taken, deleted: 0, held_by: error.to_string() }));
+                return Ok(Some(Deletion {
+                    write: None,
+                    taken: batch.consumed,
+                    deleted: 0,
+                    held_by: error.to_string(),
+                }));
             }
             result => return result.map(Some),
         }
@@ -307,10 +313,12 @@ pub fn delete(view: &View, policy: &Policy, due: &[ExpiredDocument], mut limit: 
 
 /// Documents that are deleted in one transaction.
 struct Batch {
-    found: Vec<(Key, Record)>,
-    /// All documents that are deleted, with the revisions at which they were last written.
-    going: BTreeMap<Key, u64>,
-    taken: usize,
+    /// The expired documents.
+    roots: Vec<(Key, Record)>,
+    /// All documents that are deleted, cascades included, with the revisions at which they were last written.
+    revisions: BTreeMap<Key, u64>,
+    /// How many documents of the input were consumed, including those that were skipped.
+    consumed: usize,
 }
 
 /// Selects up to `limit` expired documents for one transaction, skipping those that changed since the scan.
@@ -320,16 +328,16 @@ fn select_batch(
     due: &[ExpiredDocument],
     limit: usize,
 ) -> Result<Batch> {
-    let mut batch = Batch { found: vec![], going: BTreeMap::new(), taken: 0 };
+    let mut batch = Batch { roots: vec![], revisions: BTreeMap::new(), consumed: 0 };
     let mut bytes = 0;
     let revisions = |due: &ExpiredDocument| -> BTreeMap<Key, u64> {
         due.going.iter().map(|(key, going)| (key.clone(), going.revision)).collect()
     };
     for expired in due {
-        if batch.found.len() >= limit || batch.going.len() >= MAX_BATCH || bytes >= MAX_BATCH_BYTES {
+        if batch.roots.len() >= limit || batch.revisions.len() >= MAX_BATCH || bytes >= MAX_BATCH_BYTES {
             break;
         }
-        batch.taken += 1;
+        batch.consumed += 1;
         let Some(record) = scanner.view.record(&expired.key)? else { continue };
         let scanned = revisions(expired);
         // The document, or one that would be deleted with it, may have changed, or another may have come to refer to it.
@@ -339,8 +347,8 @@ fn select_batch(
                 .is_ok_and(|current| revisions(&current) == scanned)
         {
             bytes += expired.bytes;
-            batch.going.extend(scanned);
-            batch.found.push((expired.key.clone(), record));
+            batch.revisions.extend(scanned);
+            batch.roots.push((expired.key.clone(), record));
         }
     }
     Ok(batch)
@@ -349,18 +357,20 @@ fn select_batch(
 impl Batch {
     /// The transaction that deletes the batch, and adds it to the counts of the policy.
     fn write(&self, view: &View, current: &Policy, collection: &Collection, scanner: &Scanner<'_>) -> Result<Deletion> {
-        let taken = self.taken;
-        let deleted = self.going.len() as u64;
-        let Some(mut write) = write::expire(view, collection.clone(), &self.found)? else {
+        let taken = self.consumed;
+        let deleted = self.revisions.len() as u64;
+        let Some(mut write) = write::expire(view, collection.clone(), &self.roots)? else {
             return Ok(Deletion { write: None, taken, deleted: 0, held_by: String::new() });
         };
         let mut after = current.clone();
         after.retained.deleted += deleted;
         if current.retained.retention.archive {
             after.retained.archived += deleted;
-            write.guards.extend(self.going.iter().map(|(key, revision)| Compare::written_at(key.clone(), *revision)));
+            write
+                .guards
+                .extend(self.revisions.iter().map(|(key, revision)| Compare::written_at(key.clone(), *revision)));
             let cascades = |one: &&Collection| {
-                one.schema().is_some_and(|schema| schema.references().any(|(.., mode)| mode == OnDelete::Cascade))
+                one.schema().is_some_and(|schema| schema.references().any(|field| field.on_delete == OnDelete::Cascade))
             };
             let cascading = scanner.collections.values().filter(cascades);
             let scopes = cascading.map(Collection::documents).chain([schema::relations_scope()]);

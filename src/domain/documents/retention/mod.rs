@@ -2,7 +2,7 @@
 //!
 //! The policy of a collection is a record of its own, which is deleted with the collection. It also counts what happened to
 //! the documents, and these counts are updated by the transactions that delete documents. So they are exact, even if the
-//! leader changes; and whoever changes a policy thereby refuses all deletions that were decided by the old one.
+//! leader changes; and since each deletion is guarded by this record, none that was computed under an old policy is applied.
 //!
 //! [`expiry`] finds and deletes expired documents. When that happens, and how they are archived before, is up to `backup`.
 //!
@@ -19,17 +19,13 @@ use meshstore_api::{
         Key, Record, ScopeId,
         document::Permission,
         insight::{DocumentRetention, RetentionStatus},
-        keyspace::{
-            NO_SCOPE, {self},
-        },
+        keyspace::{self, NO_SCOPE},
         kind,
         transaction::{Compare, Operation, Put},
     },
 };
 use meshstore_core::View;
-use meshstore_store::codec::{
-    Kind, {self},
-};
+use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
 #[doc(hidden)] // Released name.
@@ -37,15 +33,9 @@ pub use self::authorize_archive_access as archived_of;
 #[doc(hidden)] // Released name.
 pub use self::expiry as due;
 use super::{
-    access::{
-        Actor, row_level, {self},
-    },
-    collection::{
-        Collection, {self},
-    },
-    json::path::{
-        BuiltinField, Path, {self},
-    },
+    access::{self, Actor, row_level},
+    collection::{self, Collection},
+    json::path::{self, BuiltinField, Path},
 };
 use crate::{Write, list::successor};
 
@@ -56,7 +46,7 @@ const AFTER_MAX_MS: u64 = 3_155_760_000_000;
 
 /// A policy and its counts; see [`RetentionStatus`] for their meaning. Frozen (kind `DocumentRetention`, version 1).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Stored {
+struct StoredPolicy {
     after_ms: u64,
     /// The field with the date from which the time counts; empty: the time at which the document was inserted.
     field: String,
@@ -84,7 +74,7 @@ fn key(collection: &str) -> Key {
 
 fn decode_policy(view: &View, collection: &str, record: &Record) -> Result<Policy> {
     let corrupt = |error| view.fault(Fault::bug(format!("how long {collection} is kept cannot be read: {error}")));
-    let Stored { after_ms, field, archive, deleted, archived, held, held_by, undated, problem } =
+    let StoredPolicy { after_ms, field, archive, deleted, archived, held, held_by, undated, problem } =
         codec::decode(Kind::DocumentRetention, &record.value).map_err(corrupt)?;
     let retention = DocumentRetention { after_ms, field, archive };
     let collection = collection.into();
@@ -128,7 +118,7 @@ impl Policy {
         let RetentionStatus { retention, deleted, archived, held, held_by, undated, problem, .. } =
             self.retained.clone();
         let DocumentRetention { after_ms, field, archive } = retention;
-        let stored = Stored { after_ms, field, archive, deleted, archived, held, held_by, undated, problem };
+        let stored = StoredPolicy { after_ms, field, archive, deleted, archived, held, held_by, undated, problem };
         let value = codec::encode(Kind::DocumentRetention, &stored);
         Operation::Put {
             key: key(collection.name()),

@@ -1,10 +1,11 @@
-//! Checks of whole documents: a filter that must match, or a comparison of a field with another field or a constant.
+//! The `checks` of a schema, like SQL's CHECK constraints: a filter that a document must match, or a comparison of a field
+//! with another field or a constant.
 //!
 //! ```text
 //! starts_at <= ends_at      age >= 18      state != 'closed'      open = true      at >= 2026-01-01
 //! ```
 //!
-//! Anything else is refused when it is declared ([`Constraint::check_consistent`]). But a schema that is already stored must
+//! Anything else is refused when it is declared ([`Check::check_consistent`]). But a schema that is already stored must
 //! always be readable. If it contains something else, its parts are taken for the names of fields. No document has such
 //! fields, so the check always holds.
 
@@ -28,8 +29,8 @@ use crate::{
         },
     },
     query::{
+        self,
         decimal::Decimal,
-        filter as query,
         value::{Segment, Value},
     },
 };
@@ -68,18 +69,18 @@ const RESERVED_WORDS: [&str; 14] = [
     "*",
 ];
 
-/// A check of a whole document.
+/// A parsed check. The API calls its declaration a [`Rule`].
 #[derive(Debug)]
-pub(super) struct Constraint {
+pub(super) struct Check {
     /// Its name, or else its position in the schema.
     pub(super) name: String,
     /// Its text, for messages.
     pub(super) text: String,
-    predicate: Predicate,
+    kind: CheckKind,
 }
 
 #[derive(Debug)]
-enum Predicate {
+enum CheckKind {
     Filter(Matcher),
     Comparison(Operand, Operator, Operand),
 }
@@ -92,18 +93,18 @@ enum Operand {
 
 type Fields = BTreeMap<String, FieldRules>;
 
-impl Constraint {
+impl Check {
     /// Parses the check at index `position` of a schema with these fields. `filter_json`: its filter, as it was declared.
     ///
     /// Errors: `InvalidArgument`.
-    pub(super) fn new(position: usize, rule: &Rule, filter_json: &str, fields: &Fields) -> Result<Self> {
-        let Rule { name, that, filter } = rule;
+    pub(super) fn new(position: usize, declaration: &Rule, filter_json: &str, fields: &Fields) -> Result<Self> {
+        let Rule { name, that, filter } = declaration;
         let location = format!("schema.checks[{position}]");
-        let (text, predicate) = match (that.as_str(), filter) {
+        let (text, kind) = match (that.as_str(), filter) {
             ("", Some(_)) => {
                 let matcher =
                     Matcher::parse_without_text(filter_json).map_err(|error| prefix_error(&location, error))?;
-                (filter_json.to_owned(), Predicate::Filter(matcher))
+                (filter_json.to_owned(), CheckKind::Filter(matcher))
             }
             (that, None) if !that.is_empty() => {
                 (that.to_owned(), parse_comparison(&format!("{location}.that"), that, fields)?)
@@ -111,19 +112,21 @@ impl Constraint {
             _ => return Err(Error::invalid(location, "", "must have either `that` or `filter`")),
         };
         let name = if name.is_empty() { format!("checks[{position}]") } else { name.clone() };
-        Ok(Self { name, text, predicate })
+        Ok(Self { name, text, kind })
     }
 
+    /// Whether a document passes the check. As in SQL, a comparison with a missing or null operand passes.
     pub(super) fn holds(&self, document: &Document<'_>) -> bool {
-        match &self.predicate {
-            Predicate::Filter(matcher) => matcher.matches(document),
-            Predicate::Comparison(left, operator, right) => {
+        match &self.kind {
+            CheckKind::Filter(matcher) => matcher.matches(document),
+            CheckKind::Comparison(left, operator, right) => {
                 let is_datetime =
                     [left, right].into_iter().any(|operand| operand.is_datetime(document.metadata.datetimes));
                 let Some(left) = left.value(document, is_datetime) else { return true };
                 let Some(right) = right.value(document, is_datetime) else { return true };
-                // Values that cannot be compared break the rule.
-                query::check(*operator, &path::to_json(&right), "check").is_ok_and(|check| check.holds(&left))
+                // Values that cannot be compared fail the check.
+                let condition = query::filter::check(*operator, &path::to_json(&right), "check");
+                condition.is_ok_and(|condition| condition.holds(&left))
             }
         }
     }
@@ -132,19 +135,19 @@ impl Constraint {
     /// `InvalidArgument`.
     pub(super) fn check_consistent(&self, position: usize, schema: &Schema) -> Result<()> {
         let location = format!("schema.checks[{position}]");
-        match &self.predicate {
-            Predicate::Filter(matcher) => {
+        match &self.kind {
+            CheckKind::Filter(matcher) => {
                 matcher.check_dates(|path| schema.holds_dates(path)).map_err(|error| prefix_error(&location, error))?;
                 match matcher.paths().into_iter().find(|path| !schema.can_have(path)) {
                     Some(path) => Err(Error::invalid(format!("{location}.filter"), path.to_string(), UNKNOWN_FIELD)),
                     None => Ok(()),
                 }
             }
-            Predicate::Comparison(left, operator, right) => {
+            CheckKind::Comparison(left, operator, right) => {
                 let invalid = |rule: String| Error::invalid(format!("{location}.that"), &self.text, rule);
                 for operand in [left, right] {
                     let Operand::Field(field) = operand else { continue };
-                    if !schema.declares(field) && !is_name(&field.to_string()) {
+                    if !schema.declares(field) && !is_plausible_field_name(&field.to_string()) {
                         return Err(invalid(EXPECTED_COMPARISON.into()));
                     }
                     if !schema.can_have(field) {
@@ -195,12 +198,12 @@ impl Operand {
 
 /// Parses a comparison leniently, so that every stored schema stays readable. Errors: `InvalidArgument` only for a text that
 /// no version could have stored.
-fn parse_comparison(location: &str, expression: &str, fields: &Fields) -> Result<Predicate> {
+fn parse_comparison(location: &str, expression: &str, fields: &Fields) -> Result<CheckKind> {
     if let Some((left, operator, right)) = split_comparison(expression) {
         let left = parse_operand(location, left, fields)?;
         let right = parse_operand(location, right, fields)?;
         if !matches!((&left, &right), (Operand::Constant(_), Operand::Constant(_))) {
-            return Ok(Predicate::Comparison(left, operator, right));
+            return Ok(CheckKind::Comparison(left, operator, right));
         }
     }
     let found = OPERATORS.iter().find_map(|(sign, operator)| Some((expression.split_once(sign)?, operator)));
@@ -208,7 +211,7 @@ fn parse_comparison(location: &str, expression: &str, fields: &Fields) -> Result
         return Err(Error::invalid(location, expression, EXPECTED_COMPARISON));
     };
     let field = |name: &str| path::parse(location, name.trim()).map(Operand::Field);
-    Ok(Predicate::Comparison(field(left)?, *operator, field(right)?))
+    Ok(CheckKind::Comparison(field(left)?, *operator, field(right)?))
 }
 
 /// Splits a comparison into its operands and its operator; `None` if it is malformed.
@@ -268,20 +271,24 @@ fn parse_constant(text: &str) -> Option<Value<'static>> {
     }
 }
 
-/// Whether a text can be the name of an undeclared field, and is not a value and no part of a formula.
-fn is_name(text: &str) -> bool {
+/// Whether a text can be the name of an undeclared field, rather than a malformed constant or a part of an expression.
+fn is_plausible_field_name(text: &str) -> bool {
     let is_quoted = text.starts_with(['\'', '"']);
-    let begins_as_value =
+    let begins_like_number =
         text.starts_with(|character: char| character.is_ascii_digit() || matches!(character, '-' | '+' | '.'));
-    let is_word = |word: &str| {
+    let is_keyword_or_operator = |word: &str| {
         RESERVED_WORDS.contains(&word.to_lowercase().as_str()) || matches!(word, "-" | "/" | "%" | "&&" | "||")
     };
-    // A function call, like `length(name)`.
-    let is_call =
+    // Like `length(name)`.
+    let is_function_call =
         text.split_once('(').is_some_and(|(name, _)| name.ends_with(|character: char| character.is_alphanumeric()));
-    let is_value =
-        begins_as_value && (text.contains(' ') || !text.contains(|character: char| character.is_alphabetic()));
-    !is_quoted && !is_value && !is_call && !text.contains(OPERATOR_CHARS) && !text.split_whitespace().any(is_word)
+    let is_number_or_date =
+        begins_like_number && (text.contains(' ') || !text.contains(|character: char| character.is_alphabetic()));
+    !is_quoted
+        && !is_number_or_date
+        && !is_function_call
+        && !text.contains(OPERATOR_CHARS)
+        && !text.split_whitespace().any(is_keyword_or_operator)
 }
 
 impl Schema {
@@ -293,11 +300,11 @@ impl Schema {
     /// Whether documents with this schema can have a field.
     pub(in crate::documents) fn can_have(&self, path: &Path) -> bool {
         let Path::Member(segments) = path else { return true };
-        let is_first = |field: &String| field.split('.').next() == segments.first().map(Segment::name);
-        !self.declared.closed || self.declared.fields.keys().any(is_first)
+        let has_same_top_level_name = |field: &String| field.split('.').next() == segments.first().map(Segment::name);
+        !self.declared.closed || self.declared.fields.keys().any(has_same_top_level_name)
     }
 
-    /// Checks that a constant can be compared in this way with the values of a field. Errors: the rule that it breaks.
+    /// Checks that a constant can be compared in this way with the values of a field. Errors: why it cannot.
     fn check_constant(&self, path: &Path, operator: Operator, constant: &Value<'_>) -> Result<(), String> {
         let kind = self.declared.fields.get(&path.to_string()).map_or(FieldType::Any, |rules| rules.kind);
         let type_matches = match constant {

@@ -30,11 +30,11 @@ impl Schema {
                 return Err(Error::invalid(format!("schema.fields.{name}.{rule}"), "", why));
             }
         }
-        for (location, named) in [("schema.primaryKey", primary_key), ("schema.ownerField", owner_field)] {
-            self.check_key_field(location, named)?;
+        for (location, name) in [("schema.primaryKey", primary_key), ("schema.ownerField", owner_field)] {
+            self.check_key_field(location, name)?;
         }
-        for (position, (check, rule)) in self.checks.iter().zip(checks).enumerate() {
-            if !before.is_some_and(|before| before.declared.checks.contains(rule)) {
+        for (position, (check, declaration)) in self.checks.iter().zip(checks).enumerate() {
+            if !before.is_some_and(|before| before.declared.checks.contains(declaration)) {
                 check.check_consistent(position, self)?;
             }
         }
@@ -71,8 +71,10 @@ impl Schema {
         if name.is_empty() || !matches!(path::parse(location, name)?, Path::Member(_)) {
             return Ok(());
         }
-        let top = |name: &str| name.split('.').next().map(str::to_owned);
-        if self.declared.closed && !self.declared.fields.keys().any(|field| top(field) == top(name)) {
+        let top_level_name = |name: &str| name.split('.').next().map(str::to_owned);
+        if self.declared.closed
+            && !self.declared.fields.keys().any(|field| top_level_name(field) == top_level_name(name))
+        {
             return Err(Error::invalid(location, name, "must be a declared field, because the schema is closed"));
         }
         match self.declared.fields.get(name).map(|rules| rules.kind) {

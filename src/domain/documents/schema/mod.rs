@@ -1,11 +1,11 @@
 //! Schemas: the rules that the documents of a collection must meet.
 //!
 //! A [schema](meshstore_api::model::schema) is stored in the record of its collection as it was declared, and applies to what is
-//! written from then on: whoever writes a document has read that record, and is guarded by it.
+//! written from then on: every write of a document is guarded by that record.
 //!
 //! The rules of fields become JSON Schemas ([`rules`]), and those of whole documents [`checks`]. Unique fields are
-//! unique indexes, and fields that refer to documents are references of the core ([`relation`]). So both hold even between
-//! writers that know nothing of each other.
+//! unique indexes, and foreign keys are references of the core ([`relation`]). The core enforces both when it applies a
+//! transaction, so they also hold under concurrent writes.
 
 pub(super) mod cache;
 mod checks;
@@ -36,7 +36,7 @@ pub(super) use self::relation::{
     DeletionEffects, NulledReferrer, StoredRelation, cascade_set, deletion_effects, direct_referrers,
     referring_collections, relations_scope, update_relation_records,
 };
-use self::{cache::ParseCache, checks::Constraint, rules::Field};
+use self::{cache::ParseCache, checks::Check, rules::Field};
 use super::json::{
     path::{self, Document, Metadata, Path},
     tree::Tree,
@@ -60,7 +60,7 @@ pub(super) struct Schema {
     /// As it was declared: JSON.
     text: String,
     fields: Vec<Field>,
-    checks: Vec<Constraint>,
+    checks: Vec<Check>,
     /// The fields that hold datetimes.
     datetimes: Vec<Vec<Segment>>,
     /// The fields that hold dates without a time.
@@ -78,6 +78,22 @@ pub(super) struct Link {
     pub(super) collection: String,
 }
 
+/// A field that is declared with `references`: a foreign key.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ReferenceField<'s> {
+    pub(super) name: &'s str,
+    /// The collection that it refers to, as the schema names it.
+    pub(super) target: &'s str,
+    pub(super) on_delete: OnDelete,
+}
+
+/// A new document with the default values of its schema.
+pub(super) struct DocumentWithDefaults {
+    pub(super) text: String,
+    /// The value of the primary key; `None` if the schema has none.
+    pub(super) id: Option<String>,
+}
+
 impl Schema {
     /// Parses a schema. Errors: `InvalidArgument` naming the location.
     pub(super) fn parse(text: &str) -> Result<Arc<Self>> {
@@ -89,6 +105,7 @@ impl Schema {
         Some(text).filter(|text| !text.is_empty()).map(Self::parse).transpose()
     }
 
+    /// Parses a schema, bypassing the cache.
     fn read(text: &str) -> Result<Self> {
         check::check_length("schema", text.len(), MAX_BYTES)?;
         let declared: CollectionSchema =
@@ -111,7 +128,8 @@ impl Schema {
         let fields = fields.collect::<Result<_>>()?;
         let checks = declared.checks.iter().enumerate();
         let filter = |position: usize| json_at(&["checks", &position.to_string(), "filter"]);
-        let checks = checks.map(|(position, rule)| Constraint::new(position, rule, filter(position), &declared.fields));
+        let checks =
+            checks.map(|(position, declaration)| Check::new(position, declaration, filter(position), &declared.fields));
         let checks = checks.collect::<Result<_>>()?;
         let fields_of_type = |kind: FieldType| {
             let fields = declared.fields.iter().filter(|(_, rules)| rules.kind == kind);
@@ -167,24 +185,27 @@ impl Schema {
         unique.map(spec).collect()
     }
 
-    /// The reference fields, each with its target collection and its `onDelete` mode. Only a strict schema has any.
-    pub(super) fn references(&self) -> impl Iterator<Item = (&str, &str, OnDelete)> {
+    /// The fields that refer to documents. Only a strict schema has any.
+    pub(super) fn references(&self) -> impl Iterator<Item = ReferenceField<'_>> {
         let strict = self.declared.level == Level::Strict;
         let fields = self.declared.fields.iter().filter(move |(_, rules)| strict && !rules.references.is_empty());
-        fields.map(|(name, rules)| (name.as_str(), rules.references.as_str(), rules.on_delete))
+        fields.map(|(name, rules)| ReferenceField {
+            name: name.as_str(),
+            target: rules.references.as_str(),
+            on_delete: rules.on_delete,
+        })
     }
 
-    /// Adds the default values to a new document. Also returns its id, if the schema has a primary key. Errors:
-    /// `InvalidArgument` if that has no usable value.
-    pub(super) fn apply_defaults(&self, text: &str) -> Result<(String, Option<String>)> {
+    /// Adds the default values to a new document. Errors: `InvalidArgument` if the primary key has no usable value.
+    pub(super) fn apply_defaults(&self, text: &str) -> Result<DocumentWithDefaults> {
         let CollectionSchema { level, primary_key, fields, .. } = &self.declared;
         let defaults: Vec<(&String, &Value)> =
             fields.iter().filter_map(|(name, rules)| Some((name, rules.default.as_ref()?))).collect();
         if *level == Level::Off || (primary_key.is_empty() && defaults.is_empty()) {
-            return Ok((text.into(), None));
+            return Ok(DocumentWithDefaults { text: text.into(), id: None });
         }
         // Text that cannot be parsed is refused later, when the document is checked.
-        let Ok(document) = value::read(text) else { return Ok((text.into(), None)) };
+        let Ok(document) = value::read(text) else { return Ok(DocumentWithDefaults { text: text.into(), id: None }) };
         let id = match primary_key.as_str() {
             "" => None,
             key => {
@@ -195,7 +216,7 @@ impl Schema {
         let mut tree = Tree::text(text);
         let mut missing = defaults.into_iter().filter(|(name, _)| rules::find(&document, name).is_none()).peekable();
         if missing.peek().is_none() {
-            return Ok((text.into(), id));
+            return Ok(DocumentWithDefaults { text: text.into(), id });
         }
         for (name, value) in missing {
             let invalid =
@@ -206,7 +227,7 @@ impl Schema {
             *tree.get_or_create_through_null(&path::segments("schema", name)?).map_err(invalid)? =
                 Tree::text(default_json);
         }
-        Ok((tree.to_text(), id))
+        Ok(DocumentWithDefaults { text: tree.to_text(), id })
     }
 
     /// The id that a value of the primary key stands for.
@@ -241,8 +262,8 @@ impl Schema {
             return violation(other, "is not a field of the collection".into());
         }
         // The text is split into its members once, and not for each field.
-        let has_exact_rules = self.fields.iter().any(Field::has_exact_rules);
-        let members = if has_exact_rules { Tree::members(document.text).unwrap_or_default() } else { vec![] };
+        let has_number_rules = self.fields.iter().any(Field::has_number_rules);
+        let members = if has_number_rules { Tree::members(document.text).unwrap_or_default() } else { vec![] };
         let members = members.into_iter().collect();
         if let Some((name, rule)) =
             self.fields.iter().find_map(|field| Some((&field.name, field.misfit(&value, &members)?)))
@@ -299,7 +320,7 @@ impl Schema {
 
     fn links(&self, relations: &[StoredRelation], document: &Value) -> Vec<Link> {
         let mut found: BTreeMap<Key, (OnDelete, &StoredRelation)> = BTreeMap::new();
-        for (relation, (_, _, on_delete)) in relations.iter().zip(self.references()) {
+        for (relation, ReferenceField { on_delete, .. }) in relations.iter().zip(self.references()) {
             for id in rules::find(document, &relation.field).into_iter().flat_map(ids) {
                 let key = ScopeId::new(keyspace::DOCUMENTS, relation.scope).key(id.as_bytes());
                 // Of several fields that refer to the same document the strictest counts.
@@ -331,8 +352,8 @@ pub(super) fn violation_error(collection: &str, Misfit { id, field, rule }: Misf
 /// reference restricts: the document that it names cannot be deleted until the migration has ended.
 pub(super) fn merge_links(before: Vec<Link>, after: Vec<Link>) -> Vec<Link> {
     let mut all: BTreeMap<Key, Link> = BTreeMap::new();
-    let same = |one: &Link, others: &[Link]| others.iter().any(|other| other.reference == one.reference);
-    for link in before.iter().filter(|one| same(one, &after)) {
+    let is_among = |one: &Link, others: &[Link]| others.iter().any(|other| other.reference == one.reference);
+    for link in before.iter().filter(|one| is_among(one, &after)) {
         all.insert(link.reference.key.clone(), link.clone());
     }
     for link in before.into_iter().chain(after) {

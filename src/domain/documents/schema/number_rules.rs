@@ -29,6 +29,13 @@ pub(super) struct NumberRules {
     members: Vec<(Vec<Segment>, NumberRules)>,
 }
 
+/// A rule that a value breaks.
+pub(super) struct Violation {
+    pub(super) rule: String,
+    /// Where in the value, like `/2/price`; empty for the value itself.
+    pub(super) location: String,
+}
+
 /// A lower or an upper bound.
 #[derive(Debug)]
 pub(super) struct Bound {
@@ -66,29 +73,29 @@ impl Bound {
 impl NumberRules {
     /// Collects the rules about numbers from the JSON text of a field's rules, or of a schema.
     pub(super) fn read(rules: &str) -> Self {
-        let mut exact = Self::default();
+        let mut number_rules = Self::default();
         let members = Tree::members(rules).unwrap_or_default();
         let has = |name: &str| members.iter().any(|(known, _)| known == name);
         for (name, text) in &members {
             match name.as_str() {
-                "type" => exact.integer_only = text.contains("\"integer\"") && !text.contains("\"number\""),
+                "type" => number_rules.integer_only = text.contains("\"integer\"") && !text.contains("\"number\""),
                 "enum" => {
-                    exact.values =
+                    number_rules.values =
                         Value::elements(text).into_iter().flatten().flatten().map(Value::into_owned).collect()
                 }
-                "const" => exact.values.extend(Value::read(text).map(Value::into_owned)),
+                "const" => number_rules.values.extend(Value::read(text).map(Value::into_owned)),
                 // With `prefixItems`, `items` only applies to the remaining elements.
-                "items" if !has("prefixItems") => exact.items = Some(Box::new(Self::read(text))),
+                "items" if !has("prefixItems") => number_rules.items = Some(Box::new(Self::read(text))),
                 "properties" => {
                     let inner = Tree::members(text).unwrap_or_default();
                     let inner = inner.into_iter().map(|(name, text)| (vec![Segment::named(name)], Self::read(text)));
-                    exact.members = inner.filter(|(_, exact)| !exact.is_empty()).collect();
+                    number_rules.members = inner.filter(|(_, number_rules)| !number_rules.is_empty()).collect();
                 }
-                name => exact.bounds.extend(Bound::read(name, text)),
+                name => number_rules.bounds.extend(Bound::read(name, text)),
             }
         }
-        exact.items = exact.items.filter(|items| !items.is_empty());
-        exact
+        number_rules.items = number_rules.items.filter(|items| !items.is_empty());
+        number_rules
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -101,34 +108,39 @@ impl NumberRules {
         &self.bounds
     }
 
-    /// The rule that a value breaks, if any, and its place in the value. The value was already accepted by the validator.
-    pub(super) fn misfit(&self, text: &str) -> Option<(String, String)> {
+    /// The rule that a value breaks, if any. The value was already accepted by the validator.
+    pub(super) fn violation(&self, text: &str) -> Option<Violation> {
         if self.is_empty() {
             return None;
         }
         let value = Value::read(text)?;
         let text = text.trim();
-        let own = |rule: String| Some((rule, String::new()));
+        let violation = |rule: String| Some(Violation { rule, location: String::new() });
         if let Value::Number(number) = &value {
             if self.integer_only && !number.is_whole() {
-                return own(format!("{text} is not of type \"integer\""));
+                return violation(format!("{text} is not of type \"integer\""));
             }
             if let Some(bound) = self.bounds.iter().find(|bound| !bound.holds(number)) {
-                return own(bound.message(text));
+                return violation(bound.message(text));
             }
         }
         if !self.values.is_empty() && !self.values.iter().any(|known| known.equals(&value)) {
-            return own(format!("{text} is not one of the allowed values"));
+            return violation(format!("{text} is not one of the allowed values"));
         }
-        let within = |(rule, location): (String, String), name: &str| (rule, format!("/{name}{location}"));
+        let within = |Violation { rule, location }: Violation, name: &str| Violation {
+            rule,
+            location: format!("/{name}{location}"),
+        };
         match (&value, &self.items) {
             (Value::List(list), Some(items)) => {
                 let elements: Vec<&RawValue> = serde_json::from_str(list).ok()?;
                 let mut elements = elements.into_iter().enumerate();
-                elements.find_map(|(at, element)| Some(within(items.misfit(element.get())?, &at.to_string())))
+                elements.find_map(|(position, element)| {
+                    Some(within(items.violation(element.get())?, &position.to_string()))
+                })
             }
-            (Value::Object(object), _) => self.members.iter().find_map(|(path, exact)| {
-                let violation = exact.misfit(value::find(object, path)?)?;
+            (Value::Object(object), _) => self.members.iter().find_map(|(path, number_rules)| {
+                let violation = number_rules.violation(value::find(object, path)?)?;
                 Some(within(violation, path.first().map_or("", Segment::name)))
             }),
             _ => None,

@@ -1,4 +1,4 @@
-//! References between documents.
+//! References between documents: foreign keys, with `onDelete` restrict, cascade or set null.
 //!
 //! They are references of the core, which makes sure that the referenced document exists. It refuses to delete that document
 //! (*restrict*), or deletes those that refer to it as well (*cascade*). *Set null* is done here: the transaction that deletes
@@ -208,8 +208,8 @@ pub(in crate::documents) fn deletion_effects(
     let mut rewritten = Vec::new();
     let mut bytes = 0;
     for (key, targets) in nulled {
-        let one = remove_references(view, collections, key, &targets)?;
-        bytes += one.json.len();
+        let referrer = remove_references(view, collections, key, &targets)?;
+        bytes += referrer.json.len();
         if bytes > limits::TRANSACTION_BYTES {
             let rule = format!(
                 "the documents that refer to the deleted ones are too large to be changed at once: one \
@@ -218,7 +218,7 @@ pub(in crate::documents) fn deletion_effects(
             );
             return Err(Error::Refused(rule));
         }
-        rewritten.push(one);
+        rewritten.push(referrer);
     }
     Ok(DeletionEffects { deleted, rewritten })
 }
@@ -234,7 +234,7 @@ fn on_delete_mode(source: &Collection, target: &Key, referrer: &Key, view: &View
     };
     let Some(schema) = source.schema() else { return Ok(None) };
     let fields = source.relations().iter().zip(schema.references()).filter(|(relation, _)| refers(relation));
-    Ok(strictest(fields.map(|(_, (_, _, on_delete))| on_delete)))
+    Ok(strictest(fields.map(|(_, field)| field.on_delete)))
 }
 
 /// Removes the references to deleted documents from another: a single one becomes null, and in a list its element is removed.

@@ -138,8 +138,10 @@ impl Field {
 
     /// The rule that a value breaks, if any; `text` is the value as it was written.
     pub(super) fn violation(&self, value: &Value, text: &str) -> Option<String> {
-        self.validator_error(value)
-            .or_else(|| self.number_rules.misfit(text).map(|(rule, location)| format_message(&rule, &location)))
+        self.validator_error(value).or_else(|| {
+            let violation = self.number_rules.violation(text)?;
+            Some(format_message(&violation.rule, &violation.location))
+        })
     }
 
     /// The rule that a value breaks according to the validator, if any.
@@ -155,7 +157,7 @@ impl Field {
     }
 
     /// Whether some of its rules depend on all digits of a number.
-    pub(super) fn has_exact_rules(&self) -> bool {
+    pub(super) fn has_number_rules(&self) -> bool {
         !self.number_rules.is_empty()
     }
 

@@ -1,4 +1,5 @@
-//! Brings documents to the current shape of their collection, if they were written before it was migrated.
+//! Lazy migration (schema on read): brings a document that was written before a migration to the current shape of its
+//! collection.
 //!
 //! A migration rewrites no document. It stores its changes in the record of the collection, as *steps*. Each document notes
 //! the *shape* in which it was written, and whenever it is read it goes through the steps since then. What is written after
@@ -158,13 +159,13 @@ impl Action {
     /// Whether it may change the values under a path.
     fn touches(&self, segments: &FieldPath) -> bool {
         // List indexes are ignored: a path without them leads to all elements.
-        let members = |segments: &'_ FieldPath| {
+        let without_positions = |segments: &'_ FieldPath| {
             segments.iter().filter(|name| name.element().is_none()).cloned().collect::<FieldPath>()
         };
-        let segments = members(segments);
+        let segments = without_positions(segments);
         self.changed_fields()
             .into_iter()
-            .map(members)
+            .map(without_positions)
             .any(|changed| changed.starts_with(&segments) || segments.starts_with(&changed))
     }
 
@@ -256,7 +257,7 @@ impl Steps {
     }
 
     /// The name of a field after the steps; `None` if its value may have changed.
-    pub(super) fn renamed(&self, name: &str) -> Option<String> {
+    pub(super) fn name_after(&self, name: &str) -> Option<String> {
         let mut segments = parse_field(name).ok()?;
         for action in &self.actions {
             match action {

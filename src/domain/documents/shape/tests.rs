@@ -120,7 +120,7 @@ fn a_document_goes_through_what_came_since_it_was_written() {
 #[test]
 fn a_field_is_followed_to_its_new_name() {
     let rename = |from: &str, to: &str| json!({"rename": {"from": from, "to": to}});
-    let renamed = |steps: Json, name: &str| Steps::parse(&steps.to_string()).unwrap().renamed(name);
+    let renamed = |steps: Json, name: &str| Steps::parse(&steps.to_string()).unwrap().name_after(name);
     let swapped = json!([rename("a", "t"), rename("b", "a"), rename("t", "b")]);
     assert_eq!(["a", "b", "c"].map(|name| renamed(swapped.clone(), name).unwrap()), ["b", "a", "c"]);
     assert_eq!(renamed(json!([rename("a", "x.y")]), "a.b").unwrap(), "x.y.b");

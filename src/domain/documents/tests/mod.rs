@@ -30,9 +30,7 @@ use serde_json::{Value as Json, json};
 use super::{
     access::Actor,
     collection, index,
-    read::{
-        search, {self},
-    },
+    read::{self, search},
     write,
 };
 use crate::testing::Pairs;

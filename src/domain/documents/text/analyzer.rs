@@ -1,4 +1,4 @@
-//! Splits texts into words, and finds the stem that the forms of a word have in common.
+//! Tokenizer and stemmer: splits texts into words, and finds the stem that the forms of a word have in common.
 //!
 //! Words are those of Unicode (UAX #29), which also finds some in texts without spaces. Anything else than letters, digits
 //! and apostrophes separates words: `data.insert` and `read_only` are two each. Case does not matter. Neither do accents on

@@ -1,4 +1,4 @@
-//! Text indexes: which documents contain certain words, and how relevant they are.
+//! Full-text search: an inverted index that says which documents contain certain words, and how relevant they are.
 //!
 //! **Entries.** A document has an entry for each word in the indexed fields, and for the stem of each word, which its other
 //! forms have in common ([`analyzer`]). An entry says how often it occurs as a stem and how often as the word itself, where

@@ -1,6 +1,6 @@
-//! Reads the entries of one word in a text index, in the order of the documents' keys.
+//! Posting lists: reads the entries of one word in a text index, in the order of the documents' keys.
 //!
-//! The entries of a word stand together, sorted by document. So several words can be read side by side ([`super::candidates`]),
+//! The entries of a word are adjacent, sorted by document. So several words can be read side by side ([`super::candidates`]),
 //! and a reader who only needs certain documents skips the entries between them.
 
 use std::{cell::Cell, vec};
@@ -42,7 +42,7 @@ pub(super) struct Postings<'v> {
     /// Selects the count to use: occurrences as a stem, or as the exact word.
     count: fn(&Counts) -> u32,
     /// What the stored keys of all its entries begin with. The key of the document follows.
-    word: Vec<u8>,
+    word_prefix: Vec<u8>,
     end: Option<Bytes>,
     page: vec::IntoIter<(Bytes, Bytes)>,
     /// Where the next page begins; `None` after the last one.
@@ -62,12 +62,22 @@ impl<'v> Postings<'v> {
         from: &[u8],
     ) -> Self {
         let prefix = ScopeId::new(keyspace::ENTRIES, scope).prefix();
-        let word = [prefix.as_slice(), &Span::exactly(word.as_bytes()).start].concat();
-        let end = prefix_end(&word);
-        let next_start = Some([word.as_slice(), from].concat());
+        let word_prefix = [prefix.as_slice(), &Span::exactly(word.as_bytes()).start].concat();
+        let end = prefix_end(&word_prefix);
+        let next_start = Some([word_prefix.as_slice(), from].concat());
         // A scan that starts in the middle usually needs only a few documents.
         let page_size = if from.is_empty() { MAX_PAGE_SIZE } else { MIN_PAGE_SIZE };
-        Self { view, examined, count, word, end, page: Vec::new().into_iter(), next_start, page_size, head: None }
+        Self {
+            view,
+            examined,
+            count,
+            word_prefix,
+            end,
+            page: Vec::new().into_iter(),
+            next_start,
+            page_size,
+            head: None,
+        }
     }
 
     /// The next document; `None` after the last one.
@@ -83,7 +93,7 @@ impl<'v> Postings<'v> {
             let counts: Counts = codec::decode_payload(&payload).map_err(corrupt)?;
             let occurrences = (self.count)(&counts);
             if occurrences > 0 {
-                let key = position.slice(self.word.len()..);
+                let key = position.slice(self.word_prefix.len()..);
                 self.head = Some(Posting { key, occurrences, entries: counts.entries });
             }
         }
@@ -95,10 +105,10 @@ impl<'v> Postings<'v> {
         while self.head()?.is_some_and(|head| head.key.as_ref() < key) {
             self.head = None;
             let page = self.page.as_slice();
-            let is_before = |position: &Bytes| position.get(self.word.len()..).is_some_and(|other| other < key);
+            let is_before = |position: &Bytes| position.get(self.word_prefix.len()..).is_some_and(|other| other < key);
             let before = page.partition_point(|(position, _)| is_before(position));
             if before == page.len() && self.next_start.is_some() {
-                self.next_start = Some([self.word.as_slice(), key].concat());
+                self.next_start = Some([self.word_prefix.as_slice(), key].concat());
                 if before > MIN_PAGE_SIZE {
                     self.page_size = MIN_PAGE_SIZE;
                 }

@@ -1,7 +1,7 @@
 //! Ranks the documents of a text search by BM25.
 //!
 //! A rare word counts more than a frequent one, and a word in a long document counts less. Both are measured among the
-//! documents that were found, not in the whole collection: nobody knows how many documents that had at an older revision.
+//! documents that were found, not in the whole collection: its size at an older revision is not known.
 //! This way the ranking only depends on the view, so all pages of one revision have the same order on every node. The number
 //! of documents that were not found is only estimated; it merely weighs the words against each other.
 //!
@@ -183,8 +183,10 @@ impl Ranking {
             let key = match self.matches.table.sample_before(ordinal) {
                 Some((sampled, key)) if sampled == ordinal => key.clone(),
                 Some((sampled, from)) => {
-                    let near = scan.take().filter(|scan| scan.next >= sampled);
-                    scan.insert(near.unwrap_or_else(|| self.scan(view, sampled, from))).advance_to(ordinal)?
+                    // The previous scan continues, unless the sampled key is closer to the candidate.
+                    let previous = scan.take().filter(|scan| scan.next >= sampled);
+                    let current = previous.unwrap_or_else(|| self.scan(view, sampled, from));
+                    scan.insert(current).advance_to(ordinal)?
                 }
                 None => return Err(missing_entries_fault(view)),
             };
@@ -249,7 +251,7 @@ impl Ranking {
 }
 
 impl Matches {
-    /// Reads all entries of the words.
+    /// Reads the posting lists of all terms.
     fn read(
         view: &View,
         examined: &Cell<u64>,

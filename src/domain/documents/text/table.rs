@@ -22,7 +22,7 @@ pub(super) struct CandidateTable {
     count: usize,
     /// How many bits the number of a term takes.
     term_bits: u32,
-    /// The complete keys of some candidates: of the first, and of every `1 << apart`th one from there.
+    /// The complete keys of some candidates: of the first, and of every `1 << sample_shift`th one from there.
     keys: Vec<Bytes>,
     keys_bytes: usize,
     sample_shift: u32,
@@ -87,7 +87,7 @@ impl CandidateTable {
     /// Calls `visit` with the number of each candidate that the caller sees, its row, and its terms.
     pub(super) fn for_each_row(&self, mut visit: impl FnMut(usize, Row, &mut dyn Iterator<Item = (usize, u32)>)) {
         let mut rest = self.rows.as_slice();
-        let terms = (1u64 << self.term_bits) - 1;
+        let term_mask = (1u64 << self.term_bits) - 1;
         for ordinal in 0..self.count {
             let first = read_varint(&mut rest);
             if first == INVISIBLE {
@@ -95,8 +95,8 @@ impl CandidateTable {
             }
             let row = Row { entries: ((first >> 1) - 1) as u32, is_excluded: first & 1 == 1 };
             let mut occurrences = (0..read_varint(&mut rest)).map(|_| {
-                let occurrences = read_varint(&mut rest);
-                ((occurrences & terms) as usize, (occurrences >> self.term_bits) as u32)
+                let term_and_count = read_varint(&mut rest);
+                ((term_and_count & term_mask) as usize, (term_and_count >> self.term_bits) as u32)
             });
             visit(ordinal, row, &mut occurrences);
             occurrences.for_each(drop);

@@ -108,7 +108,7 @@ impl Update {
     }
 
     /// The JSON that an upsert inserts; `document` has the values taken from the filter. Errors: `InvalidArgument`.
-    pub(super) fn insert(&self, document: &Document<'_>) -> Result<String> {
+    pub(super) fn apply_to_new(&self, document: &Document<'_>) -> Result<String> {
         self.apply_changes(document, None)
     }
 
@@ -123,13 +123,13 @@ impl Update {
                 let id = document.id;
                 Error::invalid(format!("update.{}", path::to_dotted(path)), "", format!("{rule} (in document {id})"))
             };
-            let changed = resolve_positional(&mut tree, path, &|list| matcher?.matched_position(document, list))
+            let result = resolve_positional(&mut tree, path, &|list| matcher?.matched_position(document, list))
                 .and_then(|targets| {
                     targets.iter().try_for_each(|target| {
                         action.apply(&mut tree, target, document.metadata.datetimes.contains(target), self.spelling)
                     })
                 });
-            changed.map_err(|why| match why {
+            result.map_err(|why| match why {
                 ApplyError::Path(why) => invalid(format!("cannot be reached: {why}")),
                 ApplyError::Value(rule) => invalid(rule.into()),
             })?;
@@ -153,7 +153,7 @@ fn resolve_positional(
         }
         let mut resolved = Vec::new();
         for target in targets {
-            let numbers = match segment.name() {
+            let positions = match segment.name() {
                 ALL_ELEMENTS => {
                     let list = match tree.get_mut_strict(&target)? {
                         Some(existing) => existing.list_mut()?,
@@ -168,8 +168,8 @@ fn resolve_positional(
                     position..position + 1
                 }
             };
-            for number in numbers {
-                let element = value::path(&number.to_string()).unwrap_or_default();
+            for position in positions {
+                let element = value::path(&position.to_string()).unwrap_or_default();
                 resolved.push(target.iter().cloned().chain(element).collect());
             }
         }

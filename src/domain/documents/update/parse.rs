@@ -58,8 +58,8 @@ impl Update {
             return Err(Error::invalid("update", text, "must change something"));
         }
         update.check_no_overlap()?;
-        let by_number = |segment: &Segment| (segment.element(), segment.name().to_owned());
-        update.changes.sort_by_cached_key(|change| change.path.iter().map(by_number).collect::<Vec<_>>());
+        let segment_order = |segment: &Segment| (segment.element(), segment.name().to_owned());
+        update.changes.sort_by_cached_key(|change| change.path.iter().map(segment_order).collect::<Vec<_>>());
         Ok(update)
     }
 
@@ -95,12 +95,12 @@ impl Update {
 
     /// Checks that no two changes concern the same field, or a field and a part of it.
     fn check_no_overlap(&self) -> Result<()> {
-        let renamed = self.changes.iter().filter_map(|change| match &change.action {
+        let rename_targets = self.changes.iter().filter_map(|change| match &change.action {
             Action::Rename(to) => Some(to.as_slice()),
             _ => None,
         });
         let mut paths: Vec<&[Segment]> =
-            self.changes.iter().map(|change| change.path.as_slice()).chain(renamed).collect();
+            self.changes.iter().map(|change| change.path.as_slice()).chain(rename_targets).collect();
         paths.sort_by_key(|path| path.iter().map(Segment::name).collect::<Vec<_>>());
         match paths.windows(2).find(|pair| matches!(pair, [one, other] if other.starts_with(one))) {
             Some([one, other]) => {

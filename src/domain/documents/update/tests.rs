@@ -143,5 +143,5 @@ fn the_element_that_was_found_is_changed() {
     assert_eq!(updated, r#"{"items":[{"sku":"a","n":1},{"sku":"b","n":6}]}"#);
     let begun = Document { id: "d", text: "{}", metadata: Metadata::default() };
     let update = Update::parse(r#"{"$setOnInsert":{"a":1},"$set":{"b":2}}"#).unwrap();
-    assert_eq!(update.insert(&begun).unwrap(), r#"{"a":1,"b":2}"#);
+    assert_eq!(update.apply_to_new(&begun).unwrap(), r#"{"a":1,"b":2}"#);
 }

@@ -1,4 +1,4 @@
-//! How far a deletion reaches: documents that refer to a deleted one are deleted as well or lose the reference, as the
+//! Authorises cascading deletes: documents that refer to a deleted one are deleted as well or lose the reference, as the
 //! `onDelete` of their schema says.
 //!
 //! The right to declare such a reference (`write` on the collection that is referred to) is granted by those who administer
@@ -6,7 +6,7 @@
 //! documents that the caller could also delete or change directly. Any other reference protects the document that it refers
 //! to from being deleted.
 //!
-//! A document that comes to refer to a deleted one in the meantime would be deleted along with it unchecked. It has no record
+//! A phantom, a document that begins to refer to a deleted one in the meantime, would be deleted unchecked. It has no record
 //! yet on which the deletion could be guarded. So the deletion is guarded by the last change of each whole collection in
 //! which the caller may not delete everything.
 //!
@@ -43,6 +43,14 @@ struct Permissions {
     row_filter: Option<RowFilter>,
 }
 
+/// The number of documents that a deletion affects.
+pub(super) struct AffectedCounts {
+    /// The deleted or changed documents of each collection, beginning with the one from which the call deletes.
+    pub(super) collections: Vec<AffectedCollection>,
+    /// The deleted documents that are hidden from the caller.
+    pub(super) hidden: u64,
+}
+
 /// Authorises the effects of a deletion on the documents that refer to the deleted ones.
 pub(super) struct Cascade<'a> {
     view: &'a View,
@@ -69,14 +77,15 @@ impl<'a> Cascade<'a> {
         let mut guards = Vec::new();
         if let Some(actor) = actor.filter(|_| !collections.is_empty()) {
             for (scope, other) in collections {
-                let may = |needed| match access::check_indirect(view, actor, other.name(), needed) {
+                // `None` if the permission is denied; else the guard on the grant, if one is needed.
+                let authorise = |needed| match access::check_indirect(view, actor, other.name(), needed) {
                     Err(Error::PermissionDenied(_)) => Ok(None),
                     checked => checked.map(Some),
                 };
-                let may_read = may(Permission::Read)?.is_some();
-                let may_write = may(Permission::Write)?;
-                let grant_guard = may_write.clone().flatten();
-                let may_write = may_write.is_some();
+                let may_read = authorise(Permission::Read)?.is_some();
+                let write_access = authorise(Permission::Write)?;
+                let may_write = write_access.is_some();
+                let grant_guard = write_access.flatten();
                 guards.extend(grant_guard.filter(|_| !administers));
                 permissions.insert(
                     *scope,
@@ -135,7 +144,7 @@ impl<'a> Cascade<'a> {
 
     /// Guards that the caller's permissions are unchanged, and that no new referrer appears in a collection where the caller
     /// may not delete everything.
-    pub(super) fn guards(&mut self) -> Vec<Compare> {
+    pub(super) fn take_guards(&mut self) -> Vec<Compare> {
         let mut guards = std::mem::take(&mut self.guards);
         if self.administers {
             return guards;
@@ -143,7 +152,8 @@ impl<'a> Cascade<'a> {
         let revision = self.view.revision();
         guards.push(Compare::unchanged_since(schema::relations_scope(), revision));
         for (scope, source) in self.collections {
-            let cascades = |schema: &schema::Schema| schema.references().any(|(.., mode)| mode == OnDelete::Cascade);
+            let cascades =
+                |schema: &schema::Schema| schema.references().any(|field| field.on_delete == OnDelete::Cascade);
             let is_restricted = |Permissions { may_read, may_write, row_filter }: &Permissions| {
                 !may_read || !may_write || row_filter.is_some()
             };
@@ -154,12 +164,8 @@ impl<'a> Cascade<'a> {
         guards
     }
 
-    /// How many documents are deleted or changed in each collection, beginning with the one from which the call deletes; and
-    /// how many of the deleted ones are hidden from the caller.
-    pub(super) fn count_affected(
-        &self,
-        DeletionEffects { deleted, rewritten }: &DeletionEffects,
-    ) -> (Vec<AffectedCollection>, u64) {
+    /// Counts the documents that are deleted or changed.
+    pub(super) fn count_affected(&self, DeletionEffects { deleted, rewritten }: &DeletionEffects) -> AffectedCounts {
         let mut counts: BTreeMap<u32, u64> = BTreeMap::new();
         for key in deleted.iter().chain(rewritten.iter().map(|other| &other.key)) {
             *counts.entry(key.scope().scope).or_default() += 1;
@@ -180,7 +186,7 @@ impl<'a> Cascade<'a> {
                     .permissions(key)
                     .is_some_and(|Permissions { may_read, row_filter, .. }| !may_read || row_filter.is_some())
         });
-        (std::iter::once(first).chain(others).collect(), hidden.count() as u64)
+        AffectedCounts { collections: std::iter::once(first).chain(others).collect(), hidden: hidden.count() as u64 }
     }
 
     /// What allows the deletion to reach a collection, in the words of the audit trail.

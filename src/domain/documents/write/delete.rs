@@ -63,13 +63,13 @@ fn delete_records(
     let effects = schema::deletion_effects(view, &collections, &roots, |source, deleted, referrer| {
         cascade.check(source, deleted, referrer)
     })?;
-    let (reached, hidden) = cascade.count_affected(&effects);
-    target.guards.extend(cascade.guards());
+    let affected = cascade.count_affected(&effects);
+    target.guards.extend(cascade.take_guards());
     let mut write = rewrite_referrers(view, target.into_write(), effects.rewritten)?;
-    write.reached = reached;
+    write.reached = affected.collections;
     write.meaning.hidden.extend(cascade.hidden_scopes());
     write.meaning.deleted_from = Some(collection.documents().scope);
-    Ok((Some(write), hidden))
+    Ok((Some(write), affected.hidden))
 }
 
 /// Whether a deletion from a collection can cascade to documents that are hidden from the actor. Errors: `NotFound`.

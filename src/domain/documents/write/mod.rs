@@ -1,12 +1,12 @@
 //! Writes: each call that inserts, changes, replaces or deletes documents becomes one transaction.
 //!
 //! The documents that a filter matches are found on the view, and each is guarded. If one has changed when the transaction is
-//! applied, the call is decided again. Documents that begin to match meanwhile are missed, as with every update that goes
-//! through documents one by one. An upsert that inserts because nothing matched is guarded by the new document's id if the
-//! filter names it, and else by the last change of the whole collection.
+//! applied, the call is retried. Documents that begin to match meanwhile (phantoms) are missed, as with every update that
+//! goes through documents one by one. An upsert that inserts because nothing matched is guarded by the new document's id if
+//! the filter names it, and else by the last change of the whole collection.
 //!
-//! A repeated attempt of a call that was already applied is answered from the outcome of the first attempt alone: what the
-//! filter matches now is what the first attempt has left.
+//! Deduplication: the retry of a call that was already applied is answered from the outcome of the first attempt alone. The
+//! filter cannot tell, since that attempt has changed what it matches.
 
 mod batch;
 mod cascade;
@@ -21,9 +21,7 @@ use meshstore_api::{
     limits,
     model::{
         Key, OperationResult, Outcome, Record,
-        document::{
-            FindAndUpdate, Inserted, Modification, Modified, NewDocument, {self},
-        },
+        document::{self, FindAndUpdate, Inserted, Modification, Modified, NewDocument},
         keyspace,
         transaction::{Compare, Operation},
     },
@@ -62,9 +60,7 @@ use super::{
     filter::Matcher,
     json::{
         extended,
-        path::{
-            Document, ID, Metadata, Path, {self},
-        },
+        path::{self, Document, ID, Metadata, Path},
         tree::{Tree, write_name},
     },
     read::{Documents, Order, not_found, projection::Projection},
@@ -119,6 +115,7 @@ fn split_id(document: &str) -> Result<(Option<String>, String)> {
 pub struct Inserts {
     /// `None`: there is nothing to insert.
     pub write: Option<Write>,
+    /// For each document: its id, and the error if it is refused.
     items: Vec<(String, Option<Error>)>,
 }
 
@@ -186,13 +183,13 @@ impl Inserts {
             .iter()
             .map(|document| split_id(&document.json).ok().and_then(|(explicit_id, _)| explicit_id))
             .collect();
-        let named: HashSet<&String> = explicit_ids.iter().flatten().collect();
-        let mut new = written.iter().filter(|id| !named.contains(id));
+        let explicit: HashSet<&String> = explicit_ids.iter().flatten().collect();
+        let mut generated_ids = written.iter().filter(|id| !explicit.contains(id));
         let inserted: HashSet<&String> = written.iter().collect();
         let result = |explicit_id: &Option<String>| {
             let id = match explicit_id {
                 Some(id) => Some(id).filter(|id| inserted.contains(id)),
-                None => new.next(),
+                None => generated_ids.next(),
             };
             let message = "it was not inserted by the first attempt of this call";
             match id {
@@ -303,10 +300,10 @@ fn insert_for_upsert(
         }
     }
     let has_explicit_id = id.is_some();
-    let new = id.as_deref().unwrap_or(new_id);
+    let seed_id = id.as_deref().unwrap_or(new_id);
     let seed = tree.to_text();
     let metadata = Metadata { datetimes: target.collection.datetimes(), ..Metadata::default() };
-    let text = update.insert(&Document { id: new, text: &seed, metadata })?;
+    let text = update.apply_to_new(&Document { id: seed_id, text: &seed, metadata })?;
     json::check_readable("filter", &text)?;
     let id = target.insert(view, id.as_deref(), new_id, &text)?;
     if !has_explicit_id {
@@ -452,9 +449,9 @@ pub fn find_and_update(
     let order = Order::parse(sort)?;
     let mut target = Target::open(view, actor, name)?;
     let projection = Projection::default();
-    let terms = Paging::new(Some(1), 0, "", 0, !order.is_empty())?;
+    let paging = Paging::new(Some(1), 0, "", 0, !order.is_empty())?;
     let restricted = target.restrict(&matcher);
-    let first = Documents::new(&target.collection, &restricted, &order, &projection).page(view, &terms)?;
+    let first = Documents::new(&target.collection, &restricted, &order, &projection).page(view, &paging)?;
     let mut modified = Modified::default();
     let key = match first.items.first() {
         Some(first) => {

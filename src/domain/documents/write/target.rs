@@ -25,7 +25,7 @@ use crate::{
         filter::Matcher,
         index,
         json::path::{Document, ID, Metadata},
-        schema::{Link, violation_error},
+        schema::{DocumentWithDefaults, Link, violation_error},
     },
     json, policy,
 };
@@ -57,9 +57,11 @@ pub(super) struct Target {
     row_filter: Option<RowFilter>,
     pub(super) guards: Vec<Compare>,
     pub(super) operations: Vec<Operation>,
-    written: HashSet<Key>,
+    /// The documents that the transaction writes so far.
+    written_keys: HashSet<Key>,
     /// The unique entries of documents inserted by this call, with the ids of these documents.
-    unique: HashMap<(u32, Bytes), String>,
+    unique_entries: HashMap<(u32, Bytes), String>,
+    /// The size of the transaction so far.
     bytes: usize,
 }
 
@@ -81,8 +83,8 @@ impl Target {
             row_filter,
             guards,
             operations: vec![],
-            written: HashSet::new(),
-            unique: HashMap::new(),
+            written_keys: HashSet::new(),
+            unique_entries: HashMap::new(),
             bytes: 0,
         })
     }
@@ -97,8 +99,8 @@ impl Target {
             row_filter: None,
             guards,
             operations: vec![],
-            written: HashSet::new(),
-            unique: HashMap::new(),
+            written_keys: HashSet::new(),
+            unique_entries: HashMap::new(),
             bytes: 0,
         }
     }
@@ -166,7 +168,7 @@ impl Target {
         self.check_references(view, id, &links)?;
         self.reserve_bytes(bytes)?;
         let key = self.collection.key(id);
-        self.written.insert(key.clone());
+        self.written_keys.insert(key.clone());
         self.operations.push(Operation::Put { key, put });
         Ok(())
     }
@@ -181,15 +183,15 @@ impl Target {
         self.row_filter.as_ref().is_none_or(|row_filter| row_filter.sees(document))
     }
 
-    /// A new document with its default values, and its id: the value of the primary key if the schema has one, else
-    /// `explicit_id`, else `generated_id`.
+    /// The id of a new document, and its text with the owner and default values filled in. The id is the value of the primary
+    /// key if the schema has one, else `explicit_id`, else `generated_id`.
     fn new_document(&self, explicit_id: Option<&str>, generated_id: &str, text: &str) -> Result<(String, String)> {
         let text =
             self.row_filter.as_ref().map_or_else(|| Ok(text.to_owned()), |row_filter| row_filter.fill_owner(text))?;
         let Some(schema) = self.collection.schema() else {
             return Ok((explicit_id.unwrap_or(generated_id).into(), text));
         };
-        let (text, key) = schema.apply_defaults(&text)?;
+        let DocumentWithDefaults { text, id: key } = schema.apply_defaults(&text)?;
         match key {
             Some(key) if explicit_id.is_some_and(|explicit_id| explicit_id != key) => Err(Error::invalid(
                 ID,
@@ -216,7 +218,7 @@ impl Target {
         let text = text.as_str();
         check_id(id)?;
         let key = self.collection.key(id);
-        if self.written.contains(&key) || view.record(&key)?.is_some() {
+        if self.written_keys.contains(&key) || view.record(&key)?.is_some() {
             let name = format!("{id} in {}", self.collection.name());
             return Err(Error::AlreadyExists { kind: kind::DOCUMENT, name });
         }
@@ -229,16 +231,16 @@ impl Target {
                 view.owner(*scope, entry)?.map(|owner| String::from_utf8_lossy(&owner.user_bytes()).into_owned());
             // A caller with a row filter is not told which document has the entry.
             let existing = existing.map(|id| if self.row_filter.is_some() { HIDDEN_DOCUMENT.into() } else { id });
-            if let Some(owner) = existing.or_else(|| self.unique.get(&(*scope, entry.clone())).cloned()) {
+            if let Some(owner) = existing.or_else(|| self.unique_entries.get(&(*scope, entry.clone())).cloned()) {
                 let labels = index::unique_labels(&self.collection);
                 let label = labels.into_iter().find(|(index_scope, _)| index_scope == scope).map(|(_, label)| label);
                 return Err(duplicate_entry(&owner, &label.unwrap_or_default()));
             }
         }
         self.reserve_bytes(bytes + key.as_bytes().len() + KEY_OVERHEAD)?;
-        self.unique.extend(unique.into_iter().map(|entry| (entry, id.to_owned())));
+        self.unique_entries.extend(unique.into_iter().map(|entry| (entry, id.to_owned())));
         self.guards.push(Compare::written_at(key.clone(), 0));
-        self.written.insert(key.clone());
+        self.written_keys.insert(key.clone());
         self.operations.push(Operation::Put { key, put });
         Ok(id.into())
     }
@@ -247,7 +249,7 @@ impl Target {
     /// the write.
     fn check_references(&self, view: &View, id: &str, links: &[Link]) -> Result<()> {
         for Link { reference, field, collection } in links {
-            if !self.written.contains(&reference.key) && view.record(&reference.key)?.is_none() {
+            if !self.written_keys.contains(&reference.key) && view.record(&reference.key)?.is_none() {
                 let missing = String::from_utf8_lossy(&reference.key.user_bytes()).into_owned();
                 let name = self.collection.name();
                 let rule = format!("does not exist in {collection} (in document {id} of {name})");

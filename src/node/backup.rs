@@ -1,7 +1,7 @@
-//! Backups: all that a cluster holds as of one revision, as one file.
+//! Online backups: a consistent snapshot of the whole state at one revision, as one file.
 //!
 //! The files of a node are its state as of a flush, so a backup is a flush and a pass over them: no view is held, no write
-//! waits, and any node can make one. Sessions and members are in it, the log is not: nothing behind the revision is needed.
+//! waits, and any node can make one. Sessions and members are in it, the log is not: no entry is needed to restore it.
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -43,7 +43,7 @@ pub struct Contents {
     pub members: Vec<(NodeId, String, String, bool)>,
     /// Open sessions.
     pub sessions: u64,
-    /// Keyspace number, records, bytes; those that hold records only.
+    /// The id, record count and size in bytes of each keyspace that holds records.
     pub keyspaces: Vec<(u8, u64, u64)>,
 }
 
@@ -133,7 +133,7 @@ impl Node {
 }
 
 impl BackupFile {
-    /// Reads all of it, and returns its contents, pairs and bytes.
+    /// Reads all of it, and returns its contents, the number of its key-value pairs, and its size in bytes.
     ///
     /// Errors: it is no backup, or damaged, with file and offset.
     pub fn inspect(self) -> std::result::Result<(Contents, u64, u64), Fault> {

@@ -4,8 +4,8 @@
 //! Raft → the state machine applies it → the outcome comes back. The path of a read: freshness (a read index, a revision to
 //! wait for, or an age), then a view of one revision.
 //!
-//! The first fault stops the node, and so does a worker that ends unasked. A broken node answers nobody, and does not hand
-//! over.
+//! The first fault stops the node, and so does a worker that ends unexpectedly (fail-stop). A broken node answers nobody,
+//! and does not transfer leadership.
 
 pub mod backup;
 mod compat;
@@ -118,7 +118,7 @@ struct Shared {
     write_refusal: ArcSwapOption<String>,
     elections: Elections,
     /// The settings that are reported to `meshstore doctor`.
-    configured: monitor::doctor::DoctorConfig,
+    doctor_config: monitor::doctor::DoctorConfig,
     /// Whether this process has started on an empty directory.
     began_empty: bool,
     stopping: AtomicBool,
@@ -189,7 +189,7 @@ impl Node {
         self.shared.consensus.leadership()
     }
 
-    /// Whether it makes progress and is in touch with a quorum, by the same rule as `/readyz`.
+    /// Whether it makes progress and is in contact with a quorum, by the same rule as `/readyz`.
     pub fn is_healthy(&self) -> bool {
         self.check_ready().is_ok()
     }
@@ -227,7 +227,7 @@ impl Node {
         self.shared.machine.progress().borrow().position.term
     }
 
-    /// Whether the state here is known to differ from the majority's.
+    /// Whether the local state is known to differ from the majority's.
     pub fn has_diverged(&self) -> bool {
         self.shared.check_state().is_err()
     }
@@ -270,22 +270,23 @@ impl Node {
         let shared = &self.shared;
         let Request { principal, attempt, guards, transaction, permit } = request;
         check_size(&transaction)?;
-        let call = attempt.map(|attempt| self.call(attempt));
+        let call = attempt.map(|attempt| self.session_call(attempt));
         let action = Action::Transact(transaction);
         let mut proposal = Proposal { principal, call, guards, action };
         loop {
-            let permitted = permit.as_ref().map_or_else(|| Ok(shared.security_revision()), |permit| permit.check())?;
-            proposal.guards.security_revision = permitted;
+            let checked_revision =
+                permit.as_ref().map_or_else(|| Ok(shared.security_revision()), |permit| permit.check())?;
+            proposal.guards.security_revision = checked_revision;
             let receipt = shared.propose_for_receipt(&proposal, term, deadline).await?;
             // Nothing was applied, perhaps because the permissions have changed. Then they are checked again.
-            if receipt.outcome != Outcome::Raced || shared.security_revision() == permitted {
+            if receipt.outcome != Outcome::Raced || shared.security_revision() == checked_revision {
                 return Ok(receipt);
             }
         }
     }
 
     /// The session call of a proposal. It includes the checksum of the request only if every member can read that.
-    fn call(&self, attempt: Attempt) -> Call {
+    fn session_call(&self, attempt: Attempt) -> Call {
         let request = attempt.request.filter(|_| self.has_reached(features::REQUESTS));
         Call { request, ..attempt.into() }
     }
@@ -305,7 +306,7 @@ impl Node {
         deadline: Instant,
     ) -> Result<Outcome> {
         let guards = self.shared.with_security_guard(Guards::default());
-        let call = Some(self.call(attempt));
+        let call = Some(self.session_call(attempt));
         let proposal = Proposal { principal, call, guards, action: Action::Refuse { reason } };
         self.shared.propose(proposal, deadline).await
     }
@@ -353,7 +354,7 @@ impl Node {
         self.shared.environment.clock.wall_ms()
     }
 
-    /// Runs background work.
+    /// The executor for background work.
     pub fn executor(&self) -> &dyn executor::Executor {
         self.shared.environment.executor.as_ref()
     }

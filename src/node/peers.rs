@@ -1,4 +1,4 @@
-//! The peer listener with its gate, and what the peer service needs of the node.
+//! The listener for other nodes, with the *gate* that checks their identity, and the node's side of the peer service's traits.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -160,7 +160,7 @@ impl ReadIndexSource for LeaderReads {
 }
 
 /// The gate and the service of a directory that belongs to no cluster yet.
-pub(crate) fn unformed(
+pub(crate) fn bootstrap_service(
     environment: &Environment,
     directory: &Arc<Directory>,
     freshness: &Arc<Freshness>,
@@ -168,11 +168,11 @@ pub(crate) fn unformed(
     closed: watch::Receiver<bool>,
 ) -> (IdentityLayer, Routes) {
     let identity = directory.identity();
-    let standing: Arc<dyn NodeInfo> = Arc::new(EmptyNodeInfo);
+    let node_info: Arc<dyn NodeInfo> = Arc::new(EmptyNodeInfo);
     let parts = PeerParts {
         identity: identity.clone(),
         consensus: Unformed,
-        standing: Arc::clone(&standing),
+        standing: Arc::clone(&node_info),
         directory: Arc::clone(directory) as _,
         reads: Arc::new(NoCluster),
         snapshots: Arc::new(NoCluster),
@@ -184,7 +184,7 @@ pub(crate) fn unformed(
         closed,
     };
     let service = PeerService::new(environment, parts).into_server();
-    (IdentityLayer::new(identity, standing), Routes::new(service))
+    (IdentityLayer::new(identity, node_info), Routes::new(service))
 }
 
 /// Refuses every peer call that needs a cluster, while this node belongs to none.
@@ -229,8 +229,8 @@ impl SnapshotProvider for OwnSnapshots {
     }
 }
 
-/// Waits until the files reach up to an index, and flushes if necessary. Errors: the reason as a predicate, such as "is
-/// stopping".
+/// Waits until all entries up to an index are flushed, and starts a flush if necessary. Errors: the reason as a predicate,
+/// such as "is stopping".
 pub(crate) async fn flush_up_to(machine: &Machine, index: u64) -> std::result::Result<(), String> {
     let mut flushed = machine.store().flushed();
     let reaches = |position: &Option<Position>| position.is_some_and(|position| position.index >= index);
@@ -247,8 +247,8 @@ pub(crate) async fn flush_up_to(machine: &Machine, index: u64) -> std::result::R
 }
 
 /// The gate and the service of a running node; `calls` are the client services, for the calls that other nodes
-/// pass on.
-pub(crate) fn formed(
+/// forward.
+pub(crate) fn running_service(
     node: &Node,
     calls: Routes,
     addresses: Addresses,
@@ -257,13 +257,13 @@ pub(crate) fn formed(
     let shared = &node.shared;
     let peers = &node.shared.network;
     let identity = shared.directory.identity();
-    let standing: Arc<dyn NodeInfo> = Arc::new(RunningNodeInfo(Arc::clone(shared)));
+    let node_info: Arc<dyn NodeInfo> = Arc::new(RunningNodeInfo(Arc::clone(shared)));
     let faults = shared.faults.clone();
     let receiver = Receiver::new(shared.machine.store().clone(), Arc::new(move |fault| faults.report(fault)));
     let parts = PeerParts {
         identity: identity.clone(),
         consensus: Group::new(shared.consensus.raft().clone(), receiver, shared.consensus.hold()),
-        standing: Arc::clone(&standing),
+        standing: Arc::clone(&node_info),
         directory: Arc::clone(&shared.directory) as _,
         snapshots: Arc::new(OwnSnapshots(shared.machine.clone())),
         reads: Arc::new(LeaderReads { consensus: shared.consensus.clone(), read_index: shared.read_index.clone() }),
@@ -276,19 +276,19 @@ pub(crate) fn formed(
     };
     let service = PeerService::new(&shared.environment, parts).into_server();
     let service = service.max_encoding_message_size(limits::PEER_DECODE_BYTES);
-    (IdentityLayer::new(identity, standing), calls.add_service(service))
+    (IdentityLayer::new(identity, node_info), calls.add_service(service))
 }
 
 /// Requests read indexes from the leader over the peer network.
 pub(crate) struct PeerReadIndexClient {
     pub(crate) peers: Arc<Peers>,
-    pub(crate) limit: Duration,
+    pub(crate) timeout: Duration,
 }
 
 impl crate::read::read_index::ReadIndexClient for PeerReadIndexClient {
     fn read_index(&self, leader: NodeId, member: Member) -> BoxFuture<'static, Answer<u64>> {
         let peers = Arc::clone(&self.peers);
-        let limit = self.limit;
-        Box::pin(async move { peers.read_index(leader, &member, limit).await })
+        let timeout = self.timeout;
+        Box::pin(async move { peers.read_index(leader, &member, timeout).await })
     }
 }

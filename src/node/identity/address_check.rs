@@ -1,17 +1,17 @@
-//! Whether this node runs at the address that the members have recorded.
+//! Checks that this node runs at its recorded address: tells a node that has moved from a clone of its data directory.
 //!
 //! A data directory may turn up at another address: the machine was replaced, a volume was mounted on another one,
-//! `cluster.toml` was changed. Or it is a copy, and the original still runs. Only one of the two may count, since otherwise
-//! one could vote again where the other has voted. So a node that is started at another address than the recorded one does
+//! `cluster.toml` was changed. Or it is a copy, and the original still runs. Only one of the two may take part, since
+//! otherwise the node could vote twice in a term. So a node that is started at another address than the recorded one does
 //! not stand for election, and nobody dials it, until this is settled:
 //!
 //! 1. It asks at the recorded address. If another process answers with the same data directory, this one is the copy, and
-//!    stops. If its own process answers, the address is translated on the way, and all is well.
+//!    stops. If its own process answers, the address is translated (NAT), and all is well.
 //! 2. If nobody answers there for a while the node has moved, and asks a member to record its new address (`members::moved`).
 //!    If the original comes back later, at its old address, then that one is the copy.
 //! 3. A node that is the only voter needs nobody's consent. With an even number of voters this node may stand for election,
-//!    too: a majority that includes it has so many of the others that those left, even with a copy of this node, are no
-//!    majority.
+//!    too: a majority that includes it has at least half of the voters besides it, so the rest, even with a copy of this
+//!    node, are no majority.
 //!
 //! A node at its recorded address starts without asking anybody. If it then hears of no leader it asks whether another
 //! process has become the node in the meantime.
@@ -57,6 +57,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Where this node runs, and where it may find the others.
 struct AddressCheck {
+    /// The addresses that this process was started with.
     own: Address,
     /// The nodes of `cluster.toml`.
     configured: BTreeMap<NodeId, Address>,
@@ -85,7 +86,7 @@ pub(crate) async fn begin(node: &Node, config: &Config, configured: BTreeMap<Nod
     let settled = recorded.all.get(&shared.node_id).is_none_or(|recorded| recorded.peer_address == own.peer);
     let check = AddressCheck { own, configured, all_moved: config.moved };
     if check.all_moved {
-        shared.network.set_moved(check.moved(&recorded.all));
+        shared.network.set_moved(check.moved_members(&recorded.all));
     }
     // From now on, callers are compared with these members.
     shared.network.set_members(recorded);
@@ -133,7 +134,7 @@ impl AddressCheck {
         let shared = &node.shared;
         let members = shared.consensus.members();
         let Some(recorded) = members.all.get(&shared.node_id) else { return Ok(true) };
-        // A leader that is heard has dialled this very process.
+        // If a leader was heard, it has dialled this very process.
         let reached = shared.network.freshness().has_heard() || node.leads().is_some();
         if reached || recorded.peer_address == self.own.peer {
             return Ok(true);
@@ -173,7 +174,7 @@ impl AddressCheck {
         Ok(false)
     }
 
-    /// Asks the members whether another process has taken over this node's identity. Errors: one has.
+    /// Asks the members whether another process has taken over this node's identity. Never `Ok(false)`. Errors: one has.
     async fn check_replaced(&self, node: &Node) -> Result<bool, Fault> {
         let members = node.shared.consensus.members();
         if !members.all.contains_key(&node.shared.node_id) {
@@ -192,7 +193,7 @@ impl AddressCheck {
     }
 
     /// The members that have another address in `cluster.toml` than in the log.
-    fn moved(&self, recorded: &BTreeMap<NodeId, Member>) -> BTreeMap<NodeId, Moved> {
+    fn moved_members(&self, recorded: &BTreeMap<NodeId, Member>) -> BTreeMap<NodeId, Moved> {
         let moved = recorded.iter().filter_map(|(id, before)| {
             let to = member_at(self.configured.get(id)?, before);
             (to.peer_address != before.peer_address).then(|| (*id, Moved { from: before.peer_address.clone(), to }))

@@ -1,10 +1,10 @@
-//! How a new cluster is formed of empty nodes.
+//! Bootstrap: how a new cluster is formed of empty nodes.
 //!
 //! The cluster's id is needed before storage opens, since every file names it. So an empty node first serves only the `Peer`
 //! service, without a Raft behind it, and the nodes agree on an id.
 //!
 //! The node with the lowest id in `cluster.toml` founds the cluster, the others wait to be adopted. The founder goes on only
-//! when *every* node answers that it is empty. One that is not may belong to a cluster that has already decided things,
+//! when *every* node answers that it is empty. One that is not may belong to a cluster that has already committed entries,
 //! without this node or with an earlier directory of it. The founder
 //!
 //! 1. asks all nodes who they are, until all answer in one round, and all are empty;
@@ -104,13 +104,13 @@ pub async fn form_cluster(
     if directory.started() {
         return Err(lost_log(directory));
     }
-    if let Some(cluster) = joined.filter(|_| !directory.founder()) {
+    if let Some(cluster) = joined.filter(|_| !directory.is_founder()) {
         return Ok(Formed::Adopted { cluster });
     }
     let bootstrap =
         Bootstrap { directory, identity, node, nodes, clients: clients(net, nodes)?, waiting: WaitLogger::default() };
     if joined.is_some() || nodes.keys().next() == Some(&node) {
-        bootstrap.found(joined).await
+        bootstrap.found_cluster(joined).await
     } else {
         bootstrap.join().await
     }
@@ -147,7 +147,7 @@ struct PeerIdentity {
 
 impl Bootstrap<'_> {
     /// Founds the cluster. `pending_cluster` is the id that an interrupted attempt has already stored, if any.
-    async fn found(mut self, pending_cluster: Option<u128>) -> Result<Formed, Fault> {
+    async fn found_cluster(mut self, pending_cluster: Option<u128>) -> Result<Formed, Fault> {
         let mut answers = loop {
             let (answers, unreachable) = self.round().await?;
             for (node, answer) in &answers {
@@ -164,7 +164,7 @@ impl Bootstrap<'_> {
         };
         let cluster = pending_cluster.unwrap_or_else(|| self.directory.environment.clock.random());
         // After a crash from here on the same id is used, so no node can have joined a cluster that is forgotten.
-        self.directory.found(cluster)?;
+        self.directory.found_cluster(cluster)?;
         for (node, answer) in &answers {
             self.adopt(*node, answer.directory, cluster).await?;
         }
@@ -196,12 +196,12 @@ impl Bootstrap<'_> {
                 cluster = &mut joined => return Ok(Formed::Adopted { cluster }),
                 round = self.round() => {
                     let (answers, unreachable) = round?;
-                    let mut others = None;
+                    let mut existing_cluster = None;
                     for (node, answer) in &answers {
-                        self.check_known(*node, answer)?;
-                        others = others.or(answer.cluster.filter(|_| !answer.empty));
+                        self.check_not_listed(*node, answer)?;
+                        existing_cluster = existing_cluster.or(answer.cluster.filter(|_| !answer.empty));
                     }
-                    match others {
+                    match existing_cluster {
                         Some(cluster) => self.waiting.log(format_args!(
                             "cluster {}, which exists already and does not know this node, to add it", hex(cluster)
                         )),
@@ -273,8 +273,8 @@ impl Bootstrap<'_> {
         Ok(Some(PeerIdentity { directory, cluster, empty: answer.empty, our_directory }))
     }
 
-    /// Checks that this node may wait for the cluster of a node with this answer.
-    fn check_known(&self, node: NodeId, answer: &PeerIdentity) -> Result<(), Fault> {
+    /// Checks that the peer does not list this empty node as a member: if it does, this node has lost its data.
+    fn check_not_listed(&self, node: NodeId, answer: &PeerIdentity) -> Result<(), Fault> {
         let own = self.identity.directory();
         match answer.our_directory {
             Some(known) if known != own => Err(replaced_fault(self.node, known, own)),
@@ -290,7 +290,7 @@ impl Bootstrap<'_> {
 
     /// Checks that this node may found a cluster with a node of this answer.
     fn check_can_found(&self, node: NodeId, answer: &PeerIdentity) -> Result<(), Fault> {
-        self.check_known(node, answer)?;
+        self.check_not_listed(node, answer)?;
         let peer_name = self.describe(node);
         match (answer.cluster, answer.empty) {
             (None, true) => Ok(()),
@@ -414,7 +414,7 @@ fn new_node_advice(node: NodeId) -> String {
     )
 }
 
-/// Logs what is waited for, when that changes and from time to time.
+/// Logs what the node is waiting for: when that changes, and again after [`REPEAT_LOG_AFTER`].
 #[derive(Default)]
 pub(crate) struct WaitLogger {
     last: Option<(String, Instant)>,
@@ -595,7 +595,7 @@ mod tests {
                 }
             };
             let hosts = vec![
-                sites.start_with(1, |directory| directory.found(0xC).unwrap()),
+                sites.start_with(1, |directory| directory.found_cluster(0xC).unwrap()),
                 sites.start_with(2, join(adopted >= 1)),
                 sites.start_with(3, join(adopted >= 2)),
             ];
@@ -626,13 +626,13 @@ mod tests {
         // Its identity is still there, and says that the log once held something.
         let mut sites = Sites::new([1, 2]).await;
         let host = sites.start_with(1, |directory| {
-            directory.found(0xC).unwrap();
+            directory.found_cluster(0xC).unwrap();
             directory.set_started().unwrap();
         });
         assert!(host.refusal().await.contains("has lost its log"));
         // Its identity does not say so, but the other nodes do.
         let mut sites = Sites::new([1, 2]).await;
-        let host = sites.start_with(1, |directory| directory.found(0xC).unwrap());
+        let host = sites.start_with(1, |directory| directory.found_cluster(0xC).unwrap());
         let other = sites.start(2);
         other.runs(0xC, &[(1, host.id()), (2, other.id())]);
         let refusal = host.refusal().await;

@@ -1,4 +1,4 @@
-//! How a new node joins a cluster that exists: it asks.
+//! How a new node joins an existing cluster (`--join`): the side of the node that asks.
 //!
 //! It asks any member, is sent to the leader, and asks the leader until that says yes or no. A yes names the cluster, which
 //! is then written into the identity. Until then nothing here has changed. So after a crash at any point the node asks again
@@ -36,7 +36,7 @@ pub struct Joining<'a> {
     pub directory: &'a Directory,
     /// The network.
     pub net: &'a Arc<dyn Net>,
-    /// Where members are reached by peers.
+    /// The peer addresses of the members to ask.
     pub members: Vec<String>,
     /// Where this node is reached.
     pub own: Address,

@@ -1,4 +1,4 @@
-//! The identity of a data directory: whose it is.
+//! The identity of a data directory (node id, directory id, cluster id), and its lock file.
 //!
 //! The first thing written into an empty directory is its identity: a random id, the node that it belongs to, and, as soon as
 //! there is one, the cluster. From then on the directory is that node's and that cluster's for good. A node whose directory
@@ -149,7 +149,7 @@ impl Directory {
     /// same one.
     ///
     /// Errors: it belongs to a cluster that another node founded, or cannot be written.
-    fn found(&self, cluster: u128) -> Result<(), Fault> {
+    fn found_cluster(&self, cluster: u128) -> Result<(), Fault> {
         let stored = self.change(|stored| {
             if stored.cluster.is_none() {
                 stored.cluster = Some(cluster);
@@ -169,7 +169,7 @@ impl Directory {
     }
 
     /// Whether this node founded its cluster.
-    fn founder(&self) -> bool {
+    fn is_founder(&self) -> bool {
         self.disk_state().stored.founder
     }
 
@@ -185,7 +185,7 @@ impl Directory {
         self.disk_state().stored.started
     }
 
-    /// Errors: the fault that kept the identity from being written, if there was one.
+    /// Checks that no write of the identity has failed. Errors: the fault of that write.
     pub fn check(&self) -> Result<(), Fault> {
         self.disk_state().failed.clone().map_or(Ok(()), Err)
     }
@@ -226,7 +226,7 @@ impl Adopt for Directory {
     }
 }
 
-/// Checks that a directory without an identity holds only what counts as empty, and `also`.
+/// Checks that a directory without an identity is empty, apart from ignored names and the name `also`.
 fn refuse_foreign(disk: &dyn Disk, path: &Path, also: Option<&str>) -> Result<(), Fault> {
     let names = disk.list(path).map_err(|error| Fault::io("cannot list the data directory", path, &error))?;
     if names.iter().any(|name| name == IDENTITY_FILE || name == replace_data::NEW_EPOCH_DIR) {
@@ -284,7 +284,7 @@ fn read(disk: &dyn Disk, path: &Path) -> Result<Option<StoredIdentity>, Fault> {
 fn decode(path: &Path, bytes: &[u8]) -> Result<StoredIdentity, Fault> {
     let stored: StoredIdentity = codec::decode(Kind::Identity, bytes).map_err(|error| match error {
         DecodeError::Newer { .. } => Fault::new(format!("{}: {error}", path.display())),
-        // The first byte of what follows the identity, or of the identity itself.
+        // The offset of the damage: that of trailing bytes if there are any, else 0.
         _ => match codec::sealed_len(bytes) {
             Some(len) if len < bytes.len() => Fault::damaged(path, len as u64, error),
             _ => Fault::damaged(path, 0, error),
@@ -300,7 +300,7 @@ fn decode(path: &Path, bytes: &[u8]) -> Result<StoredIdentity, Fault> {
     Ok(stored)
 }
 
-/// Replaces the identity wholly or not at all.
+/// Replaces the identity atomically: temporary file, fsync, rename, fsync of the directory.
 fn write(disk: &dyn Disk, path: &Path, stored: &StoredIdentity) -> Result<(), Fault> {
     let new = path.join(IDENTITY_TMP_FILE);
     let file = path.join(IDENTITY_FILE);
@@ -308,7 +308,7 @@ fn write(disk: &dyn Disk, path: &Path, stored: &StoredIdentity) -> Result<(), Fa
     {
         let handle = disk.open(&new, OpenMode::Create).map_err(failed)?;
         handle.write_all_at(&codec::encode(Kind::Identity, stored), 0).map_err(failed)?;
-        // The bytes must be there before the name is: after the rename only they are left.
+        // Synced before the rename, or a crash could replace the old identity with an incomplete file.
         handle.sync().map_err(failed)?;
     }
     disk.rename(&new, &file).map_err(|error| Fault::io("cannot rename to", &file, &error))?;

@@ -19,14 +19,14 @@ use super::{
 };
 
 /// Asks the nodes of `cluster.toml`, as long as it takes, until one says that it belongs to the directory's cluster, or until
-/// `in_place` returns true.
+/// `is_confirmed` says that this is known otherwise.
 ///
 /// Errors: so many belong to another cluster that the rest is no quorum.
 pub async fn recognise(
     directory: &Directory,
     net: &Arc<dyn Net>,
     nodes: &BTreeMap<NodeId, Address>,
-    in_place: impl Fn() -> bool,
+    is_confirmed: impl Fn() -> bool,
 ) -> Result<(), Fault> {
     let identity = directory.identity();
     let Some(own) = identity.cluster() else { return Ok(()) };
@@ -44,7 +44,7 @@ pub async fn recognise(
                 None => {}
             }
         }
-        if in_place() {
+        if is_confirmed() {
             return Ok(());
         }
         let quorum = nodes.len() / 2 + 1;

@@ -1,8 +1,8 @@
-//! Replaces the content of a data directory as a whole: the new one is prepared beside the old, and switched to by one
+//! Replaces the content of a data directory atomically: the new one is prepared beside the old, and switched to by one
 //! rename.
 //!
 //! The new content is made in `new-epoch.tmp`. When it is complete and synced this is renamed to `new-epoch`, which is the
-//! point of no return: whoever opens the directory next moves the old parts to `old-epoch-N`, and the new ones to their
+//! commit point: whoever opens the directory next moves the old parts to `old-epoch-N`, and the new ones to their
 //! places. A crash may interrupt that at any point; the next to open the directory goes on. All of this is inside the data
 //! directory, since that may be the root of a file system, which cannot be renamed.
 
@@ -100,8 +100,8 @@ impl LockedDirectory {
     /// Removes a new epoch that was not completed.
     pub fn abandon(&self, disk: &dyn Disk) -> Result<(), Fault> {
         let staging = self.path.join(STAGING_DIR);
-        let removed = || if disk.exists(&staging)? { disk.remove_dir_all(&staging) } else { Ok(()) };
-        removed().map_err(|error| Fault::io("removing", &staging, &error))
+        let remove = || if disk.exists(&staging)? { disk.remove_dir_all(&staging) } else { Ok(()) };
+        remove().map_err(|error| Fault::io("removing", &staging, &error))
     }
 
     /// Switches to the new epoch. It belongs to a node with a new directory id, in a new cluster. Returns where the old parts
@@ -139,12 +139,12 @@ impl LockedDirectory {
         let aside = free_name(&self.path, SET_ASIDE_PREFIX, &names)?;
         disk.create_dir_all(&aside).map_err(failed)?;
         // The identity first: without it the rest belongs to nobody, and no node starts on it.
-        let moved = names
+        let to_move = names
             .iter()
             .filter(|name| !super::IGNORED_NAMES.contains(&name.as_str()) && !name.starts_with(SET_ASIDE_PREFIX));
-        let mut moved: Vec<&String> = moved.collect();
-        moved.sort_by_key(|name| *name != super::IDENTITY_FILE);
-        for name in moved {
+        let mut to_move: Vec<&String> = to_move.collect();
+        to_move.sort_by_key(|name| *name != super::IDENTITY_FILE);
+        for name in to_move {
             disk.rename(&self.path.join(name), &aside.join(name)).map_err(failed)?;
             disk.sync_dir(&self.path).map_err(failed)?;
         }
@@ -170,7 +170,7 @@ pub(super) fn roll_forward(disk: &dyn Disk, path: &Path) -> Result<Option<PathBu
     }
     let names = disk.list(path).map_err(failed)?;
     let numbers = names.iter().filter_map(|name| name.strip_prefix(OLD_EPOCH_PREFIX)?.parse::<u32>().ok());
-    // It was made just before the point of no return.
+    // It was made just before the commit point.
     let newest = numbers.max().ok_or_else(|| Fault::bug("a new epoch without a place for the old"))?;
     let old_epoch = path.join(format!("{OLD_EPOCH_PREFIX}{newest}"));
     // A copy, so that the directory is never without an identity. A damaged identity is moved as it is, below.

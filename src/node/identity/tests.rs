@@ -151,17 +151,17 @@ fn a_directory_keeps_its_identity() {
 #[test]
 fn only_the_founder_goes_on_to_found() {
     let home = tempfile::tempdir().unwrap();
-    open(home.path(), 1).unwrap().found(7).unwrap();
+    open(home.path(), 1).unwrap().found_cluster(7).unwrap();
     let directory = open(home.path(), 1).unwrap();
-    assert!(directory.founder());
-    directory.found(7).unwrap();
+    assert!(directory.is_founder());
+    directory.found_cluster(7).unwrap();
 
     let home = tempfile::tempdir().unwrap();
     let directory = open(home.path(), 1).unwrap();
     directory.set_cluster(7).unwrap();
-    assert!(!directory.founder());
+    assert!(!directory.is_founder());
     for cluster in [7, 8] {
-        let error = directory.found(cluster).unwrap_err().to_string();
+        let error = directory.found_cluster(cluster).unwrap_err().to_string();
         assert!(error.contains("make them equal"), "{error}");
     }
 }

@@ -30,8 +30,9 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 pub type Decide = Arc<dyn Fn(&View) -> Result<Option<(Vec<Compare>, Transaction)>> + Send + Sync>;
 
 impl Node {
-    /// Does what `decide` says, as long as this node runs and whenever it leads. Nothing is kept in memory, since the state
-    /// says what is left to do. So if a proposal is lost (the leader changed, somebody else was faster) it is decided anew.
+    /// Proposes the transactions that `decide` returns, as long as this node runs and whenever it leads. Nothing is kept in
+    /// memory, since the state says what is left to do. So if a proposal is lost (the leader changed, somebody else was
+    /// faster) it is decided anew.
     pub fn spawn_leader_job(&self, name: &'static str, decide: Decide) {
         let node = self.clone();
         let task = tokio::spawn(async move { node.run_leader_job(name, decide).await });
@@ -69,7 +70,7 @@ impl Node {
         }
     }
 
-    /// Proposes what there is to do. Returns the reason if the state refuses it; after other failures it is decided anew.
+    /// Proposes a job's transaction. Returns the reason if it is refused, so that the job backs off; otherwise `None`.
     async fn propose_for_job(&self, name: &'static str, request: Request) -> Option<String> {
         match self.propose(request, Instant::now() + INTERNAL_TIMEOUT).await {
             Ok(Outcome::Applied { revision, .. }) => tracing::info!(job = name, revision, "done"),
@@ -92,8 +93,8 @@ impl Node {
     async fn sweep(&self, name: &'static str, mut sweep: Box<dyn Sweep>) {
         let mut leader_term = None;
         loop {
-            let applied = self.shared.machine.progress().borrow().position.term;
-            let leads = self.leads().filter(|term| *term == applied);
+            let applied_term = self.shared.machine.progress().borrow().position.term;
+            let leads = self.leads().filter(|term| *term == applied_term);
             if leads != leader_term {
                 sweep.begin_anew();
                 leader_term = leads;
@@ -134,7 +135,7 @@ impl Node {
 
     /// Does what a step asks for. Returns how long the sweep waits before the next one.
     async fn execute_sweep_step(&self, name: &'static str, sweep: &mut dyn Sweep, step: Result<Step>) -> Duration {
-        let failed = match step {
+        let failure = match step {
             Ok(Step::Next) => return Duration::ZERO,
             Ok(Step::Rest(rest_ms)) => return Duration::from_millis(rest_ms),
             Ok(Step::Propose(compares, transaction)) => {
@@ -146,7 +147,7 @@ impl Node {
             }
             Err(error) => error.to_string(),
         };
-        tracing::debug!(job = name, reason = failed, "restarting a background job");
+        tracing::debug!(job = name, reason = failure, "restarting a background job");
         sweep.begin_anew();
         IDLE_INTERVAL
     }

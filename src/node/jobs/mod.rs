@@ -1,5 +1,5 @@
-//! Background jobs of a node: they let records expire in time, freeze the memtable, and tell the log and Raft what has
-//! reached the disk.
+//! Background jobs of a node: TTL expiry, the log clock, freezing the memtable, log compaction (purging what is flushed), and
+//! the supervision of Raft and the workers.
 
 pub(crate) mod leader;
 
@@ -38,7 +38,7 @@ pub(crate) async fn mark_started(shared: Arc<Shared>) {
 }
 
 /// Freezes the memtable when it is old enough, and drops the expired views of paged reads.
-pub(crate) async fn freeze(shared: Arc<Shared>) {
+pub(crate) async fn freeze_memtable(shared: Arc<Shared>) {
     let mut ticks = tokio::time::interval(FREEZE_CHECK);
     loop {
         ticks.tick().await;
@@ -49,7 +49,7 @@ pub(crate) async fn freeze(shared: Arc<Shared>) {
 
 /// After every flush: allows the log to be purged up to there, and tells Raft that it has a newer snapshot. Raft is told only
 /// when each member that answers has the entries that would then be purged, unless the log gets too long. Otherwise a member
-/// that installs a snapshot, which takes long for large data, would find that the log behind it is gone, need another
+/// that installs a snapshot, which takes long for large data, would find the entries after it purged, need another
 /// snapshot, and so on.
 pub(crate) async fn advance_snapshot(shared: Arc<Shared>) {
     let mut flushed = shared.machine.store().flushed();
@@ -84,7 +84,7 @@ pub(crate) async fn advance_snapshot(shared: Arc<Shared>) {
                 if changed.is_err() {
                     return;
                 }
-                shared.measures.flushed(shared.environment.clock.monotonic());
+                shared.measures.record_flush(shared.environment.clock.monotonic());
             }
             () = tokio::time::sleep(LAGGING_MEMBER_CHECK), if written_at_wait_start.is_some() => {}
         }
@@ -98,7 +98,7 @@ pub(crate) async fn run_log_clock(shared: Arc<Shared>) {
     loop {
         let leadership = shared.consensus.leadership();
         let leads = if let Leadership::Me { term } = leadership {
-            // The time is read first: if the process stands still between the two, the answer seems older than it is, and log time
+            // The time is read first: if the process is paused between the two, the ack seems older than it is, and log time
             // is slow, never fast.
             let now = shared.environment.clock.monotonic();
             let age = shared.consensus.quorum_age_ms();
@@ -125,7 +125,7 @@ pub(crate) async fn run_log_clock(shared: Arc<Shared>) {
 }
 
 /// On the leader: proposes a tick when a record is due, so that it expires even if nobody writes.
-pub(crate) async fn expire(shared: Arc<Shared>) {
+pub(crate) async fn expire_records(shared: Arc<Shared>) {
     let mut progress = shared.machine.progress();
     loop {
         let due = progress.borrow_and_update().next_expiry_ms;
@@ -152,7 +152,7 @@ pub(crate) async fn expire(shared: Arc<Shared>) {
 
 /// Stops a node whose data directory belongs to another cluster. It is known to be in the right one if it leads now, or hears
 /// a leader; a stored vote from before a restart does not count.
-pub(crate) async fn recognise(shared: Arc<Shared>, nodes: BTreeMap<NodeId, Address>) {
+pub(crate) async fn stop_if_wrong_cluster(shared: Arc<Shared>, nodes: BTreeMap<NodeId, Address>) {
     let in_right_cluster = || {
         let leads = matches!(shared.consensus.leadership(), Leadership::Me { .. });
         leads || shared.network.freshness().has_heard()

@@ -17,8 +17,8 @@ impl Default for Faults {
 }
 
 impl Faults {
-    /// Reports a fault. Only the first counts, since the others follow from it. So do errors of parts that are closed
-    /// already: they follow from the stop, and are ignored.
+    /// Reports a fault. Only the first is kept, since the others follow from it. Errors of parts that are already closed
+    /// follow from the stop, and are ignored.
     pub fn report(&self, fault: Fault) {
         if fault.is_closed() {
             return;

@@ -1,4 +1,4 @@
-//! Opens what a node has on disk: its log, then its storage, which is fetched from a peer if it is damaged.
+//! Opens what a node has on disk: its Raft log (the WAL), then its storage, which is fetched from a peer if it is damaged.
 
 use std::sync::Arc;
 
@@ -53,21 +53,21 @@ pub(crate) async fn open_or_repair(
     log: &Log,
 ) -> Result<(Store, Vec<NamedWorker>), Fault> {
     let storage = config.data_dir.join(STORAGE_DIR);
-    let opened = match divergence::marked(environment.disk.as_ref(), &storage)? {
+    let opened = match divergence::read_mark(environment.disk.as_ref(), &storage)? {
         Some(fault) => Err(fault),
         None => open_store(environment, config, formed, log),
     };
     let fault = match opened {
-        Ok((store, workers)) if !repair::is_behind(log, store.checkpoint().as_ref()) => {
+        Ok((store, workers)) if !repair::has_gap(log, store.checkpoint().as_ref()) => {
             align_log(log, &store)?;
             return Ok((store, workers));
         }
-        Ok(_) => repair::lost(log, &storage),
+        Ok(_) => repair::lost_state_fault(log, &storage),
         Err(fault) if fault.is_damage() => fault,
         Err(fault) => return Err(fault),
     };
     let (Formed::Initialise { cluster, .. } | Formed::Adopted { cluster }) = formed;
-    let nodes = repair::with_members(addresses(config), &environment.disk, log, &storage)?;
+    let nodes = repair::known_nodes(addresses(config), &environment.disk, log, &storage)?;
     let repair = Repair { environment, directory, log, nodes, storage, cluster: *cluster };
     repair.run(fault).await?;
     let (store, workers) = open_store(environment, config, formed, log)?;
@@ -75,11 +75,11 @@ pub(crate) async fn open_or_repair(
     Ok((store, workers))
 }
 
-/// Tells the log how far storage reaches. This comes before Raft is recovered, which may have to purge entries that an
+/// Aligns the log with the storage's checkpoint. This comes before Raft is recovered, which may have to purge entries that an
 /// installed snapshot has replaced.
 fn align_log(log: &Log, store: &Store) -> Result<(), Fault> {
     if let Some(checkpoint) = store.checkpoint() {
-        repair::reconcile(log, &checkpoint)?;
+        repair::truncate_if_conflicting(log, &checkpoint)?;
         log.set_purge_floor(checkpoint.position);
     }
     Ok(())

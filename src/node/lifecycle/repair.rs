@@ -1,14 +1,14 @@
-//! Gets a node's storage from a peer, if it is damaged or lost while log and vote are whole.
+//! Repairs a node's storage from a peer's snapshot, if it is corrupt or lost while log and vote are intact.
 //!
 //! This happens before Raft starts, and before a peer can reach the node. So while the node lacks what it once acknowledged
-//! it votes for nobody, acknowledges nothing and is counted for nothing. It may keep its id, because nothing that it promised
+//! it votes for nobody, acknowledges nothing and counts towards no quorum. It may keep its id, because nothing that it promised
 //! is forgotten: its vote is in the log, and so is every entry that it acknowledged and that is not purged.
 //!
 //! What was purged (up to a position P) was only in the lost storage. The snapshot of any member holds committed entries and
 //! nothing else, up to some position S, so it may replace the state of every node. If S reaches P, snapshot and log together
 //! hold everything that this node ever acknowledged, and it takes part as before. A snapshot that does not reach P is
 //! refused: between it and the log entries would be missing, which this node may have helped to commit. If the log has an
-//! entry of another term at S, that entry and all behind it were never committed, and are dropped.
+//! entry of another term at S, that entry and all later ones were never committed, and are dropped.
 //!
 //! That the state is lost is found by comparing P with the last checkpoint, not by a mark, so after a crash at any point the
 //! repair is repeated. The damaged files stay in place until the snapshot is received wholly and verified; then they are
@@ -57,7 +57,7 @@ pub(crate) struct Repair<'a> {
     pub(crate) environment: &'a Environment,
     pub(crate) directory: &'a Arc<Directory>,
     pub(crate) log: &'a Log,
-    /// The nodes to ask: see [`with_members`].
+    /// The nodes to ask: see [`known_nodes`].
     pub(crate) nodes: Vec<(NodeId, Address)>,
     /// Where the storage is.
     pub(crate) storage: PathBuf,
@@ -68,7 +68,7 @@ pub(crate) struct Repair<'a> {
 /// `cluster.toml`, and for one that has moved either address may be right.
 ///
 /// Errors: the log is damaged.
-pub(crate) fn with_members(
+pub(crate) fn known_nodes(
     configured: BTreeMap<NodeId, Address>,
     disk: &Arc<dyn Disk>,
     log: &Log,
@@ -87,19 +87,19 @@ pub(crate) fn with_members(
 }
 
 /// Whether the log begins later than the state ends, so that the entries in between are lost here.
-pub(crate) fn is_behind(log: &Log, checkpoint: Option<&Checkpoint>) -> bool {
+pub(crate) fn has_gap(log: &Log, checkpoint: Option<&Checkpoint>) -> bool {
     let reached = checkpoint.map(|checkpoint| checkpoint.position.index);
     log.purged().is_some_and(|purged| reached.is_none_or(|reached| reached < purged.index))
 }
 
 /// The fault of a state that ends before the log begins, if no other reason is known.
-pub(crate) fn lost(log: &Log, storage: &Path) -> Fault {
+pub(crate) fn lost_state_fault(log: &Log, storage: &Path) -> Fault {
     let purged = log.purged().unwrap_or_default();
     Fault::damage(format!("the state in {} is lost: it ends before {purged}, where the log begins", storage.display()))
 }
 
 /// Drops the log's entries if, at the position of a checkpoint, they differ from the committed history in it.
-pub(crate) fn reconcile(log: &Log, checkpoint: &Checkpoint) -> Result<(), Fault> {
+pub(crate) fn truncate_if_conflicting(log: &Log, checkpoint: &Checkpoint) -> Result<(), Fault> {
     let position = checkpoint.position;
     let Some(found) = log.position_at(position.index).filter(|found| *found != position) else { return Ok(()) };
     tracing::warn!(%position, %found, "the log differs from the committed state at an entry: that entry and all later \
@@ -185,10 +185,10 @@ impl Repair<'_> {
             Err(_) => return Ok(Err(FetchError::Temporary("does not begin to send its snapshot".into()))),
         };
         let replacement = Replacement::begin(self.environment, &self.storage, self.cluster, Arc::new(Accounts))?;
-        let failed = Arc::<std::sync::Mutex<Option<Fault>>>::default();
-        let sink = Sink { replacement, least, failed: Arc::clone(&failed) };
+        let disk_fault = Arc::<std::sync::Mutex<Option<Fault>>>::default();
+        let sink = Sink { replacement, least, disk_fault: Arc::clone(&disk_fault) };
         let received = receive::into_sink(stream, wire::open_fetched, sink, self.environment.executor.as_ref()).await;
-        if let Some(fault) = failed.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take() {
+        if let Some(fault) = disk_fault.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take() {
             return Err(fault);
         }
         Ok(received.map_err(|status| {
@@ -235,14 +235,15 @@ fn manual_repair_advice() -> &'static str {
 /// Receives a snapshot into a replacement of the storage.
 struct Sink {
     replacement: Replacement,
+    /// The snapshot must reach at least this position: the last one purged from the log.
     least: Position,
     /// Set if the local disk failed, as opposed to the snapshot being invalid.
-    failed: Arc<std::sync::Mutex<Option<Fault>>>,
+    disk_fault: Arc<std::sync::Mutex<Option<Fault>>>,
 }
 
 impl Sink {
-    fn record_fault(failed: &std::sync::Mutex<Option<Fault>>, fault: Fault) -> Fault {
-        *failed.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(fault.clone());
+    fn record_fault(disk_fault: &std::sync::Mutex<Option<Fault>>, fault: Fault) -> Fault {
+        *disk_fault.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(fault.clone());
         fault
     }
 }
@@ -251,13 +252,13 @@ impl SnapshotSink for Sink {
     type Data = Prepared;
 
     fn push(&mut self, bytes: &[u8]) -> Result<(), Fault> {
-        self.replacement.push(bytes).map_err(|fault| Self::record_fault(&self.failed, fault))
+        self.replacement.push(bytes).map_err(|fault| Self::record_fault(&self.disk_fault, fault))
     }
 
     fn finish(self, _: &SnapshotHead) -> Result<Prepared, Fault> {
         let prepared = self.replacement.finish().map_err(|error| match error {
             ReceiveError::Refused(why) => Fault::new(why),
-            ReceiveError::Fault(fault) => Self::record_fault(&self.failed, fault),
+            ReceiveError::Fault(fault) => Self::record_fault(&self.disk_fault, fault),
         })?;
         let position = prepared.checkpoint().position;
         if position.index < self.least.index {

@@ -1,9 +1,9 @@
-//! Starting and stopping a node, in the order that makes both safe.
+//! Startup and graceful shutdown of a node, in the order that makes both safe.
 //!
 //! Start: the directory is locked and identified first; a new one finds its cluster before it writes anything
 //! that names one; the log is recovered before storage, because storage holds nothing that the log has not made
-//! durable; Raft is recovered from both before a peer can reach it. Stop runs the other way: leadership is handed
-//! over, what is in flight is finished, Raft stops, storage and log are closed with their clean marks.
+//! durable; Raft is recovered from both before a peer can reach it. Stop runs the other way: leadership is
+//! transferred, writes in flight are drained, Raft stops, storage and log are closed with their clean-shutdown marks.
 
 use std::{
     collections::BTreeMap,
@@ -47,7 +47,7 @@ use crate::{
     peers::{self, PeerListener, PeerReadIndexClient},
     read::{
         confirm::QuorumCheck,
-        lease::{self, LeaseReads},
+        leader_lease::{self, LeaseReads},
         pages::PagedViews,
         read_index::{ReadIndex, Rounds},
     },
@@ -66,7 +66,7 @@ pub struct Parts {
     pub observer: Option<Arc<dyn Observer>>,
     /// Where faults are reported.
     pub faults: Faults,
-    /// The client services of a node, for the calls that other nodes pass on to it.
+    /// The client services of a node, for the calls that other nodes forward to it.
     pub calls: Box<dyn FnOnce(&Node) -> Routes + Send>,
 }
 
@@ -90,7 +90,7 @@ pub async fn start(parts: Parts, config: Config) -> Result<Running, Fault> {
     let disk_layout = disk_layout(&config, &log, reserve);
     let freshness = Arc::new(Freshness::new(Arc::clone(&environment.clock)));
     directory.identity().run_as(freshness.process());
-    let formed = form(&environment, &config, &directory, &log, &freshness, &faults).await?;
+    let formed = find_cluster(&environment, &config, &directory, &log, &freshness, &faults).await?;
     let began_empty = log.last().is_none() && log.vote().is_none();
 
     let (store, workers) = open_or_repair(&environment, &config, &directory, &formed, &log).await?;
@@ -144,7 +144,7 @@ pub async fn start(parts: Parts, config: Config) -> Result<Running, Fault> {
         ids: Default::default(),
         write_refusal: Default::default(),
         elections: Elections { min: config.cluster.raft.election_min, max: config.cluster.raft.election_max },
-        configured: doctor::DoctorConfig::new(&config),
+        doctor_config: doctor::DoctorConfig::new(&config),
         began_empty,
         stopping: false.into(),
         tasks: Mutex::default(),
@@ -176,7 +176,7 @@ async fn run_raft(node: &Node, config: &Config, formed: Formed) -> Result<(), Fa
 /// Opens the peer listener of a running node.
 async fn listen(node: &Node, calls: Routes, config: &Config) -> Result<PeerListener, Fault> {
     let (stop, closed) = watch::channel(false);
-    let (gate, routes) = peers::formed(node, calls, own_addresses(config), closed);
+    let (gate, routes) = peers::running_service(node, calls, own_addresses(config), closed);
     let environment = &node.shared.environment;
     let faults = node.shared.faults.clone();
     PeerListener::start(environment, &config.node.peer.to_string(), gate, routes, stop, faults).await
@@ -207,8 +207,8 @@ fn disk_layout(config: &Config, log: &Log, reserve: Arc<Reserve>) -> disk_space:
 /// Measures the disk space once, so that it is known before anybody asks, and starts the worker that goes on measuring.
 fn watch_space(shared: &Arc<Shared>) {
     disk_space::measure(shared);
-    let gauge = Box::new(disk_space::Gauge(Arc::downgrade(shared)));
-    supervise(&shared.environment, &shared.faults, ("disk-space", gauge, Signal::default()));
+    let monitor = Box::new(disk_space::SpaceMonitor(Arc::downgrade(shared)));
+    supervise(&shared.environment, &shared.faults, ("disk-space", monitor, Signal::default()));
 }
 
 fn random_seed(environment: &Environment) -> u64 {
@@ -235,7 +235,7 @@ pub(crate) fn supervise(environment: &Environment, faults: &Faults, named: Named
 
 /// Finds the cluster that the directory belongs to. An empty directory founds or joins one; meanwhile the peer listener is
 /// open, so that the other nodes can ask.
-async fn form(
+async fn find_cluster(
     environment: &Environment,
     config: &Config,
     directory: &Arc<Directory>,
@@ -257,7 +257,7 @@ async fn form(
         return form_cluster(directory, &environment.net, &nodes, empty).await;
     }
     let (stop, closed) = watch::channel(false);
-    let (gate, routes) = peers::unformed(environment, directory, freshness, own_addresses(config), closed);
+    let (gate, routes) = peers::bootstrap_service(environment, directory, freshness, own_addresses(config), closed);
     let address = config.node.peer.to_string();
     let listener = PeerListener::start(environment, &address, gate, routes, stop, faults.clone()).await?;
     let formed = if config.join.is_empty() {
@@ -290,25 +290,25 @@ pub(crate) fn addresses(config: &Config) -> BTreeMap<NodeId, identity::Address> 
 
 fn start_jobs(node: &Node, config: &Config) {
     let shared = &node.shared;
-    let limit = config.cluster.raft.election_max * 2;
-    let ask = Arc::new(PeerReadIndexClient { peers: Arc::clone(&shared.network), limit });
+    let timeout = config.cluster.raft.election_max * 2;
+    let leader_client = Arc::new(PeerReadIndexClient { peers: Arc::clone(&shared.network), timeout });
     let consensus = shared.consensus.clone();
     let measures = Arc::clone(&shared.measures);
     let lease = LeaseReads::new(shared.machine.progress());
-    let confirm = QuorumCheck::new(Arc::clone(&shared.network), shared.log.clone(), shared.machine.progress());
-    let rounds = Rounds { consensus, ask, confirm, lease: Arc::clone(&lease), limit, measures };
+    let quorum_check = QuorumCheck::new(Arc::clone(&shared.network), shared.log.clone(), shared.machine.progress());
+    let rounds = Rounds { consensus, leader_client, quorum_check, lease: Arc::clone(&lease), timeout, measures };
     let mut tasks = shared.tasks.lock().unwrap_or_else(PoisonError::into_inner);
     if config.cluster.raft.lease_reads {
-        tasks.push(tokio::spawn(lease::allow(node.clone(), lease)));
+        tasks.push(tokio::spawn(leader_lease::enable_when_supported(node.clone(), lease)));
     }
     tasks.push(tokio::spawn(shared.read_index.clone().run(rounds)));
     tasks.push(tokio::spawn(Arc::clone(&shared.watches).run()));
     tasks.push(tokio::spawn(jobs::mark_started(Arc::clone(shared))));
-    tasks.push(tokio::spawn(jobs::freeze(Arc::clone(shared))));
+    tasks.push(tokio::spawn(jobs::freeze_memtable(Arc::clone(shared))));
     tasks.push(tokio::spawn(jobs::advance_snapshot(Arc::clone(shared))));
     tasks.push(tokio::spawn(jobs::run_log_clock(Arc::clone(shared))));
-    tasks.push(tokio::spawn(jobs::expire(Arc::clone(shared))));
-    tasks.push(tokio::spawn(jobs::recognise(Arc::clone(shared), addresses(config))));
+    tasks.push(tokio::spawn(jobs::expire_records(Arc::clone(shared))));
+    tasks.push(tokio::spawn(jobs::stop_if_wrong_cluster(Arc::clone(shared), addresses(config))));
     let storage = config.data_dir.join(STORAGE_DIR);
     tasks.push(tokio::spawn(divergence::compare(Arc::clone(shared))));
     tasks.push(tokio::spawn(divergence::rebuild_if_diverged(Arc::clone(shared), storage)));
@@ -325,7 +325,7 @@ fn start_jobs(node: &Node, config: &Config) {
 }
 
 impl Running {
-    /// If this node leads, hands the lead to the voter with the most complete log, and waits until that has taken over.
+    /// If this node leads, transfers leadership to the voter with the most complete log, and waits for the transfer.
     pub async fn hand_over(&self) {
         let shared = &self.node.shared;
         if let Some(to) = shared.consensus.voter_to_lead(|id| id != shared.node_id).await {
@@ -334,7 +334,7 @@ impl Running {
         }
     }
 
-    /// Finishes what is in flight, then stops everything and closes the files with their clean marks.
+    /// Drains the writes in flight, then stops everything and closes the files with their clean-shutdown marks.
     pub async fn stop(self) -> Result<(), Fault> {
         let shared = self.node.shared;
         shared.stopping.store(true, Ordering::Release);
@@ -353,11 +353,11 @@ impl Running {
         }
         shared.read_index.close();
         // Raft first finishes a purge that it has begun, which may have to wait until this job raises the purge floor.
-        let floor = tokio::spawn(jobs::advance_snapshot(Arc::clone(&shared)));
+        let purge_floor_job = tokio::spawn(jobs::advance_snapshot(Arc::clone(&shared)));
         self.listener.stop().await;
         shared.pages.clear();
         shared.consensus.shutdown().await;
-        floor.abort();
+        purge_floor_job.abort();
         shared.machine.stop_applying();
         shared.machine.store().close().await;
         shared.log.close().await?;

@@ -1,4 +1,4 @@
-//! Lets a new node in: one that asks to join, or one that waits until somebody adds it.
+//! Adds a new node as a learner: one that asks to join, or one that waits until an operator adds it.
 //!
 //! The order makes a crash at any point harmless. First the node's record is written; then the node adopts the cluster's id
 //! for good; and only then it gets entries. After a crash whoever leads adds the node, and the node asks again with the same
@@ -37,6 +37,7 @@ pub(super) struct AdmitRequest {
     pub(super) newcomer: Newcomer,
     /// The request's number; 0 if it has none.
     pub(super) request: u128,
+    /// The principal of the request.
     pub(super) by: String,
     /// The connection on which the node is told that it is added. `None` if it has asked itself, and is told by the answer.
     pub(super) invite: Option<Channel>,
@@ -45,7 +46,7 @@ pub(super) struct AdmitRequest {
 impl Admission for Node {
     fn join(&self, newcomer: Newcomer) -> BoxFuture<'_, Result<Joined>> {
         Box::pin(async move {
-            if let Some(joined) = self.find_member(&newcomer).await? {
+            if let Some(joined) = self.answer_known_member(&newcomer).await? {
                 return Ok(joined);
             }
             if let Leadership::Other { member, .. } = self.leadership() {
@@ -74,12 +75,12 @@ impl Node {
         let cluster = self.shared.cluster().ok_or_else(no_cluster)?;
         let members = self.shared.consensus.members();
         let records = self.records()?;
-        let admitted = rules::admit(&newcomer, &members, &records)?;
+        let state = rules::admit(&newcomer, &members, &records)?;
         let Newcomer { node, member, learner, .. } = newcomer;
-        if admitted == AdmissionState::Member {
-            return Ok(admitted);
+        if state == AdmissionState::Member {
+            return Ok(state);
         }
-        if admitted == AdmissionState::New {
+        if state == AdmissionState::New {
             if invite.is_none() {
                 self.check_reachable(node, &member).await?;
             }
@@ -92,7 +93,7 @@ impl Node {
             self.adopt(node, &member, channel, cluster).await.map_err(as_unknown_outcome)?;
         }
         self.shared.consensus.add_learner(node, member).await.map_err(as_unknown_outcome)?;
-        Ok(admitted)
+        Ok(state)
     }
 
     /// Checks that the address that a node gives for itself leads to that very node, and that it knows all features in use.
@@ -100,16 +101,17 @@ impl Node {
     /// Errors: `Refused` if not; `Unavailable` if nobody answers there now: the node is let in once somebody does.
     async fn check_reachable(&self, node: u64, member: &Member) -> Result<()> {
         let address = &member.peer_address;
-        let unreached = |problem: String| {
+        let describe_unreachable = |problem: String| {
             format!(
                 "node {node} cannot be reached at its own address, {address}: it {problem}; give it an address that \
                  the other nodes can reach"
             )
         };
         let response = self.identify_at(address).await;
-        let unavailable = |problem| Error::Unavailable { reason: unreached(problem), leader: None };
+        let unavailable = |problem| Error::Unavailable { reason: describe_unreachable(problem), leader: None };
         let (answer, _) = response.map_err(unavailable)?;
-        check_answer(&answer, node, member.directory).map_err(|problem| Error::Refused(unreached(problem)))?;
+        check_answer(&answer, node, member.directory)
+            .map_err(|problem| Error::Refused(describe_unreachable(problem)))?;
         self.check_features(node, &answer)
     }
 

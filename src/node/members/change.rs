@@ -1,7 +1,7 @@
-//! Changes that operators ask for: adding, removing and promoting nodes, changing addresses, transferring the lead.
+//! Changes that operators ask for: adding, removing and promoting nodes, changing addresses, leadership transfer.
 //!
 //! The leader makes each of them, holding the lock for changes of the membership, and completes it even if the caller has
-//! given up. A change after which the cluster could not decide any more is refused before anything is written.
+//! given up. A change after which the cluster would have no quorum is refused before anything is written.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -122,8 +122,8 @@ impl Node {
             if found.is_some_and(|found| found.record.target == Target::Removed) {
                 return Err(Error::Refused(format!("node {id} is being removed")));
             }
-            let (matched, last) = node.matched();
-            rules::check_caught_up(id, matched.get(&id).copied(), last)?;
+            let (matched, last_index) = node.match_indexes();
+            rules::check_caught_up(id, matched.get(&id).copied(), last_index)?;
             node.check_quorum(&members, &Step::Promote(id)).await?;
             node.set_target(id, member, found, Target::Voter, context).await?;
             node.execute_step(&members, &Step::Promote(id)).await.map_err(as_unknown_outcome)
@@ -165,7 +165,7 @@ impl Node {
         .await
     }
 
-    /// Hands the lead to another voter; 0: the one with the most complete log, of those that answer. Does nothing if that
+    /// Transfers leadership to another voter; 0: the one with the most complete log, of those that answer. Does nothing if that
     /// node leads already.
     pub async fn transfer_leadership(&self, context: ChangeContext, id: NodeId) -> Result<()> {
         self.change(context, move |node, _| async move {
@@ -238,7 +238,7 @@ impl Node {
         }
     }
 
-    /// The earlier answer, if the same request was made before and is done, or is being completed; `None` if it is new.
+    /// Deduplicates retries: the earlier answer if the same request was made before and is complete; otherwise `None`.
     fn replayed_result(
         &self,
         id: NodeId,
@@ -251,12 +251,12 @@ impl Node {
         else {
             return Ok(None);
         };
-        let member = self.shared.consensus.members().all.contains_key(&id);
-        let done = is_target(found.record.target) && member == (found.record.target != Target::Removed);
+        let is_member = self.shared.consensus.members().all.contains_key(&id);
+        let done = is_target(found.record.target) && is_member == (found.record.target != Target::Removed);
         Ok(done.then_some(Ok(())))
     }
 
-    /// The members. Errors: `Unavailable` while a change of them is half done.
+    /// The members. Errors: `Unavailable` during a joint configuration.
     pub(super) fn stable_members(&self) -> Result<Members> {
         let members = self.shared.consensus.members();
         if !members.joint {
@@ -307,7 +307,7 @@ impl Node {
         }
     }
 
-    /// Hands the lead of this node to another voter, which then removes this one. Returns what the caller is told.
+    /// Transfers leadership to another voter, which then removes this node. Returns the error that redirects the caller.
     pub(super) async fn hand_over_to_be_removed(&self, members: &Members) -> Error {
         let own = self.id();
         let answering = self.reachable_voters(members, None).await;
@@ -327,8 +327,8 @@ impl Node {
         Error::Unavailable { reason, leader }
     }
 
-    /// The last log index that each member is known to have, and that of this node.
-    pub(super) fn matched(&self) -> (BTreeMap<NodeId, u64>, u64) {
+    /// Each member's match index, and the last index of this node's log.
+    pub(super) fn match_indexes(&self) -> (BTreeMap<NodeId, u64>, u64) {
         let status = self.shared.consensus.status().unwrap_or_default();
         (status.matched, status.last_log_index)
     }

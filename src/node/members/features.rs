@@ -1,9 +1,9 @@
-//! The cluster's *feature level*: which kinds of records all members can read.
+//! The cluster's *feature level*, for rolling upgrades: which kinds of records all members can read.
 //!
 //! Log entries hold records that a layer has made. A program takes a kind of record that it does not know for damage. So
 //! while nodes are upgraded one after the other, nobody may write what only the new ones can read. Each level has a record in
 //! the state, which the leader writes when every member has said that it knows that level. Before anything is proposed that
-//! needs a level, this record must exist ([`Node::require`]). A level never sinks, so one check is enough, and transactions
+//! needs a level, this record must exist ([`Node::require`]). A level never decreases, so one check is enough, and transactions
 //! need no guard for it. A program that knows less can neither join nor start on such data, and one that lags behind stops
 //! when its log or a snapshot tells it of the level.
 //!
@@ -11,8 +11,8 @@
 //! first use of a feature needs only a majority, as any write. If that member comes back with an older program, it does not
 //! start.
 //!
-//! *Why a level is raised only when it is first needed*, not as soon as possible: a cluster that uses nothing new can go back
-//! to its old program. The level that sessions would raise unasked waits for the operator, unless the cluster is new
+//! *Why a level is raised only when it is first needed*, not as soon as possible: a cluster that uses nothing new can be
+//! downgraded. The level that sessions would raise implicitly waits for the operator, unless the cluster is new
 //! ([`Node::may_go_back`]).
 
 use std::{
@@ -194,8 +194,8 @@ impl Node {
         }
     }
 
-    /// Whether the cluster may have been upgraded from the first release, and has used nothing that keeps it from going back.
-    /// A cluster without data, and one that this process has formed, have nothing to go back to.
+    /// Whether the cluster may have been upgraded from the first release, and has used nothing that prevents a downgrade.
+    /// False for a cluster without data, and for one that this process has formed.
     pub fn may_go_back(&self) -> bool {
         let is_data =
             |(keyspace, ..): &(u8, u64, u64)| !(keyspace::SECURITY..=keyspace::CLUSTER_BACKUPS).contains(keyspace);

@@ -1,4 +1,4 @@
-//! Lists the members, with what only the leader knows of them.
+//! Lists the members, with what only the leader knows of them: replication lag and pending changes.
 
 use std::collections::BTreeMap;
 

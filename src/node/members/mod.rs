@@ -1,4 +1,4 @@
-//! Who belongs to the cluster, and how that changes.
+//! Cluster membership and its changes (reconfiguration): voters, learners, joint consensus.
 //!
 //! The Raft membership says who votes and where everybody is. Beside it the state has a record of each node's target state
 //! ([`record`]). It is written first. So an id is never used twice, and whoever leads can finish what another leader has
@@ -6,8 +6,8 @@
 //! lets new nodes in, [`moved`] records where nodes are that were started elsewhere, [`list`] lists the members, [`features`]
 //! knows which records all of them can read. One change is made at a time.
 //!
-//! *Why this is no layer*: a layer turns a call into one transaction. A change of the membership is a transaction, questions
-//! to other nodes, and entries of Raft.
+//! *Why this is no layer*: a layer turns a call into one transaction. A change of the membership is a transaction, calls
+//! to other nodes, and Raft configuration entries.
 //!
 //! A node that was removed gets no more entries, so it cannot learn from the log that it was. If it has not heard of a leader
 //! for a while it asks the members ([`removal`]), and stops if one says so.
@@ -75,7 +75,7 @@ pub(crate) struct Membership {
     change_lock: Arc<Mutex<()>>,
     /// The directories of the nodes that were removed, as far as that is committed.
     removed: ArcSwap<BTreeMap<NodeId, u128>>,
-    /// A feature level that is known to be reached; there may be a higher one. Levels never sink.
+    /// A feature level that is known to be reached; there may be a higher one. Levels never decrease.
     level: AtomicU32,
     /// The feature level that each node named when it last answered, by data directory.
     reported_levels: std::sync::Mutex<BTreeMap<u128, u32>>,
@@ -96,9 +96,10 @@ impl Node {
         match self.leadership() {
             Leadership::Me { term } if term == self.shared.machine.progress().borrow().position.term => Ok(()),
             Leadership::Me { .. } => Err(not_leading("this node has only just become leader", None)),
-            Leadership::Other { member, .. } => {
-                Err(not_leading("this node is not the leader", Some(member.client_address).filter(|at| !at.is_empty())))
-            }
+            Leadership::Other { member, .. } => Err(not_leading(
+                "this node is not the leader",
+                Some(member.client_address).filter(|text| !text.is_empty()),
+            )),
             Leadership::Unknown => Err(not_leading("no leader is known; an election may be under way", None)),
         }
     }
@@ -194,9 +195,10 @@ impl Node {
     /// The voters that answer now, and this node. `also` is asked even if it does not vote.
     async fn reachable_voters(&self, members: &Members, also: Option<NodeId>) -> BTreeSet<NodeId> {
         let own = self.id();
-        let asked = |id: &NodeId| *id != own && (members.voters.contains(id) || also == Some(*id));
-        let asked = members.all.iter().filter(|(id, _)| asked(id)).map(|(id, member)| (*id, member.clone())).collect();
-        let answers = self.identify_members(&asked).await;
+        let should_ask = |id: &NodeId| *id != own && (members.voters.contains(id) || also == Some(*id));
+        let to_ask =
+            members.all.iter().filter(|(id, _)| should_ask(id)).map(|(id, member)| (*id, member.clone())).collect();
+        let answers = self.identify_members(&to_ask).await;
         answers.into_iter().filter(|(_, answer)| answer.is_ok()).map(|(id, _)| id).chain([own]).collect()
     }
 }
@@ -217,20 +219,20 @@ pub(crate) async fn track_members(node: Node) {
     let shared = &node.shared;
     let mut progress = shared.machine.progress();
     let mut watch = shared.consensus.watch();
-    let mut seen = None;
+    let mut last_seen = None;
     loop {
         progress.mark_unchanged();
         shared.network.set_members(shared.consensus.members());
         let revision =
             |_, meta: &meshstore_core::Meta| meta.scopes.get(&record::SCOPE).map(|scope| scope.account.last_revision);
-        let now = Some((shared.machine.with_state(revision), shared.machine.members()));
-        if now != seen
-            && let Some((_, members)) = &now
+        let current = Some((shared.machine.with_state(revision), shared.machine.members()));
+        if current != last_seen
+            && let Some((_, members)) = &current
         {
             match node.records() {
                 Ok(records) => {
                     shared.membership.removed.store(Arc::new(removed_nodes(&records, members)));
-                    seen = now;
+                    last_seen = current;
                 }
                 Err(error) => tracing::debug!(%error, "the list of removed nodes cannot be read"),
             }

@@ -24,27 +24,28 @@ use tokio::time::Instant;
 use super::{INTERNAL_TIMEOUT, Node, change::address, check_answer, rules};
 
 impl Node {
-    /// The answer to a member that says where it is. `None` if it is no member, or does not tell the number of its process.
+    /// Answers a join request of an existing member, which may have moved. `None` if it is no member, or sends no process id.
     ///
     /// Errors: its address cannot be recorded, now or ever.
-    pub(super) async fn find_member(&self, newcomer: &Newcomer) -> Result<Option<Joined>> {
+    pub(super) async fn answer_known_member(&self, newcomer: &Newcomer) -> Result<Option<Joined>> {
         let Newcomer { node, member, process, .. } = newcomer;
         let members = self.shared.consensus.members();
         let recorded = members.all.get(node).filter(|recorded| recorded.directory == member.directory);
         let Some(recorded) = recorded.filter(|_| *process != 0) else { return Ok(None) };
         let net = &self.shared.environment.net;
-        let found = process_at(net, &recorded.peer_address, *node, member.directory).await;
+        let recorded_process = process_at(net, &recorded.peer_address, *node, member.directory).await;
         let Some(cluster) = self.shared.cluster() else { return Ok(None) };
         // The address that it gives for itself may differ from the one that the members use, behind address translation for
         // example.
-        let is_there = found == Some(*process) || (found.is_none() && recorded.peer_address == member.peer_address);
+        let is_there = recorded_process == Some(*process)
+            || (recorded_process.is_none() && recorded.peer_address == member.peer_address);
         if is_there {
             return Ok(Some(Joined::Cluster(cluster)));
         }
         if let Leadership::Other { member, .. } = self.leadership() {
             return Ok(Some(Joined::AskAt(member.peer_address)));
         }
-        if found.is_some() {
+        if recorded_process.is_some() {
             // Only a leader may say so: another member may have an old address, and would take a node that has moved for the
             // copy.
             self.check_leads()?;
@@ -79,8 +80,8 @@ impl Node {
         self.check_old_address_vacated(node, &before, &moved).await?;
         let others = self.count_other_reachable_voters(node, &members).await;
         let needed = required_witnesses(&members);
-        let votes = members.voters.contains(&node);
-        if votes && others < needed {
+        let is_voter = members.voters.contains(&node);
+        if is_voter && others < needed {
             let reason = format!(
                 "node {node} is no longer at its recorded address, and only {others} of the other voters answer, but \
                  {needed} are needed to record the new one; if no other process runs with its data directory, run: {}",
@@ -92,21 +93,21 @@ impl Node {
         self.replace_address(node, &members, moved).await
     }
 
-    /// Records another address of a member. If the others can decide that without the node, it is dialled there only after
+    /// Records another address of a member. If the others can commit that without the node, it is dialled there only after
     /// the commit.
     pub(super) async fn replace_address(&self, node: NodeId, members: &Members, now: Member) -> Result<()> {
         let before = members.all.get(&node).cloned().ok_or_else(|| rules::not_found(node))?;
         let network = &self.shared.network;
-        let waits = before.peer_address != now.peer_address
+        let dials_old_address = before.peer_address != now.peer_address
             && members.voters.contains(&node)
             && members.voters.len() % 2 == 1
             && self.count_other_reachable_voters(node, members).await >= required_witnesses(members);
-        if waits {
-            let stays = Moved { from: now.peer_address.clone(), to: before };
-            network.set_moved(BTreeMap::from([(node, stays)]));
+        if dials_old_address {
+            let keep_old_address = Moved { from: now.peer_address.clone(), to: before };
+            network.set_moved(BTreeMap::from([(node, keep_old_address)]));
         }
         let replaced = self.shared.consensus.replace_addresses(BTreeMap::from([(node, now)])).await;
-        if waits {
+        if dials_old_address {
             network.forget_moved(node);
             network.set_members(self.shared.consensus.members());
         }
@@ -129,7 +130,7 @@ impl Node {
             Error::Refused(format!("node {node} cannot be reached at {address}: it {problem}; nothing was changed"))
         })?;
         // openraft stops the leader if a follower's log is shorter than what that follower has acknowledged.
-        let acknowledged = self.matched().0.get(&node).copied().unwrap_or_default();
+        let acknowledged = self.match_indexes().0.get(&node).copied().unwrap_or_default();
         if answer.process == 0 || answer.last_log_index >= acknowledged {
             return Ok(());
         }
@@ -144,12 +145,12 @@ impl Node {
     /// Checks that no other process is left at a member's old address. Errors: `Refused`.
     pub(super) async fn check_old_address_vacated(&self, node: NodeId, before: &Member, now: &Member) -> Result<()> {
         let net = &self.shared.environment.net;
-        let at = |member: &Member| {
+        let process_of = |member: &Member| {
             let address = member.peer_address.clone();
             let directory = member.directory;
             async move { process_at(net, &address, node, directory).await }
         };
-        let (Some(old), Some(new)) = join(at(before), at(now)).await else { return Ok(()) };
+        let (Some(old), Some(new)) = join(process_of(before), process_of(now)).await else { return Ok(()) };
         if old == new {
             return Ok(());
         }
@@ -161,10 +162,10 @@ impl Node {
     }
 
     /// On the leader: records the addresses of members that are known to have moved.
-    pub(super) async fn record_moved(&self) -> Result<()> {
+    pub(super) async fn record_known_moves(&self) -> Result<()> {
         let members = self.shared.consensus.members();
         let moved = self.shared.network.moved_members(&members);
-        // A change that is half done is completed first.
+        // A joint configuration is completed first.
         if moved.is_empty() || members.joint {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! What the leader does by itself: it completes changes that were begun, and makes learners voters when they have caught up.
+//! The leader's reconciliation loop: completes interrupted membership changes, and promotes learners that have caught up.
 
 use std::time::Duration;
 
@@ -12,18 +12,18 @@ use super::{
 /// How often the leader looks for unfinished changes. No event says that a learner has caught up or a voter is back.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Makes the membership what the records want, one change after the other, as long as this node runs and whenever it leads.
-/// Nothing is kept in memory, so a new leader goes on.
+/// Brings the membership to the target state of the records, one change after the other, as long as this node runs and
+/// whenever it leads. Nothing is kept in memory, so a new leader goes on.
 pub(crate) async fn run_reconciler(node: Node) {
-    let mut refused = String::new();
+    let mut last_message = String::new();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let result = step(&node).await;
         let message = result.err().map(|error| error.to_string()).unwrap_or_default();
-        if !message.is_empty() && message != refused {
+        if !message.is_empty() && message != last_message {
             tracing::info!("a requested change of the membership is not complete yet: {message}");
         }
-        refused = message;
+        last_message = message;
     }
 }
 
@@ -34,22 +34,22 @@ async fn step(node: &Node) -> Result<()> {
     }
     // Somebody else changes the membership now; this looks again afterwards.
     let Some(_guard) = node.try_lock_membership() else { return Ok(()) };
-    node.record_moved().await?;
+    node.record_known_moves().await?;
     let members = node.shared.consensus.members();
     let records = node.records()?;
-    let (matched, last) = node.matched();
+    let (matched, last_index) = node.match_indexes();
     // A change that is not possible now (because voters are missing, say) does not hold up the others: adding a node may be
     // what helps.
-    let mut refused = Ok(());
-    for step in rules::next_steps(&members, &records, &matched, last) {
-        let possible = match &step {
+    let mut last_refusal = Ok(());
+    for step in rules::next_steps(&members, &records, &matched, last_index) {
+        let precondition = match &step {
             // The node may not know yet that it was added, if the leader that added it has stopped. Entries that reach a node
             // without a cluster would look to it as if its log was lost.
             Step::Add(id, member) => node.invite(*id, member).await,
             step => node.check_quorum(&members, step).await,
         };
-        if let Err(error) = possible {
-            refused = Err(error);
+        if let Err(error) = precondition {
+            last_refusal = Err(error);
             continue;
         }
         if step == Step::Remove(node.id()) {
@@ -59,5 +59,5 @@ async fn step(node: &Node) -> Result<()> {
         tracing::info!(?step, "changed the membership");
         return Ok(());
     }
-    refused
+    last_refusal
 }

@@ -28,7 +28,7 @@ pub(super) enum Target {
     Learner,
     /// It votes, as soon as it has caught up.
     Voter,
-    /// It is taken out; its id is not used again.
+    /// It is removed. The record stays as a tombstone, so that its id is not used again.
     Removed,
 }
 

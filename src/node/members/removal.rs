@@ -17,6 +17,7 @@ use crate::{Node, Shared, identity};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a node hears of no leader, or as the leader of no quorum, before it asks, in milliseconds.
 pub(crate) const SILENCE_MS: u64 = 2_000;
+
 /// Stops this node if it was removed. `addresses`: more addresses at which nodes may be found, beside those of the members.
 pub(crate) async fn notice_removal(node: Node, addresses: Vec<String>) {
     loop {

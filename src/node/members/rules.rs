@@ -1,4 +1,4 @@
-//! What may be changed in the membership, and what there is left to do, as pure functions.
+//! The safety rules of membership changes, and the steps that are left to do, as pure functions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,12 +37,12 @@ pub(super) fn check_quorum(change: &str, after: &BTreeSet<NodeId>, answering: &B
 
 /// Checks that a node may be removed. Errors: `NotFound`, `Refused`.
 pub(super) fn check_removal(node: NodeId, members: &Members, record: Option<&Record>) -> Result<()> {
-    let member = members.all.contains_key(&node);
+    let is_member = members.all.contains_key(&node);
     match record.map(|record| record.target) {
-        Some(Target::Removed) if !member => {
+        Some(Target::Removed) if !is_member => {
             return Err(Error::Refused(format!("node {node} was removed already; its id is retired")));
         }
-        None if !member => return Err(not_found(node)),
+        None if !is_member => return Err(not_found(node)),
         _ => {}
     }
     if members.voters.contains(&node) && members.voters.len() == 1 {
@@ -113,8 +113,8 @@ pub(super) fn check_addresses(node: NodeId, wanted: &Member, members: &Members, 
 }
 
 /// Checks that a learner has caught up, so that it may vote. Errors: `Refused`.
-pub(super) fn check_caught_up(node: NodeId, matched: Option<u64>, last: u64) -> Result<()> {
-    match matched.map(|matched| last.saturating_sub(matched)) {
+pub(super) fn check_caught_up(node: NodeId, matched: Option<u64>, last_index: u64) -> Result<()> {
+    match matched.map(|matched| last_index.saturating_sub(matched)) {
         Some(lag) if lag <= MAX_PROMOTION_LAG => Ok(()),
         Some(lag) => Err(Error::Refused(format!(
             "node {node} is {lag} entries behind, and would delay writes as a voter; at most {MAX_PROMOTION_LAG} are allowed: \
@@ -137,13 +137,13 @@ pub(super) enum Step {
     Remove(NodeId),
 }
 
-/// The changes that are left to do. The first one that is possible now is made. A change that is half done comes before all
-/// others.
+/// The changes that are left to do. The first one that is possible now is made. A joint configuration is completed before
+/// anything else.
 pub(super) fn next_steps(
     members: &Members,
     records: &Records,
     matched: &BTreeMap<NodeId, u64>,
-    last: u64,
+    last_index: u64,
 ) -> Vec<Step> {
     if members.joint {
         return vec![Step::Settle];
@@ -156,7 +156,7 @@ pub(super) fn next_steps(
         match record.target {
             Target::Learner | Target::Voter if member.is_none() => Some(Step::Add(node, record.member.clone())),
             Target::Voter if !voter => {
-                check_caught_up(node, matched.get(&node).copied(), last).is_ok().then_some(Step::Promote(node))
+                check_caught_up(node, matched.get(&node).copied(), last_index).is_ok().then_some(Step::Promote(node))
             }
             Target::Removed if member.is_some() && members.voters.iter().any(|id| *id != node) => {
                 Some(Step::Remove(node))

@@ -1,7 +1,7 @@
 //! The alarm for disk space: it is measured here and reported to the leader, which decides what writes are accepted.
 //!
 //! A node is *short* of space while less is free than it needs for a compaction of all its files, two segments of the log,
-//! and the reserve. A leader that is short refuses writes that grow the data, and hands the lead to a voter with room. A
+//! and the reserve. A leader that is short refuses writes that grow the data, and transfers leadership to a voter with room. A
 //! follower that is short is reported, and the cluster goes on as long as a quorum of the voters has room: one small disk of
 //! three stops nobody's writes, just as one dead node does not. Without such a quorum writes that grow the data are refused,
 //! even if a majority is alive, since each entry would have to go to a disk that is about to fill. Deletes, reads, and
@@ -10,7 +10,7 @@
 //! The reserve is [held](meshstore_platform::disk::reserve), so if something else fills the disk to the last byte the node still
 //! has it, and deletes get their room from it. It counts as free. A node is *full* when half of the reserve is gone. Then it
 //! takes no entries from a leader, and as the leader no deletes: it lags, but runs, and goes on when there is room. Both
-//! levels end by themselves, a little above where they began.
+//! alarms clear by themselves, with hysteresis.
 
 use std::{
     collections::BTreeMap,
@@ -61,7 +61,8 @@ pub(crate) struct DiskLayout {
 }
 
 impl DiskLayout {
-    /// Measures free and needed bytes, on the file system with the least to spare. `data` is what a compaction would write.
+    /// Measures free and needed bytes, on the file system with the least to spare. `data` is the bytes that a compaction
+    /// would write.
     fn measure(&self, disk: &dyn Disk, data: u64) -> std::io::Result<(u64, u64)> {
         let free = |path: &Path| disk.available_bytes(path);
         let log = self.segment_bytes.saturating_mul(2).saturating_add(self.reserve_bytes);
@@ -74,8 +75,8 @@ impl DiskLayout {
         Ok(if spare(log) < spare(storage) { log } else { storage })
     }
 
-    /// The level of a disk that was at level `before`. Each level ends a little above where it began, or else it would come
-    /// and go with every segment of the log.
+    /// The level of a disk that was at level `before`. With hysteresis, or else the level would flap
+    /// with every segment of the log.
     fn level(&self, before: Level, free: u64, needed: u64) -> Level {
         let full = self.reserve_bytes / 2;
         let full = if before == Level::Full { full.saturating_add(self.reserve_bytes / 4) } else { full };
@@ -127,9 +128,9 @@ pub(crate) fn measure(shared: &Shared) {
 }
 
 /// The worker that measures disk space periodically until the node stops.
-pub(crate) struct Gauge(pub(crate) Weak<Shared>);
+pub(crate) struct SpaceMonitor(pub(crate) Weak<Shared>);
 
-impl Worker for Gauge {
+impl Worker for SpaceMonitor {
     fn step(&mut self) -> Result<Step, Fault> {
         match self.0.upgrade().filter(|shared| !shared.stopping.load(Ordering::Acquire)) {
             Some(shared) => measure(&shared),
@@ -139,7 +140,7 @@ impl Worker for Gauge {
     }
 }
 
-/// On the leader: decides whether there is room for writes, and hands the lead to a voter with room if this node has none.
+/// On the leader: decides whether there is room for writes, and transfers leadership to a voter with room if this node has none.
 pub(crate) async fn enforce_on_leader(shared: Arc<Shared>) {
     let mut ticks = tokio::time::interval(ENFORCE_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -205,7 +206,8 @@ fn quorum_refusal(
     ))
 }
 
-/// The node to which a leader that is short hands over: of the voters with room the one with the most complete log.
+/// The target of a leadership transfer if the leader is short of space: of the voters with room the one with the most
+/// complete log.
 fn transfer_target(
     status: &RaftStatus,
     own: NodeId,
@@ -252,15 +254,15 @@ impl Shared {
 }
 
 /// Whether a proposal only keeps leases alive: it writes existing leases, each guarded by its create revision. If these were
-/// refused for want of room, all leases would expire, and what is attached to them would be deleted.
+/// refused for lack of space, all leases would expire, and what is attached to them would be deleted.
 fn only_renews(proposal: &Proposal) -> bool {
     let Action::Transact(transaction) = &proposal.action else { return false };
     let guards = &proposal.guards.compares;
     let renews = |(operation, guard): (&Operation, &Compare)| match (operation, guard) {
         (
             Operation::Put { key, .. },
-            Compare::Number { key: there, field: NumberField::CreateRevision, relation: Relation::Equal, to },
-        ) => key == there && *to > 0 && key.scope().keyspace == keyspace::LEASES,
+            Compare::Number { key: guarded_key, field: NumberField::CreateRevision, relation: Relation::Equal, to },
+        ) => key == guarded_key && *to > 0 && key.scope().keyspace == keyspace::LEASES,
         _ => false,
     };
     let written = &transaction.then;

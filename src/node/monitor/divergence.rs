@@ -1,9 +1,9 @@
-//! What a node does when replicas differ ([`meshstore_raft::monitor::divergence`] finds that).
+//! The consistency check of replicas by state hash ([`meshstore_raft::monitor::divergence`]), and what follows if they differ.
 //!
 //! The leader asks the voters for the hash of their state at each index that is due, and writes the majority's into the log. A
-//! node with another hash stops serving at once, hands over if it leads, marks its storage, and restarts. The mark counts as
-//! damage, so the storage is fetched from a peer before Raft starts ([`crate::lifecycle::repair`]). If no majority agrees, the
-//! leader raises an alarm, and nobody rebuilds: there is nothing to rebuild from.
+//! node with another hash stops serving at once, transfers leadership if it leads, marks its storage, and restarts. The mark
+//! counts as damage, so the storage is fetched from a peer before Raft starts ([`crate::lifecycle::repair`]). If no majority
+//! agrees, the leader raises an alarm, and nobody rebuilds: there is nothing to rebuild from.
 
 use std::{
     collections::BTreeMap,
@@ -47,7 +47,7 @@ pub(crate) struct Divergence {
 }
 
 /// The fault of a storage that is marked; `None` if it is not.
-pub(crate) fn marked(disk: &dyn Disk, storage: &Path) -> std::result::Result<Option<Fault>, Fault> {
+pub(crate) fn read_mark(disk: &dyn Disk, storage: &Path) -> std::result::Result<Option<Fault>, Fault> {
     let path = storage.join(MARK);
     let exists = disk.exists(&path).map_err(|error| Fault::io("looking for", &path, &error))?;
     Ok(exists.then(|| {
@@ -55,7 +55,7 @@ pub(crate) fn marked(disk: &dyn Disk, storage: &Path) -> std::result::Result<Opt
     }))
 }
 
-fn mark(disk: &dyn Disk, storage: &Path, why: &str) -> std::result::Result<(), Fault> {
+fn write_mark(disk: &dyn Disk, storage: &Path, why: &str) -> std::result::Result<(), Fault> {
     let path = storage.join(MARK);
     let failed = |error: std::io::Error| Fault::io("writing", &path, &error);
     let file = disk.open(&path, OpenMode::Create).map_err(failed)?;
@@ -67,18 +67,18 @@ fn mark(disk: &dyn Disk, storage: &Path, why: &str) -> std::result::Result<(), F
 /// On the leader: finds the majority's hash, index by index.
 pub(crate) async fn compare(shared: Arc<Shared>) {
     let mut progress = shared.machine.progress();
-    let mut done = 0;
+    let mut compared_index = 0;
     loop {
         let applied = progress.borrow_and_update().position.index;
-        let due = shared.machine.checks().last_due(applied).filter(|due| *due > done);
+        let due = shared.machine.checks().last_due(applied).filter(|due| *due > compared_index);
         match (due, shared.consensus.leadership()) {
             (Some(index), Leadership::Me { .. }) => {
                 compare_at(&shared, index).await;
-                done = index;
+                compared_index = index;
                 continue;
             }
             // The comparison at this index is the leader's job.
-            (Some(index), _) => done = index,
+            (Some(index), _) => compared_index = index,
             (None, _) => {}
         }
         if progress.changed().await.is_err() {
@@ -106,9 +106,9 @@ async fn compare_at(shared: &Shared, index: u64) {
             Verdict::Split => return shared.report_split(index, &answers),
             Verdict::Open => {}
         }
-        let overtaken = |applied| shared.machine.checks().last_due(applied).is_some_and(|due| due > index);
+        let is_superseded = |applied| shared.machine.checks().last_due(applied).is_some_and(|due| due > index);
         let leads = matches!(shared.consensus.leadership(), Leadership::Me { .. });
-        if !leads || overtaken(shared.machine.progress().borrow().position.index) {
+        if !leads || is_superseded(shared.machine.progress().borrow().position.index) {
             return;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -131,8 +131,8 @@ pub(crate) async fn rebuild_if_diverged(shared: Arc<Shared>, storage: PathBuf) {
     }
     let disk = Arc::clone(&shared.environment.disk);
     let text = why.clone();
-    let marked = move || mark(&*disk, &storage, &text);
-    match executor::run_blocking(shared.environment.executor.as_ref(), "mark-diverged", marked).await {
+    let mark = move || write_mark(&*disk, &storage, &text);
+    match executor::run_blocking(shared.environment.executor.as_ref(), "mark-diverged", mark).await {
         Ok(()) => {
             shared.faults.report(Fault::rebuild(format!("{why}; the node restarts and fetches the state from a peer")))
         }

@@ -40,7 +40,7 @@ impl Node {
         let round_trips = join_all(others.map(|(id, member)| self.round_trip(id, member))).await;
         let vitals = self.vitals();
         let syncs = self.log_syncs();
-        let configured = &self.shared.configured;
+        let config = &self.shared.doctor_config;
         ExamineResponse {
             received_at_ms,
             round_trips,
@@ -49,10 +49,10 @@ impl Node {
             sync_p99_us: microseconds(syncs.quantile(99)),
             open_files_limit: net::file_limit(),
             not_ready: vitals.check(self.shared.elections).err().unwrap_or_default(),
-            settings: configured.settings.clone().into_iter().collect(),
+            settings: config.settings.clone().into_iter().collect(),
             certificate_expires_at_ms: self.certificate_expires_at_ms(),
             session_checks_off: !self.has_reached(features::REQUESTS) && self.may_go_back(),
-            tls: self.shared.environment.net.security().map(|security| security.report(&configured.tls_addresses)),
+            tls: self.shared.environment.net.security().map(|security| security.report(&config.tls_addresses)),
             answered_at_ms: self.wall_ms(),
         }
     }

@@ -1,4 +1,4 @@
-//! The election timeouts of `cluster.toml`, and how far apart nodes may be with them.
+//! The election timeouts of `cluster.toml`, and the warning when the round-trip time to a quorum (*distance*) exceeds them.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,7 +19,7 @@ pub struct Elections {
 
 impl Elections {
     /// How long after a quorum has followed a leader no other can be elected.
-    pub(crate) fn lease_duration(self) -> Duration {
+    pub(crate) fn earliest_failover(self) -> Duration {
         self.max + self.min
     }
 
@@ -42,7 +42,7 @@ impl Elections {
 
 impl Shared {
     /// Why the election timeouts are too short for the distance of the other nodes, if they are.
-    pub(crate) fn too_far(&self) -> Option<String> {
+    pub(crate) fn distance_warning(&self) -> Option<String> {
         self.consensus.quorum_distance().and_then(|distance| self.elections.too_short_for(distance))
     }
 }
@@ -54,7 +54,7 @@ pub(crate) async fn watch_distance(shared: Arc<Shared>) {
     let mut warned = false;
     loop {
         ticks.tick().await;
-        let too_far = shared.too_far();
+        let too_far = shared.distance_warning();
         // Only if seen twice, since the first answers wait for a connection to be opened.
         if let Some(reason) = too_far.as_ref().filter(|_| was_too_far && !warned) {
             tracing::warn!("elections may fail: {reason}");

@@ -1,6 +1,6 @@
-//! Whether a node makes progress, and if not, what stands still: what `/readyz` and gRPC's health service say.
+//! Readiness: whether a node makes progress, and if not, what has stalled. For `/readyz` and gRPC's health service.
 //!
-//! That a process answers proves little. So a node is judged by what moves only while it works: whether it hears its leader,
+//! That a process answers proves little. So a node is judged by signs of progress: whether it hears its leader,
 //! or as the leader its quorum; the index that it applies; the syncs of its log. [`Vitals::check`] is the rule, a pure
 //! function of what was measured. Each reason says what to look for.
 
@@ -13,9 +13,9 @@ use crate::Node;
 
 /// A follower is ready if it has heard of its cluster within this many of the longest election timeouts: an election fits
 /// into that time, and calls wait meanwhile. A leader is ready as long as no other can be elected; after that, calls to it
-/// may never come to an end.
+/// may hang.
 const READY_ELECTIONS: u32 = 10;
-/// How long apply may stand still or be far behind, and how long one write and sync of the log may take.
+/// How long apply may stall or lag, and how long one write and sync of the log may take.
 const STALL_LIMIT: Duration = Duration::from_secs(5);
 /// How many committed entries may wait to be applied. A busy node applies as many in a second or two.
 const MAX_APPLY_LAG: u64 = 20_000;
@@ -88,12 +88,12 @@ impl Vitals {
                  {MAX_APPLY_LAG} for {seconds} s"
             ));
         }
-        let silence = match self.leader {
-            Leader::Me => elections.lease_duration(),
+        let max_silence = match self.leader {
+            Leader::Me => elections.earliest_failover(),
             _ => elections.max * READY_ELECTIONS,
         };
         match (self.leader, self.age_ms) {
-            (_, age_ms) if u128::from(age_ms) <= silence.as_millis() => Ok(()),
+            (_, age_ms) if u128::from(age_ms) <= max_silence.as_millis() => Ok(()),
             // The leader that a stored vote names may be long gone.
             (Leader::Me | Leader::Unknown, _) => {
                 Err(with_distance("this node is leader, but no quorum answers it in time".into()))
@@ -126,10 +126,10 @@ pub(crate) struct ApplyTracker {
 }
 
 impl ApplyTracker {
-    /// Notes what is seen now. Returns how long apply has stood still, and how long it has been far behind.
+    /// Notes what is seen now. Returns how long apply has been stalled, and how long it has been lagging.
     fn observe(&mut self, now: Duration, applied: u64, committed: u64) -> (Duration, Duration) {
         let behind = committed.saturating_sub(applied);
-        // An installed snapshot may set it back to where it was, which is a move as well.
+        // An installed snapshot may set it back to where it was, which is progress as well.
         if behind == 0 || self.applied != Some(applied) {
             self.progressed_at = now;
         }
@@ -148,7 +148,7 @@ impl Node {
         vitals.check(self.shared.elections).map(|()| vitals)
     }
 
-    /// What is measured now. Has to be called regularly: a standstill is counted from the first call that saw it.
+    /// What is measured now. Has to be called regularly: a stall is timed from the first call that saw it.
     pub fn vitals(&self) -> Vitals {
         let shared = &self.shared;
         let now = shared.environment.clock.monotonic();
@@ -182,7 +182,7 @@ impl Node {
                 Level::Short => Some(format!("short of space: {room}")),
                 Level::Full => Some(format!("full, so the node accepts no more entries: {room}")),
             }),
-            too_far: shared.too_far(),
+            too_far: shared.distance_warning(),
         }
     }
 }

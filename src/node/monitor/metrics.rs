@@ -1,4 +1,4 @@
-//! What a node measures of its own work. The log and the state machine have measurements of their own.
+//! A node's own metrics: commit and ReadIndex latency, and counters. The log and the state machine keep theirs themselves.
 
 use std::{
     sync::{
@@ -57,7 +57,7 @@ impl Measures {
     /// Empty metrics. The time since the last flush counts from now.
     pub(crate) fn begin(environment: &Environment) -> Arc<Self> {
         let measures = Arc::<Self>::default();
-        measures.flushed(environment.clock.monotonic());
+        measures.record_flush(environment.clock.monotonic());
         measures
     }
 
@@ -71,7 +71,7 @@ impl Measures {
         counter.fetch_add(1, Relaxed);
     }
 
-    pub(crate) fn flushed(&self, now: Duration) {
+    pub(crate) fn record_flush(&self, now: Duration) {
         self.flushed_ms.store(u64::try_from(now.as_millis()).unwrap_or(u64::MAX), Relaxed);
     }
 }
@@ -82,7 +82,7 @@ impl Node {
         &self.shared.measures
     }
 
-    /// How long the log took to sync a batch.
+    /// The fsync latency of the log, for each batch.
     pub fn log_syncs(&self) -> &Histogram {
         self.shared.log.syncs()
     }
@@ -97,7 +97,7 @@ impl Node {
         let Measures { entries, proposals, reads, flushed_ms, .. } = &*self.shared.measures;
         let [linearizable, at_least, stale] = reads.each_ref().map(|counter| counter.load(Relaxed));
         let proposer = self.shared.proposer.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let (waiting, waiting_bytes) = proposer.map_or((0, 0), |proposer| proposer.waiting());
+        let (waiting, waiting_bytes) = proposer.map_or((0, 0), |proposer| proposer.backlog());
         let now = self.shared.environment.clock.monotonic();
         let since_flush = now.saturating_sub(Duration::from_millis(flushed_ms.load(Relaxed)));
         Counts {

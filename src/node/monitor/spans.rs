@@ -1,4 +1,5 @@
-//! The spans of a traced call within the node: its write on the way through the log, and its read's wait for a quorum.
+//! The OpenTelemetry spans of a traced call within the node: its write on the way through the log, and its read's wait for a
+//! quorum.
 
 use meshstore_api::{Result, telemetry};
 use meshstore_platform::timeline::Period;
@@ -19,7 +20,7 @@ impl Shared {
     /// Adds to the span of a proposal what has happened to its log entry here.
     pub(crate) fn trace_proposal(&self, proposal: &Context, answer: &Result<Receipt>) {
         let position = match answer {
-            Ok(receipt) => receipt.placed.position,
+            Ok(receipt) => receipt.location.position,
             Err(error) => return proposal.span().set_status(Status::error(kind(error))),
         };
         proposal.span().set_attribute(KeyValue::new("meshstore.entry", position.to_string()));

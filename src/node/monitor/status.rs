@@ -43,7 +43,7 @@ pub struct Status {
     pub disk: Option<DiskUsage>,
     /// On the leader: why writes that grow the data are refused.
     pub writes_refused: Option<String>,
-    /// Whether this node leads, and no quorum has answered it for the longest election timeout.
+    /// Whether this node leads, and no quorum has answered it for so long that another may have been elected.
     pub without_quorum: bool,
     /// What is wrong with the state here, or, on the leader, with that of the replicas.
     pub divergence: Option<String>,
@@ -107,7 +107,7 @@ impl Node {
             keyspaces: keyspaces(meta),
             ..Status::default()
         });
-        let longest_election_ms = shared.elections.lease_duration().as_millis();
+        let failover_ms = shared.elections.earliest_failover().as_millis();
         let space = shared.network.space();
         let leads = raft.role == "leader";
         let disk = space.own();
@@ -134,8 +134,7 @@ impl Node {
             members: members.collect(),
             disk,
             writes_refused: shared.writes_refused(),
-            without_quorum: leads
-                && shared.consensus.quorum_age_ms().is_some_and(|age| u128::from(age) > longest_election_ms),
+            without_quorum: leads && shared.consensus.quorum_age_ms().is_some_and(|age| u128::from(age) > failover_ms),
             divergence: shared.divergence(),
             feature_level: self.feature_level().ok(),
             verifying_percent: Some(shared.machine.store().status().verified_percent).filter(|percent| *percent < 100),

@@ -1,10 +1,11 @@
-//! The quick way to a read index: asks just enough followers whether they still follow this leader.
+//! The quorum check of ReadIndex, fast path: asks just enough followers whether they still follow this leader.
 //!
 //! Another leader needs the votes of a quorum for a later term, and a node stores its vote before it gives it away. So a node
 //! whose stored vote is still for this leader has elected no other, and every quorum contains one of those that say so.
 //!
 //! openraft would send a heartbeat to all followers instead, which passes through several threads on each node and costs several
-//! times as much. It is asked when a follower does not answer, and before this leader has applied an entry of its own term.
+//! times as much. It is the fallback when a follower does not answer, and before this leader has applied an entry of its own
+//! term.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -28,7 +29,7 @@ const BACKOFF: Duration = Duration::from_secs(1);
 /// Confirms that this node leads.
 pub(crate) struct QuorumCheck {
     peers: Arc<Peers>,
-    follows: Arc<ConfirmStreams>,
+    streams: Arc<ConfirmStreams>,
     log: Log,
     progress: watch::Receiver<Progress>,
     /// No follower is asked before this moment.
@@ -37,7 +38,7 @@ pub(crate) struct QuorumCheck {
 
 impl QuorumCheck {
     pub(crate) fn new(peers: Arc<Peers>, log: Log, progress: watch::Receiver<Progress>) -> Self {
-        Self { follows: ConfirmStreams::new(Arc::clone(&peers)), peers, log, progress, backoff_until: Mutex::default() }
+        Self { streams: ConfirmStreams::new(Arc::clone(&peers)), peers, log, progress, backoff_until: Mutex::default() }
     }
 
     /// The leader's commit index, once a quorum has confirmed that it still leads; `None` if openraft must find it.
@@ -51,8 +52,8 @@ impl QuorumCheck {
         }
         let committed = consensus.commit_index(applied.index);
         let nearest = consensus.nearest_quorum()?;
-        let time = consensus.quorum_distance().unwrap_or_default() * 2 + TIMEOUT_MARGIN;
-        let answers = join_all(nearest.into_iter().map(|node| self.follows.ask(node, term, time))).await;
+        let timeout = consensus.quorum_distance().unwrap_or_default() * 2 + TIMEOUT_MARGIN;
+        let answers = join_all(nearest.into_iter().map(|node| self.streams.ask(node, term, timeout))).await;
         let confirmed = answers.into_iter().all(|follows| follows == Some(true));
         if !confirmed {
             *self.backoff_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now() + BACKOFF);

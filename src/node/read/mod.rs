@@ -1,7 +1,8 @@
-//! Reads: views of one revision that are as fresh as their callers ask.
+//! The read path: waits for the consistency that the caller asks for (linearizable, at least a revision, bounded staleness),
+//! then opens an MVCC snapshot (*view*) of one revision.
 
 pub(crate) mod confirm;
-pub(crate) mod lease;
+pub(crate) mod leader_lease;
 pub(crate) mod pages;
 pub(crate) mod raft_log;
 pub(crate) mod read_index;
@@ -32,7 +33,7 @@ use crate::{INTERNAL_TIMEOUT, Node, lifecycle::fault::Faults, monitor::spans, st
 /// A node that waits until it can be read tries again after this time, if nothing wakes it earlier.
 const READ_RETRY: Duration = Duration::from_millis(50);
 
-/// How often opening a view is tried again, if a merge has just passed its revision.
+/// How often opening a view is tried again, if a merge has just made its revision unreadable.
 const VIEW_ATTEMPTS: usize = 5;
 
 impl Node {
@@ -90,8 +91,8 @@ impl Node {
         }
     }
 
-    /// The revision of the newest state here, and what it counts for each of these scopes; `None` for one that does not
-    /// exist.
+    /// The revision of the newest state here, and the account (record count, bytes, hash) of each of these scopes; `None`
+    /// for one that does not exist.
     pub fn accounts(&self, ids: &[ScopeId]) -> (u64, Vec<Option<Account>>) {
         self.shared.machine.with_state(|_, meta| {
             let account = |scope| meta.scopes.get(scope).map(|scope| scope.account);
@@ -107,7 +108,7 @@ impl Node {
             .with_state(|_, meta| (meta.last_scope, ids.iter().map(|scope| meta.scopes.get(scope).copied()).collect()))
     }
 
-    /// How old the data here may be, in milliseconds; `u64::MAX` if this node has not heard from a leader.
+    /// An upper bound of the staleness of the local data, in milliseconds; `u64::MAX` if this node has not heard from a leader.
     pub fn age_ms(&self) -> u64 {
         let freshness = self.shared.network.freshness();
         if self.leads().is_none() {
@@ -120,7 +121,7 @@ impl Node {
         if applied >= lead.applied_index { lead.quorum_age_ms } else { age_ms }
     }
 
-    /// On the leader: waits until it has applied all that its followers may have shown. Asks nobody, so another may lead already
+    /// On the leader: waits until it has applied up to its commit index. Asks no quorum, so another may lead already
     /// and have more. Returns the term in which it leads: if an entry of that term is committed later, there was no other.
     ///
     /// Errors: `DeadlineExceeded`; `Unavailable` when the node stops.
@@ -153,6 +154,7 @@ impl Node {
         Ok(())
     }
 
+    /// A view of the requested revision, or of the newest one here, without any check of freshness.
     pub(crate) fn view(&self, requested: Option<u64>, until: Option<Deadline>) -> Result<View> {
         let store = self.shared.machine.store();
         let mut attempts = 0;

@@ -1,4 +1,4 @@
-//! Keeps revisions readable for which somebody may ask for the next page soon.
+//! Pagination: pins the revisions for which somebody may ask for the next page soon.
 //!
 //! A page cursor holds nothing open, since whoever has it may never come back. But under load a revision is merged away
 //! within seconds, and a list of many pages would never come to its end. So after each page that has a next one, a node keeps

@@ -51,27 +51,27 @@ impl Node {
     ///
     /// Errors: those of [`Node::propose`]; `NotFound` if it was made by an earlier attempt and has been purged since.
     pub async fn propose_placed(&self, request: Request, deadline: Instant) -> Result<(Outcome, ProposalPosition)> {
-        let earlier = request.attempt.filter(|attempt| attempt.attempt > 1).map(Call::from);
-        let Receipt { outcome, placed } = self.propose_for_receipt(request, None, deadline).await?;
-        match earlier {
+        let retried_call = request.attempt.filter(|attempt| attempt.attempt > 1).map(Call::from);
+        let Receipt { outcome, location } = self.propose_for_receipt(request, None, deadline).await?;
+        match retried_call {
             // Only the log knows which attempt was executed: the first one that is in it.
-            Some(call) => Ok((outcome, self.find(call, placed.position.index).await?)),
-            None => Ok((outcome, placed)),
+            Some(call) => Ok((outcome, self.find_call(call, location.position.index).await?)),
+            None => Ok((outcome, location)),
         }
     }
 
-    /// The first place of a call in the log.
-    async fn find(&self, call: Call, last_index: u64) -> Result<ProposalPosition> {
+    /// The position of a call's first attempt in the log, up to `last_index`.
+    async fn find_call(&self, call: Call, last_index: u64) -> Result<ProposalPosition> {
         let mut first = self.shared.log.first_index();
         while first <= last_index {
             let indexes = Indexes { first, last: (first + SEARCH_BATCH).min(last_index) };
             let part = self.read_log(indexes, usize::try_from(SEARCH_BATCH).unwrap_or(usize::MAX)).await?;
             for entry in &part.entries {
                 let RaftPayload::Batch(batch) = &entry.payload else { continue };
-                let same = |proposal: &Proposal| {
+                let is_same_call = |proposal: &Proposal| {
                     proposal.call.is_some_and(|other| (other.session, other.sequence) == (call.session, call.sequence))
                 };
-                if let Some(ordinal) = batch.proposals.iter().position(same) {
+                if let Some(ordinal) = batch.proposals.iter().position(is_same_call) {
                     let ordinal = u32::try_from(ordinal).unwrap_or(u32::MAX);
                     return Ok(ProposalPosition { position: entry.position, ordinal });
                 }

@@ -1,6 +1,6 @@
-//! The read index: what a linearizable read must show.
+//! Raft's ReadIndex, batched: the log index that must be applied before a linearizable read is answered.
 //!
-//! A linearizable read must show all that any call showed or wrote that ended before it began, on whichever node. So it needs the
+//! A linearizable read must see all that was read or written by calls that ended before it began, on any node. So it needs the
 //! leader's commit index; what the leader has applied may be less than a follower has shown.
 //!
 //! The leader confirms its index by a round to a quorum, a follower asks the leader. One round serves all reads that arrived before
@@ -8,7 +8,7 @@
 //! that served several, the next one waits a moment for most of those readers. A single reader never waits, and makes its round
 //! itself, in its own task.
 //!
-//! Where [reads under the lease](super::lease) are allowed, the leader needs no round.
+//! Where [reads under the leader lease](super::leader_lease) are allowed, the leader needs no round.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
@@ -27,7 +27,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::{confirm::QuorumCheck, lease::LeaseReads, unavailable};
+use super::{confirm::QuorumCheck, leader_lease::LeaseReads, unavailable};
 use crate::monitor::metrics::Measures;
 
 /// How long a round waits for more reads at most.
@@ -63,11 +63,11 @@ struct Queue {
 /// What is needed to run a read index round, as leader or as follower.
 pub(crate) struct Rounds {
     pub(crate) consensus: Consensus,
-    pub(crate) ask: Arc<dyn ReadIndexClient>,
-    pub(crate) confirm: QuorumCheck,
+    pub(crate) leader_client: Arc<dyn ReadIndexClient>,
+    pub(crate) quorum_check: QuorumCheck,
     pub(crate) lease: Arc<LeaseReads>,
     /// How long a round may take.
-    pub(crate) limit: Duration,
+    pub(crate) timeout: Duration,
     pub(crate) measures: Arc<Measures>,
 }
 
@@ -133,14 +133,14 @@ impl ReadIndex {
     }
 
     /// Waits for reads, and until no round is under way. Returns the reads that the next round serves, and begins it. If the last
-    /// round served several reads (`last`), this waits a moment until three of four expected ones are there. Expected are as
+    /// round served several reads (`last_size`), this waits a moment until three of four expected ones are there. Expected are as
     /// many as that round served, and those that have come since.
-    async fn gather(&self, last: usize) -> (Vec<oneshot::Sender<Result<u64>>>, RoundGuard<'_>) {
-        if last > 1 {
+    async fn gather(&self, last_size: usize) -> (Vec<oneshot::Sender<Result<u64>>>, RoundGuard<'_>) {
+        if last_size > 1 {
             let until = Instant::now() + MAX_BATCH_DELAY;
             let batch_target = {
                 let mut waiting = self.waiting();
-                waiting.batch_target = (last + waiting.reads.len()) * 3 / 4;
+                waiting.batch_target = (last_size + waiting.reads.len()) * 3 / 4;
                 waiting.batch_target
             };
             while self.waiting().reads.len() < batch_target {
@@ -165,10 +165,10 @@ impl ReadIndex {
     /// Makes rounds for as long as the node lives.
     pub(crate) async fn run(self, rounds: Rounds) {
         let rounds = self.rounds.get_or_init(|| rounds);
-        let mut last = 0;
+        let mut last_size = 0;
         loop {
-            let (reads, under_way) = self.gather(last).await;
-            last = reads.len();
+            let (reads, under_way) = self.gather(last_size).await;
+            last_size = reads.len();
             let index = rounds.run_round().await;
             drop(under_way);
             for read in reads {
@@ -182,7 +182,7 @@ impl ReadIndex {
 impl Rounds {
     async fn run_round(&self) -> Result<u64> {
         let began = Instant::now();
-        let round = tokio::time::timeout(self.limit, self.index()).await;
+        let round = tokio::time::timeout(self.timeout, self.index()).await;
         self.measures.read_index.note(began.elapsed());
         round.unwrap_or_else(|_| Err(unavailable("no quorum confirmed the leader in time")))
     }
@@ -190,11 +190,11 @@ impl Rounds {
     async fn index(&self) -> Result<u64> {
         match self.consensus.leadership() {
             Leadership::Me { .. } if sabotage::on(Sabotage::NoReadIndex) => Ok(0),
-            Leadership::Me { term } => match self.confirm.index(&self.consensus, term).await {
+            Leadership::Me { term } => match self.quorum_check.index(&self.consensus, term).await {
                 Some(index) => Ok(index),
                 None => self.consensus.read_index().await,
             },
-            Leadership::Other { id, member } => self.ask.read_index(id, member).await,
+            Leadership::Other { id, member } => self.leader_client.read_index(id, member).await,
             Leadership::Unknown => Err(unavailable("no leader is known; an election may be under way")),
         }
     }

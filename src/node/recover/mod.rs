@@ -1,5 +1,5 @@
-//! Work on the data directories of nodes that do not run: when a quorum is lost for good, when everything is, or when a node
-//! has to come back as a new one.
+//! Disaster recovery, offline: when a quorum is lost for good, when all nodes are, or when a node has to come back as a new
+//! one.
 //!
 //! [`survey()`] compares what survived, and changes nothing. [`apply`] makes the first node of a new cluster from a survivor,
 //! [`restore()`] from a backup, and [`rehearse()`] finds out whether a backup can be restored. To put a directory aside there is

@@ -46,14 +46,14 @@ async fn restore(environment: &Environment, backup: BackupFile, storage: &Path) 
     let contents = Contents::from_checkpoint(cluster, &checkpoint)?;
     copy(environment, storage, cluster, &checkpoint, pairs)?;
     let OfflineStore { store, faults, .. } = open(environment, meshstore_store::Options::new(storage, cluster))?;
-    let read = read(&store, contents.revision, &checkpoint.meta);
+    let verified_pairs = verify(&store, contents.revision, &checkpoint.meta);
     store.close().await;
     faults.first().map_or(Ok(()), Err)?;
-    Ok((contents, read?))
+    Ok((contents, verified_pairs?))
 }
 
-/// Reads everything by the index, and checks it against the accounts. Returns the number of pairs.
-fn read(store: &Store, revision: u64, meta: &[u8]) -> Result<u64, Fault> {
+/// Reads everything through the index, and compares it with the recorded counts and hashes. Returns the number of pairs.
+fn verify(store: &Store, revision: u64, meta: &[u8]) -> Result<u64, Fault> {
     let to_fault = |error: meshstore_store::ViewError| Fault::new(error.to_string());
     let view = store.view(revision).map_err(to_fault)?;
     let audit = Accounts.begin(meta)?;

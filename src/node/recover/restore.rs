@@ -1,8 +1,8 @@
 //! Makes the first node of a new cluster from the data of an old one: a new epoch.
 //!
-//! The old state gets a log position in a term of its own, behind everything that came before; a revision 2^32 higher, so
-//! that the two histories cannot be confused; no sessions, so that no retry is answered from a history that others may have
-//! seen differently; and this node as the only voter. All files are written anew, in the name of a new cluster. So no member
+//! The old state gets a log position in a term of its own, after every earlier one; a revision 2^32 higher, so
+//! that the two histories cannot be confused; no sessions, so that no retry is deduplicated against a history that may have
+//! been lost; and this node as the only voter. All files are written anew, in the name of a new cluster. So no member
 //! of the old one can ever join: every file, and every call between peers, names the cluster.
 //!
 //! The data comes from a survivor ([`apply`]), whose whole log is applied, whether it was known to be committed or not, since
@@ -80,17 +80,17 @@ pub struct NewCluster {
 pub async fn apply(environment: &Environment, config: &Config, confirm: u128) -> Result<NewEpoch, Fault> {
     let locked = LockedDirectory::hold(environment, &config.data_dir)?;
     let survivor = examine(environment, &locked);
-    let (old_cluster, last) = check(&survivor, config, confirm)?;
+    let (old_cluster, last) = check_survivor(&survivor, config, confirm)?;
     let builder = EpochBuilder::begin(environment, config, &locked)?;
-    let made = async {
+    let build = async {
         let old_log = offline::open_read_only(environment, &locked.path().join(LOG_DIR))?;
         if let Some(archive) = Archive::open(&environment.disk, &locked.path().join(STORAGE_DIR))? {
             builder.copy(archive.checkpoint(), archive.pairs(&Accounts)?)?;
         }
         builder.start(Some(&old_log), last).await
     };
-    let made = made.await;
-    Ok(NewEpoch { node: survivor.node, old_cluster, last, made: builder.put_in_place(locked, made)? })
+    let first_revision = build.await;
+    Ok(NewEpoch { node: survivor.node, old_cluster, last, made: builder.put_in_place(locked, first_revision)? })
 }
 
 /// Makes the first node of a new cluster from a backup, in the data directory of `config`. With `set_aside`, files that are
@@ -108,15 +108,16 @@ pub async fn restore(
     let contents = Contents::from_checkpoint(cluster, &checkpoint)?;
     let locked = LockedDirectory::hold_for_new(environment, &config.data_dir, set_aside)?;
     let builder = EpochBuilder::begin(environment, config, &locked)?;
-    let made = async {
+    let build = async {
         builder.copy(&checkpoint, pairs)?;
         builder.start(None, checkpoint.position).await
     };
-    let made = made.await;
-    Ok(Restored { contents, made: builder.put_in_place(locked, made)? })
+    let first_revision = build.await;
+    Ok(Restored { contents, made: builder.put_in_place(locked, first_revision)? })
 }
 
-fn check(survivor: &Survivor, config: &Config, confirm: u128) -> Result<(u128, Position), Fault> {
+/// Checks that the survivor can be recovered as this node. Returns its cluster and its last entry.
+fn check_survivor(survivor: &Survivor, config: &Config, confirm: u128) -> Result<(u128, Position), Fault> {
     let path = survivor.path.display();
     if let Some(damage) = &survivor.damage {
         return Err(Fault::new(format!("{path} cannot be recovered: {damage}")));
@@ -165,7 +166,7 @@ impl<'a> EpochBuilder<'a> {
         copy(self.environment, &self.storage(), self.cluster, checkpoint, pairs)
     }
 
-    /// Makes storage and log of the new epoch, behind the last entry of the old one. Returns the first revision.
+    /// Makes storage and log of the new epoch, which begins after the last entry of the old one. Returns the first revision.
     async fn start(&self, old_log: Option<&Log>, last: Position) -> Result<u64, Fault> {
         let node = &self.config.node;
         let client_address = node.client.to_string();
@@ -194,7 +195,7 @@ impl<'a> EpochBuilder<'a> {
             if let Some(log) = log {
                 replay(log, &store, &machine).await?;
             }
-            check_known(&machine, &faults)?;
+            check_feature_level(&machine, &faults)?;
             machine.begin_epoch(position, members)?;
             let reached = flushed.wait_for(|flushed| *flushed >= Some(position)).await;
             reached.map(drop).map_err(|_| Fault::new("storage has stopped"))
@@ -209,9 +210,9 @@ impl<'a> EpochBuilder<'a> {
     }
 
     /// Switches to the new files, or removes them if they are not complete.
-    fn put_in_place(self, locked: LockedDirectory, made: Result<u64, Fault>) -> Result<NewCluster, Fault> {
+    fn put_in_place(self, locked: LockedDirectory, first_revision: Result<u64, Fault>) -> Result<NewCluster, Fault> {
         let disk = &*self.environment.disk;
-        match made {
+        match first_revision {
             Ok(revision) => {
                 let before = locked.commit_epoch(disk, self.config.node.id, self.directory, self.cluster)?;
                 Ok(NewCluster { cluster: self.cluster, revision, before })
@@ -274,7 +275,7 @@ async fn replay(log: &Log, store: &Store, machine: &Machine) -> Result<(), Fault
 }
 
 /// Checks that this program can read everything that the state may hold: otherwise the new node would not start.
-fn check_known(machine: &Machine, faults: &Faults) -> Result<(), Fault> {
+fn check_feature_level(machine: &Machine, faults: &Faults) -> Result<(), Fault> {
     let revision = machine.progress().borrow().revision;
     let view = machine.store().view(revision).map_err(|error| Fault::new(error.to_string()))?;
     let view = View::new(

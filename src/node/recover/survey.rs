@@ -36,9 +36,9 @@ pub struct Survivor {
     pub vote: Option<StoredVote>,
     /// Its last entry.
     pub last: Option<Position>,
-    /// Up to where it knows that entries are committed.
+    /// The last entry that it knows to be committed.
     pub committed: Option<Position>,
-    /// Up to where its files reach.
+    /// The last entry that is flushed to its storage files.
     pub flushed: Option<Position>,
     /// The revision of its files.
     pub revision: u64,
@@ -53,13 +53,13 @@ pub struct Survivor {
 pub struct Survey {
     /// The directories, in the order in which they were named.
     pub survivors: Vec<Survivor>,
-    /// The one to go on with; `None` if none can be used.
+    /// The index of the one to recover from; `None` if none can be used.
     pub chosen: Option<usize>,
     /// Voters of the cluster that are not among the survivors, or cannot be used.
     pub absent: Vec<NodeId>,
     /// Whether the usable survivors are a quorum, so that nothing is lost and no recovery is needed.
     pub quorum: bool,
-    /// Up to where any survivor knows that entries are committed.
+    /// The last entry that any survivor knows to be committed.
     pub committed: Option<Position>,
 }
 
@@ -103,12 +103,12 @@ fn choose(survivors: Vec<Survivor>) -> Survey {
     let best = best.max_by_key(|(_, survivor)| (survivor.last, survivor.flushed, Reverse(survivor.node)));
     let chosen = best.map(|(index, _)| index);
     let configs = best.map(|(_, survivor)| survivor.members.configs.clone()).unwrap_or_default();
-    let here: BTreeSet<NodeId> = survivors.iter().filter(usable).map(|survivor| survivor.node).collect();
+    let usable_nodes: BTreeSet<NodeId> = survivors.iter().filter(usable).map(|survivor| survivor.node).collect();
     let voters: BTreeSet<NodeId> = configs.iter().flatten().copied().collect();
-    let quorum =
-        !configs.is_empty() && configs.iter().all(|config| config.intersection(&here).count() > config.len() / 2);
+    let quorum = !configs.is_empty()
+        && configs.iter().all(|config| config.intersection(&usable_nodes).count() > config.len() / 2);
     let committed = survivors.iter().filter_map(|survivor| survivor.committed).max();
-    Survey { absent: voters.difference(&here).copied().collect(), chosen, quorum, committed, survivors }
+    Survey { absent: voters.difference(&usable_nodes).copied().collect(), chosen, quorum, committed, survivors }
 }
 
 /// Examines a directory that is locked. What cannot be read is noted as damage.
@@ -133,7 +133,7 @@ fn read(environment: &Environment, path: &Path, survivor: &mut Survivor) -> Resu
     survivor.last = log.last();
     survivor.committed = log.committed();
     let archive = Archive::open(&environment.disk, &path.join(STORAGE_DIR))?;
-    let reached = match &archive {
+    let flushed_index = match &archive {
         Some(archive) => {
             let checkpoint = archive.checkpoint();
             survivor.flushed = Some(checkpoint.position);
@@ -151,25 +151,25 @@ fn read(environment: &Environment, path: &Path, survivor: &mut Survivor) -> Resu
         }
         None => 0,
     };
-    if repair::is_behind(&log, archive.as_ref().map(Archive::checkpoint)) {
-        return Err(repair::lost(&log, &path.join(STORAGE_DIR)));
+    if repair::has_gap(&log, archive.as_ref().map(Archive::checkpoint)) {
+        return Err(repair::lost_state_fault(&log, &path.join(STORAGE_DIR)));
     }
     // Its files may be undamaged all the same.
-    if let Some(diverged) = divergence::marked(environment.disk.as_ref(), &path.join(STORAGE_DIR))? {
+    if let Some(diverged) = divergence::read_mark(environment.disk.as_ref(), &path.join(STORAGE_DIR))? {
         return Err(
             diverged.with_advice(format_args!("if nothing else is left, remove the file {} there", divergence::MARK))
         );
     }
     // After an installed snapshot the files may be ahead of the log.
     survivor.last = survivor.last.max(survivor.flushed);
-    if let Some(members) = members_after(&log, reached)? {
+    if let Some(members) = members_after(&log, flushed_index)? {
         survivor.members = members;
     }
     Ok(())
 }
 
-fn members_after(log: &Log, reached: u64) -> Result<Option<StoredMembers>, Fault> {
-    offline::members(log, if reached == 0 { 0 } else { reached + 1 })
+fn members_after(log: &Log, flushed_index: u64) -> Result<Option<StoredMembers>, Fault> {
+    offline::members(log, if flushed_index == 0 { 0 } else { flushed_index + 1 })
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! A cache of encoded messages, shared by the watchers of one *topic*: those whose requests yield identical messages.
 //!
 //! A thousand watchers of one namespace receive the same bytes, so one of them encodes a message and the others
-//! [take](MessageCache::take) it from here. Only topics with several watchers are cached, and the oldest messages are evicted
+//! [get](MessageCache::get) it from here. Only topics with several watchers are cached, and the oldest messages are evicted
 //! first.
 //!
 //! Each message names the range of revisions that it covers. Messages without a gap between them are returned as one piece. At
@@ -121,7 +121,7 @@ impl MessageCache {
     }
 
     /// The messages that follow revision `after`; `None` if the watcher has to read the ring.
-    pub(super) fn take(&mut self, name: &Arc<str>, after: u64) -> Option<Piece> {
+    pub(super) fn get(&mut self, name: &Arc<str>, after: u64) -> Option<Piece> {
         let number = self.number(name)?;
         let first = self.following(number, after)?;
         if let Some(joined) = &first.joined
@@ -194,17 +194,17 @@ mod tests {
         for (after, until) in [(3, 5), (5, 6), (6, 9), (10, 12)] {
             cache.put(&name, message(after, until, 1));
         }
-        let piece = cache.take(&name, 4).unwrap();
+        let piece = cache.get(&name, 4).unwrap();
         assert_eq!((piece.until, piece.changes, piece.bytes.as_ref()), (9, 3, b"fgj".as_slice()));
-        assert_eq!(cache.take(&name, 3).unwrap().bytes.as_ptr(), piece.bytes.as_ptr(), "it is copied once");
-        assert_eq!(cache.take(&name, 5).unwrap().bytes.as_ref(), b"gj");
+        assert_eq!(cache.get(&name, 3).unwrap().bytes.as_ptr(), piece.bytes.as_ptr(), "it is copied once");
+        assert_eq!(cache.get(&name, 5).unwrap().bytes.as_ref(), b"gj");
         // Something may have happened between 9 and 10, and before 3.
-        assert_eq!((cache.take(&name, 9), cache.take(&name, 2)), (None, None));
-        assert_eq!(cache.take(&name, 10).unwrap(), message(10, 12, 1));
+        assert_eq!((cache.get(&name, 9), cache.get(&name, 2)), (None, None));
+        assert_eq!(cache.get(&name, 10).unwrap(), message(10, 12, 1));
         cache.put(&name, message(9, 10, 1));
-        assert_eq!(cache.take(&name, 3).unwrap().bytes.as_ref(), b"fgjkm", "what came since then is added");
+        assert_eq!(cache.get(&name, 3).unwrap().bytes.as_ref(), b"fgjkm", "what came since then is added");
         cache.clear();
-        assert_eq!(cache.take(&name, 3), None);
+        assert_eq!(cache.get(&name, 3), None);
     }
 
     #[test]
@@ -212,30 +212,30 @@ mod tests {
         let (mut cache, name) = cache();
         (1..=9).for_each(|until| cache.put(&name, message(until - 1, until, PIECE_BYTES / 3)));
         let mut ends = vec![0];
-        while let Some(piece) = cache.take(&name, ends[ends.len() - 1]) {
+        while let Some(piece) = cache.get(&name, ends[ends.len() - 1]) {
             ends.push(piece.until);
         }
         assert_eq!(ends, [0, 4, 8, 9]);
-        assert_eq!(cache.take(&name, 0).unwrap().until, 4);
+        assert_eq!(cache.get(&name, 0).unwrap().until, 4);
     }
 
     #[test]
     fn nothing_is_kept_for_one_and_only_so_much_for_many() {
         let (mut cache, name) = cache();
         cache.put(&name, message(0, 1, MAX_BYTES));
-        assert_eq!(cache.take(&name, 0), None, "it has no room");
+        assert_eq!(cache.get(&name, 0), None, "it has no room");
         for until in 1..=100 {
             cache.put(&name, message(until - 1, until, MAX_BYTES / 10));
-            assert!(cache.take(&name, until - 1).is_some() && cache.bytes <= MAX_BYTES);
+            assert!(cache.get(&name, until - 1).is_some() && cache.bytes <= MAX_BYTES);
         }
-        assert_eq!(cache.take(&name, 0), None);
+        assert_eq!(cache.get(&name, 0), None);
         let other = Arc::from("other");
         cache.subscribe(&other);
         cache.put(&other, message(0, 1, 1));
         cache.subscribe(&other);
-        assert_eq!(cache.take(&other, 0), None);
+        assert_eq!(cache.get(&other, 0), None);
         cache.unsubscribe(&name);
-        assert_eq!(cache.take(&name, 99), None);
+        assert_eq!(cache.get(&name, 99), None);
         cache.unsubscribe(&name);
         assert_eq!(cache.topics.len(), 1);
         let bytes: usize = cache.messages.values().map(Message::bytes).sum();

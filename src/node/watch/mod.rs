@@ -1,13 +1,15 @@
-//! The changes that this node has applied lately, for watchers.
+//! Watches (change streams): the changes that this node has applied recently, and their fan-out to watchers.
 //!
 //! The [`Hub`] is the observer of the state machine, which calls it under the apply lock. There it only puts the commits into a
 //! [`ring`], and notes which scopes were touched. A task of its own wakes those who watch a touched scope, once for all that
 //! has come meanwhile ([`throttle`]). So applying costs the same however many watch. Readers can see a revision before it is in
 //! the ring, so a watcher can read what it is told of.
 //!
-//! A [`Watcher`] reads the ring from its own position, one group at a time, and buffers nothing. If it is too slow the ring has
-//! moved on, and it is told so. Watchers with identical requests share the encoded messages ([`message_cache`]). After a start
-//! the ring is filled again, as the log behind the newest run is replayed; an installed snapshot empties it.
+//! A [`Watcher`] reads the ring from its own position, one group at a time, and buffers nothing. There is no backpressure: one
+//! that falls behind the ring gets `NoLongerCovered`.
+//!
+//! Watchers with identical requests share the encoded messages ([`message_cache`]). After a start the ring is filled again, as
+//! the unflushed log is replayed; an installed snapshot empties it.
 
 mod message_cache;
 mod ring;
@@ -250,9 +252,10 @@ impl Watcher {
         }
     }
 
-    /// Cached messages that follow revision `after`; `None` if the caller has to use [`Self::changes_after`].
+    /// Cached messages that follow revision `after`; `None` if the caller has to use [`Self::changes_after`]. They stay
+    /// in the cache for the other watchers.
     pub fn take(&self, after: u64) -> Option<Piece> {
-        lock(&self.hub.message_cache).take(self.topic.as_ref()?, after)
+        lock(&self.hub.message_cache).get(self.topic.as_ref()?, after)
     }
 
     /// Waits until there may be something new.
@@ -285,7 +288,7 @@ impl Drop for Watcher {
 }
 
 impl Node {
-    /// The changes that this node has applied of late, for watchers.
+    /// The changes that this node has applied recently, for watchers.
     pub fn watches(&self) -> &Arc<Hub> {
         &self.shared.watches
     }

@@ -1,8 +1,8 @@
-//! The latest changes, up to a number of bytes.
+//! The watch history: a ring buffer of the latest changes, bounded in bytes.
 //!
 //! A [`Group`] is what one log entry changed in the keyspaces that can be watched. The oldest groups are dropped first. For
 //! each scope the ring remembers its last change, and the last one that was dropped. So a watcher of a quiet namespace stays
-//! covered however much others write, even when the ring begins anew from files, and looking costs it nothing. The newest
+//! covered however much others write, even after a reset from a snapshot, and needs no scan. The newest
 //! group always stays, so that a change larger than the ring reaches those who keep up.
 
 use std::{
@@ -52,6 +52,7 @@ const MIN_EPOCH_GAP: u64 = (1 << 32) - (1 << 28);
 pub fn is_from_earlier_epoch(revision: u64, newest: u64) -> bool {
     newest.saturating_sub(revision) >= MIN_EPOCH_GAP
 }
+
 /// Maximum number of groups that one search scans, since it holds a lock that apply needs.
 const MAX_SCANNED_GROUPS: usize = 1_024;
 
@@ -107,7 +108,7 @@ impl Group {
         &self.commits
     }
 
-    fn last(&self) -> u64 {
+    fn last_revision(&self) -> u64 {
         self.commits.last().map_or(0, |commit| commit.revision)
     }
 
@@ -133,7 +134,7 @@ pub struct NextChanges {
     pub group: Option<Arc<Group>>,
     /// Up to this revision, and before that group, nothing touches its scopes.
     pub until: u64,
-    /// Whether nothing newer is known.
+    /// Whether the search reached the newest revision, so that the watcher has caught up.
     pub newest: bool,
 }
 
@@ -171,15 +172,15 @@ impl Ring {
         let Some(group) = group else { return };
         self.bytes += group.bytes;
         for scope in &group.scopes {
-            self.scopes.entry(*scope).or_default().newest = group.last();
+            self.scopes.entry(*scope).or_default().newest = group.last_revision();
         }
         self.groups.push_back(Arc::new(group));
         while self.bytes > self.max_bytes && self.groups.len() > 1 {
             let Some(oldest) = self.groups.pop_front() else { break };
             self.bytes -= oldest.bytes;
-            self.evicted = oldest.last();
+            self.evicted = oldest.last_revision();
             for scope in &oldest.scopes {
-                self.scopes.entry(*scope).or_default().evicted = oldest.last();
+                self.scopes.entry(*scope).or_default().evicted = oldest.last_revision();
             }
         }
         if self.scopes.len() > MAX_SCOPES {
@@ -224,13 +225,13 @@ impl Ring {
         if !scopes.iter().any(changed) && self.complete_after <= after {
             return Some(NextChanges { group: None, until: after.max(self.newest), newest: true });
         }
-        let first = self.groups.partition_point(|group| group.last() <= after);
+        let first = self.groups.partition_point(|group| group.last_revision() <= after);
         let mut until = after;
         for group in self.groups.iter().skip(first).take(MAX_SCANNED_GROUPS) {
             if group.touches(scopes) {
                 return Some(NextChanges { group: Some(Arc::clone(group)), until, newest: false });
             }
-            until = group.last();
+            until = group.last_revision();
         }
         let newest = first + MAX_SCANNED_GROUPS >= self.groups.len();
         Some(NextChanges { group: None, until: if newest { after.max(self.newest) } else { until }, newest })
@@ -290,7 +291,7 @@ mod tests {
             match next.group {
                 Some(group) => {
                     found.extend(group.commits().iter().map(|commit| commit.revision).filter(|it| *it > after));
-                    after = group.last();
+                    after = group.last_revision();
                 }
                 None if next.newest => return found,
                 None => after = next.until,

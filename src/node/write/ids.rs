@@ -1,5 +1,5 @@
-//! Ids that sort in the order in which they were given. Within one millisecond they count up, since random ones would be
-//! shuffled.
+//! Monotonic ids, which sort in the order in which they were generated. Within one millisecond they count up, since random
+//! ones would be shuffled.
 
 use std::sync::{Mutex, PoisonError};
 

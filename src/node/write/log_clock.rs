@@ -5,7 +5,7 @@
 //! its remaining time. A leader cannot count the same time twice, since the clock is bound to its term.
 //!
 //! Between two answers of a quorum at most the longest election timeout counts. If more time has passed, the nodes were cut
-//! off from each other, or this process did not run. Log time that is slow harms nobody; it is never fast.
+//! off from each other, or this process did not run. Log time may run slow, which only delays expiry, but never fast.
 
 use std::{sync::Mutex, time::Duration};
 

@@ -2,8 +2,8 @@
 //!
 //! Apply must be deterministic, so the leader decides [time](log_clock) and [`ids`] before an entry is written.
 
-pub(crate) mod at_leader;
 pub(crate) mod ids;
+pub(crate) mod internal;
 pub(crate) mod log_clock;
 pub(crate) mod proposer;
 pub(crate) mod request;

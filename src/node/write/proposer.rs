@@ -1,9 +1,11 @@
-//! The proposer: packs queued proposals into log entries, and hands each caller its outcome.
+//! The proposer: batches queued proposals into log entries (group commit), and hands each caller its outcome.
 //!
 //! A proposal is encoded once, in its caller's task. If nothing is in flight it leaves at once, from that task: a single caller
 //! waits for no other thread. Otherwise it queues, and an entry is the concatenation of what has queued while earlier entries
 //! were under way. An entry costs each node as much as some dozen small proposals in it. So with many callers the next entry
 //! waits a moment for those in flight, which makes fewer and larger ones.
+//!
+//! Backpressure: the queue is bounded in proposals and bytes, and refuses more with `ResourceExhausted`.
 
 use std::{
     iter,
@@ -49,7 +51,8 @@ const RETRY_AFTER_MS: u64 = 50;
 #[derive(Clone)]
 pub(crate) struct Proposer {
     queue: mpsc::Sender<QueuedProposal>,
-    bytes: Arc<Semaphore>,
+    /// One permit for each byte that may be queued or in flight.
+    byte_budget: Arc<Semaphore>,
     appender: Arc<Appender>,
 }
 
@@ -57,7 +60,7 @@ pub(crate) struct Proposer {
 #[derive(Clone, Debug)]
 pub(crate) struct Receipt {
     pub(crate) outcome: Outcome,
-    pub(crate) placed: ProposalPosition,
+    pub(crate) location: ProposalPosition,
 }
 
 /// An encoded proposal.
@@ -81,7 +84,7 @@ struct QueuedProposal {
 pub(crate) struct Packer {
     queue: mpsc::Receiver<QueuedProposal>,
     /// Was taken from the queue, but did not fit into the previous entry.
-    carried: Option<QueuedProposal>,
+    leftover: Option<QueuedProposal>,
     appender: Arc<Appender>,
 }
 
@@ -103,16 +106,19 @@ impl Proposer {
         measures: Arc<Measures>,
     ) -> (Self, Packer) {
         let (sender, queue) = mpsc::channel(limits::QUEUED_PROPOSALS);
-        let bytes = Arc::new(Semaphore::new(limits::QUEUED_BYTES));
+        let byte_budget = Arc::new(Semaphore::new(limits::QUEUED_BYTES));
         let in_flight = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
         let appender = Arc::new(Appender { consensus, clock, log_clock, measures, in_flight });
-        (Self { queue: sender, bytes, appender: Arc::clone(&appender) }, Packer { queue, carried: None, appender })
+        (
+            Self { queue: sender, byte_budget, appender: Arc::clone(&appender) },
+            Packer { queue, leftover: None, appender },
+        )
     }
 
     /// How many proposals wait for a place in an entry, and the bytes of all that have no outcome yet.
-    pub(crate) fn waiting(&self) -> (usize, usize) {
+    pub(crate) fn backlog(&self) -> (usize, usize) {
         let waiting = self.queue.max_capacity().saturating_sub(self.queue.capacity());
-        (waiting, limits::QUEUED_BYTES.saturating_sub(self.bytes.available_permits()))
+        (waiting, limits::QUEUED_BYTES.saturating_sub(self.byte_budget.available_permits()))
     }
 
     /// Makes a proposal, only in `term` if one is given, and waits for its outcome.
@@ -150,7 +156,7 @@ impl Proposer {
                 may_have_applied: true,
             })
         });
-        if let Ok(Receipt { placed: ProposalPosition { position, ordinal }, .. }) = &answer {
+        if let Ok(Receipt { location: ProposalPosition { position, ordinal }, .. }) = &answer {
             // Connects a call with what the followers log about its entry.
             tracing::debug!(entry = %position, ordinal, "proposed, and applied here");
         }
@@ -162,7 +168,7 @@ impl Proposer {
         let bytes = codec::encode_payload(proposal);
         check_encoded(bytes.len())?;
         let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-        let reservation = Arc::clone(&self.bytes).try_acquire_many_owned(size);
+        let reservation = Arc::clone(&self.byte_budget).try_acquire_many_owned(size);
         let reservation =
             reservation.map_err(|_| queue_full(format!("{} MiB of writes", limits::QUEUED_BYTES >> 20)))?;
         let request = proposal.call.and_then(|call| call.request);
@@ -193,8 +199,8 @@ impl Packer {
         let mut last_sent_at = Instant::now();
         let mut last_callers = None;
         loop {
-            let first = match self.carried.take() {
-                Some(carried) => carried,
+            let first = match self.leftover.take() {
+                Some(leftover) => leftover,
                 None => match self.queue.recv().await {
                     Some(next) => next,
                     None => break,
@@ -209,7 +215,7 @@ impl Packer {
             let batch = self.fill(first);
             // After an entry that was full the next one does not wait.
             last_sent_at = Instant::now();
-            last_callers = Some(batch.len()).filter(|_| self.carried.is_none());
+            last_callers = Some(batch.len()).filter(|_| self.leftover.is_none());
             if batch.is_empty() {
                 continue;
             }
@@ -241,7 +247,7 @@ impl Packer {
             let Ok(next) = self.queue.try_recv() else { break };
             bytes += next.encoded.bytes.len();
             if bytes > limits::ENTRY_BYTES {
-                self.carried = Some(next);
+                self.leftover = Some(next);
                 break;
             }
             batch.push(next);
@@ -292,7 +298,7 @@ impl Appender {
         self.measures.commit.note(encoded.created_at.elapsed());
         let outcome = outcomes.into_iter().next();
         let outcome = outcome.ok_or_else(|| Error::Unknown("an entry was applied without an outcome".into()))?;
-        Ok(Receipt { outcome, placed: ProposalPosition { position, ordinal: 0 } })
+        Ok(Receipt { outcome, location: ProposalPosition { position, ordinal: 0 } })
     }
 
     /// Appends an entry, waits until it is applied, and hands each caller its outcome.
@@ -307,7 +313,8 @@ impl Appender {
                 for (ordinal, (pending, outcome)) in (0..).zip(batch.into_iter().zip(outcomes)) {
                     self.measures.commit.note(now.saturating_duration_since(pending.encoded.created_at));
                     // Fails if the caller has given up. It was told that its outcome is unknown.
-                    let _ = pending.reply.send(Ok(Receipt { outcome, placed: ProposalPosition { position, ordinal } }));
+                    let _ =
+                        pending.reply.send(Ok(Receipt { outcome, location: ProposalPosition { position, ordinal } }));
                 }
             }
             Err(error) => {

@@ -1,4 +1,4 @@
-//! Opening, keeping and closing sessions.
+//! Opens, keeps alive and closes client sessions, by which apply deduplicates retried writes (exactly once).
 
 use meshstore_api::{
     Error, Result, limits,

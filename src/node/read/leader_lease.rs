@@ -1,4 +1,7 @@
-//! Linearizable reads under the leader's lease: without asking a quorum. The setting `lease_reads` turns them on.
+//! Lease reads: while its leader lease lasts, the leader answers linearizable reads without asking a quorum. The setting
+//! `lease_reads` turns them on, and [`Consensus::leased_index`] says why they are safe.
+//!
+//! The leases that clients attach to keys and locks are something else: see `domain/lease`.
 
 use std::{
     sync::{
@@ -24,7 +27,7 @@ pub(crate) struct LeaseReads {
 }
 
 impl LeaseReads {
-    /// Lease reads start disabled; [`allow`] enables them.
+    /// Lease reads start disabled; [`enable_when_supported`] enables them.
     pub(crate) fn new(progress: watch::Receiver<Progress>) -> Arc<Self> {
         Arc::new(Self { allowed: AtomicBool::new(false), progress })
     }
@@ -37,7 +40,7 @@ impl LeaseReads {
 }
 
 /// Enables lease reads once the feature level guarantees that every member withholds its vote during a lease.
-pub(crate) async fn allow(node: Node, reads: Arc<LeaseReads>) {
+pub(crate) async fn enable_when_supported(node: Node, reads: Arc<LeaseReads>) {
     while !node.has_reached(features::LEASE_READS) {
         if node.leads().is_some() {
             node.reach_if_known(features::LEASE_READS, Instant::now() + INTERNAL_TIMEOUT).await;

@@ -1,4 +1,5 @@
-//! What a node writes on its own behalf, whoever leads. Only a leader can propose, so other nodes send it their transactions.
+//! A node's own writes, such as its audit records. Only a leader can propose, so a follower sends it the finished transaction.
+//! (Calls of clients do not come this way: `server/door/forward` forwards them undecoded.)
 //!
 //! Peers trust each other with the log, since each of them may come to lead. So the leader checks only that such a
 //! transaction can be applied.
@@ -21,8 +22,8 @@ impl Node {
         match self.leadership() {
             Leadership::Me { .. } => self.propose_for_node(transaction, deadline).await,
             Leadership::Other { id, member } => {
-                let time = deadline.saturating_duration_since(Instant::now());
-                self.shared.network.write(id, &member, &transaction, time).await
+                let timeout = deadline.saturating_duration_since(Instant::now());
+                self.shared.network.write(id, &member, &transaction, timeout).await
             }
             Leadership::Unknown => Err(Error::Unavailable { reason: "no leader is known".into(), leader: None }),
         }

@@ -1,6 +1,6 @@
 //! Histograms of durations, and Prometheus' text format.
 //!
-//! Each component owns its [`Histogram`]s and records into them; the server reads them on request. Recording takes three relaxed
+//! Each component owns its [`Histogram`]s and records into them; the server reads them on request. Recording takes two relaxed
 //! atomic additions, no lock, and no further memory. The counters of a histogram are read one after the other, so a reading may
 //! miss the calls of that moment, but no others.
 
@@ -35,7 +35,7 @@ impl Histogram {
         self.microseconds.fetch_add(microseconds, Relaxed);
     }
 
-    /// The bound of the first bucket up to which so many per cent of the durations are recorded; at most the highest bound.
+    /// A percentile (50 for the median), rounded up to the bound of its bucket; at most the highest bound.
     pub fn quantile(&self, percent: u64) -> Duration {
         let rank = (self.count() * percent).div_ceil(100);
         let mut seen = 0;

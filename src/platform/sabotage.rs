@@ -1,4 +1,4 @@
-//! Deliberate bugs, with which the tests prove that they would find such bugs.
+//! Deliberate bugs (mutation testing), with which the tests prove that they would find such bugs.
 //!
 //! They are compiled only with the feature `sabotage`, which tests have and no release. The environment variable `MESHSTORE_SABOTAGE`
 //! selects one. Without the feature, [`on`] is a constant `false`. `scripts/sabotage` shows that each bug is found.
@@ -22,7 +22,7 @@ pub enum Sabotage {
     SessionSkipped,
     /// The log is purged up to the applied position instead of the flushed one.
     PurgeEarly,
-    /// The leader takes what it has applied for all that is committed, although followers may be further.
+    /// The leader uses its applied index as the read index, although followers may have applied more.
     AppliedReadIndex,
 }
 

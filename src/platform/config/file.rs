@@ -122,12 +122,12 @@ pub(super) struct Source<'a> {
 }
 
 impl Source<'_> {
-    fn line(&self, at: usize) -> usize {
-        self.text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1
+    fn line(&self, offset: usize) -> usize {
+        self.text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1
     }
 
-    pub(super) fn invalid(&self, at: &Range<usize>, rule: impl Into<String>) -> Invalid {
-        Invalid::at(self.path, Some(self.line(at.start)), rule)
+    pub(super) fn invalid(&self, span: &Range<usize>, rule: impl Into<String>) -> Invalid {
+        Invalid::at(self.path, Some(self.line(span.start)), rule)
     }
 
     /// A number in the file, which must be within its range, or its default.
@@ -223,8 +223,8 @@ fn audit(source: &Source<'_>, table: &AuditTable) -> Result<Rules, Invalid> {
         Some(("sync", _)) => Reads::Sync,
         Some(("batched", _)) => Reads::Batched,
         Some(("off", _)) => Reads::Off,
-        Some((other, at)) => {
-            return Err(source.invalid(&at, format!("reads = \"{other}\": must be \"sync\", \"batched\" or \"off\"")));
+        Some((other, span)) => {
+            return Err(source.invalid(&span, format!("reads = \"{other}\": must be \"sync\", \"batched\" or \"off\"")));
         }
     };
     let keep_days = source.number("keep_days", table.keep_days.as_ref(), 90, 1..36_501)?;
@@ -238,8 +238,8 @@ fn raft(source: &Source<'_>, table: &RaftTable) -> Result<Raft, Invalid> {
     let max = source.number("election_max_ms", table.election_max_ms.as_ref(), 500, 20..120_001)?;
     // If a rule concerns several values, the error names the line of the first one that is in the file.
     let blame = |fields: [&Option<Spanned<u64>>; 2], rule: String| {
-        let at = fields.into_iter().flatten().next().map(Spanned::span);
-        Invalid::at(source.path, at.map(|at| source.line(at.start)), rule)
+        let span = fields.into_iter().flatten().next().map(Spanned::span);
+        Invalid::at(source.path, span.map(|span| source.line(span.start)), rule)
     };
     if min <= 2 * heartbeat {
         let rule = format!(
@@ -318,12 +318,12 @@ impl<T: Ord + Display> Unique<T> {
         Self { noun, seen: BTreeMap::new() }
     }
 
-    fn insert(&mut self, source: &Source<'_>, value: T, at: Range<usize>) -> Result<(), Invalid> {
+    fn insert(&mut self, source: &Source<'_>, value: T, span: Range<usize>) -> Result<(), Invalid> {
         if let Some(first) = self.seen.get(&value) {
             let rule = format!("{} {value} is used here and in line {}", self.noun, source.line(first.start));
-            return Err(source.invalid(&at, rule));
+            return Err(source.invalid(&span, rule));
         }
-        self.seen.insert(value, at);
+        self.seen.insert(value, span);
         Ok(())
     }
 }

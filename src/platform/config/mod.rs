@@ -46,7 +46,7 @@ pub struct Config {
     pub join: Vec<Address>,
     /// Whether a new node is to stay a learner.
     pub learner: bool,
-    /// Whether the addresses in the file count for all nodes, and not those in the log. Needed if so many nodes have moved
+    /// Whether the addresses in the file override those in the Raft membership. Needed if so many nodes have moved
     /// that none can lead.
     pub moved: bool,
     /// Whether this node, as the leader, deletes documents whose retention is over. Off for a node that shows old data.
@@ -97,7 +97,7 @@ pub struct Storage {
     pub flush_bytes: u64,
     /// The memtable is also flushed when its oldest write is this old.
     pub flush_after: Duration,
-    /// How much has to stay free on the disk, beside everything that is needed, in bytes.
+    /// The size of the disk reserve (a ballast file), which is released when the disk is full, in bytes.
     pub reserve_bytes: u64,
 }
 
@@ -184,9 +184,9 @@ pub struct Flags {
     pub log_filter: Option<String>,
     /// Whether to log JSON.
     pub log_json: bool,
-    /// From which time on a call is logged as slow; without it a second.
+    /// The duration from which a call is logged as slow; without it a second.
     pub slow_call: Option<Duration>,
-    /// Where members are reached by peers, for a new node that asks to join.
+    /// The peer addresses of members, for a new node that asks to join.
     pub join: Vec<String>,
     /// Whether it is to stay a learner.
     pub learner: bool,
@@ -295,11 +295,12 @@ fn read_text(path: &Path) -> Result<String, Invalid> {
 
 /// The node that this process is: one of the file, or one whose addresses are given by flags.
 fn select_node(nodes: &[Node], path: &Path, flags: &Flags) -> Result<Node, Invalid> {
-    let named = [("--peer", &flags.peer), ("--client", &flags.client), ("--http", &flags.http)];
-    let given: Vec<&str> = named.iter().filter(|(_, address)| address.is_some()).map(|(name, _)| *name).collect();
-    let listed = |id: u64| nodes.iter().any(|node| node.id == id);
+    let address_flags = [("--peer", &flags.peer), ("--client", &flags.client), ("--http", &flags.http)];
+    let given: Vec<&str> =
+        address_flags.iter().filter(|(_, address)| address.is_some()).map(|(name, _)| *name).collect();
+    let is_listed = |id: u64| nodes.iter().any(|node| node.id == id);
     let id = match flags.node {
-        Some(id) if !given.is_empty() && !listed(id) => id,
+        Some(id) if !given.is_empty() && !is_listed(id) => id,
         id => {
             let node = listed_node(nodes, path, id)?;
             return match given.first() {
@@ -320,8 +321,8 @@ fn select_node(nodes: &[Node], path: &Path, flags: &Flags) -> Result<Node, Inval
             )));
         };
         let address: Address = text.parse().map_err(|rule| Invalid::flags(format!("{name}: {rule}")))?;
-        let taken = |node: &&Node| [&node.peer, &node.client, &node.http].contains(&&address);
-        match nodes.iter().find(taken) {
+        let has_address = |node: &&Node| [&node.peer, &node.client, &node.http].contains(&&address);
+        match nodes.iter().find(has_address) {
             Some(Node { id: other, .. }) => Err(Invalid::flags(format!(
                 "{name} {address} is an address of node {other} in {}: choose another, or take node {other} out of the file if \
                  it is gone",
@@ -330,7 +331,7 @@ fn select_node(nodes: &[Node], path: &Path, flags: &Flags) -> Result<Node, Inval
             None => Ok(address),
         }
     };
-    let [peer, client, http] = named.map(address);
+    let [peer, client, http] = address_flags.map(address);
     let peer = peer?;
     let client = client?;
     let http = http?;

@@ -1,4 +1,4 @@
-//! `[tls]` and `[auth]`: how nodes and callers prove who they are.
+//! `[tls]` and `[auth]`: the certificates (mutual TLS) and tokens that authenticate nodes and callers.
 //!
 //! This has only the paths. `security` reads the files, and reads them again when they change. The file describes all nodes,
 //! so `{node}` in a path stands for the id of the node that reads it.
@@ -87,15 +87,15 @@ pub(super) fn read(
 impl Tls {
     /// The files of this node.
     pub(super) fn for_node(self, id: u64) -> Self {
-        let named = |path: PathBuf| match path.to_str() {
+        let substitute = |path: PathBuf| match path.to_str() {
             Some(text) if text.contains(NODE_PLACEHOLDER) => text.replace(NODE_PLACEHOLDER, &id.to_string()).into(),
             _ => path,
         };
         Self {
-            ca: named(self.ca),
-            cert: named(self.cert),
-            key: named(self.key),
-            tokens: self.tokens.map(named),
+            ca: substitute(self.ca),
+            cert: substitute(self.cert),
+            key: substitute(self.key),
+            tokens: self.tokens.map(substitute),
             ..self
         }
     }

@@ -1,5 +1,5 @@
-//! Files, behind a trait with two implementations: the real disk, and the simulated one, which loses unsynced data in a crash,
-//! and can tear a write, fill up, or flip a bit.
+//! Files and fsync, behind a trait with two implementations: the real disk, and the simulated one, which loses unsynced data
+//! in a crash, and can tear a write, fill up, or flip a bit.
 
 pub mod read_only;
 pub mod reserve;
@@ -41,7 +41,7 @@ pub trait Disk: Send + Sync + 'static {
     fn remove_file(&self, path: &Path) -> io::Result<()>;
     /// Removes a directory with its content.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
-    /// Makes the names in a directory durable.
+    /// Makes the names in a directory durable (`fsync` of the directory).
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
     /// Free bytes on the file system of `path`, including those that a [`Reserve`](self::reserve::Reserve) holds there.
     fn available_bytes(&self, path: &Path) -> io::Result<u64>;
@@ -89,7 +89,7 @@ pub trait File: Send + Sync {
     }
     /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Makes content and length durable.
+    /// Makes content and length durable (`fdatasync`).
     fn sync(&self) -> io::Result<()>;
     /// Locks the file exclusively until it is dropped. False if another process has locked it.
     fn try_lock(&self) -> io::Result<bool>;
@@ -112,9 +112,9 @@ pub fn create_dir_durably(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     let is_new = |path: &&Path| !path.as_os_str().is_empty() && !disk.exists(path).unwrap_or(true);
     let new: Vec<&Path> = path.ancestors().take_while(is_new).collect();
     disk.create_dir_all(path)?;
-    let mut above = new.iter().filter_map(|path| path.parent());
+    let mut parents = new.iter().filter_map(|path| path.parent());
     // The parent of a relative path with one component is the working directory.
-    above.try_for_each(|path| disk.sync_dir(if path.as_os_str().is_empty() { Path::new(".") } else { path }))
+    parents.try_for_each(|path| disk.sync_dir(if path.as_os_str().is_empty() { Path::new(".") } else { path }))
 }
 
 /// The real disk.

@@ -1,4 +1,4 @@
-//! Reserves disk space for writes that must succeed when everything else is full.
+//! A ballast file: reserves disk space for writes that must succeed when the disk is full (`ENOSPC`).
 //!
 //! The reserve is a file that owns its blocks. It is a real file and not just a number, because other programs that write to the
 //! disk would not respect a number. When a write finds no room, the file releases some blocks and the write is repeated. So a
@@ -65,8 +65,8 @@ impl ReserveFile {
     /// Reserved bytes on the file system of `path`. If the file cannot be examined, 0.
     fn bytes_at(&self, path: &Path) -> u64 {
         let reserved = self.disk.allocated(&self.file).unwrap_or_default();
-        let here = reserved > 0 && self.disk.same_file_system(path, &self.file).unwrap_or_default();
-        if here { reserved } else { 0 }
+        let is_on_same_disk = reserved > 0 && self.disk.same_file_system(path, &self.file).unwrap_or_default();
+        if is_on_same_disk { reserved } else { 0 }
     }
 
     /// Releases a piece of the reserve, but keeps at least `keep` bytes. Returns whether anything was released.

@@ -59,7 +59,7 @@ pub trait Listener: Send {
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
-/// What a connection has proven about its other end.
+/// How the other end of a connection is authenticated: the result of the TLS handshake.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Proof {
     /// Nothing: the connection is in plain text.
@@ -86,7 +86,7 @@ pub struct Certified {
 /// What is known about a connection. An extension of each request that arrives over it.
 #[derive(Clone, Debug, Default)]
 pub struct Connection {
-    /// What it has proven about its other end.
+    /// How its other end is authenticated.
     pub proof: Proof,
     /// Sent data that the other end has not read.
     pub unread: Arc<Unread>,
@@ -118,7 +118,7 @@ impl Io {
         }
     }
 
-    /// Adds what the connection has proven.
+    /// Records how the other end is authenticated.
     #[must_use]
     pub fn with_proof(self, proof: Proof) -> Self {
         Self { connection: Connection { proof, ..self.connection }, ..self }
@@ -129,7 +129,7 @@ impl Io {
         self.local
     }
 
-    /// What the connection has proven about its other end.
+    /// How the other end is authenticated.
     pub fn proof(&self) -> &Proof {
         &self.connection.proof
     }
@@ -213,7 +213,7 @@ pub fn accepting(listener: tokio::net::TcpListener, address: &str) -> Box<dyn Li
     let address = address.to_owned();
     let max_connections = connection_limit();
     let permits = Arc::new(Semaphore::new(max_connections));
-    Box::new(RealListener { listener, address, max_connections, permits, full: false })
+    Box::new(RealListener { listener, address, max_connections, permits, is_at_limit: false })
 }
 
 /// Raises the limit of open files and connections of this process to the highest value allowed.
@@ -244,7 +244,7 @@ struct RealListener {
     max_connections: usize,
     permits: Arc<Semaphore>,
     /// Whether the last connection was refused. Only changes are logged.
-    full: bool,
+    is_at_limit: bool,
 }
 
 impl Listener for RealListener {
@@ -253,14 +253,14 @@ impl Listener for RealListener {
             loop {
                 let (stream, _) = self.listener.accept().await?;
                 let Ok(permit) = self.permits.clone().try_acquire_owned() else {
-                    if !std::mem::replace(&mut self.full, true) {
+                    if !std::mem::replace(&mut self.is_at_limit, true) {
                         let address = &self.address;
                         let open = self.max_connections;
                         tracing::warn!(%address, open, "too many connections: closing new ones");
                     }
                     continue;
                 };
-                self.full = false;
+                self.is_at_limit = false;
                 return Ok(Io { _permit: Some(permit), ..tcp(stream)? });
             }
         })

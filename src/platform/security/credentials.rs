@@ -108,7 +108,7 @@ impl Credentials {
         own.zip(ServerName::try_from(host).ok()).is_some_and(|(own, name)| verify_server_name(&own, &name).is_ok())
     }
 
-    /// What a client has proven with this certificate chain.
+    /// Verifies a client's certificate chain, after the handshake.
     pub(super) fn proof_of(&self, chain: Option<&[CertificateDer<'_>]>, now_ms: u64) -> Proof {
         let Some((own, intermediates)) = chain.and_then(<[_]>::split_first) else { return Proof::Encrypted };
         let now = UnixTime::since_unix_epoch(Duration::from_millis(now_ms));

@@ -3,7 +3,7 @@
 //! tonic's own TLS is not used: its certificates cannot be replaced while it runs, and connections between peers do not go
 //! through it.
 //!
-//! What a connection has proven about its other end is passed along ([`Proof`]), and evaluated for each call: by the gate for
+//! How the other end of a connection is authenticated is passed along ([`Proof`]), and evaluated for each call: by the gate for
 //! peers, and before the services. Handshakes run concurrently, each with a time limit, so a slow caller delays nobody.
 //!
 //! Nothing is served in plain text, but callers who use it are told why. A gRPC client gets a connection with [`Proof::Plain`],

@@ -4,6 +4,7 @@ use std::{
     fs, io,
     path::PathBuf,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
 };
 
 use rustls::{
@@ -24,7 +25,7 @@ use crate::net::{Certified, Io, Listener, RealNet};
 
 const NOW: u64 = 1_795_000_000_000;
 const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-const YEAR_MS: u64 = 365 * DAY_MS;
+const YEAR_MS: u64 = 365 * 24 * 60 * 60 * 1_000;
 
 struct SetClock(AtomicU64);
 

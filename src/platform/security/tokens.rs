@@ -1,4 +1,4 @@
-//! Tokens, which authenticate clients without certificates.
+//! Bearer tokens, which authenticate clients without certificates.
 //!
 //! A token is `mst_ID_SECRET`. The file `tokens.toml` has the id, the principal, the expiry and the SHA-256 of the whole token,
 //! but never the token itself. It is a file and not stored in the cluster, because tokens must be known before there is a
@@ -71,33 +71,35 @@ struct TokenTable {
 impl Tokens {
     /// Parses the content of a file. Errors: what is wrong, with file and line.
     pub fn parse(text: &str, path: &Path) -> Result<Self, String> {
-        let line = |at: usize| text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1;
-        let at = |span: std::ops::Range<usize>, rule: &str| format!("{}:{}: {rule}", path.display(), line(span.start));
+        let line = |offset: usize| text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1;
+        let error_at =
+            |span: std::ops::Range<usize>, rule: &str| format!("{}:{}: {rule}", path.display(), line(span.start));
         let file: File = toml::from_str(text).map_err(|error| match error.span() {
-            Some(span) => at(span, &syntax::describe_error(text, &error)),
+            Some(span) => error_at(span, &syntax::describe_error(text, &error)),
             None => format!("{}: {}", path.display(), syntax::describe_error(text, &error)),
         })?;
         let mut tokens = Self::default();
         for table in file.token {
-            let principal = table.principal.get_ref().parse().map_err(|rule: String| at(table.principal.span(), &rule));
+            let principal =
+                table.principal.get_ref().parse().map_err(|rule: String| error_at(table.principal.span(), &rule));
             let principal = principal?;
             if !matches!(principal, Principal::Service(_) | Principal::Person(_)) {
-                return Err(at(table.principal.span(), "a token must belong to a service or a person"));
+                return Err(error_at(table.principal.span(), "a token must belong to a service or a person"));
             }
             let hash = from_hex(table.sha256.get_ref())
-                .ok_or_else(|| at(table.sha256.span(), "sha256 must be 64 hexadecimal digits"))?;
+                .ok_or_else(|| error_at(table.sha256.span(), "sha256 must be 64 hexadecimal digits"))?;
             let moment = |text: &Spanned<String>| {
                 milliseconds(text.get_ref())
-                    .ok_or_else(|| at(text.span(), "a date must be like 2027-01-31T12:00:00Z, and after 1970"))
+                    .ok_or_else(|| error_at(text.span(), "a date must be like 2027-01-31T12:00:00Z, and after 1970"))
             };
             let created_ms = moment(&table.created)?;
             let expires_ms = table.expires.as_ref().map(moment).transpose()?;
             let id = table.id.get_ref().clone();
             if id.is_empty() || id.len() > 64 || tokens.0.values().any(|token| token.id == id) {
-                return Err(at(table.id.span(), "an id must have 1 to 64 bytes, and be used only once"));
+                return Err(error_at(table.id.span(), "an id must have 1 to 64 bytes, and be used only once"));
             }
             if tokens.0.insert(hash, Token { id, principal, created_ms, expires_ms, hash }).is_some() {
-                return Err(at(table.sha256.span(), "this sha256 is used twice"));
+                return Err(error_at(table.sha256.span(), "this sha256 is used twice"));
             }
         }
         Ok(tokens)
@@ -171,8 +173,8 @@ fn from_hex(text: &str) -> Option<Hash> {
     if text.len() != 64 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return None;
     }
-    for (at, byte) in hash.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(text.get(2 * at..2 * at + 2)?, 16).ok()?;
+    for (index, byte) in hash.iter_mut().enumerate() {
+        *byte = u8::from_str_radix(text.get(2 * index..2 * index + 2)?, 16).ok()?;
     }
     Some(hash)
 }

@@ -1,7 +1,7 @@
-//! The first check of every call: may this caller make such a call at all?
+//! Checks the kind of a caller, the first check of every call: is it authenticated, and, for a peer call, a node?
 //!
-//! It is a pure function that only distinguishes unknown callers, known callers and nodes. What a caller may do with stored data
-//! is decided by rules ([`meshstore_api::model::policy`]).
+//! This is not the RBAC check. What a caller may do with stored data is decided in `server/execution/permissions.rs`, by the
+//! rules of [`meshstore_api::model::policy`].
 
 use std::fmt;
 
@@ -30,8 +30,8 @@ impl fmt::Display for Denied {
     }
 }
 
-/// Decides whether `principal` may make a call, as far as possible without its request. To be used only on nodes that
-/// authenticate callers. Errors: the reason for a refusal.
+/// Checks that `principal` is authenticated, and a node if the call is for peers. Permissions are not checked. To be used
+/// only on nodes that authenticate callers. Errors: the reason for a refusal.
 pub fn decide(principal: &Principal, access: Access) -> Result<(), Denied> {
     match access {
         _ if !principal.is_known() => {

@@ -9,7 +9,7 @@
 //! **They behave like a cluster** because they run the same code. Calls go to the same handlers as those of a node's
 //! callers ([`storage`]), and a local store ([`local`]) changes its data with the core's own apply, and handles time like the
 //! proposer of a node. So metadata, older versions, conditions, limits and expiry are computed by the same functions from the
-//! same inputs. Only the place of the pairs differs. Nothing in this module decides what a call means.
+//! same inputs. Only where the key-value pairs are stored differs. Nothing in this module decides what a call means.
 //!
 //! Open transactions are kept in memory beside the store, as the leader of a cluster keeps them. They end when the store is
 //! closed.

@@ -1,4 +1,4 @@
-//! A store in memory. It keeps versions of keys in the memtable of [`meshstore_store`], from which each reader sees one revision.
+//! A store in memory. It keeps versions of keys (MVCC) in the memtable of [`meshstore_store`]; each reader sees one revision.
 //!
 //! A memtable never removes anything. So it is replaced by a new one, without obsolete versions, as soon as these outnumber the
 //! live ones or take more bytes. The cost for each write is therefore constant on average. Open views keep the old memtable
@@ -88,8 +88,8 @@ impl Memory {
     }
 
     fn open(environment: &Environment) -> Result<Self, Fault> {
-        let table = LastCommit { table: Arc::new(Memtable::default()), revision: 0 };
-        let last_commit = Arc::new(Mutex::new(table));
+        let empty = LastCommit { table: Arc::new(Memtable::default()), revision: 0 };
+        let last_commit = Arc::new(Mutex::new(empty));
         let keeper = TableWriter::new(Arc::clone(&last_commit));
         let handle = local::start(environment, keeper, TableReader(last_commit), Meta::default())?;
         Ok(Self::from_backend(InMemory(handle)))
@@ -128,10 +128,11 @@ struct TableWriter {
     last_commit: Arc<Mutex<LastCommit>>,
     /// The newest versions of existing keys.
     live: Amount,
-    /// Obsolete versions and deletions, which later views do not see.
+    /// Obsolete versions and tombstones, which later views do not see.
     garbage: Amount,
-    /// The prefixes of dropped scopes. `uncounted` has those whose pairs still count as live.
+    /// The prefixes of dropped scopes.
     dropped_scopes: HashSet<Prefix>,
+    /// Those of them whose pairs are still counted in `live`.
     uncounted: Vec<Prefix>,
 }
 

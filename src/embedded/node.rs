@@ -84,8 +84,8 @@ impl Embedded {
     pub async fn open(directory: &Path) -> Result<Self, Fault> {
         let flags = Flags { data_dir: Some(directory.into()), ..Flags::default() };
         let config = Config::parse(CONFIG, Path::new("(embedded)"), &flags);
-        Self::start(config.map_err(|error| Fault::bug(format!("the built-in configuration is invalid: {error}")))?)
-            .await
+        let config = config.map_err(|error| Fault::bug(format!("the built-in configuration is invalid: {error}")))?;
+        Self::start(config).await
     }
 
     /// Like [`open`](Self::open), with a configuration, which must contain a single node. Its addresses and TLS settings are
@@ -103,7 +103,7 @@ impl Embedded {
         let faults = Faults::default();
         let parts =
             Parts { environment, observer: None, faults: faults.clone(), calls: Box::new(|_| Default::default()) };
-        let audited = config.cluster.audit;
+        let audit_rules = config.cluster.audit;
         let running = start(parts, config).await?;
         let node = running.node.clone();
         let (stop, stop_requested) = watch::channel(false);
@@ -117,7 +117,7 @@ impl Embedded {
             embedded.close().await?;
             return Err(fault);
         }
-        meshstore_server::start_leader_jobs(&node, audited);
+        meshstore_server::start_leader_jobs(&node, audit_rules);
         Ok(embedded)
     }
 

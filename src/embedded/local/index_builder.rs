@@ -1,4 +1,4 @@
-//! Builds the indexes of namespaces that already contain values, in small parts between other writes.
+//! Index backfill: builds the indexes of namespaces that already contain values, in small parts between other writes.
 
 use std::time::Duration;
 
@@ -34,16 +34,16 @@ pub(super) struct IndexBuilder {
 
 impl IndexBuilder {
     /// Takes the next part, to be written with the next batch.
-    pub(super) fn take(&mut self) -> Option<QueuedProposal> {
+    pub(super) fn take_part(&mut self) -> Option<QueuedProposal> {
         self.part.take()
     }
 
     /// Prepares the next part from the current state. Returns how long the writer may wait for other writes before it
     /// continues.
     pub(super) fn prepare_next(&mut self, local: &Local) -> Duration {
-        let applied = |mut outcome: Receiver<_>| matches!(outcome.try_recv(), Ok(Ok(Outcome::Applied { .. })));
-        let written = self.outcome.take().is_none_or(applied);
-        match written.then(|| self.step(local)) {
+        let was_applied = |mut outcome: Receiver<_>| matches!(outcome.try_recv(), Ok(Ok(Outcome::Applied { .. })));
+        let last_part_succeeded = self.outcome.take().is_none_or(was_applied);
+        match last_part_succeeded.then(|| self.step(local)) {
             Some(Ok(Step::Propose(compares, transaction))) => {
                 let guards = Guards { compares, ..Guards::default() };
                 let action = Action::Transact(transaction);

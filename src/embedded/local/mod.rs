@@ -1,18 +1,18 @@
-//! A store without a log: the core's apply on key-value pairs that are kept in one place, in memory or in a file.
+//! A store without Raft: the core's apply on key-value pairs that are kept in one place, in memory or in a file.
 //!
 //! **Why it uses the core's apply**, and is not another store with the same interface: versions, history, conditions, limits,
 //! cascades and expiry then behave the same on all backends, because they are the same code.
 //!
 //! **One thread writes** ([`writer`]). Like the proposer of a node, it takes the queued proposals as one batch and stamps it
 //! with log time and wall time. The core applies the batch, the [`Keeper`] commits the pairs and the core's metadata
-//! atomically, and only then the callers get their answers. So the writes of many callers share one sync of the disk, and in a
-//! file every acknowledged write is durable.
+//! atomically, and only then the callers get their answers. So the writes of many callers share one fsync (group commit), and
+//! in a file every acknowledged write is durable.
 //!
-//! **Readers** open a snapshot ([`Pairs`]) of one revision through a [`Reader`], and do not wait for the writer. The revision
-//! of a list stays readable for some seconds, as on a node, so that the next page can be read.
+//! **Readers** open an MVCC snapshot ([`Pairs`]) of one revision through a [`Reader`], and do not wait for the writer. The
+//! revision of a list stays readable for a minute, as on a node, so that the next page can be read.
 //!
 //! **Log time** follows the monotonic clock while the store is open, and continues from its last value when the store is opened
-//! again. A read first lets everything expire that is due. So no timer is needed, and a store that is not used does nothing.
+//! again. Expiry is lazy: a read first expires what is due. So no timer is needed, and a store that is not used does nothing.
 //!
 //! **Indexes** of a namespace that already contains values are built by the writer thread, one part with each batch. If the
 //! store is closed in the meantime, the build continues when it is opened again.
@@ -116,7 +116,7 @@ pub struct Local {
     next_expiry_ms: AtomicU64,
     queue: Queue,
     pages: PagedViews<View>,
-    open: Arc<OpenSnapshots>,
+    open_snapshots: Arc<OpenSnapshots>,
     first_fault: Arc<OnceLock<Fault>>,
 }
 
@@ -150,8 +150,10 @@ impl Local {
     /// Opens a view of the newest revision, or of an older one if a snapshot of it is still open.
     fn view(&self, requested: Option<u64>) -> Result<View> {
         self.check_running()?;
-        if let Some((revision, open)) = requested.and_then(|revision| Some((revision, self.snapshot_at(revision)?))) {
-            return Ok(View::new(revision, Box::new(SnapshotSource(open))));
+        if let Some(revision) = requested
+            && let Some(snapshot) = self.snapshot_at(revision)
+        {
+            return Ok(View::new(revision, Box::new(SnapshotSource(snapshot))));
         }
         let reader = self.reader.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let (newest, pairs) = reader.ok_or_else(closed)?.newest().map_err(|fault| self.snapshot_error(fault))?;
@@ -159,11 +161,15 @@ impl Local {
             Some(revision) if revision > newest => Err(revision_not_reached(revision, newest)),
             Some(revision) if revision < newest => Err(Error::ViewTooOld { revision, oldest: newest }),
             _ => {
-                let open = Arc::clone(&self.open);
+                let open_snapshots = Arc::clone(&self.open_snapshots);
                 let first_fault = Arc::clone(&self.first_fault);
-                let snapshot =
-                    Arc::new(Snapshot { pairs: Mutex::new(Some(pairs)), revision: newest, open, first_fault });
-                lock(&self.open).entry(newest).or_default().push(Arc::downgrade(&snapshot));
+                let snapshot = Arc::new(Snapshot {
+                    pairs: Mutex::new(Some(pairs)),
+                    revision: newest,
+                    open_snapshots,
+                    first_fault,
+                });
+                lock(&self.open_snapshots).entry(newest).or_default().push(Arc::downgrade(&snapshot));
                 Ok(View::new(newest, Box::new(SnapshotSource(snapshot))))
             }
         }
@@ -182,14 +188,15 @@ impl Local {
     fn end_views(&self, newest: u64) {
         self.pages.clear();
         let open: Vec<Arc<Snapshot>> =
-            lock(&self.open).range(..newest).flat_map(|(_, all)| all).filter_map(Weak::upgrade).collect();
+            lock(&self.open_snapshots).range(..newest).flat_map(|(_, all)| all).filter_map(Weak::upgrade).collect();
         for snapshot in open {
             snapshot.pairs().take();
         }
     }
 
     fn snapshot_at(&self, revision: u64) -> Option<Arc<Snapshot>> {
-        let open: Vec<Arc<Snapshot>> = lock(&self.open).get(&revision)?.iter().filter_map(Weak::upgrade).collect();
+        let open: Vec<Arc<Snapshot>> =
+            lock(&self.open_snapshots).get(&revision)?.iter().filter_map(Weak::upgrade).collect();
         open.into_iter().find(|snapshot| snapshot.pairs().is_some())
     }
 
@@ -241,7 +248,7 @@ struct Snapshot {
     /// `None` once the snapshot was ended.
     pairs: Mutex<Option<Box<dyn Pairs>>>,
     revision: u64,
-    open: Arc<OpenSnapshots>,
+    open_snapshots: Arc<OpenSnapshots>,
     first_fault: Arc<OnceLock<Fault>>,
 }
 
@@ -260,7 +267,7 @@ impl Snapshot {
 
 impl Drop for Snapshot {
     fn drop(&mut self) {
-        let mut open = lock(&self.open);
+        let mut open = lock(&self.open_snapshots);
         if let Some(others) = open.get_mut(&self.revision) {
             others.retain(|other| other.strong_count() > 0);
             if others.is_empty() {

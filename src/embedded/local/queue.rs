@@ -1,4 +1,4 @@
-//! The queue of proposals for the writer thread.
+//! The queue of proposals for the writer thread. It is bounded (backpressure), and drained in batches.
 
 use std::{
     collections::VecDeque,
@@ -80,7 +80,7 @@ impl Queue {
 
     /// Takes the next batch, within the limits of a log entry. Waits up to `wait` for the first proposal. Returns `None` if the
     /// queue is closed and empty. Leaves out proposals whose callers have given up, so these are certain not to be applied.
-    pub(super) fn take(&self, wait: Duration) -> Option<Vec<QueuedProposal>> {
+    pub(super) fn pop_batch(&self, wait: Duration) -> Option<Vec<QueuedProposal>> {
         let is_idle = |state: &mut QueueState| state.pending.is_empty() && !state.closed;
         let waited = self.arrived.wait_timeout_while(self.state(), wait, is_idle);
         let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);

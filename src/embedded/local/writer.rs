@@ -85,7 +85,7 @@ pub fn start(
         next_expiry_ms,
         queue: Default::default(),
         pages: Default::default(),
-        open: Default::default(),
+        open_snapshots: Default::default(),
         first_fault: Arc::new(OnceLock::new()),
     });
     let shared = Arc::clone(&local);
@@ -109,9 +109,9 @@ fn write_all(local: &Local, keeper: &mut impl Keeper) -> Result<(), Fault> {
     let mut wait = Duration::ZERO;
     // While there is space to reclaim or an index to build, `wait` is zero: a part of that work alternates with a batch of
     // writes.
-    while let Some(mut batch) = local.queue.take(wait) {
+    while let Some(mut batch) = local.queue.pop_batch(wait) {
         // First in the batch, since it was prepared from the state before the other proposals.
-        batch.splice(..0, index_builder.take());
+        batch.splice(..0, index_builder.take_part());
         if !batch.is_empty() {
             write(local, keeper, batch)?;
         }
@@ -183,7 +183,7 @@ fn apply(state: &mut State, keeper: &mut impl Keeper, batch: &Batch) -> Result<A
 
 fn fail_queued(local: &Local, fault: &Fault) {
     local.queue.close();
-    while let Some(batch) = local.queue.take(Duration::ZERO) {
+    while let Some(batch) = local.queue.pop_batch(Duration::ZERO) {
         for pending in batch {
             let _ = pending.reply.send(Err(stopped(fault)));
         }

@@ -5,8 +5,8 @@
 //! interface: their contents are encoded and checksummed by [`meshstore_store::codec`], and must be read through the store.
 //!
 //! * **Each batch is one SQLite transaction**: pairs, metadata and the list of dropped scopes are committed together, with
-//!   `synchronous = FULL` and a write-ahead log. So every acknowledged write is on disk, and after a crash or a power failure
-//!   the file has the state of the last commit.
+//!   `synchronous = FULL` and a write-ahead log (WAL). So every acknowledged write is on disk, and after a crash or a power
+//!   failure the file has the state of the last commit.
 //! * **Each view is a read transaction** on a connection of its own. So it sees one revision, whatever is written in the
 //!   meantime.
 //! * **One process at a time** can open a file. The lock is on a separate file, `FILE-lock`: the operating system would release

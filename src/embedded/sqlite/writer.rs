@@ -33,6 +33,7 @@ pub(super) struct Writer {
     is_disk_full: bool,
     /// The revision of the last commit.
     revision: i64,
+    /// The number of batches so far, for [`WAL_CHECK_INTERVAL`].
     batches: u64,
 }
 

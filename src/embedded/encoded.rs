@@ -15,8 +15,12 @@ use prost::Message;
 use crate::storage::{Backend, Store};
 
 /// Calls that only a cluster admits to a transaction. In the trait `Storage` they take none.
-const TRANSACTIONAL_IN_CLUSTERS: [&str; 3] =
-    [v1::ModifyNamespaceRequest::PATH, v1::ShowNamespaceRequest::PATH, v1::ListNamespacesRequest::PATH];
+const TRANSACTIONAL_IN_CLUSTERS: [&str; 4] = [
+    v1::ModifyNamespaceRequest::PATH,
+    v1::ShowNamespaceRequest::PATH,
+    v1::ListNamespacesRequest::PATH,
+    v1::MatchNamespacesRequest::PATH,
+];
 
 impl<B: Backend> Store<B> {
     /// Makes the call with this path, for example `/meshstore.v1.Storage/Get`, in the given transaction if there is one. Takes

@@ -35,9 +35,11 @@ impl<B: Backend> Calls for Store<B> {
     async fn ask(&self, question: Question) -> Result<Items> {
         let (now_ms, _) = self.core().id_parts();
         let (view, _) = self.core().read(ReadMode::Linearizable, None, deadline()).await?;
-        // All searches count for one principal, since all calls come from the same program.
+        let principal = self.principal.to_string();
         SEARCHES
-            .execute(&Threads::default(), "", deadline(), view, move |view| operations::answer(view, now_ms, &question))
+            .execute(&Threads::default(), &principal, deadline(), view, move |view| {
+                operations::answer(view, now_ms, &question)
+            })
             .await
     }
 }

@@ -247,6 +247,40 @@ pub(crate) fn values<'a>(text: &'a str, path: &[Segment]) -> Vec<Option<Value<'a
     found
 }
 
+/// Values of two paths that belong together; `None` for a missing one.
+pub(crate) struct PairedValues<'a> {
+    pub(crate) left: Vec<Option<Value<'a>>>,
+    pub(crate) right: Vec<Option<Value<'a>>>,
+}
+
+/// The values under two paths in a JSON text, grouped by the elements of the lists that both go through. If they share no
+/// list, there is at most one group.
+pub(crate) fn paired_values<'a>(text: &'a str, left: &[Segment], right: &[Segment]) -> Vec<PairedValues<'a>> {
+    let shared_length = left.iter().zip(right).take_while(|(one, other)| one == other).count();
+    let (shared, left) = left.split_at(shared_length);
+    let (_, right) = right.split_at(shared_length);
+    let mut parents: Vec<&'a str> = Vec::new();
+    let mut walk = ValueWalk { emit: |text: Option<&'a str>| parents.extend(text), visited: HashSet::new() };
+    walk.visit(text, shared);
+    let pair = |text: &'a str| PairedValues { left: values(text, left), right: values(text, right) };
+    let mut groups = Vec::new();
+    for parent in parents {
+        let elements: Vec<&'a RawValue> = serde_json::from_str(parent).unwrap_or_default();
+        // A path that ends at the list, or selects an element by its position, does not go through all elements.
+        let enters_each_element = |rest: &[Segment]| {
+            rest.first().is_some_and(|first| first.element().is_none_or(|position| position >= elements.len()))
+        };
+        if !elements.is_empty() && enters_each_element(left) && enters_each_element(right) {
+            for element in elements.into_iter().map(RawValue::get).filter(|element| element.starts_with('{')) {
+                groups.push(pair(element));
+            }
+        } else {
+            groups.push(pair(parent));
+        }
+    }
+    groups
+}
+
 /// Follows a path through a text, and calls `emit` with each value; `None` where an object lacks the member.
 struct ValueWalk<F> {
     emit: F,

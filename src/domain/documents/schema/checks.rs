@@ -5,11 +5,17 @@
 //! starts_at <= ends_at      age >= 18      state != 'closed'      open = true      at >= 2026-01-01
 //! ```
 //!
-//! Anything else is refused when it is declared ([`Check::check_consistent`]). But a schema that is already stored must
-//! always be readable. If it contains something else, its parts are taken for the names of fields. No document has such
+//! A path through a list has several values, and the comparison must hold for all of them. Two paths through the same list
+//! are compared element by element; otherwise each value of one side is compared with each value of the other.
+//!
+//! Any other expression is refused when it is declared ([`Check::check_consistent`]). But a schema that is already stored
+//! must always be readable. If it contains something else, its parts are taken for the names of fields. No document has such
 //! fields, so the check always holds.
 
-use std::{borrow::Cow, collections::BTreeMap};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, HashSet},
+};
 
 use meshstore_api::{
     Error, Result,
@@ -23,9 +29,10 @@ use super::Schema;
 use crate::{
     documents::{
         filter::Matcher,
+        index::key,
         json::{
-            datetime,
-            path::{self, Document, Path},
+            compare, datetime,
+            path::{self, Document, PairedValues, Path},
         },
     },
     query::{
@@ -119,15 +126,7 @@ impl Check {
     pub(super) fn holds(&self, document: &Document<'_>) -> bool {
         match &self.kind {
             CheckKind::Filter(matcher) => matcher.matches(document),
-            CheckKind::Comparison(left, operator, right) => {
-                let is_datetime =
-                    [left, right].into_iter().any(|operand| operand.is_datetime(document.metadata.datetimes));
-                let Some(left) = left.value(document, is_datetime) else { return true };
-                let Some(right) = right.value(document, is_datetime) else { return true };
-                // Values that cannot be compared fail the check.
-                let condition = query::filter::check(*operator, &path::to_json(&right), "check");
-                condition.is_ok_and(|condition| condition.holds(&left))
-            }
+            CheckKind::Comparison(left, operator, right) => comparison_holds(left, *operator, right, document),
         }
     }
 
@@ -184,16 +183,64 @@ impl Operand {
         matches!(self, Self::Field(path) if path.is_datetime(datetimes))
     }
 
-    /// Its value for a document; `None` if the field is missing or null.
-    fn value<'a>(&'a self, document: &Document<'a>, is_datetime: bool) -> Option<Value<'a>> {
+    /// Its values for a document; `None` for a missing one.
+    fn values<'a>(&self, document: &Document<'a>) -> Vec<Option<Value<'a>>> {
         match self {
-            Self::Field(path) => {
-                path.sort_values(document).into_iter().next().flatten().filter(|value| !matches!(value, Value::Null))
-            }
-            Self::Constant(constant) if is_datetime => Some(datetime::normalized(constant.clone())),
-            Self::Constant(constant) => Some(constant.clone()),
+            Self::Field(path) => path.values(document),
+            Self::Constant(constant) => vec![Some(constant.clone())],
         }
     }
+}
+
+/// Whether a comparison holds for all values of its operands.
+fn comparison_holds(left: &Operand, operator: Operator, right: &Operand, document: &Document<'_>) -> bool {
+    let datetimes = document.metadata.datetimes;
+    let has_datetime_field = left.is_datetime(datetimes) || right.is_datetime(datetimes);
+    let is_datetime = |operand: &Operand| match operand {
+        Operand::Field(_) => operand.is_datetime(datetimes),
+        Operand::Constant(_) => has_datetime_field,
+    };
+    let groups = match (left, right) {
+        (Operand::Field(Path::Member(left)), Operand::Field(Path::Member(right))) => {
+            path::paired_values(document.text, left, right)
+        }
+        _ => vec![PairedValues { left: left.values(document), right: right.values(document) }],
+    };
+    groups.into_iter().all(|group| {
+        let left_values = comparable_values(group.left, is_datetime(left));
+        let right_values = comparable_values(group.right, is_datetime(right));
+        holds_for_all_pairs(&left_values, operator, &right_values)
+    })
+}
+
+/// The values that are neither missing nor null; with `is_datetime`, in their normal spelling.
+fn comparable_values(values: Vec<Option<Value<'_>>>, is_datetime: bool) -> Vec<Value<'_>> {
+    let present = values.into_iter().flatten().filter(|value| !matches!(value, Value::Null));
+    present.map(|value| if is_datetime { datetime::normalized(value) } else { value }).collect()
+}
+
+/// Whether a comparison holds between each value of `left` and each value of `right`. It does not try every pair, since a
+/// document can have two long lists.
+fn holds_for_all_pairs(left: &[Value<'_>], operator: Operator, right: &[Value<'_>]) -> bool {
+    if matches!(operator, Operator::Ne) {
+        let excluded: HashSet<Vec<u8>> = right.iter().map(key::canonical).collect();
+        return left.iter().all(|value| !excluded.contains(&key::canonical(value)));
+    }
+    // Values that cannot be compared fail the check.
+    let all_satisfy = |values: &[Value<'_>], bound: &Value<'_>| {
+        let condition = query::filter::check(operator, &path::to_json(bound), "check");
+        condition.is_ok_and(|condition| values.iter().all(|value| condition.holds(value)))
+    };
+    let Some((first, others)) = left.split_first() else { return true };
+    if !right.iter().all(|bound| all_satisfy(std::slice::from_ref(first), bound)) {
+        return false;
+    }
+    // So all bounds have one type, and a value that satisfies the tightest satisfies them all.
+    let tightest = match operator {
+        Operator::Gt | Operator::Gte => right.iter().max_by(|one, other| compare::order(one, other)),
+        _ => right.iter().min_by(|one, other| compare::order(one, other)),
+    };
+    others.is_empty() || tightest.is_none_or(|bound| all_satisfy(others, bound))
 }
 
 /// Parses a comparison leniently, so that every stored schema stays readable. Errors: `InvalidArgument` only for a text that

@@ -1,6 +1,7 @@
 //! Queries and updates against an evaluator that goes through everything, with and without indexes, built before and after the
 //! documents.
 
+mod checks;
 mod collections;
 mod counts;
 mod datetimes;

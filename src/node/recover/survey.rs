@@ -7,7 +7,7 @@
 
 use std::{
     cmp::Reverse,
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
 };
 
@@ -68,18 +68,16 @@ pub struct Survey {
 /// Errors: one is no data directory, or in use; they are of several clusters; two are copies of one.
 pub fn survey(environment: &Environment, paths: &[PathBuf]) -> Result<Survey, Fault> {
     let mut survivors = Vec::<Survivor>::new();
-    let mut directories = Vec::new();
+    let mut paths_by_directory = BTreeMap::new();
     let mut locked = Vec::new();
     for path in paths {
         let hold = LockedDirectory::hold(environment, path)?;
         let survivor = examine(environment, &hold);
-        if let Some((_, directory, _)) = hold.identity() {
-            if let Some(copy) = directories.iter().position(|known| *known == directory) {
-                let path = path.display();
-                let copy = paths.get(copy).cloned().unwrap_or_default();
-                return Err(Fault::new(format!("{path} and {} are copies of one data directory", copy.display())));
-            }
-            directories.push(directory);
+        if let Some((_, directory, _)) = hold.identity()
+            && let Some(copy) = paths_by_directory.insert(directory, path)
+        {
+            let path = path.display();
+            return Err(Fault::new(format!("{path} and {} are copies of one data directory", copy.display())));
         }
         if let Some(other) = survivors.iter().find(|other| other.cluster.is_some() && other.cluster != survivor.cluster)
             && let Some(cluster) = survivor.cluster

@@ -112,8 +112,10 @@ impl Tokens {
         tokens.sort_by(|one, other| (one.created_ms, &one.id).cmp(&(other.created_ms, &other.id)));
         for Token { id, principal, created_ms, expires_ms, hash } in tokens {
             let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
+            // An id that was written by hand may need escaping.
+            let id = toml::Value::from(id.as_str());
             text += &format!(
-                "\n[[token]]\nid = \"{id}\"\nprincipal = \"{principal}\"\nsha256 = \"{hash}\"\ncreated = \"{}\"\n",
+                "\n[[token]]\nid = {id}\nprincipal = \"{principal}\"\nsha256 = \"{hash}\"\ncreated = \"{}\"\n",
                 date(*created_ms)
             );
             if let Some(expires_ms) = expires_ms {
@@ -195,6 +197,17 @@ mod tests {
     use super::*;
 
     const NOW: u64 = 1_795_000_000_000;
+
+    #[test]
+    fn an_id_with_quotes_survives_a_rewrite() {
+        let path = Path::new("tokens.toml");
+        let hash = "0".repeat(64);
+        let text = format!(
+            "[[token]]\nid = 'a\"b\\'\nprincipal = 'person/ada'\nsha256 = '{hash}'\ncreated = '2026-01-01T00:00:00Z'\n"
+        );
+        let tokens = Tokens::parse(&text, path).unwrap();
+        assert_eq!(Tokens::parse(&tokens.text(), path).unwrap(), tokens);
+    }
 
     #[test]
     fn a_file_is_read_as_it_was_written() {

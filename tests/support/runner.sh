@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # Runs the parts of scripts/test, and sums them up. A part is a function `part_NAME`. It leaves three files in $results: NAME.log,
-# NAME.skipped with a line for each thing that it left out, and NAME.result with its exit code and its seconds.
+# NAME.skipped with a line for each thing that it left out, and NAME.result with its exit code, its seconds, and the
+# seconds of processor time that it and its programs used.
 
 # begin_run DIRECTORY
 begin_run() {
@@ -12,15 +13,27 @@ begin_run() {
 
 minutes() { printf '%d:%02d' $(($1 / 60)) $(($1 % 60)); }
 
+# Sets processor_seconds to the user and system time of this shell's ended children. It prints nothing, since a subshell that
+# captured it would have no children.
+read_processor_seconds() {
+    local fields
+    read -ra fields <"/proc/$BASHPID/stat"
+    processor_seconds=$(((fields[15] + fields[16]) / $(getconf CLK_TCK)))
+}
+
 # record PART COMMAND...: runs the command as that part. Its output is left to the caller.
 record() {
-    local part=$1 begun=$SECONDS
+    local part=$1 begun=$SECONDS code processor_before
+    read_processor_seconds
+    processor_before=$processor_seconds
     : >"$results/$part.skipped"
     # Not in a condition, where bash would ignore `set -e` in the whole part.
     set +e
     (set -e; MESHSTORE_SKIPPED=$results/$part.skipped "${@:2}")
-    echo "$? $((SECONDS - begun))" >"$results/$part.result"
+    code=$?
     set -e
+    read_processor_seconds
+    echo "$code $((SECONDS - begun)) $((processor_seconds - processor_before))" >"$results/$part.result"
 }
 
 # run_in_foreground PART COMMAND...
@@ -73,13 +86,14 @@ show_failure() {
 
 # summarise ALLOWED: fails if a part has failed, or, under CI=true, if a skip matches no pattern of the file ALLOWED.
 summarise() {
-    local part seconds reason passed=0 failed=0 skipped=0
+    local part seconds processor reason passed=0 failed=0 skipped=0
     for part in "${started[@]}"; do [ "$(verdict "$part")" != FAILED ] || show_failure "$part"; done
 
     printf '\n== summary, after %s\n' "$(minutes $SECONDS)"
+    printf '%-26s %7s %9s\n' "" elapsed processor
     for part in "${started[@]}"; do
-        read -r _ seconds <"$results/$part.result" || seconds=0
-        printf '%-14s %-11s %6s\n' "$part" "$(verdict "$part")" "$(minutes "$seconds")"
+        read -r _ seconds processor <"$results/$part.result" || seconds=0 processor=0
+        printf '%-14s %-11s %7s %9s\n' "$part" "$(verdict "$part")" "$(minutes "$seconds")" "$(minutes "$processor")"
         case $(verdict "$part") in
         passed) passed=$((passed + 1)) ;;
         FAILED) failed=$((failed + 1)) ;;

@@ -16,11 +16,11 @@ const { method } = Broker;
 /** A document as it is stored: it always has an id. */
 export type Stored<T> = T & { _id: string };
 
-type Element<V> = V extends readonly (infer Item)[] ? Item | V : V;
+type ValueOrItem<V> = V extends readonly (infer Item)[] ? Item | V : V;
 
 /** Conditions on a field of the type `V`. */
-export type Comparison<V> = { [Name in '$eq' | '$ne' | '$gt' | '$gte' | '$lt' | '$lte']?: Element<V> | null } & {
-  [Name in '$in' | '$nin' | '$all']?: readonly (Element<V> | null)[];
+export type Comparison<V> = { [Name in '$eq' | '$ne' | '$gt' | '$gte' | '$lt' | '$lte']?: ValueOrItem<V> | null } & {
+  [Name in '$in' | '$nin' | '$all']?: readonly (ValueOrItem<V> | null)[];
 } & {
   $exists?: boolean;
   $type?: string | readonly string[];
@@ -39,7 +39,7 @@ type Paths = { [path: `${string}.${string}`]: unknown };
 
 /** Selects documents; `{}` selects all. */
 export type DocumentFilter<T> = Paths & {
-  [Field in keyof Stored<T>]?: Element<Stored<T>[Field]> | Comparison<Stored<T>[Field]> | null;
+  [Field in keyof Stored<T>]?: ValueOrItem<Stored<T>[Field]> | Comparison<Stored<T>[Field]> | null;
 } & { [Name in '$and' | '$or' | '$nor']?: readonly DocumentFilter<T>[] } & {
   $not?: DocumentFilter<T>;
   $text?: { $search: string };
@@ -109,7 +109,7 @@ const filterJson: Check<string> = (value, argument) => {
   return jsonObject(value, argument);
 };
 
-/** A collection of documents of the type `T`, as `meshstore data typescript` prints it. */
+/** A collection of documents of the type `T`. `meshstore data typescript` generates such types from the schemas. */
 export class Collection<T extends object = Record<string, unknown>> {
   readonly name: string;
   readonly #scope: Scope;

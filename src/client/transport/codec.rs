@@ -12,7 +12,9 @@ pub(crate) struct BytesCodec;
 
 /// tonic would allocate 8 KiB for each message, which a small value in it would then keep in memory.
 fn small_buffer() -> BufferSettings {
-    BufferSettings::new(512, meshstore_api::limits::PIECE_BYTES)
+    let initial_bytes = 512;
+    let yield_threshold_bytes = meshstore_api::limits::PIECE_BYTES;
+    BufferSettings::new(initial_bytes, yield_threshold_bytes)
 }
 
 impl Codec for BytesCodec {

@@ -1,4 +1,4 @@
-//! A running watch: it chooses the node to follow, continues at another node after a failure, and turns messages into events.
+//! A running watch: it chooses the node to follow, resumes at another node after a failure, and turns messages into events.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -50,6 +50,7 @@ enum Phase {
 /// The search for a node with which the watch can continue.
 #[derive(Default)]
 struct Failover {
+    /// Failed attempts and restarts, for the backoff.
     failures: u32,
     /// How often reading the current content was restarted.
     restarts: u32,
@@ -58,7 +59,7 @@ struct Failover {
     /// The addresses of nodes that no longer have the changes after the watch's revision.
     compacted_addresses: Vec<String>,
     /// The first `NoLongerCovered` error.
-    not_covered: Option<FirstError>,
+    first_compacted: Option<FirstError>,
     /// The first `TooStale` error: a node's data was older than the read mode allows.
     too_stale: Option<FirstError>,
 }
@@ -96,21 +97,21 @@ impl std::fmt::Debug for Watch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Watch")
             .field("target", &self.request.target)
-            .field("last", &self.revision)
+            .field("revision", &self.revision)
             .finish_non_exhaustive()
     }
 }
 
 impl Watch {
     /// A watch that is not connected yet.
-    fn new(client: Client, request: WatchRequest, remember: usize) -> Self {
+    fn new(client: Client, request: WatchRequest, max_key_bytes: usize) -> Self {
         let phase = match request.start {
             Start::Current => Phase::Content { merge: Merge::default(), resync: false },
             Start::Now | Start::After(_) => Phase::Changes,
         };
         Self {
             idle_timeout: Duration::from_millis(request.progress_ms).saturating_mul(3).saturating_add(PROGRESS_GRACE),
-            delivered: DeliveredKeys::new(remember, request.start == Start::Current),
+            delivered: DeliveredKeys::new(max_key_bytes, request.start == Start::Current),
             revision: 0,
             started: false,
             stream: None,
@@ -125,9 +126,9 @@ impl Watch {
         }
     }
 
-    /// Starts a watch, and returns once a node has answered. `remember` is the limit for the keys that it remembers, in bytes.
-    pub(super) async fn start(client: Client, request: WatchRequest, remember: usize) -> Result<Self> {
-        let mut watch = Self::new(client, request, remember);
+    /// Starts a watch, and returns once a node has answered. `max_key_bytes` bounds the delivered keys that it remembers.
+    pub(super) async fn start(client: Client, request: WatchRequest, max_key_bytes: usize) -> Result<Self> {
+        let mut watch = Self::new(client, request, max_key_bytes);
         let budget = watch.client.deadline;
         let deadline = Instant::now() + budget;
         while !watch.started {
@@ -146,7 +147,7 @@ impl Watch {
     /// The error if the watch could not start in time. `NoLongerCovered` from one node is more useful than the timeouts of
     /// others, so it is preferred.
     fn deadline_exceeded(self, budget: Duration) -> Error {
-        if let Some(FirstError { error, .. }) = self.failover.not_covered {
+        if let Some(FirstError { error, .. }) = self.failover.first_compacted {
             return error;
         }
         let waiting_for = match &self.failover.failed_attempts {
@@ -234,8 +235,8 @@ impl Watch {
     /// The endpoint to try next. `None` if no node has the changes, or those that did not answer have been waited for long
     /// enough.
     fn next_endpoint(&self) -> Option<Arc<Endpoint>> {
-        let Failover { failed_attempts, compacted_addresses, not_covered, .. } = &self.failover;
-        if not_covered.as_ref().is_some_and(|first| first.occurred_at.elapsed() >= self.client.deadline) {
+        let Failover { failed_attempts, compacted_addresses, first_compacted, .. } = &self.failover;
+        if first_compacted.as_ref().is_some_and(|first| first.occurred_at.elapsed() >= self.client.deadline) {
             return None;
         }
         let candidates: Vec<_> =
@@ -243,6 +244,7 @@ impl Watch {
         let offset =
             usize::try_from(self.client.shared.jitter.next() % 1_024).unwrap_or_default() % candidates.len().max(1);
         let rotated = candidates.iter().skip(offset).chain(candidates.iter().take(offset));
+        // Prefers no cooldown, then the fewest failures, then the cooldown that ends first. The rotation breaks ties at random.
         let best = rotated.min_by_key(|endpoint| {
             let cooldown = endpoint.cooldown_until();
             (cooldown.is_some(), failed_attempts.count_at(&endpoint.address), cooldown)
@@ -252,7 +254,7 @@ impl Watch {
 
     /// Decides after an error whether and how the watch continues.
     fn on_error(&mut self, endpoint: &Arc<Endpoint>, error: Error) {
-        tracing::debug!(endpoint = endpoint.address, %error, "a watch was interrupted; continuing on another node");
+        tracing::debug!(endpoint = endpoint.address, %error, "a watch was interrupted");
         self.partial_changes.clear();
         let endpoints = self.endpoints();
         let failover = &mut self.failover;
@@ -260,7 +262,7 @@ impl Watch {
             Error::NoLongerCovered { .. } => {
                 failover.compacted_addresses.push(endpoint.address.clone());
                 failover
-                    .not_covered
+                    .first_compacted
                     .get_or_insert_with(|| FirstError { occurred_at: Instant::now(), error: error.clone() });
             }
             // The node says that a revision that was already delivered does not exist yet, so the cluster was restored to another
@@ -308,7 +310,7 @@ impl Watch {
             return self.reset();
         }
         let unknown = || Error::Unavailable { reason: "no endpoint is known".into(), leader: None };
-        self.fatal_error = Some(self.failover.not_covered.take().map_or_else(unknown, |first| first.error));
+        self.fatal_error = Some(self.failover.first_compacted.take().map_or_else(unknown, |first| first.error));
     }
 
     /// Continues by comparing the current content with what was delivered.

@@ -6,7 +6,7 @@
 //! same file. Flags win over environment variables, which win over the file.
 //!
 //! Invariant: a `Config` from [`Config::load`] or [`Config::parse`] is valid, and needs no further check. Every mistake is
-//! reported with file and line, before a directory or socket is touched.
+//! reported before a directory or socket is touched; one in the file, with its line.
 
 mod address;
 mod backup;
@@ -116,10 +116,9 @@ pub enum Engine {
 pub struct Raft {
     /// The leader sends a heartbeat at least this often.
     pub heartbeat: Duration,
-    /// A follower asks for votes when it has heard nothing for `election_max` plus a random time between the two. A node that
-    /// has heard of a leader votes for no other for `election_max`.
+    /// Lower bound of the random part of the election timeout. A follower waits for `election_max` plus that part.
     pub election_min: Duration,
-    /// The longest election timeout: for this long after hearing a leader, a node votes for no other.
+    /// Upper bound of that random part. For this long after hearing a leader, a node votes for no other.
     pub election_max: Duration,
     /// Whether the leader answers linearizable reads without asking a quorum while no other node can have been elected. That
     /// relies on clocks that run at about the same rate.
@@ -180,7 +179,7 @@ pub struct Flags {
     pub engine: Option<Engine>,
     /// Whether to listen in plain text on addresses that other machines can reach.
     pub insecure: bool,
-    /// What to log; without it `info`.
+    /// What to log; without it `info`, and only the errors of openraft.
     pub log_filter: Option<String>,
     /// Whether to log JSON.
     pub log_json: bool,
@@ -242,10 +241,10 @@ impl Config {
                 node.id,
                 path.display()
             );
-            return Err(Invalid::flags(rule));
+            return Err(Invalid::without_location(rule));
         };
         if data_dir.as_os_str().is_empty() {
-            return Err(Invalid::flags("the data directory must not be an empty path"));
+            return Err(Invalid::without_location("the data directory must not be an empty path"));
         }
         if let Some(engine) = flags.engine {
             cluster.storage.engine = engine;
@@ -253,7 +252,9 @@ impl Config {
         let slow_call = flags.slow_call.unwrap_or(SLOW_CALL);
         let filter = flags.log_filter.clone().unwrap_or_else(|| LOG_FILTER.into());
         if let Err(error) = tracing_subscriber::EnvFilter::builder().parse(&filter) {
-            return Err(Invalid::flags(format!("--log-level {filter}: {error}; try info, or info,meshstore=debug")));
+            return Err(Invalid::without_location(format!(
+                "--log-level {filter}: {error}; try info, or info,meshstore=debug"
+            )));
         }
         Ok(Self {
             cluster,
@@ -288,8 +289,9 @@ impl Cluster {
 }
 
 fn read_text(path: &Path) -> Result<String, Invalid> {
-    let cannot =
-        |why: &dyn fmt::Display| Invalid::flags(format!("cannot read the configuration {}: {why}", path.display()));
+    let cannot = |why: &dyn fmt::Display| {
+        Invalid::without_location(format!("cannot read the configuration {}: {why}", path.display()))
+    };
     text_file::text(std::fs::read(path).map_err(|error| cannot(&error))?).map_err(|why| cannot(&why))
 }
 
@@ -305,7 +307,7 @@ fn select_node(nodes: &[Node], path: &Path, flags: &Flags) -> Result<Node, Inval
             let node = listed_node(nodes, path, id)?;
             return match given.first() {
                 None => Ok(node),
-                Some(name) => Err(Invalid::flags(format!(
+                Some(name) => Err(Invalid::without_location(format!(
                     "{name}: the addresses of node {} are in {}; change them there",
                     node.id,
                     path.display()
@@ -315,15 +317,15 @@ fn select_node(nodes: &[Node], path: &Path, flags: &Flags) -> Result<Node, Inval
     };
     let address = |(name, text): (&str, &Option<String>)| {
         let Some(text) = text else {
-            return Err(Invalid::flags(format!(
+            return Err(Invalid::without_location(format!(
                 "node {id} is not in {}, so it needs --peer, --client and --http; {name} is missing",
                 path.display()
             )));
         };
-        let address: Address = text.parse().map_err(|rule| Invalid::flags(format!("{name}: {rule}")))?;
+        let address: Address = text.parse().map_err(|rule| Invalid::without_location(format!("{name}: {rule}")))?;
         let has_address = |node: &&Node| [&node.peer, &node.client, &node.http].contains(&&address);
         match nodes.iter().find(has_address) {
-            Some(Node { id: other, .. }) => Err(Invalid::flags(format!(
+            Some(Node { id: other, .. }) => Err(Invalid::without_location(format!(
                 "{name} {address} is an address of node {other} in {}: choose another, or take node {other} out of the file if \
                  it is gone",
                 path.display()
@@ -336,10 +338,10 @@ fn select_node(nodes: &[Node], path: &Path, flags: &Flags) -> Result<Node, Inval
     let client = client?;
     let http = http?;
     if id == 0 {
-        return Err(Invalid::flags("--node 0: a node id must be at least 1"));
+        return Err(Invalid::without_location("--node 0: a node id must be at least 1"));
     }
     if peer == client || peer == http || client == http {
-        return Err(Invalid::flags("--peer, --client and --http must be three different addresses"));
+        return Err(Invalid::without_location("--peer, --client and --http must be three different addresses"));
     }
     Ok(Node { id, client, peer, http, data_dir: None })
 }
@@ -347,9 +349,9 @@ fn select_node(nodes: &[Node], path: &Path, flags: &Flags) -> Result<Node, Inval
 /// The members to ask to join. Errors: an invalid address; flags that do not fit together.
 fn join_addresses(flags: &Flags) -> Result<Vec<Address>, Invalid> {
     if flags.learner && flags.join.is_empty() {
-        return Err(Invalid::flags("--learner needs --join: it is for a node that joins a cluster"));
+        return Err(Invalid::without_location("--learner needs --join: it is for a node that joins a cluster"));
     }
-    let parse = |text: &String| text.parse().map_err(|rule| Invalid::flags(format!("--join: {rule}")));
+    let parse = |text: &String| text.parse().map_err(|rule| Invalid::without_location(format!("--join: {rule}")));
     flags.join.iter().map(parse).collect()
 }
 
@@ -357,11 +359,12 @@ fn listed_node(nodes: &[Node], path: &Path, id: Option<u64>) -> Result<Node, Inv
     let ids = nodes.iter().map(|node| node.id.to_string()).collect::<Vec<_>>().join(", ");
     match (id, nodes) {
         (None, [only]) => Ok(only.clone()),
-        (None, _) => {
-            Err(Invalid::flags(format!("name the node with --node, as one of {ids} ({} has several)", path.display())))
-        }
+        (None, _) => Err(Invalid::without_location(format!(
+            "name the node with --node, as one of {ids} ({} has several)",
+            path.display()
+        ))),
         (Some(id), _) => nodes.iter().find(|node| node.id == id).cloned().ok_or_else(|| {
-            Invalid::flags(format!(
+            Invalid::without_location(format!(
                 "--node {id}: {} has no such node, only {ids}; to start another node, pass --peer, --client and --http",
                 path.display()
             ))
@@ -391,7 +394,7 @@ impl fmt::Display for Engine {
 }
 
 impl Invalid {
-    fn flags(rule: impl Into<String>) -> Self {
+    fn without_location(rule: impl Into<String>) -> Self {
         Self { file: None, line: None, rule: rule.into() }
     }
 

@@ -29,7 +29,7 @@ use meshstore_api::{
 };
 use meshstore_core::{View, scope::Account};
 use meshstore_domain::{
-    Meaning, Write, WriteResult, audit::strip_result, lease as leases, lock as fences, policy::unchanged,
+    Meaning, Write, WriteResult, audit::strip_result, lease as leases, lock as fencing, policy::unchanged,
 };
 use meshstore_node::{Node, Request};
 use tokio::{
@@ -175,7 +175,7 @@ impl Caller {
     /// Checks the fence, lets the layer decide, and adds the guards and records that fence, leases and audit trail need.
     fn decide<T>(&self, view: &View, decide: impl Fn(&View) -> Result<Decision<T>>) -> Result<Decision<T>> {
         if let Some(fence) = &self.fence {
-            fences::check_fence(view, fence)?;
+            fencing::check_fence(view, fence)?;
         }
         let Decision { mut write, found } = decide(view)?;
         if let Some(write) = &mut write
@@ -189,7 +189,7 @@ impl Caller {
         if let Some(write) = &mut write
             && let Some(fence) = &self.fence
         {
-            write.guards.push(fences::guard(fence));
+            write.guards.push(fencing::guard(fence));
         }
         if let Some(audit_entry) = &self.slip {
             write = write.map(|write| write.audited(audit_entry.entry()));
@@ -348,5 +348,5 @@ pub(crate) async fn change_depending<C: Core, T>(
 /// Checks a fence on the newest state, to tell why a write has lost a race. Errors: `Fenced`; those of a read.
 pub async fn check_fence(node: &Node, fence: &Fence, deadline: Instant) -> Result<()> {
     let (view, _) = node.read(ReadMode::Linearizable, None, deadline).await?;
-    fences::check_fence(&view, fence)
+    fencing::check_fence(&view, fence)
 }

@@ -21,7 +21,7 @@ export interface WriteTarget {
   key?: string;
 }
 
-type Outcome = WriteTarget & { before?: StorageEntry; now?: StorageEntry };
+type AppliedWrite = WriteTarget & { before?: StorageEntry; now?: StorageEntry };
 type WireChange = MessageInitShape<typeof WatchChangeSchema>;
 
 export class Observer {
@@ -56,8 +56,8 @@ export class Observer {
     this.#push({ case: 'content', value: { revision, records, last: true } });
   }
 
-  notify(revision: bigint, outcomes: Outcome[]): void {
-    const changes = outcomes.filter((outcome) => this.covers(outcome)).flatMap(changeOf);
+  notify(revision: bigint, writes: AppliedWrite[]): void {
+    const changes = writes.filter((write) => this.covers(write)).flatMap(changeOf);
     if (changes.length === 0) return;
     if (this.#waiting.length < MAX_BACKLOG) return this.#push({ case: 'changes', value: { revision, changes } });
     this.fail(
@@ -80,14 +80,15 @@ export class Observer {
     }
   }
 
-  #push(told: MessageInitShape<typeof WatchResponseSchema>['told']): void {
-    this.#waiting.push(create(WatchResponseSchema, { told }));
+  #push(message: MessageInitShape<typeof WatchResponseSchema>['told']): void {
+    this.#waiting.push(create(WatchResponseSchema, { told: message }));
     this.#wake?.();
   }
 }
 
-function changeOf({ key, before, now }: Outcome): WireChange[] {
+function changeOf({ key, before, now }: AppliedWrite): WireChange[] {
   if (key === undefined) return [{ change: { case: 'namespace', value: { kind: NamespaceChange_Kind.CLEARED } } }];
+  // The write did not change the value.
   if (before?.metadata?.modRevision === now?.metadata?.modRevision) return [];
   return [{ change: { case: 'value', value: { key, before, now } } }];
 }

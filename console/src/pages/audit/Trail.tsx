@@ -11,7 +11,7 @@ import { count, time } from '../../format';
 import { Audit, AuditOutcome, type AuditedOperation } from '../../generated/meshstore/v1/audit_pb';
 import { client } from '../../shell/api';
 import { hrefOf, hrefWithQuery, type Route } from '../../shell/route';
-import { CHANGES, OTHERS, isChange, reasonOf } from './operations';
+import { WRITE_OPERATIONS, OTHER_OPERATIONS, isChange, reasonOf } from './operations';
 
 const PAGE_SIZE = 50;
 /** The trail has no indexes, so a search is a scan. After this many calls the user decides whether it continues. */
@@ -38,7 +38,7 @@ function parseEpochMs(text: string | null): bigint | undefined {
   return Number.isNaN(epochMs) ? undefined : BigInt(Math.max(epochMs, 0));
 }
 
-async function list(query: URLSearchParams, from: string, call: { signal: AbortSignal }) {
+async function fetchPage(query: URLSearchParams, startCursor: string, call: { signal: AbortSignal }) {
   const text = (name: string): string => query.get(name) ?? '';
   const onlyChanges = text('operation') === ALL_CHANGES;
   const filter = {
@@ -52,8 +52,9 @@ async function list(query: URLSearchParams, from: string, call: { signal: AbortS
     lastFirst: true,
   };
   const rows: AuditedOperation[] = [];
-  let cursor = from;
+  let cursor = startCursor;
   for (let calls = 0; calls < MAX_CALLS && rows.length < PAGE_SIZE; calls += 1) {
+    // Many rows are filtered out here, so more are fetched. Surplus rows are kept, because the cursor is past them.
     const page = { cursor, limit: onlyChanges ? 5 * PAGE_SIZE : PAGE_SIZE - rows.length };
     const { operations, nextCursor } = await client(Audit).list({ ...filter, page }, call);
     rows.push(...operations.filter(({ operation }) => !onlyChanges || isChange(operation)));
@@ -71,7 +72,7 @@ export function Trail(route: Route): JSX.Element {
       <FilterForm route={route} verb="Show" onRepeat={() => setReloads(reloads + 1)}>
         <Fields />
       </FilterForm>
-      <Paged queryKey={[String(query), reloads]} fetcher={(cursor, call) => list(query, cursor, call)}>
+      <Paged queryKey={[String(query), reloads]} fetcher={(cursor, call) => fetchPage(query, cursor, call)}>
         {({ rows, nextCursor }) => {
           if (rows.length > 0) return <Table label="Operations" columns={COLUMNS} rows={rows} rowKey={recordId} />;
           if (nextCursor) return <Empty>Nothing matches in this part of the trail. “Next” looks further back.</Empty>;
@@ -103,7 +104,7 @@ function Fields(): JSX.Element {
         <select name="operation">
           <option value="">all</option>
           <option value={ALL_CHANGES}>all changes</option>
-          {Object.entries({ ...CHANGES, ...OTHERS }).map(([group, names]) => (
+          {Object.entries({ ...WRITE_OPERATIONS, ...OTHER_OPERATIONS }).map(([group, names]) => (
             <optgroup key={group} label={group}>
               {names.map((name) => (
                 <option key={name}>{name}</option>

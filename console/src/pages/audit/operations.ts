@@ -3,7 +3,7 @@
 
 import type { AuditedOperation } from '../../generated/meshstore/v1/audit_pb';
 
-export const CHANGES: Record<string, string[]> = {
+export const WRITE_OPERATIONS: Record<string, string[]> = {
   Documents: ['insert', 'update', 'find-and-update', 'replace', 'delete', 'retention'],
   Collections: ['declare', 'drop', 'swap', 'apply-manifest', 'set-retention', 'clear-retention'],
   Access: ['grant', 'revoke', 'decide-request'],
@@ -12,7 +12,7 @@ export const CHANGES: Record<string, string[]> = {
   Registry: ['push', 'create', 'act', 'configure', 'rebuild'],
 };
 
-export const OTHERS: Record<string, string[]> = {
+export const OTHER_OPERATIONS: Record<string, string[]> = {
   'Reads of documents': ['get', 'find', 'count', 'distinct', 'watch', 'validate', 'list-archives', 'read-archive'],
   'Reads of collections': ['show', 'list-collections', 'list-sizes', 'show-retention', 'list-migrations'],
   'Reads of access': ['list-grants', 'list-requests'],
@@ -21,7 +21,7 @@ export const OTHERS: Record<string, string[]> = {
 };
 
 export function isChange(operation: string): boolean {
-  return Object.values(CHANGES).some((names) => names.includes(operation));
+  return Object.values(WRITE_OPERATIONS).some((names) => names.includes(operation));
 }
 
 export interface Reason {

@@ -46,7 +46,7 @@ mod tests {
 
     #[derive(Debug, serde::Deserialize)]
     #[serde(deny_unknown_fields)]
-    #[expect(dead_code, reason = "what is read is wrong")]
+    #[expect(dead_code, reason = "only the errors are tested")]
     struct Example {
         port: Option<u16>,
         cost: Option<f64>,
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_without_words_of_programs() {
+    fn errors_are_described_without_rust_type_names() {
         for (text, why) in [
             (r#"{"port": "x"}"#, "port: must be a whole number from 0 to 65535, is the string \"x\""),
             (r#"{"port": 70000}"#, "port: must be a whole number from 0 to 65535, is the number 70000"),

@@ -17,6 +17,7 @@ pub fn pattern_of_prefix(prefix: &str) -> String {
 impl Glob {
     /// Parses a pattern. An empty one matches every key. Errors: `InvalidArgument`.
     pub fn parse(pattern: &str) -> Result<Self> {
+        // Every byte of a key may be escaped.
         let max_bytes = 2 * limits::KEY_BYTES;
         if pattern.len() > max_bytes {
             return Err(Error::invalid(
@@ -26,6 +27,7 @@ impl Glob {
             ));
         }
         if pattern.is_empty() {
+            // Parsed like `*`.
             return Ok(Self { parts: vec![String::new(), String::new()] });
         }
         let mut parts = Vec::new();

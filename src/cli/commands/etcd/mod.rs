@@ -91,8 +91,12 @@ impl Command {
 
 impl CopyArgs {
     async fn connect(&self, timeout: Option<Duration>) -> Result<Remote, Failure> {
-        let files =
-            TlsFiles { ca: self.etcd_ca.as_deref(), cert: self.etcd_cert.as_deref(), key: self.etcd_key.as_deref() };
+        let files = TlsFiles {
+            ca_flag: "--etcd-ca",
+            ca: self.etcd_ca.as_deref(),
+            cert: self.etcd_cert.as_deref(),
+            key: self.etcd_key.as_deref(),
+        };
         let mut remote = Remote::new("etcd", &self.etcd, files, None, timeout)?;
         if let Some(name) = &self.etcd_user {
             let password = std::env::var("ETCDCTL_PASSWORD");
@@ -118,8 +122,12 @@ async fn connect_meshstore(session: &Session) -> Result<Remote, Failure> {
     if let Some(error) = failure.filter(|_| addresses.is_empty()) {
         return Err(error.into());
     }
-    let files =
-        TlsFiles { ca: options.tls_ca.as_deref(), cert: options.tls_cert.as_deref(), key: options.tls_key.as_deref() };
+    let files = TlsFiles {
+        ca_flag: "--tls-ca",
+        ca: options.tls_ca.as_deref(),
+        cert: options.tls_cert.as_deref(),
+        key: options.tls_key.as_deref(),
+    };
     let token = options.token()?.filter(|_| files.ca.is_some());
     Remote::new("meshstore", &addresses, files, token, options.timeout)
 }

@@ -28,6 +28,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The files for TLS.
 #[derive(Clone, Copy)]
 pub(super) struct TlsFiles<'a> {
+    /// The flag that names `ca`, for messages.
+    pub(super) ca_flag: &'static str,
     pub(super) ca: Option<&'a Path>,
     pub(super) cert: Option<&'a Path>,
     pub(super) key: Option<&'a Path>,
@@ -71,7 +73,7 @@ impl Remote {
                 |why: &dyn std::fmt::Display| Failure::usage(format!("cannot call {name} at {address}: {why}"));
             let bare = address.trim().trim_start_matches(scheme);
             if bare.contains("://") {
-                return Err(usage_error(&"https:// needs --etcd-ca, and http:// excludes it"));
+                return Err(usage_error(&format!("https:// needs {}, and http:// excludes it", files.ca_flag)));
             }
             let endpoint = Endpoint::from_shared(format!("{scheme}{bare}")).map_err(|error| usage_error(&error))?;
             let endpoint = endpoint.connect_timeout(CONNECT_TIMEOUT).timeout(timeout.unwrap_or(CALL_TIMEOUT));
@@ -82,8 +84,8 @@ impl Remote {
         Ok(Self { name: format!("{name} at {}", addresses.join(",")), channels, token, login: None, timeout })
     }
 
-    pub(super) async fn log_in(&mut self, name: &str, password: String) -> Result<(), Failure> {
-        self.login = Some(AuthenticateRequest { name: name.into(), password });
+    pub(super) async fn log_in(&mut self, user: &str, password: String) -> Result<(), Failure> {
+        self.login = Some(AuthenticateRequest { name: user.into(), password });
         self.renew_token().await.map_err(|status| self.failure(&status))
     }
 

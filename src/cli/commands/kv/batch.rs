@@ -64,7 +64,7 @@ impl SetMany {
         if sets.is_empty() {
             return Err(Failure::usage("is empty: there are no values to write").in_file(&file));
         }
-        let kv = target.write(session)?;
+        let kv = target.writer(session)?;
         let results = if each { kv.set_each(sets).await? } else { kv.set_many(sets).await? };
         let failed = results.iter().filter(|result| !result.error.is_empty()).count();
         let items = results
@@ -116,7 +116,7 @@ fn parse_sets(text: &str) -> Result<Vec<Set>, Failure> {
 
 /// Reads several values.
 pub(super) async fn get(session: &Session, target: &NamespaceArg, keys: Vec<String>) -> Result<(), Failure> {
-    let (entries, missing) = target.read(session)?.get_many(keys).await?;
+    let (entries, missing) = target.reader(session)?.get_many(keys).await?;
     let items: Vec<_> = entries.iter().map(render::object).collect();
     session.out.answer(&json!({ "items": items, "missing": missing }), || {
         let rows: Vec<_> = entries.iter().map(render::row).collect();
@@ -136,7 +136,7 @@ pub(super) async fn delete(
     each: bool,
 ) -> Result<(), Failure> {
     let deletions = keys.into_iter().map(Into::into).collect();
-    let results = target.write(session)?.delete_many_as(deletions, each).await?;
+    let results = target.writer(session)?.delete_many_as(deletions, each).await?;
     let item = |result: &DeleteResult| match result.error.is_empty() {
         true => json!({ "key": result.key, "deleted": result.deleted }),
         false => json!({ "key": result.key, "error": result.error }),

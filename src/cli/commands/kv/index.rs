@@ -52,10 +52,10 @@ impl Command {
         match self {
             Self::Create { name, fields, target } => session
                 .out
-                .written(target.write(session)?.create_index(&name, sort_order::parse_fields(&fields)?).await?),
-            Self::Drop { name, target } => session.out.written(target.write(session)?.drop_index(&name).await?),
+                .written(target.writer(session)?.create_index(&name, sort_order::parse_fields(&fields)?).await?),
+            Self::Drop { name, target } => session.out.written(target.writer(session)?.drop_index(&name).await?),
             Self::List { target } => {
-                let indexes = target.read(session)?.indexes().await?;
+                let indexes = target.reader(session)?.indexes().await?;
                 let items = indexes.iter().map(object).collect();
                 let rows = indexes.iter().map(row).collect();
                 session.out.list(&["name", "fields", "state"], List { items, rows, ..List::default() })

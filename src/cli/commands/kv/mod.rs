@@ -24,7 +24,7 @@ use crate::{
     session::Session,
 };
 
-const VALUES: &str = "VALUE is JSON (with --bytes: any bytes). It can also be read from a file with @FILE, or from standard input with -.";
+const VALUE_HELP: &str = "VALUE is JSON (with --bytes: any bytes). It can also be read from a file with @FILE, or from standard input with -.";
 
 /// The namespace.
 #[derive(Args, Clone, Debug)]
@@ -35,11 +35,11 @@ pub(crate) struct NamespaceArg {
 }
 
 impl NamespaceArg {
-    fn read(&self, session: &Session) -> Result<Kv, Failure> {
+    fn reader(&self, session: &Session) -> Result<Kv, Failure> {
         Ok(session.reader()?.kv(&self.namespace))
     }
 
-    fn write(&self, session: &Session) -> Result<Kv, Failure> {
+    fn writer(&self, session: &Session) -> Result<Kv, Failure> {
         Ok(session.writer()?.kv(&self.namespace))
     }
 }
@@ -82,7 +82,7 @@ pub(crate) enum Command {
         raw: bool,
     },
     /// Create or overwrite a value; also creates a missing namespace
-    #[command(after_help = format!("{VALUES}\n\nExamples:\n  meshstore kv set user:1 '{{\"name\": \"Ada\"}}' -n users\n  meshstore kv set user:1 @ada.json -n users --create \\\n    --metadata '{{\"source\": \"import\"}}'\n  meshstore kv set logo @logo.png --bytes"))]
+    #[command(after_help = format!("{VALUE_HELP}\n\nExamples:\n  meshstore kv set user:1 '{{\"name\": \"Ada\"}}' -n users\n  meshstore kv set user:1 @ada.json -n users --create \\\n    --metadata '{{\"source\": \"import\"}}'\n  meshstore kv set logo @logo.png --bytes"))]
     Set {
         /// Key, up to 1,024 bytes
         key: String,
@@ -103,7 +103,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         precondition: ConditionArgs,
         #[command(flatten)]
-        attachment: LeaseArgs,
+        lease_args: LeaseArgs,
     },
     /// Delete a value, or all that match a prefix or pattern
     #[command(after_help = "\
@@ -304,16 +304,16 @@ impl Command {
         let out = &session.out;
         match self {
             Self::Get { key, target, as_of, raw } => get(session, &target, &key, as_of, raw).await,
-            Self::Set { key, value, target, bytes, metadata, create, precondition, attachment } => {
+            Self::Set { key, value, target, bytes, metadata, create, precondition, lease_args } => {
                 let value = input::or_stdin(value)?;
                 let value = match bytes {
                     true => Value::Bytes(input::bytes(&value)?.into()),
                     false => Value::Json(input::json(&value)?),
                 };
                 let condition = precondition.condition();
-                let lease = attachment.lease;
+                let lease = lease_args.lease;
                 let set = Set { key, value, attributes: metadata, overwrite: !create, condition, lease };
-                print_saved(session, target.write(session)?.set(set).await?)
+                print_saved(session, target.writer(session)?.set(set).await?)
             }
             Self::Delete { keys, target, precondition } => match keys.selector() {
                 KeySelector::Key(key) => delete(session, &target, &key, &precondition).await,
@@ -321,11 +321,11 @@ impl Command {
                     Err(Failure::usage("--if-version and --if-revision work only with a single key"))
                 }
                 KeySelector::Matching(pattern) => {
-                    print_deleted(out, target.write(session)?.delete_matching(&pattern).await?)
+                    print_deleted(out, target.writer(session)?.delete_matching(&pattern).await?)
                 }
             },
             Self::Has { key, target } => {
-                let exists = target.read(session)?.has(&key).await?;
+                let exists = target.reader(session)?.has(&key).await?;
                 out.answer(&json!({ "exists": exists }), || if exists { "yes" } else { "no" }.into())?;
                 if exists { Ok(()) } else { Err(Failure::Exit(crate::failure::NOT_FOUND)) }
             }
@@ -337,18 +337,18 @@ impl Command {
                 list(session, &target, filter, all, keys_only).await
             }
             Self::Count { filter_args, target } => {
-                let kv = target.read(session)?;
+                let kv = target.reader(session)?;
                 let filter = filter_args.filter()?;
                 let count = if filter.is_empty() { kv.count().await? } else { kv.count_where(filter).await? };
                 out.answer(&json!({ "count": count }), || count.to_string())
             }
             Self::Metadata { key, target } => {
-                let metadata = target.read(session)?.metadata(&key).await?;
+                let metadata = target.reader(session)?.metadata(&key).await?;
                 let json = serde_json::Value::Object(render::metadata(&metadata));
                 out.answer(&json, || output::fields(&render::metadata_lines(&metadata)))
             }
             Self::SetMetadata { key, attributes, target, replace, if_revision } => {
-                let kv = target.write(session)?;
+                let kv = target.writer(session)?;
                 let attributes = input::json(&input::or_stdin(attributes)?)?;
                 out.written(match if_revision {
                     Some(revision) => kv.set_metadata_if(&key, &attributes, !replace, revision).await?,
@@ -356,13 +356,14 @@ impl Command {
                 })
             }
             Self::History { key, target } => {
-                let versions = target.read(session)?.history(&key).await?;
+                let versions = target.reader(session)?.history(&key).await?;
                 render::history(session, &versions)
             }
             Self::Restore { key, as_of, target, precondition } => print_saved(
                 session,
-                target.write(session)?.restore_version(&key, as_of, precondition.condition()).await?,
+                target.writer(session)?.restore_version(&key, as_of, precondition.condition()).await?,
             ),
+            // Without a namespace, clap has required --all-namespaces.
             Self::Clear { namespace, .. } => clear(session, namespace).await,
             Self::Export(export) => export.run(session).await,
             Self::Import(import) => import.run(session).await,
@@ -397,7 +398,7 @@ async fn get(
     as_of: Option<u64>,
     raw: bool,
 ) -> Result<(), Failure> {
-    let kv = target.read(session)?;
+    let kv = target.reader(session)?;
     let entry = match as_of {
         Some(revision) => kv.get_at(key, revision).await?,
         None => kv.get(key).await?,
@@ -414,7 +415,7 @@ async fn delete(
     key: &str,
     precondition: &ConditionArgs,
 ) -> Result<(), Failure> {
-    let kv = target.write(session)?;
+    let kv = target.writer(session)?;
     let deleted = match precondition.condition() {
         Some(condition) => kv.delete_if(key, condition).await?,
         None => kv.delete(key).await?,
@@ -430,7 +431,7 @@ async fn list(
     all: bool,
     keys_only: KeysOnly,
 ) -> Result<(), Failure> {
-    let kv = target.read(session)?;
+    let kv = target.reader(session)?;
     let pattern = filter.pattern.clone();
     let Listing { items: keys, next_cursor, revision } =
         fetch_listing(all, kv.list_all(&pattern), kv.list(filter)).await?;

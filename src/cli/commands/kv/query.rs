@@ -95,7 +95,7 @@ pub(crate) struct Query {
 impl Query {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         let Self { filter_args, target, sort, limit, offset, cursor, all, explain } = self;
-        let query = target.read(session)?.query(filter_args.filter()?).sort(sort_order::parse_fields(&sort)?);
+        let query = target.reader(session)?.query(filter_args.filter()?).sort(sort_order::parse_fields(&sort)?);
         let page: KvQuery = query.clone().limit(limit).offset(offset).cursor(cursor.unwrap_or_default());
         if explain {
             let explanation = page.explain().await?.explanation;

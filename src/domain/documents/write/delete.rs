@@ -7,7 +7,7 @@ use meshstore_api::{
 use meshstore_core::View;
 
 use super::{
-    cascade::Cascade,
+    cascade_permissions::Cascade,
     check_revision, find_matches, parse_required_filter,
     target::{KEY_OVERHEAD, Target},
 };

@@ -9,7 +9,7 @@
 //! filter cannot tell, since that attempt has changed what it matches.
 
 mod batch;
-mod cascade;
+mod cascade_permissions;
 mod delete;
 mod target;
 

@@ -11,7 +11,7 @@ use meshstore_api::{
     model::{Outcome, ReadMode, Refusal, ScopeId, lease::Fence, proposal::Guards, transaction::Compare},
 };
 use meshstore_core::{pending::CommittedState, view::Source};
-use meshstore_domain::{Meaning, lock as fences, transaction};
+use meshstore_domain::{Meaning, lock as fencing, transaction};
 use meshstore_node::Request;
 
 use super::{CallId, Ending, Home, Lookup, OpenTransaction, Phase, Transactions, ended_error, lock};
@@ -70,7 +70,7 @@ impl Transactions {
         if let Some(revision) = read_only_revision {
             if let Some(fence) = &caller.fence {
                 let (view, _) = store.read(ReadMode::Linearizable, None, caller.deadline).await?;
-                fences::check_fence(&view, fence)?;
+                fencing::check_fence(&view, fence)?;
             }
             // A read-only transaction takes effect at the revision that it read, so nothing has to be checked.
             self.end(&slot, Ending::Committed { revision, proposed: false });
@@ -90,7 +90,7 @@ impl Transactions {
     ) -> Result<u64> {
         let Caller { principal, attempt, deadline, fence, .. } = caller.clone();
         let (mut guards, transaction) = lock(&slot.transaction).commit();
-        guards.extend(fence.as_ref().map(fences::guard));
+        guards.extend(fence.as_ref().map(fencing::guard));
         let session = attempt.map(|attempt| attempt.session);
         for _ in 0..MAX_PROPOSALS {
             let compares = Guards { compares: guards.clone(), ..Guards::default() };
@@ -208,7 +208,7 @@ impl Transactions {
         let (view, _) = store.read(ReadMode::Linearizable, None, caller.deadline).await?;
         let required_fences: Vec<Fence> = lock(&slot.fences).iter().chain(&caller.fence).cloned().collect();
         for fence in required_fences {
-            match fences::check_fence(&view, &fence) {
+            match fencing::check_fence(&view, &fence) {
                 Err(error @ Error::Fenced { .. }) => return Ok(Some(error)),
                 other => other?,
             }

@@ -46,7 +46,7 @@ use meshstore_api::{
     },
 };
 use meshstore_core::{View, scope::Scope};
-use meshstore_domain::{lock as fences, transaction::Transaction};
+use meshstore_domain::{lock as fencing, transaction::Transaction};
 use meshstore_node::Node;
 use tokio::time::Instant;
 
@@ -314,9 +314,9 @@ impl Transactions {
         deadline: Instant,
     ) -> Result<Inside<'a, H>> {
         if let Some(fence) = fence
-            && fences::check_fence(&store.at_hand()?, fence).is_err()
+            && fencing::check_fence(&store.at_hand()?, fence).is_err()
         {
-            fences::check_fence(&store.read(ReadMode::Linearizable, None, deadline).await?.0, fence)?;
+            fencing::check_fence(&store.read(ReadMode::Linearizable, None, deadline).await?.0, fence)?;
         }
         match self.find(store, id, principal)? {
             Lookup::Open(slot) => {

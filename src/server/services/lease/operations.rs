@@ -45,5 +45,6 @@ pub async fn keep_alive<C: Core>(core: &C, caller: Caller, ids: &[u64]) -> Resul
         Ok(Decision { write: Some(write), found: renewal })
     })
     .await?;
+    // `found` is missing only for a deduplicated retry, and keep-alives have no sequence number.
     Ok((done.revision, done.found.unwrap_or_default()))
 }

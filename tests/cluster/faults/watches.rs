@@ -313,7 +313,7 @@ async fn a_watch_of_fresh_data_ends_when_its_node_is_cut_off() {
     let ended = loop {
         match stream.message().await {
             Ok(message) => {
-                assert!(!matches!(message.unwrap().told, Some(v1::watch_response::WriteOutcome::Progress(_))))
+                assert!(!matches!(message.unwrap().told, Some(v1::watch_response::Told::Progress(_))))
             }
             Err(status) => break error_from_status(&status),
         }

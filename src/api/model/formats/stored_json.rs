@@ -131,6 +131,6 @@ mod tests {
         });
         assert_eq!(read, expected);
         assert!(Json::of(r#"{"a":1}"#).parse::<Vec<u8>>().is_err());
-        assert_eq!(repaired(r#" {"a\\":-0.5e+10, "b":["",{}]} "#), r#" {"a\\":-0.5e+10, "b":["",{}]} "#);
+        assert_eq!(replace_unrepresentable(r#" {"a\\":-0.5e+10, "b":["",{}]} "#), r#" {"a\\":-0.5e+10, "b":["",{}]} "#);
     }
 }

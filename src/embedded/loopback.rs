@@ -4,7 +4,7 @@ use std::{
     io,
     net::{Ipv4Addr, SocketAddr},
     path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
 use futures_util::future::BoxFuture;
@@ -16,7 +16,7 @@ use meshstore_platform::{
     net::{Io, Listener, RealNet, accepting},
 };
 use tokio::{
-    net::TcpSocket,
+    net::{TcpListener, TcpSocket},
     runtime::Handle,
     sync::{Notify, oneshot},
     task::JoinHandle,
@@ -110,6 +110,8 @@ impl Loopback {
 struct ReservedPorts {
     /// The bound sockets on which the node does not listen yet.
     sockets: Mutex<Vec<TcpSocket>>,
+    /// The port for peers. It stays open throughout, because a new node listens on it twice: to form its cluster, and to serve.
+    peer: OnceLock<std::net::TcpListener>,
     /// Notified whenever the node starts to listen on one of them.
     listener_started: Notify,
 }
@@ -122,6 +124,13 @@ impl ReservedPorts {
         let address = socket.local_addr()?;
         self.sockets().push(socket);
         Ok(address)
+    }
+
+    /// Opens the port for peers.
+    fn reserve_for_peers(&self) -> io::Result<SocketAddr> {
+        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        listener.set_nonblocking(true)?;
+        self.peer.get_or_init(|| listener).local_addr()
     }
 
     /// Waits until the node listens on a reserved address. Connections are accepted from then on.
@@ -143,6 +152,11 @@ impl ReservedPorts {
 
 impl Net for ReservedPorts {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        if let Some(peer) = self.peer.get()
+            && peer.local_addr().is_ok_and(|bound| bound.to_string() == address)
+        {
+            return Box::pin(async move { Ok(accepting(TcpListener::from_std(peer.try_clone()?)?, address)) });
+        }
         let mut sockets = self.sockets();
         let reserved = sockets.extract_if(.., |socket| is_bound_to(socket, address)).next();
         let listening = reserved.map(|socket| socket.listen(BACKLOG));
@@ -173,9 +187,11 @@ fn config(directory: &Path, engine: Engine, net: &ReservedPorts) -> Result<Confi
 
 /// The configuration of a single-node cluster on reserved ports.
 fn cluster_toml(net: &ReservedPorts) -> Result<String, Fault> {
-    let line = |name| net.reserve().map(|address| format!("{name} = \"{address}\"\n"));
-    let node: io::Result<String> = ["client", "peer", "http"].into_iter().map(line).collect();
-    let node = node.map_err(|error| Fault::new(format!("there is no free port on the loopback interface: {error}")))?;
+    let no_port = |error| Fault::new(format!("there is no free port on the loopback interface: {error}"));
+    let client = net.reserve().map_err(no_port)?;
+    let peer = net.reserve_for_peers().map_err(no_port)?;
+    let http = net.reserve().map_err(no_port)?;
+    let node = format!("client = \"{client}\"\npeer = \"{peer}\"\nhttp = \"{http}\"\n");
     Ok(format!("[cluster]\nname = \"loopback\"\n[storage]\nreserve_mib = 64\n[[node]]\nid = 1\n{node}"))
 }
 
@@ -183,7 +199,7 @@ fn cluster_toml(net: &ReservedPorts) -> Result<String, Fault> {
 mod tests {
     use std::io::ErrorKind;
 
-    use tokio::net::{TcpListener, TcpStream};
+    use tokio::net::TcpStream;
 
     use super::*;
 
@@ -195,6 +211,17 @@ mod tests {
         assert_eq!(TcpStream::connect(&address).await.unwrap_err().kind(), ErrorKind::ConnectionRefused);
         let mut listener = net.listen(&address).await.unwrap();
         assert_eq!(listener.local_address().unwrap().to_string(), address);
+        let (client, server) = tokio::join!(net.connect(&address), listener.accept());
+        assert!(client.is_ok() && server.is_ok());
+    }
+
+    #[tokio::test]
+    async fn the_port_for_peers_is_the_node_s_between_two_listeners() {
+        let net = ReservedPorts::default();
+        let address = net.reserve_for_peers().unwrap().to_string();
+        drop(net.listen(&address).await.unwrap());
+        assert_eq!(TcpListener::bind(&address).await.unwrap_err().kind(), ErrorKind::AddrInUse);
+        let mut listener = net.listen(&address).await.unwrap();
         let (client, server) = tokio::join!(net.connect(&address), listener.accept());
         assert!(client.is_ok() && server.is_ok());
     }

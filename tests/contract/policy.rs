@@ -279,7 +279,9 @@ async fn nothing_outlives_the_grant_that_allowed_it() {
     open.state().put("jobs/2", "b").await.unwrap();
     denied(open.state().put("others/2", "b").await);
     let revision = admin.state().put("others/1", "a").await.unwrap().revision;
-    let waiting = billing.clone().with_read(ReadMode::AtLeast(revision + 2));
+    // Far enough ahead that the audit records of the refusals above, which take revisions of their own, do not reach it.
+    let awaited = revision + 20;
+    let waiting = billing.clone().with_read(ReadMode::AtLeast(awaited));
     let counting = waiting.clone().kv("jobs");
     let waiting = tokio::spawn(async move { waiting.state().get("jobs/1").await });
     let counting = tokio::spawn(async move { counting.count().await });
@@ -291,6 +293,7 @@ async fn nothing_outlives_the_grant_that_allowed_it() {
     admin.policy().revoke("service/*", granted("write state:jobs/*")).await.unwrap();
     ends_denied(watch).await;
     // Calls that were already waiting when the permission was revoked are denied, too.
+    while admin.state().put("others/1", "a").await.unwrap().revision < awaited {}
     admin.state().delete("others/1").await.unwrap();
     denied(waiting.await.unwrap());
     denied(counting.await.unwrap());

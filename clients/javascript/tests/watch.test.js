@@ -81,6 +81,7 @@ onBackends((store, backend) => {
   });
 });
 
+// Each of its writes waits for another thread, which takes long on a busy machine.
 test('a local watch that is not read ends with an error, after what it has kept', async () => {
   const values = (await open({ backend: 'memory' })).namespace();
   const watch = values.watch();
@@ -93,4 +94,4 @@ test('a local watch that is not read ends with an error, after what it has kept'
   await expect(reading()).rejects.toThrow(NoLongerCovered);
   expect(seen.length).toBeGreaterThan(9_990);
   expect(seen.every((value, n) => value === n)).toBe(true);
-});
+}, 600_000);

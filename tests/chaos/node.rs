@@ -17,10 +17,7 @@ use meshstore_test_support::{
 };
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{
-    tools::{faketime, must},
-    volume::Volume,
-};
+use super::{tools::must, volume::Volume};
 
 /// A node, whether it runs or not.
 pub struct Node {
@@ -94,7 +91,7 @@ impl Node {
         for (name, _) in std::env::vars().filter(|(name, _)| is_setting(name)) {
             command.env_remove(name);
         }
-        if let (Some(file), Some(library)) = (&self.clock, faketime()) {
+        if let (Some(file), Some(library)) = (&self.clock, meshstore_test_support::faketime::library()) {
             command.env("LD_PRELOAD", library).env("FAKETIME_TIMESTAMP_FILE", file);
             command.env("FAKETIME_NO_CACHE", "1").env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
         }

@@ -40,17 +40,6 @@ pub fn missing(root: bool, programs: &[&str]) -> Option<String> {
     programs.iter().find(|program| !has(program)).map(|program| format!("needs the program {program}"))
 }
 
-/// The library that fakes the clock of a process.
-pub fn faketime() -> Option<&'static str> {
-    let places = [
-        "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1",
-        "/usr/lib/aarch64-linux-gnu/faketime/libfaketimeMT.so.1",
-        "/usr/lib64/faketime/libfaketimeMT.so.1",
-        "/usr/lib/faketime/libfaketimeMT.so.1",
-    ];
-    places.into_iter().find(|place| std::path::Path::new(place).exists())
-}
-
 /// Removes what killed test processes left behind: namespaces with the processes in them, volumes, and directories. All of them
 /// have the id of the test process in their names.
 pub fn sweep() {

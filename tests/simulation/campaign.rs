@@ -24,7 +24,7 @@ use std::{
 };
 
 use indicatif::{ProgressBar, ProgressStyle};
-use meshstore_test_support::workloads;
+use meshstore_test_support::{faketime, workloads};
 use serde::{Deserialize, Serialize};
 
 use super::{number, world::Report};
@@ -166,7 +166,12 @@ fn run_apart(seed: u64, length: Duration, variable: &str, value: &str) -> Outcom
 
 fn worker(first: u64, count: u64, every: u64) -> Command {
     let mut command = Command::new(env::current_exe().unwrap());
-    command.args(["--ignored", "--exact", "a_share", "--nocapture"]).stdout(Stdio::piped());
+    command.args(["--ignored", "--exact", "a_share", "--nocapture", "--test-threads=1"]).stdout(Stdio::piped());
+    // The crate `h2` forgets a reset stream after a second of the machine's time. With that clock stopped, the course of a run
+    // does not depend on how fast the machine is.
+    if let Some(library) = faketime::library() {
+        command.env("LD_PRELOAD", library).env("FAKETIME", "+0 x0.000001");
+    }
     for (name, number) in [("SEED", first), ("SEEDS", count), ("EVERY", every)] {
         command.env(format!("SIMULATION_{name}"), number.to_string());
     }

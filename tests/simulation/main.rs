@@ -39,8 +39,10 @@ use world::{Report, Script};
 const LENGTH: Duration = Duration::from_secs(15);
 /// Number of tests that share the seeds, so that a test runner can run them in parallel.
 const SHARES: usize = 4;
-/// Number of seeds in each share: the same ones always, and those of the commit.
-const SEEDS: (u64, u64) = (10, 2);
+/// Number of seeds in each share that are the same in every run.
+const FIXED_SEEDS: u64 = 10;
+/// Number of seeds in each share that follow from the commit.
+const SEEDS_OF_COMMIT: u64 = 2;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
@@ -59,17 +61,17 @@ fn run(seed: u64, length: Duration) -> Report {
 
 /// A number that follows from the checked-out commit, so that its seeds pass for everybody or for nobody. 0 outside a repository.
 fn number_of_commit() -> u64 {
-    let told = Command::new("git").args(["rev-parse", "--short=8", "HEAD"]).output().ok();
-    let name = told.filter(|told| told.status.success()).and_then(|told| String::from_utf8(told.stdout).ok());
+    let output = Command::new("git").args(["rev-parse", "--short=8", "HEAD"]).output().ok();
+    let name = output.filter(|output| output.status.success()).and_then(|output| String::from_utf8(output.stdout).ok());
     name.and_then(|name| u64::from_str_radix(name.trim().get(..8)?, 16).ok()).unwrap_or(0)
 }
 
 fn run_share(share: u64) {
-    let fixed = (0..SEEDS.0).map(|number| share * SEEDS.0 + number);
-    let first = 1_000_000 + (number_of_commit() * SHARES as u64 + share) * SEEDS.1;
+    let fixed = (0..FIXED_SEEDS).map(|number| share * FIXED_SEEDS + number);
+    let first = 1_000_000 + (number_of_commit() * SHARES as u64 + share) * SEEDS_OF_COMMIT;
     let mut answered = 0;
     let mut faults = 0;
-    for seed in fixed.chain(first..first + SEEDS.1) {
+    for seed in fixed.chain(first..first + SEEDS_OF_COMMIT) {
         println!("seed {seed}");
         let report = run(seed, LENGTH);
         answered += report.answered;
@@ -105,7 +107,7 @@ fn all_invariants_hold_in_share_4() {
 fn the_fixed_seeds_catch_a_read_that_goes_back() {
     let bug = meshstore::environment::sabotage::Sabotage::AppliedReadIndex;
     for (seed, under_lease) in [(25_u64, false), (32, true)] {
-        assert!(seed < SHARES as u64 * SEEDS.0 && seed.is_multiple_of(world::LEASE_READS) == under_lease);
+        assert!(seed < SHARES as u64 * FIXED_SEEDS && seed.is_multiple_of(world::LEASE_READS) == under_lease);
         let why = campaign::run_with(bug, seed, LENGTH).unwrap_or_else(|| panic!("seed {seed} notices nothing"));
         assert!(why.contains("went back: Linearizable"), "{why}");
     }

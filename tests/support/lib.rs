@@ -12,6 +12,7 @@
 )]
 
 pub mod failing_disk;
+pub mod faketime;
 #[cfg(feature = "cluster")]
 pub mod history;
 #[cfg(feature = "raft")]

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use super::{
     cluster::{Cluster, Settings},
     network::Network,
-    tools::{faketime, missing},
+    tools::missing,
     volume::Volume,
 };
 
@@ -255,7 +255,7 @@ impl Nemesis {
             Needs::Network => Network::missing(),
             Needs::Volumes => Volume::missing(),
             Needs::Tracing => missing(true, &["strace"]),
-            Needs::Clocks => faketime().is_none().then(|| "needs libfaketime".into()),
+            Needs::Clocks => meshstore_test_support::faketime::library().is_none().then(|| "needs libfaketime".into()),
             Needs::Groups => {
                 let there = std::path::Path::new("/sys/fs/cgroup/cpu/cpu.cfs_quota_us").exists();
                 missing(true, &[]).or((!there).then(|| "needs the cpu controller of cgroups v1".into()))

@@ -1,0 +1,14 @@
+//! libfaketime, which changes the clocks of a process into which it is preloaded.
+
+use std::path::Path;
+
+/// The path of the library, if it is installed.
+pub fn library() -> Option<&'static str> {
+    let paths = [
+        "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1",
+        "/usr/lib/aarch64-linux-gnu/faketime/libfaketimeMT.so.1",
+        "/usr/lib64/faketime/libfaketimeMT.so.1",
+        "/usr/lib/faketime/libfaketimeMT.so.1",
+    ];
+    paths.into_iter().find(|path| Path::new(path).exists())
+}

@@ -95,7 +95,8 @@ describe('Cluster', () => {
   // A page may call only the consoles that its node named when the page was loaded.
   test('a node names all consoles from its start, also while it waits for the first leader', async () => {
     const named = new Set();
-    let [isStarted, asking] = [false];
+    let isStarted = false;
+    let asking;
     const keepAsking = (url) =>
       until(`the console at ${url}`, async () => {
         const answer = await fetch(`${url}/console/node`).catch(() => undefined);

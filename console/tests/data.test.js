@@ -210,7 +210,8 @@ test('hostile text stays text, on the page and in a spreadsheet', async () => {
 });
 
 test('values of a namespace are filtered, sorted, and edited with their layout and lease', async () => {
-  const [namespace, ada] = ['<img src=x onerror=alert(1)>?#%', '{ "name": "Ada",\r\n\t"born": 1815, "x": 1.10 }'];
+  const namespace = '<img src=x onerror=alert(1)>?#%';
+  const ada = '{ "name": "Ada",\r\n\t"born": 1815, "x": 1.10 }';
   const lease = await meshstore('lease', 'grant', '1h');
   const sets = [
     { key: 'user:1', value: { json: ada }, lease },

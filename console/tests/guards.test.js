@@ -68,7 +68,8 @@ async function proxyTo(url, path) {
 }
 
 describe('one node without logins', () => {
-  let [cluster, url] = [];
+  let cluster;
+  let url;
   beforeAll(async () => {
     cluster = await Cluster.start({ more: '[console]\nhosts = ["console.example"]' });
     [url] = cluster.consoles;
@@ -145,7 +146,8 @@ describe('one node without logins', () => {
     // Not `open`, which may put a fresh bundle in place of the node's.
     const context = await browser.newContext();
     onTestFinished(() => context.close());
-    const [page, requests] = [await context.newPage(), []];
+    const page = await context.newPage();
+    const requests = [];
     page.on('request', (sent) => requests.push(sent));
     const policy = (await page.goto(url)).headers()['content-security-policy'];
     expect(policy).toMatch(/^default-src 'none'; script-src 'self'; style-src 'self';/);

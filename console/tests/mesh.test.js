@@ -245,7 +245,8 @@ test('nodes without coordinates stay put, and a change that nobody confirms goes
   ]);
   const spec = { mesh: { name: 'lab', allow_join: 'OPEN' }, regions: sites.map((name) => ({ name })), nodes, routes };
   await apply(spec);
-  const [page, other] = [await visit('/lab'), await visit('/lab')];
+  const page = await visit('/lab');
+  const other = await visit('/lab');
   await station(page, 'west-c').waitFor();
   const before = await places(page);
   expect(new Set(Object.values(before).map(String)).size).toBe(12);

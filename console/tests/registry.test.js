@@ -88,7 +88,8 @@ describe('with contracts', () => {
     await cluster.command('registry', 'push', join(EXAMPLES, 'all-schema-types.odcs.yaml'));
     await push(orders(NUMBER, EMAIL, ADDRESS));
     await push(orders(NUMBER, EMAIL, ADDRESS, TOTAL), '--bump', 'minor', '--notes', 'Totals for the reports');
-    const [number, phone] = [{ ...NUMBER, logicalType: 'string' }, field('phone', 'string', { tags: ['PII'] })];
+    const number = { ...NUMBER, logicalType: 'string' };
+    const phone = field('phone', 'string', { tags: ['PII'] });
     const last = orders(number, ADDRESS, { ...TOTAL, description: 'With tax' }, phone);
     await push(last, '--bump', 'major', '--allow-breaking', '--notes', 'Receipts go to the phone');
     await push(contract('bills', 'Bills', [NUMBER], { team: 'finance', purpose: 'What is owed, and since when' }));

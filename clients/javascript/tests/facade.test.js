@@ -31,7 +31,9 @@ onBackends((store, backend) => {
   });
 
   test('a failure has the error, and the fields that the contract demands', async () => {
-    const [storage, place, error] = [store(), { namespace: 'nowhere' }, expect.any(NotFound)];
+    const storage = store();
+    const place = { namespace: 'nowhere' };
+    const error = expect.any(NotFound);
     expect(await storage.get('k', place)).toEqual({ success: false, error });
     expect(await storage.has('k', place)).toEqual({ success: false, exists: false, error });
     expect(await storage.getMany(['k'], place)).toEqual({ success: false, data: new Map(), error });

@@ -37,7 +37,8 @@ test.each([
 
   // Writes are released in parts, so that each kill meets writes in progress however fast the machine is.
   const part = writes / (KILLS + 1);
-  let [next, released] = [0, 2 * part];
+  let next = 0;
+  let released = 2 * part;
   const write = async () => {
     for (let n = next++; n < writes; n = next++) {
       await until('the next kill', () => n < released);

@@ -122,7 +122,8 @@ test.each(['memory', 'file', 'sqlite', 'cluster'])(
 
 test('on another platform the package says so', async () => {
   const prebuilt = at('node_modules/meshstore/prebuilt');
-  const [built, other] = [join(prebuilt, readdirSync(prebuilt)[0]), join(prebuilt, 'aix-ppc64.node')];
+  const built = join(prebuilt, readdirSync(prebuilt)[0]);
+  const other = join(prebuilt, 'aix-ppc64.node');
   const program =
     "await (await import('meshstore')).open({ backend: 'memory' }).catch((error) => console.log(String(error)))";
   renameSync(built, other);

@@ -26,13 +26,15 @@ test.for([
   ['Node.js', native, 'a1'],
   ['a browser', browser, 'b2'],
 ])('calls from %s are traced below the current span', async ([, { open }, byte]) => {
-  const [span, options] = [new AsyncLocalStorage(), { backend: 'cluster', addresses: cluster.addresses }];
+  const span = new AsyncLocalStorage();
+  const options = { backend: 'cluster', addresses: cluster.addresses };
   const tracestate = () => `vendor=${byte},long=${'x'.repeat(250)},longer=${'x'.repeat(256)}`;
   const storage = await open({ ...options, traceparent: () => span.getStore(), tracestate });
   const values = storage.namespace('traced');
   for (const invalid of [undefined, 7, 'a\nb', '00-00']) await span.run(invalid, () => values.set('key', 1));
 
-  const [trace, parent] = [byte.repeat(16), `${byte}0f`.repeat(4)];
+  const trace = byte.repeat(16);
+  const parent = `${byte}0f`.repeat(4);
   await span.run(`00-${trace}-${parent}-01`, () => values.set('key', 2));
   await until('the span of the node', () => exported.includes(parent));
   expect(exported).toContain(trace);

@@ -40,7 +40,8 @@ onBackends((store, backend) => {
 
   test('a transaction appears at its commit, even if it began before the watch', async () => {
     const storage = store();
-    const [kept, dropped] = [await storage.transactions.begin(), await storage.transactions.begin()];
+    const kept = await storage.transactions.begin();
+    const dropped = await storage.transactions.begin();
     const within = ({ transactionId }) => storage.namespace('default', { transactionId });
     await within(kept).set('a', 1);
     const watch = storage.namespace().watch();
@@ -70,7 +71,8 @@ onBackends((store, backend) => {
   });
 
   test('close, a signal and the end of the store each end a loop that waits', async () => {
-    const [quiet, stop] = [store().namespace('quiet'), new AbortController()];
+    const quiet = store().namespace('quiet');
+    const stop = new AbortController();
     const watches = [quiet.watch(), quiet.watch({ signal: stop.signal }), quiet.watch()];
     const loops = watches.map((watch) => take(watch));
     await Promise.all(watches.map((watch) => watch.started));

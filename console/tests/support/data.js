@@ -15,7 +15,8 @@ export const see = (text, within = page) => within.getByText(text).first().waitF
 export const click = (name, within = page) => within.getByRole('button', { name, exact: true }).click();
 export const row = (text) => page.locator('tbody tr').filter({ hasText: text });
 export const column = (number) => page.locator(`tbody td:nth-child(${number})`).allTextContents();
-export const [dialog, filter] = [page.getByRole('dialog'), page.getByRole('combobox', { name: 'Filter' })];
+export const dialog = page.getByRole('dialog');
+export const filter = page.getByRole('combobox', { name: 'Filter' });
 export const editor = dialog.getByLabel('Content');
 
 export async function call(method, request, address) {

@@ -127,7 +127,8 @@ export class Cluster {
 
   /** Starts a node that is not running, and waits until it is ready. */
   async restart(id) {
-    const [node, cwd] = [this.#nodes[id - 1], this.#home.path];
+    const node = this.#nodes[id - 1];
+    const cwd = this.#home.path;
     const log = openSync(join(cwd, `node-${id}.log`), 'a');
     const parameters = ['serve', '--config', 'cluster.toml', '--node', String(id), '--data', `node-${id}`];
     node.child = spawn(this.#binary, parameters, { cwd, stdio: ['ignore', log, log] });

@@ -23,8 +23,10 @@ export const EXPECTED = {
 
 export async function stockCalls({ protocol, baseUrl }) {
   const transport = PROTOCOLS[protocol](baseUrl);
-  const [storage, watches] = [createClient(Storage, transport), createClient(Watch, transport)];
-  const [namespace, stop] = [protocol, new AbortController()];
+  const storage = createClient(Storage, transport);
+  const watches = createClient(Watch, transport);
+  const namespace = protocol;
+  const stop = new AbortController();
   const watch = (value) =>
     watches.watch({ what: { case: 'values', value } }, { signal: stop.signal })[Symbol.asyncIterator]();
 

@@ -159,7 +159,9 @@ def torment(database: Database, minutes: float) -> list[Outage]:
     writers = [Writer(machine, waits, database.commits) for machine in database.machines for waits in (True, False)]
     for writer in writers:
         writer.start()
-    outages, began, faults = [], time.monotonic(), itertools.cycle(FAULTS)
+    outages: list[Outage] = []
+    began = time.monotonic()
+    faults = itertools.cycle(FAULTS)
     while time.monotonic() < began + 60 * minutes or len(outages) < len(FAULTS):
         outages.append(outage := database.suffer(next(faults)))
         promotion = ", promotion" if outage.promoted else ""
@@ -184,11 +186,20 @@ def report(outages: list[Outage], commits: list[Commit]) -> None:
     print(f"{synchronous} synchronous and {len(commits) - synchronous} local commits on {timelines} timelines")
 
 
+def log_files(dcs: servers.Cluster, directory: Path) -> list[Path]:
+    return sorted([*dcs.directory.glob("*.log"), *directory.glob("*/*.log")])
+
+
 def keep_logs(dcs: servers.Cluster, directory: Path, place: Path | None) -> None:
     if place:
         place.mkdir(parents=True, exist_ok=True)
-        for log in [*dcs.directory.glob("*.log"), *directory.glob("*/*.log")]:
+        for log in log_files(dcs, directory):
             shutil.copy(log, place)
+
+
+def print_ends(logs: list[Path]) -> None:
+    for log in logs:
+        print(f"== the end of {log.name}", *log.read_text(errors="replace").splitlines()[-20:], sep="\n", flush=True)
 
 
 def prove(store: AbstractContextManager[servers.Cluster], minutes: float, logs: Path | None) -> list[str]:
@@ -199,7 +210,12 @@ def prove(store: AbstractContextManager[servers.Cluster], minutes: float, logs: 
         directory.chmod(0o711)
         cleanup.callback(keep_logs, dcs, directory, logs)
         database = cleanup.enter_context(running(dcs, directory))
-        report(torment(database, minutes), database.commits)
+        try:
+            outages = torment(database, minutes)
+        except TimeoutError:
+            print_ends(log_files(dcs, directory))
+            raise
+        report(outages, database.commits)
         lost = [loss for machine in database.machines for loss in losses(database.commits, machine)]
         return second_primaries(database.commits) + lost
 

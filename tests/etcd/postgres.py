@@ -25,7 +25,12 @@ SETTINGS = {
     "retry_timeout": 4,
     "synchronous_mode": True,
     "synchronous_mode_strict": True,
-    "postgresql": {"use_pg_rewind": True},
+    # A machine that pg_rewind cannot put on the new timeline copies the primary again. Otherwise it would wait for an operator.
+    "postgresql": {
+        "use_pg_rewind": True,
+        "remove_data_directory_on_rewind_failure": True,
+        "remove_data_directory_on_diverged_timelines": True,
+    },
 }
 # Only processes are killed, and the kernel keeps what they have written.
 PARAMETERS = {

@@ -40,7 +40,8 @@ Measure = Callable[[float], float]
 
 VALUE = b"x" * 256
 KEYS = 200
-THREADS, TASKS = 16, 64
+THREADS = 16
+TASKS = 64
 numbers = itertools.count()
 
 
@@ -148,17 +149,16 @@ def start_mongodb(stack: ExitStack, directory: Path) -> str:
 
 
 def rows(stack: ExitStack, directory: Path) -> list[Row]:
-    mongodb_url, etcd = start_mongodb(stack, directory), start_etcd(stack, directory)
+    mongodb_url = start_mongodb(stack, directory)
+    etcd = start_etcd(stack, directory)
     cluster = stack.enter_context(LocalCluster(directory / "meshstore", size=3, engine="sled"))
     loop = asyncio.new_event_loop()
     db = stack.enter_context(cluster.connect(service="bench"))
     adb = loop.run_until_complete(meshstore.aio.connect(cluster.url, service="bench", env={}))
-    values, avalues, events, aevents = (
-        db.namespace(),
-        adb.namespace(),
-        db.collection("events"),
-        adb.collection("events"),
-    )
+    values = db.namespace()
+    avalues = adb.namespace()
+    events = db.collection("events")
+    aevents = adb.collection("events")
     mongo = stack.enter_context(pymongo.MongoClient(mongodb_url)).bench.events
     amongo = pymongo.AsyncMongoClient(mongodb_url).bench.events
     stack.callback(lambda: loop.run_until_complete(amongo.database.client.close()))

@@ -139,7 +139,8 @@ def replicas_differ(cluster: Cluster) -> None:
     cluster.configure(1)
     cluster.start()
     cluster.stop(1)
-    data, fork = cluster.data(1), cluster.home / "fork"
+    data = cluster.data(1)
+    fork = cluster.home / "fork"
     shutil.copytree(data, fork)
     cluster.start()
     until("a write", lambda: cluster.put("forked", "one"))

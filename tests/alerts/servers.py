@@ -93,7 +93,9 @@ class Cluster:
     """Node N has the address 127.0.NUMBER.N. Its targets have the label `cluster` with the name of the directory."""
 
     def __init__(self, binary: Path, home: Path, number: int) -> None:
-        self.binary, self.home, self.number = binary, home, number
+        self.binary = binary
+        self.home = home
+        self.number = number
         self.ids: list[int] = []
         self.running: dict[int, subprocess.Popen[bytes]] = {}
         # The alerts that were seen to fire when they should.

@@ -61,7 +61,8 @@ def etcd_node(cluster: servers.Cluster, index: int, client: str, peers: list[str
 
 
 def our_node(cluster: servers.Cluster, index: int, client: str, peers: list[str]) -> servers.Node:
-    number, health = index + 1, cluster.reserve()
+    number = index + 1
+    health = cluster.reserve()
     with (cluster.directory / "cluster.toml").open("a") as file:
         file.write("" if index else servers.CONFIGURATION)
         file.write(f'[[node]]\nid = {number}\nclient = "{client}"\npeer = "{peers[index]}"\nhttp = "{health}"\n')
@@ -153,7 +154,8 @@ def python(given: argparse.Namespace) -> Results:
 
 
 def npm(given: argparse.Namespace) -> Results:
-    report, certificates = file_of(given, "mocha"), given.npm / "src/test/certs"
+    report = file_of(given, "mocha")
+    certificates = given.npm / "src/test/certs"
     with started(given, 1, PORT + 1):
         put_tls_before(
             PORT + 1, certificates / "certs/etcd0.localhost.crt", certificates / "private/etcd0.localhost.key"

@@ -43,7 +43,8 @@ def tamper(pair: Pair) -> None:
 
 
 def compare(pair: Pair, requests: int, seed: int, tampers: bool) -> bool:
-    generator, number = Generator(seed), 0
+    generator = Generator(seed)
+    number = 0
     with closing(Watches(pair, generator)) as watches:
         try:
             for number in range(1, requests + 1):

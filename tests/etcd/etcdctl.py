@@ -136,7 +136,9 @@ def main() -> int:
     parser.add_argument("--verbose", action="store_true", help="print all output; - is etcd's, and + is ours")
     parser.add_argument("--large", type=int, default=6, metavar="N", help="how many values of 1 MiB are copied")
     options = parser.parse_args()
-    wanted, tools, results = set(options.parts or names), options.etcd.resolve(), []
+    wanted = set(options.parts or names)
+    tools = options.etcd.resolve()
+    results = []
     if unknown := wanted - set(names):
         parser.error(f"there is no part {', '.join(unknown)}")
     for parts, start in ((PLAIN, plain_sides), (SECURED, secured.sides)):

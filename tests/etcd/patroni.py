@@ -37,7 +37,8 @@ class Database:
     """The machines, their DCS (Patroni's word for the store), and all acknowledged commits."""
 
     def __init__(self, dcs: servers.Cluster, machines: list[Machine]) -> None:
-        self.dcs, self.machines = dcs, machines
+        self.dcs = dcs
+        self.machines = machines
         self.commits: list[Commit] = []
 
     def whole(self) -> Machine:
@@ -70,7 +71,8 @@ class Database:
         primary = self.whole()
         # Else the fault would always come at the same point of Patroni's loop.
         time.sleep(random.uniform(0, 2))
-        leader, before = self.dcs.leader(), self.next_commit()
+        leader = self.dcs.leader()
+        before = self.next_commit()
         killed = fault(primary, leader)
         after = self.next_commit()
         times = [before.acknowledged, *(commit.acknowledged for commit in self.since(before.acknowledged))]

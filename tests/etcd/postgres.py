@@ -67,7 +67,10 @@ class Machine:
 
     def __init__(self, home: Path, sql: str, rest: str, dcs: list[str]) -> None:
         """`sql`, `rest` (Patroni's own API) and `dcs` are HOST:PORT."""
-        self.name, self.home, self.sql, self.rest = home.name, home, sql, rest
+        self.name = home.name
+        self.home = home
+        self.sql = sql
+        self.rest = rest
         self.patroni: subprocess.Popen[bytes] | None = None
         home.mkdir()
         if USER:
@@ -173,7 +176,9 @@ class Writer(threading.Thread):
 
     def __init__(self, machine: Machine, is_synchronous: bool, commits: list[Commit]) -> None:
         super().__init__(daemon=True)
-        self.machine, self.is_synchronous, self.commits = machine, is_synchronous, commits
+        self.machine = machine
+        self.is_synchronous = is_synchronous
+        self.commits = commits
         self.ends = threading.Event()
         self.attempts = 0
 
@@ -197,7 +202,9 @@ class Writer(threading.Thread):
         assert psql.stdin
         assert psql.stdout
         self.attempts += 1
-        row, sent, said = f"{self.machine.name}-{self.is_synchronous}-{self.attempts}", time.monotonic(), []
+        row = f"{self.machine.name}-{self.is_synchronous}-{self.attempts}"
+        sent = time.monotonic()
+        said = []
         psql.stdin.write(f"INSERT INTO proof VALUES ('{row}') RETURNING {TIMELINE};\n\\echo done :ERROR\n")
         psql.stdin.flush()
         while (line := psql.stdout.readline()) and not line.startswith("done "):

@@ -182,7 +182,8 @@ def etcd(tools: Path, size: int = 1, flags: Sequence[str] = (), tls: Path | None
         peers = {number: cluster.reserve() for number in range(1, size + 1)}
         initial = ",".join(f"node-{number}=http://{peer}" for number, peer in peers.items())
         for number, peer in peers.items():
-            client, health = cluster.reserve(), cluster.reserve()
+            client = cluster.reserve()
+            health = cluster.reserve()
             url = f"{'https' if tls else 'http'}://{client}"
             command = [str(cluster.program), f"--name=node-{number}", f"--data-dir=node-{number}", "--unsafe-no-fsync"]
             command += [f"--listen-client-urls={url}", f"--advertise-client-urls={url}", f"--initial-cluster={initial}"]
@@ -203,7 +204,9 @@ def meshstore(
     with _empty(binary) as cluster:
         text = head
         for number in range(1, size + 1):
-            client, peer, health = cluster.reserve(), cluster.reserve(), cluster.reserve()
+            client = cluster.reserve()
+            peer = cluster.reserve()
+            health = cluster.reserve()
             text += f'[[node]]\nid = {number}\nclient = "{client}"\npeer = "{peer}"\nhttp = "{health}"\n'
             command = [str(cluster.program), "serve", "--config=cluster.toml", f"--node={number}"]
             command += [f"--data=node-{number}"]

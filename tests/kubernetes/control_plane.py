@@ -43,7 +43,8 @@ def run(line: str) -> None:
 def https(address: str, method: str, path: str, body: Any = None, token: str = "") -> tuple[int, bytes]:
     """Status and body of the answer; 0 if there is none. Like a kubelet's probe, it does not check the certificate."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     connection = http.client.HTTPSConnection(address, timeout=20, context=context)
     headers = {"content-type": "application/merge-patch+json" if method == "PATCH" else "application/json"}
     if token:

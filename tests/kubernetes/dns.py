@@ -44,7 +44,8 @@ class Dns:
     def serve(self) -> None:
         while True:
             packet, sender = self.socket.recvfrom(512)
-            at, labels = 12, []
+            at = 12
+            labels = []
             while length := packet[at]:
                 labels.append(packet[at + 1 : at + 1 + length].decode())
                 at += 1 + length

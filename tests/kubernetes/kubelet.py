@@ -27,12 +27,16 @@ def lasting(manifest: Any) -> str | None:
 
 class Pod:
     def __init__(self, kubelet: "Kubelet", manifest: Any, ip: str) -> None:
-        self.home, self.ip = kubelet.home, ip
-        self.metadata, self.spec = manifest["metadata"], manifest["spec"]
-        self.name, self.uid = self.metadata["name"], self.metadata["uid"]
+        self.home = kubelet.home
+        self.ip = ip
+        self.metadata = manifest["metadata"]
+        self.spec = manifest["spec"]
+        self.name = self.metadata["name"]
+        self.uid = self.metadata["uid"]
         [self.container] = self.spec["containers"]
         self.link = f"pod{next(kubelet.links)}"
-        self.root, self.log = self.home / self.link, self.home / f"{self.name}.log"
+        self.root = self.home / self.link
+        self.log = self.home / f"{self.name}.log"
         self.process: subprocess.Popen[bytes] | None = None
         self.ready: bool | None = None
         self.started = self.terminated = False
@@ -111,7 +115,9 @@ class Pod:
     def keep_running(self) -> None:
         if self.process and self.process.poll() is not None:
             self.exits.append(self.process.returncode)
-            self.process, self.started, self.next_start = None, False, time.monotonic() + 2
+            self.process = None
+            self.started = False
+            self.next_start = time.monotonic() + 2
         if not self.process and time.monotonic() > self.next_start:
             with self.log.open("a") as log:
                 command = [*self.enter(), "meshstore", *self.container["args"]]
@@ -145,11 +151,14 @@ class Pod:
 
 class Kubelet:
     def __init__(self, binary: Path, home: Path) -> None:
-        self.binary, self.home, self.dns = binary, home, Dns()
+        self.binary = binary
+        self.home = home
+        self.dns = Dns()
         self.pods: dict[str, Pod] = {}
         # The address for the next pod of a name. Others get one that was never used.
         self.next_ip: dict[str, str] = {}
-        self.links, self.hosts = itertools.count(), itertools.count(2)
+        self.links = itertools.count()
+        self.hosts = itertools.count(2)
         assert call("POST", "/api/v1/nodes", {"metadata": {"name": "machine"}})[0] == 201
         # Who holds this keeps the kubelet from acting.
         self.lock = threading.Lock()
@@ -166,7 +175,9 @@ class Kubelet:
             os._exit(1)
 
     def reconcile(self) -> None:
-        wanted, maps, secrets = by_name("pods"), by_name("configmaps"), by_name("secrets")
+        wanted = by_name("pods")
+        maps = by_name("configmaps")
+        secrets = by_name("secrets")
         pods = dict(self.pods)
         gone = [pod for name, pod in pods.items() if name not in wanted or lasting(wanted[name]) != pod.uid]
         for pod in gone:

@@ -27,7 +27,8 @@ cat | {{ chown 65532 /dev/stdin; sh {home}/exec "${{@:7}}"; }}
 
 class Story:
     def __init__(self, binary: Path, home: Path) -> None:
-        self.home, self.copy = home, home / "copy"
+        self.home = home
+        self.copy = home / "copy"
         self.unused = re.findall(r"```sh\n(.*?)```", MANUAL, re.DOTALL)
         self.keys: list[str] = []
         shutil.copytree(ROOT / "packaging/kubernetes", self.copy)
@@ -171,7 +172,8 @@ class Story:
         assert not set(before.values()) & set(self.ips().values())
 
         # At first every name leads to the wrong node.
-        names, ips = list(self.ips()), list(self.ips().values())
+        names = list(self.ips())
+        ips = list(self.ips().values())
         swapped = dict(zip(names, ips[1:] + ips[:1], strict=True))
         dns.outdated = {name: [ip] for name, ip in self.ips().items()}
         self.crash(1, 2, 3, next_ip=dict(swapped))

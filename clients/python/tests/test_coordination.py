@@ -165,7 +165,8 @@ def test_a_watch_can_be_continued_without_a_gap(things):
 
 
 async def test_cancelled_waits_lose_no_change(adb, name):
-    values, seen = adb.namespace(name), []
+    values = adb.namespace(name)
+    seen = []
     async with values.watch() as changes:
         for n in range(100):
             waiting = asyncio.ensure_future(changes.__anext__())

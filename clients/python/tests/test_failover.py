@@ -6,17 +6,22 @@ import pytest
 import meshstore
 from meshstore.testing import LocalCluster
 
-WRITES, WRITERS, KILLS = 10_000, 50, 3
+WRITES = 10_000
+WRITERS = 50
+KILLS = 3
 
 
 async def test_no_write_is_lost_or_doubled_while_leaders_die(tmp_path):
     """Documents get their ids from the cluster, so an insert that is executed twice makes two."""
     with LocalCluster(tmp_path, size=3) as cluster:
         db = await meshstore.aio.connect(cluster.url + "/?deadline=60s", service="test")
-        events, numbers, acknowledged = db.collection("events"), iter(range(WRITES)), []
+        events = db.collection("events")
+        numbers = iter(range(WRITES))
+        acknowledged = []
         await events.declare()
         changes = await events.watch({})
-        killed, all_run = [], asyncio.Lock()
+        killed = []
+        all_run = asyncio.Lock()
 
         async def write():
             for number in numbers:

@@ -20,7 +20,8 @@ SCHEMA = {
 
 
 def test_a_document_is_read_and_written_back_unchanged(node, db, name, monkeypatch):
-    users, plain = db.collection("users"), db.collection("orders")
+    users = db.collection("users")
+    plain = db.collection("orders")
     users.declare(schema={"primaryKey": "n", "fields": {"n": {"type": "integer"}}})
     users.insert({"n": 1})
     plain.declare(schema=SCHEMA)
@@ -29,7 +30,8 @@ def test_a_document_is_read_and_written_back_unchanged(node, db, name, monkeypat
     monkeypatch.setitem(sys.modules, "generated", module)
     exec(subprocess.check_output(command, text=True), vars(module))
 
-    orders, total = db.collection(module.Orders), Decimal("12345678901234567.89")
+    orders = db.collection(module.Orders)
+    total = Decimal("12345678901234567.89")
     city = module.OrdersAddress(city="Oslo")
     id = orders.insert(module.Orders(address=city, total=total, date=date(2026, 1, 31), list_=["a", None], user_id=1))
     orders.replace(id, orders.get(id))

@@ -6,7 +6,8 @@ import backend
 
 
 def test_pip_installs_the_command_that_was_added_to_a_wheel(tmp_path):
-    wheel, command = tmp_path / "sample-1-py3-none-any.whl", tmp_path / "command"
+    wheel = tmp_path / "sample-1-py3-none-any.whl"
+    command = tmp_path / "command"
     command.write_text("#!/bin/sh\necho serving")
     with zipfile.ZipFile(wheel, "w") as files:
         files.writestr("sample-1.dist-info/METADATA", "Metadata-Version: 2.1\nName: sample\nVersion: 1\n")

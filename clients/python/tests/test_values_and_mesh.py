@@ -32,7 +32,8 @@ def test_values(db, values):
 
 @pytest.mark.parametrize("part", ["state", "routes", "config", "node_states"])
 def test_records(db, name, part):
-    records, value = getattr(db, part), b"\x00" if part == "state" else {"a": [1]}
+    records = getattr(db, part)
+    value = b"\x00" if part == "state" else {"a": [1]}
     with records.watch(name) as changes:
         revision = records.put(name, value)
         assert next(changes) == meshstore.Change("put", revision, name, value)
@@ -44,7 +45,8 @@ def test_records(db, name, part):
 
 
 def test_messages_of_any_size(db, name):
-    small, large = Message(f"{name}-1", "a", name, b"hi", -1), Message(f"{name}-2", "b", name, os.urandom(3 << 20), 2)
+    small = Message(f"{name}-1", "a", name, b"hi", -1)
+    large = Message(f"{name}-2", "b", name, os.urandom(3 << 20), 2)
     with db.messages.watch(prefix=name) as changes:
         db.messages.put(small)
         db.messages.put(large)

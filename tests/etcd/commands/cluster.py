@@ -55,7 +55,8 @@ def _id(node: Node) -> str:
 
 
 def leadership(shell: Shell) -> None:
-    leader, follower = shell.cluster.leader(), shell.cluster.follower()
+    leader = shell.cluster.leader()
+    follower = shell.cluster.follower()
     shell.names["follower"] = _id(follower)
     shell.at(leader).run("move-leader 1234")
     shell.at(follower).run("move-leader {follower} # at a follower")
@@ -66,7 +67,9 @@ def leadership(shell: Shell) -> None:
 def _newcomer(shell: Shell) -> Node:
     """A fourth node, which is not started."""
     cluster = shell.cluster
-    client, peer, health = cluster.reserve(), cluster.reserve(), cluster.reserve()
+    client = cluster.reserve()
+    peer = cluster.reserve()
+    health = cluster.reserve()
     if shell.is_ours:
         flags = ["serve", "--node=4", "--data=node-4", f"--client={client}", f"--peer={peer}", f"--http={health}"]
     else:

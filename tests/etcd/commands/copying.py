@@ -71,7 +71,8 @@ class Copy:
     def started(self, *flags: str) -> Iterator[subprocess.Popen[str]]:
         command = [str(self.ours.cluster.program), "--json", "--timeout=2m", f"--endpoints={self.ours.nodes[0].client}"]
         command += ["etcd", self.verb, self.theirs.nodes[0].client, *flags]
-        pipe, env = subprocess.PIPE, environment(**self.env)
+        pipe = subprocess.PIPE
+        env = environment(**self.env)
         with subprocess.Popen(command, stdout=pipe, stderr=pipe, text=True, env=env) as process:
             try:
                 yield process
@@ -87,7 +88,8 @@ class Copy:
         expect(what, {name: json.loads(output)[name] for name in counts}, counts)
 
     def expect_same(self, prefix: str = "") -> None:
-        source, target = _contents(self.source, prefix), _contents(self.target)
+        source = _contents(self.source, prefix)
+        target = _contents(self.target)
         expect(f"keys that differ after {self.verb}", {key for key, _ in source.items() ^ target.items()}, set())
 
 

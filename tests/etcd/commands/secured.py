@@ -47,9 +47,11 @@ def sides(tools: Path, binary: Path) -> Iterator[tuple[Shell, Shell]]:
     """etcd and ours. Since etcd either demands certificates or ignores them, there is a second etcd that demands them."""
     # etcdctl 3.5.1 does not speak TLS 1.3.
     with servers.meshstore(binary, tls=True, more="allow_1_2 = true\n") as ours:
-        tls, tokens = ours.directory / "tls", _enter_at_ours(ours)
+        tls = ours.directory / "tls"
+        tokens = _enter_at_ours(ours)
         names: dict[str, object] = {"tls": tls, "admin": (tls / "admin.token").read_text().strip(), **tokens}
-        flags, cheap = [f"--cacert={tls}/ca.crt"], ["--bcrypt-cost=4"]
+        flags = [f"--cacert={tls}/ca.crt"]
+        cheap = ["--bcrypt-cost=4"]
         demanding = [*cheap, "--client-cert-auth", f"--trusted-ca-file={tls}/ca.crt"]
         with servers.etcd(tools, 1, cheap, tls) as theirs, servers.etcd(tools, 1, demanding, tls) as other:
             theirs.nodes += other.nodes

@@ -210,7 +210,8 @@ class Generator:
         }
 
     def _compare(self) -> Message:
-        span, target = self._span(0.25), self.random.choice(list(COMPARED))
+        span = self._span(0.25)
+        target = self.random.choice(list(COMPARED))
         field = COMPARED[target] if self.chance(0.95) else self.random.choice(list(COMPARED.values()))
         known = self._seen.get(span["key"] if self.chance(0.7) else self._key(), {}) if self.chance(0.8) else {}
         right = known.get(field, "") if field == "value" else int(known.get(field, 0))

@@ -59,7 +59,8 @@ class Pair:
     """A real etcd and a node of ours, both empty at first."""
 
     def __init__(self, theirs: Client, ours: Client) -> None:
-        self.theirs, self.ours = theirs, ours
+        self.theirs = theirs
+        self.ours = ours
         # Our first write turns the feature on, which takes a revision even if that write changes nothing.
         self.revisions = Revisions(revision_of(ours.grpc("kv/deleterange", EVERYTHING)))
         self._thread = ThreadPoolExecutor(1)
@@ -79,7 +80,8 @@ class Pair:
         asked = f"{path} {'(gRPC)' if over_grpc else '(gateway)'} at revision {self.revisions.now} "
         if "code" not in theirs and "code" not in ours:
             self._learn(asked, request, theirs, ours)
-        expected, found = without_ids(theirs), without_ids(self.revisions.to_theirs(ours))
+        expected = without_ids(theirs)
+        found = without_ids(self.revisions.to_theirs(ours))
         if expected != found:
             self._reconcile(path, request, expected.get("result", expected), found.get("result", found))
         if expected != found:
@@ -88,9 +90,11 @@ class Pair:
 
     def post(self, body: str) -> None:
         """Sends text to the gateway, as a request for a range."""
-        theirs, ours = self.theirs.gateway("kv/range", body), self.ours.gateway("kv/range", body)
+        theirs = self.theirs.gateway("kv/range", body)
+        ours = self.ours.gateway("kv/range", body)
         self.outcomes[f"hand-written JSON: code {theirs.get('code', 0)}"] += 1
-        expected, found = without_ids(theirs), without_ids(self.revisions.to_theirs(ours))
+        expected = without_ids(theirs)
+        found = without_ids(self.revisions.to_theirs(ours))
         if "code" in expected and "code" in found and not expected["message"].startswith("etcdserver"):
             self._adopt("unspecified: the words of the JSON parser", expected, found, "message", "error")
         if expected != found:

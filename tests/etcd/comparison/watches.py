@@ -58,7 +58,8 @@ class _Side:
 
     def _take(self) -> Message | None:
         message = self.stream.receive()
-        watch, events = _id(message), message.get("events", [])
+        watch = _id(message)
+        events = message.get("events", [])
         if message.keys() & {"created", "canceled", "code"} or watch == NO_WATCH:
             self._told.pop(watch, None)
             return message
@@ -74,7 +75,8 @@ class Watches:
     """See the module's text."""
 
     def __init__(self, pair: Pair, generator: Generator) -> None:
-        self._pair, self._generator = pair, generator
+        self._pair = pair
+        self._generator = generator
         self._all = pair.theirs.stream()
         self._all.send({"create_request": EVERYTHING | {"start_revision": 2}})
         # etcd's events since the last compaction, and the revision up to which they are known.
@@ -82,7 +84,8 @@ class Watches:
         self._logged = 1
         # Whether a watch of etcd may still be in the past.
         self._may_lag = False
-        self._theirs, self._ours = _Side(pair.theirs), _Side(pair.ours)
+        self._theirs = _Side(pair.theirs)
+        self._ours = _Side(pair.ours)
         # The request of each watch, with the first revision that was not compared yet.
         self._live: dict[int, Message] = {}
 
@@ -127,7 +130,9 @@ class Watches:
         self.settle()
         self._theirs.stream.close()
         self._ours.stream.close()
-        self._theirs, self._ours, self._live = _Side(self._pair.theirs), _Side(self._pair.ours), {}
+        self._theirs = _Side(self._pair.theirs)
+        self._ours = _Side(self._pair.ours)
+        self._live = {}
 
     def _read_log(self) -> None:
         while self._logged < self._pair.revisions.now:
@@ -146,7 +151,8 @@ class Watches:
         return sum(_wants(request, event) and not self._is_lost(event) for event in self._log)
 
     def _wait_for(self, watch: int, request: Message) -> None:
-        due, events = self._due(request), self._theirs.events[watch]
+        due = self._due(request)
+        events = self._theirs.events[watch]
         self._theirs.wait(lambda: sum(not self._is_lost(event) for event in events) >= due)
 
     def _exchange(self, request: Message) -> Message:
@@ -226,7 +232,8 @@ class Watches:
         request = {"create_request": watch}
         self._pair.outcomes["watch: at the gateway"] += 1
         translated = self._pair.revisions.to_ours(request)
-        theirs, ours = self._pair.theirs.gateway_watch(request), self._pair.ours.gateway_watch(translated)
+        theirs = self._pair.theirs.gateway_watch(request)
+        ours = self._pair.ours.gateway_watch(translated)
         with closing(theirs), closing(ours):
             created = self._same_answer(request, without_ids(next(theirs)), without_ids(next(ours)))["result"]
             if "canceled" in created:

@@ -135,7 +135,7 @@ async fn measure(shared: &Shared, point: Point, seconds: u64) -> Result<Found> {
             warm_up: Duration::from_secs(seconds) / 5,
             run: rows.len() as u64,
         };
-        rows.push(one(&system, &plan, (Kind::Stream, 0)).await?);
+        rows.push(one(&system, &plan, Kind::Stream, 0).await?);
     }
     drop(watchers);
     system.stop().await;

@@ -1,6 +1,7 @@
-//! Apply: batches of proposals, whatever is in them, on a state and on a second replica that is restarted before each.
-//! Nothing breaks a node but an apply version that it does not know; a refusal changes nothing; the accounts are
-//! right; both replicas come to the same.
+//! Fuzzes the state machine: applies arbitrary batches to two replicas, one of which is restarted before each batch.
+//!
+//! Invariants: only an unknown apply version causes a fault; a refused proposal changes no more than a tick would, apart from
+//! sessions; the totals recorded for each scope match the stored pairs; and both replicas reach the same state.
 
 use bytes::Bytes;
 use meshstore::{
@@ -29,19 +30,19 @@ pub fn run(data: &[u8]) {
         if let Some(batch) = batch
             && !replicas.apply(&batch)
         {
-            // A node that does not know the version has stopped in the middle.
+            // An unknown apply version stopped the replicas mid-batch, so their state cannot be audited.
             return;
         }
     }
     replicas.audit();
 }
 
-/// A batch as its bytes say.
+/// Decodes a batch directly from the input.
 fn decoded(input: &mut Input<'_>) -> Option<Batch> {
     codec::decode_payload(input.bytes(255)).ok()
 }
 
-/// Pairs, and how often they were written to.
+/// Wraps the pairs to count the writes to them.
 struct Counted<'a> {
     pairs: &'a mut Pairs,
     writes: usize,
@@ -66,14 +67,14 @@ impl Base for Counted<'_> {
 struct Replicas {
     state: State,
     pairs: Pairs,
-    /// Restarted before each batch, and storage removes at once what it may.
+    /// The second replica. It is restarted before each batch, and the pairs of its dropped scopes are reclaimed after each.
     restarted: State,
     restarted_pairs: Pairs,
     now_ms: u64,
 }
 
 impl Replicas {
-    /// Whether it can go on.
+    /// Applies a batch to both replicas and compares them. Returns `false` if an unknown apply version stopped them.
     fn apply(&mut self, batch: &Batch) -> bool {
         let read = logged(batch);
         assert_eq!(&read, batch, "the log gives back another batch");
@@ -112,8 +113,8 @@ impl Replicas {
         true
     }
 
-    /// What was not done has changed nothing but what the time that passed did, and the session's memory. The other
-    /// replica is still where this one was before.
+    /// Asserts that a rejected proposal had the same effect as a tick, apart from sessions. The tick runs on a copy of the
+    /// restarted replica, which must not have applied the batch yet.
     fn like_a_tick(&self, batch: &Batch, proposal: &Proposal) {
         let mut state = self.restarted.clone();
         let mut pairs = self.restarted_pairs.clone();
@@ -132,14 +133,14 @@ impl Replicas {
         live
     }
 
-    /// Both replicas hold the same, which is what their accounts say.
+    /// Asserts that both replicas have the same state hash and live pairs, and that the scope totals match the pairs.
     fn audit(&self) {
         assert_eq!(self.state.meta().state_hash(), self.restarted.meta().state_hash());
         self.pairs.audit(self.state.meta());
         assert_eq!(self.live(), self.restarted_pairs, "a replica that was restarted came to other pairs");
     }
 
-    // From bytes to batches.
+    // Batch generation.
 
     fn batch(&mut self, input: &mut Input<'_>) -> Batch {
         self.now_ms = match input.below(8) {
@@ -160,7 +161,7 @@ impl Replicas {
             session: session(input),
             sequence: input.number(),
             answered_below: if input.flag() { 0 } else { input.number() },
-            // Few, so that some numbers are used again for the same.
+            // Few distinct checksums, so that a reused sequence number sometimes looks like a retry of the same request.
             request: input.flag().then(|| input.below(3) as u64),
         });
         let mut guards = Guards { security_revision: self.state.meta().security_revision(), ..Guards::default() };
@@ -216,7 +217,7 @@ fn name(input: &mut Input<'_>) -> &'static [u8] {
 fn key(input: &mut Input<'_>) -> Key {
     let scope = scope(input);
     match input.byte() {
-        // A key that is too short to be one: only the wire can bring it.
+        // A key too short to be valid, which only decoding can produce.
         255 => codec::decode_payload(&codec::encode_payload(&Bytes::copy_from_slice(input.bytes(4)))).expect("bytes"),
         254 => scope.key(&input.byte().to_be_bytes().repeat(300)),
         choice => scope.key(NAMES[usize::from(choice) % NAMES.len()]),

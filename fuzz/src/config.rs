@@ -1,4 +1,5 @@
-//! `cluster.toml`: what is wrong is said with a line that there is, and what is accepted keeps every documented range.
+//! Fuzzes the parser of `cluster.toml`. A line number in an error must exist in the file, and an accepted configuration must be
+//! within the documented ranges.
 
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
@@ -8,7 +9,7 @@ use super::input::Input;
 
 const SHIPPED: &str = include_str!("../../cluster.toml");
 
-/// Values that stand at the edges of the rules.
+/// Values at the boundaries of the validation rules, and values of the wrong type.
 const VALUES: &[&str] = &[
     "0",
     "1",
@@ -62,7 +63,7 @@ pub fn run(data: &[u8]) {
     }
 }
 
-/// The shipped file, changed in a few places.
+/// The shipped `cluster.toml` with up to eight mutations.
 fn mutated(input: &mut Input<'_>) -> String {
     let mut lines: Vec<String> = SHIPPED.lines().map(str::to_owned).collect();
     for _ in 0..8 {

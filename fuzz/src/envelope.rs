@@ -1,7 +1,7 @@
-//! Envelopes: whatever is opened comes out as it went in, and takes no more memory than its bytes are worth.
+//! Fuzzes envelopes and their payloads. Whatever decodes must survive a round trip without growing.
 //!
-//! The first byte chooses what the rest is taken for. As a payload it is sealed here with a right checksum, which
-//! would else stop almost every case at the door.
+//! The first byte selects how the rest is interpreted. A payload is sealed here with a valid checksum, because otherwise almost
+//! every case would fail the checksum and never reach the decoder.
 
 use std::{fmt::Debug, path::Path, sync::Arc};
 
@@ -51,7 +51,7 @@ pub fn run(data: &[u8]) {
     }
 }
 
-/// Bytes as they are.
+/// Opens the raw input as an envelope, without sealing it first.
 fn any(bytes: &[u8]) {
     let Ok((envelope, length)) = codec::open_any(bytes) else { return };
     assert_eq!(length, HEADER_BYTES + envelope.payload.len());
@@ -61,7 +61,8 @@ fn any(bytes: &[u8]) {
     let _ = codec::decode::<Batch>(Kind::Batch, bytes);
 }
 
-/// A payload of any kind, version and flags: what is sealed can be opened, and no part of it.
+/// Seals a payload with an arbitrary version and flags. The envelope must open, but not if it is truncated, followed by an
+/// extra byte, or opened as another kind or with an unsupported version.
 fn header(bytes: &[u8]) {
     let (&[version, flags, cut], payload) = bytes.split_first_chunk::<3>().unwrap_or((&[1, 0, 0], bytes));
     let sealed = codec::seal(Kind::Record, version, flags, payload);
@@ -92,7 +93,7 @@ fn meta(payload: &[u8]) {
     assert_eq!(again.state_hash(), meta.state_hash());
 }
 
-/// Entries keep the bytes that they were read from.
+/// A decoded log entry must keep its original bytes.
 fn entry(payload: &[u8]) {
     let sealed = codec::seal(Kind::LogEntry, 1, 0, payload);
     let Ok(mut entry) = LogEntry::open(sealed.clone()) else { return };
@@ -103,7 +104,8 @@ fn entry(payload: &[u8]) {
     }
 }
 
-/// `IDENTITY`: a directory is this node's and stays so, or is refused by name.
+/// Opens a data directory with an arbitrary `IDENTITY` file. Either the error names the directory, or the identity has this
+/// node's id and is the same after reopening.
 fn identity(payload: &[u8]) {
     let (node, payload) = payload.split_first().map_or((1, payload), |(node, payload)| (u64::from(*node), payload));
     let disk = SimDisk::new(0);
@@ -122,7 +124,7 @@ fn identity(payload: &[u8]) {
     }
 }
 
-/// A manifest that lists files which are not there is damage, one that lists none is an empty store.
+/// Opens a directory that holds only a manifest. The result must be an empty store or an error that names a file.
 fn manifest(payload: &[u8]) {
     let disk = SimDisk::new(0);
     write(&disk, "/data/manifest", &codec::seal(Kind::Manifest, 1, 0, payload));

@@ -1,5 +1,5 @@
-//! Runs and bases: whatever is done to a file, its reader refuses it or gives back what was written; and of chunks
-//! that carry a right checksum it takes exactly those whose pairs are whole and in order.
+//! Fuzzes the reader of run and base files. It must reject a corrupted file or return exactly what was written. If the
+//! checksums are valid, it must accept exactly the files whose pairs are well-formed and sorted, and match the trailer.
 
 use std::{
     cell::RefCell,
@@ -56,7 +56,7 @@ fn checkpoint(meta: &[u8]) -> Checkpoint {
     }
 }
 
-/// Pairs in order; a base has no deletions.
+/// Generates sorted pairs. Only a run gets deletions.
 fn pairs(kind: FileKind, input: &mut Input<'_>) -> BTreeMap<Bytes, Option<Bytes>> {
     let count = input.below(12);
     let mut pairs = BTreeMap::new();
@@ -64,7 +64,7 @@ fn pairs(kind: FileKind, input: &mut Input<'_>) -> BTreeMap<Bytes, Option<Bytes>
         let key = Bytes::copy_from_slice(input.bytes(12));
         let value = match input.byte() {
             0..=63 if kind == FileKind::Run => None,
-            // Now and then enough for several chunks.
+            // Occasionally a large value, so that a file can span several chunks.
             fill @ 250..=255 => Some(Bytes::from(vec![fill; 30_000])),
             _ => Some(Bytes::copy_from_slice(input.bytes(40))),
         };
@@ -73,7 +73,7 @@ fn pairs(kind: FileKind, input: &mut Input<'_>) -> BTreeMap<Bytes, Option<Bytes>
     pairs
 }
 
-/// A file, and what is in it.
+/// An encoded file, with the header and pairs that it contains.
 struct Written {
     bytes: Vec<u8>,
     holds: (Header, Pairs),
@@ -94,7 +94,7 @@ impl Written {
         Self { bytes, holds }
     }
 
-    /// One of a few that are made once: making one takes longer than reading it.
+    /// One of 16 cached files. Encoding a file takes longer than reading it.
     fn ready(at: usize) -> &'static Self {
         static READY: OnceLock<Vec<Written>> = OnceLock::new();
         let ready = READY.get_or_init(|| {
@@ -105,7 +105,7 @@ impl Written {
     }
 }
 
-/// Damage of any kind: what is read without an error is what was written, all of it.
+/// Corrupts a valid file. A read that succeeds must return exactly what was written.
 fn damaged(input: &mut Input<'_>) {
     let choice = input.byte();
     let fresh;
@@ -152,7 +152,8 @@ fn damage(bytes: &mut Vec<u8>, input: &mut Input<'_>) {
     }
 }
 
-/// Headers that carry a right checksum: what was put in comes out, or it is refused; no length is believed.
+/// Reads a header with a valid checksum and arbitrary content. It must be rejected or read back unchanged, and the declared
+/// length of its metadata must match the real one.
 fn header(input: &mut Input<'_>) {
     if input.flag() {
         let sealed = codec::seal(Kind::FileHeader, 1, 0, input.rest());
@@ -182,7 +183,8 @@ fn header(input: &mut Input<'_>) {
     }
 }
 
-/// Chunks of any pairs, each with a right checksum, and a right trailer (or one that lies).
+/// Reads a file of arbitrary chunks with valid checksums. Sometimes a chunk's payload has a flipped bit, or the trailer has a
+/// wrong count.
 fn chunks(input: &mut Input<'_>) {
     let kind = kind(input);
     let mut file = Vec::new();
@@ -224,7 +226,7 @@ fn chunks(input: &mut Input<'_>) {
     }
 }
 
-/// The header of a file of a kind.
+/// A valid encoded header for this kind of file.
 fn front(kind: FileKind) -> &'static [u8] {
     static FRONTS: OnceLock<[Vec<u8>; 2]> = OnceLock::new();
     let [run, base] = FRONTS.get_or_init(|| {
@@ -244,7 +246,7 @@ fn compressed(raw: &[u8]) -> Vec<u8> {
     COMPRESSOR.with_borrow_mut(|compressor| compressor.compress(raw).expect("it compresses"))
 }
 
-/// The raw bytes of a chunk: pairs as they should be, with something else among them now and then.
+/// Generates an uncompressed chunk: encoded pairs, occasionally with a wrong length field or stray bytes.
 fn chunk(input: &mut Input<'_>) -> Vec<u8> {
     let mut raw = Vec::new();
     for _ in 0..1 + input.below(5) {
@@ -270,7 +272,7 @@ fn chunk(input: &mut Input<'_>) -> Vec<u8> {
     raw
 }
 
-/// The pairs of a chunk by the book; `None` if it is not wholly made of them.
+/// Reference parser for an uncompressed chunk. Returns `None` if the chunk is malformed.
 fn parse(mut raw: &[u8]) -> Option<Pairs> {
     let mut pairs = Vec::new();
     let number = |raw: &mut &[u8]| {
@@ -298,7 +300,7 @@ fn trailer(header: &[u8], raws: &[Vec<u8>], pairs: u64, deletions: u64) -> Bytes
     codec::encode(Kind::FileTrailer, &(pairs, deletions, bytes as u64, hash.digest128()))
 }
 
-/// Reads a file to its end. What is answered on the way is in order already.
+/// Reads a whole file. Asserts that keys ascend, even before an error, and that an error names the file.
 fn read(bytes: &[u8]) -> Result<(Header, Pairs), Fault> {
     let disk = SimDisk::new(0);
     let file = disk.open(Path::new(PATH), OpenMode::Create).expect("the disk works");

@@ -1,6 +1,6 @@
-//! The bytes of a case as a source of choices. Where they end everything is 0, so every input is a whole case.
+//! Reads the fuzzer's bytes as a sequence of choices. Past the end every byte reads as 0, so any input is a valid case.
 
-/// What is left of the bytes.
+/// The unread bytes of a case.
 pub struct Input<'a>(&'a [u8]);
 
 impl<'a> Input<'a> {
@@ -24,7 +24,7 @@ impl<'a> Input<'a> {
         (high + usize::from(self.byte())) % bound.max(1)
     }
 
-    /// A number that is often small, and now and then near the end of its range.
+    /// A number that is usually below 32, sometimes close to `u64::MAX`, and sometimes arbitrary.
     pub fn number(&mut self) -> u64 {
         match self.byte() {
             small @ 0..=223 => u64::from(small) % 32,
@@ -37,7 +37,7 @@ impl<'a> Input<'a> {
         self.byte() & 1 == 1
     }
 
-    /// Up to `most` bytes, at most 255.
+    /// Takes up to `most` bytes, and never more than 255.
     pub fn bytes(&mut self, most: usize) -> &'a [u8] {
         let length = self.below(most.min(255) + 1).min(self.0.len());
         let (taken, rest) = self.0.split_at(length);
@@ -45,7 +45,7 @@ impl<'a> Input<'a> {
         taken
     }
 
-    /// All that is left.
+    /// Takes all remaining bytes.
     pub fn rest(&mut self) -> &'a [u8] {
         std::mem::take(&mut self.0)
     }

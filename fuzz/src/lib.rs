@@ -1,8 +1,8 @@
-//! The bodies of the fuzz targets: one module for each, `run` takes the bytes of a case.
+//! The fuzz targets, one module each. A module's `run` takes the bytes of one test case.
 //!
-//! `cargo fuzz` finds the bytes (`fuzz_targets/`, `scripts/fuzz`); `tests/corpus` of the store includes this file and
-//! runs all that was ever kept (`corpus/`, `findings/`) in each `scripts/test`. So a target must be quick,
-//! deterministic, and say what is broken by a panic.
+//! `cargo fuzz` searches for inputs (`fuzz_targets/`, `scripts/fuzz`). The store's `tests/corpus` includes this file and
+//! replays every saved input (`corpus/`, `findings/`) in each run of `scripts/test`. A target must therefore be fast and
+//! deterministic, and report a failure by panicking.
 
 #![allow(
     clippy::unwrap_used,
@@ -28,10 +28,10 @@ pub mod topology;
 mod wire;
 mod world;
 
-/// A target: its name, and what runs a case.
+/// A target's name, and the function that runs one case.
 pub type Target = (&'static str, fn(&[u8]));
 
-/// All of them.
+/// All fuzz targets.
 pub const TARGETS: &[Target] = &[
     ("apply", apply::run),
     ("config", config::run),

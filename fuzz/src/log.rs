@@ -1,13 +1,13 @@
-//! The write-ahead log on a disk in memory. Three kinds of cases:
+//! Fuzzes recovery of the write-ahead log on an in-memory disk. There are three kinds of cases:
 //!
-//! * *raw damage* to a log in which everything was synced. What `docs/internals/formats.md` promises is written down here a
-//!   second time ([`verdict`]): damage is refused, unless it cannot be told from the torn end of the last batch, which
-//!   is cut, and then the log is what it was before that batch. Never less, never something else.
-//! * *hostile records* with right checksums behind a valid log, in a batch of their own.
-//! * *hostile segments*: a header with a right checksum, and such a batch.
+//! * *Raw damage* to a fully synced log. `verdict` reimplements the rule in `docs/internals/formats.md`: damage must be
+//!   rejected unless it is indistinguishable from a torn write of the last batch. That batch is then discarded, and the log
+//!   must be exactly as it was before it.
+//! * *Hostile records* with valid checksums, in a batch appended to a valid log.
+//! * *Hostile segments*: arbitrary headers with valid checksums, each optionally followed by such a batch.
 //!
-//! The last two are refused with a fault that names the place, or make a log that holds what it says, that is the
-//! same when it is opened again, and that can be written on.
+//! In the last two, opening must either fail with a fault that names the location, or yield a log that is self-consistent, is
+//! unchanged after reopening, and accepts appends.
 
 use std::{
     collections::BTreeMap,
@@ -40,16 +40,16 @@ use super::{
 };
 
 const DIRECTORY: &str = "/data/log";
-/// Small, so that a few entries fill segments and tail; but a batch takes all of one append.
+/// Small enough that a few entries fill a segment and the tail, but large enough that one append fits in one batch.
 const SMALL: Options = Options { segment_bytes: 4096, batch_bytes: 4000, tail_bytes: 2000 };
 const SECTOR: usize = 512;
-/// A batch header, and a marker.
+/// Size of a batch header or a sync marker, including its envelope.
 const BATCH_BYTES: usize = HEADER_BYTES + 56;
 
 pub fn run(data: &[u8]) {
     let mut input = Input::new(data);
     let choice = input.byte();
-    // Every other log is also written on, which takes as long as all the rest.
+    // Only half of the cases append after recovery, because that takes as long as the rest of the case.
     let write = choice >= 128;
     match choice % 4 {
         0 | 1 => damaged(&mut input, write),
@@ -58,7 +58,7 @@ pub fn run(data: &[u8]) {
     }
 }
 
-/// A log whose writer is stepped by hand.
+/// An open log whose writer is stepped manually.
 struct Opened {
     log: Log,
     worker: Box<dyn Worker>,
@@ -94,7 +94,7 @@ impl Opened {
         while self.worker.step().expect("the disk works") == Step::Again {}
     }
 
-    /// Lets so much time pass that a marker is due.
+    /// Advances the clock far enough for the writer to write a sync marker.
     fn idle(&mut self) {
         self.settle();
         self.clock.advance(20);
@@ -156,7 +156,7 @@ fn entry(position: Position, payload: Option<&[u8]>) -> LogEntry {
     LogEntry::open(codec::seal(Kind::LogEntry, 1, 0, &bytes)).expect("it is an entry")
 }
 
-/// The log as it ought to be.
+/// Reference model of the log.
 #[derive(Clone, Debug, Default)]
 struct Model {
     vote: Option<StoredVote>,
@@ -174,7 +174,7 @@ impl Model {
         LogState { vote: self.vote, committed, purged: self.purged, last: self.last, entries }
     }
 
-    /// A position of the log, the one in front of it, or none.
+    /// Picks the position of an entry, or the purged position (`None` if nothing was purged).
     fn chosen(&self, input: &mut Input<'_>) -> Option<Position> {
         let all: Vec<Position> = self.entries.values().map(|(position, _)| *position).collect();
         match input.below(all.len() + 1) {
@@ -184,13 +184,13 @@ impl Model {
     }
 }
 
-/// A valid log, all of it synced.
+/// A valid, fully synced log.
 struct Built {
     disk: SimDisk,
-    /// What stands where, and what the log says with it in.
+    /// For each batch or marker, by segment and start offset: its end offset, and the state of the log after it.
     batches: BTreeMap<(PathBuf, usize), (usize, LogState)>,
     model: Model,
-    /// Segments have been removed.
+    /// Whether a purge has deleted any segment.
     purged: bool,
 }
 
@@ -244,7 +244,7 @@ impl Built {
             }
             7 => {
                 let Some(mut upto) = model.chosen(input) else { return };
-                // Beyond the end: a snapshot was installed.
+                // Sometimes purge further ahead, possibly past the last entry, as installing a snapshot does.
                 upto.index += [0, 0, 0, 9][input.below(4)];
                 if model.purged.is_none_or(|purged| purged.index < upto.index) {
                     model.purged = Some(upto);
@@ -257,7 +257,7 @@ impl Built {
                 opened.settle();
             }
             8 => {
-                // It never goes back.
+                // The committed position never decreases.
                 model.committed = model.committed.max(model.chosen(input));
                 opened.log.save_committed(model.committed).expect("the log works");
                 opened.idle();
@@ -266,7 +266,7 @@ impl Built {
         }
     }
 
-    /// Notes what new batches stand on the disk, and what the log says with them in.
+    /// Records each new batch on the disk, with the current state of the model.
     fn note(&mut self) {
         let state = self.model.state();
         let segments = segments(&self.disk);
@@ -280,13 +280,13 @@ impl Built {
     }
 }
 
-/// The segments that there are, oldest first.
+/// The paths of the segments, oldest first.
 fn segments(disk: &SimDisk) -> Vec<PathBuf> {
     let names = disk.list(Path::new(DIRECTORY)).expect("the disk works");
     names.iter().filter(|name| name.ends_with(".log")).map(|name| Path::new(DIRECTORY).join(name)).collect()
 }
 
-/// Where the header at or behind an offset stands.
+/// The offset of the next batch header from `offset` on. A header never crosses a sector boundary.
 fn header_place(offset: usize) -> usize {
     let left = SECTOR - offset % SECTOR;
     if left < BATCH_BYTES { offset + left } else { offset }
@@ -296,7 +296,7 @@ fn header_end(segment: &[u8]) -> usize {
     codec::open_any(segment).expect("a segment header").1
 }
 
-/// The batches and markers of a valid segment: where they begin and end.
+/// The start and end offsets of the batches and markers in a valid segment.
 fn batches(segment: &[u8]) -> Vec<(usize, usize)> {
     let mut at = header_end(segment);
     let mut found = Vec::new();
@@ -312,7 +312,7 @@ fn batches(segment: &[u8]) -> Vec<(usize, usize)> {
     }
 }
 
-/// Up to where a header or marker of a valid segment says that the segment was synced.
+/// The synced offset recorded in the batch header or marker at `place`.
 fn synced(segment: &[u8], place: usize) -> usize {
     let payload = place + HEADER_BYTES;
     usize::try_from(number(&segment[payload + 48..payload + 56])).expect("it fits")
@@ -323,7 +323,7 @@ fn number(bytes: &[u8]) -> u64 {
 }
 
 fn is_zero(bytes: &[u8]) -> bool {
-    // A comparison of memory is one step for the compiler's counters, not one for each byte.
+    // A slice comparison is a single `memcmp`; a loop would hit the coverage counters for every byte.
     bytes == &[0; SECTOR][..bytes.len()]
 }
 
@@ -354,7 +354,7 @@ fn damaged(input: &mut Input<'_>, write: bool) {
     go_on(&disk, opened, write);
 }
 
-/// Changes a segment, as a rule where it holds something: up to `used`.
+/// Corrupts a segment, usually within the first `used` bytes, which hold its data.
 fn damage(disk: &SimDisk, path: &Path, used: usize, input: &mut Input<'_>) {
     let what = input.below(8);
     let at = input.below(65_536);
@@ -369,7 +369,7 @@ fn damage(disk: &SimDisk, path: &Path, used: usize, input: &mut Input<'_>) {
             0 => {}
             1 | 2 if at < bytes.len() => bytes[at] ^= 1 << (length % 8),
             3 => bytes[at..end].fill(0),
-            // What a sector holds that was never written, or the end of it.
+            // Simulate a torn write: zero a whole sector, or its tail.
             4 | 5 => {
                 let end = (sector + SECTOR).min(bytes.len());
                 bytes[if length & 1 == 1 { at } else { sector }..end].fill(0);
@@ -383,19 +383,19 @@ fn damage(disk: &SimDisk, path: &Path, used: usize, input: &mut Input<'_>) {
     });
 }
 
-/// What is to be expected of a log.
+/// The expected result of opening a damaged log.
 enum Verdict {
-    /// It holds exactly this.
+    /// The log must open with exactly this state.
     Holds(LogState),
-    /// Like `Holds`, but segments that a lost batch had purged may be missing.
+    /// Like `Holds`, but opening may also fail, because the lost batch may have purged segments that are now missing.
     HoldsOrMisses(LogState),
-    /// It must be refused.
+    /// Opening must fail.
     Damage,
-    /// What was written over a record is a record again: no checksum can tell.
+    /// The corrupted bytes form a record with a valid checksum, so either result is allowed.
     Unclear,
 }
 
-/// The rule of `docs/internals/formats.md`, "What cannot be read at start".
+/// Predicts the result by the rule "Unreadable bytes found at startup" in `docs/internals/formats.md`.
 fn verdict(built: &Built, paths: &[PathBuf], before: &[Vec<u8>], now: &[Vec<u8>]) -> Verdict {
     let gone = built.batches.range(..(paths[0].clone(), 0)).next_back();
     let mut state = gone.map(|(_, (_, state))| state.clone()).unwrap_or_default();
@@ -422,7 +422,8 @@ fn verdict(built: &Built, paths: &[PathBuf], before: &[Vec<u8>], now: &[Vec<u8>]
             if codec::open_any(&now[bad..]).is_ok() {
                 return Verdict::Unclear;
             }
-            // A marker does not vouch for the committed position, which is written with it.
+            // A later header or marker proves a sync only up to its synced offset. That offset does not cover a committed
+            // position written together with the marker.
             let vouches = |place: usize| !changed(place, place + BATCH_BYTES) && synced(before, place) > bad;
             let vouched = !last || all[at + 1..].iter().any(|(place, _)| vouches(*place));
             if vouched || !torn(now, bad, extent) {
@@ -439,7 +440,7 @@ fn verdict(built: &Built, paths: &[PathBuf], before: &[Vec<u8>], now: &[Vec<u8>]
     Verdict::Holds(state)
 }
 
-/// The records of a valid batch: where they begin and end.
+/// The start and end offsets of the records in a valid batch.
 fn records_of(segment: &[u8], from: usize, to: usize) -> impl Iterator<Item = (usize, usize)> {
     let mut at = from;
     std::iter::from_fn(move || {
@@ -449,7 +450,7 @@ fn records_of(segment: &[u8], from: usize, to: usize) -> impl Iterator<Item = (u
     })
 }
 
-/// Whether a sector from `bad` on was never written.
+/// Whether `bad..extent` looks like a torn write: its part of some sector is all zeros.
 fn torn(segment: &[u8], bad: usize, extent: usize) -> bool {
     let mut at = bad;
     while at < extent {
@@ -469,7 +470,7 @@ fn refusal(fault: &Fault) {
     assert!(text.contains("offset") || text.contains("missing"), "it does not say where: {text}");
 }
 
-/// A log that was opened is the same when it is opened again, and can be written on.
+/// Asserts that the log is unchanged after reopening and, if `write` is set, that an appended entry survives reopening too.
 fn go_on(disk: &SimDisk, opened: Opened, write: bool) {
     let state = opened.state();
     drop(opened);
@@ -488,7 +489,7 @@ fn go_on(disk: &SimDisk, opened: Opened, write: bool) {
     assert_eq!(Opened::open(disk).expect("it was just written").state(), after, "what was appended is not there");
 }
 
-// Hostile bytes with right checksums.
+// Hostile input with valid checksums.
 
 fn hostile_records(input: &mut Input<'_>, write: bool) {
     let built = Built::new(input);
@@ -505,7 +506,7 @@ fn hostile_records(input: &mut Input<'_>, write: bool) {
     judge(&disk, write);
 }
 
-/// What a segment's header holds: log id, sequence, bytes, end of the one before; vote, committed, purged, last.
+/// The payload of a segment header: log id, sequence, file size, end of the previous segment; vote, committed, purged, last.
 type Header = ((u128, u64, u64, u64), (Option<StoredVote>, [Option<Position>; 3]));
 
 fn sequence(segment: &[u8]) -> u64 {
@@ -549,7 +550,7 @@ fn judge(disk: &SimDisk, write: bool) {
     }
 }
 
-/// A batch for `place`, whose header is right (as a rule), with records of any kind.
+/// Generates a batch of arbitrary records for offset `place`. Its header sometimes has a wrong field or the wrong kind.
 fn batch(place: usize, synced: usize, sequence: u64, last: Option<Position>, input: &mut Input<'_>) -> Vec<u8> {
     let lie = input.below(16);
     let amount = input.number();

@@ -1,4 +1,4 @@
-//! Messages between peers: each is taken for what it is and for nothing else, and comes out as it went in.
+//! Fuzzes the messages between Raft peers. A frame must decode as at most one type of message, and survive a round trip.
 
 use std::fmt::Debug;
 
@@ -53,7 +53,7 @@ fn id(text: &str) {
     }
 }
 
-/// A head and entries, each with a right checksum.
+/// Builds an append request whose head and entries have valid checksums and arbitrary payloads.
 fn sealed_append(input: &mut Input<'_>) {
     let head = codec::seal(Kind::Peer, 1, 0, input.bytes(60));
     let mut entries = Vec::new();
@@ -73,7 +73,7 @@ fn append(request: v1::AppendRequest) {
     assert_eq!(wire::open_append(again).map(|opened| opened.to_string()), Ok(text));
 }
 
-/// Every way to take a frame; at most one may.
+/// Decodes a frame as each type of Raft message. At most one type may match.
 fn frame(bytes: &[u8]) {
     let head = v1::AppendRequest { head: Bytes::copy_from_slice(bytes), ..Default::default() };
     let append_taken = wire::open_append(head.clone()).is_ok();
@@ -83,7 +83,7 @@ fn frame(bytes: &[u8]) {
         wire::open_fetched,
         |head| wire::fetched(head.transfer, &head.meta),
         |head| {
-            // Who fetches asks no leader, so no vote goes with the answer.
+            // Any member may serve a fetched snapshot, so it carries no leader's vote to compare.
             format!("{} {:?}", head.transfer, head.meta)
         },
     );
@@ -106,7 +106,7 @@ fn debug<T: Debug>(message: &T) -> String {
     format!("{message:?}")
 }
 
-/// Opens, seals and opens again; whether it could be opened.
+/// Returns whether `bytes` decode, and if so asserts that the message survives a round trip.
 fn same<T>(
     bytes: &[u8],
     open: impl Fn(&[u8]) -> Result<T, DecodeError>,

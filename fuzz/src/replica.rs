@@ -1,4 +1,4 @@
-//! One replica in memory, and what layers read of it.
+//! An in-memory replica, with views for the layers to read.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use meshstore::{
 };
 use meshstore_test_support::state_machine::{Pairs, logged};
 
-/// A state machine and its pairs. Copying it is cheap until it is written to.
+/// A state machine and its key-value pairs. Cloning is cheap, because the pairs are copied on write.
 #[derive(Clone, Default)]
 pub struct Replica {
     state: State,
@@ -27,19 +27,19 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// An empty replica at these times.
+    /// An empty replica with the given log time and wall time.
     pub fn at(log_time_ms: u64, wall_ms: u64) -> Self {
         Self { log_time_ms, wall_ms, ..Self::default() }
     }
 
-    /// Applies what nobody can have raced, and audits everything.
+    /// Applies an action without guards, then audits the state.
     pub fn apply(&mut self, action: Action) -> Outcome {
         let (outcome, _) = self.propose(vec![], action);
         self.audit();
         outcome
     }
 
-    /// Applies a proposal that relies on `compares`: its outcome, and what became of the state.
+    /// Applies a proposal guarded by `compares`. Returns its outcome and the resulting commits.
     pub fn propose(&mut self, compares: Vec<Compare>, action: Action) -> (Outcome, Vec<Commit>) {
         let guards = Guards { compares, ..Guards::default() };
         let proposal = Proposal { principal: "p".into(), call: None, guards, action };
@@ -50,7 +50,7 @@ impl Replica {
         (applied.outcomes.into_iter().next().expect("one outcome for one proposal"), applied.commits)
     }
 
-    /// Compares the accounts with all pairs.
+    /// Asserts that the totals recorded for each scope match the stored pairs.
     pub fn audit(&self) {
         self.pairs.audit(self.state.meta());
     }

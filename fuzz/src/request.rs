@@ -1,7 +1,7 @@
-//! What clients send: decoded, checked and made a transaction as the services do, which is then applied; lists are
-//! read page by page and compared with what their filter selects; statuses come out as they went in.
+//! Fuzzes client requests. A write is decoded, validated and turned into a transaction as the services do it, then applied and
+//! read back. Lists are read page by page and compared with a reference filter. Errors must survive a round trip.
 //!
-//! The first byte chooses the call, the rest is its request (or what it is about).
+//! The first byte selects the call; the rest is its request, or the input from which one is generated.
 
 use std::{sync::OnceLock, time::Duration};
 
@@ -123,8 +123,8 @@ fn save_config(bytes: &[u8]) {
     assert_eq!(config::get(&view, &key).map(|found| found.value), Ok(value_json));
 }
 
-/// JSON that is accepted is what any parser takes (but for the depth and numbers that ours bounds), and comes back
-/// byte for byte.
+/// JSON that the store accepts must also parse with `serde_json`, and be read back byte for byte. The converse is not checked,
+/// because the store limits nesting depth and numbers.
 fn json(text: &str) {
     let parsed = serde_json::from_str::<Box<serde_json::value::RawValue>>(text);
     let Some(view) = written(config::save("k", text.to_owned())) else { return };
@@ -207,7 +207,7 @@ fn transact(bytes: &[u8]) {
                 Err(Error::NotFound { .. }) => Ok(true),
                 other => other.map(|()| false),
             },
-            // There are no leases with which it could go.
+            // The fixture has no leases, so a transaction that attaches a record to one must not succeed.
             Change::Attached { .. } => Ok(false),
         };
         assert_eq!(found, Ok(true), "a change of a transaction is not there");
@@ -227,7 +227,7 @@ fn is_there(view: &View, record: &RecordId) -> Result<()> {
     }
 }
 
-/// The store with a write in that cannot fail once it is accepted; `None`: it is not.
+/// Applies an unconditional write and returns the resulting view, or `None` if validation rejects the write.
 fn written(write: Result<Write>) -> Option<View> {
     match decide(write) {
         Ok((decided, view)) => {
@@ -242,7 +242,7 @@ fn written(write: Result<Write>) -> Option<View> {
     }
 }
 
-/// Applies what a layer made to the fixture, audits the store, and asks the layer what it means.
+/// Applies a layer's write to a copy of the small fixture, audits the state, and translates the outcome into a result.
 fn decide(write: Result<Write>) -> Result<(WriteResult, View)> {
     let mut replica = small().clone();
     let Write { transaction, guards: _, meaning, .. } = lease::update_counters(&replica.view(), write?)?;
@@ -267,7 +267,7 @@ fn list_messages(bytes: &[u8]) {
     messages(&filter, &page);
 }
 
-/// A filter that is likely to select something.
+/// Lists messages with a generated filter that is likely to match some.
 fn filtered(input: &mut Input<'_>) {
     let name = |input: &mut Input<'_>| match input.below(4) {
         0 => None,
@@ -284,7 +284,7 @@ fn filtered(input: &mut Input<'_>) {
     messages(&filter, &page);
 }
 
-/// All pages from the one that is asked for; together they are what the filter selects, or its end.
+/// Reads all pages from `page` on. They must hold exactly the messages that match, or a suffix of them if `page` has a cursor.
 fn messages(filter: &MessageFilter, page: &PageRequest) {
     let view = fixture().view();
     let selected = selected(filter);
@@ -304,7 +304,7 @@ fn messages(filter: &MessageFilter, page: &PageRequest) {
     }
 }
 
-/// The pages of a list from one on; `None` if it is refused.
+/// Collects the items of all pages from `page` on. Returns `None` if the first request is rejected.
 fn pages<T>(page: &PageRequest, read: impl Fn(&PageRequest) -> Result<Page<T>>) -> Option<Vec<T>> {
     let mut page = page.clone();
     let mut found = Vec::new();
@@ -371,7 +371,7 @@ fn keys(prefix: &str, page: &PageRequest, read: impl Fn(&PageRequest) -> Result<
     assert!(!page.cursor.is_empty() || found == selected, "{prefix:?}: {found:?} of {selected:?}");
 }
 
-/// A cursor of this very list, with another position: it reads the rest of its own list and nothing else.
+/// Forges the position in a valid cursor. Unless it is rejected, the cursor must yield a suffix of its own list.
 fn forged_cursor(input: &mut Input<'_>) {
     let view = fixture().view();
     let name = |input: &mut Input<'_>| match input.below(NAMES.len() + 1) {
@@ -389,7 +389,7 @@ fn forged_cursor(input: &mut Input<'_>) {
     messages(&filter, &PageRequest { limit: 3, cursor: URL_SAFE_NO_PAD.encode(forged) });
 }
 
-/// A stored message whose bytes are not what was written is a broken node, and no panic.
+/// Stores a message with an arbitrary payload. Getting and listing it must not panic, and must both succeed or both fail.
 fn stored_message(payload: &[u8]) {
     let mut replica = small().clone();
     let mut put = message::store(Message { id: "x".into(), from: "f".into(), to: "t".into(), ..Message::default() })
@@ -429,7 +429,7 @@ fn deadline(value: &[u8]) {
     }
 }
 
-// The store that is asked.
+// Fixtures.
 
 /// Names that are hard to order, and prefixes of each other.
 const NAMES: &[&str] =
@@ -461,19 +461,19 @@ fn selected(filter: &MessageFilter) -> Vec<Message> {
     selected
 }
 
-/// What lists are read from, and single records.
+/// The fixture for reads.
 fn fixture() -> &'static Replica {
     static FIXTURE: OnceLock<Replica> = OnceLock::new();
     FIXTURE.get_or_init(|| with(stored(), NAMES))
 }
 
-/// What is written to: less, because it is copied and audited for every write.
+/// The fixture for writes. It is smaller, because every write copies and audits it.
 fn small() -> &'static Replica {
     static SMALL: OnceLock<Replica> = OnceLock::new();
     SMALL.get_or_init(|| with(stored().into_iter().take(2).collect(), &["a"]))
 }
 
-/// A store with messages, and one record of every other kind under each name.
+/// A replica with the given messages and, under each name, a state, a node state, a route and a config record.
 fn with(messages: Vec<Message>, names: &[&str]) -> Replica {
     let mut writes: Vec<Result<Write>> = messages.into_iter().map(message::store).collect();
     for name in names {

@@ -1,8 +1,7 @@
-//! What came to the store after single records: logs of groups, messages in chunks and rules of what is kept, and who
-//! belongs to the cluster.
+//! Fuzzes the consensus logs of groups, chunked messages, retention rules, and the messages about cluster membership.
 //!
-//! The first byte chooses: a script over a replica ([`log`], [`messages`]), the frames of one message ([`assembly`]), or the
-//! bytes of a message of the wire.
+//! The first byte selects a script of operations on a replica (`log`, `messages`), the chunks of one upload (`assembly`), or a
+//! single protobuf message.
 
 mod assembly;
 mod log;
@@ -36,7 +35,7 @@ pub fn run(data: &[u8]) {
     }
 }
 
-/// An answer that is no success, and no sign of a broken node.
+/// Asserts that an error is an ordinary refusal rather than a node fault, and that it survives a round trip.
 fn refused(error: &Error) {
     let known = matches!(
         error,
@@ -46,7 +45,7 @@ fn refused(error: &Error) {
     told(error);
 }
 
-/// Frames, entries and rules as anybody may send them.
+/// Decodes arbitrary bytes as a protobuf message about large messages, log entries or retention rules.
 fn wire(input: &mut Input<'_>) {
     let kind = input.below(20);
     let bytes = input.rest();
@@ -74,7 +73,7 @@ fn wire(input: &mut Input<'_>) {
     }
 }
 
-/// A frame of a message that is sent.
+/// Checks that an upload frame survives conversion to the model and back, unless its header is rejected.
 fn frame(bytes: &[u8]) {
     use v1::store_large_message_request::Frame;
     match decode::<v1::StoreLargeMessageRequest>(bytes).and_then(|request| request.frame) {
@@ -99,7 +98,7 @@ fn announced(header: v1::LargeMessageHeader) {
     }
 }
 
-/// A frame of a message that is read: the first, or a later one, and never both.
+/// Checks that a download frame never decodes as both a first frame and a chunk, and converts back unchanged.
 fn read_frame(bytes: &[u8]) {
     let Some(frame) = decode::<v1::ReadLargeMessageResponse>(bytes) else { return };
     let first: Result<(v1::ReadHeader, Stored<Message>), Error> = frames::first_frame(frame.clone());
@@ -114,7 +113,7 @@ fn read_frame(bytes: &[u8]) {
     }
 }
 
-/// Who belongs to the cluster: what is asked, and what a node tells.
+/// Checks the requests and responses for cluster membership, status and backup.
 fn cluster(input: &mut Input<'_>) {
     match input.below(16) {
         0 => decoded::<v1::AddMemberRequest>(input.rest()),

@@ -1,8 +1,8 @@
-//! Changes of the definition of meshes: a case is a script of requests, of time that passes, and of reads.
+//! Fuzzes changes to the mesh topology. A case is a script of requests, clock advances and reads.
 //!
-//! Invariants after each step: a refused request changes nothing; each change is in the history once, with its real effect
-//! on each item; the topology is consistent, and every earlier revision can be restored; applying a mesh as it is shown
-//! changes nothing; everything survives encoding and decoding; and a change decided on outdated state has no effect.
+//! Invariants: a refused request changes nothing; each change is in the history once, with its real effect on each item; the
+//! topology is consistent, and every earlier revision can be restored; applying an exported mesh changes nothing; everything
+//! survives encoding and decoding; and a change decided on outdated state has no effect.
 
 mod choose;
 mod items;
@@ -45,7 +45,7 @@ use super::{
     wire::{answer, decoded, sent, told},
 };
 
-/// The most steps of a case. Further input is ignored.
+/// The maximum number of steps in a case. Further input is ignored.
 const STEPS: usize = 32;
 
 pub fn run(data: &[u8]) {
@@ -60,7 +60,7 @@ pub fn run(data: &[u8]) {
         }
         case.step(&mut input);
     }
-    // Where nothing was written there is nothing to find.
+    // Skip the final checks if the case wrote nothing.
     if case.replica.revision() > before {
         case.end();
     }
@@ -74,26 +74,26 @@ struct Waiting {
     due_ms: u64,
 }
 
-/// The store, and what it must show.
+/// The replica under test, and the model that it must match.
 #[derive(Clone, Default)]
 struct Case {
     replica: Replica,
     id_generator: IdGenerator,
-    /// Items of a page.
+    /// Page size for lists.
     limit: u32,
     items: Items,
-    /// What was shown from a revision on.
+    /// The items after each change, with its revision.
     past: Vec<(u64, Items)>,
     entries: Vec<HistoryEntry>,
-    /// Of each item: the revisions that created and changed it, and its version.
+    /// By item id: create revision, modification revision and version.
     versions: BTreeMap<String, (u64, u64, u64)>,
     waiting: Option<Waiting>,
-    /// What nodes have reported, and when.
+    /// By node id: the revision that the node reported as applied, and the wall time of the report.
     reports: BTreeMap<String, (u64, u64)>,
     identities: BTreeMap<u64, String>,
 }
 
-/// Where a case begins: with nothing; with a few meshes; with a history of them; and with a change that waits.
+/// A cached initial state: empty (0), two meshes (1), two meshes with a history (2), or with an unconfirmed change (3).
 fn prepared(choice: usize) -> Case {
     thread_local! {
         static PREPARED: [Case; 4] = std::array::from_fn(prepare);
@@ -101,7 +101,7 @@ fn prepared(choice: usize) -> Case {
     PREPARED.with(|prepared| prepared[choice].clone())
 }
 
-/// The name of a mesh, those of its nodes, and which routes it has.
+/// A mesh's name, the names of its nodes, and numbers that select its routes.
 type Described<'a> = (&'a str, &'a [&'a str], &'a [usize]);
 
 fn prepare(much: usize) -> Case {
@@ -120,7 +120,7 @@ fn prepare(much: usize) -> Case {
     case
 }
 
-/// A mesh whose first node is in a region, and with routes from nodes to others.
+/// A request to apply a mesh with the given nodes and routes. Its first node is in a region.
 fn described(mesh: &str, nodes: &[&str], routes: &[usize], confirm_within_ms: u64) -> v1::ApplyRequest {
     let region = v1::RegionFields { region_name: Some("a".into()), ..v1::RegionFields::default() };
     let node = |(at, name): (usize, &&str)| {
@@ -193,7 +193,8 @@ impl Case {
         }
     }
 
-    /// What is decided now; `None`: there is nothing to propose. And whether that is right, where it is known.
+    /// Decides a request on the current state, and checks the decision where the model can predict it. Returns `None` if the
+    /// request is refused or changes nothing.
     fn decide(&mut self, request: &Request) -> Option<Decision> {
         let view = self.replica.view();
         let revision = self.replica.revision();
@@ -228,7 +229,8 @@ impl Case {
         Some(decision)
     }
 
-    /// Proposes what was decided; `raced`: the topology has changed since.
+    /// Proposes a decision, checks its effect and updates the model. If `raced` is set, the decision is stale and must have no
+    /// effect.
     fn propose(&mut self, decision: Decision, raced: bool) {
         let before = (self.replica.revision(), self.replica.meta().state_hash());
         let Decision { revision: decided_on, write, note, cause, edits, created, applied } = decision;
@@ -283,7 +285,7 @@ impl Case {
         self.entries.last().map(|entry| entry.change.author.clone()).unwrap_or_default()
     }
 
-    /// What a revision did to the records of items.
+    /// Updates the expected revisions and version of each edited item.
     fn count(&mut self, revision: u64, edits: &[Edit]) {
         for edit in edits {
             let id = edit.item().expect("an edit of an item").id().to_owned();
@@ -298,7 +300,7 @@ impl Case {
         }
     }
 
-    /// All items, as lists show them.
+    /// Lists all items in the view.
     fn seen(&self, view: &View) -> Items {
         let all = ItemKind::ALL.into_iter().flat_map(|kind| listed(view, kind, self.limit));
         Rc::new(all.map(|stored| (stored.value.id().to_owned(), stored.value)).collect())
@@ -347,7 +349,7 @@ impl Case {
         assert_eq!(draft.edits(), Ok(vec![]), "what is so already is a change");
     }
 
-    /// A mesh is applied as it is shown, but for what is left out, and in another order.
+    /// Exports a mesh and applies it again, possibly with nodes and routes dropped or in reverse order.
     fn vary(&mut self, input: &mut Input<'_>) {
         let mesh_id = self.choice(input).id(ItemKind::Mesh);
         let Ok(topology) = read::topology(&self.replica.view(), &mesh_id) else { return };
@@ -380,7 +382,7 @@ impl Case {
         assert_eq!(self.seen(&self.replica.view()), self.items);
     }
 
-    /// Something is decided, then something else happens, then it is proposed.
+    /// Decides a request, runs another step, and only then proposes the decision, which may be stale by then.
     fn race(&mut self, input: &mut Input<'_>) {
         let confirm = self.waiting.is_some() && input.flag();
         let request =
@@ -399,7 +401,7 @@ impl Case {
         self.propose(decision, late || self.entries.len() > changes);
     }
 
-    // What goes on beside.
+    // Time, and writes that leave the topology unchanged.
 
     fn pass(&mut self, input: &mut Input<'_>) {
         let ms = [0, 1, 998, 999, 1_000, 1_001, 5_000, 86_400_000][input.below(8)];
@@ -410,7 +412,7 @@ impl Case {
         self.grant_if_overdue(input);
     }
 
-    /// Mostly the leader is quick.
+    /// Half of the time, runs the leader's rollback of an overdue change right away.
     fn grant_if_overdue(&mut self, input: &mut Input<'_>) {
         if input.flag() {
             self.execute(&Request::Overdue);
@@ -438,7 +440,8 @@ impl Case {
         );
     }
 
-    /// A write beside a node: whether it was done, which it is if the node is there.
+    /// Applies a write that refers to a node, and returns whether it succeeded. A valid write must succeed exactly if the node
+    /// exists.
     fn beside(&mut self, write: meshstore::Result<Write>, node_id: &str) -> bool {
         let before = (self.replica.revision(), self.replica.meta().state_hash());
         let write = match write {
@@ -514,7 +517,7 @@ impl Case {
         }
     }
 
-    /// Whatever is asked for by an id or name.
+    /// Looks up an item by id and by name, and compares the results with the model.
     fn look(&mut self, input: &mut Input<'_>) {
         let kind = ItemKind::ALL[input.below(4)];
         let id = self.choice(input).id(kind);
@@ -537,7 +540,7 @@ impl Case {
         assert_eq!(read::by_name(&view, kind, &name).ok().map(|found| found.value).as_ref(), named);
     }
 
-    /// A cursor of one list is of no use to another, and one that is damaged to none.
+    /// Other lists must reject a cursor of the mesh list. A corrupted cursor must be rejected or yield only existing items.
     fn cursor(&mut self, input: &mut Input<'_>) {
         let view = self.replica.view();
         let one = PageRequest { limit: 1, cursor: String::new() };
@@ -561,7 +564,7 @@ impl Case {
         }
     }
 
-    /// The checks of the whole topology at the end of a case.
+    /// Checks the whole topology at the end of a case.
     fn end(&self) {
         self.replica.audit();
         let view = self.replica.view();
@@ -582,7 +585,7 @@ impl Case {
             match item {
                 Item::Mesh(mesh) => self.mesh(&view, &mesh.id),
                 Item::Node(node) => {
-                    // Routes both ways begin at both ends.
+                    // A bidirectional route is listed for both of its nodes.
                     let from = |item: &&Item| {
                         matches!(item, Item::Route(route) if route.source_node_id == node.id
                             || route.bidirectional && route.target_node_id == node.id)
@@ -608,7 +611,7 @@ impl Case {
     }
 }
 
-/// The entries of one revision as one.
+/// Merges consecutive history entries of the same revision into one.
 fn whole(entries: Vec<HistoryEntry>) -> Vec<HistoryEntry> {
     let mut whole: Vec<HistoryEntry> = Vec::new();
     for entry in entries {
@@ -639,7 +642,7 @@ fn refused(error: &Error) {
     told(error);
 }
 
-/// What else comes over the wire.
+/// Decodes the remaining input as one of the other topology messages.
 fn raw(input: &mut Input<'_>) {
     let kind = input.below(16);
     let bytes = input.rest();

@@ -1,4 +1,4 @@
-//! What crosses the wire: messages that are decoded come out as they went in, and errors survive headers.
+//! Round-trip checks shared by the targets: messages through protobuf, and errors through gRPC headers.
 
 use std::fmt::Debug;
 
@@ -8,19 +8,19 @@ use meshstore::{
 };
 use tonic::Status;
 
-/// A message of these bytes, if they are one.
+/// Decodes a message and asserts that it survives a round trip. Returns `None` if the bytes do not decode.
 pub fn decode<M: prost::Message + Default + PartialEq + Debug>(bytes: &[u8]) -> Option<M> {
     let message = M::decode(bytes).ok()?;
     assert!(same(&sent(&message), &message), "{message:?} is not what it was");
     Some(message)
 }
 
-/// A message as the other side reads it.
+/// Encodes and decodes a message, as sending it would.
 pub fn sent<M: prost::Message + Default>(message: &M) -> M {
     M::decode(message.encode_to_vec().as_slice()).expect("what was encoded can be decoded")
 }
 
-/// Whether messages are the same; a number that is none is the same as itself.
+/// Whether two messages are equal, treating NaN as equal to itself.
 fn same<M: PartialEq + Debug>(one: &M, other: &M) -> bool {
     one == other || format!("{one:?}") == format!("{other:?}")
 }
@@ -29,7 +29,7 @@ pub fn decoded<M: prost::Message + Default + PartialEq + Debug>(bytes: &[u8]) {
     drop(decode::<M>(bytes));
 }
 
-/// What a server answers, as a client reads it.
+/// Converts a server's response as a client does. The only error allowed is `Error::Unexpected`.
 pub fn answer<M: prost::Message + Default + PartialEq + Debug, T: TryFrom<M, Error = Error>>(bytes: &[u8]) {
     let Some(answer) = decode::<M>(bytes) else { return };
     if let Err(error) = T::try_from(answer) {
@@ -37,7 +37,8 @@ pub fn answer<M: prost::Message + Default + PartialEq + Debug, T: TryFrom<M, Err
     }
 }
 
-/// An error survives the wire: at once if its texts are short, else with them shortened once. And it fits.
+/// Asserts that an error fits in 8 KiB of gRPC headers and survives a round trip. The first trip may truncate a long text; a
+/// second must change nothing.
 pub fn told(error: &Error) {
     let once = through_headers(error);
     assert_eq!(through_headers(&once), once);

@@ -1,4 +1,4 @@
-//! The world that a case runs in: a disk in memory, and time that stands still until it is moved.
+//! The environment of a case: an in-memory disk and a manual clock.
 
 use std::{
     sync::{
@@ -11,10 +11,10 @@ use std::{
 use meshstore::environment::{Clock, Environment, executor::Threads, net::RealNet};
 use meshstore_test_support::sim_disk::SimDisk;
 
-/// The random id of everything that asks for one.
+/// The fixed value that the clock returns in place of a random number.
 pub const CHANCE: u128 = 0x1234_5678_9abc_def0;
 
-/// Time, in milliseconds.
+/// A manual clock: monotonic time, in milliseconds, moves only by `advance`. Wall time is always 0.
 #[derive(Default)]
 pub struct HandClock(AtomicU64);
 
@@ -36,7 +36,7 @@ impl Clock for HandClock {
     }
 }
 
-/// This disk, this clock; nothing else is used.
+/// An environment with the given disk and clock. Its executor and network are real, but no target uses them.
 pub fn environment(disk: &SimDisk, clock: Arc<HandClock>) -> Environment {
     Environment { disk: Arc::new(disk.clone()), clock, executor: Arc::new(Threads::default()), net: Arc::new(RealNet) }
 }

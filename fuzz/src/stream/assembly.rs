@@ -1,4 +1,5 @@
-//! What arrives of a message's content: taken if, and only if, it is what was announced.
+//! Fuzzes the assembly of a message from chunks. They must be accepted if and only if they are valid and match the upload
+//! header.
 
 use std::{collections::BTreeMap, sync::OnceLock};
 
@@ -18,7 +19,7 @@ use super::{
     refused,
 };
 
-/// A little more than a chunk may have.
+/// Test data, one byte longer than the largest chunk allowed.
 fn data() -> &'static Bytes {
     static DATA: OnceLock<Bytes> = OnceLock::new();
     DATA.get_or_init(|| (0..=limits::MESSAGE_CHUNK_BYTES).map(|at| (at % 251) as u8).collect())
@@ -116,7 +117,7 @@ fn announced(input: &mut Input<'_>) -> UploadHeader {
     UploadHeader { message, size, chunks, crc32c }
 }
 
-/// A chunk: mostly the one that is missing first, with about its share.
+/// Generates a chunk: usually the first missing one, often with an even share of the remaining bytes.
 fn chunk(input: &mut Input<'_>, announced: &UploadHeader, arrived: &BTreeMap<u32, Bytes>) -> Option<Chunk> {
     let shape = input.byte();
     if shape >= 240 {

@@ -1,4 +1,4 @@
-//! The logs of groups, compared with a map: a script of appends, deletions and reads.
+//! Runs a script of appends, deletions and reads on the consensus logs of groups, and compares the results with a map.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +49,7 @@ pub(super) fn run(input: &mut Input<'_>) {
 #[derive(Default)]
 struct Case {
     replica: Replica,
-    /// By group, index and term: the entry and the revision of it.
+    /// The reference model: maps group, index and term to the entry's JSON and revision.
     entries: BTreeMap<(String, u64, u64), (String, u64)>,
 }
 
@@ -78,7 +78,7 @@ impl Case {
         }
     }
 
-    /// What became of a write; nothing has changed if it was refused.
+    /// Applies a write and returns its revision. Asserts that a refused write changes nothing.
     fn done(&mut self, write: Write) -> Result<u64> {
         let before = (self.replica.revision(), self.replica.meta().state_hash());
         let (outcome, _) = self.replica.propose(write.guards, Action::Transact(write.transaction));
@@ -136,7 +136,7 @@ impl Case {
         let index = input.number();
         let term = input.flag().then(|| input.number());
         let mut expected = self.expected(&group, Indexes { first: index, last: index });
-        // The last index 0 stands for all.
+        // `last: 0` means no upper bound, so filter by index again.
         expected.retain(|stored| stored.value.index == index && term.is_none_or(|term| term == stored.value.term));
         match get(&self.replica.view(), &group, index, term) {
             Ok(found) => {
@@ -197,7 +197,8 @@ impl Case {
         }
     }
 
-    /// An entry for the Raft log itself: known again there, and in no group.
+    /// Writes an application entry, which belongs to no group. Its JSON must be recoverable from the proposal, and appear in
+    /// the wire form of the Raft log.
     fn application(&mut self, json: String) {
         let write = match application(json.clone()) {
             Ok(write) => write,
@@ -218,7 +219,8 @@ impl Case {
         assert_eq!(batch.proposals.first().and_then(|proposal| proposal.entry_json.clone()), Some(json));
     }
 
-    /// A cursor of this very list, with another position: it reads the rest of its own list and nothing else.
+    /// Forges the position, and sometimes the revision, in a valid cursor. The cursor must yield a suffix of its own list, and
+    /// may be rejected only if its revision is wrong.
     fn forged(&self, input: &mut Input<'_>) {
         let group = group(input);
         let indexes = Indexes { first: input.number(), last: input.number() };
@@ -243,7 +245,7 @@ impl Case {
         }
     }
 
-    /// A cursor of another list is of no use.
+    /// A cursor must be accepted only for the group and index range that it was issued for.
     fn foreign(&self, input: &mut Input<'_>) {
         let one = group(input);
         let other = group(input);

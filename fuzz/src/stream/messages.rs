@@ -1,8 +1,9 @@
-//! Messages of any size, and what is kept of them: a script of uploads in any order, of messages that overwrite each other,
-//! of rules, of time that passes, and of the sweeps that go on beside, a step at a time.
+//! Runs a script of interleaved uploads, overwrites, deletions, retention rules, clock changes and single steps of the
+//! background sweeps, and compares the store with a model.
 //!
-//! A message is there wholly or not at all, whatever became of its upload; what sweeps delete nobody misses; and when they
-//! rest, just that is kept which the rules keep, and of uploads just those that a message names.
+//! Invariants: a message is complete or absent, however its upload ended; a sweep deletes only garbage and messages that exceed
+//! a retention limit; and once the sweeps are idle, only the messages that the rules retain are left, with the uploads that
+//! they reference.
 
 mod reads;
 mod rules;
@@ -68,36 +69,36 @@ pub(super) fn run(input: &mut Input<'_>) {
     case.end();
 }
 
-/// A message that must be there.
+/// The model of a stored message.
 #[derive(Clone)]
 struct ExpectedMessage {
-    /// With its content.
+    /// The message, including its full content.
     message: Message,
-    /// Of what it consists, if it came in chunks.
+    /// The upload that holds the content, if the message was sent in chunks.
     upload: Option<UploadId>,
     chunks: u32,
     stored_ms: u64,
     revision: u64,
-    /// The most messages in its mailbox that were ever newer.
+    /// The highest number of newer messages that its mailbox has held at one time.
     newer: u64,
 }
 
 impl ExpectedMessage {
-    /// Its mailbox, and its place in the order of arrival.
+    /// Sort key: the mailbox, then the order of arrival.
     fn place(&self) -> (String, u64, String) {
         let Message { to, id, .. } = &self.message;
         (to.clone(), self.revision, id.clone())
     }
 }
 
-/// An upload that was begun.
+/// The model of an upload.
 struct Upload {
     id: UploadId,
-    /// What has arrived, as the node that takes it in knows; `None` once that has ended.
+    /// The receiving node's assembly state; `None` after a chunk has failed or the assembly has ended.
     assembly: Option<Assembly>,
-    /// Chunks that were accepted.
+    /// The chunks stored so far, by number.
     arrived: BTreeMap<u32, Bytes>,
-    /// Whether it was neither finished nor given up.
+    /// Whether the upload is still open: not finished, abandoned or expired.
     open: bool,
     due_ms: u64,
 }
@@ -110,16 +111,16 @@ struct Case {
     rules: BTreeMap<String, Retention>,
     reclaim: Reclaim,
     trim: Trim,
-    /// The latest time that a node knew.
+    /// The highest wall time that `wall` has set. The clock can go backwards.
     latest_ms: u64,
-    /// Whether rules are looked at anew in the end.
+    /// Whether the retention sweep is restarted before the final check.
     anew: bool,
-    /// A message that somebody has begun to read.
+    /// A read in progress: the message as it was when the read began, and the source of its content.
     reading: Option<(ExpectedMessage, Content)>,
 }
 
 impl Case {
-    /// Where a case begins: with more and more messages and uploads, and then with rules.
+    /// Sets up the initial state. `much` selects nothing (0), two uploads (1), four uploads (2), or four and two rules (3).
     fn prepare(&mut self, much: usize) {
         for at in 0..(2 * much).min(4) {
             let id = IDS[at].into();
@@ -132,7 +133,7 @@ impl Case {
                 UploadId(1 << 120 | self.uploads.len() as u128),
                 Assembly::begin(announced).expect("it is valid"),
             );
-            // All but the last chunk come at once; with it the message is there.
+            // Complete every upload except the fourth, which stays open with its chunk missing.
             for _ in 0..chunks - u32::from(at == 3) {
                 self.chunk(&mut Input::new(&[0, 0]));
             }
@@ -170,7 +171,7 @@ impl Case {
         (self.replica.revision(), self.replica.meta().state_hash())
     }
 
-    /// What became of a write; nothing has changed if it was refused.
+    /// Applies a write and returns its revision. Asserts that a refused write changes nothing.
     fn done(&mut self, write: Write) -> Result<u64> {
         let before = self.stands();
         let (outcome, _) = self.replica.propose(write.guards, Action::Transact(write.transaction));
@@ -182,7 +183,7 @@ impl Case {
         decided.map(|decided| decided.revision)
     }
 
-    // Messages that come at once.
+    // Messages stored in a single request.
 
     fn store(&mut self, input: &mut Input<'_>) {
         let message = Message { content: Bytes::copy_from_slice(input.bytes(6)), ..self.message(input) };
@@ -242,7 +243,7 @@ impl Case {
         if let Some(Upload { id: UploadId(id), .. }) = self.uploads.last()
             && input.byte() >= 250
         {
-            // Chance may give an id twice.
+            // Random ids can collide: reusing the id of an existing upload must be a conflict.
             let record = ScopeId::new(keyspace::UPLOADS, NO_SCOPE).key(&id.to_be_bytes());
             if self.replica.view().record(&record).expect("it can be read").is_some() {
                 let again = self.done(large::begin(UploadId(*id), assembly.announced()));
@@ -269,7 +270,7 @@ impl Case {
 
     fn open(&mut self, id: UploadId, assembly: Assembly) {
         let write = large::begin(id, assembly.announced());
-        // Its record stays until it is reclaimed.
+        // This also counts closed uploads, whose records stay until they are reclaimed.
         let taken = self.count(ScopeId::new(keyspace::UPLOADS, NO_SCOPE));
         match self.done(write) {
             Ok(_) => {
@@ -285,7 +286,7 @@ impl Case {
 
     fn pick(&self, input: &mut Input<'_>) -> Option<usize> {
         let at = usize::from(input.byte());
-        // The last ones are those of which something may become.
+        // Pick among the six newest uploads, which are the most likely to be open.
         (!self.uploads.is_empty()).then(|| self.uploads.len() - 1 - at % self.uploads.len().min(6))
     }
 
@@ -300,7 +301,7 @@ impl Case {
         let chunk = Chunk { number, data, crc32c };
         assert_eq!(Chunk::from(sent(&v1::MessageChunk::from(chunk.clone()))), chunk);
         let Some(assembly) = &mut self.uploads[at].assembly else {
-            // Whoever took it in is gone; what it had proposed may come late.
+            // The assembly has ended, but a chunk that its node had proposed may still be applied late.
             if !chunk.data.is_empty() {
                 self.put(at, &chunk);
             }
@@ -320,7 +321,7 @@ impl Case {
         }
     }
 
-    /// The chunk that is missing first, so that all come to what was announced.
+    /// The first missing chunk, sized so that all chunks add up to the announced size.
     fn wanted(&self, at: usize) -> Option<(u32, Bytes)> {
         let upload = &self.uploads[at];
         let UploadHeader { size, chunks, .. } = upload.assembly.as_ref()?.announced();
@@ -332,7 +333,7 @@ impl Case {
         Some((number, (0..length).map(|at| first ^ (at as u8) << 4).collect()))
     }
 
-    /// Whether a chunk was stored, which it is once while the upload is open.
+    /// Proposes a chunk and returns whether it was stored. It must be stored exactly if the upload is open and lacks it.
     fn put(&mut self, at: usize, chunk: &Chunk) -> bool {
         let done = self.done(large::chunk(self.uploads[at].id, chunk.clone()));
         let upload = &mut self.uploads[at];
@@ -396,7 +397,7 @@ impl Case {
     fn wall(&mut self, input: &mut Input<'_>) {
         let wall_ms = &mut self.replica.wall_ms;
         match input.below(8) {
-            // Another leader's clock.
+            // Simulate a new leader whose clock is behind.
             0 => {
                 *wall_ms = wall_ms.saturating_sub(1_500);
                 self.trim.begin_anew();
@@ -409,7 +410,7 @@ impl Case {
         self.latest_ms = self.latest_ms.max(*wall_ms);
     }
 
-    // The end.
+    // Final checks.
 
     fn end(&mut self) {
         self.all_whole();
@@ -418,10 +419,11 @@ impl Case {
             self.trim.begin_anew();
         }
         self.rest(false, self.anew);
-        // A pass that had begun may have taken what was too much then, and is not now; but no more is too much.
+        // Without a restart, a pass in progress may delete messages that exceeded a limit when it began but no longer do. In
+        // that case, check only that no remaining message exceeds a limit.
         let expected = expected.unwrap_or_else(|| self.to_be_kept());
         assert_eq!(self.messages.keys().cloned().collect::<BTreeSet<_>>(), expected, "kept by {:?}", self.rules);
-        // What is open expires, and then nothing is left that no message names.
+        // Expire the open uploads. After garbage collection, only uploads that a message references may remain.
         self.replica.log_time_ms += limits::UPLOAD_TTL_MS;
         self.replica.propose(vec![], Action::Tick);
         self.uploads.iter_mut().for_each(|upload| upload.open = false);

@@ -131,7 +131,8 @@ impl Choice<'_, '_> {
         }
     }
 
-    /// A mesh and two of its nodes: of a route that is there, or perhaps could be.
+    /// Picks a mesh, a source node and a target node. Usually the nodes share the mesh, and for a modification or deletion they
+    /// are the ends of an existing route.
     fn ends(&mut self, kind: usize) -> (String, String, String) {
         let choice = self.input.byte();
         if choice < 240 {
@@ -230,7 +231,7 @@ impl Choice<'_, '_> {
         }
     }
 
-    /// The id of a node, and mostly that of its mesh.
+    /// Picks a node id and a mesh id, usually that of the node's own mesh.
     fn node_and_mesh(&mut self) -> (String, String) {
         let node_id = self.id(ItemKind::Node);
         match self.items.get(&node_id) {
@@ -292,7 +293,7 @@ impl Choice<'_, '_> {
         }
     }
 
-    /// As a new one needs them.
+    /// Fields for a new node, usually including the required name and address.
     fn new_node(&mut self) -> v1::NodeFields {
         let node_name = Some(self.name());
         match self.input.byte() {

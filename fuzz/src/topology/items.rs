@@ -23,7 +23,7 @@ use super::super::wire::sent;
 /// All items, by id.
 pub(super) type Items = Rc<BTreeMap<String, Item>>;
 
-/// All pages of a list, of `limit` items each.
+/// Collects the items of a list, reading pages of at most `limit` items.
 pub(super) fn pages<T>(limit: u32, read: impl Fn(&PageRequest) -> Page<T>) -> Vec<T> {
     let mut all = Vec::new();
     let mut page = PageRequest { limit, cursor: String::new() };
@@ -38,7 +38,7 @@ pub(super) fn pages<T>(limit: u32, read: impl Fn(&PageRequest) -> Page<T>) -> Ve
     }
 }
 
-/// All items of a kind, as they are listed: in order of their ids.
+/// Lists all items of a kind, and asserts that they are sorted by id.
 pub(super) fn listed(view: &View, kind: ItemKind, limit: u32) -> Vec<Stored<Item>> {
     let read = |page: &PageRequest| read::list(kind, page).expect("a list").read(view).expect("a page");
     let listed = pages(limit, read);
@@ -85,7 +85,7 @@ pub(super) fn sound(items: &Items) {
     }
 }
 
-/// A mesh with all that belongs to it, as the store shows it; it must be just what is there.
+/// Reads the topology of a mesh, and asserts that its nodes, routes and regions match `items` exactly.
 pub(super) fn shown(view: &View, items: &Items, mesh_id: &str) -> MeshTopology {
     let topology = read::topology(view, mesh_id).expect("a mesh");
     assert_eq!(items.get(mesh_id), Some(&Item::Mesh(topology.mesh.clone())));
@@ -179,7 +179,7 @@ pub(super) fn export(topology: MeshTopology) -> Spec {
     Spec { mesh: mesh.name, mesh_change, regions: regions.collect(), nodes: nodes.collect(), routes: routes.collect() }
 }
 
-/// An item as clients are shown it.
+/// An item as clients see it: without the hash of a join key.
 fn outside(item: Item) -> Item {
     match item {
         Item::Mesh(mesh) => Item::Mesh(without_key(mesh)),

@@ -71,23 +71,23 @@ pub(super) enum Request {
     Overdue,
 }
 
-/// What was decided, and not proposed yet.
+/// The write decided for a request, not yet proposed.
 pub(super) struct Decision {
-    /// The revision that it was decided on.
+    /// The revision of the view that the decision is based on.
     pub(super) revision: u64,
-    /// `None`: there is nothing to change.
+    /// `None` if the request changes nothing.
     pub(super) write: Option<Write>,
     pub(super) note: Note,
     pub(super) cause: Cause,
     /// The edits that it would make, if they are known in advance.
     pub(super) edits: Option<Vec<Edit>>,
-    /// The item that it creates and answers with.
+    /// The id of the created item that the response returns, if any.
     pub(super) created: Option<String>,
     /// The specification that it applies.
     pub(super) applied: Option<meshstore::model::topology::Spec>,
 }
 
-/// The hash of a join key. It is no secret here.
+/// A stand-in for the hash of a join key, which need not be secret here.
 fn hash(key: &str) -> String {
     format!("hash of {key}")
 }

@@ -1,9 +1,9 @@
-//! What is read of messages: each wholly, in chunks, and in lists.
+//! Checks reads of messages: whole, chunk by chunk, and in lists.
 
 use super::*;
 
 impl Case {
-    /// That a message is there, and all of its content.
+    /// Asserts that a message and its full content match the model.
     pub(super) fn whole(&self, view: &View, id: &str) {
         let kept = &self.messages[id];
         let (stored, content) = large::get(view, id).expect("it is there");
@@ -28,7 +28,7 @@ impl Case {
         assert_eq!(message::get(view, id).map(|stored| stored.value), Ok(self.shown(kept)));
     }
 
-    /// A message as lists show it.
+    /// A message as lists return it: an uploaded one has a description of its content instead of the content.
     pub(super) fn shown(&self, kept: &ExpectedMessage) -> Message {
         let content = &kept.message.content;
         let large = LargeContent { size: content.len() as u64, chunks: kept.chunks, crc32c: crc32c::crc32c(content) };
@@ -38,7 +38,7 @@ impl Case {
         }
     }
 
-    /// That every message is there, and of the uploads that are open whatever has arrived.
+    /// Asserts that every message is complete, and that every stored chunk of an open upload is readable.
     pub(super) fn all_whole(&self) {
         let view = self.replica.view();
         for id in self.messages.keys() {
@@ -63,7 +63,8 @@ impl Case {
         }
     }
 
-    /// What is read later is of the same version, or there no longer.
+    /// Continues a read. The chunk must belong to the version that the read began with; a conflict is allowed only if that
+    /// version was deleted or overwritten.
     pub(super) fn go_on_reading(&mut self, input: &mut Input<'_>) {
         let Some((kept, content)) = &self.reading else { return };
         let number = u32::from(input.byte() & 3);

@@ -1,8 +1,9 @@
-//! Rules of what is kept, and the sweeps that delete the rest: what they delete nobody misses, and they find rest.
+//! Checks retention rules and the two sweeps, `Trim` (retention) and `Reclaim` (garbage collection of uploads). A sweep must
+//! delete nothing that is still needed, and must eventually go idle.
 
 use super::*;
 
-/// Steps in which a sweep has done what there is to do in so small a store.
+/// A sweep must go idle within this many steps on a store this small.
 const SWEEP_STEPS: usize = 500;
 
 impl Case {
@@ -58,7 +59,7 @@ impl Case {
         self.replica.meta().scopes.get(&scope).map_or(0, |scope| scope.account.count)
     }
 
-    /// The next step of one of the two.
+    /// Takes one step of the `Reclaim` sweep if `reclaim` is set, otherwise of the `Trim` sweep.
     pub(super) fn next(&mut self, reclaim: bool) -> Step {
         let replica = &self.replica;
         let meta = self.replica.meta();
@@ -71,7 +72,7 @@ impl Case {
     pub(super) fn sweep(&mut self, input: &mut Input<'_>, reclaim: bool) {
         for _ in 0..1 + input.below(4) {
             let Step::Propose(guards, transaction) = self.next(reclaim) else { continue };
-            // Somebody may be faster.
+            // Sometimes let a client's write race with the sweep's proposal.
             match input.byte() {
                 0..=191 => {}
                 192..=223 => self.delete(input),
@@ -84,7 +85,7 @@ impl Case {
         }
     }
 
-    /// Does what a sweep wants: whether it was done.
+    /// Applies a sweep's proposal and checks what it deleted. Returns `false`, and restarts the sweep, if it lost a race.
     pub(super) fn swept(&mut self, reclaim: bool, guards: Vec<Compare>, transaction: Transaction) -> bool {
         assert!(
             !transaction.then.is_empty() && transaction.then.iter().all(|op| matches!(op, Operation::Delete { .. }))
@@ -116,12 +117,12 @@ impl Case {
         true
     }
 
-    /// A message was deleted by a rule.
+    /// Removes a swept message from the model, and asserts that a retention rule justifies its deletion.
     pub(super) fn trimmed(&mut self, reclaim: bool, id: &str) {
         let kept = self.messages.remove(id).expect("a message that was there");
         assert!(!reclaim, "{id:?} was taken for garbage");
         let rule = self.rule(&kept.message.to).expect("there is a rule");
-        // That was so when its mailbox was looked at.
+        // The sweep may have scanned the mailbox earlier, so use the highest time and count ever reached.
         let aged = is_aged(rule, &kept, self.latest_ms);
         let too_many = rule.max_count.is_some_and(|count| kept.newer >= count);
         assert!(aged || too_many, "no rule says that {id:?} goes");
@@ -131,7 +132,7 @@ impl Case {
         self.rules.get(mailbox).or_else(|| self.rules.get("")).copied()
     }
 
-    /// Lets a sweep do all that there is to do; `anew`: it holds nothing of before.
+    /// Runs a sweep until it is idle. `anew` means that it was just restarted, and so holds no stale state.
     pub(super) fn rest(&mut self, reclaim: bool, mut anew: bool) {
         let mut rests = 0;
         for _ in 0..SWEEP_STEPS {
@@ -146,7 +147,7 @@ impl Case {
                 }
                 Step::Propose(guards, transaction) => {
                     rests = 0;
-                    // What was begun before others changed it may be raced, and is begun anew then.
+                    // Only a `Trim` pass that began before other writes may lose a race, and only once, since it then restarts.
                     let done = self.swept(reclaim, guards, transaction);
                     assert!(done || !(reclaim || anew), "nobody else was there");
                     anew = anew || !done;

@@ -25,7 +25,7 @@ export type * from './collection.js';
 export type { Namespace, WatchKeysOptions } from './namespace.js';
 export type { Namespaces } from './namespaces.js';
 export type { ClusterOptions, Config, Options, Tls } from './options.js';
-export type { Place, Storage } from './storage.js';
+export type { CallOptions, Place, Storage } from './storage.js';
 export type { Transactions } from './transactions.js';
 export type * from './types.js';
 export type { Change, Watch, WatchOptions } from './watch.js';

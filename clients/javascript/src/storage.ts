@@ -17,10 +17,13 @@ import { Transactions } from './transactions.js';
 import type * as t from './types.js';
 
 /** The namespace and the transaction of a call. */
-export interface Place extends t.ScopeOptions {
+export interface CallOptions extends t.ScopeOptions {
   /** Default: `default`. */
   namespace?: string;
 }
+
+/** @deprecated Released name of {@link CallOptions}. */
+export type Place = CallOptions;
 
 type Values<T> = { data: Map<string, T>; metadata?: Map<string, t.Metadata>; errors?: Map<string, MeshstoreError> };
 
@@ -82,7 +85,7 @@ export class Storage {
   /** Reads a value. A key without one is a failure with `NotFound`. */
   get<T = unknown>(
     key: string,
-    options: Place & t.GetOptions = {},
+    options: CallOptions & t.GetOptions = {},
   ): Promise<Answer<{ data: T; metadata?: t.Metadata; info: t.Info }>> {
     return answer(async () => {
       const [values, rest] = this.#splitOptions<T, t.GetOptions>(options);
@@ -91,23 +94,23 @@ export class Storage {
     }, {});
   }
 
-  set(key: string, value: unknown, options: Place & t.SetOptions = {}): Promise<Answer<t.Saved>> {
+  set(key: string, value: unknown, options: CallOptions & t.SetOptions = {}): Promise<Answer<t.Saved>> {
     return this.#write(options, (values, rest) => values.set(key, value, rest));
   }
 
   /** Deletes a value. It is no failure if there is none. */
-  delete(key: string, options: Place & t.ConditionOptions = {}): Promise<Answer<{ deleted: boolean }>> {
+  delete(key: string, options: CallOptions & t.ConditionOptions = {}): Promise<Answer<{ deleted: boolean }>> {
     return this.#write(options, async (values, rest) => ({ deleted: await values.delete(key, rest) }));
   }
 
-  has(key: string, options: Place = {}): Promise<Answer<{ exists: boolean }, { exists: boolean }>> {
+  has(key: string, options: CallOptions = {}): Promise<Answer<{ exists: boolean }, { exists: boolean }>> {
     return answer(async () => ({ exists: await this.#namespaceOf(options).has(key) }), { exists: false });
   }
 
   /** Reads up to 1,000 values at one revision. Keys without a value are in `errors`, and the call is still a success. */
   getMany<T = unknown>(
     keys: readonly string[],
-    options: Place & t.GetManyOptions = {},
+    options: CallOptions & t.GetManyOptions = {},
   ): Promise<Answer<Values<T>, { data: Map<string, T> }>> {
     const read = async (): Promise<Values<T>> => {
       const [values, rest] = this.#splitOptions<T, t.GetManyOptions>(options);
@@ -123,19 +126,22 @@ export class Storage {
   }
 
   /** Writes 1 to 1,024 values at one revision: all or none, or with `perKey` those that can be written. */
-  async setMany(entries: readonly t.SetEntry<unknown>[], options: Place & t.SetManyOptions = {}): Promise<BatchAnswer> {
+  async setMany(
+    entries: readonly t.SetEntry<unknown>[],
+    options: CallOptions & t.SetManyOptions = {},
+  ): Promise<BatchAnswer> {
     const outcome = await this.#write(options, async (values, rest) => ({ keys: await values.setMany(entries, rest) }));
     return batchAnswer(outcome, entries);
   }
 
   /** Deletes 1 to 1,024 values at one revision: all or none, or with `perKey` those that can be deleted. */
-  async deleteMany(keys: readonly t.Deletion[], options: Place & t.BatchOptions = {}): Promise<BatchAnswer> {
+  async deleteMany(keys: readonly t.Deletion[], options: CallOptions & t.BatchOptions = {}): Promise<BatchAnswer> {
     const outcome = await this.#write(options, async (values, rest) => ({ keys: await values.deleteMany(keys, rest) }));
     return batchAnswer(outcome, keys);
   }
 
   /** Lists all keys, or `limit` of them, ordered by their bytes. */
-  list(options: Place & t.ListOptions = {}): Promise<Answer<{ keys: string[] }, { keys: string[] }>> {
+  list(options: CallOptions & t.ListOptions = {}): Promise<Answer<{ keys: string[] }, { keys: string[] }>> {
     const read = async (): Promise<{ keys: string[] }> => {
       const [values, rest] = this.#splitOptions<unknown, t.ListOptions>(options);
       return { keys: await values.list(rest) };
@@ -145,7 +151,7 @@ export class Storage {
 
   query<T = unknown>(
     filter: t.Filter,
-    options: Place & t.QueryOptions = {},
+    options: CallOptions & t.QueryOptions = {},
   ): Promise<Answer<{ results: t.Entry<T>[] }, { results: t.Entry<T>[] }>> {
     const read = async (): Promise<{ results: t.Entry<T>[] }> => {
       const [values, rest] = this.#splitOptions<T, t.QueryOptions>(options);
@@ -154,7 +160,7 @@ export class Storage {
     return answer(read, { results: [] as t.Entry<T>[] });
   }
 
-  count(options: Place & { filter?: t.Filter } = {}): Promise<Answer<{ count: number }, { count: number }>> {
+  count(options: CallOptions & { filter?: t.Filter } = {}): Promise<Answer<{ count: number }, { count: number }>> {
     const read = async (): Promise<{ count: number }> => {
       const [values, rest] = this.#splitOptions<unknown, { filter?: t.Filter }>(options);
       members(rest, { filter: unchecked });
@@ -165,7 +171,7 @@ export class Storage {
 
   createNamespace(
     name: string,
-    options: t.NamespaceSettings & Pick<Place, 'transactionId'> = {},
+    options: t.NamespaceSettings & Pick<CallOptions, 'transactionId'> = {},
   ): Promise<Answer<{ revision: bigint }>> {
     return this.#answerWrite(options, async () => {
       object(options, 'options');
@@ -206,14 +212,14 @@ export class Storage {
   }
 
   /** Reads the metadata that callers have set, and in `info` what the store knows. */
-  getMetadata(key: string, options: Place = {}): Promise<Answer<{ metadata: t.Metadata; info: t.Info }>> {
+  getMetadata(key: string, options: CallOptions = {}): Promise<Answer<{ metadata: t.Metadata; info: t.Info }>> {
     return answer(() => this.#namespaceOf(options).getMetadata(key), {});
   }
 
   setMetadata(
     key: string,
     metadata: t.Metadata | JsonText,
-    options: Place & t.SetMetadataOptions = {},
+    options: CallOptions & t.SetMetadataOptions = {},
   ): Promise<Answer<{ revision: bigint }>> {
     return this.#write(options, async (values, rest) => ({ revision: await values.setMetadata(key, metadata, rest) }));
   }
@@ -237,21 +243,21 @@ export class Storage {
   }
 
   /** Splits options into the namespace that they name, and the rest. */
-  #splitOptions<T, Rest>(options: Place & Rest): [Namespace<T>, Rest] {
+  #splitOptions<T, Rest>(options: CallOptions & Rest): [Namespace<T>, Rest] {
     object(options, 'options');
     const { namespace, transactionId, raw, ...rest } = options;
     return [this.namespace<T>(namespace, { transactionId, raw }), rest as Rest];
   }
 
   /** The namespace of a call that has no further options. */
-  #namespaceOf(options: Place): Namespace {
+  #namespaceOf(options: CallOptions): Namespace {
     const [values, rest] = this.#splitOptions<unknown, object>(options);
     members(rest, {});
     return values;
   }
 
   #write<Rest, Result>(
-    options: Place & Rest,
+    options: CallOptions & Rest,
     write: (values: Namespace, rest: Rest) => Promise<Result>,
   ): Promise<Answer<Result>> {
     return this.#answerWrite(options, async () => write(...this.#splitOptions<unknown, Rest>(options)));
@@ -259,7 +265,7 @@ export class Storage {
 
   /** Also used by calls that take no `transactionId`: if one is passed anyway, the call fails, and that must block the commit. */
   #answerWrite<Result>(options: object | null, write: () => Promise<Result>): Promise<Answer<Result>> {
-    const transactionId = (options as Place | null)?.transactionId;
+    const transactionId = (options as CallOptions | null)?.transactionId;
     return answer(() => this.#connection.writes.trackAnswering(transactionId, write), {});
   }
 }

@@ -23,7 +23,7 @@ export interface CallOptions extends t.ScopeOptions {
 }
 
 /** @deprecated Released name of {@link CallOptions}. */
-export type Place = CallOptions;
+export interface Place extends CallOptions {}
 
 type Values<T> = { data: Map<string, T>; metadata?: Map<string, t.Metadata>; errors?: Map<string, MeshstoreError> };
 

@@ -160,7 +160,10 @@ impl Lock {
             Some(lock_lease) => lock_lease,
             None => match timeout_at(request_deadline(give_up_at), LockLease::grant(self)).await {
                 Ok(granted) => lock_lease.insert(granted?),
-                Err(_) => return Ok(None),
+                Err(_) => {
+                    let reason = "the store has not granted a lease in time".into();
+                    return Err(Error::Unavailable { reason, leader: None });
+                }
             },
         };
         lock_lease.request_lock(self, give_up_at, false).await

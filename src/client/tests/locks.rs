@@ -47,6 +47,16 @@ async fn a_failed_acquire_revokes_its_lease_before_it_returns() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_silent_store_is_not_taken_for_another_holder() {
+    let network = Network::with(1, 1);
+    let client = network.client(&[1]).connect().await.unwrap();
+    network.script(1, [Action::Hang]);
+    let error = client.lock("name").acquire(Duration::from_millis(50)).await.unwrap_err();
+    assert!(matches!(error, Error::DeadlineExceeded { may_have_applied: false, .. }), "{error}");
+    assert!(error.to_string().contains("has not granted a lease"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_failed_try_acquire_revokes_its_lease() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();

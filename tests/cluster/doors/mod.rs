@@ -94,7 +94,8 @@ impl Bench {
 
     /// Checks that the node has stayed under the cap, and serves others.
     async fn check_it_goes_on(&self, door: Door, during: &str) {
-        let grown = self.memory("VmHWM:") - self.resident;
+        // The kernel's counts are approximate, so the peak can be a little below an earlier reading.
+        let grown = self.memory("VmHWM:").saturating_sub(self.resident);
         assert!(grown <= CAP, "{door:?}: the node grew by {} MiB during {during}", grown >> 20);
         let status = self.caller(door, "modest").await.ask(&calls::put(door, "modest", 100_000)).await;
         assert_eq!(status.code(), Code::Ok, "{door:?}, during {during}: {status}");

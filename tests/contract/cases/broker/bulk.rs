@@ -10,7 +10,7 @@ use meshstore::{
 use serde_json::{Value as Json, json};
 
 use super::documents::{collection, service};
-use crate::cases::invalid_field;
+use crate::cases::{invalid_field, patient};
 
 /// More documents than one transaction can change.
 const MANY: usize = 4_100;
@@ -20,11 +20,6 @@ async fn filled(documents: &Documents, many: impl Iterator<Item = Json>) {
     for some in many.chunks(1_000) {
         documents.insert_many(some).await.unwrap();
     }
-}
-
-/// A client whose attempts do not time out: the answer to a large change is not kept for a retry, since it is too large.
-fn patient(client: &Client) -> Client {
-    client.clone().with_deadline(Duration::from_mins(1))
 }
 
 /// The documents do not fit into one answer, so the client must make several calls to return as many as were asked for.

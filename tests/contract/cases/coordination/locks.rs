@@ -20,7 +20,6 @@ use tonic::Request;
 use crate::cases::{SHORT_TTL, assert_missing, invalid_field, leader, session, unique};
 
 const MINUTE: Duration = Duration::from_secs(60);
-const SECOND: Duration = Duration::from_secs(1);
 
 /// Requests a lock once, without the retries of the client. Returns the token, or 0 if the lock is taken.
 async fn ask(client: &Client, name: &str, lease: u64, only_if_free: bool) -> Result<u64> {
@@ -239,13 +238,13 @@ pub async fn what_is_wrong_with_a_lock_is_named(client: &Client) {
     for name in ["", &"n".repeat(256)] {
         assert_eq!(invalid_field(client.lock(name).holder().await), "name");
         assert_eq!(invalid_field(client.lock(name).release_of(1).await), "name");
-        assert_eq!(invalid_field(client.lock(name).acquire(SECOND).await), "name");
+        assert_eq!(invalid_field(client.lock(name).acquire(MINUTE).await), "name");
         assert_eq!(invalid_field(client.lock(name).observe().next().await), "name");
     }
-    assert_eq!(invalid_field(client.lock("n").with_ttl(Duration::ZERO).acquire(SECOND).await), "ttl_ms");
+    assert_eq!(invalid_field(client.lock("n").with_ttl(Duration::ZERO).acquire(MINUTE).await), "ttl_ms");
     assert_eq!(invalid_field(ask(client, "n", 0, true).await), "lease");
     assert_missing(ask(client, "n", u64::MAX, false).await, "lease", &u64::MAX.to_string());
-    let large = client.election("n").campaign(vec![0; (56 << 10) + 1], SECOND).await;
+    let large = client.election("n").campaign(vec![0; (56 << 10) + 1], MINUTE).await;
     assert_eq!(invalid_field(large), "value");
     assert_eq!(client.lock("n").show().await.unwrap(), (None, 0));
 }
@@ -407,7 +406,7 @@ pub async fn leases_and_locks_of_a_fenced_client_heed_the_fence(client: &Client)
     client.lock(&outer).release_of(held.lease()).await.unwrap();
     let is_fenced = |answer: Result<()>| assert!(matches!(answer, Err(Error::Fenced { .. })), "{answer:?}");
     is_fenced(client.with_fence(fence.clone()).leases().keep_alive(kept).await.map(drop));
-    is_fenced(client.with_fence(fence.clone()).lock(unique("third")).acquire(SECOND).await.map(drop));
+    is_fenced(client.with_fence(fence.clone()).lock(unique("third")).acquire(MINUTE).await.map(drop));
     // A lock that was taken under the fence can still be released.
     nested.release().await.unwrap();
     assert_eq!(client.lock(&inner).holder().await.unwrap(), None);

@@ -19,7 +19,7 @@ use meshstore::{
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::task::JoinSet;
 
-use crate::cases::{SHORT_TTL, assert_missing, invalid_field, leader, session, unique};
+use crate::cases::{SHORT_TTL, assert_missing, invalid_field, leader, patient, session, unique};
 
 fn open() -> MeshChange {
     MeshChange { join: Some(JoinPolicy::Open), ..MeshChange::default() }
@@ -397,7 +397,7 @@ pub async fn an_unconfirmed_change_is_rolled_back(client: &Client) {
 
 /// A change that must be confirmed is refused if its rollback would not fit into one transaction.
 pub async fn a_large_change_waits_only_if_there_is_a_way_back(client: &Client) {
-    let topology = client.topology();
+    let topology = patient(client).topology();
     let mesh = unique("mesh");
     let of = |count: usize| Spec { routes: vec![], ..ring(&mesh, &names(count)) };
     let before = revision(client).await;

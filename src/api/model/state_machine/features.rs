@@ -29,6 +29,7 @@ pub const LEVELS: &[(u32, &str)] = &[
     (REQUESTS, "sessions that know what was asked for"),
     (LEASE_READS, "reads under the leader's lease"),
     (ETCD, "etcd's API"),
+    (ENGINES, "mailboxes and presence"),
 ];
 /// Messages with large content, and retention rules for messages.
 pub const LARGE_MESSAGES: u32 = 2;
@@ -63,8 +64,10 @@ pub const REQUESTS: u32 = 15;
 pub const LEASE_READS: u32 = 16;
 /// Values whose keys are not UTF-8, as etcd's API writes them.
 pub const ETCD: u32 = 17;
+/// What mesh engines use: queue indexes, settings of mailboxes, grants for single mailboxes, presence and link reports.
+pub const ENGINES: u32 = 18;
 /// The highest level that this program supports.
-pub const LEVEL: u32 = ETCD;
+pub const LEVEL: u32 = ENGINES;
 
 /// A short description of what a level introduced.
 pub fn describe_level(level: u32) -> &'static str {

@@ -24,11 +24,15 @@ pub enum Sabotage {
     PurgeEarly,
     /// The leader uses its applied index as the read index, although followers may have applied more.
     AppliedReadIndex,
+    /// A range of tombstones that scans jump over is kept when a key in it is written again.
+    DeadRangeKept,
+    /// An acknowledgement is accepted whatever the state of its claim.
+    ClaimNotChecked,
 }
 
 impl Sabotage {
     /// All of them.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 11] = [
         Self::StaleRead,
         Self::NoReadIndex,
         Self::LongLease,
@@ -38,6 +42,8 @@ impl Sabotage {
         Self::SessionSkipped,
         Self::PurgeEarly,
         Self::AppliedReadIndex,
+        Self::DeadRangeKept,
+        Self::ClaimNotChecked,
     ];
 
     /// Its name in `MESHSTORE_SABOTAGE`.
@@ -52,6 +58,8 @@ impl Sabotage {
             Self::SessionSkipped => "session-skipped",
             Self::PurgeEarly => "purge-early",
             Self::AppliedReadIndex => "applied-read-index",
+            Self::DeadRangeKept => "dead-range-kept",
+            Self::ClaimNotChecked => "claim-not-checked",
         }
     }
 }

@@ -10,6 +10,7 @@
 //! and again takes little memory. It also costs the index only one write for each flush (about 20 µs in sled), and not one for
 //! each overwrite.
 
+mod dead_ranges;
 pub(crate) mod flush;
 mod scan;
 
@@ -30,6 +31,7 @@ use crossbeam_skiplist::SkipMap;
 use hashbrown::HashTable;
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::dead_ranges::DeadRanges;
 pub use self::scan::{Scan, ScanBack};
 
 /// Memory for a key beyond the bytes of the key and its newest value: slot, skip list node, hash table entry and the value's
@@ -200,12 +202,16 @@ pub struct Memtable {
     written: AtomicUsize,
     /// The lowest revision in the table plus one; 0 while the table is empty.
     lowest: AtomicU64,
+    /// The highest revision in the table.
+    highest: AtomicU64,
+    dead_ranges: Mutex<DeadRanges>,
 }
 
 impl Memtable {
     /// Adds a version: a value, or `None` for a deletion (a tombstone). Only one thread may write.
     pub fn insert(&self, revision: u64, key: Bytes, value: Option<Bytes>) {
         let hash = xxh3_64(&key);
+        let is_live = value.is_some();
         let version = Version { revision, value };
         let bytes = version.bytes();
         self.written.fetch_add(key.len() + bytes + VERSION_OVERHEAD, Ordering::Relaxed);
@@ -222,6 +228,41 @@ impl Memtable {
         if self.lowest.load(Ordering::Relaxed) == 0 {
             self.lowest.store(revision.saturating_add(1), Ordering::Release);
         }
+        self.highest.store(revision, Ordering::Release);
+        if is_live {
+            self.dead_ranges().remove_key(&key);
+        }
+    }
+
+    fn dead_ranges(&self) -> MutexGuard<'_, DeadRanges> {
+        self.dead_ranges.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Where a scan at `revision` that has come to `key` may go on, if the key is in a [dead range](dead_ranges).
+    pub(crate) fn end_of_dead_range(&self, key: &[u8], revision: u64) -> Option<Bytes> {
+        self.dead_ranges().end_of(key, revision)
+    }
+
+    /// Notes that the whole store has no live key in `start..end` at a revision, unless this table has newer versions there. All
+    /// versions that are newer than `revision` must be in this table.
+    pub(crate) fn add_dead_range(&self, start: Bytes, end: Bytes, revision: u64) {
+        let mut dead_ranges = self.dead_ranges();
+        if dead_ranges.end_of(&start, revision).is_some_and(|known_end| known_end >= end) {
+            return;
+        }
+        let stays_dead = |slot: &Slot| {
+            let newest = &slot.versions().newest;
+            newest.value.is_none() && newest.revision <= revision
+        };
+        let mut slots = self.order.range::<[u8], _>((Bound::Included(&start[..]), Bound::Excluded(&end[..])));
+        if slots.all(|entry| stays_dead(entry.value())) {
+            dead_ranges.add(start.clone(), end.clone(), revision);
+        }
+    }
+
+    /// The highest revision in the table; 0 while it is empty.
+    pub(crate) fn highest(&self) -> u64 {
+        self.highest.load(Ordering::Acquire)
     }
 
     /// Adds a version of a key that is already in the table.

@@ -13,6 +13,7 @@
 
 pub(crate) mod open_views;
 pub(crate) mod tables;
+mod tombstones;
 pub(crate) mod undo;
 pub(crate) mod view;
 
@@ -22,7 +23,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use meshstore_api::{error::Fault, model::key::successor};
 
-use self::tables::Tables;
+use self::{tables::Tables, tombstones::Tombstones};
 use crate::{
     index::engine::{Page, Pair},
     merge::{Merge, Next},
@@ -54,10 +55,44 @@ pub(crate) fn range(
     back: bool,
 ) -> Result<Vec<(Bytes, Bytes)>, Fault> {
     let mut found = Vec::new();
-    if limit == 0 || end.is_some_and(|end| end <= start) {
-        return Ok(found);
-    }
     let before = tables.load_full();
+    let mut tombstones = Tombstones::new(&before, revision);
+    let mut start = Bytes::copy_from_slice(start);
+    'seek: while found.len() < limit && end.is_none_or(|end| start[..] < *end) {
+        let from = start.clone();
+        for pair in merged(tables, &before, &from, end, limit - found.len(), revision, back) {
+            match pair? {
+                (key, Some(value)) => {
+                    found.push((key, value));
+                    if found.len() == limit {
+                        break;
+                    }
+                    tombstones.end_run();
+                }
+                (_, None) if back => {}
+                (key, None) => {
+                    if let Some(next) = tombstones.pass(&key) {
+                        start = next;
+                        continue 'seek;
+                    }
+                }
+            }
+        }
+        break;
+    }
+    Ok(found)
+}
+
+/// The pairs and tombstones of a range in all tables. `limit` is how many the caller expects to read.
+fn merged<'a>(
+    tables: &'a ArcSwap<Tables>,
+    before: &'a Arc<Tables>,
+    start: &'a [u8],
+    end: Option<&'a [u8]>,
+    limit: usize,
+    revision: u64,
+    back: bool,
+) -> impl Iterator<Item = Result<Pair, Fault>> + 'a {
     let mut sources: Vec<Box<dyn Iterator<Item = Result<Next, Fault>> + '_>> = Vec::new();
     for table in before.memtables(revision).filter(|table| !table.is_empty()) {
         match back {
@@ -74,15 +109,7 @@ pub(crate) fn range(
         page: Vec::new().into_iter(),
         page_limit: limit.min(PAGE_MAX),
     }));
-    for pair in if back { Merge::back(sources) } else { Merge::new(sources) } {
-        if let (key, Some(value)) = pair? {
-            found.push((key, value));
-            if found.len() == limit {
-                break;
-            }
-        }
-    }
-    Ok(found)
+    if back { Merge::back(sources) } else { Merge::new(sources) }
 }
 
 /// The content of the index as of a revision, read page by page. A key that the index did not have at that revision is passed on
@@ -205,6 +232,23 @@ mod tests {
 
         fn close(self: Box<Self>) -> Result<(), Fault> {
             Ok(())
+        }
+    }
+
+    #[test]
+    fn the_head_of_a_queue_is_found_without_passing_what_was_consumed() {
+        let engine = Counting::default();
+        let keys: Vec<Bytes> = (0..KEYS).map(|key| format!("{key:06}").into()).collect();
+        engine.write(&keys.iter().map(|key| (key.clone(), Some(key.clone()))).collect::<Vec<_>>()).unwrap();
+        let read = engine.1.clone();
+        let index = Index { engine: Box::new(engine), guard: None, standby: Arc::default() };
+        let tables = ArcSwap::from_pointee(Tables::new(1, Arc::new(index)));
+        for (revision, key) in (1..).zip(&keys) {
+            let head = range(&tables, b"", None, 1, revision - 1, false).unwrap();
+            assert_eq!(head, [(key.clone(), key.clone())]);
+            let read = read.swap(0, Ordering::Relaxed);
+            assert!(read < 200, "{read} pairs of the index were read after {revision} were consumed");
+            tables.load().active.insert(revision, key.clone(), None);
         }
     }
 

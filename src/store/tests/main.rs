@@ -13,6 +13,7 @@
 
 mod crash;
 mod damage;
+mod dead_ranges;
 mod disk_space;
 mod harness;
 mod index;

@@ -19,6 +19,26 @@ pub const OPEN_UPLOADS: u64 = 64;
 pub const UPLOAD_TTL_MS: u64 = 600_000;
 /// Lowest age limit of a retention rule, in milliseconds.
 pub const RETENTION_AGE_MIN_MS: u64 = 1_000;
+/// Most messages that one call sends, receives or acknowledges.
+pub const MAILBOX_BATCH: usize = 1_000;
+/// Most claims in one mailbox. Further messages wait until a claim ends.
+pub const MAILBOX_CLAIMS: usize = 10_000;
+/// Shortest claim on a message, in milliseconds of log time.
+pub const CLAIM_MIN_MS: u64 = 100;
+/// Longest claim on a message, in milliseconds of log time.
+pub const CLAIM_MAX_MS: u64 = 43_200_000;
+/// Length of a claim unless consumer or mailbox say otherwise, in milliseconds of log time.
+pub const CLAIM_DEFAULT_MS: u64 = 30_000;
+/// Longest delay before a message is delivered again, in milliseconds of log time.
+pub const DELAY_MAX_MS: u64 = 2_592_000_000;
+/// Shortest time for which a key against duplicates is remembered, in milliseconds of log time.
+pub const DEDUP_WINDOW_MIN_MS: u64 = 1_000;
+/// Longest time for which a key against duplicates is remembered, in milliseconds of log time.
+pub const DEDUP_WINDOW_MAX_MS: u64 = 604_800_000;
+/// For how long a key against duplicates is remembered unless the mailbox says otherwise, in milliseconds of log time.
+pub const DEDUP_WINDOW_DEFAULT_MS: u64 = 120_000;
+/// Longest time that one call waits for a message, in milliseconds.
+pub const RECEIVE_WAIT_MAX_MS: u64 = 20_000;
 /// Largest key of a state, a configuration entry or a route, in bytes.
 pub const KEY_BYTES: usize = 1024;
 /// Largest id (message id, node id), in bytes.

@@ -26,8 +26,8 @@ use opentelemetry::trace::FutureExt;
 use self::{
     commands::{
         audit, backup, bench, broker, completions, config, data, doc, doctor, election, etcd, follow, init, kv, lease,
-        lock, log, manual, member, mesh, message, node_state, policy, recover, registry, route, security, serve, state,
-        status, studio, txn, verify, watch,
+        lock, log, mailbox, manual, member, mesh, message, node_state, policy, recover, registry, route, security,
+        serve, state, status, studio, txn, verify, watch,
     },
     failure::Failure,
     input::{
@@ -89,6 +89,9 @@ enum Command {
     Mesh(Transactional<mesh::Command>),
     /// Store, read and delete messages between mesh nodes
     Message(Transactional<message::Command>),
+    /// Send, receive and acknowledge messages as a work queue
+    #[command(subcommand)]
+    Mailbox(mailbox::Command),
     /// Read and write shared state: bytes by key
     State(Transactional<state::Command>),
     /// Read, write and query values by key in namespaces, with history
@@ -266,6 +269,7 @@ async fn run_with_session(command: Command, session: &Session) -> Result<(), Fai
         Command::Member(command) => command.run(session).await,
         Command::Mesh(group) => group.command.run(session).await,
         Command::Message(group) => group.command.run(session).await,
+        Command::Mailbox(command) => command.run(session).await,
         Command::State(group) => group.command.run(session).await,
         Command::Kv(group) => group.command.run(session).await,
         Command::Doc(doc) => doc.run(session).await,

@@ -178,6 +178,7 @@ pub use self::{
             GroupLog, RaftLog, {self},
         },
         large_messages::{LargeMessage, Progress},
+        mailbox::{self, Delivery, Mailbox, Mailboxes},
         messages::Messages,
         node_state::NodeStates,
         retention::Retentions,
@@ -339,6 +340,16 @@ impl Client {
     /// Messages between mesh nodes.
     pub fn messages(&self) -> Messages {
         Messages::new(self.clone())
+    }
+
+    /// The messages to one receiver, as a work queue.
+    pub fn mailbox(&self, name: impl Into<String>) -> Mailbox {
+        Mailbox::new(self.clone(), name.into())
+    }
+
+    /// All mailboxes: sending for several senders at once, lists, and the common settings.
+    pub fn mailboxes(&self) -> Mailboxes {
+        Mailboxes::new(self.clone())
     }
 
     /// How long messages are kept, and how many.

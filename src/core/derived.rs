@@ -13,6 +13,8 @@ use meshstore_api::model::{
     keyspace,
 };
 
+use crate::queue;
+
 /// All pairs derived from a record, except for unique entries. Of duplicates, the last one counts.
 pub(crate) fn pairs(record_key: &Key, record: &Record) -> BTreeMap<Bytes, Bytes> {
     let mut pairs = BTreeMap::new();
@@ -20,7 +22,11 @@ pub(crate) fn pairs(record_key: &Key, record: &Record) -> BTreeMap<Bytes, Bytes>
         let scope = ScopeId::new(keyspace::ENTRIES, entry.scope);
         // Copied, because it may be a slice of a whole log entry.
         let payload = Bytes::copy_from_slice(&entry.payload);
-        pairs.insert(joined(scope, &entry.key, record_key.as_bytes()), payload);
+        let pair_key = match entry.is_queued() {
+            true => joined(scope, &queue::stamped(&entry.key, record.mod_revision), record_key.as_bytes()),
+            false => joined(scope, &entry.key, record_key.as_bytes()),
+        };
+        pairs.insert(pair_key, payload);
     }
     for reference in &record.references {
         let mode = match reference.mode {

@@ -28,6 +28,7 @@ mod derived;
 pub mod integrity;
 pub mod meta;
 pub mod pending;
+pub mod queue;
 pub mod scope;
 pub mod session;
 pub mod stored;

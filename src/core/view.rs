@@ -13,7 +13,12 @@ use meshstore_api::{
     },
 };
 
-use crate::{cache::ScopeCache, derived, stored};
+use crate::{
+    cache::ScopeCache,
+    derived,
+    queue::{self, QueueLengths},
+    stored,
+};
 
 /// Provides the stored pairs of a view. A source that meets a fault reports it to its node and returns `Unavailable`.
 pub trait Source: Send + Sync {
@@ -242,6 +247,19 @@ impl View {
             entries.push(IndexEntry { entry_key, record_key, position: position.clone(), payload });
         }
         Ok(entries)
+    }
+
+    /// How many entries a queue has.
+    pub fn queue_lengths(&self, name: &[u8]) -> Result<QueueLengths> {
+        let stored = self.source.get(&queue::lengths_key(name))?;
+        Ok(QueueLengths::decode(stored.as_deref().unwrap_or_default()))
+    }
+
+    /// The names and lengths of up to `limit` queues that have entries, with names in `start..end` (`None`: to the last).
+    pub fn queues(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, QueueLengths)>> {
+        let pairs = self.pairs(queue::LENGTHS, start, end, limit)?;
+        let decode = |(key, value): (Bytes, Bytes)| (key.slice(PREFIX_BYTES..), QueueLengths::decode(&value));
+        Ok(pairs.into_iter().map(decode).collect())
     }
 
     /// The older versions of a record, as far as its scope keeps them, oldest first.

@@ -1,5 +1,7 @@
 //! Checks of names, sizes and counts that all layers share.
 
+use std::ops::RangeInclusive;
+
 use meshstore_api::{
     Error, Result, limits,
     model::{Record, mesh::Stored},
@@ -7,7 +9,7 @@ use meshstore_api::{
 
 /// Retry delay in milliseconds when storage is full. Somebody has to delete something first, so it is longer than any call may
 /// wait.
-const FULL_RETRY_AFTER_MS: u64 = limits::DEADLINE_MAX_MS;
+pub(super) const FULL_RETRY_AFTER_MS: u64 = limits::DEADLINE_MAX_MS;
 
 /// Checks that a name has 1 to `max` bytes. Errors: `InvalidArgument` naming `field`.
 pub(super) fn check_name(field: &str, name: &str, max: usize) -> Result<()> {
@@ -30,6 +32,14 @@ pub(super) fn check_some(field: &str, count: usize, max: usize) -> Result<()> {
     } else {
         check_count(field, count, max)
     }
+}
+
+/// Checks that a number is within bounds. Errors: `InvalidArgument` naming `field`.
+pub(super) fn check_range(field: &str, number: u64, bounds: RangeInclusive<u64>) -> Result<()> {
+    if bounds.contains(&number) {
+        return Ok(());
+    }
+    Err(Error::invalid(field, number.to_string(), format!("must be from {} to {}", bounds.start(), bounds.end())))
 }
 
 /// Checks the size of a value. Errors: `InvalidArgument` naming `field`.

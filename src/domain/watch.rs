@@ -25,7 +25,7 @@ use super::{
     documents::{access::Actor, watch as documents},
     kv::watch::WatchedNamespace,
     list::successor,
-    mesh::watch::{self as mesh, Versions, WatchedTable},
+    mesh::watch::{self as mesh, Versions, WatchedMailbox, WatchedTable},
     topology::history,
 };
 
@@ -105,6 +105,7 @@ enum Source {
     Values(Box<WatchedNamespace>),
     Documents(Box<documents::DocumentWatch>),
     Table(WatchedTable),
+    Mailbox(WatchedMailbox),
     History,
 }
 
@@ -138,6 +139,7 @@ impl Subscription {
                 (Source::Values(Box::new(WatchedNamespace::open(&namespace, &keys, attributes)?)), keys)
             }
             Target::Messages(keys) => table(mesh::MESSAGES, keys)?,
+            Target::Mailbox { to, from } => (Source::Mailbox(WatchedMailbox::open(to, from)?), Keys::All),
             Target::State(keys) => table(mesh::STATE, keys)?,
             Target::NodeStates(keys) => table(mesh::NODE_STATES, keys)?,
             Target::Routes(keys) => table(mesh::ROUTES, keys)?,
@@ -167,6 +169,7 @@ impl Subscription {
             Source::Values(values) => values.scopes(),
             Source::Documents(documents) => documents.scopes(),
             Source::Table(table) => vec![table.scope()],
+            Source::Mailbox(_) => vec![mesh::MESSAGES.scope()],
             Source::History => vec![history::scope()],
         }
     }
@@ -176,7 +179,7 @@ impl Subscription {
         match &self.source {
             Source::Values(values) => Some(values.definition_scope()),
             Source::Documents(documents) => Some(documents.definition_scope()),
-            Source::Table(_) | Source::History => None,
+            Source::Table(_) | Source::Mailbox(_) | Source::History => None,
         }
     }
 
@@ -184,7 +187,7 @@ impl Subscription {
     pub fn check(&self, newest: impl FnOnce() -> Result<View>) -> Result<()> {
         match &self.source {
             Source::Documents(documents) => documents.check(&newest()?),
-            Source::Values(_) | Source::Table(_) | Source::History => Ok(()),
+            Source::Values(_) | Source::Table(_) | Source::Mailbox(_) | Source::History => Ok(()),
         }
     }
 
@@ -198,7 +201,7 @@ impl Subscription {
         match &mut self.source {
             Source::Values(values) => values.resolve(view),
             Source::Documents(documents) => documents.seek(view),
-            Source::Table(_) | Source::History => Ok(()),
+            Source::Table(_) | Source::Mailbox(_) | Source::History => Ok(()),
         }
     }
 
@@ -208,7 +211,7 @@ impl Subscription {
         match &mut self.source {
             Source::Values(values) => values.resolve_before(view, commit),
             Source::Documents(documents) => documents.seek_before(view, commit),
-            Source::Table(_) | Source::History => Ok(false),
+            Source::Table(_) | Source::Mailbox(_) | Source::History => Ok(false),
         }
     }
 
@@ -239,6 +242,9 @@ impl Subscription {
                     let before = old.as_ref().filter(|_| self.include_previous).cloned();
                     Some(table.decode_change(view, key, Versions { now: new.clone(), before })?)
                 }
+                Source::Mailbox(mailbox) => {
+                    mailbox.decode_change(view, key, old.as_ref(), new.as_ref(), self.include_previous)?
+                }
                 Source::History => {
                     let entry = new.as_ref().map(|record| history::entry(view, key, record)).transpose()?;
                     entry.map(Change::Topology)
@@ -258,6 +264,7 @@ impl Subscription {
             Source::Values(values) => values.selects(key, &self.filter, commit),
             Source::Documents(documents) => documents.selects(key),
             Source::Table(table) => key.scope() == table.scope() && self.filter.selects(&key.user_bytes()),
+            Source::Mailbox(_) => key.scope() == mesh::MESSAGES.scope(),
             Source::History => key.scope() == history::scope(),
         }
     }
@@ -268,6 +275,7 @@ impl Subscription {
             Source::Values(values) => values.part(view, &self.filter, from),
             Source::Documents(documents) => documents.part(view, &self.filter, from),
             Source::Table(table) => table.part(view, &self.filter, from),
+            Source::Mailbox(mailbox) => mailbox.part(view, &self.filter, from),
             Source::History => Ok(Part::default()),
         }
     }

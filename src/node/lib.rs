@@ -57,7 +57,9 @@ pub use monitor::metrics::{Counts, Measures};
 pub use monitor::status::{MemberStatus, Status};
 pub use read::pages::PagedViews;
 use tokio::{sync, task::JoinHandle, time::Instant};
-pub use watch::{Group, Hub, NextChanges, Piece, WatchCounts, Watcher, is_from_earlier_epoch};
+pub use watch::{
+    Consumers, Group, Hub, NextChanges, Piece, Queue, Queues, WatchCounts, Watcher, is_from_earlier_epoch,
+};
 pub use write::proposer::check_encoded;
 pub use write::request::{Permit, Request};
 
@@ -104,6 +106,8 @@ struct Shared {
     proposer: Mutex<Option<Proposer>>,
     read_index: ReadIndex,
     pages: PagedViews<meshstore_store::View>,
+    /// Those of lists of messages. Receivers that poll ask for first pages all the time, and must not push out other lists.
+    message_pages: PagedViews<meshstore_store::View>,
     cache: Cache,
     watches: Arc<Hub>,
     network: Arc<Peers>,

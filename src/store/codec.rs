@@ -99,6 +99,8 @@ pub enum Kind {
     Lease = 61,
     /// The holder of a lock, or a waiter in its queue.
     Lock = 62,
+    /// The settings of a mailbox, if they are more than a retention rule.
+    MailboxSettings = 63,
     /// A collection of documents.
     Collection = 64,
     /// A document.
@@ -133,6 +135,8 @@ pub enum Kind {
     BackupClaim = 81,
     /// The map of the chunks of a run or base.
     FileMap = 82,
+    /// A key against duplicates that a sender has used.
+    DedupKey = 83,
 }
 
 /// Why bytes cannot be decoded.

@@ -20,6 +20,7 @@ mod cases;
 mod conflict_privacy;
 mod etcd;
 mod harness;
+mod mailboxes;
 mod patterns;
 mod policy;
 mod registry;

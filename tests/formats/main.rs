@@ -223,6 +223,8 @@ fn compares() -> Vec<(String, Compare)> {
         let scope = ScopeId::new(0x40, 1_024);
         samples.push((name, Compare::Scope { scope, field, relation: Relation::Equal, to: 7 }));
     }
+    samples.push(("has entry".into(), Compare::HasEntry { key: k(b"a"), entry: full_put().entries.remove(0) }));
+    samples.push(("queue length".into(), Compare::QueueLength { queue: Bytes::from_static(b"q"), at_most: 7 }));
     samples
 }
 
@@ -236,8 +238,10 @@ fn compares_in_a_log_entry() {
         Compare::Value { .. } => "value",
         Compare::Unchanged { .. } => "unchanged",
         Compare::Scope { .. } => "scope",
+        Compare::HasEntry { .. } => "has entry",
+        Compare::QueueLength { .. } => "queue length",
     };
-    all_named(&samples, variant, 5);
+    all_named(&samples, variant, 7);
     for (name, compare) in samples {
         golden.pin_sealed(
             Kind::Batch,

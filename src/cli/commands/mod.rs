@@ -20,6 +20,7 @@ pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod log;
+pub(crate) mod mailbox;
 pub(crate) mod manual;
 pub(crate) mod member;
 pub(crate) mod mesh;

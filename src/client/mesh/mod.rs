@@ -6,6 +6,7 @@
 pub(crate) mod config;
 pub mod consensus_log;
 pub(crate) mod large_messages;
+pub mod mailbox;
 pub(crate) mod messages;
 pub(crate) mod node_state;
 pub(crate) mod retention;

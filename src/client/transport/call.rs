@@ -61,6 +61,8 @@ pub(crate) struct Call<'a> {
     /// The time for the whole call.
     budget: Duration,
     deadline: Instant,
+    /// For how long a node may hold each attempt on purpose: a long poll.
+    wait: Duration,
     attempts: u32,
     failures: FailedAttempts,
     /// How many attempts failed with `TooStale`.
@@ -86,6 +88,7 @@ impl<'a> Call<'a> {
             preference,
             budget: client.deadline,
             deadline: Instant::now() + client.deadline,
+            wait: Duration::ZERO,
             attempts: 0,
             failures: FailedAttempts::default(),
             stale_responses: 0,
@@ -101,6 +104,13 @@ impl<'a> Call<'a> {
     pub(crate) fn with_budget(mut self, budget: Duration) -> Self {
         self.budget = budget;
         self.deadline = Instant::now() + budget;
+        self
+    }
+
+    /// Makes the call a long poll: it, and each of its attempts, may take so much longer.
+    pub(crate) fn with_wait(mut self, wait: Duration) -> Self {
+        self.wait = wait;
+        self.deadline += wait;
         self
     }
 
@@ -277,7 +287,7 @@ impl<'a> Call<'a> {
 
     /// The timeout of the next attempt.
     pub(crate) fn attempt_timeout(&self) -> Duration {
-        attempt_timeout(self.budget, self.failures.timeouts())
+        (attempt_timeout(self.budget, self.failures.timeouts()) + self.wait)
             .min(self.deadline.saturating_duration_since(Instant::now()))
     }
 

@@ -3,7 +3,7 @@
 //! `read` adds the client's read mode. `write` and `execute` add a sequence number of the session, which makes retries safe.
 //! `call` sends an idempotent request unchanged. All of them retry until the deadline.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use meshstore_api::{
     Error, Result,
@@ -85,6 +85,11 @@ impl Client {
     ) -> Result<R::Response> {
         let remaining = deadline.saturating_duration_since(Instant::now());
         Call::new(self, R::NAME, preference).with_budget(remaining).run(request).await
+    }
+
+    /// Like [`call`](Self::call), for a request that the leader may hold for `wait` before it answers.
+    pub(crate) async fn long_poll<R: Rpc>(&self, wait: Duration, request: R) -> Result<R::Response> {
+        Call::new(self, R::NAME, Preference::Leader).with_wait(wait).run(request).await
     }
 
     /// Makes one attempt at one endpoint, without retries.

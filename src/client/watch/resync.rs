@@ -152,7 +152,7 @@ fn deletion(target: &Target, key: String) -> Change {
         Changed { key, now: None, before: None }
     }
     match target {
-        Target::Messages(_) => Change::Message(deleted(key)),
+        Target::Messages(_) | Target::Mailbox { .. } => Change::Message(deleted(key)),
         Target::State(_) => Change::State(deleted(key)),
         Target::NodeStates(_) => Change::NodeState(deleted(key)),
         Target::Routes(_) => Change::Route(deleted(key)),

@@ -10,7 +10,12 @@ use meshstore_api::{
 };
 
 use super::overlay::Overlay;
-use crate::{base::Base, constants::UNCHANGED_KEYS, stored};
+use crate::{
+    base::Base,
+    constants::UNCHANGED_KEYS,
+    queue::{self, QueueLengths},
+    stored,
+};
 
 impl<B: Base> Overlay<'_, B> {
     /// Whether all compares are true.
@@ -47,6 +52,11 @@ impl<B: Base> Overlay<'_, B> {
                     ScopeField::Incarnation => scope.incarnation,
                 });
                 relation.holds(&number, to)
+            }
+            Compare::HasEntry { key, entry } => self.record(key)?.is_some_and(|record| record.entries.contains(entry)),
+            Compare::QueueLength { queue, at_most } => {
+                let stored = self.pair(&queue::lengths_key(queue))?;
+                QueueLengths::decode(stored.as_deref().unwrap_or_default()).total() <= *at_most
             }
         })
     }

@@ -13,6 +13,7 @@ use crate::{
     constants::HISTORY,
     derived,
     meta::Meta,
+    queue::{self, QueueLengths},
     scope::{self, Delta, Scope},
     stored,
 };
@@ -247,9 +248,11 @@ impl<'a, B: Base> Overlay<'a, B> {
         let after = new.map(|record| derived::pairs(record_key, record)).unwrap_or_default();
         for (pair_key, value) in before.iter().filter(|(pair_key, value)| after.get(*pair_key) != Some(value)) {
             self.set_derived(pair_key, Some(value), None);
+            self.count_queue_entry(pair_key, -1)?;
         }
         for (pair_key, value) in after.iter().filter(|(pair_key, value)| before.get(*pair_key) != Some(value)) {
             self.set_derived(pair_key, None, Some(value));
+            self.count_queue_entry(pair_key, 1)?;
         }
         let from = record_key.scope();
         for (references, step) in
@@ -262,6 +265,16 @@ impl<'a, B: Base> Overlay<'a, B> {
                 *self.links.entry((from, target.scope())).or_default() += step;
             }
         }
+        Ok(())
+    }
+
+    /// If a derived pair that was added or removed is an entry of a queue, updates the length of that queue.
+    fn count_queue_entry(&mut self, pair_key: &[u8], step: i64) -> Result<(), Fault> {
+        let Some((index, lengths_key)) = queue::lengths_key_of_pair(pair_key) else { return Ok(()) };
+        let before = self.pair(&lengths_key)?;
+        let mut lengths = QueueLengths::decode(before.as_deref().unwrap_or_default());
+        lengths.add(index, step);
+        self.set_derived(&lengths_key, before.as_ref(), lengths.encode().as_ref());
         Ok(())
     }
 

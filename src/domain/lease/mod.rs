@@ -93,6 +93,16 @@ pub fn check_exists(view: &View, id: u64) -> Result<()> {
     if view.record(&key(id))?.is_some() { Ok(()) } else { Err(missing(id)) }
 }
 
+/// The condition that a lease exists.
+pub(crate) fn exists_guard(id: u64) -> Compare {
+    Compare::Exists { key: key(id), exists: true }
+}
+
+/// Whether a lease exists.
+pub(crate) fn exists(view: &View, id: u64) -> Result<bool> {
+    Ok(view.record(&key(id))?.is_some())
+}
+
 fn check_id(field: &str, id: u64) -> Result<()> {
     if id == 0 { Err(Error::invalid(field, "0", "must be the id of a lease")) } else { Ok(()) }
 }

@@ -20,7 +20,7 @@ use meshstore_api::{
         keyspace::{self, INDEX_MESSAGE_FROM, INDEX_MESSAGE_PAIR, INDEX_MESSAGE_TIME, INDEX_MESSAGE_TO},
         kind,
         mesh::{Message, MessageFilter, Page, PageRequest, Stored},
-        transaction::{Operation, Put},
+        transaction::{Compare, Operation, Put},
     },
 };
 use meshstore_core::View;
@@ -100,14 +100,20 @@ pub struct List {
 
 /// Requests a page of the messages that `filter` selects. Errors: `InvalidArgument`.
 pub fn list(filter: &MessageFilter, page: &PageRequest) -> Result<List> {
+    check_filter(filter)?;
     let MessageFilter { from, to, since, until } = filter;
-    for (field, name) in [("from", from), ("to", to)] {
+    let (index, range) = range(filter);
+    Ok(List { index, pager: Pager::open(keyspace::MESSAGES, &(from, to, since, until), range, page)? })
+}
+
+/// Checks the names in a filter. Errors: `InvalidArgument`.
+pub(super) fn check_filter(filter: &MessageFilter) -> Result<()> {
+    for (field, name) in [("from", &filter.from), ("to", &filter.to)] {
         if let Some(name) = name {
             check_name(field, name, limits::ID_BYTES)?;
         }
     }
-    let (index, range) = range(filter);
-    Ok(List { index, pager: Pager::open(keyspace::MESSAGES, &(from, to, since, until), range, page)? })
+    Ok(())
 }
 
 impl List {
@@ -164,6 +170,39 @@ pub(super) fn receiver(entry_key: &[u8]) -> Option<String> {
     String::from_utf8(name).ok()
 }
 
+/// The sender and the receiver of a message.
+pub struct Parties {
+    /// The sender.
+    pub from: String,
+    /// The receiver.
+    pub to: String,
+}
+
+impl Parties {
+    /// Reads them from the index entries of a message, which is cheaper than decoding it.
+    pub(super) fn of(entries: &[Entry]) -> Option<Self> {
+        let name = |index| receiver(&entries.iter().find(|entry| entry.scope == index)?.key);
+        Some(Self { from: name(INDEX_MESSAGE_FROM)?, to: name(INDEX_MESSAGE_TO)? })
+    }
+}
+
+/// Calls `check` with the parties of each existing message that a write overwrites or deletes, and guards the write by these
+/// messages being unchanged. Errors: those of `check`.
+pub fn check_replaced(view: &View, write: &mut Write, check: impl Fn(&Parties) -> Result<()>) -> Result<()> {
+    for operation in &write.transaction.then {
+        let (Operation::Put { key, .. } | Operation::Delete { key }) = operation else { continue };
+        if key.scope() != TABLE.scope() {
+            continue;
+        }
+        let record = view.record(key)?;
+        if let Some(parties) = record.as_ref().and_then(|record| Parties::of(&record.entries)) {
+            check(&parties)?;
+        }
+        write.guards.push(Compare::written_at(key.clone(), record.map_or(0, |record| record.mod_revision)));
+    }
+    Ok(())
+}
+
 /// The index entries of a message.
 pub(super) fn entries(from: &str, to: &str, timestamp: i64) -> Vec<Entry> {
     let entry = |scope, names: &[&str]| {
@@ -179,7 +218,7 @@ pub(super) fn entries(from: &str, to: &str, timestamp: i64) -> Vec<Entry> {
 }
 
 /// The index in which the selected messages are contiguous, and their range in it.
-fn range(filter: &MessageFilter) -> (u32, Range) {
+pub(super) fn range(filter: &MessageFilter) -> (u32, Range) {
     let (index, names) = match (&filter.from, &filter.to) {
         (None, None) => (INDEX_MESSAGE_TIME, names_key(&[])),
         (Some(from), None) => (INDEX_MESSAGE_FROM, names_key(&[from])),
@@ -195,7 +234,7 @@ fn range(filter: &MessageFilter) -> (u32, Range) {
     (index, Range { start: filter.since.map_or(whole, at), end })
 }
 
-fn names_key(names: &[&str]) -> Vec<u8> {
+pub(super) fn names_key(names: &[&str]) -> Vec<u8> {
     let mut key = Vec::new();
     for name in names {
         escape(&mut key, name.as_bytes());
@@ -209,7 +248,7 @@ fn time_key(timestamp: i64) -> [u8; 8] {
 }
 
 /// The common prefix of the positions of all entries whose key begins with `entry_key`: its escaped form without the terminator.
-fn position_prefix(entry_key: &[u8]) -> Vec<u8> {
+pub(super) fn position_prefix(entry_key: &[u8]) -> Vec<u8> {
     let mut escaped = Vec::with_capacity(entry_key.len() + 2);
     escape(&mut escaped, entry_key);
     escaped.truncate(escaped.len().saturating_sub(2));
@@ -218,7 +257,7 @@ fn position_prefix(entry_key: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use meshstore_api::model::transaction::{Compare, Transaction};
+    use meshstore_api::model::transaction::Transaction;
     use proptest::prelude::*;
 
     use super::*;

@@ -9,12 +9,15 @@
 //! * lists are ordered and paged, and all pages of a list show the same revision (`domain/list.rs`);
 //! * a message that is too large for a record is stored in chunks ([`large`]), and messages are deleted by age and number
 //!   ([`retention`]);
+//! * the messages to one receiver are a work queue ([`mailbox`]);
 //! * a transaction combines changes of any of the tables, by the same rules ([`transaction`]).
 //!
-//! A write reads nothing: it is made from its arguments, and the core decides the rest.
+//! A write is made from its arguments alone, and the core decides the rest. Only one that stores messages is completed on a view, by
+//! [`mailbox::enqueue`].
 
 pub mod config;
 pub mod large;
+pub mod mailbox;
 pub mod message;
 pub mod node_state;
 pub mod retention;

@@ -30,9 +30,15 @@ const MAX_LISTED_RECORDS: u64 = 100_000;
 /// Makes all changes if all preconditions hold and all given lists are unchanged. Errors: `InvalidArgument` with the place of the
 /// mistake.
 pub fn write(transaction: Transaction) -> Result<Write> {
+    check_some("changes", transaction.changes.len(), limits::CHANGES)?;
+    write_or_nothing(transaction)
+}
+
+/// Like [`write`], for a transaction that may have no changes because it is a part of a larger one.
+pub(super) fn write_or_nothing(transaction: Transaction) -> Result<Write> {
     let Transaction { preconditions, unchanged, changes } = transaction;
     check_count("preconditions", preconditions.len() + unchanged.len(), limits::COMPARES)?;
-    check_some("changes", changes.len(), limits::CHANGES)?;
+    check_count("changes", changes.len(), limits::CHANGES)?;
     // In longer lists the core does not look at each record.
     let examined = unchanged.iter().map(|(_, listed)| listed.count).filter(|count| *count <= UNCHANGED_KEYS);
     let listed: u64 = examined.sum();
@@ -125,7 +131,7 @@ fn change_to_write(change: Change) -> Result<Write> {
 }
 
 /// Adds to an error which item it concerns.
-fn locate_error(list: &str, index: usize, error: Error) -> Error {
+pub(super) fn locate_error(list: &str, index: usize, error: Error) -> Error {
     match error {
         Error::InvalidArgument { field, value, rule } => {
             Error::InvalidArgument { field: format!("{list}[{index}].{field}"), value, rule }

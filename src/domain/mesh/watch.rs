@@ -1,23 +1,31 @@
 //! Watching a table of mesh storage.
 
+use std::collections::BTreeSet;
+
 use meshstore_api::{
-    Result,
+    Error, Result, limits,
     model::{
         Key, Record, ScopeId,
-        mesh::Stored,
+        mesh::{MessageFilter, Stored},
         watch::{Change, Changed, Keys},
     },
 };
 use meshstore_core::View;
 
 use super::{
-    config, message, node_state, route, state,
+    config,
+    message::{self, Parties},
+    node_state, route, state,
     table::{self, Table, check_prefix, stored_json},
 };
 use crate::{
     check::stored,
+    list::Range,
     watch::{Filter, Part},
 };
+
+/// The most messages of a mailbox that are sorted by id in memory.
+const MAX_SORTED_MESSAGES: usize = 4_096;
 
 /// Turns the states of a record into a change.
 type Decode = fn(&View, &Key, Versions) -> Result<Change>;
@@ -66,6 +74,72 @@ pub(crate) const CONFIG: WatchedTable = WatchedTable {
     table: &config::TABLE,
     decode: |view, key, versions| decode_versions(view, key, versions, stored_json).map(Change::Config),
 };
+
+/// Selects the messages to a receiver, from a sender, or both.
+#[derive(Debug)]
+pub(crate) struct WatchedMailbox(MessageFilter);
+
+impl WatchedMailbox {
+    /// Errors: `InvalidArgument`.
+    pub(crate) fn open(to: Option<String>, from: Option<String>) -> Result<Self> {
+        if to.is_none() && from.is_none() {
+            return Err(Error::invalid("mailbox", "", "must have a receiver (to), a sender (from), or both"));
+        }
+        let filter = MessageFilter { to, from, ..MessageFilter::default() };
+        message::check_filter(&filter)?;
+        Ok(Self(filter))
+    }
+
+    fn selects(&self, record: &Record) -> bool {
+        let MessageFilter { to, from, .. } = &self.0;
+        Parties::of(&record.entries).is_some_and(|parties| {
+            to.as_ref().is_none_or(|to| *to == parties.to) && from.as_ref().is_none_or(|from| *from == parties.from)
+        })
+    }
+
+    /// The change as the watcher sees it, if it concerns a selected message. A version that is not selected is left out.
+    pub(crate) fn decode_change(
+        &self,
+        view: &View,
+        key: &Key,
+        old: Option<&Record>,
+        new: Option<&Record>,
+        include_previous: bool,
+    ) -> Result<Option<Change>> {
+        let before = old.filter(|record| self.selects(record));
+        let now = new.filter(|record| self.selects(record));
+        if before.is_none() && now.is_none() {
+            return Ok(None);
+        }
+        let versions = Versions { now: now.cloned(), before: before.filter(|_| include_previous).cloned() };
+        MESSAGES.decode_change(view, key, versions).map(Some)
+    }
+
+    /// Reads a part of the selected messages, in the order of their ids, beginning at one. No index has that order: a few are
+    /// found in the index and sorted, many by going through all messages.
+    pub(crate) fn part(&self, view: &View, all_keys: &Filter, from: &[u8]) -> Result<Part> {
+        let to_change = |key: &Key, record: &Record| self.decode_change(view, key, None, Some(record), false);
+        let (index, Range { start, end }) = message::range(&self.0);
+        let entries = view.entries(index, &start, end.as_deref(), MAX_SORTED_MESSAGES + 1)?;
+        if entries.len() > MAX_SORTED_MESSAGES {
+            return all_keys.part(view, MESSAGES.scope(), from, |key, record| to_change(&key, &record));
+        }
+        let keys: BTreeSet<Key> = entries.into_iter().map(|entry| entry.record_key).collect();
+        let mut part = Part::default();
+        let mut bytes = 0;
+        for key in keys.range(MESSAGES.scope().key(from)..) {
+            if bytes >= limits::PAGE_BYTES {
+                part.next = Some(key.user_bytes().to_vec());
+                break;
+            }
+            let Some(record) = view.record(key)? else { continue };
+            let change = to_change(key, &record)?;
+            bytes += change.as_ref().map_or(0, Change::bytes);
+            part.changes.extend(change);
+        }
+        Ok(part)
+    }
+}
 
 fn decode_versions<T>(
     view: &View,

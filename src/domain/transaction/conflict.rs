@@ -106,9 +106,11 @@ impl Names {
 
     fn describe_guard(&self, view: &View, guard: &Compare) -> Result<String> {
         Ok(match guard {
-            Compare::Number { key, .. } | Compare::Exists { key, .. } | Compare::Value { key, .. } => {
-                self.describe_key(key)
-            }
+            Compare::Number { key, .. }
+            | Compare::Exists { key, .. }
+            | Compare::Value { key, .. }
+            | Compare::HasEntry { key, .. } => self.describe_key(key),
+            Compare::QueueLength { queue, .. } => format!("the room in the mailbox {}", String::from_utf8_lossy(queue)),
             Compare::Unchanged { start, end, since, .. } => match first_written_since(view, start, end, *since)? {
                 Some(key) => self.describe_key(&key),
                 None => format!("the list of {}", self.describe_scope(start.scope())),

@@ -37,13 +37,15 @@ pub(crate) async fn mark_started(shared: Arc<Shared>) {
     }
 }
 
-/// Freezes the memtable when it is old enough, and drops the expired views of paged reads.
+/// Freezes the memtable when it is old enough, and drops the expired views of paged reads and the queues without consumers.
 pub(crate) async fn freeze_memtable(shared: Arc<Shared>) {
     let mut ticks = tokio::time::interval(FREEZE_CHECK);
     loop {
         ticks.tick().await;
         shared.machine.freeze_if_due();
         shared.pages.expire();
+        shared.message_pages.expire();
+        shared.watches.queues().drop_unused();
     }
 }
 

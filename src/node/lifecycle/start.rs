@@ -132,6 +132,7 @@ pub async fn start(parts: Parts, config: Config) -> Result<Running, Fault> {
         proposer: Mutex::new(Some(proposer)),
         read_index: ReadIndex::default(),
         pages: PagedViews::default(),
+        message_pages: PagedViews::default(),
         cache: Cache::new(limits::SEARCH_CACHE_BYTES),
         watches,
         network,
@@ -356,6 +357,7 @@ impl Running {
         let purge_floor_job = tokio::spawn(jobs::advance_snapshot(Arc::clone(&shared)));
         self.listener.stop().await;
         shared.pages.clear();
+        shared.message_pages.clear();
         shared.consensus.shutdown().await;
         purge_floor_job.abort();
         shared.machine.stop_applying();

@@ -91,7 +91,7 @@ impl Membership {
 impl Node {
     /// Errors: `Unavailable` unless this node leads and has applied the first entry of its term: only then the state has
     /// everything that earlier leaders decided.
-    fn check_leads(&self) -> Result<()> {
+    pub fn check_leads(&self) -> Result<()> {
         let not_leading = |reason: &str, leader| Error::Unavailable { reason: reason.into(), leader };
         match self.leadership() {
             Leadership::Me { term } if term == self.shared.machine.progress().borrow().position.term => Ok(()),

@@ -85,9 +85,18 @@ impl Node {
 
     /// Keeps the revision of a view readable for a minute, for the next page of a list.
     pub fn keep_for_pages(&self, view: &View) {
+        self.keep_in(&self.shared.pages, view);
+    }
+
+    /// Like [`Node::keep_for_pages`], for a list of messages. Such lists push out only each other.
+    pub fn keep_for_message_pages(&self, view: &View) {
+        self.keep_in(&self.shared.message_pages, view);
+    }
+
+    fn keep_in(&self, pages: &pages::PagedViews<meshstore_store::View>, view: &View) {
         // An error is ignored here, since the next page reports it.
         if let Ok(pinned) = self.shared.machine.store().view(view.revision()) {
-            self.shared.pages.keep(view.revision(), pinned);
+            pages.keep(view.revision(), pinned);
         }
     }
 

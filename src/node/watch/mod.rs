@@ -12,6 +12,7 @@
 //! the unflushed log is replayed; an installed snapshot empties it.
 
 mod message_cache;
+mod queues;
 mod ring;
 mod throttle;
 
@@ -38,6 +39,7 @@ use tokio::sync::Notify;
 use self::{message_cache::MessageCache, ring::Ring, throttle::Throttle};
 pub use self::{
     message_cache::Piece,
+    queues::{Consumers, Queue, Queues},
     ring::{Group, NextChanges, is_from_earlier_epoch},
 };
 use crate::{Node, read::EmptySource};
@@ -51,6 +53,7 @@ pub struct Hub {
     message_cache: Mutex<MessageCache>,
     /// The watchers to wake, by scope and watcher.
     waiting: Mutex<BTreeMap<(ScopeId, u64), Arc<Notify>>>,
+    queues: Queues,
     /// Signals that watchers may have to be woken.
     touched: Notify,
     watchers: AtomicUsize,
@@ -95,6 +98,7 @@ impl Hub {
             history: Mutex::new(History { ring: Ring::new(bytes), touched: BTreeSet::new() }),
             message_cache: Mutex::default(),
             waiting: Mutex::default(),
+            queues: Queues::default(),
             touched: Notify::new(),
             watchers: AtomicUsize::new(0),
             next_id: AtomicU64::new(0),
@@ -124,6 +128,7 @@ impl Hub {
     /// Ends all watches, and takes no more: the node stops.
     pub fn close(&self) {
         self.closed.store(true, SeqCst);
+        self.queues.wake_all();
         for wake in lock(&self.waiting).values() {
             wake.notify_one();
         }
@@ -142,6 +147,19 @@ impl Hub {
             return Err(Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS });
         }
         watcher.check_open().map(|()| watcher)
+    }
+
+    /// The queues that have consumers on this node.
+    pub fn queues(&self) -> &Queues {
+        &self.queues
+    }
+
+    /// Errors: `Unavailable` if the node is stopping.
+    pub fn check_open(&self) -> Result<()> {
+        match self.closed.load(SeqCst) {
+            true => Err(Error::Unavailable { reason: "the node is stopping".into(), leader: None }),
+            false => Ok(()),
+        }
     }
 
     fn counts(&self) -> WatchCounts {
@@ -164,6 +182,7 @@ impl Observer for Hub {
     }
 
     fn applied(&self, revision: u64, commits: Vec<Commit>) {
+        self.queues.committed(&commits);
         let group = Group::from_commits(commits);
         let mut history = lock(&self.history);
         // A watcher is counted before it reads the ring, so one that read too early for this group is still woken.
@@ -270,10 +289,7 @@ impl Watcher {
 
     /// Errors: `Unavailable` if the node is stopping.
     pub fn check_open(&self) -> Result<()> {
-        match self.hub.closed.load(SeqCst) {
-            true => Err(Error::Unavailable { reason: "the node is stopping".into(), leader: None }),
-            false => Ok(()),
-        }
+        self.hub.check_open()
     }
 }
 

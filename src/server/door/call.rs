@@ -15,7 +15,7 @@ use meshstore_api::{
         Outcome, Principal, ReadMode, ReadStamp,
         document::Permission,
         lease::Fence,
-        mesh::Page,
+        mesh::{Message, Page},
         policy::{Resource, Rule, Surface},
         proposal::Guards,
         session::Attempt,
@@ -23,7 +23,7 @@ use meshstore_api::{
     proto::{ReadResponse, convert::read_header, lease::fence, v1},
 };
 use meshstore_core::View;
-use meshstore_domain::{Meaning, Write, WriteResult, lock};
+use meshstore_domain::{Meaning, Write, WriteResult, lock, mesh::mailbox};
 use meshstore_node::Node;
 use meshstore_platform::{executor::Executor, security::Access};
 use tokio::time::Instant;
@@ -38,7 +38,7 @@ use super::{
 };
 use crate::{
     execution::{
-        Caller, Core, Decision,
+        Caller, Core, Decision, DependsOn,
         audit::PendingEntry,
         permissions::{Permit, proposal_permit},
         searches::{INLINE_SEARCH_BYTES, Purpose, Searches, try_inline},
@@ -169,6 +169,29 @@ impl Call {
         self.permit.as_ref().map_or(Ok(()), |permit| meshstore_node::Permit::check(permit).map(drop))
     }
 
+    /// Requires one more permission. Errors: `PermissionDenied`.
+    pub(crate) async fn require(&mut self, needed: Rule) -> Result<()> {
+        if let Some(permit) = self.permit.take() {
+            self.permit = Some(permit.and(needed, self.deadline).await?);
+        }
+        Ok(())
+    }
+
+    /// Requires the permission for a message that is named by its id. Returns the check that a read must make of the message.
+    /// Errors: `PermissionDenied`.
+    pub(crate) async fn require_message(
+        &mut self,
+        permission: Permission,
+    ) -> Result<impl Fn(&Message) -> Result<()> + use<>> {
+        if let Some(permit) = self.permit.take() {
+            self.permit = Some(permit.and_some_message(permission, self.deadline).await?);
+        }
+        let permit = self.permit.clone();
+        Ok(move |Message { from, to, .. }: &Message| {
+            permit.as_ref().map_or(Ok(()), |permit| permit.check_message(permission, from, to))
+        })
+    }
+
     /// Waits until there is memory for an answer of so many bytes. Call it right before building the answer, so that the call
     /// does not hold the memory while it waits for something else. Errors: `ResourceExhausted`.
     pub(crate) async fn reserve_answer(&self, bytes: usize) -> Result<()> {
@@ -200,9 +223,13 @@ impl Call {
     /// Makes a change and returns its result. Only the leader gets an outcome for its proposal, so this node was the leader.
     pub(crate) async fn decide(self, node: &Node, attempt: Option<v1::Attempt>, write: Write) -> Result<WriteResult> {
         let target = self.enter(node).await?;
-        if !write.attached.is_empty() {
+        // What leases, queues and the owners of messages add to a write depends on the stored state.
+        let has_owners = self.permit.as_ref().is_some_and(Permit::is_for_some_mailboxes);
+        if !write.attached.is_empty() || mailbox::stores_messages(&write) || has_owners {
+            let depends_on = if write.attached.is_empty() { DependsOn::Guards } else { DependsOn::View };
             let decide = |_: &View| Ok(Decision { write: Some(write.clone()), found: () });
-            return Ok(Box::pin(execution::change(&target, self.caller(attempt)?, decide)).await?.decided());
+            let done = execution::change_depending(&target, self.caller(attempt)?, depends_on, decide);
+            return Ok(Box::pin(done).await?.decided());
         }
         let deadline = self.deadline;
         let fence = self.own_fence();
@@ -275,12 +302,25 @@ impl Call {
         limit: u32,
         read: impl FnOnce(&View) -> Result<Page<T>>,
     ) -> Result<Response<A>, Status> {
+        self.list_keeping(node, options, revision, limit, read, Node::keep_for_pages).await
+    }
+
+    /// Like [`Call::list`]; `keep` keeps the revision readable.
+    pub(crate) async fn list_keeping<T, A: ReadResponse<Body = Page<T>>>(
+        self,
+        node: &Node,
+        options: Option<v1::ReadOptions>,
+        revision: Option<u64>,
+        limit: u32,
+        read: impl FnOnce(&View) -> Result<Page<T>>,
+        keep: fn(&Node, &View),
+    ) -> Result<Response<A>, Status> {
         let target = self.enter(node).await?;
         let (view, stamp) = self.view(&target, options, revision).await?;
         self.reserve_answer(limits::ANSWER_BYTES).await?;
         let page = read(&view)?;
         if !page.next_cursor.is_empty() {
-            node.keep_for_pages(&view);
+            keep(node, &view);
         }
         let header = page_header(read_header(stamp, node.id()), page.items.len(), limit, &page.next_cursor);
         Ok(Response::new(A::with_header(header, page)))

@@ -125,9 +125,47 @@ macro_rules! of_a_service {
 
 of_a_service!(BeginMigrationRequest UndoMigrationRequest SteerMigrationRequest ListMigrationsRequest);
 
+/// What it takes to store a message: the permission to write as its sender.
+pub(crate) fn sender_rule(message: Option<&v1::Message>) -> Rule {
+    rule(Permission::Write, Surface::Messages, message.map_or("", |message| &message.from))
+}
+
+fn sender_rules(messages: &[v1::OutgoingMessage]) -> impl Iterator<Item = Rule> {
+    messages.iter().map(|outgoing| sender_rule(outgoing.message.as_ref()))
+}
+
+/// The messages to a receiver; without one, those from a sender; without either, all.
+fn messages_of(to: Option<&String>, from: Option<&String>) -> Resource {
+    to.or(from).map_or_else(|| Resource::all(Surface::Messages), |name| Resource::one(Surface::Messages, name))
+}
+
+needs!(|request, _access| vec![sender_rule(request.message.as_ref())]; StoreMessageRequest);
+needs!(|request, access| of(access, |_| messages_of(request.to.as_ref(), request.from.as_ref())); ListMessagesRequest);
+
+needs! {
+    |request, _access| match request.messages.is_empty() {
+        true => vec![sender_rule(None)],
+        false => sender_rules(&request.messages).collect(),
+    };
+    SendRequest
+}
+
+needs! {
+    |request, access| {
+        let mailbox = of(access, |surface| Resource::one(surface, &request.mailbox));
+        let transaction = transaction_rules(&request.preconditions, &request.changes);
+        mailbox.into_iter().chain(sender_rules(&request.send)).chain(transaction).collect()
+    };
+    AckRequest
+}
+
+// Whose message it is shows only when it is read: their handlers call `Call::require_message`.
+needs!(|_request, _access| vec![]; GetMessageRequest DeleteMessageRequest ReadLargeMessageRequest);
+
+// The handler checks the sender, which is in the first frame.
 impl RequiredPermissions for Streaming<v1::StoreLargeMessageRequest> {
-    fn required_rules(&self, access: Access) -> Vec<Rule> {
-        of(access, Resource::all)
+    fn required_rules(&self, _: Access) -> Vec<Rule> {
+        vec![]
     }
 
     fn request_hash(&self) -> Option<u64> {
@@ -146,15 +184,18 @@ needs! {
 
 impl RequiredPermissions for v1::TransactRequest {
     fn required_rules(&self, _: Access) -> Vec<Rule> {
-        let conditions = self.preconditions.iter().filter_map(|one| record(Permission::Read, one.record.as_ref()));
         let unchanged = self.unchanged.iter().filter_map(|one| extent(one.extent.as_ref()?));
-        let changes = self.changes.iter().filter_map(|one| change(one.change.as_ref()?));
-        conditions.chain(unchanged).chain(changes).collect()
+        transaction_rules(&self.preconditions, &self.changes).chain(unchanged).collect()
     }
 
     fn request_hash(&self) -> Option<u64> {
         request_hash("TransactRequest", self)
     }
+}
+
+fn transaction_rules(preconditions: &[v1::Precondition], changes: &[v1::Change]) -> impl Iterator<Item = Rule> {
+    let conditions = preconditions.iter().filter_map(|one| record(Permission::Read, one.record.as_ref()));
+    conditions.chain(changes.iter().filter_map(|one| change(one.change.as_ref()?)))
 }
 
 /// `None` if no record is named. Such a request is refused later.
@@ -187,9 +228,7 @@ fn change(change: &v1::change::Change) -> Option<Rule> {
     use v1::change::Change;
     let write = |surface, name: &str| Some(rule(Permission::Write, surface, name));
     match change {
-        Change::StoreMessage(_) => {
-            Some(Rule { permission: Permission::Write, resource: Resource::all(Surface::Messages) })
-        }
+        Change::StoreMessage(message) => Some(sender_rule(Some(message))),
         Change::PutState(value) => write(Surface::State, &value.key),
         Change::SaveNodeState(value) => write(Surface::NodeState, &value.key),
         Change::SaveRoute(value) => write(Surface::Routes, &value.key),
@@ -210,6 +249,7 @@ impl RequiredPermissions for v1::WatchRequest {
         let resource = match &self.what {
             Some(What::Values(values)) => Resource::one(Surface::Namespaces, namespace(&values.namespace)),
             Some(What::Messages(_)) => Resource::all(Surface::Messages),
+            Some(What::Mailbox(v1::WatchMailbox { to, from })) => messages_of(to.as_ref(), from.as_ref()),
             Some(What::State(of)) => keys(Surface::State, of),
             Some(What::NodeStates(of)) => keys(Surface::NodeState, of),
             Some(What::Routes(of)) => keys(Surface::Routes, of),

@@ -25,11 +25,20 @@ pub mod transactions;
 
 use meshstore_api::{
     Error, Result,
-    model::{Outcome, ReadMode, ReadStamp, ScopeId, lease::Fence, proposal::Guards, session::Attempt},
+    model::{
+        Outcome, ReadMode, ReadStamp, ScopeId, document::Permission, lease::Fence, proposal::Guards, session::Attempt,
+    },
 };
 use meshstore_core::{View, scope::Account};
 use meshstore_domain::{
-    Meaning, Write, WriteResult, audit::strip_result, lease as leases, lock as fencing, policy::unchanged,
+    Meaning, Write, WriteResult,
+    audit::strip_result,
+    lease as leases, lock as fencing,
+    mesh::{
+        mailbox,
+        message::{self, Parties},
+    },
+    policy::unchanged,
 };
 use meshstore_node::{Node, Request};
 use tokio::{
@@ -172,7 +181,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// Checks the fence, lets the layer decide, and adds the guards and records that fence, leases and audit trail need.
+    /// Checks the fence, lets the layer decide, and adds the guards and records that fence, leases, queues and audit trail need.
     fn decide<T>(&self, view: &View, decide: impl Fn(&View) -> Result<Decision<T>>) -> Result<Decision<T>> {
         if let Some(fence) = &self.fence {
             fencing::check_fence(view, fence)?;
@@ -185,7 +194,16 @@ impl Caller {
             permit.check_lease(id, &owner)?;
             write.guards.push(unchanged(view));
         }
-        let mut write = write.map(|write| leases::update_counters(view, write)).transpose()?;
+        if let Some(write) = &mut write
+            && let Some(permit) = self.permit.as_ref().filter(|permit| permit.is_for_some_mailboxes())
+        {
+            message::check_replaced(view, write, |Parties { from, to }| {
+                permit.check_message(Permission::Write, from, to)
+            })?;
+            write.guards.push(unchanged(view));
+        }
+        let complete = |write| leases::update_counters(view, mailbox::enqueue(view, write)?);
+        let mut write = write.map(complete).transpose()?;
         if let Some(write) = &mut write
             && let Some(fence) = &self.fence
         {

@@ -238,6 +238,46 @@ impl Permit {
         )))
     }
 
+    /// Adds what a call needs that names a message only by its id: the permission for all messages, unless the caller has it for
+    /// single mailboxes only. Then the call must check the message that it finds ([`check_message`](Self::check_message)). Errors:
+    /// `PermissionDenied`.
+    pub(crate) async fn and_some_message(mut self, permission: Permission, deadline: Instant) -> Result<Self> {
+        let all = Rule { permission, resource: Resource::all(Surface::Messages) };
+        let (_, caller) = self.authority.rules_of(&self.principal)?;
+        let is_for_a_mailbox =
+            |rule: &&Rule| rule.permission >= permission && rule.resource.is_part_of(Surface::Messages);
+        match caller.rules.iter().find(is_for_a_mailbox) {
+            Some(rule) if !self.authority.allows(&self.principal, &all) => {
+                self.needed.insert(Rule { permission, resource: rule.resource.clone() });
+                Ok(self)
+            }
+            _ => self.and(all, deadline).await,
+        }
+    }
+
+    /// Whether the call was allowed for single mailboxes, and the caller may not change all messages.
+    pub(crate) fn is_for_some_mailboxes(&self) -> bool {
+        let all = Rule { permission: Permission::Write, resource: Resource::all(Surface::Messages) };
+        self.needed.iter().any(|rule| rule.resource.is_part_of(Surface::Messages))
+            && !self.authority.allows(&self.principal, &all)
+    }
+
+    /// Checks that the caller has a permission for the sender or for the receiver of a message. Errors: `PermissionDenied`, which
+    /// names neither.
+    pub(crate) fn check_message(&self, permission: Permission, from: &str, to: &str) -> Result<()> {
+        let allows = |name| {
+            self.authority
+                .allows(&self.principal, &Rule { permission, resource: Resource::one(Surface::Messages, name) })
+        };
+        if allows(to) || allows(from) {
+            return Ok(());
+        }
+        let who = &self.principal;
+        Err(Error::PermissionDenied(format!(
+            "a message with this id belongs to others: {who} needs `{permission} messages:NAME` for its sender or its receiver"
+        )))
+    }
+
     /// Whether the permit belongs to this principal, written as in leases and proposals.
     pub fn is_of(&self, principal: &str) -> bool {
         self.principal.to_string() == principal

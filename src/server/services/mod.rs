@@ -13,6 +13,7 @@ pub mod insight;
 pub mod kv;
 pub mod lease;
 pub mod lock;
+pub(crate) mod mailbox;
 mod mesh;
 pub mod migrations;
 mod policy;
@@ -60,6 +61,7 @@ pub fn handlers(node: &Arc<Node>, state: ServiceState) -> Handlers {
     let broker = documents::Broker::new(node(), searches(), insight.queries.clone());
     let mut handlers = Handlers::default();
     handlers.mesh(&Arc::new(mesh::Mesh::new(node())));
+    handlers.mailbox(&Arc::new(mailbox::Mailbox::new(node(), searches())));
     let storage = kv::Storage::new(node(), transactions, searches());
     let audits_etcd = etcd.is_audited;
     match audits_etcd {

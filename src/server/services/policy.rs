@@ -4,13 +4,18 @@ use std::sync::Arc;
 
 use meshstore_api::{
     Result,
-    model::{Principal, features, mesh::PageRequest, policy::PolicyGrant},
+    model::{
+        Principal, features,
+        mesh::PageRequest,
+        policy::{Granted, PolicyGrant, Rule, Surface},
+    },
     proto::{policy::parsed, v1},
 };
 use meshstore_core::View;
 use meshstore_domain::policy::{self, quota};
 use meshstore_node::Node;
 use serde_json::json;
+use tokio::time::Instant;
 use tonic::Request;
 
 use super::handlers::{self, Answer};
@@ -33,6 +38,14 @@ type Decided = Result<Option<meshstore_domain::Write>>;
 impl Policy {
     pub(super) fn new(node: Arc<Node>) -> Self {
         Self { node }
+    }
+
+    /// Makes sure that all nodes can read these rules.
+    async fn require_known(&self, rules: &[Rule], deadline: Instant) -> Result<()> {
+        match rules.iter().any(|rule| rule.resource.is_part_of(Surface::Messages)) {
+            true => self.node.require(features::ENGINES, deadline).await,
+            false => Ok(()),
+        }
     }
 
     /// Decides and makes a change, after checking that all nodes know policies. A node that does not would let everybody through.
@@ -86,6 +99,7 @@ impl handlers::Policy for Policy {
     async fn put_role(self: Arc<Self>, request: Request<v1::PutRoleRequest>) -> Answer<v1::WriteResponse> {
         let (call, request) = Call::open(request).await?;
         let role = request.role()?;
+        self.require_known(&role.rules, call.deadline).await?;
         self.change(call.caller(request.attempt)?, |view| policy::put_role(view, &role).map(Some)).await
     }
 
@@ -102,6 +116,9 @@ impl handlers::Policy for Policy {
     async fn grant(self: Arc<Self>, request: Request<v1::GrantPolicyRequest>) -> Answer<v1::WriteResponse> {
         let (call, v1::GrantPolicyRequest { attempt, to, granted, reason, ttl_ms }) = Call::open(request).await?;
         let granted = parsed("granted", &granted)?;
+        if let Granted::Rule(rule) = &granted {
+            self.require_known(std::slice::from_ref(rule), call.deadline).await?;
+        }
         let granted_by = call.principal.clone();
         let grant = PolicyGrant { to, granted, reason, granted_by, granted_at_ms: 0, ttl_ms };
         self.change(call.caller(attempt)?, |view| policy::grant(view, &grant)).await

@@ -91,7 +91,7 @@ pub fn all() -> Vec<(&'static str, Case)> {
         records::tables::one_name_is_another_record_in_each_table,
         records::tables::a_cursor_of_another_table_is_refused,
     ];
-    all.extend([large_messages(), topology(), members(), consensus_log(), transactions()].concat());
+    all.extend([mailboxes(), large_messages(), topology(), members(), consensus_log(), transactions()].concat());
     all.extend([interactive_transactions(), kv(), query(), watch(), leases(), broker()].concat());
     of_tables!(all: [State, NodeState, Route, Config] [
         records::tables::what_is_stored_is_read_back,
@@ -185,6 +185,25 @@ fn broker() -> Vec<(&'static str, Case)> {
 }
 
 /// Large messages, and the retention of messages.
+fn mailboxes() -> Vec<(&'static str, Case)> {
+    cases![
+        messages::mailbox::messages_come_in_the_order_of_their_arrival,
+        messages::mailbox::each_message_goes_to_one_of_many_consumers,
+        messages::mailbox::a_claim_that_runs_out_is_lost,
+        messages::mailbox::a_claim_can_be_extended_and_ends_with_its_lease,
+        messages::mailbox::overwriting_or_deleting_a_message_ends_its_claim,
+        messages::mailbox::a_message_that_is_given_back_comes_again_after_its_delay,
+        messages::mailbox::dead_letters_are_listed_and_put_back,
+        messages::mailbox::a_hop_is_one_transaction,
+        messages::mailbox::a_key_against_duplicates_outlives_its_message,
+        messages::mailbox::a_full_mailbox_refuses_senders_if_it_is_told_to,
+        messages::mailbox::a_retry_gets_the_answer_of_its_lost_attempt,
+        messages::mailbox::a_large_message_is_delivered_like_any_other,
+        messages::mailbox::mailboxes_are_listed_and_watched,
+        messages::mailbox::requests_are_checked,
+    ]
+}
+
 fn large_messages() -> Vec<(&'static str, Case)> {
     cases![
         messages::large::what_is_stored_in_chunks_is_read_back,

@@ -6,7 +6,7 @@
 //! take effect at any time after its start, or never.
 //!
 //! There is a file for each kind of history: `linearizable` (registers, one key at a time), `set`, `append` (transactions over
-//! lists), `bank`, `counter`, `messages`, `session` (writes that are retried), `expiry` (sessions that end), `freshness` (reads
+//! lists), `bank`, `counter`, `messages`, `mailbox` (claims and hops), `session` (writes that are retried), `expiry` (sessions that end), `freshness` (reads
 //! of all consistency modes), `journal` (transactions over several kinds of records), `topology` (changes and the history that
 //! the store keeps of them), `query` (index queries compared with full scans), `watch` (events of watchers), `lease` (leases and
 //! their keys), `lock` (fencing tokens), `jobs` (a queue with unique numbers), `constraints` (documents that refer to others).
@@ -32,6 +32,7 @@ pub mod journal;
 pub mod lease;
 pub mod linearizable;
 pub mod lock;
+pub mod mailbox;
 pub mod messages;
 pub mod query;
 pub mod session;

@@ -25,6 +25,7 @@ mod generate;
 mod jobs;
 mod journal;
 mod leases;
+mod mailboxes;
 mod messages;
 mod numbers;
 mod queries;

@@ -18,6 +18,7 @@ mod freshness;
 mod journal;
 mod lease;
 mod lock;
+mod mailbox;
 mod messages;
 mod query;
 mod register;
@@ -203,6 +204,7 @@ pub fn all() -> Vec<Arc<dyn Workload>> {
         Arc::<lock::Locks>::default(),
         Arc::<constraints::Constraints>::default(),
         Arc::new(register::Register::through_etcd()),
+        Arc::<mailbox::Mailboxes>::default(),
     ]
 }
 

@@ -22,6 +22,10 @@ pub const REGION: &str = "region";
 pub const LOCAL_IDENTITY: &str = "local identity";
 /// A retention rule for messages.
 pub const RETENTION: &str = "retention rule";
+/// A consumer's claim on a message.
+pub const CLAIM: &str = "claim";
+/// A message that is no longer delivered.
+pub const DEAD_LETTER: &str = "dead letter";
 /// A member of the cluster.
 pub const MEMBER: &str = "member";
 /// An entry of the consensus log.
@@ -78,6 +82,8 @@ pub const ITEM: &str = "item";
 pub fn known(name: &str) -> &'static str {
     let all = [
         MESSAGE,
+        CLAIM,
+        DEAD_LETTER,
         STATE,
         NODE_STATE,
         ROUTE,

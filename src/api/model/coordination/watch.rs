@@ -54,6 +54,13 @@ pub enum Target {
         /// A filter as JSON; empty for all documents. The watcher sees only documents that match.
         filter: String,
     },
+    /// The messages to a receiver, from a sender, or both. At least one must be given.
+    Mailbox {
+        /// The receiver.
+        to: Option<String>,
+        /// The sender.
+        from: Option<String>,
+    },
 }
 
 /// Where a watch starts.

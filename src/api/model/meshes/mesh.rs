@@ -61,7 +61,7 @@ pub struct Chunk {
 pub struct Retention {
     /// Messages are deleted this long after they were stored, in milliseconds; at least 1,000.
     pub max_age_ms: Option<u64>,
-    /// The maximum number of messages. If there are more, the oldest by timestamp and id are deleted.
+    /// The maximum number of messages. If there are more, those that arrived first are deleted.
     pub max_count: Option<u64>,
 }
 

@@ -26,7 +26,7 @@ const ROLE_PREFIX: &str = "role ";
 /// A resource type: a part of the store for which there are separate rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Surface {
-    /// Messages between mesh nodes, and their retention.
+    /// Messages between mesh nodes and the settings of mailboxes, by the name of the sender or receiver.
     Messages,
     /// Shared state, by key.
     State,
@@ -60,7 +60,7 @@ pub enum Surface {
 
 /// The surfaces with their names, and whether rules can refer to single items by name.
 const SURFACES: [(Surface, &str, bool); 15] = [
-    (Surface::Messages, "messages", false),
+    (Surface::Messages, "messages", true),
     (Surface::State, "state", true),
     (Surface::NodeState, "node-state", true),
     (Surface::Routes, "route", true),
@@ -118,6 +118,11 @@ impl Resource {
     /// The name of the item, if the resource is a single item of this surface.
     pub fn named(&self, surface: Surface) -> Option<&str> {
         (self.surface == Some(surface) && !self.is_prefix).then_some(&self.name)
+    }
+
+    /// Whether the resource is a part of this surface, and not all of it.
+    pub fn is_part_of(&self, surface: Surface) -> bool {
+        self.surface == Some(surface) && !self.name.is_empty()
     }
 
     /// Whether `other` is part of this resource.

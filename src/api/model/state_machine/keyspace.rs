@@ -33,8 +33,13 @@ pub const UPLOADS: Keyspace = 0x19;
 pub const OPEN_UPLOADS: Keyspace = 0x1A;
 /// The chunks of uploads: `upload id | number u32 BE` (bytes).
 pub const MESSAGE_CHUNKS: Keyspace = 0x1B;
-/// Retention rules for messages, by receiver. The empty key holds the rule for receivers without one of their own.
+/// Retention rules and other settings of mailboxes, by receiver. The empty key holds those for receivers without their own.
 pub const RETENTION: Keyspace = 0x1C;
+
+/// The keys against duplicates that senders have used: `escaped receiver | escaped sender | key`. They expire.
+pub const DEDUP_KEYS: Keyspace = 0x1D;
+/// How far the messages that were stored without a queue entry have got one. `next`: the id at which to go on; `done` (empty).
+pub const QUEUE_BACKFILL: Keyspace = 0x1E;
 
 /// Access control: `r` and a role's name; `g`, the grantee (escaped) and what was granted; `q` and the principal of a quota.
 /// Every proposal contains the revision of the last change in this keyspace on which its permission was checked.
@@ -122,6 +127,9 @@ pub const REFERRERS: Keyspace = 0xE2;
 pub const EXPIRY: Keyspace = 0xE3;
 /// Older versions of records: `scope | keyspace u8 | escaped key | mod revision u64 BE` -> record.
 pub const HISTORY: Keyspace = 0xE4;
+/// The lengths of queues: `queue` -> `index u32 BE | entries u64 BE` for each of the [`QUEUE_INDEXES`] in which it has entries.
+/// Written only by the core.
+pub const QUEUE_LENGTHS: Keyspace = 0xE5;
 
 /// The scope of a keyspace that has no scopes.
 pub const NO_SCOPE: u32 = 0;
@@ -150,6 +158,18 @@ pub const INDEX_ROUTE_SOURCE: u32 = 7;
 pub const INDEX_ROUTE_TARGET: u32 = 8;
 /// Index: messages whose content is an upload: `upload id`.
 pub const INDEX_MESSAGE_UPLOAD: u32 = 9;
+
+/// Indexes that are ordered by arrival, and counted. An entry key is `escaped queue | anything | ordinal u32 BE`. The core stores
+/// it with the `mod_revision` of its record (u64 BE) before the ordinal, and counts the entries of each queue.
+pub const QUEUE_INDEXES: std::ops::Range<u32> = 512..FIRST_DYNAMIC_SCOPE;
+/// Queue index: messages that wait for a consumer: `escaped to | ordinal`.
+pub const INDEX_MESSAGE_READY: u32 = 512;
+/// Queue index: messages that a consumer has: `escaped to | log time u64 BE at which the claim runs out | ordinal`.
+pub const INDEX_MESSAGE_CLAIMED: u32 = 513;
+/// Queue index: messages that were given back with a delay: `escaped to | log time u64 BE at which it ends | ordinal`.
+pub const INDEX_MESSAGE_DELAYED: u32 = 514;
+/// Queue index: dead letters: `escaped to | ordinal`.
+pub const INDEX_MESSAGE_DEAD: u32 = 515;
 
 /// Unique: names of meshes.
 pub const UNIQUE_MESH_NAME: u32 = 1;
@@ -181,6 +201,8 @@ pub fn name(keyspace: Keyspace) -> Option<&'static str> {
         OPEN_UPLOADS => Some("mesh_message_open_uploads"),
         MESSAGE_CHUNKS => Some("mesh_message_chunks"),
         RETENTION => Some("mesh_message_retention"),
+        DEDUP_KEYS => Some("mesh_message_dedup_keys"),
+        QUEUE_BACKFILL => Some("mesh_message_queue_backfill"),
         SECURITY => Some("policy"),
         STATE_CHECKS => Some("state_checks"),
         SCOPE_NUMBERS => Some("scope_numbers"),

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Key, zero_copy};
+use crate::model::{Key, key::unescape, keyspace, zero_copy};
 
 /// A value with its versions, times, index entries and references.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +61,19 @@ pub struct Entry {
     pub payload: Bytes,
     /// Whether the transaction is refused if another record has an entry with the same key.
     pub unique: bool,
+}
+
+impl Entry {
+    /// Whether the entry belongs to one of the [`keyspace::QUEUE_INDEXES`].
+    pub fn is_queued(&self) -> bool {
+        !self.unique && keyspace::QUEUE_INDEXES.contains(&self.scope)
+    }
+
+    /// The name of the queue that the entry is in; `None` for an entry of another kind of index.
+    pub fn queue(&self) -> Option<Vec<u8>> {
+        let (queue, _) = self.is_queued().then(|| unescape(&self.key))??;
+        Some(queue)
+    }
 }
 
 /// A reference to a record that must exist as long as this one does.

@@ -90,6 +90,20 @@ pub enum Compare {
         /// The right side of the comparison.
         to: u64,
     },
+    /// Whether the key has a record with exactly this index entry. It notices `Reindex`, which leaves the record's numbers alone.
+    HasEntry {
+        /// The key.
+        key: Key,
+        /// The entry.
+        entry: Entry,
+    },
+    /// Whether a queue has at most so many entries, in all [queue indexes](keyspace::QUEUE_INDEXES) together.
+    QueueLength {
+        /// The name of the queue.
+        queue: Bytes,
+        /// The greatest length for which the condition holds.
+        at_most: u64,
+    },
 }
 
 impl Compare {
@@ -101,7 +115,11 @@ impl Compare {
     /// The scope to which the condition refers.
     pub fn scope(&self) -> ScopeId {
         match self {
-            Self::Exists { key, .. } | Self::Number { key, .. } | Self::Value { key, .. } => key.scope(),
+            Self::Exists { key, .. }
+            | Self::Number { key, .. }
+            | Self::Value { key, .. }
+            | Self::HasEntry { key, .. } => key.scope(),
+            Self::QueueLength { .. } => ScopeId::new(keyspace::QUEUE_LENGTHS, keyspace::NO_SCOPE),
             Self::Unchanged { start, .. } => start.scope(),
             Self::Scope { scope, .. } => *scope,
         }
@@ -272,6 +290,8 @@ impl Operation {
 
     fn grows(&self) -> bool {
         match self {
+            // Consumers must be able to claim messages, or they could not make room.
+            Self::Reindex { key, .. } if key.scope().keyspace == keyspace::MESSAGES => false,
             Self::Put { .. }
             | Self::PutStamped { .. }
             | Self::Add { .. }

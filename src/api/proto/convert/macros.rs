@@ -113,7 +113,7 @@ macro_rules! convert_page {
 }
 
 /// A repeated field, converted item by item.
-pub(super) mod list {
+pub mod list {
     use crate::{Error, Result};
 
     /// Converts each item of a list.

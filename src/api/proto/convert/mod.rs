@@ -17,6 +17,7 @@ pub mod insight;
 pub mod kv;
 pub mod large;
 pub mod lease;
+mod mailbox;
 pub mod migrations;
 pub mod policy;
 pub mod query;
@@ -29,7 +30,8 @@ use std::{convert::Infallible, time::Duration};
 
 use bytes::Bytes;
 
-use self::macros::{list, optional, present};
+pub use self::macros::list;
+use self::macros::{optional, present};
 use super::v1;
 use crate::{
     Error, Result,

@@ -43,6 +43,7 @@ impl From<Target> for watch_request::What {
                 Self::Values(v1::WatchValues { namespace, keys, include_metadata: attributes })
             }
             Target::Messages(keys) => Self::Messages(keys.into()),
+            Target::Mailbox { to, from } => Self::Mailbox(v1::WatchMailbox { to, from }),
             Target::State(keys) => Self::State(keys.into()),
             Target::NodeStates(keys) => Self::NodeStates(keys.into()),
             Target::Routes(keys) => Self::Routes(keys.into()),
@@ -63,6 +64,7 @@ impl From<watch_request::What> for Target {
                 Self::Values { namespace, keys: keys.unwrap_or_default().into(), attributes }
             }
             What::Messages(keys) => Self::Messages(keys.into()),
+            What::Mailbox(v1::WatchMailbox { to, from }) => Self::Mailbox { to, from },
             What::State(keys) => Self::State(keys.into()),
             What::NodeStates(keys) => Self::NodeStates(keys.into()),
             What::Routes(keys) => Self::Routes(keys.into()),

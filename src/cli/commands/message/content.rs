@@ -66,7 +66,7 @@ pub(super) async fn save(mut message: LargeMessage, path: &Path) -> Result<Store
 }
 
 /// The content as a person sees it.
-pub(super) fn display(message: &Message) -> String {
+pub(crate) fn display(message: &Message) -> String {
     match message.large {
         None => output::display_bytes(&message.content),
         Some(large) => format!("({} bytes)", large.size),

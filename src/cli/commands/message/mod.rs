@@ -1,6 +1,6 @@
 //! `meshstore message`: messages between mesh nodes.
 
-mod content;
+pub(crate) mod content;
 mod retention;
 
 use std::path::PathBuf;

@@ -5,7 +5,8 @@ mod compare;
 use std::time::Duration;
 
 use clap::Args;
-use meshstore_client::{Client, DiskSpace, ScheduledBackups, Status as NodeStatus};
+use meshstore_api::model::features;
+use meshstore_client::{Client, DiskSpace, ReadMode, ScheduledBackups, Status as NodeStatus, mailbox::MailboxTotals};
 use serde_json::{Value, json};
 
 use self::compare::{Comparison, compare, poll_until_comparable, without_quorum};
@@ -63,11 +64,16 @@ impl Status {
         if self.hash {
             (responses, comparison) = poll_until_comparable(client, responses).await;
         }
+        let mailboxes = mailbox_totals(client, &responses).await;
         let json = json!({
+            "mailboxes": mailboxes.as_ref().map(mailboxes_json),
             "nodes": responses.iter().map(node_json).collect::<Vec<_>>(),
             "hash": self.hash.then(|| comparison.name()),
         });
-        session.out.answer(&json, || text(&responses, self.hash.then_some(&comparison)))?;
+        session.out.answer(&json, || {
+            text(&responses, self.hash.then_some(&comparison))
+                + &mailboxes.as_ref().map(mailboxes_text).unwrap_or_default()
+        })?;
         if !responses.iter().any(|(_, answer)| answer.is_ok()) {
             return Err(Failure::Unavailable("no node answers".into()));
         }
@@ -80,6 +86,32 @@ impl Status {
             _ => without_quorum.map_or(Ok(()), |why| Err(Failure::Unavailable(why))),
         }
     }
+}
+
+/// The messages in all mailboxes, as the leader has them. `None` if the cluster uses no mailboxes, or no leader tells.
+async fn mailbox_totals(client: &Client, responses: &Responses) -> Option<MailboxTotals> {
+    let can_tell = |status: &NodeStatus| status.role == "leader" && status.feature_level >= features::ENGINES;
+    let (leader, _) = responses.iter().find(|(_, answer)| answer.as_ref().is_ok_and(can_tell))?;
+    let client = client.clone().pin(leader).ok()?.with_read(ReadMode::AtLeast(0)).with_deadline(Duration::from_secs(2));
+    client.mailboxes().totals().await.ok().flatten()
+}
+
+fn mailboxes_json(totals: &MailboxTotals) -> Value {
+    json!({
+        "mailboxes": totals.mailboxes, "ready": totals.ready, "claimed": totals.claimed, "delayed": totals.delayed,
+        "dead_letters": totals.dead_letters, "max_depth": totals.max_depth, "oldest_age_ms": totals.oldest_age_ms,
+        "partial": totals.partial,
+    })
+}
+
+fn mailboxes_text(totals: &MailboxTotals) -> String {
+    let MailboxTotals { mailboxes, ready, claimed, delayed, dead_letters, max_depth, oldest_age_ms, partial } = totals;
+    let which = if *partial { "the first " } else { "" };
+    let oldest = Duration::from_millis(*oldest_age_ms);
+    format!(
+        "\n\nmessages in {which}{mailboxes} mailboxes: {ready} ready, {claimed} claimed, {delayed} delayed, {dead_letters} dead; \
+         greatest depth {max_depth}, oldest {oldest:?}"
+    )
 }
 
 fn node_json((address, answer): &(String, meshstore_api::Result<NodeStatus>)) -> Value {

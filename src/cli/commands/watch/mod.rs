@@ -133,7 +133,16 @@ pub(crate) enum Command {
     State(KeyWatch),
     /// Watch messages, by id
     #[command(after_help = format!("{RESUME_HELP}\n\n{HELP}\n\nExample:\n  meshstore watch messages --json | jq ."))]
-    Messages(KeyWatch),
+    Messages {
+        /// Watch only messages to this receiver
+        #[arg(long, value_name = "NODE", conflicts_with_all = ["only", "prefix"])]
+        to: Option<String>,
+        /// Watch only messages from this sender
+        #[arg(long, value_name = "NODE", conflicts_with_all = ["only", "prefix"])]
+        from: Option<String>,
+        #[command(flatten)]
+        keyed: KeyWatch,
+    },
     /// Watch the routing table, by destination
     #[command(after_help = format!("{RESUME_HELP}\n\n{HELP}\n\nExample:\n  meshstore watch routes --current"))]
     Routes(KeyWatch),
@@ -181,7 +190,8 @@ impl Command {
                 args,
             ),
             Self::State(keyed) => keyed.into_parts(Target::State, &session.out),
-            Self::Messages(keyed) => keyed.into_parts(Target::Messages, &session.out),
+            Self::Messages { to: None, from: None, keyed } => keyed.into_parts(Target::Messages, &session.out),
+            Self::Messages { to, from, keyed } => (Target::Mailbox { to, from }, Some(keyed.first), keyed.args),
             Self::Routes(keyed) => keyed.into_parts(Target::Routes, &session.out),
             Self::NodeState(keyed) => keyed.into_parts(Target::NodeStates, &session.out),
             Self::Config(keyed) => keyed.into_parts(Target::Config, &session.out),

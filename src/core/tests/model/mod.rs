@@ -125,6 +125,7 @@ fn check(naive: &Naive, state: &mut State, pairs: &Pairs) {
     check_accounts(naive, meta);
     check_history(naive, of(keyspace::HISTORY, keyspace::HISTORY));
     check_derived(naive, of(keyspace::ENTRIES, keyspace::EXPIRY).collect());
+    check_queue_lengths(naive, of(keyspace::QUEUE_LENGTHS, keyspace::QUEUE_LENGTHS));
     check_links(naive, meta);
     check_sessions(naive, meta);
 
@@ -188,6 +189,10 @@ fn check_derived(naive: &Naive, mut pairs: BTreeMap<Bytes, Bytes>) {
                 let length = (record_key.as_bytes().len() as u32).to_le_bytes();
                 let value = [&length, record_key.as_bytes().as_ref(), &entry.payload].concat();
                 expected.insert(index_of(entry).key(&entry.key).as_bytes().clone(), value.into());
+            } else if entry.is_queued() {
+                let (queue, ordinal) = entry.key.split_at(entry.key.len() - 4);
+                let stamped = [queue, &record.mod_revision.to_be_bytes(), ordinal].concat();
+                expected.insert(joined(index_of(entry), &stamped, record_key), entry.payload.clone());
             } else {
                 expected.insert(joined(index_of(entry), &entry.key, record_key), entry.payload.clone());
             }
@@ -216,6 +221,16 @@ fn check_derived(naive: &Naive, mut pairs: BTreeMap<Bytes, Bytes>) {
         let owner = key::scope_of(&owner).unwrap();
         assert!(!naive.is_live(owner), "the derived pair {} should be gone", key.escape_ascii());
     }
+}
+
+fn check_queue_lengths(naive: &Naive, pairs: impl Iterator<Item = (Bytes, Bytes)>) {
+    let encode = |(queue, lengths): (Vec<u8>, BTreeMap<u32, u64>)| {
+        let value =
+            lengths.iter().flat_map(|(index, length)| [&index.to_be_bytes()[..], &length.to_be_bytes()].concat());
+        (Bytes::from([&[0xE5, 0, 0, 0, 0], queue.as_slice()].concat()), value.collect())
+    };
+    let expected: Vec<(Bytes, Bytes)> = naive.queue_lengths().into_iter().map(encode).collect();
+    assert_eq!(pairs.collect::<Vec<_>>(), expected);
 }
 
 fn check_links(naive: &Naive, meta: &Meta) {

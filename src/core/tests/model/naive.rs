@@ -275,7 +275,26 @@ impl Naive {
                 };
                 relation.holds(&number, to)
             }
+            Compare::HasEntry { key, entry } => {
+                self.records.get(key).is_some_and(|record| record.entries.contains(entry))
+            }
+            Compare::QueueLength { queue, at_most } => {
+                self.queue_lengths().get(queue.as_ref()).map_or(0, |lengths| lengths.values().sum()) <= *at_most
+            }
         })
+    }
+
+    /// For each queue, how many different entries it has in each index.
+    pub(crate) fn queue_lengths(&self) -> BTreeMap<Vec<u8>, BTreeMap<u32, u64>> {
+        let mut queues: BTreeMap<Vec<u8>, BTreeMap<u32, u64>> = BTreeMap::new();
+        for record in self.records.values() {
+            for (at, entry) in record.entries.iter().enumerate() {
+                if let Some(queue) = entry.queue().filter(|_| !record.entries[..at].contains(entry)) {
+                    *queues.entry(queue).or_default().entry(entry.scope).or_default() += 1;
+                }
+            }
+        }
+        queues
     }
 }
 

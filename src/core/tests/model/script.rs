@@ -40,7 +40,11 @@ pub(crate) struct PutAt {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct EntryAt(ScopeChoice, usize, bool);
+pub(crate) enum EntryAt {
+    Plain(ScopeChoice, usize, bool),
+    /// One of two queue indexes, the name of the queue, and the ordinal.
+    Queued(u32, usize, u32),
+}
 
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
@@ -71,6 +75,8 @@ pub(crate) enum Ask {
     Value(KeyAt, Relation, usize),
     Unchanged(KeyAt, KeyAt, u64, u64),
     Scope(ScopeChoice, ScopeField, Relation, u64),
+    HasEntry(KeyAt, EntryAt),
+    QueueLength(usize, u64),
 }
 
 #[derive(Clone, Debug)]
@@ -129,7 +135,14 @@ fn key_at() -> impl Strategy<Value = KeyAt> {
 }
 
 fn entries() -> impl Strategy<Value = Vec<EntryAt>> {
-    vec((place(), 0..NAMES.len(), any::<bool>()).prop_map(|(place, name, unique)| EntryAt(place, name, unique)), 0..3)
+    vec(entry_at(), 0..3)
+}
+
+fn entry_at() -> impl Strategy<Value = EntryAt> {
+    prop_oneof![
+        3 => (place(), 0..NAMES.len(), any::<bool>()).prop_map(|(place, name, unique)| EntryAt::Plain(place, name, unique)),
+        1 => (0..2u32, 0..NAMES.len(), 0..2u32).prop_map(|(index, name, ordinal)| EntryAt::Queued(index, name, ordinal)),
+    ]
 }
 
 fn put_at() -> impl Strategy<Value = PutAt> {
@@ -198,6 +211,8 @@ fn ask() -> impl Strategy<Value = Ask> {
             .prop_map(|(start, end, count, ago)| Ask::Unchanged(start, end, count, ago)),
         (place(), of_scope, relation(), 0..200u64)
             .prop_map(|(place, field, relation, to)| Ask::Scope(place, field, relation, to)),
+        (key_at(), entry_at()).prop_map(|(key, entry)| Ask::HasEntry(key, entry)),
+        (0..NAMES.len(), 0..3u64).prop_map(|(name, at_most)| Ask::QueueLength(name, at_most)),
     ]
 }
 
@@ -291,7 +306,16 @@ impl PutAt {
 
 impl EntryAt {
     fn entry(&self, naive: &Naive) -> Entry {
-        let Self(place, name, unique) = self;
+        let (place, name, unique) = match self {
+            Self::Plain(place, name, unique) => (place, name, unique),
+            Self::Queued(index, name, ordinal) => {
+                let mut key = Vec::new();
+                key::escape(&mut key, NAMES[*name]);
+                key.extend(ordinal.to_be_bytes());
+                let scope = keyspace::QUEUE_INDEXES.start + index;
+                return Entry { scope, key: key.into(), payload: Bytes::new(), unique: false };
+            }
+        };
         let scope = place.scope(naive, if *unique { Kind::Unique } else { Kind::Entries }).scope;
         Entry {
             scope,
@@ -362,6 +386,10 @@ impl Ask {
             Self::Scope(place, field, relation, to) => {
                 let scope = place.scope(naive, Kind::Records);
                 Compare::Scope { scope, field: *field, relation: *relation, to: *to }
+            }
+            Self::HasEntry(key, entry) => Compare::HasEntry { key: key.key(naive), entry: entry.entry(naive) },
+            Self::QueueLength(name, at_most) => {
+                Compare::QueueLength { queue: Bytes::from_static(NAMES[*name]), at_most: *at_most }
             }
         }
     }

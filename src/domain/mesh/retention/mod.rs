@@ -4,43 +4,52 @@
 //! stamped it. If there are too many messages, the *oldest* are deleted: those with the lowest revision, and among the messages of
 //! one transaction those with the lowest id. A message's own timestamp is used for neither, since only its sender knows the unit.
 //! [`Trim`] applies the rules on the leader in the background, within about a second if there is little to go through.
+//!
+//! A rule is a part of a mailbox's [settings](super::mailbox::settings), and is stored in the same record.
 
 mod oldest;
 mod trim;
 
 use meshstore_api::{
-    Error, Result,
-    error::Fault,
-    limits,
+    Error, Result, limits,
     model::{
         Key, Record, keyspace, kind,
+        mailbox::MailboxSettings,
         mesh::{PageRequest, Retention, Stored},
-        transaction::{Operation, Put},
+        transaction::{Compare, Operation, Put},
     },
 };
 use meshstore_core::View;
-use meshstore_store::codec::{self, Kind};
-use serde::{Deserialize, Serialize};
 
 pub use self::trim::Trim;
-use super::table::{List, Table};
+use super::{
+    mailbox::settings,
+    table::{List, Table},
+};
 use crate::{
     Write,
     check::{check_name, stored},
 };
 
-const TABLE: Table =
+pub(super) const TABLE: Table =
     Table { keyspace: keyspace::RETENTION, kind: kind::RETENTION, key_field: "mailbox", key_bytes: limits::ID_BYTES };
 
-/// The rule of a mailbox. Frozen (kind `Retention`, version 1).
-#[derive(Serialize, Deserialize)]
-struct StoredRetention {
-    max_age_ms: Option<u64>,
-    max_count: Option<u64>,
+/// Sets the rule of a mailbox and keeps its other settings; an empty name stands for all mailboxes without a rule of their own.
+/// Errors: `InvalidArgument`.
+pub fn update(view: &View, mailbox: &str, retention: Retention) -> Result<Write> {
+    let key = key(mailbox)?;
+    let record = view.record(&key)?;
+    let others = record.as_ref().map(|record| settings::decode(view, mailbox, record)).transpose()?;
+    let guards = vec![Compare::written_at(key, record.map_or(0, |record| record.mod_revision))];
+    Ok(Write { guards, ..set_with(mailbox, retention, others.unwrap_or_default())? })
 }
 
-/// Sets the rule of a mailbox; an empty name stands for all mailboxes without one of their own. Errors: `InvalidArgument`.
+/// Like [`update`], but drops the other settings.
 pub fn set(mailbox: &str, retention: Retention) -> Result<Write> {
+    set_with(mailbox, retention, MailboxSettings::default())
+}
+
+fn set_with(mailbox: &str, retention: Retention, others: MailboxSettings) -> Result<Write> {
     let key = key(mailbox)?;
     let Retention { max_age_ms, max_count } = retention;
     if max_age_ms.is_none() && max_count.is_none() {
@@ -53,7 +62,7 @@ pub fn set(mailbox: &str, retention: Retention) -> Result<Write> {
     if max_count == Some(0) {
         return Err(Error::invalid("retention.max_count", "0", "must be at least 1"));
     }
-    let value = codec::encode(Kind::Retention, &StoredRetention { max_age_ms, max_count });
+    let value = settings::encode(&MailboxSettings { max_age_ms, max_messages: max_count, ..others });
     Ok(Write::always(vec![Operation::Put { key, put: Put::value(value) }]))
 }
 
@@ -76,13 +85,11 @@ pub fn list(page: &PageRequest) -> Result<List<(String, Stored<Retention>)>> {
 }
 
 fn decode(view: &View, mailbox: String, record: Record) -> Result<(String, Stored<Retention>)> {
-    let retention: StoredRetention = codec::decode(Kind::Retention, &record.value)
-        .map_err(|error| view.fault(Fault::new(format!("the retention rule of {mailbox:?} is damaged: {error}"))))?;
-    let StoredRetention { max_age_ms, max_count } = retention;
+    let MailboxSettings { max_age_ms, max_messages: max_count, .. } = settings::decode(view, &mailbox, &record)?;
     Ok((mailbox, stored(&record, Retention { max_age_ms, max_count })))
 }
 
-fn key(mailbox: &str) -> Result<Key> {
+pub(super) fn key(mailbox: &str) -> Result<Key> {
     if !mailbox.is_empty() {
         check_name(TABLE.key_field, mailbox, TABLE.key_bytes)?;
     }

@@ -17,6 +17,7 @@ use meshstore_api::{
     model::{
         Key, Record,
         keyspace::INDEX_MESSAGE_TO,
+        mailbox::WhenFull,
         mesh::Retention,
         transaction::{Compare, Operation, Transaction},
     },
@@ -33,7 +34,7 @@ use super::{
 };
 use crate::{
     list::{Range, successor},
-    mesh::message,
+    mesh::{mailbox::settings, message},
 };
 
 /// The shortest pause after a pass, and between checks whether a pass is needed, in milliseconds.
@@ -169,10 +170,12 @@ impl Pass {
             let ended = page.len() < RULES_BATCH;
             for (key, record) in page {
                 start = successor(&key.user_bytes());
-                let mod_revision = record.mod_revision;
                 let name = String::from_utf8_lossy(&key.user_bytes()).into_owned();
-                let (name, stored) = super::decode(view, name, record)?;
-                rules.insert(name, Rule { retention: stored.value, revision: mod_revision });
+                let settings = settings::decode(view, &name, &record)?;
+                // A mailbox that refuses senders drops nothing, even if its limit was lowered.
+                let max_count = settings.max_messages.filter(|_| settings.when_full == WhenFull::DropOldest);
+                let retention = Retention { max_age_ms: settings.max_age_ms, max_count };
+                rules.insert(name, Rule { retention, revision: record.mod_revision });
             }
             if ended {
                 return Ok(Self {
@@ -281,6 +284,9 @@ impl Mailbox {
     /// Counts some messages and finds those that are too old.
     fn count_and_expire(&mut self, examined: &mut u64, due_ms: &mut Option<u64>) -> Result<MailboxStep> {
         let mut batch = Batch::default();
+        if self.retention == Retention::default() {
+            return Ok(MailboxStep { deletions: batch, is_done: true });
+        }
         let page_size = if self.retention.max_age_ms.is_some() { RECORDS_PER_STEP } else { ENTRIES_PER_STEP };
         let (page, is_last_page) = self.page(page_size)?;
         for entry in page {

@@ -1,11 +1,12 @@
 //! `/metrics`: everything that a node counts and measures, in Prometheus' text format. `docs/guides/monitoring.md` explains the metrics;
 //! the dashboard in `docs/grafana.json` shows them.
 
+use meshstore_domain::mesh::mailbox;
 use meshstore_node::{Counts, Node, Status, WatchCounts};
 use meshstore_platform::metrics::{Text, resident_bytes};
 
 use super::MetricSources;
-use crate::{backup::Backups, execution::blocking};
+use crate::{backup::Backups, execution::blocking, services};
 
 /// The text of `/metrics`.
 pub(super) fn text(node: &Node, MetricSources { calls, backups }: &MetricSources) -> String {
@@ -18,6 +19,7 @@ pub(super) fn text(node: &Node, MetricSources { calls, backups }: &MetricSources
     write_members(&status, &mut text);
     write_reads(node, &counts, &mut text);
     write_watches(node, &mut text);
+    write_mailboxes(node, &mut text);
     write_backups(node, backups, &mut text);
     if let Some(bytes) = resident_bytes() {
         gauges(&mut text, [("memory_bytes", "Resident memory of the process.", bytes)]);
@@ -170,6 +172,32 @@ fn write_watches(node: &Node, text: &mut Text) {
         ("watch_overtaken_total", "Watches whose revision was not or no longer covered here.", overtaken),
     ];
     counters(text, totals);
+}
+
+/// Totals only: the names of mailboxes are data of users, and their number has no bound.
+fn write_mailboxes(node: &Node, text: &mut Text) {
+    let totals = blocking(|| mailbox::status::totals(&node.local_view()?, services::mailbox::now(node)));
+    let totals = totals.ok().flatten().unwrap_or_default();
+    text.head("mailbox_messages", "gauge", "Messages in all mailboxes, by their state.");
+    let by_state = [
+        ("ready", totals.ready),
+        ("claimed", totals.claimed),
+        ("delayed", totals.delayed),
+        ("dead", totals.dead_letters),
+    ];
+    for (state, count) in by_state {
+        text.value("mailbox_messages", &format!("state=\"{state}\""), count);
+    }
+    let rows = [
+        ("mailboxes", "Mailboxes that have messages.", totals.mailboxes),
+        ("mailbox_max_depth", "The most messages in one mailbox, without dead letters.", totals.max_depth),
+    ];
+    gauges(text, rows);
+    text.seconds(
+        "mailbox_oldest_age_seconds",
+        "How long ago the oldest ready or claimed message arrived.",
+        totals.oldest_age_ms,
+    );
 }
 
 fn write_members(status: &Status, text: &mut Text) {

@@ -31,9 +31,14 @@ const MAX_WAIT: Duration = Duration::from_secs(3);
 /// When a call with this deadline stops waiting. If the deadline is near, the call still waits for half of the time that is
 /// left; otherwise its caller would ask in a busy loop.
 fn wait_deadline(deadline: Instant) -> Instant {
+    wait_deadline_within(deadline, MAX_WAIT)
+}
+
+/// Like [`wait_deadline`], for a call that waits for at most `max_wait`.
+pub(crate) fn wait_deadline_within(deadline: Instant, max_wait: Duration) -> Instant {
     let now = Instant::now();
     let left = deadline.saturating_duration_since(now);
-    now + left.saturating_sub(RESPONSE_MARGIN).max(left / 2).min(MAX_WAIT)
+    now + left.saturating_sub(RESPONSE_MARGIN).max(left / 2).min(max_wait)
 }
 
 /// Waits until a lock changes. Returns false if none did in time. Errors: `Unavailable` when the node stops.

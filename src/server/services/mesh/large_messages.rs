@@ -15,7 +15,9 @@ use futures_util::{StreamExt, stream::BoxStream};
 use meshstore_api::{
     Error, Result, limits,
     model::{
-        ReadMode, features,
+        ReadMode,
+        document::Permission,
+        features,
         mesh::{Chunk, UploadHeader},
         proposal::Guards,
     },
@@ -84,10 +86,13 @@ impl Uploads {
         request: Request<Streaming<StoreLargeMessageRequest>>,
     ) -> Result<Response<v1::WriteResponse>, Status> {
         let (mut call, frames) = Call::open(request).await?;
+        // Refuses callers without any permission for messages before it waits for a frame.
+        drop(call.require_message(Permission::Write).await?);
         let mut frames = Incoming { frames, deadline: call.deadline };
         let Some(Frame::Header(mut header)) = frames.next().await? else {
             return Err(Error::invalid("header", "", "must be the first frame of the stream").into());
         };
+        call.require(required_permissions::sender_rule(header.message.as_ref())).await?;
         let attempt = header.attempt.take();
         call.request_hash = required_permissions::request_hash("StoreLargeMessageRequest", &header);
         let mut assembly = Assembly::begin(UploadHeader::try_from(header)?)?;
@@ -279,12 +284,14 @@ pub(super) async fn read(
     node: &Arc<Node>,
     request: Request<ReadLargeMessageRequest>,
 ) -> Result<Response<Frames>, Status> {
-    let (call, ReadLargeMessageRequest { read, id }) = Call::open(request).await?;
+    let (mut call, ReadLargeMessageRequest { read, id }) = Call::open(request).await?;
+    let check_parties = call.require_message(Permission::Read).await?;
     let options = read.unwrap_or_default();
     let revision = exact_revision(options.revision, None)?;
     let (view, stamp) = node.read(ReadMode::from(Some(options)), revision, call.deadline).await?;
     call.check_permit()?;
     let (stored, content) = large::get(&view, &id)?;
+    check_parties(&stored.value)?;
     let chunks = stored.value.large.map_or(0, |content| content.chunks);
     let first = ReadLargeMessageResponse::with_header(read_header(stamp, node.id()), stored);
     let reader = Arc::new(Reader { node: Arc::clone(node), id, content, revision: stamp.revision });

@@ -6,11 +6,13 @@ use std::sync::Arc;
 
 use meshstore_api::{
     model::{
+        document::Permission,
         features,
         mesh::{MessageFilter, PageRequest},
     },
     proto::{convert::required, v1},
 };
+use meshstore_core::View;
 use meshstore_domain::{
     WriteResult,
     mesh::{config, message, node_state, retention, route, state, transaction},
@@ -44,12 +46,16 @@ impl handlers::Mesh for Mesh {
     }
 
     async fn get_message(self: Arc<Self>, request: Request<v1::GetMessageRequest>) -> Answer<v1::GetMessageResponse> {
-        let (call, v1::GetMessageRequest { read, id }) = Call::open(request).await?;
-        call.read(&self.node, read, None, |view| message::get(view, &id)).await
+        let (mut call, v1::GetMessageRequest { read, id }) = Call::open(request).await?;
+        let check_parties = call.require_message(Permission::Read).await?;
+        let get =
+            |view: &View| message::get(view, &id).and_then(|stored| check_parties(&stored.value).map(|()| stored));
+        call.read(&self.node, read, None, get).await
     }
 
     async fn delete_message(self: Arc<Self>, request: Request<v1::DeleteMessageRequest>) -> Answer<v1::WriteResponse> {
-        let (call, v1::DeleteMessageRequest { attempt, id }) = Call::open(request).await?;
+        let (mut call, v1::DeleteMessageRequest { attempt, id }) = Call::open(request).await?;
+        drop(call.require_message(Permission::Write).await?);
         call.write(&self.node, attempt, message::delete(&id)?).await
     }
 
@@ -61,7 +67,9 @@ impl handlers::Mesh for Mesh {
         let filter = MessageFilter::from(&request);
         let page = PageRequest::from(request.page);
         let list = message::list(&filter, &page)?;
-        call.list(&self.node, request.read, list.revision(), page.limit, |view| list.read(view)).await
+        let read = |view: &View| list.read(view);
+        call.list_keeping(&self.node, request.read, list.revision(), page.limit, read, Node::keep_for_message_pages)
+            .await
     }
 
     async fn store_large_message(
@@ -76,9 +84,11 @@ impl handlers::Mesh for Mesh {
 
     async fn set_retention(self: Arc<Self>, request: Request<v1::SetRetentionRequest>) -> Answer<v1::WriteResponse> {
         let (call, v1::SetRetentionRequest { attempt, mailbox, retention }) = Call::open(request).await?;
-        let write = retention::set(&mailbox, required("retention", retention)?.into())?;
+        let rule = required("retention", retention)?.into();
+        // Bad input must not raise the feature level.
+        retention::set(&mailbox, rule)?;
         self.node.require(features::LARGE_MESSAGES, call.deadline).await?;
-        call.write(&self.node, attempt, write).await
+        call.change(&self.node, attempt, |view| retention::update(view, &mailbox, rule)).await
     }
 
     async fn get_retention(

@@ -1,6 +1,7 @@
-//! Messages: single ones, lists, large ones in chunks, and their retention.
+//! Messages: single ones, lists, large ones in chunks, mailboxes, and their retention.
 
 pub mod large;
 pub mod lists;
+pub mod mailbox;
 pub mod retention;
 pub mod single;

@@ -1,0 +1,201 @@
+//! Mailboxes: the messages to one receiver, as a work queue with claims, redelivery and dead letters.
+
+use bytes::Bytes;
+
+use crate::model::mesh::{Message, Stored, Transaction};
+
+/// A message to be sent.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OutgoingMessage {
+    /// If its id is empty, the store chooses one. If its timestamp is 0, the store sets it to milliseconds since 1970.
+    pub message: Message,
+    /// If the sender has used this key for this receiver within the mailbox's window, the message is not stored. Empty: none.
+    pub dedup_key: String,
+}
+
+impl OutgoingMessage {
+    /// A message whose id and timestamp the store sets.
+    pub fn new(from: impl Into<String>, to: impl Into<String>, content: impl Into<Bytes>) -> Self {
+        Message { from: from.into(), to: to.into(), content: content.into(), ..Message::default() }.into()
+    }
+
+    /// Sets the id. A message with the same id is overwritten.
+    #[must_use]
+    pub fn with_id(mut self, id: impl Into<String>) -> Self {
+        self.message.id = id.into();
+        self
+    }
+
+    /// Sets the key against duplicates.
+    #[must_use]
+    pub fn with_dedup_key(mut self, key: impl Into<String>) -> Self {
+        self.dedup_key = key.into();
+        self
+    }
+}
+
+impl From<Message> for OutgoingMessage {
+    fn from(message: Message) -> Self {
+        Self { message, dedup_key: String::new() }
+    }
+}
+
+/// What became of an outgoing message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SentMessage {
+    /// The id of the message; of a duplicate, the id of the first.
+    pub id: String,
+    /// Whether it was dropped, because its key against duplicates was used before.
+    pub duplicate: bool,
+}
+
+/// A request for the next messages of a mailbox.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Receive {
+    /// The mailbox.
+    pub mailbox: String,
+    /// The most messages to claim; 0 means 1.
+    pub max_messages: u32,
+    /// How long to wait for a message, in milliseconds.
+    pub wait_ms: u64,
+    /// How long the claims last, in milliseconds; 0: as the mailbox says.
+    pub claim_ms: u64,
+    /// A lease with which the claims end; 0: none.
+    pub lease: u64,
+    /// The same random number in all attempts of the call, so that a retry gets what a lost attempt has claimed; 0: none.
+    pub request_id: u64,
+}
+
+/// A message that a consumer has claimed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClaimedMessage {
+    /// The message. `mod_revision` is its position in the queue, and `updated_at_ms` the time of its arrival.
+    pub stored: Stored<Message>,
+    /// The token of the claim.
+    pub token: u64,
+    /// How often it was delivered, with this time.
+    pub delivery_count: u32,
+    /// How long the claim lasts, in milliseconds.
+    pub claim_ms: u64,
+}
+
+impl ClaimedMessage {
+    /// The claim, to acknowledge it or give it back.
+    pub fn claim(&self) -> Claim {
+        Claim { id: self.stored.value.id.clone(), token: self.token }
+    }
+}
+
+/// Names a claim. It is lost when it runs out, when its lease ends, and when its message is deleted or overwritten.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Claim {
+    /// The id of the message.
+    pub id: String,
+    /// The token of the delivery.
+    pub token: u64,
+}
+
+/// An acknowledgement, and what happens in the same transaction.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Ack {
+    /// The claims whose messages are deleted.
+    pub claims: Vec<Claim>,
+    /// The messages to send.
+    pub send: Vec<OutgoingMessage>,
+    /// Preconditions, and changes of other records. It may be empty, and cannot require lists to be unchanged.
+    pub transaction: Transaction,
+}
+
+/// How claimed messages are given back.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Nack {
+    /// They are not delivered for so long, in milliseconds.
+    pub delay_ms: u64,
+    /// Whether they become dead letters at once.
+    pub dead_letter: bool,
+    /// Why. It is shown with those that become dead letters.
+    pub reason: String,
+}
+
+/// A message that is no longer delivered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeadLetter {
+    /// The message.
+    pub stored: Stored<Message>,
+    /// How often it was delivered.
+    pub delivery_count: u32,
+    /// Why it was given up.
+    pub reason: String,
+}
+
+/// What a full mailbox does with another message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum WhenFull {
+    /// It takes the message, and deletes the one that arrived first about a second later.
+    #[default]
+    DropOldest,
+    /// It refuses the sender.
+    Refuse,
+}
+
+/// The settings of a mailbox.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MailboxSettings {
+    /// The mailbox is full with so many messages, dead letters included. `None`: never.
+    pub max_messages: Option<u64>,
+    /// What it does then.
+    pub when_full: WhenFull,
+    /// Messages are deleted so long after their arrival, in milliseconds. `None`: never.
+    pub max_age_ms: Option<u64>,
+    /// A message becomes a dead letter after so many deliveries. `None`: never.
+    pub max_deliveries: Option<u32>,
+    /// How long a claim lasts unless the consumer says otherwise, in milliseconds. `None`: 30 seconds.
+    pub claim_ms: Option<u64>,
+    /// How long a key against duplicates is remembered, in milliseconds. `None`: 2 minutes.
+    pub dedup_window_ms: Option<u64>,
+}
+
+/// The messages of a mailbox, counted by their state.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MailboxStatus {
+    /// The name.
+    pub mailbox: String,
+    /// Messages that a consumer may get now, including those whose claim or delay has run out.
+    pub ready: u64,
+    /// Messages that consumers have.
+    pub claimed: u64,
+    /// Messages that were given back with a delay.
+    pub delayed: u64,
+    /// Messages that are no longer delivered.
+    pub dead_letters: u64,
+    /// How long ago the oldest ready or claimed message arrived, in milliseconds; 0 if there is none.
+    pub oldest_age_ms: u64,
+}
+
+impl MailboxStatus {
+    /// All messages that are not dead letters.
+    pub fn depth(&self) -> u64 {
+        self.ready + self.claimed + self.delayed
+    }
+}
+
+/// The messages of all mailboxes, counted as in [`MailboxStatus`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MailboxTotals {
+    /// The number of mailboxes that have messages.
+    pub mailboxes: u64,
+    /// Messages that a consumer may get now.
+    pub ready: u64,
+    /// Messages that consumers have.
+    pub claimed: u64,
+    /// Messages that were given back with a delay.
+    pub delayed: u64,
+    /// Messages that are no longer delivered.
+    pub dead_letters: u64,
+    /// The greatest depth of one mailbox.
+    pub max_depth: u64,
+    /// How long ago the oldest ready or claimed message arrived, in milliseconds.
+    pub oldest_age_ms: u64,
+    /// Whether there are more mailboxes than were counted.
+    pub partial: bool,
+}

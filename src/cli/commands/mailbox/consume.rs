@@ -1,0 +1,143 @@
+//! The commands of a consumer: receive, acknowledge, give back, extend. A claim is written `ID:TOKEN`.
+
+use std::time::Duration;
+
+use clap::Args;
+use meshstore_api::{Error, model::kind};
+use meshstore_client::{
+    Delivery,
+    mailbox::{self, Claim},
+};
+use serde_json::{Value, json};
+
+use crate::{commands::message, failure::Failure, input::options::duration, output, session::Session};
+
+#[derive(Args, Debug)]
+pub(crate) struct Receive {
+    /// Name of the receiver
+    mailbox: String,
+    /// Maximum number of messages, up to 1000
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    max: u32,
+    /// Wait so long for a message, such as 10s [default: do not wait]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    wait: Option<Duration>,
+    /// How long the claims last, 100ms to 12h [default: as the mailbox says]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    claim: Option<Duration>,
+    /// End the claims when this lease ends, too
+    #[arg(long, value_name = "ID")]
+    lease: Option<u64>,
+    /// Acknowledge the messages once they are printed. Content over 1 MiB is not printed, so such messages stay claimed
+    #[arg(long)]
+    ack: bool,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Claims {
+    /// Name of the receiver
+    mailbox: String,
+    /// The claims, as `receive` has printed them
+    #[arg(value_name = "ID:TOKEN", required = true, value_parser = parse_claim)]
+    claims: Vec<Claim>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Nack {
+    #[command(flatten)]
+    claims: Claims,
+    /// Do not deliver the messages for so long, such as 30s
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    delay: Option<Duration>,
+    /// Make them dead letters at once
+    #[arg(long, conflicts_with = "delay")]
+    dead_letter: bool,
+    /// Why; it is shown with those that become dead letters
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Extend {
+    #[command(flatten)]
+    claims: Claims,
+    /// How long the claims last from now on, 100ms to 12h [default: as the mailbox says]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    claim: Option<Duration>,
+}
+
+fn parse_claim(text: &str) -> Result<Claim, &'static str> {
+    let claim = text.rsplit_once(':').and_then(|(id, token)| Some(Claim { id: id.into(), token: token.parse().ok()? }));
+    claim.ok_or("must be the id of a message, a colon, and the token that `receive` has printed")
+}
+
+fn claim_text(delivery: &Delivery) -> String {
+    let Claim { id, token } = delivery.claim();
+    format!("{id}:{token}")
+}
+
+impl Receive {
+    pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let mut mailbox = session.writer()?.mailbox(self.mailbox).with_lease(self.lease.unwrap_or_default());
+        if let Some(claim_time) = self.claim {
+            mailbox = mailbox.with_claim_time(claim_time);
+        }
+        let deliveries = mailbox.receive(self.max, self.wait.unwrap_or_default()).await?;
+        if deliveries.is_empty() {
+            return Err(
+                Error::NotFound { kind: kind::MESSAGE, name: format!("none is ready for {}", mailbox.name()) }.into()
+            );
+        }
+        let items: Vec<Value> = deliveries.iter().map(object).collect();
+        session
+            .out
+            .answer(&json!({ "items": items }), || deliveries.iter().map(text).collect::<Vec<_>>().join("\n\n"))?;
+        let printed = deliveries.iter().filter(|delivery| delivery.message().large.is_none());
+        let claims: Vec<Claim> = printed.map(Delivery::claim).collect();
+        if self.ack && !claims.is_empty() {
+            mailbox.ack(claims).await?;
+        }
+        Ok(())
+    }
+}
+
+fn object(delivery: &Delivery) -> Value {
+    let mut object = message::object(delivery.stored());
+    if let Value::Object(members) = &mut object {
+        members.insert("claim".into(), claim_text(delivery).into());
+        members.insert("delivery_count".into(), delivery.delivery_count().into());
+    }
+    object
+}
+
+fn text(delivery: &Delivery) -> String {
+    output::fields(&[
+        ("claim", output::key(&claim_text(delivery))),
+        ("from", output::key(&delivery.message().from)),
+        ("delivery", delivery.delivery_count().to_string()),
+        ("content", message::content::display(delivery.message())),
+    ])
+}
+
+impl Claims {
+    pub(super) async fn ack(self, session: &Session) -> Result<(), Failure> {
+        let revision = session.writer()?.mailbox(self.mailbox).ack(self.claims).await?.revision;
+        session.out.answer(&json!({ "revision": revision }), || format!("acknowledged at revision {revision}"))
+    }
+}
+
+impl Nack {
+    pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let Self { claims: Claims { mailbox, claims }, delay, dead_letter, reason } = self;
+        let delay_ms = u64::try_from(delay.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
+        let nack = mailbox::Nack { delay_ms, dead_letter, reason: reason.unwrap_or_default() };
+        session.out.written(session.writer()?.mailbox(mailbox).nack(claims, nack).await?)
+    }
+}
+
+impl Extend {
+    pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let Claims { mailbox, claims } = self.claims;
+        session.out.written(session.writer()?.mailbox(mailbox).extend(claims, self.claim).await?)
+    }
+}

@@ -1,0 +1,180 @@
+//! The commands of an operator: the status of mailboxes, their settings and dead letters.
+
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use meshstore_api::limits;
+use meshstore_client::mailbox::{DeadLetter, MailboxSettings, MailboxStatus, WhenFull};
+use serde_json::{Value, json};
+
+use crate::{
+    commands::message,
+    failure::Failure,
+    input::{
+        options::duration,
+        paging::{Listing, Paging},
+    },
+    output::{self, List},
+    session::Session,
+};
+
+#[derive(Args, Debug)]
+pub(crate) struct Configure {
+    /// Name of the receiver
+    #[arg(required_unless_present = "all_others")]
+    mailbox: Option<String>,
+    /// The settings of all mailboxes that have none of their own
+    #[arg(long, conflicts_with = "mailbox")]
+    all_others: bool,
+    #[command(flatten)]
+    changes: Changes,
+}
+
+#[derive(Args, Debug)]
+#[group(required = true, multiple = true)]
+struct Changes {
+    /// The mailbox is full with so many messages, dead letters included; 0 lifts the limit
+    #[arg(long, value_name = "N")]
+    max_messages: Option<u64>,
+    /// What a full mailbox does with another message
+    #[arg(long, value_name = "ACTION")]
+    when_full: Option<FullAction>,
+    /// Delete messages that are older than this, such as 7d; at least 1s, or 0 to lift the limit
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    max_age: Option<Duration>,
+    /// Make a message a dead letter after so many deliveries; 0 lifts the limit
+    #[arg(long, value_name = "N")]
+    max_deliveries: Option<u32>,
+    /// How long a claim lasts unless the consumer says otherwise, 100ms to 12h; at first 30s
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    claim: Option<Duration>,
+    /// How long a key against duplicates is remembered, 1s to 7d; at first 2m
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    dedup_window: Option<Duration>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum FullAction {
+    /// Take it, and delete the message that arrived first
+    DropOldest,
+    /// Refuse the sender
+    Refuse,
+}
+
+impl Configure {
+    pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let name = self.mailbox.map(super::named).transpose()?.unwrap_or_default();
+        let mailbox = session.writer()?.mailbox(name);
+        let settings = self.changes.apply_to(mailbox.settings().await?);
+        session.out.written(mailbox.configure(settings).await?)
+    }
+}
+
+impl Changes {
+    fn apply_to(self, current: MailboxSettings) -> MailboxSettings {
+        let millis = |time: Option<Duration>| time.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+        let when_full = match self.when_full {
+            Some(FullAction::Refuse) => WhenFull::Refuse,
+            Some(FullAction::DropOldest) => WhenFull::DropOldest,
+            // Without a limit there is nothing to refuse.
+            None if self.max_messages == Some(0) => WhenFull::default(),
+            None => current.when_full,
+        };
+        MailboxSettings {
+            max_messages: self.max_messages.or(current.max_messages).filter(|max| *max > 0),
+            when_full,
+            max_age_ms: millis(self.max_age).or(current.max_age_ms).filter(|max| *max > 0),
+            max_deliveries: self.max_deliveries.or(current.max_deliveries).filter(|max| *max > 0),
+            claim_ms: millis(self.claim).or(current.claim_ms),
+            dedup_window_ms: millis(self.dedup_window).or(current.dedup_window_ms),
+        }
+    }
+}
+
+fn time(ms: u64) -> String {
+    format!("{:?}", Duration::from_millis(ms))
+}
+
+fn status_object(status: &MailboxStatus) -> Value {
+    json!({
+        "mailbox": status.mailbox, "depth": status.depth(), "ready": status.ready, "claimed": status.claimed,
+        "delayed": status.delayed, "dead_letters": status.dead_letters, "oldest_age_ms": status.oldest_age_ms,
+    })
+}
+
+const STATUS_COLUMNS: [&str; 7] = ["mailbox", "depth", "ready", "claimed", "delayed", "dead letters", "oldest"];
+
+fn status_row(status: &MailboxStatus) -> Vec<String> {
+    let counts = [status.depth(), status.ready, status.claimed, status.delayed, status.dead_letters];
+    let oldest = if status.ready + status.claimed == 0 { "-".into() } else { time(status.oldest_age_ms) };
+    let name = output::cell(&output::key(&status.mailbox));
+    [name].into_iter().chain(counts.map(|count| count.to_string())).chain([oldest]).collect()
+}
+
+pub(super) async fn list(session: &Session, prefix: &str, paging: &Paging) -> Result<(), Failure> {
+    let mailboxes = session.reader()?.mailboxes();
+    let Listing { items: found, next_cursor, revision } =
+        paging.fetch(mailboxes.list_all(prefix), mailboxes.list(prefix, paging.request())).await?;
+    let items = found.iter().map(status_object).collect();
+    session
+        .out
+        .list(&STATUS_COLUMNS, List { items, rows: found.iter().map(status_row).collect(), next_cursor, revision })
+}
+
+pub(super) async fn show(session: &Session, name: String) -> Result<(), Failure> {
+    let mailbox = session.reader()?.mailbox(name);
+    let status = mailbox.status().await?;
+    let settings = mailbox.settings().await?;
+    let claim_ms = settings.claim_ms.unwrap_or(limits::CLAIM_DEFAULT_MS);
+    let dedup_window_ms = settings.dedup_window_ms.unwrap_or(limits::DEDUP_WINDOW_DEFAULT_MS);
+    let when_full = match settings.when_full {
+        WhenFull::DropOldest => "drop-oldest",
+        WhenFull::Refuse => "refuse",
+    };
+    let mut object = status_object(&status);
+    if let Value::Object(members) = &mut object {
+        let settings = json!({
+            "max_messages": settings.max_messages, "when_full": when_full, "max_age_ms": settings.max_age_ms,
+            "max_deliveries": settings.max_deliveries, "claim_ms": claim_ms, "dedup_window_ms": dedup_window_ms,
+        });
+        members.insert("settings".into(), settings);
+    }
+    session.out.answer(&object, || {
+        let limit = |limit: Option<String>| limit.unwrap_or_else(|| "-".into());
+        let mut lines: Vec<_> = STATUS_COLUMNS.into_iter().zip(status_row(&status)).collect();
+        lines.extend([
+            ("max messages", limit(settings.max_messages.map(|max| format!("{max}, then {when_full}")))),
+            ("max age", limit(settings.max_age_ms.map(time))),
+            ("max deliveries", limit(settings.max_deliveries.map(|max| max.to_string()))),
+            ("claim", time(claim_ms)),
+            ("dedup window", time(dedup_window_ms)),
+        ]);
+        output::fields(&lines)
+    })
+}
+
+pub(super) async fn dead_letters(session: &Session, name: String, paging: &Paging) -> Result<(), Failure> {
+    let mailbox = session.reader()?.mailbox(name);
+    let Listing { items: found, next_cursor, revision } =
+        paging.fetch(mailbox.all_dead_letters(), mailbox.dead_letters(paging.request())).await?;
+    let object = |DeadLetter { stored, delivery_count, reason }: &DeadLetter| {
+        let mut object = message::object(stored);
+        if let Value::Object(members) = &mut object {
+            members.insert("delivery_count".into(), (*delivery_count).into());
+            members.insert("reason".into(), reason.as_str().into());
+        }
+        object
+    };
+    let row = |DeadLetter { stored, delivery_count, reason }: &DeadLetter| {
+        let cell = |text: &str| output::cell(&output::visible(text));
+        let content = output::cell(&message::content::display(&stored.value));
+        vec![cell(&stored.value.id), cell(&stored.value.from), delivery_count.to_string(), cell(reason), content]
+    };
+    let list = List {
+        items: found.iter().map(object).collect(),
+        rows: found.iter().map(row).collect(),
+        next_cursor,
+        revision,
+    };
+    session.out.list(&["id", "from", "deliveries", "reason", "content"], list)
+}

@@ -1,0 +1,147 @@
+//! `meshstore mailbox`: the messages to one receiver, as a work queue.
+
+mod consume;
+mod inspect;
+
+use clap::{Args, Subcommand};
+use meshstore_api::limits;
+use meshstore_client::mailbox::{OutgoingMessage, SentMessage};
+use serde_json::json;
+
+use crate::{
+    failure::Failure,
+    input::{self, paging::Paging},
+    output,
+    session::Session,
+};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Send a message to a mailbox
+    #[command(
+        after_help = "Pass CONTENT as text, @FILE to read a file, or - to read standard input. For more than 1 MiB use `message store`.\n\nExamples:\n  meshstore mailbox send --from node-1 --to node-2 hello\n  meshstore mailbox send --from shop --to billing --dedup-key order-17 @order.json"
+    )]
+    Send(Send),
+    /// Claim the next messages of a mailbox, and print them
+    #[command(
+        after_help = "A message that is not acknowledged before its claim runs out is delivered again. The command exits with 3 if no message has come.\n\nExamples:\n  meshstore mailbox receive node-2 --wait 10s\n  meshstore mailbox receive node-2 --max 100 --ack --json"
+    )]
+    Receive(consume::Receive),
+    /// Acknowledge claimed messages, which deletes them
+    #[command(after_help = "Example:\n  meshstore mailbox ack node-2 m-7:5629499534213")]
+    Ack(consume::Claims),
+    /// Give claimed messages back, or make them dead letters
+    #[command(
+        after_help = "Examples:\n  meshstore mailbox nack node-2 m-7:5629499534213 --delay 30s\n  meshstore mailbox nack node-2 m-7:5629499534213 --dead-letter --reason 'no such order'"
+    )]
+    Nack(consume::Nack),
+    /// Let claims last longer
+    #[command(after_help = "Example:\n  meshstore mailbox extend node-2 m-7:5629499534213 --claim 5m")]
+    Extend(consume::Extend),
+    /// List the mailboxes that have messages, with their depths
+    #[command(after_help = "Example:\n  meshstore mailbox list --prefix node-")]
+    List {
+        /// List only names that begin with this text
+        #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
+        prefix: String,
+        #[command(flatten)]
+        paging: Paging,
+    },
+    /// Show the messages of a mailbox by state, and its settings
+    #[command(after_help = "Example:\n  meshstore mailbox show node-2")]
+    Show {
+        /// Name of the receiver
+        mailbox: String,
+    },
+    /// Change the settings of a mailbox; those that are not given stay
+    #[command(
+        after_help = "A mailbox without settings of its own starts from those of all others. `message retention delete` deletes its own.\n\nExamples:\n  meshstore mailbox configure node-2 --max-messages 10000 --when-full refuse\n  meshstore mailbox configure --all-others --max-deliveries 5 --claim 1m"
+    )]
+    Configure(inspect::Configure),
+    /// List the messages of a mailbox that are no longer delivered
+    #[command(after_help = "Delete one with `message delete`.\n\nExample:\n  meshstore mailbox dead-letters node-2")]
+    DeadLetters {
+        /// Name of the receiver
+        mailbox: String,
+        #[command(flatten)]
+        paging: Paging,
+    },
+    /// Put dead letters back into the queue
+    #[command(
+        after_help = "Examples:\n  meshstore mailbox redrive node-2 m-7\n  meshstore mailbox redrive node-2 --all"
+    )]
+    Redrive {
+        /// Name of the receiver
+        mailbox: String,
+        /// Ids of the dead letters
+        #[arg(value_name = "ID", required_unless_present = "all")]
+        ids: Vec<String>,
+        /// Put all dead letters back
+        #[arg(long, conflicts_with = "ids")]
+        all: bool,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Send {
+    /// Sender of the message
+    #[arg(long, value_name = "NODE")]
+    from: String,
+    /// Receiver of the message
+    #[arg(long, value_name = "NODE")]
+    to: String,
+    /// Id of the message; one with the same id is overwritten [default: a new one, which is printed]
+    #[arg(long)]
+    id: Option<String>,
+    /// Drop the message if this sender has used the key for this receiver a short time ago
+    #[arg(long, value_name = "KEY")]
+    dedup_key: Option<String>,
+    /// Content of the message, at most 1 MiB [default: standard input]
+    #[arg(allow_hyphen_values = true)]
+    content: Option<String>,
+}
+
+impl Command {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
+        match self {
+            Self::Send(send) => send.run(session).await,
+            Self::Receive(receive) => receive.run(session).await,
+            Self::Ack(claims) => claims.ack(session).await,
+            Self::Nack(nack) => nack.run(session).await,
+            Self::Extend(extend) => extend.run(session).await,
+            Self::List { prefix, paging } => inspect::list(session, &prefix, &paging).await,
+            Self::Show { mailbox } => inspect::show(session, named(mailbox)?).await,
+            Self::Configure(configure) => configure.run(session).await,
+            Self::DeadLetters { mailbox, paging } => inspect::dead_letters(session, mailbox, &paging).await,
+            Self::Redrive { mailbox, ids, all } => {
+                let mailbox = session.writer()?.mailbox(named(mailbox)?);
+                let count = if all { mailbox.redrive_all().await? } else { mailbox.redrive(ids).await? };
+                session.out.answer(&json!({ "count": count }), || format!("dead letters put back: {count}"))
+            }
+        }
+    }
+}
+
+/// Refuses the empty name, which stands for all other mailboxes on the wire. It usually comes from a variable that is not set.
+fn named(mailbox: String) -> Result<String, Failure> {
+    if mailbox.is_empty() { Err(Failure::usage("the name of the mailbox must not be empty")) } else { Ok(mailbox) }
+}
+
+impl Send {
+    async fn run(self, session: &Session) -> Result<(), Failure> {
+        let Self { from, to, id, dedup_key, content } = self;
+        let content = input::bytes_up_to(&input::or_stdin(content)?, limits::VALUE_BYTES)?;
+        let message = OutgoingMessage::new(from, to, content)
+            .with_id(id.unwrap_or_default())
+            .with_dedup_key(dedup_key.unwrap_or_default());
+        let sent = session.writer()?.mailboxes().send(vec![message]).await?;
+        for SentMessage { id, duplicate } in sent.messages {
+            let json = json!({ "id": id, "duplicate": duplicate, "revision": sent.revision });
+            session.out.answer(&json, || match duplicate {
+                true => format!("not sent: it is a duplicate of {}", output::visible(&id)),
+                false => format!("sent {} at revision {}", output::visible(&id), sent.revision),
+            })?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,86 @@
+//! Queue indexes: indexes that are ordered by arrival, and counted.
+//!
+//! A layer cannot know the revision that its transaction will get, and a counter that it guards would make all senders race. So
+//! apply puts the revision of a record into the keys of its queue entries. The revision is that of the record's last write:
+//! `Reindex` moves a record from one queue index to another and keeps its position.
+//!
+//! Apply also counts the entries of each queue. A layer could not, since records are also deleted by cascades and expiry.
+
+use std::collections::BTreeMap;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use meshstore_api::model::{
+    ScopeId,
+    key::{self, PREFIX_BYTES},
+    keyspace,
+};
+
+/// The scope of the lengths of all queues.
+pub(crate) const LENGTHS: ScopeId = ScopeId::new(keyspace::QUEUE_LENGTHS, keyspace::NO_SCOPE);
+const ORDINAL_BYTES: usize = 4;
+
+/// How many entries a queue has in each queue index.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct QueueLengths(BTreeMap<u32, u64>);
+
+impl QueueLengths {
+    /// The number of entries in one index.
+    pub fn of(&self, index: u32) -> u64 {
+        self.0.get(&index).copied().unwrap_or(0)
+    }
+
+    /// The number of entries in all indexes.
+    pub fn total(&self) -> u64 {
+        self.0.values().sum()
+    }
+
+    pub(crate) fn add(&mut self, index: u32, step: i64) {
+        match self.of(index).saturating_add_signed(step) {
+            0 => self.0.remove(&index),
+            length => self.0.insert(index, length),
+        };
+    }
+
+    pub(crate) fn decode(mut value: &[u8]) -> Self {
+        let mut lengths = BTreeMap::new();
+        while let Some((index, rest)) = value.split_first_chunk()
+            && let Some((length, rest)) = rest.split_first_chunk()
+        {
+            lengths.insert(u32::from_be_bytes(*index), u64::from_be_bytes(*length));
+            value = rest;
+        }
+        Self(lengths)
+    }
+
+    /// The stored value; `None` for an empty queue, which has none. Frozen.
+    pub(crate) fn encode(&self) -> Option<Bytes> {
+        let mut value = BytesMut::with_capacity(12 * self.0.len());
+        for (index, length) in &self.0 {
+            value.put_u32(*index);
+            value.put_u64(*length);
+        }
+        (!value.is_empty()).then(|| value.freeze())
+    }
+}
+
+/// The key of a queue entry as it is stored: with the revision before the ordinal.
+pub(crate) fn stamped(entry_key: &[u8], revision: u64) -> Vec<u8> {
+    let (front, ordinal) = entry_key.split_at(entry_key.len().saturating_sub(ORDINAL_BYTES));
+    [front, &revision.to_be_bytes(), ordinal].concat()
+}
+
+/// If a derived pair is an entry of a queue: its index, and the key of the queue's lengths.
+pub(crate) fn lengths_key_of_pair(pair_key: &[u8]) -> Option<(u32, Bytes)> {
+    let scope = key::scope_of(pair_key)?;
+    if scope.keyspace != keyspace::ENTRIES || !keyspace::QUEUE_INDEXES.contains(&scope.scope) {
+        return None;
+    }
+    let (entry_key, _) = key::unescape(pair_key.get(PREFIX_BYTES..)?)?;
+    let (queue, _) = key::unescape(&entry_key)?;
+    Some((scope.scope, lengths_key(&queue)))
+}
+
+/// The key of the pair with the lengths of a queue.
+pub(crate) fn lengths_key(queue: &[u8]) -> Bytes {
+    LENGTHS.key(queue).as_bytes().clone()
+}

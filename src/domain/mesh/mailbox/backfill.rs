@@ -1,0 +1,70 @@
+//! Gives queue entries to the messages that were stored before the cluster used mailboxes.
+//!
+//! The core orders queue entries by the revision that stored their message, so these get the positions that they would have had.
+//! Messages of one transaction are ordered by id. Each step saves where it has ended, so any leader can go on.
+
+use bytes::Bytes;
+use meshstore_api::{
+    Result,
+    model::{
+        Entry, ScopeId, keyspace,
+        transaction::{Compare, Operation, Put},
+    },
+};
+use meshstore_core::View;
+
+use super::{BATCH_BYTES, entry::QueueEntry};
+use crate::{
+    Write,
+    list::successor,
+    mesh::message::{self, Parties},
+};
+
+const SCOPE: ScopeId = ScopeId::new(keyspace::QUEUE_BACKFILL, keyspace::NO_SCOPE);
+const NEXT: &[u8] = b"next";
+const DONE: &[u8] = b"done";
+/// The most messages that a step looks at.
+const STEP_MESSAGES: usize = 1_024;
+/// How many messages are read at once.
+const READ_BATCH: usize = 32;
+
+/// Whether every message has a queue entry.
+pub fn is_done(view: &View) -> Result<bool> {
+    Ok(view.record(&SCOPE.key(DONE))?.is_some())
+}
+
+/// The next step; `None` if there is none. The view must show that the feature level is reached.
+pub fn step(view: &View) -> Result<Option<Write>> {
+    if is_done(view)? {
+        return Ok(None);
+    }
+    let next_key = SCOPE.key(NEXT);
+    let saved = view.record(&next_key)?;
+    let mut guards = vec![Compare::written_at(next_key.clone(), saved.as_ref().map_or(0, |saved| saved.mod_revision))];
+    let mut next = saved.map(|saved| saved.value.to_vec()).unwrap_or_default();
+    let mut operations = Vec::new();
+    let mut examined = 0;
+    let mut bytes = 0;
+    while examined < STEP_MESSAGES && bytes < BATCH_BYTES {
+        let records = view.records(message::TABLE.scope(), &next, None, READ_BATCH)?;
+        let is_last = records.len() < READ_BATCH;
+        for (key, record) in records {
+            next = successor(&key.user_bytes());
+            examined += 1;
+            bytes += record.value.len();
+            let mut entries = record.entries;
+            let Some(Parties { to, .. }) = Parties::of(&entries) else { continue };
+            if !entries.iter().any(Entry::is_queued) {
+                entries.push(QueueEntry::new(to, 0).encode());
+                guards.push(Compare::written_at(key.clone(), record.mod_revision));
+                operations.push(Operation::Reindex { key, entries });
+            }
+        }
+        if is_last {
+            operations.push(Operation::Put { key: SCOPE.key(DONE), put: Put::value(Bytes::new()) });
+            break;
+        }
+    }
+    operations.push(Operation::Put { key: next_key, put: Put::value(next) });
+    Ok(Some(Write::guarded(guards, operations)))
+}

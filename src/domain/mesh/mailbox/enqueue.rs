@@ -1,0 +1,105 @@
+//! Puts the messages that a write stores into their queues. Every such write passes here, whichever call has made it.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use meshstore_api::{
+    Error, Result,
+    model::{
+        Key, features,
+        isolation::UNCOMMITTED,
+        keyspace::INDEX_MESSAGE_READY,
+        mailbox::{MailboxSettings, WhenFull},
+        transaction::{Compare, Operation},
+    },
+};
+use meshstore_core::View;
+
+use super::{
+    entry::{self, IndexKey, QueueEntry},
+    settings,
+};
+use crate::{
+    Write,
+    check::FULL_RETRY_AFTER_MS,
+    mesh::message::{self, Parties},
+};
+
+fn is_message(key: &Key) -> bool {
+    key.scope() == message::TABLE.scope()
+}
+
+/// Whether a write stores messages, and so must be completed by [`enqueue`].
+pub fn stores_messages(write: &Write) -> bool {
+    write.transaction.then.iter().any(|operation| matches!(operation, Operation::Put { key, .. } if is_message(key)))
+}
+
+/// Gives each message that a write stores its queue entry. Errors: `ResourceExhausted` if a mailbox is full and refuses senders.
+pub fn enqueue(view: &View, mut write: Write) -> Result<Write> {
+    if !stores_messages(&write) {
+        return Ok(write);
+    }
+    let level = features::key(features::ENGINES);
+    if view.record(&level)?.is_none() {
+        // If the level is reached in the meantime, the backfill may have passed before this write is applied.
+        write.guards.push(Compare::Exists { key: level, exists: false });
+        return Ok(write);
+    }
+    let mut arrivals: BTreeMap<String, u32> = BTreeMap::new();
+    for operation in &mut write.transaction.then {
+        let Operation::Put { key, put } = operation else { continue };
+        let Some(Parties { to, .. }) = is_message(key).then(|| Parties::of(&put.entries)).flatten() else { continue };
+        let earlier = arrivals.entry(to.clone()).or_default();
+        let ordinal = first_ordinal(view, &to)? + *earlier;
+        *earlier += 1;
+        put.entries.push(QueueEntry::new(to, ordinal).encode());
+    }
+    for (mailbox, count) in arrivals {
+        if let MailboxSettings { when_full: WhenFull::Refuse, max_messages: Some(max), .. } =
+            settings::effective(view, &mailbox)?
+        {
+            check_room(view, &mut write, &mailbox, count.into(), max)?;
+        }
+    }
+    Ok(write)
+}
+
+/// The ordinal of the next message to a mailbox: 0, unless an open transaction has stored some already.
+fn first_ordinal(view: &View, mailbox: &str) -> Result<u32> {
+    if !view.is_uncommitted() {
+        return Ok(0);
+    }
+    let start = entry::position_at(mailbox, UNCOMMITTED);
+    let last = view.entries_back(INDEX_MESSAGE_READY, &start, entry::whole(mailbox).end.as_deref(), 1)?;
+    last.first().map_or(Ok(0), |last| Ok(IndexKey::of(view, last)?.ordinal + 1))
+}
+
+/// Checks that a mailbox has room for what a write adds to it, and guards the write by that. Senders race only for the last places.
+fn check_room(view: &View, write: &mut Write, mailbox: &str, arrivals: u64, max: u64) -> Result<()> {
+    let mut departures = 0;
+    for operation in &write.transaction.then {
+        if let Operation::Put { key, .. } | Operation::Delete { key } = operation
+            && is_message(key)
+            && let Some(record) = view.record(key)?
+            && QueueEntry::of(view, &record)?.is_some_and(|entry| entry.mailbox == mailbox)
+        {
+            departures += 1;
+            write.guards.push(Compare::written_at(key.clone(), record.mod_revision));
+        }
+    }
+    let growth = arrivals.saturating_sub(departures);
+    if growth == 0 {
+        return Ok(());
+    }
+    let length = view.queue_lengths(mailbox.as_bytes())?.total();
+    if length + growth > max {
+        let reason = format!(
+            "the mailbox {mailbox} is full: it has {length} of at most {max} messages, and {growth} more were sent; send \
+             again when its receiver has caught up"
+        );
+        return Err(Error::ResourceExhausted { reason, retry_after_ms: FULL_RETRY_AFTER_MS });
+    }
+    let queue = Bytes::copy_from_slice(mailbox.as_bytes());
+    write.guards.push(Compare::QueueLength { queue, at_most: max - growth });
+    Ok(())
+}

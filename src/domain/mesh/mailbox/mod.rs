@@ -1,0 +1,43 @@
+//! Mailboxes: the messages to one receiver, as a work queue.
+//!
+//! There is no record but the message's own. It has one more index entry, its [queue entry](entry), and the index that this is in
+//! is the state of the message:
+//!
+//! ```text
+//!   stored --> ready --receive--> claimed --ack--> deleted
+//!               ^ ^                 | | |
+//!               | +--nack, lost-----+ | +--too many deliveries--> dead --redrive--> ready
+//!               +------ delayed <-----+ nack with a delay
+//! ```
+//!
+//! The core orders these indexes by the revision that stored the message, and counts them. A change of state is a `Reindex`,
+//! guarded by the entry that it replaces. So it keeps the message's position and version, and watchers do not see it. Whatever
+//! deletes or overwrites a message ends its claim, without knowing of queues.
+//!
+//! Nothing happens at the moment when a claim or a delay runs out. From then on the claim is refused, and the next consumer that
+//! looks for messages [puts the message back](receive::requeue).
+//!
+//! Queue entries need a feature level. Messages that were stored before it was reached get theirs from [`backfill`].
+
+pub mod backfill;
+pub mod dead_letters;
+mod enqueue;
+mod entry;
+pub mod receive;
+pub mod send;
+pub mod settings;
+pub mod settle;
+pub mod status;
+
+pub use enqueue::{enqueue, stores_messages};
+use meshstore_api::{Result, limits};
+
+use crate::check::check_name;
+
+/// The most bytes of messages that one transaction moves to another state; the last may exceed it. Apply has them in memory.
+const BATCH_BYTES: usize = 8 << 20;
+
+/// Checks the name of a mailbox. Errors: `InvalidArgument`.
+pub fn check_mailbox(mailbox: &str) -> Result<()> {
+    check_name("mailbox", mailbox, limits::ID_BYTES)
+}

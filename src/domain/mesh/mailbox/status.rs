@@ -1,0 +1,185 @@
+//! How many messages mailboxes have, and how old these are.
+//!
+//! The counts come from the lengths that the core keeps. Before the [backfill](super::backfill) is done these lack some messages,
+//! and each mailbox is read whole instead. Nothing can have been claimed by then.
+
+use bytes::Bytes;
+use meshstore_api::{
+    Result, limits,
+    model::{
+        key::prefix_end,
+        keyspace::{
+            self, INDEX_MESSAGE_CLAIMED, INDEX_MESSAGE_DEAD, INDEX_MESSAGE_DELAYED, INDEX_MESSAGE_READY,
+            INDEX_MESSAGE_TO,
+        },
+        mailbox::{MailboxSettings, MailboxStatus, MailboxTotals},
+        mesh::{Page, PageRequest},
+    },
+};
+use meshstore_core::{View, view::IndexEntry};
+
+use super::{
+    backfill,
+    entry::{self, IndexKey},
+    settings,
+};
+use crate::{
+    check::check_length,
+    list::{Pager, Range, successor},
+    mesh::{message, table},
+};
+
+/// The most mailboxes that [`totals`] counts.
+const MAX_COUNTED_MAILBOXES: usize = 10_000;
+/// How many index entries are read at once.
+const READ_BATCH: usize = 1_000;
+
+/// The moment for which a status is made.
+#[derive(Clone, Copy, Debug)]
+pub struct Now {
+    /// Log time, by which claims and delays run out.
+    pub log_time_ms: u64,
+    /// Milliseconds since 1970, by which messages age.
+    pub wall_ms: u64,
+}
+
+/// The status of a mailbox, and the settings that apply to it. Errors: `InvalidArgument`.
+pub fn show(view: &View, mailbox: &str, now: Now) -> Result<(MailboxStatus, MailboxSettings)> {
+    let settings = settings::effective(view, mailbox)?;
+    Ok((status(view, mailbox, now)?, settings))
+}
+
+fn status(view: &View, mailbox: &str, now: Now) -> Result<MailboxStatus> {
+    let mut status = MailboxStatus { mailbox: mailbox.into(), ..MailboxStatus::default() };
+    let mut oldest = Oldest::default();
+    if !backfill::is_done(view)? {
+        visit(view, INDEX_MESSAGE_TO, message::mailbox(mailbox), |found| {
+            status.ready += 1;
+            oldest.add(view.record(&found.record_key)?.map_or(u64::MAX, |record| record.mod_revision), found);
+            Ok(())
+        })?;
+        return Ok(MailboxStatus { oldest_age_ms: oldest.age_ms(view, now)?, ..status });
+    }
+    let lengths = view.queue_lengths(mailbox.as_bytes())?;
+    status.ready = lengths.of(INDEX_MESSAGE_READY);
+    status.delayed = lengths.of(INDEX_MESSAGE_DELAYED);
+    status.dead_letters = lengths.of(INDEX_MESSAGE_DEAD);
+    if status.ready > 0 {
+        for first in entry::read(view, INDEX_MESSAGE_READY, &entry::whole(mailbox), 1)? {
+            oldest.add(IndexKey::of(view, &first)?.revision, first);
+        }
+    }
+    if lengths.of(INDEX_MESSAGE_CLAIMED) > 0 {
+        visit(view, INDEX_MESSAGE_CLAIMED, entry::whole(mailbox), |claim| {
+            let IndexKey { until_ms, revision, .. } = IndexKey::of(view, &claim)?;
+            *(if until_ms > now.log_time_ms { &mut status.claimed } else { &mut status.ready }) += 1;
+            oldest.add(revision, claim);
+            Ok(())
+        })?;
+    }
+    if status.delayed > 0 {
+        visit(view, INDEX_MESSAGE_DELAYED, entry::due(mailbox, now.log_time_ms), |due| {
+            status.delayed -= 1;
+            status.ready += 1;
+            oldest.add(IndexKey::of(view, &due)?.revision, due);
+            Ok(())
+        })?;
+    }
+    Ok(MailboxStatus { oldest_age_ms: oldest.age_ms(view, now)?, ..status })
+}
+
+/// Calls `each` with all entries of an index in a range.
+fn visit(view: &View, index: u32, mut range: Range, mut each: impl FnMut(IndexEntry) -> Result<()>) -> Result<()> {
+    loop {
+        view.check()?;
+        let entries = entry::read(view, index, &range, READ_BATCH)?;
+        let next = entries.last().filter(|_| entries.len() == READ_BATCH).map(|last| successor(&last.position));
+        entries.into_iter().try_for_each(&mut each)?;
+        let Some(next) = next else { return Ok(()) };
+        range.start = next;
+    }
+}
+
+/// The message with the lowest revision so far.
+#[derive(Default)]
+struct Oldest(Option<(u64, IndexEntry)>);
+
+impl Oldest {
+    fn add(&mut self, revision: u64, found: IndexEntry) {
+        if self.0.as_ref().is_none_or(|(lowest, _)| revision < *lowest) {
+            self.0 = Some((revision, found));
+        }
+    }
+
+    fn age_ms(&self, view: &View, now: Now) -> Result<u64> {
+        let Some((_, found)) = &self.0 else { return Ok(0) };
+        Ok(view.record(&found.record_key)?.map_or(0, |record| now.wall_ms.saturating_sub(record.updated_at_ms)))
+    }
+}
+
+/// The names of up to `limit` mailboxes with messages in `start..end`.
+fn names(view: &View, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<Bytes>> {
+    if backfill::is_done(view)? {
+        return Ok(view.queues(start, end, limit)?.into_iter().map(|(name, _)| name).collect());
+    }
+    let mut names = Vec::new();
+    let mut from = message::mailbox(&String::from_utf8_lossy(start)).start;
+    while names.len() < limit {
+        let first = view.entries(INDEX_MESSAGE_TO, &from, None, 1)?;
+        let name = first.first().and_then(|found| message::receiver(&found.entry_key));
+        let Some(name) = name.filter(|name| end.is_none_or(|end| name.as_bytes() < end)) else { break };
+        from = message::mailbox(&format!("{name}\0")).start;
+        names.push(name.into());
+    }
+    Ok(names)
+}
+
+/// A request for a page of the mailboxes that have messages, in order of their names.
+#[derive(Debug)]
+pub struct List {
+    pager: Pager,
+}
+
+/// Requests a page of the mailboxes whose names have a prefix. Errors: `InvalidArgument`.
+pub fn list(prefix: &str, page: &PageRequest) -> Result<List> {
+    check_length("prefix", prefix.len(), limits::ID_BYTES)?;
+    let range = Range { start: prefix.into(), end: prefix_end(prefix.as_bytes()) };
+    Ok(List { pager: Pager::open(keyspace::QUEUE_LENGTHS, &prefix, range, page)? })
+}
+
+impl List {
+    /// The revision at which the page must be read, if it continues a list; `None` for the first page.
+    pub fn revision(&self) -> Option<u64> {
+        self.pager.revision()
+    }
+
+    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make.
+    pub fn read(&self, view: &View, now: Now) -> Result<Page<MailboxStatus>> {
+        let fetch = |start: &[u8], end: Option<&[u8]>, limit| {
+            Ok(names(view, start, end, limit)?.into_iter().map(|name| (name, ())).collect())
+        };
+        self.pager.read(view, fetch, |name, ()| {
+            Ok((status(view, &table::text(view, "mailbox", name.clone())?, now)?, name.len()))
+        })
+    }
+}
+
+/// All mailboxes together; `None` before the backfill is done, when counting would read every message.
+pub fn totals(view: &View, now: Now) -> Result<Option<MailboxTotals>> {
+    if !backfill::is_done(view)? {
+        return Ok(None);
+    }
+    let names = names(view, &[], None, MAX_COUNTED_MAILBOXES + 1)?;
+    let mut totals = MailboxTotals { partial: names.len() > MAX_COUNTED_MAILBOXES, ..MailboxTotals::default() };
+    for name in names.into_iter().take(MAX_COUNTED_MAILBOXES) {
+        let status = status(view, &table::text(view, "mailbox", name)?, now)?;
+        totals.mailboxes += 1;
+        totals.ready += status.ready;
+        totals.claimed += status.claimed;
+        totals.delayed += status.delayed;
+        totals.dead_letters += status.dead_letters;
+        totals.max_depth = totals.max_depth.max(status.depth());
+        totals.oldest_age_ms = totals.oldest_age_ms.max(status.oldest_age_ms);
+    }
+    Ok(Some(totals))
+}

@@ -1,0 +1,108 @@
+//! Mailboxes on clusters of their own: messages from before the first use of queues, and grants for single mailboxes.
+
+use std::time::Duration;
+
+use meshstore::{
+    Client, Error,
+    client::{Change, Delivery, Message, MessageFilter, Target, Transaction, mailbox::OutgoingMessage},
+    model::features,
+};
+use meshstore_test_support::nodes::Nodes;
+
+use super::harness::{Kind, with_cluster};
+
+fn message(id: impl Into<String>, from: &str, to: &str) -> Message {
+    Message { id: id.into(), from: from.into(), to: to.into(), ..Message::default() }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_from_before_the_first_use_of_queues_are_delivered_in_order() {
+    const TRANSACTIONS: usize = 30;
+    const EACH: usize = 100;
+    with_cluster(Kind::Embedded(1, "sled"), async |client: Client| {
+        let mut expected = Vec::new();
+        for transaction in (0..TRANSACTIONS).rev() {
+            let ids: Vec<String> = (0..EACH).map(|number| format!("{transaction:02}-{number:03}")).collect();
+            let changes = ids.iter().map(|id| Change::StoreMessage(message(id, "a", "b"))).collect();
+            assert!(client.commit(Transaction { changes, ..Transaction::default() }).await.unwrap().succeeded);
+            expected.extend(ids);
+        }
+        client.messages().store(message("other", "a", "c")).await.unwrap();
+        let depths = async || -> Vec<(String, u64)> {
+            let all = client.mailboxes().list_all("").await.unwrap();
+            all.into_iter().map(|status| (status.mailbox, status.ready)).collect()
+        };
+        let before = depths().await;
+        assert_eq!(before, [("b".into(), expected.len() as u64), ("c".into(), 1)]);
+        assert_eq!(client.mailboxes().totals().await, Ok(None));
+        assert!(client.cluster().status().await.unwrap().feature_level < features::ENGINES, "a downgrade is possible");
+
+        // Stored while the backfill runs, before and behind it.
+        let writer = async {
+            for number in 0..50 {
+                client.messages().store(message(format!("{number:02}"), "a", "late")).await.unwrap();
+            }
+        };
+        let first_use = async { client.mailbox("none").receive(1, Duration::ZERO).await.unwrap() };
+        assert!(tokio::join!(writer, first_use).1.is_empty());
+        assert_eq!(depths().await, [before, vec![("late".into(), 50)]].concat());
+        let mut delivered = Vec::new();
+        while delivered.len() < expected.len() {
+            let batch = client.mailbox("b").receive(1_000, Duration::ZERO).await.unwrap();
+            client.mailbox("b").ack(batch.iter().map(Delivery::claim)).await.unwrap();
+            delivered.extend(batch.iter().map(|delivery| delivery.message().id.clone()));
+        }
+        assert_eq!(delivered, expected);
+    })
+    .await;
+}
+
+#[track_caller]
+fn assert_denied<T>(answer: Result<T, Error>) {
+    assert!(matches!(answer.as_ref().err(), Some(Error::PermissionDenied(_))), "{:?}", answer.err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_engine_reads_only_its_own_mailbox_and_sends_only_in_its_own_name() {
+    let nodes = Nodes::start_with_tls(1, "memory").await;
+    let admin = nodes.client().connect().await.unwrap();
+    for (to, rule) in [("service/de", "write messages:de"), ("service/old", "write messages")] {
+        admin.policy().add_grant(to, rule.parse().unwrap(), "a test", None).await.unwrap();
+    }
+    let de = nodes.client_of("service/de").connect().await.unwrap();
+    let old = nodes.client_of("service/old").connect().await.unwrap();
+    old.messages().store(message("theirs", "nl", "pt")).await.unwrap();
+    old.messages().store(message("mine", "nl", "de")).await.unwrap();
+
+    assert_denied(de.mailbox("pt").next().await);
+    assert_denied(de.mailbox("pt").status().await);
+    assert_denied(de.mailbox("pt").configure(Default::default()).await);
+    assert_denied(de.mailboxes().configure(Default::default()).await);
+    assert_denied(de.mailboxes().list_all("").await);
+    assert_denied(de.messages().get("theirs").await);
+    assert_denied(de.messages().get_large("theirs").await);
+    assert_denied(de.messages().delete("theirs").await);
+    assert_denied(de.messages().list_all(MessageFilter::default()).await);
+    assert_denied(de.messages().list_all(MessageFilter { to: Some("pt".into()), ..MessageFilter::default() }).await);
+    assert_denied(de.watch(Target::Mailbox { to: Some("pt".into()), from: None }).start().await);
+    // Neither in another's name, nor over another's message, by any call.
+    let delivery = de.mailbox("de").next().await.unwrap();
+    for forged in [message("new", "nl", "pt"), message("theirs", "de", "pt")] {
+        assert_denied(de.messages().store(forged.clone()).await);
+        assert_denied(de.messages().store_large(Message { content: vec![0; 2 << 20].into(), ..forged.clone() }).await);
+        assert_denied(de.commit(Transaction::default().change(Change::StoreMessage(forged.clone()))).await);
+        assert_denied(de.mailboxes().send(vec![forged.clone().into()]).await);
+        assert_denied(delivery.commit(vec![forged.into()], Transaction::default()).await);
+    }
+    assert_denied(delivery.commit(vec![], Transaction::default().put_state("k", "v")).await);
+    assert_eq!(old.messages().get("theirs").await.unwrap().version, 1);
+
+    assert_eq!(de.messages().get("mine").await.unwrap().value, *delivery.message());
+    let onward = OutgoingMessage::new("de", "pt", "passed on").with_id("mine");
+    delivery.commit(vec![onward], Transaction::default()).await.unwrap();
+    let sent = de.messages().list_all(MessageFilter { from: Some("de".into()), ..MessageFilter::default() }).await;
+    assert_eq!(sent.unwrap().len(), 1);
+    de.messages().delete("mine").await.unwrap();
+    assert!(matches!(de.messages().get("mine").await, Err(Error::NotFound { .. })));
+    assert_eq!(old.mailbox("pt").next().await.unwrap().message().id, "theirs");
+}

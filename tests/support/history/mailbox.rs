@@ -1,0 +1,190 @@
+//! Mailboxes. Numbered packets are sent to a first mailbox, forwarded from there to a last one, and acknowledged.
+//!
+//! * *None lost*: a packet that was sent is acknowledged at the end of its way, or still in one of the mailboxes.
+//! * *Exactly one hop*: the last mailbox gets at most one message for a packet, and then the first no longer has it.
+//! * *None held by two*: each delivery of a message has a count of its own, and only the last one can be acknowledged.
+//! * *Order*: a message's position is the revision that sent it. An answer is in that order, and no first delivery passes a message
+//!   that waits, unless another consumer was about to take that.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use super::{Operation, Problems, Verdict, place};
+
+/// A receive that took longer may have been attempted several times, in nanoseconds.
+const ONE_ATTEMPT_NS: u64 = 400_000_000;
+/// For so long a node may still work on a receive that its client has given up, in nanoseconds.
+const GIVEN_UP_NS: u64 = 10_000_000_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub enum Stage {
+    First,
+    Last,
+}
+
+/// A message in a mailbox.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Letter {
+    pub stage: Stage,
+    pub packet: u64,
+    pub position: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Delivered {
+    pub letter: Letter,
+    pub count: u32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub enum Call {
+    Send {
+        packet: u64,
+    },
+    Receive(Stage),
+    /// Acknowledges a message; in the first mailbox that forwards its packet.
+    Ack(Delivered),
+    Nack(Delivered),
+    /// Lists both mailboxes, after all other calls.
+    List,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub enum Reply {
+    Done { revision: u64 },
+    Received(Vec<Delivered>),
+    Remaining(Vec<Letter>),
+}
+
+type Op = Operation<Call, Reply>;
+
+pub fn check(history: &[Op]) -> Verdict {
+    let Some(remaining) = history.iter().rev().find_map(|operation| match operation.reply() {
+        Some(Reply::Remaining(letters)) => Some(letters),
+        _ => None,
+    }) else {
+        return Verdict::Unknown("the mailboxes were never listed".into());
+    };
+    let mut problems = Problems::default();
+    check_claims(history, &mut problems);
+    check_packets(history, remaining, &mut problems);
+    for stage in [Stage::First, Stage::Last] {
+        check_order(history, stage, &mut problems);
+    }
+    problems.verdict()
+}
+
+fn delivered(operation: &Op) -> &[Delivered] {
+    match operation.reply() {
+        Some(Reply::Received(deliveries)) => deliveries,
+        _ => &[],
+    }
+}
+
+fn check_claims(history: &[Op], problems: &mut Problems) {
+    let mut counts: BTreeMap<(Stage, u64), BTreeSet<u32>> = BTreeMap::new();
+    for operation in history {
+        for delivery @ Delivered { letter, count } in delivered(operation) {
+            if !counts.entry((letter.stage, letter.packet)).or_default().insert(*count) {
+                problems.add(|| format!("held by two: {delivery:?}, the second time by {}", place(operation)));
+            }
+        }
+    }
+    let mut acknowledged = BTreeSet::new();
+    for operation in history.iter().filter(|operation| operation.is_ok()) {
+        let Call::Ack(delivery @ Delivered { letter, count }) = &operation.call else { continue };
+        let last = counts.get(&(letter.stage, letter.packet)).and_then(BTreeSet::last);
+        if last != Some(count) || !acknowledged.insert((letter.stage, letter.packet)) {
+            problems.add(|| format!("{} acknowledged {delivery:?}, whose last delivery is {last:?}", place(operation)));
+        }
+    }
+}
+
+/// What is known of the message of a packet in one mailbox.
+#[derive(Default)]
+struct Fate {
+    /// The calls that put it there: whether one may have, and the revision if one certainly did.
+    may_have_arrived: bool,
+    arrived_at: Option<u64>,
+    /// The positions at which it was seen.
+    positions: BTreeSet<u64>,
+    may_be_acknowledged: bool,
+    is_acknowledged: bool,
+    remains: bool,
+}
+
+fn check_packets(history: &[Op], remaining: &[Letter], problems: &mut Problems) {
+    let mut fates: BTreeMap<(u64, Stage), Fate> = BTreeMap::new();
+    for operation in history.iter().filter(|operation| operation.may_have_applied()) {
+        let arrival = match &operation.call {
+            Call::Send { packet } => Some((*packet, Stage::First)),
+            Call::Ack(Delivered { letter, .. }) => {
+                let fate = fates.entry((letter.packet, letter.stage)).or_default();
+                fate.may_be_acknowledged = true;
+                fate.is_acknowledged |= operation.is_ok();
+                (letter.stage == Stage::First).then_some((letter.packet, Stage::Last))
+            }
+            _ => None,
+        };
+        if let Some(arrival) = arrival {
+            let fate = fates.entry(arrival).or_default();
+            fate.may_have_arrived = true;
+            if let Some(Reply::Done { revision }) = operation.reply() {
+                fate.arrived_at = Some(*revision);
+            }
+        }
+    }
+    let seen = history.iter().flat_map(delivered).map(|delivery| &delivery.letter);
+    for letter in seen.chain(remaining) {
+        fates.entry((letter.packet, letter.stage)).or_default().positions.insert(letter.position);
+    }
+    for letter in remaining {
+        fates.entry((letter.packet, letter.stage)).or_default().remains = true;
+    }
+    for ((packet, stage), fate) in &fates {
+        let mut problem = |what: &str| problems.add(|| format!("packet {packet} in the mailbox {stage:?} {what}"));
+        let was_there = fate.arrived_at.is_some() || !fate.positions.is_empty();
+        let went_on = fates.get(&(*packet, Stage::Last)).is_some_and(|last| !last.positions.is_empty());
+        let is_settled = if *stage == Stage::First { went_on } else { fate.may_be_acknowledged };
+        if was_there && !fate.may_have_arrived {
+            problem("was never sent there");
+        }
+        if fate.positions.len() > 1 {
+            problem(&format!("arrived more than once, at {:?}", fate.positions));
+        }
+        if fate.arrived_at.is_some_and(|revision| fate.positions.iter().any(|position| *position != revision)) {
+            problem(&format!("was sent at {:?}, but stands at {:?}", fate.arrived_at, fate.positions));
+        }
+        if was_there && !fate.remains && !is_settled {
+            problem("is lost");
+        }
+        if fate.remains && (fate.is_acknowledged || (*stage == Stage::First && went_on)) {
+            problem("is still there, although it was acknowledged");
+        }
+    }
+}
+
+fn check_order(history: &[Op], stage: Stage, problems: &mut Problems) {
+    let receives: Vec<&Op> = history.iter().filter(|operation| operation.call == Call::Receive(stage)).collect();
+    let first_positions = |operation: &Op| -> Vec<u64> {
+        delivered(operation).iter().filter(|delivery| delivery.count == 1).map(|first| first.letter.position).collect()
+    };
+    for (at, receive) in receives.iter().enumerate() {
+        if !delivered(receive).is_sorted_by_key(|delivery| delivery.letter.position) {
+            problems.add(|| format!("{} got messages out of order: {:?}", place(receive), delivered(receive)));
+        }
+        let overlaps = |other: &Op| {
+            let is_over = other.end < receive.start && (other.is_ok() || other.end.ns + GIVEN_UP_NS < receive.start.ns);
+            other.start < receive.end && !is_over
+        };
+        let is_alone = receive.end.ns - receive.start.ns < ONE_ATTEMPT_NS
+            && !receives.iter().enumerate().any(|(other_at, other)| other_at != at && overlaps(other));
+        let Some(highest) = first_positions(receive).pop().filter(|_| is_alone) else { continue };
+        for later in receives.iter().filter(|later| later.start > receive.end) {
+            if let Some(passed) = first_positions(later).first().filter(|position| **position < highest) {
+                problems.add(|| format!("{} got position {highest}, and passed {passed}", place(receive)));
+            }
+        }
+    }
+}

@@ -7,6 +7,7 @@ mod footprint;
 mod growth;
 mod load;
 mod processes;
+mod queue;
 mod report;
 mod systems;
 mod timeline;
@@ -23,6 +24,7 @@ use self::{
     growth::Growth,
     load::{Measured, Op, Plan},
     processes::Usage,
+    queue::Queue,
     report::Row,
     systems::{Kind, System},
     timeline::Timeline,
@@ -50,6 +52,8 @@ enum Other {
     Footprint(Footprint),
     /// Measure how the cost of puts and gets grows with value size, clients, nodes, records and watchers
     Growth(Growth),
+    /// Send, receive and acknowledge messages, beside a JetStream work queue and PostgreSQL with SKIP LOCKED
+    Queue(Queue),
     /// Run meshstore under load for a long time, and record speed, memory and disk space
     Timeline(Timeline),
 }
@@ -129,6 +133,7 @@ async fn main() -> ExitCode {
             None => measure(&shared, speed).await,
             Some(Other::Footprint(plan)) => footprint::run(&shared, plan).await,
             Some(Other::Growth(plan)) => growth::run(&shared, plan).await,
+            Some(Other::Queue(plan)) => queue::run(&shared, plan).await,
             Some(Other::Timeline(plan)) => timeline::run(&shared, plan).await,
         }
     };

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use meshstore::{
     Client as Store,
-    client::{Declaration, Documents, IndexSpec, SortField, Transacted},
+    client::{Declaration, Delivery, Documents, IndexSpec, Mailbox, SortField, Transacted},
     model::{
         ReadMode,
         mesh::{Condition, Message, PageRequest, RecordId, Transaction},
@@ -16,7 +16,7 @@ use meshstore::{
 };
 use serde_json::json;
 
-use super::{CONNECTIONS, Client, Events};
+use super::{CONNECTIONS, Client, Consumer, Events, Producer};
 use crate::{
     load::{BATCH, FOUND, Op, RANGE, TRANSACTION, Turn, document, group, key, parts},
     processes::{Nodes, free_port, metric, page},
@@ -24,6 +24,9 @@ use crate::{
 
 /// Maximum staleness of the data that a stale read may return.
 const STALE: Duration = Duration::from_secs(5);
+
+/// The receiver of the messages of a work queue.
+const MAILBOX: &str = "workers";
 
 pub struct Meshstore {
     clients: Vec<Store>,
@@ -89,6 +92,10 @@ impl Meshstore {
     pub fn client(&self, number: u32) -> Result<Session> {
         let client = self.clients.get((number % CONNECTIONS) as usize).context("no connection")?;
         Ok(Session(client.clone()))
+    }
+
+    pub fn consumer(&self, number: u32, batch: u32) -> Result<MailboxConsumer> {
+        Ok(MailboxConsumer { mailbox: self.client(number)?.0.mailbox(MAILBOX), batch, received: Vec::new() })
     }
 
     pub async fn fill(&self, keys: u64, value: &Bytes) -> Result<()> {
@@ -193,6 +200,33 @@ impl Client for Session {
     async fn watch(&self) -> Result<Box<dyn Events>> {
         let target = Target::State(Keys::Prefix("bench/".into()));
         Ok(Box::new(WatchEvents(self.0.watch(target).without_previous().start().await?, VecDeque::new())))
+    }
+}
+
+#[async_trait]
+impl Producer for Session {
+    async fn send(&self, content: Bytes) -> Result<()> {
+        self.0.mailbox("producer").send(MAILBOX, content).await?;
+        Ok(())
+    }
+}
+
+pub struct MailboxConsumer {
+    mailbox: Mailbox,
+    batch: u32,
+    received: Vec<Delivery>,
+}
+
+#[async_trait]
+impl Consumer for MailboxConsumer {
+    async fn receive(&mut self) -> Result<Vec<Bytes>> {
+        self.received = self.mailbox.receive(self.batch, Duration::MAX).await?;
+        Ok(self.received.iter().map(|delivery| delivery.message().content.clone()).collect())
+    }
+
+    async fn ack(&mut self) -> Result<()> {
+        self.mailbox.ack(self.received.iter().map(Delivery::claim)).await?;
+        Ok(())
     }
 }
 

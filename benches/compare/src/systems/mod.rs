@@ -43,6 +43,9 @@ pub enum Kind {
     Postgres,
     /// NATS JetStream with three replicas, for puts and stale gets. It does not sync before it acknowledges
     Nats,
+    /// A JetStream work queue with three replicas that syncs each write. It needs NATS 2.10 or newer
+    #[value(name = "jetstream")]
+    JetStream,
 }
 
 impl Kind {
@@ -55,6 +58,7 @@ impl Kind {
             Self::AsEtcd => "meshstore, etcd's API",
             Self::Postgres => "PostgreSQL",
             Self::Nats => "NATS, not synced",
+            Self::JetStream => "NATS JetStream",
         }
     }
 
@@ -67,6 +71,7 @@ impl Kind {
             Self::Unary | Self::Stream => true,
             Self::Lease => matches!(op, Op::Get | Op::Find),
             Self::Nats => matches!(op, Op::Put | Op::Stale),
+            Self::JetStream => false,
             Self::Postgres => op == Op::Message || op.is_of_documents(),
         }
     }
@@ -95,11 +100,29 @@ pub trait Events: Send {
     async fn next(&mut self) -> Result<Option<Bytes>>;
 }
 
+/// Sends messages to a work queue.
+#[async_trait]
+pub trait Producer: Send + Sync {
+    /// Returns when the message is synced on two of three nodes.
+    async fn send(&self, content: Bytes) -> Result<()>;
+}
+
+/// Takes messages from a work queue.
+#[async_trait]
+pub trait Consumer: Send {
+    /// Waits for messages that no other consumer gets, at most as many as the consumer was made for.
+    async fn receive(&mut self) -> Result<Vec<Bytes>>;
+
+    /// Acknowledges what the last call has received, and waits until the system has confirmed that.
+    async fn ack(&mut self) -> Result<()>;
+}
+
 enum Target {
     Etcd(etcd::Etcd),
     Meshstore(meshstore::Meshstore),
     AsEtcd(etcd::Etcd, meshstore::Meshstore),
     Nats(nats::Nats),
+    JetStream(nats::WorkQueue),
     Postgres(postgres::Postgres),
 }
 
@@ -130,6 +153,10 @@ impl System {
                 let (nodes, nats) = nats::start(&options.nats, home).await?;
                 (nodes, Target::Nats(nats))
             }
+            Kind::JetStream => {
+                let (nodes, queue) = nats::start_work_queue(&options.nats, home).await?;
+                (nodes, Target::JetStream(queue))
+            }
             Kind::Postgres => {
                 let (nodes, postgres) = postgres::start(&options.postgres, home).await?;
                 (nodes, Target::Postgres(postgres))
@@ -151,6 +178,27 @@ impl System {
             Target::Meshstore(meshstore) => Box::new(meshstore.client(number)?),
             Target::Nats(nats) => Box::new(nats.client(number)?),
             Target::Postgres(postgres) => Box::new(postgres.client(number).await?),
+            Target::JetStream(_) => bail!("a work queue has only producers and consumers"),
+        })
+    }
+
+    /// Creates the producer with this number.
+    pub async fn producer(&self, number: u32) -> Result<Box<dyn Producer>> {
+        Ok(match &self.target {
+            Target::Meshstore(meshstore) => Box::new(meshstore.client(number)?),
+            Target::JetStream(queue) => Box::new(queue.producer(number)?),
+            Target::Postgres(postgres) => Box::new(postgres.client(number).await?),
+            Target::Etcd(_) | Target::AsEtcd(..) | Target::Nats(_) => bail!("this system has no work queue"),
+        })
+    }
+
+    /// Creates the consumer with this number, which takes up to `batch` messages at once.
+    pub async fn consumer(&self, number: u32, batch: u32) -> Result<Box<dyn Consumer>> {
+        Ok(match &self.target {
+            Target::Meshstore(meshstore) => Box::new(meshstore.consumer(number, batch)?),
+            Target::JetStream(queue) => Box::new(queue.consumer(number, batch).await?),
+            Target::Postgres(postgres) => Box::new(postgres.consumer(batch).await?),
+            Target::Etcd(_) | Target::AsEtcd(..) | Target::Nats(_) => bail!("this system has no work queue"),
         })
     }
 
@@ -160,14 +208,14 @@ impl System {
             Target::Etcd(etcd) | Target::AsEtcd(etcd, _) => etcd.fill(keys, value).await,
             Target::Meshstore(meshstore) => meshstore.fill(keys, value).await,
             Target::Nats(nats) => nats.fill(keys, value).await,
-            Target::Postgres(_) => Ok(()),
+            Target::Postgres(_) | Target::JetStream(_) => Ok(()),
         }
     }
 
     /// Creates the indexes, and then inserts `count` documents in batches.
     pub async fn fill_documents(&self, count: u64, text: usize) -> Result<()> {
         match &self.target {
-            Target::Etcd(_) | Target::AsEtcd(..) | Target::Nats(_) => Ok(()),
+            Target::Etcd(_) | Target::AsEtcd(..) | Target::Nats(_) | Target::JetStream(_) => Ok(()),
             Target::Meshstore(meshstore) => meshstore.fill_documents(count, text).await,
             Target::Postgres(postgres) => postgres.fill_documents(count, text).await,
         }
@@ -178,7 +226,7 @@ impl System {
         let syncs = match &self.target {
             Target::Etcd(etcd) => etcd.syncs().await?,
             Target::Meshstore(meshstore) | Target::AsEtcd(_, meshstore) => meshstore.syncs().await?,
-            Target::Nats(_) => 0,
+            Target::Nats(_) | Target::JetStream(_) => 0,
             Target::Postgres(postgres) => postgres.syncs().await?,
         };
         self.nodes.usage(syncs)
@@ -205,7 +253,7 @@ impl System {
         match &self.target {
             Target::Etcd(etcd) | Target::AsEtcd(etcd, _) => etcd.endpoints(),
             Target::Meshstore(meshstore) => meshstore.endpoints(),
-            Target::Nats(_) | Target::Postgres(_) => &[],
+            Target::Nats(_) | Target::JetStream(_) | Target::Postgres(_) => &[],
         }
     }
 

@@ -1,23 +1,26 @@
-//! NATS with JetStream: a key-value bucket in files, with three replicas.
+//! NATS with JetStream, in files and with three replicas: a key-value bucket, and a work queue.
 //!
-//! It promises less than the other systems. Version 2.9 acknowledges a write when a quorum has it in the page cache, and syncs every
-//! two minutes. Any replica answers a get, so gets are compared with stale reads.
+//! The bucket promises less than the other systems. A write is acknowledged when a quorum has it in the page cache, and synced every
+//! two minutes. Any replica answers a get, so gets are compared with stale reads. The work queue syncs each write.
 
-use std::{path::Path, process::Command, time::Duration};
+use std::{fs, path::Path, process::Command, time::Duration};
 
 use anyhow::{Context, Result, bail};
-use async_nats::jetstream::{self, kv, stream};
+use async_nats::jetstream::{self, consumer::pull, kv, stream};
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::{StreamExt, future::try_join_all, stream::ReadyChunks};
 use tokio::task::JoinSet;
 
-use super::{CONNECTIONS, Client, Events};
+use super::{CONNECTIONS, Client, Consumer, Events, Producer};
 use crate::{
     load::{Op, Turn, key, parts},
     processes::{Nodes, free_port},
 };
 
 const BUCKET: &str = "bench";
+/// The name of the work queue's stream, subject and consumer.
+const QUEUE: &str = "work";
 
 pub struct Nats {
     /// Connections to the leader of the bucket, since another server would only forward the calls.
@@ -25,7 +28,42 @@ pub struct Nats {
 }
 
 pub async fn start(binary: &Path, home: &Path) -> Result<(Nodes, Nats)> {
+    // The stream of a bucket. `create_key_value` does not work with a server of version 2.9.
+    let config = stream::Config {
+        name: format!("KV_{BUCKET}"),
+        subjects: vec![format!("$KV.{BUCKET}.>")],
+        max_messages_per_subject: 1,
+        allow_direct: true,
+        ..stream::Config::default()
+    };
+    let (nodes, leader) = start_servers(binary, home, "", config).await?;
+    let mut buckets = Vec::new();
+    for _ in 0..CONNECTIONS {
+        buckets.push(connect(&leader).await?.get_key_value(BUCKET).await?);
+    }
+    Ok((nodes, Nats { buckets }))
+}
+
+pub async fn start_work_queue(binary: &Path, home: &Path) -> Result<(Nodes, WorkQueue)> {
+    let config = stream::Config {
+        name: QUEUE.into(),
+        subjects: vec![QUEUE.into()],
+        retention: stream::RetentionPolicy::WorkQueue,
+        ..stream::Config::default()
+    };
+    let (nodes, leader) = start_servers(binary, home, "jetstream { sync_interval: always }", config).await?;
+    let mut contexts = Vec::new();
+    for _ in 0..CONNECTIONS {
+        contexts.push(connect(&leader).await?);
+    }
+    Ok((nodes, WorkQueue { contexts }))
+}
+
+/// Starts three servers with these settings, and creates a stream. Returns the port of its leader, too.
+async fn start_servers(binary: &Path, home: &Path, settings: &str, stream: stream::Config) -> Result<(Nodes, String)> {
     let mut nodes = Nodes::new(home);
+    let settings_file = home.join("nats.conf");
+    fs::write(&settings_file, format!("max_payload: 1MB\n{settings}\n"))?;
     let mut ports = Vec::new();
     let mut routes = Vec::new();
     for _ in 0..3 {
@@ -39,36 +77,25 @@ pub async fn start(binary: &Path, home: &Path) -> Result<(Nodes, Nats)> {
         command.args(["--server_name", port, "--addr", "127.0.0.1", "--port", port]);
         command.args(["--cluster_name", "bench", "--cluster", route, "--routes", &routes.join(",")]);
         command.args(["--jetstream", "--store_dir"]).arg(home.join(&name));
+        command.arg("--config").arg(&settings_file);
         nodes.spawn(&name, command)?;
     }
-    nodes.ready(|| async { leader(&ports[0]).await.is_ok() }).await?;
-    let leader = leader(&ports[0]).await?;
-    let mut buckets = Vec::new();
-    for _ in 0..CONNECTIONS {
-        buckets.push(connect(&leader).await?.get_key_value(BUCKET).await?);
-    }
-    Ok((nodes, Nats { buckets }))
+    let stream = stream::Config { num_replicas: 3, ..stream };
+    nodes.ready(|| async { leader(&ports[0], &stream).await.is_ok() }).await?;
+    let leader = leader(&ports[0], &stream).await?;
+    Ok((nodes, leader))
 }
 
 async fn connect(port: &str) -> Result<jetstream::Context> {
     Ok(jetstream::new(async_nats::connect(format!("127.0.0.1:{port}")).await?))
 }
 
-/// Creates the bucket unless it exists. Returns the port of its leader.
-async fn leader(port: &str) -> Result<String> {
+/// Creates a stream unless it exists. Returns the port of its leader.
+async fn leader(port: &str, config: &stream::Config) -> Result<String> {
     let mut context = connect(port).await?;
     // A cluster that has not elected yet does not answer at all.
     context.set_timeout(Duration::from_secs(2));
-    // The stream of a bucket. `create_key_value` does not work with a server of version 2.9.
-    let config = stream::Config {
-        name: format!("KV_{BUCKET}"),
-        subjects: vec![format!("$KV.{BUCKET}.>")],
-        max_messages_per_subject: 1,
-        num_replicas: 3,
-        allow_direct: true,
-        ..stream::Config::default()
-    };
-    let cluster = context.create_stream(config).await?.cached_info().cluster.clone();
+    let cluster = context.create_stream(config.clone()).await?.cached_info().cluster.clone();
     cluster.and_then(|cluster| cluster.leader).context("no leader")
 }
 
@@ -106,5 +133,58 @@ impl Client for Session {
 
     async fn watch(&self) -> Result<Box<dyn Events>> {
         bail!("watches of NATS are not measured")
+    }
+}
+
+/// A stream whose messages are deleted when they are acknowledged.
+pub struct WorkQueue {
+    /// Connections to the leader of the stream.
+    contexts: Vec<jetstream::Context>,
+}
+
+impl WorkQueue {
+    pub fn producer(&self, number: u32) -> Result<Publisher> {
+        self.contexts.get((number % CONNECTIONS) as usize).cloned().map(Publisher).context("no connection")
+    }
+
+    /// All consumers pull from one durable consumer of the stream. The client asks for more while the last are being acknowledged.
+    pub async fn consumer(&self, number: u32, batch: u32) -> Result<Puller> {
+        let Publisher(context) = self.producer(number)?;
+        let config =
+            pull::Config { durable_name: Some(QUEUE.into()), max_ack_pending: 10_000, ..pull::Config::default() };
+        let consumer = context.get_stream(QUEUE).await?.get_or_create_consumer(QUEUE, config).await?;
+        let messages = consumer.stream().max_messages_per_batch(batch as usize).messages().await?;
+        Ok(Puller { messages: messages.ready_chunks(batch as usize), received: Vec::new() })
+    }
+}
+
+pub struct Publisher(jetstream::Context);
+
+#[async_trait]
+impl Producer for Publisher {
+    async fn send(&self, content: Bytes) -> Result<()> {
+        self.0.publish(QUEUE, content).await?.await?;
+        Ok(())
+    }
+}
+
+pub struct Puller {
+    messages: ReadyChunks<pull::Stream>,
+    received: Vec<jetstream::Message>,
+}
+
+#[async_trait]
+impl Consumer for Puller {
+    async fn receive(&mut self) -> Result<Vec<Bytes>> {
+        let chunk = self.messages.next().await.context("the stream of messages has ended")?;
+        self.received = chunk.into_iter().collect::<Result<_, _>>()?;
+        Ok(self.received.iter().map(|message| message.payload.clone()).collect())
+    }
+
+    async fn ack(&mut self) -> Result<()> {
+        try_join_all(self.received.iter().map(jetstream::Message::double_ack))
+            .await
+            .map_err(anyhow::Error::from_boxed)?;
+        Ok(())
     }
 }

@@ -1,13 +1,14 @@
 //! PostgreSQL: a primary and two standbys. A commit waits until one standby has synced it, so that it is on two of three disks,
 //! like a write to the other systems.
 
-use std::{fs, os::unix::fs::PermissionsExt, path::Path, process::Command};
+use std::{fs, os::unix::fs::PermissionsExt, path::Path, process::Command, time::Duration};
 
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
+use bytes::Bytes;
 use tokio_postgres::{NoTls, Statement};
 
-use super::{Client, Events};
+use super::{Client, Consumer, Events, Producer};
 use crate::{
     load::{FOUND, Op, Turn, document, group, parts},
     processes::{Nodes, free_port},
@@ -33,7 +34,16 @@ const STORE: &str = "
     INSERT INTO messages (id, sender, receiver, content, time) VALUES ($1, $2, $3, $4, $5)
     ON CONFLICT (id) DO UPDATE SET sender = $2, receiver = $3, content = $4, time = $5";
 
+const QUEUE: &str = "CREATE TABLE queue (id bigserial PRIMARY KEY, content bytea NOT NULL)";
+const SEND: &str = "INSERT INTO queue (content) VALUES ($1)";
+/// The row locks are the claims, and the commit is the acknowledgement. So a message costs two commits, and not three.
+const RECEIVE: &str = "
+    DELETE FROM queue WHERE id = ANY (ARRAY(SELECT id FROM queue ORDER BY id LIMIT $1 FOR UPDATE SKIP LOCKED)) RETURNING content";
+/// How long a consumer pauses when it finds the queue empty.
+const POLL: Duration = Duration::from_millis(1);
+
 pub struct Postgres {
+    config: String,
     clients: Vec<Session>,
 }
 
@@ -88,13 +98,15 @@ pub async fn start(bin: &Path, home: &Path) -> Result<(Nodes, Postgres)> {
     nodes.ready(streaming).await?;
     client.batch_execute(MESSAGES).await?;
     client.batch_execute(DOCUMENTS).await?;
-    let mut postgres = Postgres { clients: Vec::new() };
+    client.batch_execute(QUEUE).await?;
+    let mut postgres = Postgres { config: config.clone(), clients: Vec::new() };
     for _ in 0..CONNECTIONS {
         let (client, connection) = tokio_postgres::connect(&config, NoTls).await?;
         tokio::spawn(connection);
         let [store, insert, find] =
             [client.prepare(STORE).await?, client.prepare(INSERT).await?, client.prepare(FIND).await?];
-        postgres.clients.push(Session { client: client.into(), store, insert, find });
+        let send = client.prepare(SEND).await?;
+        postgres.clients.push(Session { client: client.into(), store, insert, find, send });
     }
     Ok((nodes, postgres))
 }
@@ -119,6 +131,16 @@ impl Postgres {
         self.clients.get(number as usize % CONNECTIONS).cloned().context("no connection")
     }
 
+    /// A consumer has a connection of its own, since it keeps a transaction open.
+    pub async fn consumer(&self, batch: u32) -> Result<Worker> {
+        let (client, connection) = tokio_postgres::connect(&self.config, NoTls).await?;
+        tokio::spawn(connection);
+        // The statistics of a queue say that it is empty, and the planner would scan all its dead rows.
+        client.batch_execute("SET enable_seqscan = off").await?;
+        let receive = client.prepare(RECEIVE).await?;
+        Ok(Worker { client, receive, batch: batch.into() })
+    }
+
     pub async fn fill_documents(&self, count: u64, text: usize) -> Result<()> {
         let session = self.client(0).await?;
         for numbers in parts(count, text) {
@@ -138,6 +160,7 @@ pub struct Session {
     store: Statement,
     insert: Statement,
     find: Statement,
+    send: Statement,
 }
 
 #[async_trait]
@@ -169,5 +192,39 @@ impl Client for Session {
 
     async fn watch(&self) -> Result<Box<dyn Events>> {
         bail!("PostgreSQL has no watch")
+    }
+}
+
+#[async_trait]
+impl Producer for Session {
+    async fn send(&self, content: Bytes) -> Result<()> {
+        self.client.execute(&self.send, &[&content.as_ref()]).await?;
+        Ok(())
+    }
+}
+
+pub struct Worker {
+    client: tokio_postgres::Client,
+    receive: Statement,
+    batch: i64,
+}
+
+#[async_trait]
+impl Consumer for Worker {
+    async fn receive(&mut self) -> Result<Vec<Bytes>> {
+        loop {
+            let parameters: [&(dyn tokio_postgres::types::ToSql + Sync); 1] = [&self.batch];
+            // Both are sent at once.
+            let ((), rows) = tokio::try_join!(biased; self.client.batch_execute("BEGIN"), self.client.query(&self.receive, &parameters))?;
+            if !rows.is_empty() {
+                return Ok(rows.iter().map(|row| row.get::<_, Vec<u8>>(0).into()).collect());
+            }
+            self.client.batch_execute("ROLLBACK").await?;
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    async fn ack(&mut self) -> Result<()> {
+        Ok(self.client.batch_execute("COMMIT").await?)
     }
 }

@@ -35,6 +35,8 @@ mod examples {
     mod rust {}
     #[doc = include_str!("../docs/guides/registry.md")]
     mod registry {}
+    #[doc = include_str!("../docs/guides/presence.md")]
+    mod presence {}
     /// What programs were told when 221b1da was released must go on compiling.
     #[doc = include_str!("../tests/released/221b1da/rust.md")]
     mod released {}

@@ -51,7 +51,7 @@ pub enum Error {
     ConditionFailed(String),
     /// The write had the fencing token of a lock that is not, or no longer, held with it. Nothing changed. The previous holder of
     /// the lock must stop.
-    #[error("the lock {lock} is not held with token {token}: {}", describe_holder(newest))]
+    #[error("{}", describe_fence(lock, token, newest))]
     Fenced {
         /// The lock.
         lock: String,
@@ -139,10 +139,16 @@ pub enum Error {
     Unexpected(String),
 }
 
-fn describe_holder(newest: &u64) -> String {
-    match newest {
-        0 => "nobody holds it".into(),
-        newest => format!("it is held with token {newest}"),
+fn describe_fence(lock: &str, token: &u64, newest: &u64) -> String {
+    match (crate::model::presence::fenced_node(lock), newest) {
+        (None, 0) => format!("the lock {lock} is not held with token {token}: nobody holds it"),
+        (None, _) => format!("the lock {lock} is not held with token {token}: it is held with token {newest}"),
+        (Some(node), 0) => {
+            format!("{node} is not present with token {token}: it has left, its lease has ended, or it was removed")
+        }
+        (Some(node), _) => {
+            format!("{node} is not present with token {token}: another process has joined as it, with token {newest}")
+        }
     }
 }
 

@@ -162,6 +162,14 @@ pub const LEASES: usize = 1_000;
 pub const LEASE_KEYS: usize = 400;
 /// Largest value that can be attached to a lease, in bytes.
 pub const LEASED_VALUE_BYTES: usize = 56 << 10;
+/// The time to live of a presence for which none is given, in milliseconds.
+pub const PRESENCE_TTL_DEFAULT_MS: u64 = 10_000;
+/// The most peers about which a node has link reports.
+pub const LINK_REPORTS: usize = 1_000;
+/// The longest reason why a node could not apply a revision, in bytes.
+pub const FAILURE_BYTES: usize = 1_024;
+/// The most changes of the topology that wait for a confirmation at the same time.
+pub const PENDING_CHANGES: usize = 64;
 /// Most bytes of a request to etcd's API, as in etcd.
 pub const ETCD_REQUEST_BYTES: usize = 1_536 << 10;
 /// Most operations or compares of an etcd transaction, as in etcd.

@@ -116,6 +116,9 @@ impl Failure {
             Self::Api(Error::Unauthenticated(_)) => Some(
                 "identify yourself with --token-file, or with --cert and --key; --ca names the certificate of the cluster's authority",
             ),
+            Self::Api(Error::Fenced { lock, .. }) if meshstore_api::model::presence::fenced_node(lock).is_some() => {
+                Some("stop the work of this node: another process may be present as it now")
+            }
             Self::Api(Error::Fenced { .. }) => {
                 Some("stop the work that needs this lock: another process may hold it now")
             }

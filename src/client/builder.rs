@@ -239,7 +239,11 @@ pub(crate) async fn discover_members(client: &Client) -> Result<()> {
     for endpoint in client.shared.endpoints.all() {
         let client = client.clone();
         requests.spawn(async move {
+            let sent_at = Instant::now();
             let response = client.call_once(endpoint.clone(), meshstore_api::proto::v1::StatusRequest::default()).await;
+            if response.is_ok() {
+                endpoint.record_round_trip(sent_at.elapsed());
+            }
             (endpoint, response)
         });
     }
@@ -263,6 +267,8 @@ pub(crate) async fn discover_members(client: &Client) -> Result<()> {
             Err(error) => reasons.push(error.to_string()),
         }
     }
+    // The slower ones go on, so that their round trips are measured, too.
+    requests.detach_all();
     reasons.sort();
     match last_error {
         _ if answered => Ok(()),

@@ -39,6 +39,7 @@
 //! | key-value code that runs on any backend | [`storage`] | `storage/` |
 //! | JSON documents | [`Client::broker`], [`Documents`], [`Client::migrations`] | `documents/` |
 //! | the records of a mesh | [`Messages`], [`State`], [`NodeStates`], [`Routes`], [`Config`], [`Topology`] | `mesh/` |
+//! | presence, link reports, paths | [`Client::presence`], [`Paths`] | `mesh/` |
 //! | transactions, compare-and-set | [`transaction`], [`Client::commit`] | `transaction/` |
 //! | watches (change streams) | [`Client::watch`] | `watch/` |
 //! | leases, locks, leader election | [`Client::leases`], [`Client::lock`], [`Client::election`] | `coordination/` |
@@ -180,6 +181,7 @@ pub use self::{
         large_messages::{LargeMessage, Progress},
         messages::Messages,
         node_state::NodeStates,
+        presence::{self, Paths, Presence, PresenceBuilder},
         retention::Retentions,
         routes::Routes,
         state::State,
@@ -420,6 +422,11 @@ impl Client {
     /// The definition of meshes: nodes, routes and regions, with their history.
     pub fn topology(&self) -> Topology {
         Topology::new(self.clone())
+    }
+
+    /// Makes a node of a mesh present, by their names. That happens with [`PresenceBuilder::join`].
+    pub fn presence(&self, mesh: impl Into<String>, node: impl Into<String>) -> PresenceBuilder {
+        PresenceBuilder::new(self.clone(), mesh.into(), node.into())
     }
 
     /// The Raft log of the cluster.

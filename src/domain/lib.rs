@@ -25,6 +25,7 @@ mod list;
 pub mod lock;
 pub mod mesh;
 pub mod policy;
+pub mod presence;
 pub mod query;
 pub mod refusal;
 pub mod registry;

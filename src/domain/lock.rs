@@ -27,6 +27,7 @@ use meshstore_api::{
         key::{self, prefix_end, successor},
         keyspace, kind,
         lease::{AttachedKey, Fence, Holder},
+        presence::fenced_node,
         transaction::{Compare, NumberField, Operation, Put, Relation},
     },
 };
@@ -39,7 +40,7 @@ pub use self::ClaimStatus as Standing;
 use super::{
     Write,
     check::{check_length, check_name},
-    lease,
+    lease, presence,
 };
 
 /// The scope of locks and their queues.
@@ -108,6 +109,9 @@ pub(super) fn attached_key(key: &Key) -> Option<AttachedKey> {
 }
 
 fn check_lock_name(name: &str) -> Result<()> {
+    if fenced_node(name).is_some() {
+        return Err(Error::invalid("name", name, "is the fence of a node's presence, and cannot name a lock"));
+    }
     check_name("name", name, limits::ID_BYTES)
 }
 
@@ -242,13 +246,20 @@ pub fn holder(view: &View, name: &str) -> Result<Option<Holder>> {
 /// The guard of a write that carries a fence. It is a guard and not a compare: a compare that does not hold would be the outcome
 /// of the call, which its session remembers, but here nothing has happened.
 pub fn guard(Fence { lock, token }: &Fence) -> Compare {
+    if let Some(node_id) = fenced_node(lock) {
+        return presence::guard(node_id, *token);
+    }
     let field = NumberField::CreateRevision;
     let relation = Relation::Equal;
     Compare::Number { key: lock_key(lock), field, relation, to: *token }
 }
 
-/// Checks that a fence is valid: the lock is still held with this token. Errors: `InvalidArgument`, `Fenced`.
+/// Checks that a fence is valid: the lock is still held, or the node is still present, with this token. Errors:
+/// `InvalidArgument`, `Fenced`.
 pub fn check_fence(view: &View, fence: &Fence) -> Result<()> {
+    if let Some(node_id) = fenced_node(&fence.lock) {
+        return presence::check_token(view, node_id, fence.token);
+    }
     let newest = match view.record(&lock_key(&fence.lock))? {
         Some(record) if record.create_revision == fence.token => return Ok(()),
         record => record.map_or(0, |record| record.create_revision),

@@ -26,6 +26,7 @@ use super::{
     kv::watch::WatchedNamespace,
     list::successor,
     mesh::watch::{self as mesh, Versions, WatchedTable},
+    presence::graph::WatchedGraph,
     topology::history,
 };
 
@@ -39,6 +40,10 @@ const MAX_EXAMINED: usize = limits::PAGE_MAX;
 pub(super) struct Filter(Keys);
 
 impl Filter {
+    pub(super) fn new(keys: Keys) -> Self {
+        Self(keys)
+    }
+
     /// Whether a key is watched.
     pub(super) fn selects(&self, key: &[u8]) -> bool {
         match &self.0 {
@@ -106,6 +111,7 @@ enum Source {
     Documents(Box<documents::DocumentWatch>),
     Table(WatchedTable),
     History,
+    Graph(WatchedGraph),
 }
 
 /// The target of a watch, with the state that is needed to turn commits into its change events.
@@ -143,6 +149,7 @@ impl Subscription {
             Target::Routes(keys) => table(mesh::ROUTES, keys)?,
             Target::Config(keys) => table(mesh::CONFIG, keys)?,
             Target::Topology => (Source::History, Keys::All),
+            Target::Graph { mesh_id } => (Source::Graph(WatchedGraph::open(&mesh_id)?), Keys::All),
             Target::Documents { service: _, collection, filter } => {
                 let watched = documents::DocumentWatch::open(actor.clone(), &collection, &filter)?;
                 (Source::Documents(Box::new(watched)), Keys::All)
@@ -168,6 +175,7 @@ impl Subscription {
             Source::Documents(documents) => documents.scopes(),
             Source::Table(table) => vec![table.scope()],
             Source::History => vec![history::scope()],
+            Source::Graph(_) => WatchedGraph::scopes(),
         }
     }
 
@@ -176,7 +184,7 @@ impl Subscription {
         match &self.source {
             Source::Values(values) => Some(values.definition_scope()),
             Source::Documents(documents) => Some(documents.definition_scope()),
-            Source::Table(_) | Source::History => None,
+            Source::Table(_) | Source::History | Source::Graph(_) => None,
         }
     }
 
@@ -184,7 +192,7 @@ impl Subscription {
     pub fn check(&self, newest: impl FnOnce() -> Result<View>) -> Result<()> {
         match &self.source {
             Source::Documents(documents) => documents.check(&newest()?),
-            Source::Values(_) | Source::Table(_) | Source::History => Ok(()),
+            Source::Values(_) | Source::Table(_) | Source::History | Source::Graph(_) => Ok(()),
         }
     }
 
@@ -198,7 +206,7 @@ impl Subscription {
         match &mut self.source {
             Source::Values(values) => values.resolve(view),
             Source::Documents(documents) => documents.seek(view),
-            Source::Table(_) | Source::History => Ok(()),
+            Source::Table(_) | Source::History | Source::Graph(_) => Ok(()),
         }
     }
 
@@ -208,7 +216,7 @@ impl Subscription {
         match &mut self.source {
             Source::Values(values) => values.resolve_before(view, commit),
             Source::Documents(documents) => documents.seek_before(view, commit),
-            Source::Table(_) | Source::History => Ok(false),
+            Source::Table(_) | Source::History | Source::Graph(_) => Ok(false),
         }
     }
 
@@ -243,6 +251,7 @@ impl Subscription {
                     let entry = new.as_ref().map(|record| history::entry(view, key, record)).transpose()?;
                     entry.map(Change::Topology)
                 }
+                Source::Graph(graph) => graph.decode_change(view, key, old.as_ref(), new.as_ref())?,
             };
             if let Some(change) = decoded {
                 bytes += change.bytes();
@@ -259,6 +268,7 @@ impl Subscription {
             Source::Documents(documents) => documents.selects(key),
             Source::Table(table) => key.scope() == table.scope() && self.filter.selects(&key.user_bytes()),
             Source::History => key.scope() == history::scope(),
+            Source::Graph(_) => WatchedGraph::selects(key),
         }
     }
 
@@ -269,6 +279,7 @@ impl Subscription {
             Source::Documents(documents) => documents.part(view, &self.filter, from),
             Source::Table(table) => table.part(view, &self.filter, from),
             Source::History => Ok(Part::default()),
+            Source::Graph(graph) => graph.part(view, from),
         }
     }
 }

@@ -24,11 +24,13 @@ pub enum Sabotage {
     PurgeEarly,
     /// The leader uses its applied index as the read index, although followers may have applied more.
     AppliedReadIndex,
+    /// A process that joins under the name of another leaves that one's lease alive.
+    ReplacedLeaseKept,
 }
 
 impl Sabotage {
     /// All of them.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::StaleRead,
         Self::NoReadIndex,
         Self::LongLease,
@@ -38,6 +40,7 @@ impl Sabotage {
         Self::SessionSkipped,
         Self::PurgeEarly,
         Self::AppliedReadIndex,
+        Self::ReplacedLeaseKept,
     ];
 
     /// Its name in `MESHSTORE_SABOTAGE`.
@@ -52,6 +55,7 @@ impl Sabotage {
             Self::SessionSkipped => "session-skipped",
             Self::PurgeEarly => "purge-early",
             Self::AppliedReadIndex => "applied-read-index",
+            Self::ReplacedLeaseKept => "replaced-lease-kept",
         }
     }
 }

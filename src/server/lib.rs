@@ -222,8 +222,9 @@ fn forwarded_calls(
 /// Registers the background work of the layers, which the node does while it leads.
 pub fn start_leader_jobs(node: &Node, audited: Rules) {
     let roll_back_overdue = |view: &View| {
-        let rollback = topology::confirm::overdue(view)?;
-        Ok(rollback.map(|write| (write.guards, write.transaction)))
+        let Some(rollback) = topology::confirm::overdue(view)? else { return Ok(None) };
+        let write = meshstore_domain::presence::end_before(view, &rollback)?.unwrap_or(rollback);
+        Ok(Some((write.guards, write.transaction)))
     };
     node.spawn_leader_job("rollback of unconfirmed changes", Arc::new(roll_back_overdue));
     node.spawn_sweep("reclaim of large messages", mesh::large::Reclaim::default());

@@ -133,6 +133,14 @@ pub enum Kind {
     BackupClaim = 81,
     /// The map of the chunks of a run or base.
     FileMap = 82,
+    /// The presence of a node of a mesh.
+    Presence = 90,
+    /// The link reports of a node.
+    LinkReports = 91,
+    /// The head of the topology while a change waits for its confirmation that is not the last change.
+    PendingChanges = 92,
+    /// A revision of the topology that a node could not apply.
+    ApplyFailure = 93,
 }
 
 /// Why bytes cannot be decoded.

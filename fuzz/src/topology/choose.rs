@@ -69,7 +69,12 @@ impl Choice<'_, '_> {
             19 | 20 => self.apply(),
             21 => {
                 let revision = if self.input.flag() { 0 } else { self.revision() };
-                Request::Confirm(sent(&v1::ConfirmRequest { attempt: None, note: self.note(), revision }))
+                Request::Confirm(sent(&v1::ConfirmRequest {
+                    attempt: None,
+                    note: self.note(),
+                    revision,
+                    despite_failures: false,
+                }))
             }
             22 => {
                 let revision = self.revision();

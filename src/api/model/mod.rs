@@ -25,7 +25,7 @@ pub use call::{isolation, kind, read, session, trace};
 pub use coordination::{lease, watch};
 pub use documents::{declaration, document, insight, migration, schema};
 pub use formats::{file_kind, json, lookalike, stored_json, text, text_file};
-pub use meshes::{consensus_log, mesh, topology};
+pub use meshes::{consensus_log, mesh, paths, presence, topology};
 pub use numbers::{digits, finite};
 pub use security::{audit, pem, policy, principal};
 pub use state_machine::{features, key, keyspace, outcome, position, proposal, record, transaction, zero_copy};

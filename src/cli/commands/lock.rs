@@ -187,7 +187,7 @@ async fn supervise(
 }
 
 /// The signals that ask this process to end.
-struct Signals {
+pub(super) struct Signals {
     terminate: UnixSignal,
     hang_up: UnixSignal,
     interrupt: UnixSignal,
@@ -195,7 +195,7 @@ struct Signals {
 }
 
 impl Signals {
-    fn listen() -> Result<Self, Failure> {
+    pub(super) fn listen() -> Result<Self, Failure> {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
             hang_up: signal(SignalKind::hangup())?,
@@ -205,7 +205,7 @@ impl Signals {
     }
 
     /// The next of these signals.
-    async fn next(&mut self) -> Signal {
+    pub(super) async fn next(&mut self) -> Signal {
         tokio::select! {
             _ = self.terminate.recv() => Signal::TERM,
             _ = self.hang_up.recv() => Signal::HUP,

@@ -1,13 +1,15 @@
 //! Mesh storage: the records of a mesh network, with one handle for each kind.
 //!
 //! Messages, shared state, node states, routes and configuration are plain records by key. The topology defines the meshes
-//! themselves and keeps its history. Consensus logs hold entries by term and index.
+//! themselves and keeps its history; presence and paths are what is observed in them. Consensus logs hold entries by term and index.
 
 pub(crate) mod config;
 pub mod consensus_log;
 pub(crate) mod large_messages;
 pub(crate) mod messages;
 pub(crate) mod node_state;
+mod paths;
+pub mod presence;
 pub(crate) mod retention;
 pub(crate) mod routes;
 pub(crate) mod state;

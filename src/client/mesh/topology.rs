@@ -20,6 +20,7 @@ use meshstore_api::{
 };
 use tokio::time::Instant;
 
+use super::presence::{self, ApplyFailure, FoundPaths, Graph, Links, Observation, PathOptions, Paths, ReportedLinks};
 use crate::{Client, Page, PageRequest, ReadMode, Stored, Written, pages, transport::endpoints::Preference};
 
 /// Upper limit for waiting until nodes have applied a change.
@@ -248,8 +249,8 @@ impl Topology {
         self.send_apply(spec, join_key, false, Duration::ZERO).await
     }
 
-    /// Like [`apply`](Self::apply), but the change is rolled back unless it is confirmed in time. Other changes are refused
-    /// until then. `confirm_within` is a second to a day, in log time, which does not advance while there is no leader.
+    /// Like [`apply`](Self::apply), but the change is rolled back unless it is confirmed in time. Other changes of its mesh are
+    /// refused until then. `confirm_within` is a second to a day, in log time, which does not advance while there is no leader.
     ///
     /// Errors: as for [`apply`](Self::apply).
     pub async fn apply_to_confirm(
@@ -294,14 +295,32 @@ impl Topology {
         self.client.execute(request).await?.try_into()
     }
 
-    /// Confirms the change at `revision`; 0 means whichever waits for its confirmation.
+    /// Confirms the change at `revision`; 0 means the only one that waits for its confirmation.
     ///
-    /// Errors: `Refused` if no change waits, if it is a different one, or if it is too late.
+    /// Errors: `Refused` if that change does not wait, if it is too late, or if a node has reported that it could not apply it.
     pub async fn confirm(&self, revision: u64) -> Result<Written> {
-        self.client.write(v1::ConfirmRequest { attempt: None, note: self.note(), revision }).await
+        self.client
+            .write(v1::ConfirmRequest { attempt: None, note: self.note(), revision, despite_failures: false })
+            .await
     }
 
-    /// Restores the whole topology as it was at a revision, in one transaction. This also cancels a change that waits for its
+    /// Like [`confirm`](Self::confirm), even if nodes have reported that they could not apply the change.
+    ///
+    /// Errors: `Refused` if that change does not wait, or if it is too late.
+    pub async fn confirm_despite_failures(&self, revision: u64) -> Result<Written> {
+        self.client
+            .write(v1::ConfirmRequest { attempt: None, note: self.note(), revision, despite_failures: true })
+            .await
+    }
+
+    /// Undoes the change at `revision`, which waits for its confirmation, and no other; 0 means the only one that waits.
+    ///
+    /// Errors: `Refused` if that change does not wait.
+    pub async fn reject(&self, revision: u64) -> Result<Changed> {
+        self.client.execute(v1::RejectRequest { attempt: None, note: self.note(), revision }).await?.try_into()
+    }
+
+    /// Restores the whole topology as it was at a revision, in one transaction. This also cancels all changes that wait for their
     /// confirmation.
     ///
     /// Errors: `InvalidArgument` if the revision does not exist yet.
@@ -332,8 +351,8 @@ impl Topology {
         self.show_mesh("", name).await.map(|(mesh, _)| mesh)
     }
 
-    /// A mesh by name, and the change that waits for its confirmation, if any, with its revision. That change may concern
-    /// another mesh.
+    /// A mesh by name, and the change that waits for its confirmation, if any, with its revision. If the mesh has none, that
+    /// is the oldest one of another mesh.
     ///
     /// Errors: `NotFound`.
     pub async fn mesh_and_pending(&self, name: &str) -> Result<(Stored<Mesh>, Option<(u64, Pending)>)> {
@@ -467,6 +486,62 @@ impl Topology {
     /// Errors: `InvalidArgument`; `NotFound`.
     pub async fn report_applied(&self, node_id: &str, revision: u64) -> Result<Written> {
         self.client.write(v1::ReportAppliedRequest { attempt: None, node_id: node_id.into(), revision }).await
+    }
+
+    /// Reports that the node with this name could not apply a revision, and why. The node need not be present.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound`.
+    pub async fn report_failure(&self, node: &str, revision: u64, reason: &str) -> Result<Written> {
+        let failure = Some(reason.into());
+        self.client
+            .write(v1::ReportRevisionRequest { attempt: None, node: node.into(), token: 0, revision, failure })
+            .await
+    }
+
+    /// The nodes whose last report says that they could not apply a revision, in order of their names.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound`.
+    pub async fn failures(&self, nodes: Selector) -> Result<Vec<ApplyFailure>> {
+        let response = self.client.read(v1::ShowAppliedRequest { read: None, nodes: Some(nodes.into()) }).await?;
+        Ok(response.nodes.into_iter().filter_map(v1::AppliedInfo::into_failure).collect())
+    }
+
+    /// Reports links of the node with this name, whichever process keeps it present.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound` if the node is not present, or none of the peers is in its mesh.
+    pub async fn report_links(&self, node: &str, links: Links) -> Result<ReportedLinks> {
+        presence::report_links(&self.client, node, 0, links).await
+    }
+
+    /// Whether the node with this name is present, and its link reports.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound`.
+    pub async fn observe(&self, node: &str) -> Result<Observation> {
+        self.client.read(v1::ShowPresenceRequest { read: None, node: node.into() }).await?.try_into()
+    }
+
+    /// The nodes and routes of the mesh with this name, who is present, and all link reports, at one revision.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound`.
+    pub async fn graph(&self, mesh: &str) -> Result<Graph> {
+        let request = v1::ShowGraphRequest { read: None, mesh_id: String::new(), mesh_name: mesh.into() };
+        self.client.read(request).await?.try_into()
+    }
+
+    /// The shortest paths from the node with this name to those named in `to`; to all others of its mesh if there are none.
+    ///
+    /// Errors: `NotFound` for a node or route; `InvalidArgument`, also if the paths have more than 4 MiB.
+    pub async fn paths(&self, from: &str, to: &[&str], options: PathOptions) -> Result<FoundPaths> {
+        let to = to.iter().map(|name| (*name).to_owned()).collect();
+        self.client.read(v1::PathsRequest::new(from.into(), to, options)).await?.try_into()
+    }
+
+    /// The paths from the node with this name, which are kept current by a watch and answered locally.
+    ///
+    /// Errors: `NotFound`; those of [`WatchBuilder::start`](crate::WatchBuilder::start).
+    pub async fn follow_paths(&self, from: &str) -> Result<Paths> {
+        let mesh_id = self.node_by_name(from).await?.value.mesh_id;
+        Paths::start(&self.client, &mesh_id, from).await
     }
 
     /// Which nodes have applied the last change of their mesh.

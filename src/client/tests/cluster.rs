@@ -11,6 +11,10 @@ macro_rules! cluster {
         impl v1::cluster_server::Cluster for Node {
             async fn status(&self, _: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
                 self.hang_if_frozen().await;
+                let round_trip = self.network.0.lock().unwrap().round_trips.get(&self.id).copied();
+                if let Some(round_trip) = round_trip {
+                    tokio::time::sleep(round_trip).await;
+                }
                 let world = self.network.0.lock().unwrap();
                 world.status.notify_waiters();
                 let member = |id| v1::Member { node_id: id, client_address: format!("node{id}:7401"), ..Default::default() };

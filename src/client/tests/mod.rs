@@ -52,6 +52,23 @@ async fn the_leader_is_found_at_the_start_and_followed_by_its_successor_s_hint()
 }
 
 #[tokio::test(start_paused = true)]
+async fn stale_reads_go_to_the_nearest_node_while_it_is_fresh_enough() {
+    let network = Network::with(3, 1);
+    let round_trips = [(1, 150), (2, 80), (3, 1)].map(|(node, ms)| (node, Duration::from_millis(ms)));
+    network.0.lock().unwrap().round_trips.extend(round_trips);
+    let client = network.client(&[1, 2, 3]).connect().await.unwrap();
+    // The answers of the far nodes come after the client has connected.
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    let state = client.state().with_read(ReadMode::Stale(Duration::from_secs(1)));
+    for _ in 0..3 {
+        state.get("key").await.unwrap();
+    }
+    network.script(3, [Action::Fail(Error::TooStale { age_ms: 2_000, max_age_ms: 1_000 })]);
+    state.get("key").await.unwrap();
+    assert_eq!(network.received().iter().map(|call| call.node).collect::<Vec<_>>(), [3, 3, 3, 3, 2]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lazy_client_learns_the_leader_from_the_first_answer() {
     let network = Network::with(3, 2);
     let client = network.client(&[1]).connect_lazy().unwrap();

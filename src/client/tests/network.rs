@@ -68,6 +68,8 @@ pub(super) struct World {
     pub(super) expired: Vec<u64>,
     /// Nodes that accept connections but answer nothing.
     pub(super) frozen: Vec<u64>,
+    /// How long nodes take to answer with their status.
+    pub(super) round_trips: HashMap<u64, Duration>,
     /// Notified when a node is asked for its status.
     pub(super) status: Arc<Notify>,
     /// Whether the leader has lost its quorum.

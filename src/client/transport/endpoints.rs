@@ -5,6 +5,9 @@
 //! one whose cooldown ends first is tried, so that no call fails only because of a cooldown.
 //!
 //! Which node leads is a guess that every response refreshes. A wrong guess costs one more hop, since followers forward writes.
+//!
+//! Stale reads and watches go to the nearest node, by the round trip of the periodic requests for the list of members. Nodes that are
+//! about as near take turns, so that those of one site share the load.
 
 use std::{
     collections::BTreeMap,
@@ -26,6 +29,10 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 const INITIAL_COOLDOWN: Duration = Duration::from_millis(100);
 const MAX_COOLDOWN: Duration = Duration::from_secs(3);
+/// An endpoint counts as near if its round trip exceeds the shortest by at most this, or by at most half.
+const NEAR_TOLERANCE: Duration = Duration::from_millis(5);
+/// The estimate of a round trip rises by this part of the difference to a longer sample.
+const ROUND_TRIP_RISE_DIVISOR: u32 = 8;
 /// How many watches share a connection.
 const WATCHES_PER_CHANNEL: usize = 32;
 /// Flow-control window of a watch: how many bytes can be under way to a reader that does not read them.
@@ -42,6 +49,8 @@ pub(crate) struct Endpoint {
     connections: Vec<Connection>,
     round_robin: AtomicUsize,
     cooldown: Mutex<Cooldown>,
+    /// The estimated round trip; `None` until one was measured.
+    round_trip: Mutex<Option<Duration>>,
     /// Opens one more connection, for watches.
     connect: Box<dyn Fn() -> Channel + Send + Sync>,
     /// Connections for watches, so that watches do not use up the flow-control window of calls.
@@ -70,6 +79,8 @@ pub(crate) enum Preference {
     Leader,
     /// Any endpoint, in rotation.
     Any,
+    /// One of the nearest endpoints, in rotation.
+    Nearest,
     /// This endpoint and no other.
     Only(Arc<Endpoint>),
 }
@@ -155,6 +166,7 @@ impl Endpoints {
             connections,
             round_robin: AtomicUsize::new(0),
             cooldown: Mutex::default(),
+            round_trip: Mutex::default(),
             connect: Box::new(move || connect(watch_endpoint.clone())),
             watch_channels: Mutex::default(),
         }))
@@ -186,15 +198,16 @@ impl Endpoints {
                     return Ok(leader.clone());
                 }
             }
-            Preference::Any => {}
+            Preference::Any | Preference::Nearest => {}
         }
-        // Prefers endpoints without a cooldown, then those that failed this call least often, then the next in rotation. If all
-        // are cooling down, the one whose cooldown ends first.
+        // Prefers endpoints without a cooldown, then those that failed this call least often, then near ones if that is asked
+        // for, then the next in rotation. If all are cooling down, the one whose cooldown ends first.
         let start = self.round_robin.fetch_add(1, Ordering::Relaxed) % table.all.len().max(1);
         let rotated = table.all.iter().skip(start).chain(table.all.iter().take(start));
+        let shortest = shortest_round_trip(&table.all).filter(|_| matches!(preference, Preference::Nearest));
         let best = rotated.min_by_key(|endpoint| {
             let cooldown = endpoint.cooldown_until();
-            (cooldown.is_some(), failures.count_at(&endpoint.address), cooldown)
+            (cooldown.is_some(), failures.count_at(&endpoint.address), cooldown, endpoint.distance(shortest))
         });
         best.cloned().ok_or_else(|| Error::Unavailable { reason: "no endpoint is known".into(), leader: None })
     }
@@ -305,6 +318,23 @@ impl Endpoint {
         channel
     }
 
+    /// Records how long the endpoint took to answer. A long time may be due to load or to connecting, a short one cannot be an
+    /// accident. So the estimate falls at once and rises slowly.
+    pub(crate) fn record_round_trip(&self, sample: Duration) {
+        let mut estimate = lock(&self.round_trip);
+        *estimate = Some(match *estimate {
+            Some(known) if known < sample => known + (sample - known) / ROUND_TRIP_RISE_DIVISOR,
+            _ => sample,
+        });
+    }
+
+    /// A key that sorts near endpoints first. It is zero for all that are about as near as `shortest`, and for all without one.
+    pub(crate) fn distance(&self, shortest: Option<Duration>) -> Duration {
+        let Some(shortest) = shortest else { return Duration::ZERO };
+        let round_trip = lock(&self.round_trip).unwrap_or(Duration::MAX);
+        round_trip.saturating_sub(shortest + NEAR_TOLERANCE.max(shortest / 2))
+    }
+
     /// The end of the current cooldown, if there is one.
     pub(crate) fn cooldown_until(&self) -> Option<Instant> {
         lock(&self.cooldown).until.filter(|until| *until > Instant::now())
@@ -322,6 +352,11 @@ impl Endpoint {
     pub(crate) fn record_success(&self) {
         *lock(&self.cooldown) = Cooldown::default();
     }
+}
+
+/// The shortest round trip that was measured to one of these endpoints.
+pub(crate) fn shortest_round_trip(endpoints: &[Arc<Endpoint>]) -> Option<Duration> {
+    endpoints.iter().filter_map(|endpoint| *lock(&endpoint.round_trip)).min()
 }
 
 /// Reduces an address, which may be written as a URL, to `host:port`.
@@ -403,6 +438,27 @@ mod tests {
         assert!(endpoints.set_leader_id(4));
         assert!(!endpoints.set_leader_id(3));
         assert_eq!(endpoints.leader().as_deref(), Some("d:1"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn near_endpoints_take_turns_and_far_ones_stand_in() {
+        let endpoints = endpoints(&["far:1", "a:1", "b:1", "farther:1", "unmeasured:1"]);
+        let endpoint = |address| endpoints.get_or_open(address).unwrap();
+        let chosen = || {
+            let choose =
+                |_| endpoints.choose(&Preference::Nearest, &FailedAttempts::default()).unwrap().address.clone();
+            (0..5).map(choose).collect::<std::collections::BTreeSet<_>>().into_iter().collect::<Vec<_>>()
+        };
+        assert_eq!(chosen().len(), 5, "nothing is measured yet");
+        for (address, ms) in [("far:1", 80), ("a:1", 1), ("b:1", 4), ("farther:1", 150)] {
+            endpoint(address).record_round_trip(Duration::from_millis(ms));
+        }
+        assert_eq!(chosen(), ["a:1", "b:1"]);
+        endpoint("a:1").record_round_trip(Duration::from_millis(30));
+        assert_eq!(chosen(), ["a:1", "b:1"], "one slow answer does not make it far");
+        endpoint("a:1").record_failure();
+        endpoint("b:1").record_failure();
+        assert_eq!(chosen(), ["far:1"]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -109,7 +109,8 @@ impl Client {
         match self.mode {
             // A follower would first have to ask the leader for a read index.
             ReadMode::Linearizable => Preference::Leader,
-            ReadMode::AtLeast(_) | ReadMode::Stale(_) => Preference::Any,
+            ReadMode::AtLeast(_) => Preference::Any,
+            ReadMode::Stale(_) => Preference::Nearest,
         }
     }
 

@@ -7,7 +7,10 @@
 
 use std::collections::BTreeMap;
 
-use meshstore_api::model::watch::{Change, Changed, NamespaceEvent, Target};
+use meshstore_api::model::{
+    presence::GraphChange,
+    watch::{Change, Changed, NamespaceEvent, Target},
+};
 
 /// Estimated memory for a key in addition to its bytes.
 const KEY_OVERHEAD_BYTES: usize = 64;
@@ -157,6 +160,7 @@ fn deletion(target: &Target, key: String) -> Change {
         Target::NodeStates(_) => Change::NodeState(deleted(key)),
         Target::Routes(_) => Change::Route(deleted(key)),
         Target::Config(_) => Change::Config(deleted(key)),
+        Target::Graph { .. } => Change::Graph(GraphChange::removed(key)),
         Target::Documents { .. } => Change::Document { id: key, now: None, before: None },
         // The history of the topology has no keys and loses no entries, so there are no deletions in it.
         Target::Values { .. } | Target::Topology => Change::Value { key, now: None, before: None },

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     Client,
     transport::{
-        endpoints::Endpoint,
+        endpoints::{Endpoint, shortest_round_trip},
         failures::{FailedAttempts, FailureKind},
     },
 };
@@ -244,10 +244,12 @@ impl Watch {
         let offset =
             usize::try_from(self.client.shared.jitter.next() % 1_024).unwrap_or_default() % candidates.len().max(1);
         let rotated = candidates.iter().skip(offset).chain(candidates.iter().take(offset));
-        // Prefers no cooldown, then the fewest failures, then the cooldown that ends first. The rotation breaks ties at random.
+        // Prefers no cooldown, then the fewest failures, then the cooldown that ends first, then the nearest. The rotation breaks
+        // ties at random.
+        let shortest = shortest_round_trip(&candidates);
         let best = rotated.min_by_key(|endpoint| {
             let cooldown = endpoint.cooldown_until();
-            (cooldown.is_some(), failed_attempts.count_at(&endpoint.address), cooldown)
+            (cooldown.is_some(), failed_attempts.count_at(&endpoint.address), cooldown, endpoint.distance(shortest))
         });
         best.cloned()
     }
@@ -586,6 +588,16 @@ mod tests {
         ];
         assert_eq!(events(&mut watch), expected);
         assert_eq!(watch.revision(), 6);
+    }
+
+    #[tokio::test]
+    async fn the_nearest_node_is_watched_first() {
+        let mut watch = watch(Start::Now);
+        for (endpoint, ms) in watch.endpoints().iter().zip([150, 1, 80]) {
+            endpoint.record_round_trip(Duration::from_millis(ms));
+        }
+        let tried: Vec<_> = (0..4).filter_map(|_| fail_next(&mut watch, broken())).collect();
+        assert_eq!(tried, ["b:1", "c:1", "a:1", "b:1"]);
     }
 
     #[tokio::test]

@@ -118,11 +118,11 @@ pub fn create(view: &View, principal: &str, id: u64, is_explicit_id: bool, ttl_m
         });
     }
     let guard = Compare::Exists { key: key.clone(), exists: false };
-    Ok(Write::guarded(vec![guard], vec![put(key, &StoredLease { ttl_ms, principal: principal.into() })]))
+    Ok(Write::guarded(vec![guard], vec![put(key, &StoredLease { ttl_ms, principal: principal.into() }, vec![])]))
 }
 
-fn put(key: Key, stored: &StoredLease) -> Operation {
-    let put = Put { ttl_ms: Some(stored.ttl_ms), ..Put::value(codec::encode(Kind::Lease, stored)) };
+fn put(key: Key, stored: &StoredLease, references: Vec<Reference>) -> Operation {
+    let put = Put { ttl_ms: Some(stored.ttl_ms), references, ..Put::value(codec::encode(Kind::Lease, stored)) };
     Operation::Put { key, put }
 }
 
@@ -147,7 +147,8 @@ pub fn keep_alive(view: &View, ids: &[u64]) -> Result<(Write, Renewals)> {
         response.kept.push((id, stored.ttl_ms));
         // The guard asks for the lease's create revision, so another keep-alive in between does no harm.
         guards.push(unchanged(&key, &record));
-        operations.push(put(key, &stored));
+        // The lease of a presence references it, and ends with it.
+        operations.push(put(key, &stored, record.references));
     }
     if response.kept.is_empty() {
         let names: Vec<String> = response.missing.iter().map(u64::to_string).collect();
@@ -197,7 +198,7 @@ pub fn find_foreign(view: &View, principal: &str, write: &Write) -> Result<Optio
     for id in touched {
         if let Some(record) = view.record(&key(id))? {
             let StoredLease { principal: owner, .. } = decode(view, id, &record)?;
-            if owner != principal {
+            if owner != principal && !crate::presence::replaces(write, &record) {
                 return Ok(Some((id, owner)));
             }
         }

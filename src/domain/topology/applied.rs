@@ -1,14 +1,17 @@
 //! Which revision of the topology each node of a mesh has applied.
 //!
-//! Reports are blind writes to a record of their own, so they neither wait for changes of the topology nor delay them.
+//! Reports are blind writes to a record of their own, so they neither wait for changes of the topology nor delay them. A report
+//! that a revision could *not* be applied takes the place of that record, and keeps what it said. So the node's next report ends the
+//! failure, and a node never has more than one record to be deleted with it.
 
 use bytes::Bytes;
 use meshstore_api::{
-    Error, Result,
+    Error, Result, limits,
     model::{
         Key, Reference, ReferenceMode, ScopeId, keyspace,
+        presence::ApplyFailure,
         topology::{Applied, ItemKind, Node, Selector},
-        transaction::{Operation, Put},
+        transaction::{Compare, Operation, Put},
     },
 };
 use meshstore_core::View;
@@ -20,12 +23,34 @@ use super::{
     item,
     read::identity_key,
 };
-use crate::Write;
+use crate::{Write, check::check_name};
 
 /// What a node has reported. Frozen (kind `AppliedRevision`, version 1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct AppliedRevision {
     revision: u64,
+}
+
+/// What a node has reported if it could not apply a revision. Frozen (kind `ApplyFailure`, version 1).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct FailedRevision {
+    revision: u64,
+    reason: String,
+    /// The revision that it had applied before; 0: none.
+    applied_revision: u64,
+    /// When it reported that, in milliseconds since 1970.
+    applied_at_ms: u64,
+}
+
+/// What is known of a node's progress.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Report {
+    /// The revision that it has applied.
+    pub applied: Applied,
+    /// The revision that it could not apply, if that was its last report.
+    pub failure: Option<ApplyFailure>,
+    /// The revision of the record; 0 if there is none.
+    mod_revision: u64,
 }
 
 fn key(node_id: &str) -> Key {
@@ -35,6 +60,21 @@ fn key(node_id: &str) -> Key {
 /// Stores the revision that a node has applied. Errors: `InvalidArgument`; `NotFound`.
 pub fn report(node_id: &str, revision: u64) -> Result<Write> {
     put_owned_by_node(node_id, key(node_id), codec::encode(Kind::AppliedRevision, &AppliedRevision { revision }))
+}
+
+/// Stores that a node could not apply a revision, and why. Errors: `InvalidArgument`; `NotFound`.
+pub(crate) fn report_failure(view: &View, node: &Node, revision: u64, reason: &str) -> Result<Write> {
+    check_name("failure", reason, limits::FAILURE_BYTES)?;
+    let Report { applied, mod_revision, .. } = read_report(view, node.clone())?;
+    let failed = FailedRevision {
+        revision,
+        reason: reason.into(),
+        applied_revision: applied.revision,
+        applied_at_ms: applied.reported_at_ms,
+    };
+    let mut write = put_owned_by_node(&node.id, key(&node.id), codec::encode(Kind::ApplyFailure, &failed))?;
+    write.guards.push(Compare::written_at(key(&node.id), mod_revision));
+    Ok(write)
 }
 
 /// Checks that a reported revision exists. Errors: `InvalidArgument`.
@@ -57,6 +97,11 @@ fn put_owned_by_node(node_id: &str, key: Key, value: impl Into<Bytes>) -> Result
 /// What the selected nodes have applied, in order of their names. Errors: `InvalidArgument`; `NotFound` for the mesh or for a
 /// given node.
 pub fn progress(view: &View, selector: &Selector) -> Result<Vec<Applied>> {
+    Ok(reports(view, selector)?.into_iter().map(|report| report.applied).collect())
+}
+
+/// Like [`progress`], with what the nodes could not apply.
+pub fn reports(view: &View, selector: &Selector) -> Result<Vec<Report>> {
     let draft = Draft::open_anyway(view)?;
     let mesh = draft.mesh(&selector.mesh_id)?;
     let mut nodes = match selector.node_ids.as_slice() {
@@ -71,16 +116,29 @@ pub fn progress(view: &View, selector: &Selector) -> Result<Vec<Applied>> {
     nodes.into_iter().map(|node| read_report(view, node)).collect()
 }
 
-fn read_report(view: &View, node: Node) -> Result<Applied> {
+fn read_report(view: &View, node: Node) -> Result<Report> {
     let key = key(&node.id);
-    let node_id = node.id;
-    let node_name = node.name;
-    let Some(record) = view.record(&key)? else {
-        return Ok(Applied { node_id, node_name, revision: 0, reported_at_ms: 0 });
-    };
-    let applied: AppliedRevision =
-        codec::decode(Kind::AppliedRevision, &record.value).map_err(|error| corrupt(view, &key, &error))?;
-    Ok(Applied { node_id, node_name, revision: applied.revision, reported_at_ms: record.updated_at_ms })
+    let mut applied = Applied { node_id: node.id, node_name: node.name, revision: 0, reported_at_ms: 0 };
+    let Some(record) = view.record(&key)? else { return Ok(Report { applied, failure: None, mod_revision: 0 }) };
+    let unreadable = |error| corrupt(view, &key, &error);
+    let mut failure = None;
+    if codec::kind(&record.value) == Some(Kind::ApplyFailure as u8) {
+        let failed: FailedRevision = codec::decode(Kind::ApplyFailure, &record.value).map_err(unreadable)?;
+        applied.revision = failed.applied_revision;
+        applied.reported_at_ms = failed.applied_at_ms;
+        failure = Some(ApplyFailure {
+            node_id: applied.node_id.clone(),
+            node_name: applied.node_name.clone(),
+            revision: failed.revision,
+            reason: failed.reason,
+            reported_at_ms: record.updated_at_ms,
+        });
+    } else {
+        let stored: AppliedRevision = codec::decode(Kind::AppliedRevision, &record.value).map_err(unreadable)?;
+        applied.revision = stored.revision;
+        applied.reported_at_ms = record.updated_at_ms;
+    }
+    Ok(Report { applied, failure, mod_revision: record.mod_revision })
 }
 
 /// Stores to which node of a mesh a storage node belongs. Errors: `InvalidArgument`; `NotFound`.

@@ -1,21 +1,24 @@
 //! Changes that are rolled back unless somebody confirms them (like `commit confirmed` on routers), and rollback in general.
 //!
-//! A change that waits for a confirmation leaves the record `pending`, which expires in log time. So the deadline survives a
+//! A change that waits for a confirmation leaves a timer, a record that expires in log time. So the deadline survives a
 //! change of leader. If the record has expired and the head still names the change, the leader proposes the rollback
-//! ([`overdue`]). Nothing of this is kept in memory, so any leader can do it.
+//! ([`overdue`]). Nothing of this is kept in memory, so any leader can do it. Each mesh can have such a change, and its rollback
+//! undoes only its own edits.
 
 use meshstore_api::{
     Error, Result,
     model::{
-        topology::{Cause, Note, Pending},
-        transaction::{Compare, Operation},
+        topology::{Cause, Note, Pending, Selector},
+        transaction::Compare,
     },
 };
 use meshstore_core::View;
 
 use super::{
-    draft::{Draft, Head, HeadState, pending_key, put_head},
+    applied,
+    draft::{Draft, HeadState, Waiting, corrupt},
     history::{self, Resolution},
+    holds::Footprint,
 };
 use crate::Write;
 
@@ -23,6 +26,8 @@ use crate::Write;
 pub const CONFIRM_MAX_MS: u64 = 86_400_000;
 /// The shortest time that a confirmation may take, in milliseconds.
 pub const CONFIRM_MIN_MS: u64 = 1_000;
+/// How many nodes that could not apply a change are named when its confirmation is refused.
+const NAMED_FAILURES: usize = 3;
 
 /// Checks the time allowed for a confirmation. Errors: `InvalidArgument`.
 pub fn check_time(confirm_ms: u64) -> Result<()> {
@@ -33,85 +38,125 @@ pub fn check_time(confirm_ms: u64) -> Result<()> {
     Err(Error::invalid("confirm_within_ms", confirm_ms.to_string(), rule))
 }
 
-/// The change that waits for a confirmation, and its revision.
+/// The oldest change that waits for a confirmation, and its revision.
 pub fn pending(view: &View) -> Result<Option<(u64, Pending)>> {
-    let state = HeadState::read(view)?;
-    Ok(state.head.pending.map(|pending| (state.revision, pending)))
+    Ok(HeadState::read(view)?.waiting.into_iter().next().map(|waiting| (waiting.revision, waiting.pending)))
 }
 
-/// Confirms the change at `revision`; 0: whichever waits. Errors: `Refused` if no change waits, if another one does, or if it is
-/// too late.
-pub fn confirm(view: &View, revision: u64, note: Note) -> Result<Write> {
-    let state = HeadState::read(view)?;
-    let too_late = |revision: u64| format!("the change at revision {revision} was not confirmed in time");
-    let Some(_) = &state.head.pending else {
-        if revision == 0 {
-            return Err(Error::Refused("no change of the topology is waiting to be confirmed".into()));
+/// Like [`pending`], but prefers the change of this mesh.
+pub fn pending_for(view: &View, mesh_id: &str) -> Result<Option<(u64, Pending)>> {
+    // The oldest is the answer unless another one is of this mesh.
+    for waiting in HeadState::read(view)?.waiting.into_iter().skip(1) {
+        if Footprint::of_change(view, waiting.revision)?.meshes.contains(mesh_id) {
+            return Ok(Some((waiting.revision, waiting.pending)));
         }
-        return Err(Error::Refused(match history::resolution(view, revision)? {
-            None => format!("no change of the topology was made at revision {revision}"),
-            Some(Resolution { change: Cause::ApplyUnconfirmed(_), next: Some((at, next)) }) => match next {
-                Cause::Confirm(_) => format!("the change at revision {revision} was confirmed at revision {at}"),
-                Cause::Unconfirmed(_) => format!("{}, and was rolled back at revision {at}", too_late(revision)),
-                _ => format!("the change at revision {revision} was undone at revision {at}, before it was confirmed"),
-            },
-            Some(_) => format!("the change at revision {revision} needs no confirmation"),
-        }));
-    };
-    if revision != 0 && revision != state.revision {
-        let text = format!(
-            "the change that is waiting to be confirmed is the one at revision {}, not {revision}",
-            state.revision
-        );
-        return Err(Error::Refused(text));
     }
-    if view.record(&pending_key())?.is_none() {
-        return Err(Error::Refused(format!("{}, and is being rolled back", too_late(state.revision))));
-    }
-    let mut guards = vec![state.guard()];
-    guards.push(Compare::Exists { key: pending_key(), exists: true });
-    let mut operations = vec![put_head(&Head::default()), Operation::Delete { key: pending_key() }];
-    operations.extend(history::entries(&note, &Cause::Confirm(state.revision), vec![]));
-    Ok(Write::guarded(guards, operations))
+    pending(view)
 }
 
-/// Restores the topology of an earlier revision; `None` if nothing differs and no change waits. A change that waits for a
-/// confirmation ends with this, whatever the revision. Errors: `InvalidArgument` for a future revision.
+/// Confirms the change at `revision`; 0: the only one that waits. Errors: `Refused` if that change does not wait, or if it is too
+/// late.
+pub fn confirm(view: &View, revision: u64, note: Note) -> Result<Write> {
+    let waiting = find_waiting(view, revision)?;
+    if view.record(&waiting.timer_key())?.is_none() {
+        return Err(Error::Refused(format!("{}, and is being rolled back", too_late(waiting.revision))));
+    }
+    let write = Draft::open_anyway(view)?.finish(note, Cause::Confirm(waiting.revision))?;
+    let mut write = write.ok_or_else(|| corrupt(view, &waiting.timer_key(), &"its change does not wait"))?;
+    write.guards.push(Compare::Exists { key: waiting.timer_key(), exists: true });
+    Ok(write)
+}
+
+/// Checks that no node of its mesh has reported that it could not apply the change at `revision`, or a later revision; 0: the only
+/// change that waits. Errors: `Refused`.
+pub fn check_no_failures(view: &View, revision: u64) -> Result<()> {
+    let revision = find_waiting(view, revision)?.revision;
+    let mut failures = Vec::new();
+    for mesh_id in Footprint::of_change(view, revision)?.meshes {
+        let reports = applied::reports(view, &Selector { mesh_id, ..Selector::default() })?;
+        failures.extend(reports.into_iter().filter_map(|report| report.failure));
+    }
+    failures.retain(|failure| failure.revision >= revision);
+    if failures.is_empty() {
+        return Ok(());
+    }
+    let described = failures.iter().map(|failure| format!("{} ({})", failure.node_name, failure.reason));
+    let mut nodes = described.take(NAMED_FAILURES).collect::<Vec<_>>().join(", ");
+    if failures.len() > NAMED_FAILURES {
+        nodes = format!("{nodes} and {} more", failures.len() - NAMED_FAILURES);
+    }
+    Err(Error::Refused(format!(
+        "the change at revision {revision} could not be applied by {nodes}: reject it, or confirm it despite the failures"
+    )))
+}
+
+/// Undoes the change at `revision`, which waits for a confirmation; 0: the only one that waits. Errors: `Refused` if that change
+/// does not wait.
+pub fn reject(view: &View, revision: u64, note: Note) -> Result<Option<Write>> {
+    undo(view, &find_waiting(view, revision)?, note)
+}
+
+/// Restores the topology of an earlier revision; `None` if nothing differs and no change waits. All changes that wait for a
+/// confirmation end with this, whatever the revision. Errors: `InvalidArgument` for a future revision.
 pub fn rollback(view: &View, revision: u64, note: Note) -> Result<Option<Write>> {
     let mut draft = Draft::open_anyway(view)?;
     history::revert_to(&mut draft, view, revision)?;
-    finish_rollback(draft, view, note, Cause::Rollback(revision))
+    draft.finish(note, Cause::Rollback(revision))
 }
 
 /// The rollback of a change that was not confirmed in time; `None` if there is none.
 pub fn overdue(view: &View) -> Result<Option<Write>> {
-    let Some((revision, pending)) = pending(view)? else { return Ok(None) };
-    if view.record(&pending_key())?.is_some() {
-        return Ok(None);
+    for waiting in HeadState::read(view)?.waiting {
+        if view.record(&waiting.timer_key())?.is_none() {
+            let Waiting { revision, pending, .. } = &waiting;
+            let reason =
+                format!("the change at revision {revision} was not confirmed within {} ms", pending.confirm_ms);
+            return undo(view, &waiting, Note { author: "meshstore".into(), reason });
+        }
     }
-    let mut draft = Draft::open_anyway(view)?;
-    history::revert_to(&mut draft, view, pending.before)?;
-    let reason = format!("the change at revision {revision} was not confirmed within {} ms", pending.confirm_ms);
-    finish_rollback(draft, view, Note { author: "meshstore".into(), reason }, Cause::Unconfirmed(pending.before))
+    Ok(None)
 }
 
-fn finish_rollback(draft: Draft<'_>, view: &View, note: Note, cause: Cause) -> Result<Option<Write>> {
-    let is_pending = draft.state().head.pending.is_some();
-    let guard = draft.state().guard();
-    let has_timer = view.record(&pending_key())?.is_some();
-    let write = draft.finish(note.clone(), cause.clone())?;
-    // A change that waits must end even if the topology does not differ.
-    let mut write = match write {
-        Some(write) => write,
-        None if is_pending => {
-            let mut operations = vec![put_head(&Head::default())];
-            operations.extend(history::entries(&note, &cause, vec![]));
-            Write::guarded(vec![guard], operations)
-        }
-        None => return Ok(None),
-    };
-    if has_timer {
-        write.transaction.then.push(Operation::Delete { key: pending_key() });
+/// Undoes the edits of one change. Nothing that they touched has changed since ([`holds`](super::holds)).
+fn undo(view: &View, waiting: &Waiting, note: Note) -> Result<Option<Write>> {
+    let mut draft = Draft::open_anyway(view)?;
+    history::undo(&mut draft, history::edits_at(view, waiting.revision)?);
+    draft.finish(note, Cause::Unconfirmed(waiting.pending.before))
+}
+
+fn too_late(revision: u64) -> String {
+    format!("the change at revision {revision} was not confirmed in time")
+}
+
+/// The change at `revision`; 0: the only one that waits. Errors: `Refused`, which says why it does not wait.
+fn find_waiting(view: &View, revision: u64) -> Result<Waiting> {
+    let waiting = HeadState::read(view)?.waiting;
+    if let Some(found) = waiting.iter().find(|change| change.revision == revision) {
+        return Ok(found.clone());
     }
-    Ok(Some(write))
+    let revisions = waiting.iter().map(|change| change.revision.to_string()).collect::<Vec<_>>().join(", ");
+    Err(Error::Refused(match (waiting.as_slice(), revision) {
+        ([only], 0) => return Ok(only.clone()),
+        ([], 0) => "no change of the topology is waiting to be confirmed".into(),
+        (_, 0) => format!("the changes at revisions {revisions} are waiting to be confirmed: name one"),
+        ([], _) => describe_end(view, revision)?,
+        ([_], _) => format!(
+            "the change that is waiting to be confirmed is the one at revision {revisions}, not {revision}: {}",
+            describe_end(view, revision)?
+        ),
+        (_, _) => format!("{}; those at revisions {revisions} are waiting", describe_end(view, revision)?),
+    }))
+}
+
+/// Why the change at a revision does not wait.
+fn describe_end(view: &View, revision: u64) -> Result<String> {
+    Ok(match history::resolution(view, revision)? {
+        None => format!("no change of the topology was made at revision {revision}"),
+        Some(Resolution { change: Cause::ApplyUnconfirmed(_), end: Some((at, end)) }) => match end {
+            Cause::Confirm(_) => format!("the change at revision {revision} was confirmed at revision {at}"),
+            Cause::Unconfirmed(_) => format!("{}, and was rolled back at revision {at}", too_late(revision)),
+            _ => format!("the change at revision {revision} was undone at revision {at}, before it was confirmed"),
+        },
+        Some(_) => format!("the change at revision {revision} needs no confirmation"),
+    })
 }

@@ -23,10 +23,10 @@ use meshstore_core::{View, constants};
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
-use super::{history, item};
-use crate::Write;
+use super::{history, holds::Footprint, item};
+use crate::{Write, presence};
 
-pub(super) const SCOPE: ScopeId = ScopeId::new(keyspace::TOPOLOGY, keyspace::NO_SCOPE);
+pub(crate) const SCOPE: ScopeId = ScopeId::new(keyspace::TOPOLOGY, keyspace::NO_SCOPE);
 /// How many index entries are read at once.
 pub(super) const READ_BATCH: usize = 256;
 /// Deletions reserved for the identity records of storage nodes, which are deleted with their mesh nodes.
@@ -36,14 +36,55 @@ const NOTE_BYTES: usize = 1 << 10;
 
 /// The record that every change writes. Frozen (kind `TopologyHead`, version 1).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Head {
-    /// The change that waits for a confirmation.
-    pub(super) pending: Option<Pending>,
+struct Head {
+    /// The change that wrote the head, if it waits for a confirmation.
+    pending: Option<Pending>,
+}
+
+/// A change that waits for a confirmation. If one does that did not write the head, the head is a list of these instead of a
+/// [`Head`]. Frozen (kind `PendingChanges`, version 1).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Waiting {
+    /// The revision of the change. It is stored as 0 by the change itself, which cannot know it.
+    pub(super) revision: u64,
+    /// The number of the record that expires when its time is over.
+    timer: u32,
+    pub(super) pending: Pending,
+}
+
+impl Waiting {
+    /// The key of the record that expires when the time for the confirmation is over.
+    pub(super) fn timer_key(&self) -> Key {
+        match self.timer {
+            0 => SCOPE.key(b"pending"),
+            number => SCOPE.key(format!("pending/{number}").as_bytes()),
+        }
+    }
+
+    /// The error for a change that this one holds up.
+    pub(super) fn refusal(&self) -> Error {
+        Error::Refused(format!(
+            "a change of the topology by {:?} at revision {} is waiting to be confirmed: confirm it, or wait until it \
+             is rolled back",
+            self.pending.author, self.revision
+        ))
+    }
+
+    /// Whether a change of this kind ends the waiting.
+    fn is_ended_by(&self, cause: &Cause) -> bool {
+        match cause {
+            Cause::Rollback(_) => true,
+            Cause::Confirm(revision) => self.revision == *revision,
+            Cause::Unconfirmed(before) => self.pending.before == *before,
+            Cause::Edit | Cause::Apply | Cause::ApplyUnconfirmed(_) => false,
+        }
+    }
 }
 
 /// The head as read from a view.
 pub(super) struct HeadState {
-    pub(super) head: Head,
+    /// The changes that wait for a confirmation, the oldest first.
+    pub(super) waiting: Vec<Waiting>,
     /// The revision of the last change; 0 before the first.
     pub(super) revision: u64,
 }
@@ -52,28 +93,49 @@ fn head_key() -> Key {
     SCOPE.key(b"head")
 }
 
-/// The key of the record that expires when the time for a confirmation is over.
-pub(super) fn pending_key() -> Key {
-    SCOPE.key(b"pending")
-}
-
 impl HeadState {
     pub(super) fn read(view: &View) -> Result<Self> {
-        let Some(record) = view.record(&head_key())? else { return Ok(Self { head: Head::default(), revision: 0 }) };
-        let head =
-            codec::decode(Kind::TopologyHead, &record.value).map_err(|error| corrupt(view, &head_key(), &error))?;
-        Ok(Self { head, revision: record.mod_revision })
+        let Some(record) = view.record(&head_key())? else { return Ok(Self { waiting: Vec::new(), revision: 0 }) };
+        let unreadable = |error| corrupt(view, &head_key(), &error);
+        let mut waiting: Vec<Waiting> = if is_list(&record.value) {
+            codec::decode(Kind::PendingChanges, &record.value).map_err(unreadable)?
+        } else {
+            let Head { pending } = codec::decode(Kind::TopologyHead, &record.value).map_err(unreadable)?;
+            pending.into_iter().map(|pending| Waiting { revision: 0, timer: 0, pending }).collect()
+        };
+        for change in waiting.iter_mut().filter(|change| change.revision == 0) {
+            change.revision = record.mod_revision;
+        }
+        Ok(Self { waiting, revision: record.mod_revision })
     }
 
     /// Guards that no other change was made since.
-    pub(super) fn guard(&self) -> Compare {
+    fn guard(&self) -> Compare {
         Compare::written_at(head_key(), self.revision)
     }
 }
 
-/// The operation that stores the head.
-pub(super) fn put_head(head: &Head) -> Operation {
-    Operation::Put { key: head_key(), put: Put::value(codec::encode(Kind::TopologyHead, head)) }
+fn is_list(head: &[u8]) -> bool {
+    codec::kind(head) == Some(Kind::PendingChanges as u8)
+}
+
+/// The operation that stores the head, in the form that every release reads wherever that is possible.
+fn put_head(waiting: &[Waiting]) -> Operation {
+    let value = match waiting {
+        [] => codec::encode(Kind::TopologyHead, &Head::default()),
+        [Waiting { revision: 0, timer: 0, pending }] => {
+            codec::encode(Kind::TopologyHead, &Head { pending: Some(pending.clone()) })
+        }
+        _ => codec::encode(Kind::PendingChanges, &waiting),
+    };
+    Operation::Put { key: head_key(), put: Put::value(value) }
+}
+
+/// Whether a change is made while another goes on waiting for its confirmation. All members must then have the feature level
+/// `ENGINES`: an older program could not read the head.
+pub fn passes_pending_change(change: &Write) -> bool {
+    let writes_list = |operation: &Operation| matches!(operation, Operation::Put { key, put } if *key == head_key() && is_list(&put.value));
+    change.transaction.then.iter().any(writes_list)
 }
 
 /// Reports a stored record that cannot be valid.
@@ -92,20 +154,17 @@ pub struct Draft<'v> {
 }
 
 impl<'v> Draft<'v> {
-    /// Begins a change. Errors: `Refused` while another change waits for a confirmation.
+    /// Begins a change. Errors: `Refused` while a change of any mesh waits for a confirmation.
     pub fn open(view: &'v View) -> Result<Self> {
         let draft = Self::open_anyway(view)?;
-        match &draft.state.head.pending {
+        match draft.state.waiting.first() {
             None => Ok(draft),
-            Some(pending) => Err(Error::Refused(format!(
-                "a change of the topology by {:?} at revision {} is waiting to be confirmed: confirm it, or wait \
-                 until it is rolled back",
-                pending.author, draft.state.revision
-            ))),
+            Some(waiting) => Err(waiting.refusal()),
         }
     }
 
-    /// Begins a change even if another one waits for a confirmation. Also used for reading.
+    /// Begins a change even if others wait for a confirmation; [`finish`](Self::finish) refuses it if one of them holds it up. Also
+    /// used for reading.
     pub fn open_anyway(view: &'v View) -> Result<Self> {
         Ok(Self { view, state: HeadState::read(view)?, overlay: BTreeMap::new(), names: BTreeMap::new() })
     }
@@ -329,35 +388,65 @@ impl<'v> Draft<'v> {
         Ok(edits)
     }
 
-    /// The transaction that makes the change, with its history entry; `None` if nothing changes.
+    /// Checks that no change that waits for a confirmation holds up this one. Errors: `Refused`.
+    pub fn check_not_held(&self) -> Result<()> {
+        if self.state.waiting.is_empty() {
+            return Ok(());
+        }
+        // Items that were set to what they are count, too: "nothing to change" would be untrue once they are rolled back.
+        let mut touched = Vec::new();
+        for (id, after) in &self.overlay {
+            touched.push(Edit { before: self.item_in_view(id)?, after: after.clone() });
+        }
+        let footprint = Footprint::of(self.view, &touched)?;
+        for waiting in &self.state.waiting {
+            if Footprint::of_change(self.view, waiting.revision)?.overlaps(&footprint) {
+                return Err(waiting.refusal());
+            }
+        }
+        Ok(())
+    }
+
+    /// The transaction that makes the change, with its history entry; `None` if nothing changes, and no waiting for a confirmation
+    /// ends. Errors: `Refused` if a change that waits holds it up, or if it deletes too much; `InvalidArgument` if it is too large.
     pub fn finish(self, note: Note, cause: Cause) -> Result<Option<Write>> {
+        if matches!(cause, Cause::Edit | Cause::Apply | Cause::ApplyUnconfirmed(_)) {
+            self.check_not_held()?;
+        }
         let edits = self.edits()?;
-        if edits.is_empty() {
+        let (ended, mut waiting): (Vec<_>, Vec<_>) =
+            self.state.waiting.iter().cloned().partition(|waiting| waiting.is_ended_by(&cause));
+        if edits.is_empty() && ended.is_empty() {
             return Ok(None);
         }
         check_deletes(&edits)?;
-        let pending = match cause {
-            Cause::ApplyUnconfirmed(confirm_ms) => {
-                check_rollback_fits(&edits)?;
-                Some(Pending { before: self.view.revision(), author: note.author.clone(), confirm_ms })
-            }
-            _ => None,
-        };
         let mut operations = operations(&edits);
-        if let Some(Pending { confirm_ms, .. }) = pending {
-            operations.push(Operation::Put {
-                key: pending_key(),
-                put: Put { ttl_ms: Some(confirm_ms), ..Put::value(Bytes::new()) },
-            });
+        operations.extend(ended.iter().map(|ended| Operation::Delete { key: ended.timer_key() }));
+        if let Cause::ApplyUnconfirmed(confirm_ms) = cause {
+            check_rollback_fits(&edits)?;
+            let pending = Pending { before: self.view.revision(), author: note.author.clone(), confirm_ms };
+            let change = Waiting { revision: 0, timer: free_timer(&waiting)?, pending };
+            let put = Put { ttl_ms: Some(confirm_ms), ..Put::value(Bytes::new()) };
+            operations.push(Operation::Put { key: change.timer_key(), put });
+            waiting.push(change);
         }
         operations.extend(history::entries(&note, &cause, edits));
-        operations.push(put_head(&Head { pending }));
+        operations.push(put_head(&waiting));
         if operations.len() > limits::LAYER_OPERATIONS {
             let rule = format!("must change at most {} items at once", limits::LAYER_OPERATIONS / 2);
             return Err(Error::invalid("topology", "", rule));
         }
         Ok(Some(Write::guarded(vec![self.state.guard()], operations)))
     }
+}
+
+/// The lowest number of a timer that no change uses. Errors: `Refused` if too many changes wait.
+fn free_timer(waiting: &[Waiting]) -> Result<u32> {
+    let max = limits::PENDING_CHANGES;
+    let free = (0..).take(max).find(|number| waiting.iter().all(|change| change.timer != *number));
+    free.ok_or_else(|| {
+        Error::Refused(format!("{max} changes are waiting to be confirmed, which is the limit: confirm or reject one"))
+    })
 }
 
 /// Checks that the core can delete everything in one transaction. For each node the revision that it reported is deleted, too.
@@ -420,6 +509,15 @@ fn operations(edits: &[Edit]) -> Vec<Operation> {
     let mut operations: Vec<Operation> = edits.iter().filter_map(|edit| edit.after.as_ref().map(put)).collect();
     for edit in edits.iter().rev().filter(|edit| edit.after.is_none()) {
         operations.extend(edit.before.as_ref().map(|item| Operation::Delete { key: item::key(item.id()) }));
+    }
+    // A process is present under a name, so a renamed node must join again. The deletion is blind, since a node may join between
+    // this decision and its apply.
+    for edit in edits {
+        if let (Some(Item::Node(before)), Some(Item::Node(after))) = (&edit.before, &edit.after)
+            && before.name != after.name
+        {
+            operations.push(Operation::Delete { key: presence::key(&after.id) });
+        }
     }
     operations
 }

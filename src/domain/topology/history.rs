@@ -170,33 +170,55 @@ fn check_revision(view: &View, field: &str, revision: u64) -> Result<()> {
 /// Makes the draft restore the topology of a revision. Errors: `InvalidArgument` for a future revision.
 pub(super) fn revert_to(draft: &mut Draft<'_>, view: &View, revision: u64) -> Result<()> {
     check_revision(view, "revision", revision)?;
-    for edit in diff(view, revision, 0)? {
+    undo(draft, diff(view, revision, 0)?);
+    Ok(())
+}
+
+/// Makes the draft restore each item as it was before its edit.
+pub(super) fn undo(draft: &mut Draft<'_>, edits: Vec<Edit>) {
+    for edit in edits {
         if let Some(id) = edit.item().map(|item| item.id().to_owned()) {
             draft.restore(id, edit.before);
         }
     }
-    Ok(())
 }
 
-/// A change and the next one after it, with its revision. No other change is possible while one waits for a confirmation, so the
-/// next one tells how the waiting ended.
+/// The edits of the change at a revision.
+pub(super) fn edits_at(view: &View, revision: u64) -> Result<Vec<Edit>> {
+    let mut edits = Vec::new();
+    for_each_entry(view, revision.saturating_sub(1), revision, |entry| edits.extend(entry.change.edits))?;
+    Ok(edits)
+}
+
+/// A change, and how its waiting for a confirmation ended.
 pub(super) struct Resolution {
     pub(super) change: Cause,
-    pub(super) next: Option<(u64, Cause)>,
+    /// The change that confirmed or undid it, with its revision.
+    pub(super) end: Option<(u64, Cause)>,
 }
 
-/// The change at a revision, and the next one; `None` if there was none at that revision.
+/// The change at a revision, and how it ended; `None` if there was none at that revision.
 pub(super) fn resolution(view: &View, revision: u64) -> Result<Option<Resolution>> {
+    let earlier = view.records_back(SCOPE, &[], Some(&revision.to_be_bytes()), 1)?;
+    let previous = earlier.first().map(|(key, record)| entry(view, key, record)).transpose()?;
+    // The change was decided on a revision from the previous change on, and its rollback names that revision.
+    let decided_on = previous.map_or(0, |previous| previous.revision)..revision;
+    let ends_it = |cause: &Cause| match cause {
+        Cause::Confirm(of) => *of == revision,
+        Cause::Unconfirmed(before) => decided_on.contains(before),
+        Cause::Rollback(_) => true,
+        Cause::Edit | Cause::Apply | Cause::ApplyUnconfirmed(_) => false,
+    };
     let mut change = None;
-    let mut next = None;
+    let mut end = None;
     for_each_entry(view, revision.saturating_sub(1), view.revision(), |entry| {
         if entry.revision == revision {
             change = Some(entry.change.cause);
-        } else if next.is_none() {
-            next = Some((entry.revision, entry.change.cause));
+        } else if end.is_none() && ends_it(&entry.change.cause) {
+            end = Some((entry.revision, entry.change.cause));
         }
     })?;
-    Ok(change.map(|change| Resolution { change, next }))
+    Ok(change.map(|change| Resolution { change, end }))
 }
 
 /// The revision of the last change that concerns a mesh: the mesh itself, its nodes, their routes, or a region of its nodes.

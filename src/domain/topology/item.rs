@@ -18,23 +18,24 @@ use meshstore_api::{
 use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 
-use super::draft::{SCOPE, corrupt};
+pub(crate) use super::draft::SCOPE;
+use super::draft::corrupt;
 
 /// Characters of a ULID.
 const ULID_CHARS: usize = 26;
 
 /// The key of an item.
-pub(super) fn key(id: &str) -> Key {
+pub(crate) fn key(id: &str) -> Key {
     SCOPE.key(id.as_bytes())
 }
 
 /// The id of the item with this key.
-pub(super) fn id_of(key: &Key) -> String {
+pub(crate) fn id_of(key: &Key) -> String {
     String::from_utf8_lossy(&key.user_bytes()).into_owned()
 }
 
 /// Checks that an id has the form of this kind. Errors: `InvalidArgument`.
-pub(super) fn check_id<'a>(field: &str, id: &'a str, kind: ItemKind) -> Result<&'a str> {
+pub(crate) fn check_id<'a>(field: &str, id: &'a str, kind: ItemKind) -> Result<&'a str> {
     let digits = id.strip_prefix(kind.prefix()).and_then(|rest| rest.strip_prefix('_'));
     let is_digit =
         |byte: u8| matches!(byte, b'0'..=b'9' | b'A'..=b'H' | b'J' | b'K' | b'M' | b'N' | b'P'..=b'T' | b'V'..=b'Z');
@@ -48,7 +49,7 @@ pub(super) fn check_id<'a>(field: &str, id: &'a str, kind: ItemKind) -> Result<&
 }
 
 /// The error for an item that does not exist.
-pub(super) fn missing(kind: ItemKind, name: &str) -> Error {
+pub(crate) fn missing(kind: ItemKind, name: &str) -> Error {
     let kind = match kind {
         ItemKind::Mesh => kind::MESH,
         ItemKind::Region => kind::REGION,
@@ -59,12 +60,12 @@ pub(super) fn missing(kind: ItemKind, name: &str) -> Error {
 }
 
 /// Decodes an item from its record.
-pub(super) fn decode(view: &View, key: &Key, record: &Record) -> Result<Item> {
+pub(crate) fn decode(view: &View, key: &Key, record: &Record) -> Result<Item> {
     codec::decode(Kind::TopologyItem, &record.value).map_err(|error| corrupt(view, key, &error))
 }
 
 /// Reads an item, if it exists.
-pub(super) fn read(view: &View, id: &str) -> Result<Option<Item>> {
+pub(crate) fn read(view: &View, id: &str) -> Result<Option<Item>> {
     let key = key(id);
     view.record(&key)?.map(|record| decode(view, &key, &record)).transpose()
 }

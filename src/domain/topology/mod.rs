@@ -5,8 +5,8 @@
 //! * Each change stores a history entry with author, reason, and every item before and after. Differences between revisions and
 //!   rollbacks are computed from these entries alone ([`history`]).
 //! * A whole mesh can be applied at once ([`apply()`]). A change can be made to wait for a confirmation, and is rolled back
-//!   without one ([`confirm`]).
-//! * Nodes report which revision they have applied ([`applied`]).
+//!   without one ([`confirm`]). Meanwhile it holds up the changes that would get in the way of that ([`holds`]).
+//! * Nodes report which revision they have applied, or could not apply ([`applied`]).
 
 pub mod applied;
 mod apply;
@@ -14,14 +14,15 @@ pub mod change;
 pub mod confirm;
 mod draft;
 pub mod history;
-mod item;
+mod holds;
+pub(crate) mod item;
 pub mod read;
 
 #[doc(hidden)] // Released name.
 pub use self::read as show;
 
 pub use apply::apply;
-pub use draft::Draft;
+pub use draft::{Draft, passes_pending_change};
 use meshstore_api::{Result, limits, model::topology::Note};
 
 use crate::check::check_length;

@@ -7,7 +7,7 @@ use meshstore_api::{
         key::{escape, prefix_end},
         keyspace::{self, INDEX_NODE_MESH, INDEX_ROUTE_SOURCE, INDEX_ROUTE_TARGET},
         mesh::{Page, PageRequest, Stored},
-        topology::{Item, ItemKind, MeshTopology, Region},
+        topology::{Item, ItemKind, MeshTopology, Node, Region},
     },
 };
 use meshstore_core::View;
@@ -33,6 +33,16 @@ pub fn by_name(view: &View, kind: ItemKind, name: &str) -> Result<Stored<Item>> 
     match Draft::open_anyway(view)?.find_by_name(kind, name)? {
         Some(existing) => get(view, "name", kind, existing.id()),
         None => Err(item::missing(kind, name)),
+    }
+}
+
+/// The node with this name, if there is one.
+pub(crate) fn node_named(view: &View, name: &str) -> Result<Option<Stored<Node>>> {
+    let Some(key) = view.owner(keyspace::UNIQUE_NODE_NAME, name.as_bytes())? else { return Ok(None) };
+    let record = view.record(&key)?.ok_or_else(|| item::dangling_entry(view, &key))?;
+    match item::decode(view, &key, &record)? {
+        Item::Node(node) => Ok(Some(stored(&record, node))),
+        _ => Err(super::draft::corrupt(view, &key, &"it has the name of a node, and is none")),
     }
 }
 

@@ -13,20 +13,23 @@ use std::{
 use meshstore_api::model::{
     Record, Reference, ScopeId,
     keyspace::{
-        ATTRIBUTES, COLLECTIONS, DOCUMENTS, GRANTS, Keyspace, LEASES, MESSAGES, NAMESPACES, NODE_STATE, ROUTING_TABLE,
-        RUNTIME_CONFIG, STATE, TOPOLOGY_CHANGES, VALUES,
+        ATTRIBUTES, COLLECTIONS, DOCUMENTS, GRANTS, Keyspace, LEASES, LINK_REPORTS, MESSAGES, NAMESPACES, NODE_STATE,
+        PRESENCE, ROUTING_TABLE, RUNTIME_CONFIG, STATE, TOPOLOGY, TOPOLOGY_CHANGES, VALUES,
     },
 };
 use meshstore_core::{Change, Commit};
 
 /// The keyspaces whose changes are kept.
-const WATCHABLE: [Keyspace; 12] = [
+const WATCHABLE: [Keyspace; 15] = [
     MESSAGES,
     STATE,
     NODE_STATE,
     ROUTING_TABLE,
     RUNTIME_CONFIG,
+    TOPOLOGY,
     TOPOLOGY_CHANGES,
+    PRESENCE,
+    LINK_REPORTS,
     NAMESPACES,
     VALUES,
     ATTRIBUTES,

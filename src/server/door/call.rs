@@ -17,6 +17,7 @@ use meshstore_api::{
         lease::Fence,
         mesh::Page,
         policy::{Resource, Rule, Surface},
+        presence::fenced_node,
         proposal::Guards,
         session::Attempt,
     },
@@ -90,8 +91,10 @@ impl Call {
         let permit = match request.extensions().get::<AccessCheck>().cloned() {
             Some(AccessCheck { access, authority, is_upkeep }) => {
                 let mut needed = request.get_ref().required_rules(access);
-                // The result of a fenced call reveals whether the lock is held, so the caller must be allowed to read it.
-                let lock = fence.as_ref().map(|fence| Resource::one(Surface::Locks, &fence.lock));
+                // The result of a fenced call reveals whether the lock is held, so the caller must be allowed to read it. A presence
+                // is exempt: grants name nodes, and its fence has only an id, which the caller must have been told.
+                let lock = fence.as_ref().filter(|fence| fenced_node(&fence.lock).is_none());
+                let lock = lock.map(|fence| Resource::one(Surface::Locks, &fence.lock));
                 needed.extend(lock.map(|resource| Rule { permission: Permission::Read, resource }));
                 if is_upkeep {
                     authority.count_upkeep(&principal)?;

@@ -138,6 +138,15 @@ impl RequiredPermissions for Streaming<v1::StoreLargeMessageRequest> {
 // The permissions were checked when the calls of the transaction were made.
 needs!(|_request, _access| vec![]; CommitTransactionRequest);
 
+// Whoever could not keep the lease alive would replace the node's process, and then expire.
+needs! {
+    |request, _access| vec![
+        rule(Permission::Write, Surface::NodeState, &request.node),
+        Rule { permission: Permission::Write, resource: Resource::all(Surface::Leases) },
+    ];
+    JoinPresenceRequest
+}
+
 // The Raft log contains writes of all surfaces.
 needs! {
     |_request, _access| vec![Rule { permission: Permission::Read, resource: Resource::everything() }];
@@ -214,7 +223,7 @@ impl RequiredPermissions for v1::WatchRequest {
             Some(What::NodeStates(of)) => keys(Surface::NodeState, of),
             Some(What::Routes(of)) => keys(Surface::Routes, of),
             Some(What::Config(of)) => keys(Surface::Config, of),
-            Some(What::Topology(_)) => Resource::all(Surface::Topology),
+            Some(What::Topology(_) | What::Graph(_)) => Resource::all(Surface::Topology),
             // Checked by the data broker.
             Some(What::Documents(_)) | None => return vec![],
         };

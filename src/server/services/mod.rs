@@ -16,6 +16,7 @@ pub mod lock;
 mod mesh;
 pub mod migrations;
 mod policy;
+mod presence;
 pub mod registry;
 mod session;
 mod topology;
@@ -67,6 +68,7 @@ pub fn handlers(node: &Arc<Node>, state: ServiceState) -> Handlers {
         false => handlers.storage(&Arc::new(storage)),
     }
     handlers.topology(&Arc::new(topology::Topology::new(node())));
+    handlers.presence(&Arc::new(presence::Presence::new(node())));
     handlers.broker(&auditor.audited(broker));
     handlers.registry(&auditor.audited(registry::Registry::new(node(), searches())));
     handlers.migrations(&auditor.audited(migrations::Migrations(node())));

@@ -16,6 +16,8 @@ pub const MESH: &str = "mesh";
 pub const NODE: &str = "node";
 /// A route between two nodes of a mesh.
 pub const MESH_ROUTE: &str = "mesh route";
+/// The presence of a node of a mesh.
+pub const PRESENCE: &str = "presence";
 /// A region.
 pub const REGION: &str = "region";
 /// The assignment of a storage node to a mesh node.
@@ -88,6 +90,7 @@ pub fn known(name: &str) -> &'static str {
         MESH,
         NODE,
         MESH_ROUTE,
+        PRESENCE,
         REGION,
         LOCAL_IDENTITY,
         RETENTION,

@@ -6,6 +6,7 @@ use crate::model::{
     document::Document,
     kv::Entry,
     mesh::{Message, Stored},
+    presence::{GraphChange, GraphItem},
     topology::HistoryEntry,
 };
 
@@ -45,6 +46,11 @@ pub enum Target {
     Config(Keys),
     /// The history of the topology.
     Topology,
+    /// The nodes, routes, presences and link reports of a mesh, which need not exist.
+    Graph {
+        /// The id of the mesh.
+        mesh_id: String,
+    },
     /// Documents of a collection, by id.
     Documents {
         /// The service for which the documents are watched; empty for the caller's own.
@@ -127,6 +133,8 @@ pub enum Change {
     Config(Changed<String>),
     /// An entry of the topology's history. A change of very many items has several.
     Topology(HistoryEntry),
+    /// An item of the graph of a mesh.
+    Graph(GraphChange),
     /// A document was inserted, changed or deleted, or has started or stopped to match the filter.
     Document {
         /// The id.
@@ -147,6 +155,7 @@ impl Change {
             Self::State(changed) => Some(&changed.key),
             Self::NodeState(changed) | Self::Route(changed) | Self::Config(changed) => Some(&changed.key),
             Self::Document { id, .. } => Some(id),
+            Self::Graph(change) => Some(&change.key),
             Self::Namespace(_) | Self::Topology(_) => None,
         }
     }
@@ -176,6 +185,7 @@ impl Change {
                 }
                 Self::Namespace(_) => 0,
                 Self::Topology(_) => HISTORY_ENTRY_BYTES,
+                Self::Graph(change) => change.key.len() + change.item.as_ref().map_or(0, GraphItem::bytes),
                 Self::Document { id, now, before } => {
                     let sides = [now, before].into_iter().flatten();
                     id.len() + sides.map(|side| side.id.len() + side.json.len() + OVERHEAD_BYTES).sum::<usize>()
@@ -196,6 +206,7 @@ impl Change {
                 changed.now.as_ref().map(|stored| stored.mod_revision)
             }
             Self::Document { now, .. } => now.as_ref().map(|document| document.revision),
+            Self::Graph(change) => change.item.as_ref().map(|_| change.mod_revision),
             Self::Namespace(_) | Self::Topology(_) => None,
         }
     }

@@ -1,5 +1,7 @@
-//! What a mesh stores: messages and state, its topology, and the logs of its consensus groups.
+//! What a mesh stores: messages and state, its topology, what is observed in it, and the logs of its consensus groups.
 
 pub mod consensus_log;
 pub mod mesh;
+pub mod paths;
+pub mod presence;
 pub mod topology;

@@ -15,7 +15,8 @@ pub const ROUTING_TABLE: Keyspace = 0x13;
 /// Runtime configuration (JSON), by key.
 pub const RUNTIME_CONFIG: Keyspace = 0x14;
 /// Meshes, nodes, routes and regions, by id. In addition: `head`, which every change of the topology writes, so that concurrent
-/// changes conflict; `pending`, which expires if a change is not confirmed in time; and `identity/` with the id of a storage
+/// changes conflict; `pending`, which expires if a change is not confirmed in time (`pending/` and a number for further
+/// ones); and `identity/` with the id of a storage
 /// node, for the mesh node to which it belongs.
 pub const TOPOLOGY: Keyspace = 0x15;
 /// The history of [`TOPOLOGY`]: `revision u64 BE | ordinal u32 BE`.
@@ -106,6 +107,10 @@ pub const LEASES: Keyspace = 0x50;
 pub const LOCKS: Keyspace = 0x51;
 /// An upper bound for the number of keys that are attached to a lease, by its id (i64).
 pub const LEASE_LOADS: Keyspace = 0x52;
+/// The nodes of meshes that are present, by node id. A record references its node and its lease, and the lease references it.
+pub const PRESENCE: Keyspace = 0x53;
+/// All link reports of a node, by its id. They reference its presence.
+pub const LINK_REPORTS: Keyspace = 0x54;
 
 /// The first keyspace to which transactions may write records; [`LAST_RECORD`] is the last.
 pub const FIRST_RECORD: Keyspace = 0x10;
@@ -207,6 +212,8 @@ pub fn name(keyspace: Keyspace) -> Option<&'static str> {
         LEASES => Some("leases"),
         LOCKS => Some("locks"),
         LEASE_LOADS => Some("lease_loads"),
+        PRESENCE => Some("mesh_presence"),
+        LINK_REPORTS => Some("mesh_link_reports"),
         _ => None,
     }
 }

@@ -19,6 +19,7 @@ pub mod large;
 pub mod lease;
 pub mod migrations;
 pub mod policy;
+pub mod presence;
 pub mod query;
 pub mod registry;
 pub mod topology;

@@ -48,6 +48,7 @@ impl From<Target> for watch_request::What {
             Target::Routes(keys) => Self::Routes(keys.into()),
             Target::Config(keys) => Self::Config(keys.into()),
             Target::Topology => Self::Topology(v1::WatchTopology {}),
+            Target::Graph { mesh_id } => Self::Graph(v1::WatchGraph { mesh_id }),
             Target::Documents { service, collection, filter: filter_json } => {
                 Self::Documents(v1::WatchDocuments { service, collection, filter_json })
             }
@@ -68,6 +69,7 @@ impl From<watch_request::What> for Target {
             What::Routes(keys) => Self::Routes(keys.into()),
             What::Config(keys) => Self::Config(keys.into()),
             What::Topology(v1::WatchTopology {}) => Self::Topology,
+            What::Graph(v1::WatchGraph { mesh_id }) => Self::Graph { mesh_id },
             What::Documents(v1::WatchDocuments { service, collection, filter_json: filter }) => {
                 Self::Documents { service, collection, filter }
             }
@@ -177,6 +179,7 @@ impl From<Change> for v1::WatchChange {
             Change::Route(changed) => Wire::Route(changed.into()),
             Change::Config(changed) => Wire::Config(changed.into()),
             Change::Topology(entry) => Wire::Topology(entry.into()),
+            Change::Graph(change) => Wire::Graph(change.into()),
             Change::Document { id, now, before } => {
                 Wire::Document(v1::DocumentChange { id, now: now.map(Into::into), before: before.map(Into::into) })
             }
@@ -208,6 +211,7 @@ impl TryFrom<v1::WatchChange> for Change {
             Wire::Route(changed) => Self::Route(changed.try_into()?),
             Wire::Config(changed) => Self::Config(changed.try_into()?),
             Wire::Topology(entry) => Self::Topology(entry.try_into()?),
+            Wire::Graph(change) => Self::Graph(change.try_into()?),
             Wire::Document(v1::DocumentChange { id, now, before }) => {
                 Self::Document { id, now: now.map(Into::into), before: before.map(Into::into) }
             }

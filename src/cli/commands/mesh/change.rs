@@ -1,4 +1,4 @@
-//! `meshstore mesh seed`, `join`, `leave`, `evict`, `delete`, `report`, `apply`, `confirm` and `rollback`.
+//! `meshstore mesh seed`, `join`, `leave`, `evict`, `delete`, `report`, `apply`, `confirm`, `reject` and `rollback`.
 
 use std::time::Duration;
 
@@ -118,12 +118,17 @@ pub(crate) enum Change {
         attribution: Attribution,
     },
     /// Report which revision a node has applied, as mesh engines do; `converged` shows it
-    #[command(after_help = "Example:\n  meshstore mesh report paris 1042")]
+    #[command(
+        after_help = "Examples:\n  meshstore mesh report paris 1042\n  meshstore mesh report paris 1043 --failed 'port 8443 is in use'"
+    )]
     Report {
         /// Name of the node
         node: String,
         /// Revision that the node has applied; it must exist already
         revision: u64,
+        /// Report that the node could not apply the revision, and why; `show` and `confirm` then say so
+        #[arg(long, value_name = "REASON")]
+        failed: Option<String>,
     },
     /// Make a mesh match a file, in one change
     #[command(
@@ -135,16 +140,30 @@ pub(crate) enum Change {
         /// Only show what would change
         #[arg(long)]
         dry_run: bool,
-        /// Roll the change back unless it is confirmed within this time, 1s to 24h. Until then other changes are
-        /// refused
+        /// Roll the change back unless it is confirmed within this time, 1s to 24h. Until then other changes of
+        /// the mesh are refused
         #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "dry_run")]
         confirm_within: Option<Duration>,
         #[command(flatten)]
         attribution: Attribution,
     },
-    /// Confirm a change that was made with `apply --confirm-within`, so that it stays
+    /// Confirm a change that was made with `apply --confirm-within`, so that it stays; refused if a node could not apply it
     #[command(after_help = "Examples:\n  meshstore mesh confirm\n  meshstore mesh confirm 1042")]
     Confirm {
+        /// Revision of the change [default: the change that waits to be confirmed]
+        #[arg(default_value_t = 0, hide_default_value = true)]
+        revision: u64,
+        /// Confirm it even if nodes have reported that they could not apply it
+        #[arg(long)]
+        despite_failures: bool,
+        #[command(flatten)]
+        attribution: Attribution,
+    },
+    /// Undo a change that waits to be confirmed, now; other changes stay
+    #[command(
+        after_help = "Examples:\n  meshstore mesh reject --reason 'paris cannot apply it'\n  meshstore mesh reject 1042"
+    )]
+    Reject {
         /// Revision of the change [default: the change that waits to be confirmed]
         #[arg(default_value_t = 0, hide_default_value = true)]
         revision: u64,
@@ -226,7 +245,10 @@ impl Change {
                 let mesh_id = topology.mesh_by_name(&mesh).await?.value.id;
                 session.out.written(topology.delete_mesh(&mesh_id).await?)
             }
-            Self::Report { node, revision } => {
+            Self::Report { node, revision, failed: Some(reason) } => {
+                session.out.written(session.writer()?.topology().report_failure(&node, revision, &reason).await?)
+            }
+            Self::Report { node, revision, failed: None } => {
                 let topology = session.writer()?.topology();
                 let node_id = topology.node_by_name(&node).await?.value.id;
                 session.out.written(topology.report_applied(&node_id, revision).await?)
@@ -234,8 +256,16 @@ impl Change {
             Self::Apply { file, dry_run, confirm_within, attribution } => {
                 apply(session, file, dry_run, confirm_within, attribution).await
             }
-            Self::Confirm { revision, attribution } => {
+            Self::Confirm { revision, despite_failures: false, attribution } => {
                 session.out.written(writer(session, attribution)?.confirm(revision).await?)
+            }
+            Self::Confirm { revision, despite_failures: true, attribution } => {
+                session.out.written(writer(session, attribution)?.confirm_despite_failures(revision).await?)
+            }
+            Self::Reject { revision, attribution } => {
+                let topology = writer(session, attribution)?;
+                let done = topology.reject(revision).await?;
+                print_change(session, &topology, &done, &format!("undone at revision {}", done.revision)).await
             }
             Self::Rollback { revision, dry_run, attribution } => {
                 let topology = writer(session, attribution)?;

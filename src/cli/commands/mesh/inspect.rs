@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use meshstore_client::topology::{Applied, Convergence, Selector, Topology};
+use meshstore_client::{
+    presence::ApplyFailure,
+    topology::{Applied, Convergence, Selector, Topology},
+};
 use serde_json::json;
 
-use super::{file, print_plan, render};
+use super::{file, presence, print_plan, render};
 use crate::{
     failure::Failure,
     input::{options::duration, paging::Paging},
@@ -22,7 +25,7 @@ pub(crate) enum Inspect {
     /// List all meshes
     #[command(after_help = "Example:\n  meshstore mesh list")]
     List,
-    /// Show a mesh with its nodes and routes
+    /// Show a mesh with its nodes and routes, and the nodes that could not apply a change
     #[command(after_help = "Examples:\n  meshstore mesh show geant\n  meshstore mesh show geant --json")]
     Show {
         /// Name of the mesh
@@ -99,15 +102,22 @@ impl Inspect {
             }
             Self::Show { mesh } => {
                 let snapshot = topology.show(&id_of(&mesh).await?).await?;
-                out.answer(&render::topology_json(&snapshot), || render::topology_text(&snapshot))
+                let nodes = Selector { mesh_id: snapshot.mesh.id.clone(), ..Selector::default() };
+                // Reports cannot be read in a transaction.
+                let failures = if out.in_transaction { Vec::new() } else { topology.failures(nodes).await? };
+                let mut json = render::topology_json(&snapshot);
+                if let Some(members) = json.as_object_mut().filter(|_| !out.in_transaction) {
+                    members.insert("failures".into(), presence::failures_json(&failures));
+                }
+                out.answer(&json, || render::topology_text(&snapshot) + &presence::failures_text(&failures))
             }
             Self::Export { mesh } => out.line(&file::write(&topology.show(&id_of(&mesh).await?).await?)?),
             Self::History { since, last, paging } => history(session, &topology, since, last, paging).await,
             Self::Diff { from, to } => print_plan(session, &topology, &topology.diff(from, to).await?).await,
             Self::Converged { mesh, within, revision } => {
                 let nodes = Selector { mesh_id: id_of(&mesh).await?, ..Selector::default() };
-                let convergence = topology.wait_until_applied(nodes, revision, within).await?;
-                converged(session, &convergence)
+                let convergence = topology.wait_until_applied(nodes.clone(), revision, within).await?;
+                converged(session, &convergence, &topology.failures(nodes).await?)
             }
         }
     }
@@ -147,7 +157,7 @@ async fn history(
     })
 }
 
-fn converged(session: &Session, convergence: &Convergence) -> Result<(), Failure> {
+fn converged(session: &Session, convergence: &Convergence, failures: &[ApplyFailure]) -> Result<(), Failure> {
     let Convergence { revision, converged, nodes } = convergence;
     let item = |node: &Applied| {
         json!({
@@ -156,13 +166,13 @@ fn converged(session: &Session, convergence: &Convergence) -> Result<(), Failure
         })
     };
     let items: Vec<_> = nodes.iter().map(item).collect();
-    let json = json!({ "revision": revision, "converged": converged, "nodes": items });
+    let json = json!({ "revision": revision, "converged": converged, "nodes": items, "failures": presence::failures_json(failures) });
     session.out.answer(&json, || {
         let rows = nodes.iter().map(|node| {
             let behind = if node.revision >= *revision { "" } else { "behind" };
             vec![output::cell(&node.node_name), node.revision.to_string(), behind.into()]
         });
-        output::table(&["node", "applied revision", ""], rows)
+        output::table(&["node", "applied revision", ""], rows) + &presence::failures_text(failures)
     })?;
     let late = nodes.iter().filter(|node| node.revision < *revision).count();
     if *converged {

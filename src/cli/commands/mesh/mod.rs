@@ -1,9 +1,11 @@
-//! `meshstore mesh`: the definition of meshes.
+//! `meshstore mesh`: the definition of meshes, and what is observed in them.
 
 mod change;
 mod file;
 mod inspect;
 mod item;
+mod path;
+pub(super) mod presence;
 pub(super) mod render;
 
 use clap::{Args, Subcommand};
@@ -49,6 +51,11 @@ pub(crate) enum Command {
     Item(item::Item),
     #[command(flatten)]
     Inspect(inspect::Inspect),
+    #[command(flatten)]
+    Presence(presence::Presence),
+    /// Show the shortest paths from a node over the routes that are up; exits with 3 if none leads to TO
+    #[command(after_help = path::HELP)]
+    Path(path::PathArgs),
 }
 
 /// Reads the value of `--join-key`, without the line break at the end of a file.
@@ -85,6 +92,8 @@ impl Command {
             Self::Change(change) => change.run(session).await,
             Self::Item(item) => item.run(session).await,
             Self::Inspect(inspect) => inspect.run(session).await,
+            Self::Presence(presence) => presence.run(session).await,
+            Self::Path(path) => path.run(session).await,
         }
     }
 }

@@ -170,6 +170,16 @@ pub(crate) enum Command {
         #[command(flatten)]
         args: WatchArgs,
     },
+    /// Watch what decides the paths of a mesh: its nodes and routes, who is present, and the link reports
+    #[command(after_help = format!("{RESUME_HELP} Changes of the routes of other meshes are shown, too.\n\n{HELP}\n\nExample:\n  meshstore watch graph geant --current"))]
+    Graph {
+        /// Name of the mesh
+        mesh: String,
+        #[command(flatten)]
+        first: InitialContent,
+        #[command(flatten)]
+        args: WatchArgs,
+    },
 }
 
 impl Command {
@@ -191,6 +201,10 @@ impl Command {
                 (Target::Documents { service, collection, filter }, Some(first), args)
             }
             Self::Topology { args } => (Target::Topology, None, args),
+            Self::Graph { mesh, first, args } => {
+                let mesh_id = session.reader()?.topology().mesh_by_name(&mesh).await?.value.id;
+                (Target::Graph { mesh_id }, Some(first), args)
+            }
         };
         let mut builder = session.reader()?.watch(target);
         if first.is_some_and(|first| first.current) {
@@ -291,6 +305,8 @@ fn kind(change: &Watched, resynced: bool) -> (&'static str, char) {
             stored_kind(changed, classify)
         }
         Watched::Topology(_) => ("topology", '~'),
+        // Whether an item of a graph is new is not known.
+        Watched::Graph(change) => classify(change.item.is_some(), true),
         // A document that begins to match the filter counts as new, however often it was written before.
         Watched::Document { now, before, .. } => classify(now.is_some(), before.is_some()),
     }
@@ -328,6 +344,7 @@ fn object(revision: u64, event: &str, change: &Watched, resynced: bool) -> Value
         }
         Watched::Config(Changed { key, now, before }) => (json("key", key, now), json("key", key, before)),
         Watched::Topology(entry) => (Some(mesh::render::entry_json(entry)), None),
+        Watched::Graph(change) => (change.item.as_ref().map(mesh::presence::item_json), None),
         Watched::Document { now, before, .. } => (now.as_ref().map(doc::object), before.as_ref().map(doc::object)),
     };
     object.extend(now.map(|now| ("now".to_owned(), now)));
@@ -383,6 +400,7 @@ fn line(revision: u64, sign: char, change: &Watched, resynced: bool) -> String {
             let text = |document: &Option<Document>| document.as_ref().map(|it| cell(&visible(&it.json)));
             (text(now), text(before))
         }
+        Watched::Graph(change) => (change.item.as_ref().map(mesh::presence::item_text), None),
         Watched::Topology(entry) => {
             return mesh::render::entry_text(entry, &mesh::render::names(std::slice::from_ref(entry)));
         }

@@ -1,23 +1,29 @@
 //! Makes changes of the topology: decides on a view, proposes, and decides again if another change was faster.
 
-use std::time::Duration;
+use std::{
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
 
 use meshstore_api::{
     Error, Result,
     model::{
-        Key, OperationResult, Outcome, ReadMode,
+        Key, OperationResult, Outcome, ReadMode, features,
+        proposal::Guards,
         topology::{Cause, Edit, ItemKind, KeepExisting, MeshChange, Note, Selector, Spec},
     },
     proto::{convert::read_header, v1},
 };
 use meshstore_core::View;
 use meshstore_domain::{
-    Write,
+    Write, lock, presence,
     topology::{
-        Draft, change as rules, confirm, history, {self},
+        Draft,
+        applied::Report,
+        change as rules, confirm, history, {self},
     },
 };
-use meshstore_node::Node;
+use meshstore_node::{Node, Request};
 use tokio::time::Instant;
 use tonic::Response;
 
@@ -26,6 +32,7 @@ use crate::{
     door::call::{Call, write_response},
     execution::{
         Caller, Core, Decision,
+        permissions::proposal_permit,
         transactions::Target,
         {self},
     },
@@ -65,6 +72,23 @@ pub(super) struct Done {
     entries: Vec<Key>,
 }
 
+/// What must be done before a change can be proposed.
+enum Prerequisite {
+    /// The change passes one that waits for its confirmation. The level is raised only now, since that rules out a downgrade.
+    FeatureLevel,
+    /// The change removes too many nodes that are present; this write ends some of the presences.
+    EndPresences(Box<Write>),
+}
+
+impl Prerequisite {
+    fn of(view: &View, change: &Write, has_level: bool) -> Result<Option<Self>> {
+        if !has_level && topology::passes_pending_change(change) {
+            return Ok(Some(Self::FeatureLevel));
+        }
+        Ok(presence::end_before(view, change)?.map(Box::new).map(Self::EndPresences))
+    }
+}
+
 impl Topology {
     pub(super) async fn begin_change(
         &self,
@@ -93,10 +117,51 @@ impl Topology {
             // A transaction admits only one call at a time.
             Target::Inside(_) => None,
         };
-        let decide = |view: &View| Ok(Decision { write: decide(view, note)?, found: () });
-        let done = execution::change(target, caller.clone(), decide).await?;
+        let mut has_level = false;
+        let done = loop {
+            let missing = Mutex::new(None);
+            let decide = |view: &View| {
+                let write = decide(view, note)?;
+                if let Some(write) = &write
+                    && let Some(prerequisite) = Prerequisite::of(view, write, has_level)?
+                {
+                    *missing.lock().unwrap_or_else(PoisonError::into_inner) = Some(prerequisite);
+                    // The session does not remember an error of this kind, so the call can be decided again.
+                    return Err(Error::Conflict("the topology".into()));
+                }
+                Ok(Decision { write, found: () })
+            };
+            let result = execution::change(target, caller.clone(), decide).await;
+            match (result, missing.into_inner().unwrap_or_else(PoisonError::into_inner)) {
+                (Err(Error::Conflict(_)), Some(Prerequisite::FeatureLevel)) => {
+                    target.require(features::ENGINES, caller.deadline).await?;
+                    has_level = true;
+                }
+                (Err(Error::Conflict(_)), Some(Prerequisite::EndPresences(write))) => {
+                    self.end_presences(change, *write).await?;
+                }
+                (result, _) => break result?,
+            }
+        };
         let entries = done.outcome.as_ref().map(history_keys).unwrap_or_default();
         Ok(Done { revision: done.revision, changed: done.outcome.is_some(), entries })
+    }
+
+    /// Ends presences ahead of a change, in a transaction of its own.
+    async fn end_presences(&self, change: &Change<'_>, write: Write) -> Result<()> {
+        if change.is_in_transaction() {
+            let text = "the change removes more nodes that are present than a transaction can: make it outside of one";
+            return Err(Error::Refused(text.into()));
+        }
+        let Caller { principal, deadline, fence, permit, .. } = change.caller.clone();
+        let Write { transaction, guards: mut compares, meaning, .. } = write;
+        compares.extend(fence.as_ref().map(lock::guard));
+        let guards = Guards { compares, ..Guards::default() };
+        let permit = proposal_permit(permit.as_ref());
+        match self.node.propose(Request { principal, attempt: None, guards, transaction, permit }, deadline).await? {
+            Outcome::Raced => Ok(()),
+            outcome => meaning.translate(outcome, None).map(drop),
+        }
     }
 
     /// Makes a change of single items.
@@ -106,7 +171,7 @@ impl Topology {
         edit: impl Fn(&mut Draft<'_>, &mut NewIds<'_>) -> Result<()>,
     ) -> Result<Done> {
         let decide = |view: &View, note: &Note| {
-            let mut draft = Draft::open(view)?;
+            let mut draft = Draft::open_anyway(view)?;
             edit(&mut draft, &mut NewIds(&self.node))?;
             draft.finish(note.clone(), Cause::Edit)
         };
@@ -229,13 +294,14 @@ impl Topology {
         let leader_id = self.node.id();
         if dry_run {
             let view = change.view().await?;
-            let mut draft = Draft::open(&view)?;
+            let mut draft = Draft::open_anyway(&view)?;
             topology::apply(&mut draft, &mut NewIds(&self.node), spec, keep_existing)?;
+            draft.check_not_held()?;
             let edits = draft.edits()?.into_iter().map(Into::into).collect();
             return Ok(Response::new(v1::ApplyResponse { revision: view.revision(), leader_id, edits }));
         }
         let decide = |view: &View, note: &Note| {
-            let mut draft = Draft::open(view)?;
+            let mut draft = Draft::open_anyway(view)?;
             topology::apply(&mut draft, &mut NewIds(&self.node), spec.clone(), keep_existing)?;
             draft.finish(note.clone(), cause.clone())
         };
@@ -286,9 +352,11 @@ impl Topology {
             Some(revision) => revision,
             None => history::last_change_of(&view, &selector.mesh_id)?,
         };
-        let nodes = topology::applied::progress(&view, selector)?;
-        let converged = nodes.iter().all(|node| node.revision >= revision);
-        let nodes = nodes.into_iter().map(Into::into).collect();
+        let reports = topology::applied::reports(&view, selector)?;
+        let converged = reports.iter().all(|report| report.applied.revision >= revision);
+        let info =
+            |report: Report| v1::AppliedInfo { failure: report.failure.map(Into::into), ..report.applied.into() };
+        let nodes = reports.into_iter().map(info).collect();
         Ok(v1::ShowAppliedResponse { header: Some(read_header(stamp, self.node.id())), nodes, revision, converged })
     }
 }

@@ -69,7 +69,7 @@ impl Ids for NewIds<'_> {
 }
 
 /// Finds an item by id, or by name if no id is given.
-fn find(view: &View, kind: ItemKind, field: &str, id: &str, name: &str) -> Result<Stored<Item>> {
+pub(super) fn find(view: &View, kind: ItemKind, field: &str, id: &str, name: &str) -> Result<Stored<Item>> {
     match (id, name) {
         ("", "") => Err(Error::invalid(field, "", "is required, unless the name is given")),
         ("", name) => read::by_name(view, kind, name),
@@ -225,10 +225,24 @@ impl handlers::Topology for Topology {
     }
 
     async fn confirm(self: Arc<Self>, request: Request<v1::ConfirmRequest>) -> Answer<v1::WriteResponse> {
-        let (call, v1::ConfirmRequest { attempt, note, revision }) = Call::open(request).await?;
-        let decide = |view: &View, note: &Note| confirm::confirm(view, revision, note.clone()).map(Some);
+        let (call, v1::ConfirmRequest { attempt, note, revision, despite_failures }) = Call::open(request).await?;
+        let decide = |view: &View, note: &Note| {
+            let write = confirm::confirm(view, revision, note.clone())?;
+            if !despite_failures {
+                confirm::check_no_failures(view, revision)?;
+            }
+            Ok(Some(write))
+        };
         let change = self.begin_change(call, attempt, note).await?;
         Ok(self.write_response(&self.decide(&change, decide).await?))
+    }
+
+    async fn reject(self: Arc<Self>, request: Request<v1::RejectRequest>) -> Answer<v1::ApplyResponse> {
+        let (call, v1::RejectRequest { attempt, note, revision }) = Call::open(request).await?;
+        let decide = |view: &View, note: &Note| confirm::reject(view, revision, note.clone());
+        let change = self.begin_change(call, attempt, note).await?;
+        let done = self.decide(&change, decide).await?;
+        self.applied_response(&change, &done).await
     }
 
     async fn rollback(self: Arc<Self>, request: Request<v1::RollbackRequest>) -> Answer<v1::ApplyResponse> {
@@ -251,7 +265,8 @@ impl handlers::Topology for Topology {
         let (call, v1::ShowMeshRequest { read, mesh_id, mesh_name }) = Call::open(request).await?;
         let show = |view: &View| {
             let mesh = find(view, ItemKind::Mesh, "mesh_id", &mesh_id, &mesh_name)?;
-            Ok((v1::MeshInfo::try_from(mesh)?, confirm::pending(view)?.map(Into::into)))
+            let pending = confirm::pending_for(view, mesh.value.id())?;
+            Ok((v1::MeshInfo::try_from(mesh)?, pending.map(Into::into)))
         };
         call.read(&self.node, read, None, show).await
     }

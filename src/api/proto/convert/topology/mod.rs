@@ -12,8 +12,8 @@ use crate::{
     model::{
         mesh::{Page, Stored},
         topology::{
-            Applied, Cause, Change, Edit, HistoryEntry, Item, JoinPolicy, Mesh, MeshTopology, Node, Note, Pending,
-            Region, Route, Selector, Status,
+            Cause, Change, Edit, HistoryEntry, Item, JoinPolicy, Mesh, MeshTopology, Node, Note, Pending, Region,
+            Route, Selector, Status,
         },
     },
 };
@@ -228,7 +228,6 @@ impl From<v1::PendingChange> for (u64, Pending) {
 }
 
 convert_struct!(Selector <=> NodeSelector { mesh_id, node_ids, region_id });
-convert_struct!(Applied <=> AppliedInfo { node_id, node_name, revision, reported_at_ms });
 
 read_response!(ShowTopologyResponse, MeshTopology, |topology| Self {
     mesh: Some(topology.mesh.into()),

@@ -1,0 +1,177 @@
+//! Paths that are answered locally: a task keeps a copy of the mesh's graph current through one watch.
+//!
+//! The copy always shows one revision: a transaction is applied as a whole, and a resync is prepared aside. Paths are computed when
+//! they are first asked for after a change, so a burst of changes costs one computation, and none if nobody asks.
+
+use std::sync::{Arc, OnceLock};
+
+use meshstore_api::{
+    Error, Result,
+    model::{
+        paths::{Metric, Path, PathOptions, PathTree},
+        presence::Graph,
+        watch::{Change, Target},
+    },
+};
+use tokio::sync::watch;
+
+use crate::{Client, Event, Watch};
+
+/// The shortest paths from one node of a mesh, which follow every change; see [`Presence::paths`](crate::Presence::paths) and
+/// [`Topology::follow_paths`](crate::Topology::follow_paths). They go by cost, unless [`by`](Self::by) says otherwise.
+///
+/// No method but [`changed`](Self::changed) waits. While no node of the cluster can be reached, the answers are those of the last
+/// known revision. Clones share the watch, which ends with the last of them.
+#[derive(Clone, Debug)]
+pub struct Paths {
+    copy: watch::Receiver<LocalCopy>,
+    from: Arc<str>,
+    metric: Metric,
+}
+
+/// The graph, and the paths that have been computed from it.
+#[derive(Debug, Default)]
+struct LocalCopy {
+    graph: Arc<Graph>,
+    by_cost: OnceLock<Arc<PathTree>>,
+    by_latency: OnceLock<Arc<PathTree>>,
+    /// The error that has ended the watch.
+    error: Option<Error>,
+}
+
+impl Paths {
+    /// Starts the watch, and waits for the whole graph.
+    pub(super) async fn start(client: &Client, mesh_id: &str, from: &str) -> Result<Self> {
+        let target = Target::Graph { mesh_id: mesh_id.into() };
+        // The watch must remember every key, or a resync could miss a node that has gone.
+        let mut events = client.watch(target).current().without_previous().remember(usize::MAX).start().await?;
+        let empty = Graph { mesh_id: mesh_id.into(), ..Graph::default() };
+        let graph = tokio::time::timeout(client.deadline, catch_up(&mut events, empty)).await.map_err(|_| {
+            let deadline_ms = u64::try_from(client.deadline.as_millis()).unwrap_or(u64::MAX);
+            Error::DeadlineExceeded {
+                deadline_ms,
+                waiting_for: "the graph of the mesh".into(),
+                may_have_applied: false,
+            }
+        })??;
+        let (sender, copy) = watch::channel(LocalCopy { graph: Arc::new(graph), ..LocalCopy::default() });
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                () = sender.closed() => {}
+                Err(error) = follow(&mut events, &sender) => drop(sender.send_if_modified(|copy| {
+                    copy.error = Some(error);
+                    // Those who wait are woken when the sender is dropped.
+                    false
+                })),
+            }
+        });
+        Ok(Self { copy, from: from.into(), metric: Metric::default() })
+    }
+
+    /// A clone that has seen all changes so far; `None` if the watch has ended.
+    pub(super) fn share(&self) -> Option<Self> {
+        let mut shared = self.clone();
+        let is_running = shared.copy.borrow_and_update().error.is_none();
+        is_running.then_some(shared)
+    }
+
+    /// Returns these paths by another metric.
+    #[must_use]
+    pub fn by(self, metric: Metric) -> Self {
+        Self { metric, ..self }
+    }
+
+    /// The neighbour to which to forward what is for the node with this name; of several with equal cost, the first by name. `None`
+    /// if no path leads there, and for the own node.
+    pub fn next_hop(&self, to: &str) -> Option<String> {
+        self.tree().next_hop(to).map(Into::into)
+    }
+
+    /// The cost, all next hops and one whole path to the node with this name; `None` if no path leads there.
+    pub fn path(&self, to: &str) -> Option<Path> {
+        self.tree().path(to)
+    }
+
+    /// The paths to all nodes, as they are now. It does not follow later changes, so its answers fit together.
+    pub fn tree(&self) -> Arc<PathTree> {
+        let copy = self.copy.borrow();
+        let cached = match self.metric {
+            Metric::Cost => &copy.by_cost,
+            Metric::Latency => &copy.by_latency,
+        };
+        let options = PathOptions { metric: self.metric, ..PathOptions::default() };
+        // The only error is that the own node is no longer in the mesh. Then no path leads anywhere.
+        Arc::clone(cached.get_or_init(|| Arc::new(copy.graph.paths(&self.from, &options).unwrap_or_default())))
+    }
+
+    /// The graph as it is now: nodes with their addresses, routes, who is present, and the link reports.
+    pub fn graph(&self) -> Arc<Graph> {
+        Arc::clone(&self.copy.borrow().graph)
+    }
+
+    /// The revision of the last change of the graph, or the one at which it was read.
+    pub fn revision(&self) -> u64 {
+        self.copy.borrow().graph.revision
+    }
+
+    /// Waits until the graph has changed since this last returned, or since the handle was made. The paths may be the same as
+    /// before. Cancel-safe.
+    ///
+    /// Errors: those of [`Watch::next`]. The watch has then ended, and the paths stay as they were.
+    pub async fn changed(&mut self) -> Result<()> {
+        let result = self.copy.changed().await;
+        result.map_err(|_| {
+            let stopped = || Error::Unexpected("the task that follows the paths has stopped".into());
+            self.copy.borrow().error.clone().unwrap_or_else(stopped)
+        })
+    }
+}
+
+/// Applies changes to a graph. Returns whether any concerned it.
+fn apply(graph: &mut Graph, changes: Vec<Change>) -> bool {
+    let mut has_changed = false;
+    for change in changes {
+        if let Change::Graph(change) = change {
+            has_changed |= graph.apply(change);
+        }
+    }
+    has_changed
+}
+
+/// Applies the current content, or its differences from `graph`, until it is complete.
+async fn catch_up(events: &mut Watch, mut graph: Graph) -> Result<Graph> {
+    loop {
+        match events.next().await? {
+            Event::Content { records: changes, .. } | Event::Changes { changes, .. } => {
+                drop(apply(&mut graph, changes))
+            }
+            Event::Current { revision } => return Ok(Graph { revision, ..graph }),
+            Event::Progress { .. } | Event::Reset { .. } => {}
+        }
+    }
+}
+
+/// Keeps the copy current. Returns only with the error that has ended the watch.
+async fn follow(events: &mut Watch, sender: &watch::Sender<LocalCopy>) -> Result<()> {
+    loop {
+        match events.next().await? {
+            Event::Changes { revision, changes, .. } => drop(sender.send_if_modified(|copy| {
+                let graph = Arc::make_mut(&mut copy.graph);
+                let has_changed = apply(graph, changes);
+                if has_changed {
+                    graph.revision = revision;
+                    copy.by_cost.take();
+                    copy.by_latency.take();
+                }
+                has_changed
+            })),
+            Event::Reset { .. } => {
+                let outdated = Graph::clone(&sender.borrow().graph);
+                let graph = Arc::new(catch_up(events, outdated).await?);
+                sender.send_replace(LocalCopy { graph, ..LocalCopy::default() });
+            }
+            Event::Content { .. } | Event::Current { .. } | Event::Progress { .. } => {}
+        }
+    }
+}

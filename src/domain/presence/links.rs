@@ -1,0 +1,187 @@
+//! Link reports: what a node that is present observes about its links to others.
+//!
+//! All reports of a node are one record. So a node's presence ends with a fixed number of deletions, and a call that reports several
+//! links is one change for watchers.
+//!
+//! Engines report periodically, and measurements never repeat exactly. Each stored report is sent to every engine that follows the
+//! paths, so one that differs little from the stored one is dropped (dampening). It is compared with the stored report and not with
+//! the last one, so a slow drift is stored once it adds up.
+
+use std::collections::BTreeMap;
+
+use meshstore_api::{
+    Error, Result, limits,
+    model::{
+        Key, Record, ScopeId, keyspace,
+        presence::{Link, Links},
+        topology::{ItemKind, Node},
+        transaction::{Compare, Operation, Put},
+    },
+};
+use meshstore_core::View;
+use meshstore_store::codec::{self, Kind};
+use serde::{Deserialize, Serialize};
+
+use super::{Reporter, cascade};
+use crate::{
+    Write,
+    check::{check_name, check_some},
+    topology::{item, read::node_named},
+};
+
+pub(super) const SCOPE: ScopeId = ScopeId::new(keyspace::LINK_REPORTS, keyspace::NO_SCOPE);
+/// A latency may differ by this part of the stored one without being stored.
+const LATENCY_TOLERANCE_DIVISOR: u32 = 10;
+/// It may always differ by so many microseconds, since a tenth of a very short latency is noise.
+const LATENCY_TOLERANCE_US: u32 = 100;
+/// A loss may differ by this much without being stored.
+const LOSS_TOLERANCE: f64 = 0.01;
+
+/// The link reports of a node. Frozen (kind `LinkReports`, version 1).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct StoredReports {
+    /// For watches, which see the record without its node.
+    mesh_id: String,
+    /// By the name of the peer.
+    links: BTreeMap<String, StoredLink>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+struct StoredLink {
+    up: bool,
+    latency_us: Option<u32>,
+    loss: f64,
+}
+
+/// The link reports of a node, as read.
+#[derive(Default)]
+pub(super) struct Reports {
+    pub(super) mesh_id: String,
+    pub(super) links: Links,
+    /// 0 if the node has none.
+    mod_revision: u64,
+}
+
+/// What to do about a report.
+#[derive(Debug)]
+pub struct Reported {
+    /// `None` if nothing has to be stored.
+    pub write: Option<Write>,
+    /// The peers that are not in the mesh, and were left out.
+    pub unknown_peers: Vec<String>,
+}
+
+pub(super) fn key(node_id: &str) -> Key {
+    SCOPE.key(node_id.as_bytes())
+}
+
+pub(super) fn decode(view: &View, key: &Key, record: &Record) -> Result<Reports> {
+    let StoredReports { mesh_id, links } = super::decode(view, Kind::LinkReports, key, record)?;
+    let links =
+        links.into_iter().map(|(peer, StoredLink { up, latency_us, loss })| (peer, Link { up, latency_us, loss }));
+    Ok(Reports { mesh_id, links: links.collect(), mod_revision: record.mod_revision })
+}
+
+pub(super) fn read(view: &View, node_id: &str) -> Result<Reports> {
+    let key = key(node_id);
+    view.record(&key)?.map_or_else(|| Ok(Reports::default()), |record| decode(view, &key, &record))
+}
+
+/// Adds reports to those of a node.
+///
+/// Errors: `InvalidArgument`; `Fenced`; `NotFound` for the node or its presence, and if no peer is in the mesh; `Refused` if the node
+/// would have too many reports.
+pub fn report(view: &View, reporter: &Reporter, reported: &Links) -> Result<Reported> {
+    check(reporter, reported)?;
+    let node = reporter.check(view)?;
+    let presence = super::find(view, &node.id)?.ok_or_else(|| reporter.not_present())?;
+    let Reports { mut links, mod_revision, .. } = read(view, &node.id)?;
+    let mut unknown_peers = Vec::new();
+    let mut has_changed = false;
+    for (peer, link) in reported {
+        if !is_in_mesh_of(view, &node, peer)? {
+            unknown_peers.push(peer.clone());
+        } else if links.get(peer).is_none_or(|stored| differs_much(stored, link)) {
+            links.insert(peer.clone(), *link);
+            has_changed = true;
+        }
+    }
+    if unknown_peers.len() == reported.len() {
+        return Err(item::missing(ItemKind::Node, &unknown_peers.join(", ")));
+    }
+    if !has_changed {
+        return Ok(Reported { write: None, unknown_peers });
+    }
+    let guards = vec![super::guard(&node.id, presence.token), Compare::written_at(key(&node.id), mod_revision)];
+    Ok(Reported { write: Some(Write::guarded(guards, vec![put(view, &node, links)?])), unknown_peers })
+}
+
+fn check(reporter: &Reporter, reported: &Links) -> Result<()> {
+    check_some("links", reported.len(), limits::LINK_REPORTS)?;
+    for (peer, link) in reported {
+        check_name("links.peer", peer, limits::ID_BYTES)?;
+        if *peer == reporter.node {
+            return Err(Error::invalid("links.peer", peer, "must be another node than the one that reports"));
+        }
+        if !(0.0..=1.0).contains(&link.loss) {
+            return Err(Error::invalid("links.loss", link.loss.to_string(), "must be from 0 to 1"));
+        }
+    }
+    Ok(())
+}
+
+fn is_in_mesh_of(view: &View, node: &Node, peer: &str) -> Result<bool> {
+    Ok(node_named(view, peer)?.is_some_and(|peer| peer.value.mesh_id == node.mesh_id))
+}
+
+fn differs_much(stored: &Link, reported: &Link) -> bool {
+    let latency_differs = match (stored.latency_us, reported.latency_us) {
+        (Some(stored), Some(reported)) => {
+            stored.abs_diff(reported) > (stored / LATENCY_TOLERANCE_DIVISOR).max(LATENCY_TOLERANCE_US)
+        }
+        (stored, reported) => stored != reported,
+    };
+    stored.up != reported.up || latency_differs || (stored.loss - reported.loss).abs() > LOSS_TOLERANCE
+}
+
+/// Stores the reports, without those about peers that have left the mesh.
+fn put(view: &View, node: &Node, links: Links) -> Result<Operation> {
+    let mut stored = StoredReports { mesh_id: node.mesh_id.clone(), links: BTreeMap::new() };
+    for (peer, Link { up, latency_us, loss }) in links {
+        if is_in_mesh_of(view, node, &peer)? {
+            stored.links.insert(peer, StoredLink { up, latency_us, loss });
+        }
+    }
+    if stored.links.len() > limits::LINK_REPORTS {
+        return Err(Error::Refused(format!(
+            "node {} would have link reports about {} peers, of {} allowed: report only its neighbours; joining again \
+             removes all its reports",
+            node.name,
+            stored.links.len(),
+            limits::LINK_REPORTS
+        )));
+    }
+    let references = vec![cascade(super::key(&node.id))];
+    Ok(Operation::Put {
+        key: key(&node.id),
+        put: Put { references, ..Put::value(codec::encode(Kind::LinkReports, &stored)) },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_large_differences_are_stored() {
+        let at = |latency_us| Link { latency_us: Some(latency_us), ..Link::up() };
+        assert!(!differs_much(&at(7_000), &at(7_700)) && !differs_much(&at(7_000), &at(6_300)));
+        assert!(differs_much(&at(7_000), &at(7_701)) && differs_much(&at(7_000), &at(6_299)));
+        assert!(!differs_much(&at(50), &at(150)) && differs_much(&at(50), &at(151)));
+        assert!(differs_much(&at(0), &Link::up()) && differs_much(&Link::up(), &at(0)));
+        assert!(
+            !differs_much(&Link::up(), &Link::up().loss(0.01)) && differs_much(&Link::up(), &Link::up().loss(0.02))
+        );
+        assert!(differs_much(&Link::up(), &Link::down()));
+    }
+}

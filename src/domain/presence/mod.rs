@@ -1,0 +1,230 @@
+//! Presence: which nodes of a mesh are up. With the link reports ([`links`]) it is what is observed, apart from the topology, which
+//! is configured. [`graph`] shows both together.
+//!
+//! ```text
+//! node of the topology <-- presence <--> lease <-- node state, and whatever else is attached
+//!                             ^
+//!                        link reports
+//! ```
+//!
+//! Each arrow is a cascading reference, so apply needs no code for any of this. Presence and lease reference each other: when the
+//! lease expires, or the node is removed, everything but the node is deleted at one revision, and the process learns of it when it
+//! next renews its lease.
+//!
+//! Only [`join`] writes a presence, so its `mod_revision` is the *fencing token*. A process that replaces another overwrites the
+//! record, since a transaction cannot delete a key and create it again.
+
+pub mod graph;
+pub mod links;
+mod removal;
+
+use meshstore_api::{
+    Error, Result,
+    error::Fault,
+    limits,
+    model::{
+        Key, Record, Reference, ReferenceMode, ScopeId, keyspace, kind,
+        mesh::Stored,
+        presence::{self, Observation, PresenceInfo},
+        topology::{ItemKind, Node},
+        transaction::{Compare, Operation, Put},
+    },
+};
+use meshstore_core::View;
+use meshstore_store::codec::{self, Kind};
+pub use removal::end_before;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::{
+    Write,
+    check::{check_length, check_name},
+    lease,
+    mesh::node_state,
+    topology::{applied, item, read},
+};
+
+const SCOPE: ScopeId = ScopeId::new(keyspace::PRESENCE, keyspace::NO_SCOPE);
+
+/// The value of a presence. Frozen (kind `Presence`, version 1).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct StoredPresence {
+    /// For watches, which see the record without its node.
+    mesh_id: String,
+    node_name: String,
+    lease: u64,
+    principal: String,
+}
+
+impl StoredPresence {
+    fn into_info(self, node_id: String, record: &Record) -> PresenceInfo {
+        let Self { node_name, lease, principal, .. } = self;
+        PresenceInfo {
+            node_id,
+            node_name,
+            token: record.mod_revision,
+            lease,
+            principal,
+            since_ms: record.updated_at_ms,
+        }
+    }
+}
+
+/// A request to become present.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Join {
+    /// The name of the mesh.
+    pub mesh: String,
+    /// The name of the node.
+    pub node: String,
+    /// The time to live of the lease, in milliseconds.
+    pub ttl_ms: u64,
+    /// The state of the node, if one is to be stored.
+    pub state_json: Option<String>,
+}
+
+/// The node that makes a report.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reporter {
+    /// Its name.
+    pub node: String,
+    /// The token with which it must be present; 0: any.
+    pub token: u64,
+}
+
+/// The key of a node's presence.
+pub(crate) fn key(node_id: &str) -> Key {
+    SCOPE.key(node_id.as_bytes())
+}
+
+/// The id of the node, if `key` is the key of its presence.
+pub fn node_of_key(key: &Key) -> Option<String> {
+    (key.scope() == SCOPE).then(|| item::id_of(key))
+}
+
+fn cascade(key: Key) -> Reference {
+    Reference { key, mode: ReferenceMode::Cascade }
+}
+
+fn decode<T: DeserializeOwned>(view: &View, kind: Kind, key: &Key, record: &Record) -> Result<T> {
+    codec::decode(kind, &record.value).map_err(|error| view.fault(Fault::bug(format!("{key} cannot be read: {error}"))))
+}
+
+/// The presence of a node, if it is present.
+fn find(view: &View, node_id: &str) -> Result<Option<PresenceInfo>> {
+    let key = key(node_id);
+    let Some(record) = view.record(&key)? else { return Ok(None) };
+    let stored: StoredPresence = decode(view, Kind::Presence, &key, &record)?;
+    Ok(Some(stored.into_info(node_id.into(), &record)))
+}
+
+/// The node with the name in `field`. Errors: `InvalidArgument`; `NotFound`.
+fn node_named(view: &View, field: &str, name: &str) -> Result<Stored<Node>> {
+    check_name(field, name, limits::ID_BYTES)?;
+    read::node_named(view, name)?.ok_or_else(|| item::missing(ItemKind::Node, name))
+}
+
+/// Makes a node present with a new lease of this id, and ends its earlier presence. Returns the write and the node.
+///
+/// Errors: `InvalidArgument`; `NotFound` for the mesh or the node; `Conflict` if the id of the lease is taken.
+pub fn join(view: &View, principal: &str, lease_id: u64, request: &Join) -> Result<(Write, Node)> {
+    check_name("mesh", &request.mesh, limits::ID_BYTES)?;
+    let mesh = read::by_name(view, ItemKind::Mesh, &request.mesh)?;
+    let Stored { value: node, mod_revision, .. } = node_named(view, "node", &request.node)?;
+    if node.mesh_id != mesh.value.id() {
+        return Err(item::missing(ItemKind::Node, &format!("{} in mesh {}", node.name, request.mesh)));
+    }
+    let earlier = find(view, &node.id)?;
+
+    let mut write = lease::create(view, principal, lease_id, false, request.ttl_ms)?;
+    add_reference(&mut write, cascade(key(&node.id)));
+    write.guards.push(Compare::written_at(item::key(&node.id), mod_revision));
+    write.guards.push(guard(&node.id, earlier.as_ref().map_or(0, |earlier| earlier.token)));
+
+    let stored = StoredPresence {
+        mesh_id: node.mesh_id.clone(),
+        node_name: node.name.clone(),
+        lease: lease_id,
+        principal: principal.into(),
+    };
+    let references = vec![cascade(item::key(&node.id)), lease::reference(lease_id)];
+    let put = Put { references, ..Put::value(codec::encode(Kind::Presence, &stored)) };
+    write.transaction.then.push(Operation::Put { key: key(&node.id), put });
+
+    if let Some(state_json) = &request.state_json {
+        check_length("state_json", state_json.len(), limits::LEASED_VALUE_BYTES)?;
+        let mut state = node_state::save(&node.name, state_json.clone())?;
+        // The lease needs no counter yet: without one, the next write that attaches something counts what is there.
+        add_reference(&mut state, lease::reference(lease_id));
+        write = write.with(state);
+    }
+    // These come last: by now presence and state reference the new lease, and are not deleted with the old one.
+    if let Some(earlier) = earlier {
+        write.transaction.then.push(Operation::Delete { key: links::key(&node.id) });
+        write.transaction.then.push(Operation::Delete { key: lease::reference(earlier.lease).key });
+    }
+    Ok((write, node))
+}
+
+fn add_reference(write: &mut Write, reference: Reference) {
+    for operation in &mut write.transaction.then {
+        if let Operation::Put { put, .. } = operation {
+            put.references.push(reference.clone());
+        }
+    }
+}
+
+/// Whether a write replaces the presence to which a lease belongs. Whoever may join as a node may end that lease.
+pub(crate) fn replaces(write: &Write, lease: &Record) -> bool {
+    write.transaction.then.iter().any(|operation| match operation {
+        Operation::Put { key, .. } => key.scope() == SCOPE && lease.references.iter().any(|owner| owner.key == *key),
+        _ => false,
+    })
+}
+
+/// Guards that a node is present with this token; for 0, that it is not present.
+pub(crate) fn guard(node_id: &str, token: u64) -> Compare {
+    Compare::written_at(key(node_id), token)
+}
+
+/// Checks that a node is present with this token. Errors: `Fenced`.
+pub(crate) fn check_token(view: &View, node_id: &str, token: u64) -> Result<()> {
+    match view.record(&key(node_id))?.map_or(0, |record| record.mod_revision) {
+        newest if newest == token => Ok(()),
+        newest => Err(Error::Fenced { lock: presence::fence(node_id, token).lock, token, newest }),
+    }
+}
+
+impl Reporter {
+    /// The node, if it is present as the reporter demands. Errors: `InvalidArgument`; `NotFound`; `Fenced`.
+    fn check(&self, view: &View) -> Result<Node> {
+        let node = node_named(view, "node", &self.node)?.value;
+        if self.token != 0 {
+            check_token(view, &node.id, self.token)?;
+        }
+        Ok(node)
+    }
+
+    fn not_present(&self) -> Error {
+        Error::NotFound { kind: kind::PRESENCE, name: self.node.clone() }
+    }
+}
+
+/// Stores that a node has applied a revision of the topology, or why it could not. Errors: `InvalidArgument`; `NotFound`; `Fenced`.
+pub fn report_revision(view: &View, reporter: &Reporter, revision: u64, failure: Option<&str>) -> Result<Write> {
+    let node = reporter.check(view)?;
+    applied::check_reached(view, revision)?;
+    let mut write = match failure {
+        None => applied::report(&node.id, revision)?,
+        Some(reason) => applied::report_failure(view, &node, revision, reason)?,
+    };
+    if reporter.token != 0 {
+        write.guards.push(guard(&node.id, reporter.token));
+    }
+    Ok(write)
+}
+
+/// Whether the node with this name is present, and its link reports. Errors: `InvalidArgument`; `NotFound`.
+pub fn show(view: &View, name: &str) -> Result<Observation> {
+    let node = node_named(view, "node", name)?.value;
+    Ok(Observation { presence: find(view, &node.id)?, links: links::read(view, &node.id)?.links })
+}

@@ -28,11 +28,13 @@ pub enum Sabotage {
     DeadRangeKept,
     /// An acknowledgement is accepted whatever the state of its claim.
     ClaimNotChecked,
+    /// A process that joins under the name of another leaves that one's lease alive.
+    ReplacedLeaseKept,
 }
 
 impl Sabotage {
     /// All of them.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::StaleRead,
         Self::NoReadIndex,
         Self::LongLease,
@@ -44,6 +46,7 @@ impl Sabotage {
         Self::AppliedReadIndex,
         Self::DeadRangeKept,
         Self::ClaimNotChecked,
+        Self::ReplacedLeaseKept,
     ];
 
     /// Its name in `MESHSTORE_SABOTAGE`.
@@ -60,6 +63,7 @@ impl Sabotage {
             Self::AppliedReadIndex => "applied-read-index",
             Self::DeadRangeKept => "dead-range-kept",
             Self::ClaimNotChecked => "claim-not-checked",
+            Self::ReplacedLeaseKept => "replaced-lease-kept",
         }
     }
 }

@@ -137,6 +137,14 @@ pub enum Kind {
     FileMap = 82,
     /// A key against duplicates that a sender has used.
     DedupKey = 83,
+    /// The presence of a node of a mesh.
+    Presence = 90,
+    /// The link reports of a node.
+    LinkReports = 91,
+    /// The head of the topology while a change waits for its confirmation that is not the last change.
+    PendingChanges = 92,
+    /// A revision of the topology that a node could not apply.
+    ApplyFailure = 93,
 }
 
 /// Why bytes cannot be decoded.

@@ -20,6 +20,7 @@ pub mod lease;
 mod mailbox;
 pub mod migrations;
 pub mod policy;
+pub mod presence;
 pub mod query;
 pub mod registry;
 pub mod topology;

@@ -178,6 +178,7 @@ pub use self::{
         consensus_log::{
             GroupLog, RaftLog, {self},
         },
+        engine::{Engine, EngineBuilder},
         large_messages::{LargeMessage, Progress},
         mailbox::{self, Delivery, Mailbox, Mailboxes},
         messages::Messages,
@@ -342,6 +343,11 @@ impl Client {
     /// Messages between mesh nodes.
     pub fn messages(&self) -> Messages {
         Messages::new(self.clone())
+    }
+
+    /// A mesh engine: a node of a mesh with its presence, links, paths and mailbox. It begins with [`EngineBuilder::join`].
+    pub fn engine(&self, mesh: impl Into<String>, node: impl Into<String>) -> EngineBuilder {
+        EngineBuilder::new(self.presence(mesh, node))
     }
 
     /// The messages to one receiver, as a work queue.

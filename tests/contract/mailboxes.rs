@@ -1,4 +1,4 @@
-//! Mailboxes on clusters of their own: messages from before the first use of queues, and grants for single mailboxes.
+//! Mailboxes on clusters of their own: messages from before the first use of queues, grants for single mailboxes, and engines.
 
 use std::time::Duration;
 
@@ -105,4 +105,42 @@ async fn an_engine_reads_only_its_own_mailbox_and_sends_only_in_its_own_name() {
     de.messages().delete("mine").await.unwrap();
     assert!(matches!(de.messages().get("mine").await, Err(Error::NotFound { .. })));
     assert_eq!(old.mailbox("pt").next().await.unwrap().message().id, "theirs");
+}
+
+/// With the grants that the manual gives to an engine.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replaced_engine_is_fenced_and_its_successor_gets_its_messages() {
+    use meshstore::client::topology::{JoinPolicy, MeshChange, NodeChange, NodeSpec, Spec};
+
+    let nodes = Nodes::start_with_tls(1, "memory").await;
+    let admin = nodes.client().connect().await.unwrap();
+    let change = NodeChange { ip_address: Some("192.0.2.1".into()), ..NodeChange::default() };
+    let spec = |nodes| Spec {
+        mesh: "m".into(),
+        mesh_change: MeshChange { join: Some(JoinPolicy::Closed), ..MeshChange::default() },
+        nodes,
+        ..Spec::default()
+    };
+    admin.topology().apply(spec(vec![NodeSpec { name: "de".into(), region: None, change }]), None).await.unwrap();
+    for rule in ["write lease", "read topology", "write node-state:de", "write messages:de"] {
+        admin.policy().add_grant("service/de", rule.parse().unwrap(), "a test", None).await.unwrap();
+    }
+    let client = nodes.client_of("service/de").connect().await.unwrap();
+    let hour = Duration::from_secs(3_600);
+    let join = || client.engine("m", "de").ttl(hour).claim_time(hour).join();
+
+    let first = join().await.unwrap();
+    first.send("de", "work").await.unwrap();
+    let held = first.receive().await.unwrap().unwrap();
+    let second = join().await.unwrap();
+    assert!(matches!(held.forward("pt", "work").await, Err(Error::Fenced { .. })));
+    assert!(matches!(first.send("pt", "late").await, Err(Error::Fenced { .. })));
+    assert!(matches!(first.receive().await, Err(Error::Fenced { newest, .. }) if newest == second.presence().token()));
+    let again = second.receive().await.unwrap().unwrap();
+    assert_eq!((again.message(), again.delivery_count()), (held.message(), 2));
+    again.forward("pt", "work").await.unwrap();
+    assert_eq!(admin.mailbox("pt").status().await.unwrap().ready, 1);
+
+    let evict = async { admin.topology().apply(spec(vec![]), None).await.unwrap() };
+    assert!(tokio::join!(second.receive(), evict).0.unwrap().is_none());
 }

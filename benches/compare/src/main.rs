@@ -3,6 +3,7 @@
 //! `scripts/bench` installs what is missing, and runs this program.
 
 mod chart;
+mod engines;
 mod footprint;
 mod growth;
 mod load;
@@ -20,6 +21,7 @@ use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::{
+    engines::Engines,
     footprint::Footprint,
     growth::Growth,
     load::{Measured, Op, Plan},
@@ -54,6 +56,8 @@ enum Other {
     Growth(Growth),
     /// Send, receive and acknowledge messages, beside a JetStream work queue and PostgreSQL with SKIP LOCKED
     Queue(Queue),
+    /// Keep thousands of engines present, with link reports and messages, and kill the leader meanwhile
+    Engines(Engines),
     /// Run meshstore under load for a long time, and record speed, memory and disk space
     Timeline(Timeline),
 }
@@ -134,6 +138,7 @@ async fn main() -> ExitCode {
             Some(Other::Footprint(plan)) => footprint::run(&shared, plan).await,
             Some(Other::Growth(plan)) => growth::run(&shared, plan).await,
             Some(Other::Queue(plan)) => queue::run(&shared, plan).await,
+            Some(Other::Engines(plan)) => engines::run(&shared, plan).await,
             Some(Other::Timeline(plan)) => timeline::run(&shared, plan).await,
         }
     };

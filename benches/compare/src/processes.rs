@@ -78,6 +78,18 @@ impl Nodes {
         Ok(())
     }
 
+    /// Kills one process with SIGKILL, and starts it again after a pause.
+    pub async fn crash(&mut self, index: usize, pause: Duration) -> Result<()> {
+        let Some((child, (name, command))) = self.children.get_mut(index).zip(self.commands.get_mut(index)) else {
+            bail!("there is no process {index}");
+        };
+        child.kill()?;
+        child.wait()?;
+        sleep(pause).await;
+        *child = spawn(&self.home, name, command)?;
+        Ok(())
+    }
+
     /// Waits until `ready` returns true. Errors, with the last lines of the logs: a process has ended, or the timeout has passed.
     pub async fn ready<F: Future<Output = bool>>(&mut self, mut ready: impl FnMut() -> F) -> Result<()> {
         let until = Instant::now() + PATIENCE;

@@ -5,6 +5,7 @@
 
 pub(crate) mod config;
 pub mod consensus_log;
+pub(crate) mod engine;
 pub(crate) mod large_messages;
 pub mod mailbox;
 pub(crate) mod messages;

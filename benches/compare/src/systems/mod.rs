@@ -248,6 +248,11 @@ impl System {
         Ok(began.elapsed())
     }
 
+    /// Kills the node with this id, from 1, and starts it again after a pause.
+    pub async fn crash(&mut self, node_id: u64, pause: Duration) -> Result<()> {
+        self.nodes.crash(usize::try_from(node_id)?.saturating_sub(1), pause).await
+    }
+
     /// The addresses for clients.
     pub fn endpoints(&self) -> &[String] {
         match &self.target {

@@ -1,0 +1,151 @@
+//! A mesh engine: the [`Presence`] of a node, and the [`Mailbox`] with the node's name, tied together.
+//!
+//! The mailbox writes with the presence's fence and claims with its lease. So a process that was replaced can neither send nor
+//! acknowledge, and the messages that a dead one had claimed go to its successor at once.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use meshstore_api::{Error, Result, model::kind};
+
+use super::presence::{Link, Paths, Presence, PresenceBuilder};
+use crate::{Client, Delivery, Mailbox};
+
+/// The settings of an engine; see [`Client::engine`].
+#[derive(Clone, Debug)]
+#[must_use = "the engine does nothing until join"]
+pub struct EngineBuilder {
+    presence: PresenceBuilder,
+    claim_time: Option<Duration>,
+}
+
+impl EngineBuilder {
+    pub(crate) fn new(presence: PresenceBuilder) -> Self {
+        Self { presence, claim_time: None }
+    }
+
+    /// How long the node stays present after its process has died, from a second to 30 days. Default: 10 seconds.
+    pub fn ttl(self, ttl: Duration) -> Self {
+        Self { presence: self.presence.ttl(ttl), ..self }
+    }
+
+    /// Stores this JSON text as the node state under the node's name, for as long as it is present.
+    pub fn state_json(self, json_text: impl Into<String>) -> Self {
+        Self { presence: self.presence.state_json(json_text), ..self }
+    }
+
+    /// How long the engine may work on a message before it is delivered again. Default: as the mailbox's settings say.
+    pub fn claim_time(self, claim_time: Duration) -> Self {
+        Self { claim_time: Some(claim_time), ..self }
+    }
+
+    /// Makes the node present for as long as the returned [`Engine`] lives. A process that runs under the same name is replaced.
+    ///
+    /// Errors: those of [`PresenceBuilder::join`].
+    pub async fn join(self) -> Result<Engine> {
+        let presence = self.presence.join().await?;
+        let mut mailbox = presence.client().mailbox(presence.node()).with_lease(presence.lease());
+        if let Some(claim_time) = self.claim_time {
+            mailbox = mailbox.with_claim_time(claim_time);
+        }
+        Ok(Engine { presence, mailbox })
+    }
+}
+
+/// A node of a mesh that is present while this lives. The methods here are the common ones; [`presence`](Self::presence) and
+/// [`mailbox`](Self::mailbox) have the rest.
+///
+/// ```no_run
+/// use std::time::Duration;
+///
+/// use meshstore::{Client, client::presence::Link};
+///
+/// # async fn example(client: Client) -> meshstore::Result<()> {
+/// let engine = client.engine("geant", "de1.de").join().await?;
+/// engine.report_link("nl1.nl", Link::up().latency(Duration::from_millis(7))).await?;
+/// if let Some(hop) = engine.paths().await?.next_hop("pt1.pt") {
+///     engine.send(hop, "for pt1.pt").await?;
+/// }
+/// while let Some(delivery) = engine.receive().await? {
+///     println!("{:?}", delivery.message().content);
+///     delivery.ack().await?;
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct Engine {
+    presence: Presence,
+    mailbox: Mailbox,
+}
+
+impl Engine {
+    /// The name of the node, and of its mailbox.
+    pub fn name(&self) -> &str {
+        self.presence.node()
+    }
+
+    /// The presence: its state, reports about revisions of the topology, and whether it is lost.
+    pub fn presence(&self) -> &Presence {
+        &self.presence
+    }
+
+    /// The mailbox: batches, dead letters, settings.
+    pub fn mailbox(&self) -> &Mailbox {
+        &self.mailbox
+    }
+
+    /// A client whose writes are refused with `Fenced` once this engine's presence has ended.
+    pub fn client(&self) -> &Client {
+        self.presence.client()
+    }
+
+    /// Reports how the link to another node works; see [`Presence::report_link`].
+    pub async fn report_link(&self, peer: &str, link: Link) -> Result<()> {
+        self.presence.report_link(peer, link).await
+    }
+
+    /// The paths from this node, which are answered locally and follow every change; see [`Presence::paths`].
+    pub async fn paths(&self) -> Result<Paths> {
+        self.presence.paths().await
+    }
+
+    /// Puts a message into the mailbox of a node, whether that is present or not. Returns its id.
+    ///
+    /// Errors: `Fenced`; those of [`Mailbox::send`].
+    pub async fn send(&self, to: impl Into<String>, content: impl Into<Bytes>) -> Result<String> {
+        self.mailbox.send(to, content).await
+    }
+
+    /// Claims the next message. It waits for as long as there is none, also through a change of the leader. Returns `None` once the
+    /// presence has ended: the node was removed, or its lease could not be renewed in time.
+    ///
+    /// Errors: `Fenced` if another process has joined as this node; `PermissionDenied`.
+    pub async fn receive(&self) -> Result<Option<Delivery>> {
+        loop {
+            let received = tokio::select! {
+                biased;
+                () = self.presence.lost() => break,
+                received = self.mailbox.next() => received,
+            };
+            match received {
+                Ok(delivery) => return Ok(Some(delivery)),
+                Err(Error::Fenced { .. } | Error::NotFound { kind: kind::LEASE, .. }) => break,
+                // The presence is lost if this goes on for too long.
+                Err(Error::DeadlineExceeded { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        match self.presence.check().await {
+            Err(replaced @ Error::Fenced { newest: 1.., .. }) => Err(replaced),
+            _ => Ok(None),
+        }
+    }
+
+    /// Ends the presence now. Claimed messages are delivered again to the next engine of this name.
+    ///
+    /// Errors: those of [`Presence::leave`].
+    pub async fn leave(self) -> Result<()> {
+        self.presence.leave().await
+    }
+}

@@ -35,7 +35,10 @@ async fn messages_from_before_the_first_use_of_queues_are_delivered_in_order() {
         let before = depths().await;
         assert_eq!(before, [("b".into(), expected.len() as u64), ("c".into(), 1)]);
         assert_eq!(client.mailboxes().totals().await, Ok(None));
-        assert!(client.cluster().status().await.unwrap().feature_level < features::ENGINES, "a downgrade is possible");
+        assert!(
+            client.cluster().status(false).await.unwrap().feature_level < features::ENGINES,
+            "a downgrade is possible"
+        );
 
         // Stored while the backfill runs, before and behind it.
         let writer = async {

@@ -70,7 +70,7 @@ proptest! {
                 Action::Put(number) => bench.put(number, "live"),
                 Action::DeleteRun(start, length) => bench.write((start..start + length).map(|number| (key(number), None))),
                 Action::Freeze => bench.freeze(),
-                Action::Step(worker, steps) => (0..steps).for_each(|_| drop(bench.step(worker).unwrap())),
+                Action::Step(worker, steps) => { for _ in 0..steps { bench.step(worker).unwrap(); } }
                 Action::Open => views.insert(0, bench.store.view(bench.model.revision).unwrap()),
                 Action::Read(view, start, limit) => check_read(&bench, views.get(view), start, limit),
             }

@@ -60,7 +60,7 @@ pub async fn messages_come_in_the_order_of_their_arrival(client: &Client) {
         .change(Change::StoreMessage(stored("y", "5", 8)))
         .change(Change::StoreMessage(stored("x", "6", 7)));
     assert!(client.commit(both).await.unwrap().succeeded);
-    let open = client.begin_interactive(Isolation::ReadCommitted, None).await.unwrap();
+    let open = client.begin_interactive(Isolation::ReadCommitted).await.unwrap();
     open.messages().store(stored("w", "7", 6)).await.unwrap();
     open.messages().store(stored("v", "8", 5)).await.unwrap();
     open.commit().await.unwrap();

@@ -1,0 +1,389 @@
+package meshstore
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
+
+	pb "meshstore/meshstorev1"
+)
+
+const (
+	minAttemptTimeout      = 500 * time.Millisecond
+	maxFirstAttemptTimeout = 5 * time.Second
+	firstBackoff           = 20 * time.Millisecond
+	maxBackoff             = time.Second
+)
+
+// call is the retry loop of one call. It has one deadline, and as many attempts as fit into it. Each attempt gets only a part of
+// the time, so that a frozen node does not use up the whole call.
+//
+// What matters about a failed attempt of a write is whether it may have been executed. If so, the write is repeated only in a
+// session, and its error never claims that nothing happened.
+type call struct {
+	client *Client
+	method *method
+	// caller is the caller's context with the headers of the call. ctx adds the deadline.
+	caller, ctx context.Context
+	cancel      context.CancelFunc
+	budget      time.Duration
+
+	// toLeader is set if the leader is the best node. Otherwise the nearest is.
+	toLeader bool
+	// preferred is tried before all others.
+	preferred *endpoint
+	// minRevision is the revision that a node needs to answer.
+	minRevision uint64
+
+	attempts int
+	// timeouts counts the attempts that ran out of time. Each doubles the time of the next.
+	timeouts int
+	// last is the endpoint of the latest attempt.
+	last     *endpoint
+	failures []*failure
+	// repeatable is set if another attempt is safe even after one that may have been executed.
+	repeatable     bool
+	mayHaveApplied bool
+}
+
+// failure is what went wrong at one endpoint.
+type failure struct {
+	endpoint *endpoint
+	count    int
+	last     *Error
+}
+
+// sender makes one attempt at an endpoint.
+type sender func(ctx context.Context, to *endpoint) *Error
+
+// newCall begins a call that may take as long as the budget. The caller must cancel it at the end.
+func (c *Client) newCall(ctx context.Context, method *method, budget time.Duration) (*call, error) {
+	if c.invalid != nil {
+		return nil, c.invalid
+	}
+	if ctx == nil {
+		return nil, invalid("context", "must not be nil")
+	}
+	// FromOutgoingContext returns a copy. Credentials in it are meant for some other server.
+	headers, _ := metadata.FromOutgoingContext(ctx)
+	headers = headers.Copy()
+	delete(headers, "authorization")
+	if c.fence != nil && method.takesFence {
+		fence, err := proto.Marshal(c.fence)
+		if err != nil {
+			return nil, invalid("fence", "the name of the lock must be UTF-8")
+		}
+		headers.Set("meshstore-fence-bin", string(fence))
+	}
+	if c.transaction != nil {
+		if c.transaction.hasEnded() {
+			return nil, errTransactionEnded()
+		}
+		headers.Set("meshstore-transaction", c.transaction.id)
+	}
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < budget {
+		budget = time.Until(deadline)
+	}
+	begun := &call{client: c, method: method, budget: budget, toLeader: true, repeatable: !method.writes}
+	begun.caller = metadata.NewOutgoingContext(ctx, headers)
+	begun.ctx, begun.cancel = context.WithTimeout(begun.caller, budget)
+	return begun, nil
+}
+
+// routeRead sends a read that any node can answer alone to the nearest. For a linearizable one it would have to ask the leader.
+func (c *call) routeRead(read *pb.ReadOptions) {
+	switch mode := read.GetMode().(type) {
+	case *pb.ReadOptions_StaleMaxAgeMs:
+		c.toLeader = false
+	case *pb.ReadOptions_AtLeastRevision:
+		c.toLeader = false
+		c.minRevision = mode.AtLeastRevision
+	}
+}
+
+// run makes attempts until one succeeds, the call fails for good, or its time is over.
+func (c *call) run(send sender) error {
+	for {
+		err := c.attempt(send)
+		if err == nil {
+			return nil
+		}
+		if final := c.waitToRetry(err); final != nil {
+			return final
+		}
+	}
+}
+
+func (c *call) attempt(send sender) *Error {
+	if err := c.client.interruption(c.ctx); err != nil {
+		return err
+	}
+	c.last = c.choose()
+	c.attempts++
+	began := time.Now()
+	ctx, cancel := c.attemptContext(c.last)
+	err := send(ctx, c.last)
+	timedOut := ctx.Err() != nil
+	cancel()
+	if err == nil {
+		c.last.markAlive()
+		c.client.cluster.refreshIfDue()
+		return nil
+	}
+	if timedOut && err.status == nil {
+		err = &Error{Kind: ErrUnknownOutcome, MayHaveApplied: err.MayHaveApplied,
+			Message: fmt.Sprintf("no answer within %v", time.Since(began).Round(time.Millisecond))}
+	}
+	if timedOut || err.Kind == context.DeadlineExceeded {
+		c.timeouts++
+	}
+	c.record(err)
+	return err
+}
+
+// attemptContext ends when the attempt should be given up.
+func (c *call) attemptContext(to *endpoint) (context.Context, context.CancelFunc) {
+	timeout := doubled(clamp(c.budget/5, minAttemptTimeout, maxFirstAttemptTimeout), c.timeouts, maxDeadline)
+	if !c.method.mayRunLong {
+		return context.WithTimeout(c.ctx, timeout)
+	}
+	ctx, cancel := context.WithCancel(c.ctx)
+	// Nearly every answer arrives before the first check.
+	checks := time.AfterFunc(timeout/2, func() {
+		for c.canFinish(ctx, to, timeout) && sleep(ctx, timeout/2) {
+		}
+		cancel()
+	})
+	return ctx, func() {
+		checks.Stop()
+		cancel()
+	}
+}
+
+// canFinish asks a node whether it is alive, and able to finish this call.
+func (c *call) canFinish(ctx context.Context, to *endpoint, timeout time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	status, err := c.client.cluster.probe(ctx, to, timeout/2)
+	if err != nil {
+		// A node that refuses the question is alive.
+		return err.status != nil
+	}
+	return status.LeaderId != 0 && !status.WithoutQuorum && status.Revision >= c.minRevision
+}
+
+func (c *call) choose() *endpoint {
+	if c.client.only != nil {
+		return c.client.only
+	}
+	if c.preferred != nil && c.failureAt(c.preferred) == nil && !c.preferred.isCoolingDown() {
+		return c.preferred
+	}
+	if leader := c.client.cluster.presumedLeader(); c.toLeader && leader != nil && !leader.isCoolingDown() {
+		if failure := c.failureAt(leader); failure == nil || !isLocal(failure.last) {
+			return leader
+		}
+	}
+	return nearest(c.client.cluster.all(), func(candidate *endpoint) int {
+		if failure := c.failureAt(candidate); failure != nil {
+			return failure.count
+		}
+		return 0
+	})
+}
+
+// isLocal says whether an error is about one node, so that another may answer differently at once.
+func isLocal(err *Error) bool {
+	return err.Kind == ErrTooStale || err.Kind == ErrViewTooOld || err.Kind == ErrNoLongerCovered || err.aboutAddress()
+}
+
+func (c *call) failureAt(endpoint *endpoint) *failure {
+	for _, failure := range c.failures {
+		if failure.endpoint == endpoint {
+			return failure
+		}
+	}
+	return nil
+}
+
+// record notes that the latest attempt has failed, and what that says about its node.
+func (c *call) record(err *Error) {
+	c.mayHaveApplied = c.mayHaveApplied || c.method.writes && err.MayHaveApplied
+	failed := c.failureAt(c.last)
+	if failed == nil {
+		failed = &failure{endpoint: c.last}
+		c.failures = append(c.failures, failed)
+	}
+	failed.count++
+	// The end of the call says less than an earlier reason, and nothing about the node.
+	if failed.last == nil || c.ctx.Err() == nil {
+		failed.last = err
+	}
+	if c.caller.Err() == context.Canceled || c.method.waits && c.ctx.Err() != nil {
+		return
+	}
+
+	cluster := c.client.cluster
+	if err.status == nil {
+		c.last.markFailed()
+	} else {
+		c.last.markAlive()
+	}
+	// A leader that finishes nothing may have lost its quorum without knowing it.
+	if err.Kind == ErrUnavailable || err.Kind == ErrUnknownOutcome || err.Kind == context.DeadlineExceeded {
+		cluster.forgetLeader(c.last)
+		cluster.refreshIfDue()
+	}
+	if err.leader != "" {
+		cluster.setLeaderAddress(err.leader)
+	}
+}
+
+// waitToRetry waits until the next attempt is due. It returns the final error of the call if there must be none.
+func (c *call) waitToRetry(err *Error) *Error {
+	wait := backoff(c.attempts)
+	switch {
+	case c.client.interruption(c.ctx) != nil && err.status == nil:
+		return c.interrupted()
+	case isLocal(err):
+		if c.allNodesFailedLike(err) {
+			return c.finalError(err)
+		}
+		if c.attempts < len(c.client.cluster.all()) {
+			wait = 0
+		}
+	case !err.retryable() || c.mayHaveApplied && !c.repeatable:
+		return c.finalError(err)
+	case err.Kind == ErrResourceExhausted:
+		// The reason is worth more to the caller than a deadline that would pass meanwhile.
+		if deadline, _ := c.ctx.Deadline(); err.RetryAfter > time.Until(deadline) {
+			return c.finalError(err)
+		}
+		wait = spread(clamp(err.RetryAfter, firstBackoff, maxDeadline))
+	case err.leader != "" && c.attempts == 1:
+		wait = 0
+	}
+
+	timer := time.NewTimer(wait)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return nil
+	case <-c.ctx.Done():
+	case <-c.client.life.Done():
+	}
+	return c.interrupted()
+}
+
+// allNodesFailedLike says whether no node is left that could give a better answer than this local error.
+func (c *call) allNodesFailedLike(err *Error) bool {
+	if c.client.only != nil {
+		return true
+	}
+	// A node that is down may come back with the changes that a watch needs, or be the one with the right address. But it will be
+	// stale, and have forgotten its pages.
+	waitForOthers := err.Kind == ErrNoLongerCovered || err.aboutAddress()
+	for _, endpoint := range c.client.cluster.all() {
+		failure := c.failureAt(endpoint)
+		if failure == nil && (waitForOthers || !endpoint.isCoolingDown()) || failure != nil && waitForOthers && !isLocal(failure.last) {
+			return false
+		}
+	}
+	return true
+}
+
+// finalError makes the error of an attempt that of the call.
+func (c *call) finalError(err *Error) *Error {
+	final := *err
+	switch final.Kind {
+	case ErrNotFound, ErrAlreadyExists, ErrConditionFailed, ErrFenced, ErrRefused, ErrTransactionAborted:
+		// A session would have returned the outcome of an earlier attempt instead of these.
+		final.MayHaveApplied = false
+	case ErrUnknownOutcome:
+		final.Message = fmt.Sprintf("outcome of %s unknown: %s", c.method.name, c.describeFailures())
+		final.MayHaveApplied = c.mayHaveApplied
+	default:
+		final.MayHaveApplied = c.mayHaveApplied
+	}
+	if err.aboutAddress() {
+		final.Message = c.describeFailures()
+	}
+	return &final
+}
+
+// interrupted is the error of a call whose context has ended, or whose client was closed.
+func (c *call) interrupted() *Error {
+	err := c.client.interruption(c.ctx)
+	if err.Kind == context.DeadlineExceeded {
+		for _, failure := range c.failures {
+			if failure.last.Kind == ErrNoLongerCovered {
+				return c.finalError(failure.last)
+			}
+		}
+		err.Message = fmt.Sprintf("deadline of %v passed", clamp(c.budget, 0, maxDeadline).Round(time.Millisecond))
+	}
+	err.Message += ", waiting for " + c.method.name
+	if len(c.failures) > 0 && err.Kind == context.DeadlineExceeded {
+		err.Message += " (" + c.describeFailures() + ")"
+	}
+	err.MayHaveApplied = c.mayHaveApplied
+	return err
+}
+
+func (c *call) describeFailures() string {
+	var parts []string
+	for _, failure := range c.failures {
+		part := failure.endpoint.address + ": " + failure.last.Message
+		if failure.count > 1 {
+			part += fmt.Sprintf(" (%d attempts)", failure.count)
+		}
+		parts = append(parts, part)
+	}
+	return strings.Join(parts, "; ")
+}
+
+// backoff is the wait after so many failed attempts. It is random, so that clients that failed together do not return together.
+func backoff(failures int) time.Duration {
+	return spread(doubled(firstBackoff, failures-1, maxBackoff) / 2)
+}
+
+// spread returns a random duration from the given one to twice as much.
+func spread(duration time.Duration) time.Duration {
+	return duration + time.Duration(randomID()%uint64(duration+1))
+}
+
+func doubled(duration time.Duration, times int, most time.Duration) time.Duration {
+	for ; times > 0 && duration < most; times-- {
+		duration *= 2
+	}
+	return clamp(duration, 0, most)
+}
+
+func clamp(duration, least, most time.Duration) time.Duration {
+	switch {
+	case duration < least:
+		return least
+	case duration > most:
+		return most
+	}
+	return duration
+}
+
+// fallbackIDs numbers the ids that are made without the system's randomness.
+var fallbackIDs atomic.Uint64
+
+// randomID returns a random number other than 0. Before Go 1.20 math/rand gives all processes the same numbers.
+func randomID() uint64 {
+	var bytes [8]byte
+	if _, err := rand.Read(bytes[:]); err != nil {
+		return uint64(time.Now().UnixNano()) + fallbackIDs.Add(1)
+	}
+	return binary.LittleEndian.Uint64(bytes[:]) | 1<<63
+}

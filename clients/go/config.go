@@ -1,0 +1,378 @@
+package meshstore
+
+import (
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"math"
+	"net"
+	"net/url"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	pb "meshstore/meshstorev1"
+)
+
+const (
+	scheme            = "meshstore://"
+	defaultPort       = "7401"
+	defaultEndpoints  = "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403"
+	defaultDeadline   = 10 * time.Second
+	maxDeadline       = 5 * time.Minute
+	defaultSessionTTL = time.Minute
+	defaultMaxAge     = 5 * time.Second
+	maxConnections    = 64
+	byteOrderMark     = "\ufeff"
+)
+
+// Config holds the settings of a Client. Only Endpoints is required.
+type Config struct {
+	// Endpoints are the client addresses of nodes, as host:port. One is enough to find the others. Name several so that the
+	// client can start while one is down.
+	Endpoints []string
+	// Deadline limits each call with all its retries, from 1 ms to 5 minutes. A context can only shorten it. Default: 10 s.
+	Deadline time.Duration
+	// Read says how fresh reads must be. Default: Linearizable.
+	Read ReadMode
+
+	// CAFile is the certificate of the cluster's authority, in PEM. It turns on TLS.
+	CAFile string
+	// CertFile and KeyFile are a certificate that identifies the client, and its private key, in PEM. They need TLS.
+	CertFile, KeyFile string
+	// TLS turns on TLS with settings of your own. The files above are added to a copy of it.
+	TLS *tls.Config
+	// Token identifies the client. TokenFile names a file with the token instead. Both need TLS.
+	Token, TokenFile string
+
+	// SessionTTL is how long the store keeps the session of a client that has gone silent, from 1 s to 24 h. Default: 1 minute.
+	SessionTTL time.Duration
+	// DisableExactlyOnce makes writes without a session. A write whose answer is lost then fails with ErrUnknownOutcome.
+	DisableExactlyOnce bool
+	// Connections is the number of connections for calls to each node, from 1 to 64. Default: 1.
+	Connections int
+	// DisableStreaming makes every call an ordinary gRPC call, for proxies that need that. By default small calls share a stream.
+	DisableStreaming bool
+}
+
+// ReadMode says how fresh the data of a read or a watch must be. The zero value is Linearizable.
+type ReadMode struct {
+	stale, atLeast bool
+	maxAge         time.Duration
+	revision       uint64
+}
+
+// Linearizable reads show every write that was acknowledged before they began. They go to the leader.
+func Linearizable() ReadMode { return ReadMode{} }
+
+// Stale reads show data that is at most maxAge old. They go to the nearest node that is fresh enough.
+func Stale(maxAge time.Duration) ReadMode { return ReadMode{stale: true, maxAge: maxAge} }
+
+// AtLeast reads show at least this revision, such as that of your last write. They go to the nearest node.
+func AtLeast(revision uint64) ReadMode { return ReadMode{atLeast: true, revision: revision} }
+
+// options returns nil for a linearizable read, which is the default of the nodes.
+func (m ReadMode) options() (*pb.ReadOptions, error) {
+	switch {
+	case m.stale:
+		maxAge, err := toMillis("maximum age", m.maxAge)
+		return &pb.ReadOptions{Mode: &pb.ReadOptions_StaleMaxAgeMs{StaleMaxAgeMs: maxAge}}, err
+	case m.atLeast:
+		return &pb.ReadOptions{Mode: &pb.ReadOptions_AtLeastRevision{AtLeastRevision: m.revision}}, nil
+	}
+	return nil, nil
+}
+
+// ConfigFromEnv reads the variables that the meshstore command reads: MESHSTORE_ENDPOINTS (as for ParseConfig; by default ports
+// 7401 to 7403 of this machine), MESHSTORE_CA, MESHSTORE_CERT, MESHSTORE_KEY, and MESHSTORE_TOKEN_FILE or else MESHSTORE_TOKEN.
+func ConfigFromEnv() (Config, error) {
+	endpoints := os.Getenv("MESHSTORE_ENDPOINTS")
+	if endpoints == "" {
+		endpoints = defaultEndpoints
+	}
+	config, err := ParseConfig(endpoints)
+	config.CAFile = os.Getenv("MESHSTORE_CA")
+	config.CertFile = os.Getenv("MESHSTORE_CERT")
+	config.KeyFile = os.Getenv("MESHSTORE_KEY")
+	config.TokenFile = os.Getenv("MESHSTORE_TOKEN_FILE")
+	if config.TokenFile == "" {
+		config.Token = os.Getenv("MESHSTORE_TOKEN")
+	}
+	return config, err
+}
+
+// ParseConfig parses a list of addresses with commas between them, or a connection string:
+//
+//	meshstore://HOST[:PORT][,HOST[:PORT]...][/][?PARAMETER=VALUE[&...]]
+//
+// The parameters are read (linearizable, stale, at_least), max_age (with read=stale), revision (with read=at_least), deadline,
+// session_ttl, exactly_once, connections and streaming. Times are written like 500ms, 5s, 2m, 1h or 1d. A parameter that is
+// unknown, given twice or in conflict with another is an ErrInvalidArgument.
+func ParseConfig(text string) (Config, error) {
+	// The text is not quoted in this error, since it may be meant for another database, and hold a password.
+	if strings.Contains(text, "@") || !strings.HasPrefix(text, scheme) && !isAddressList(text) {
+		return Config{}, invalid("connection string", "must begin with %s and have no user name, like %shost1,host2/?read=stale",
+			scheme, scheme)
+	}
+	hosts, query, _ := strings.Cut(strings.TrimPrefix(text, scheme), "?")
+	var config Config
+	for _, host := range strings.Split(strings.TrimSuffix(hosts, "/"), ",") {
+		if host == "" {
+			return Config{}, invalid("connection string", "must not contain an empty host")
+		}
+		if !strings.Contains(host[strings.LastIndex(host, "]")+1:], ":") {
+			host += ":" + defaultPort
+		}
+		config.Endpoints = append(config.Endpoints, host)
+	}
+	if err := config.setParameters(query); err != nil {
+		return Config{}, err
+	}
+	return config, nil
+}
+
+func isAddressList(text string) bool {
+	withoutSchemes := strings.NewReplacer("http://", "", "https://", "").Replace(text)
+	return !strings.Contains(withoutSchemes, "://") && !strings.ContainsAny(text, "=?")
+}
+
+func (c *Config) setParameters(query string) error {
+	given := map[string]string{}
+	maxAge, revision := defaultMaxAge, uint64(0)
+	for _, part := range strings.FieldsFunc(query, func(r rune) bool { return r == '&' }) {
+		name, value, found := strings.Cut(part, "=")
+		if !found {
+			return invalid("connection string", "write %q as NAME=VALUE", part)
+		}
+		if _, twice := given[name]; twice {
+			return invalidParameter(name, "must be given only once")
+		}
+		given[name] = value
+
+		var err error
+		switch name {
+		case "read":
+			if value != "linearizable" && value != "stale" && value != "at_least" {
+				err = invalidParameter(name, "must be linearizable, stale or at_least, is %q", value)
+			}
+		case "max_age":
+			maxAge, err = parseDuration(name, value, 0)
+		case "revision":
+			revision, err = parseNumber(name, value, 0, math.MaxUint64)
+		case "deadline":
+			c.Deadline, err = parseDuration(name, value, time.Millisecond)
+		case "session_ttl":
+			c.SessionTTL, err = parseDuration(name, value, time.Second)
+		case "exactly_once":
+			c.DisableExactlyOnce, err = isSwitchedOff(name, value)
+		case "streaming":
+			c.DisableStreaming, err = isSwitchedOff(name, value)
+		case "connections":
+			var connections uint64
+			connections, err = parseNumber(name, value, 1, maxConnections)
+			c.Connections = int(connections)
+		default:
+			err = invalidParameter(name, "is unknown; the parameters are read, max_age, revision, deadline, session_ttl, "+
+				"exactly_once, connections, streaming")
+		}
+		if err != nil {
+			return err
+		}
+	}
+
+	switch read := given["read"]; {
+	case given["max_age"] != "" && read != "stale":
+		return invalidParameter("max_age", "can only be used with read=stale")
+	case given["revision"] != "" && read != "at_least":
+		return invalidParameter("revision", "can only be used with read=at_least")
+	case given["revision"] == "" && read == "at_least":
+		return invalidParameter("read", "at_least also needs revision=REVISION")
+	case read == "stale":
+		c.Read = Stale(maxAge)
+	case read == "at_least":
+		c.Read = AtLeast(revision)
+	}
+	return nil
+}
+
+func invalidParameter(name, format string, arguments ...any) error {
+	return invalid("connection parameter "+name, format, arguments...)
+}
+
+var timeUnits = map[string]time.Duration{
+	"ms": time.Millisecond, "s": time.Second, "m": time.Minute, "h": time.Hour, "d": 24 * time.Hour, "w": 7 * 24 * time.Hour,
+}
+
+func parseDuration(name, text string, least time.Duration) (time.Duration, error) {
+	unitName := strings.TrimLeft(text, "0123456789")
+	unit, known := timeUnits[unitName]
+	number, err := strconv.ParseInt(strings.TrimSuffix(text, unitName), 10, 64)
+	if !known || err != nil || number > math.MaxInt64/int64(unit) {
+		return 0, invalidParameter(name, "must be a time like 500ms, 5s, 2m, 1h or 30d, is %q", text)
+	}
+	duration := time.Duration(number) * unit
+	if duration < least {
+		return 0, invalidParameter(name, "must be at least %v, is %s", least, text)
+	}
+	return duration, nil
+}
+
+func parseNumber(name, text string, least, most uint64) (uint64, error) {
+	number, err := strconv.ParseUint(text, 10, 64)
+	if err != nil || number < least || number > most {
+		return 0, invalidParameter(name, "must be a number from %d to %d, is %q", least, most, text)
+	}
+	return number, nil
+}
+
+func isSwitchedOff(name, text string) (bool, error) {
+	if text != "true" && text != "false" {
+		return false, invalidParameter(name, "must be true or false, is %q", text)
+	}
+	return text == "false", nil
+}
+
+// resolved checks the settings, and returns them with defaults filled in and files read into TLS and Token.
+func (c Config) resolved() (Config, error) {
+	if c.Deadline == 0 {
+		c.Deadline = defaultDeadline
+	}
+	if c.SessionTTL == 0 {
+		c.SessionTTL = defaultSessionTTL
+	}
+	if c.Connections == 0 {
+		c.Connections = 1
+	}
+	switch {
+	case len(c.Endpoints) == 0:
+		return c, invalid("endpoints", "at least one is needed, like 127.0.0.1:7401")
+	case c.SessionTTL < time.Second || c.SessionTTL > 24*time.Hour:
+		return c, invalid("session TTL", "must be from 1s to 24h, is %v", c.SessionTTL)
+	case c.Connections < 1 || c.Connections > maxConnections:
+		return c, invalid("connections", "must be from 1 to %d, is %d", maxConnections, c.Connections)
+	}
+	err := checkDeadline(c.Deadline)
+	if err == nil {
+		_, err = c.Read.options()
+	}
+	if err == nil {
+		c.TLS, err = c.loadTLS()
+	}
+	if err == nil {
+		c.Token, err = c.loadToken()
+	}
+	return c, err
+}
+
+func checkDeadline(deadline time.Duration) error {
+	if deadline < time.Millisecond || deadline > maxDeadline {
+		return invalid("deadline", "must be from 1ms to %v, is %v", maxDeadline, deadline)
+	}
+	return nil
+}
+
+func (c Config) loadTLS() (*tls.Config, error) {
+	hasIdentity := c.CertFile != "" || c.KeyFile != ""
+	if c.TLS == nil && c.CAFile == "" {
+		if hasIdentity {
+			return nil, invalid("certificate", "needs TLS; also set CAFile")
+		}
+		return nil, nil
+	}
+	settings := &tls.Config{MinVersion: tls.VersionTLS12}
+	if c.TLS != nil {
+		settings = c.TLS.Clone()
+	}
+	if c.CAFile != "" {
+		authority, err := readText("ca", c.CAFile)
+		if err != nil {
+			return nil, err
+		}
+		if settings.RootCAs == nil {
+			settings.RootCAs = x509.NewCertPool()
+		}
+		settings.RootCAs = settings.RootCAs.Clone()
+		if !settings.RootCAs.AppendCertsFromPEM(authority) {
+			return nil, invalid("ca", "%s must hold a certificate in PEM", c.CAFile)
+		}
+	}
+	if hasIdentity {
+		identity, err := c.loadIdentity()
+		if err != nil {
+			return nil, err
+		}
+		settings.Certificates = append([]tls.Certificate{identity}, settings.Certificates...)
+	}
+	return settings, nil
+}
+
+func (c Config) loadIdentity() (tls.Certificate, error) {
+	if c.CertFile == "" || c.KeyFile == "" {
+		return tls.Certificate{}, invalid("certificate", "set both CertFile and KeyFile")
+	}
+	certificate, err := readText("certificate", c.CertFile)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	key, err := readText("key", c.KeyFile)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	identity, err := tls.X509KeyPair(certificate, key)
+	if err != nil {
+		return identity, invalid("certificate", "%s and %s must be a certificate and its key in PEM: %v", c.CertFile, c.KeyFile, err)
+	}
+	return identity, nil
+}
+
+// loadToken never puts the token into an error.
+func (c Config) loadToken() (string, error) {
+	token := c.Token
+	switch {
+	case token == "" && c.TokenFile == "":
+		return "", nil
+	case token != "" && c.TokenFile != "":
+		return "", invalid("token", "set Token or TokenFile, not both")
+	case c.TLS == nil:
+		return "", invalid("token", "needs TLS, or it would be sent in plain text; also set CAFile")
+	case c.TokenFile != "":
+		content, err := readText("token", c.TokenFile)
+		if err != nil {
+			return "", err
+		}
+		token = string(content)
+	}
+	token = strings.TrimSpace(token)
+	if token == "" || strings.IndexFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) >= 0 {
+		return "", invalid("token", "must be as it was given: printable characters without spaces")
+	}
+	return token, nil
+}
+
+func readText(field, path string) ([]byte, error) {
+	content, err := os.ReadFile(path)
+	if err != nil {
+		return nil, invalid(field, "%v", err)
+	}
+	return bytes.TrimPrefix(content, []byte(byteOrderMark)), nil
+}
+
+// normalizeAddress reduces an address, which may be written as a URL, to host:port.
+func normalizeAddress(address string, withTLS bool) (string, error) {
+	authority := strings.TrimSpace(address)
+	switch {
+	case withTLS && strings.HasPrefix(authority, "http://"):
+		return "", invalid("endpoint", "%q must begin with https:// or with the host, since this client speaks TLS", address)
+	case !withTLS && strings.HasPrefix(authority, "https://"):
+		return "", invalid("endpoint", "%q is for TLS; also set CAFile", address)
+	}
+	authority = strings.TrimSuffix(strings.TrimPrefix(strings.TrimPrefix(authority, "http://"), "https://"), "/")
+	host, port, splitErr := net.SplitHostPort(authority)
+	number, portErr := strconv.ParseUint(port, 10, 16)
+	parsed, parseErr := url.Parse("//" + authority)
+	if splitErr != nil || portErr != nil || parseErr != nil || host == "" || number == 0 || parsed.Host != authority {
+		return "", invalid("endpoint", "%q must be host:port, like 127.0.0.1:7401", address)
+	}
+	return strings.ToLower(authority), nil
+}

@@ -1,0 +1,339 @@
+package meshstore
+
+import (
+	"context"
+	"io"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	grpcbackoff "google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/metadata"
+)
+
+const (
+	firstCooldown = 100 * time.Millisecond
+	maxCooldown   = 3 * time.Second
+	// streamsPerConnection stays below the 64 watches and 100 calls that a node allows on one connection.
+	streamsPerConnection = 48
+	maxResponseBytes     = 64 << 20
+	// unmeasured is the round trip to a node that has not answered yet.
+	unmeasured = time.Hour
+)
+
+// endpoint is one address of a node, with its connections and what the client has seen of it.
+type endpoint struct {
+	address string
+	life    context.Context
+	config  *Config
+
+	mu sync.Mutex
+	// shared are the connections for calls that end soon, used in rotation.
+	shared []*connection
+	turn   int
+	// lasting are the connections for streams and calls that wait. Those would block the shared ones.
+	lasting []*lastingConnection
+	// failures counts the attempts in a row that got no answer. After each, other endpoints are preferred for a longer time.
+	failures      int
+	cooldownUntil time.Time
+	roundTrips    []time.Duration
+	lastProbe     *probe
+}
+
+type lastingConnection struct {
+	*grpc.ClientConn
+	streams int
+}
+
+// exchange makes one attempt of a unary call.
+func (e *endpoint) exchange(ctx context.Context, method *method, body []byte, options []grpc.CallOption) ([]byte, *Error) {
+	if method.waits {
+		connection, err := e.reserve()
+		if err != nil {
+			return nil, err
+		}
+		defer e.release(connection)
+		return unary(ctx, connection.ClientConn, method.path, body, options)
+	}
+	connection, err := e.sharedConnection()
+	if err != nil {
+		return nil, err
+	}
+	// A query would hold up the other calls in the stream, and options of gRPC apply only to ordinary calls.
+	if !e.config.DisableStreaming && len(body) <= maxMultiplexedBytes && !writesByFilter[method.name] && len(options) == 0 {
+		if answer, err := connection.multiplex(ctx, e.life, method.path, body); err != errNoMultiplexing {
+			return answer, err
+		}
+	}
+	return unary(ctx, connection.ClientConn, method.path, body, options)
+}
+
+func unary(ctx context.Context, connection *grpc.ClientConn, path string, body []byte, options []grpc.CallOption) ([]byte, *Error) {
+	stream, err := openUnary(ctx, connection, path, options)
+	if err != nil {
+		return nil, err
+	}
+	return finishUnary(stream, body)
+}
+
+// openUnary is a step of its own, because only a failure in it proves that the request was not sent.
+func openUnary(ctx context.Context, connection *grpc.ClientConn, path string, options []grpc.CallOption) (grpc.ClientStream, *Error) {
+	options = append([]grpc.CallOption{grpc.ForceCodec(bytesCodec{})}, options...)
+	stream, err := connection.NewStream(ctx, &grpc.StreamDesc{}, path, options...)
+	if err != nil {
+		return nil, fromConnect(err)
+	}
+	return stream, nil
+}
+
+func finishUnary(stream grpc.ClientStream, body []byte) ([]byte, *Error) {
+	// After io.EOF the reason comes from RecvMsg.
+	if err := stream.SendMsg(&body); err != nil && err != io.EOF {
+		return nil, fromStatus(err)
+	}
+	var answer []byte
+	if err := stream.RecvMsg(&answer); err != nil {
+		return nil, fromStatus(err)
+	}
+	return answer, nil
+}
+
+// heldStream is a stream on a lasting connection. It frees its place when it ends.
+type heldStream struct {
+	grpc.ClientStream
+	cancel context.CancelFunc
+}
+
+func (e *endpoint) openStream(ctx context.Context, description *grpc.StreamDesc, path string, options ...grpc.CallOption) (*heldStream, *Error) {
+	connection, err := e.reserve()
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	stream, cause := connection.NewStream(ctx, description, path, options...)
+	if cause != nil {
+		cancel()
+		e.release(connection)
+		return nil, fromConnect(cause)
+	}
+	go func() {
+		<-stream.Context().Done()
+		cancel()
+		e.release(connection)
+	}()
+	return &heldStream{ClientStream: stream, cancel: cancel}, nil
+}
+
+// openServerStream opens a stream of answers to one request.
+func (e *endpoint) openServerStream(ctx context.Context, path string, request any) (*heldStream, *Error) {
+	stream, err := e.openStream(ctx, &grpc.StreamDesc{ServerStreams: true}, path)
+	if err != nil {
+		return nil, err
+	}
+	if err := stream.SendMsg(request); err != nil && err != io.EOF {
+		stream.cancel()
+		return nil, fromStatus(err)
+	}
+	return stream, nil
+}
+
+// openLasting opens a stream that outlives the attempt. The context attempt limits open, and life the stream.
+func openLasting(attempt, life context.Context, open func(context.Context) (*heldStream, *Error)) (*heldStream, *Error) {
+	ctx, cancel := context.WithCancel(life)
+	var stream *heldStream
+	var err *Error
+	opened := make(chan struct{})
+	go func() {
+		stream, err = open(ctx)
+		close(opened)
+	}()
+	select {
+	case <-opened:
+	case <-attempt.Done():
+		cancel()
+		<-opened
+		return nil, errorf(ErrUnavailable, "no answer")
+	}
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+	go func() {
+		<-stream.Context().Done()
+		cancel()
+	}()
+	return stream, nil
+}
+
+func (e *endpoint) sharedConnection() (*connection, *Error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if len(e.shared) < e.config.Connections {
+		dialed, err := e.dial()
+		if err != nil {
+			return nil, err
+		}
+		e.shared = append(e.shared, &connection{ClientConn: dialed})
+	}
+	e.turn = (e.turn + 1) % len(e.shared)
+	return e.shared[e.turn], nil
+}
+
+// reserve takes a place on a lasting connection, and opens one if all are full.
+func (e *endpoint) reserve() (*lastingConnection, *Error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, connection := range e.lasting {
+		if connection.streams < streamsPerConnection {
+			connection.streams++
+			return connection, nil
+		}
+	}
+	dialed, err := e.dial()
+	if err != nil {
+		return nil, err
+	}
+	connection := &lastingConnection{ClientConn: dialed, streams: 1}
+	e.lasting = append(e.lasting, connection)
+	return connection, nil
+}
+
+// release frees a place. One unused connection stays open for the next stream.
+func (e *endpoint) release(released *lastingConnection) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	released.streams--
+	if released.streams > 0 {
+		return
+	}
+	var kept []*lastingConnection
+	for _, connection := range e.lasting {
+		if connection.streams > 0 || connection == released {
+			kept = append(kept, connection)
+		} else {
+			go connection.Close()
+		}
+	}
+	e.lasting = kept
+}
+
+// dial uses Dial and WithInsecure, since their successors are missing in the gRPC of Debian 12.
+func (e *endpoint) dial() (*grpc.ClientConn, *Error) {
+	if e.life.Err() != nil {
+		return nil, errorf(ErrClosed, "the client is closed")
+	}
+	options := []grpc.DialOption{
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second, PermitWithoutStream: true}),
+		grpc.WithConnectParams(grpc.ConnectParams{
+			Backoff:           grpcbackoff.Config{BaseDelay: firstCooldown, Multiplier: 2, Jitter: 0.2, MaxDelay: maxBackoff},
+			MinConnectTimeout: probeTimeout,
+		}),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
+	}
+	if e.config.TLS == nil {
+		options = append(options, grpc.WithInsecure())
+	} else {
+		options = append(options, grpc.WithTransportCredentials(credentials.NewTLS(e.config.TLS)))
+	}
+	if e.config.Token != "" {
+		options = append(options, grpc.WithPerRPCCredentials(bearer(e.config.Token)))
+	}
+	connection, err := grpc.Dial("passthrough:///"+e.address, options...)
+	if err != nil {
+		return nil, invalid("endpoint", "%v", err)
+	}
+	return connection, nil
+}
+
+// disconnect closes all connections. The next call opens new ones, unless the client is closed.
+func (e *endpoint) disconnect() {
+	e.mu.Lock()
+	shared, lasting := e.shared, e.lasting
+	e.shared, e.lasting = nil, nil
+	e.mu.Unlock()
+	for _, connection := range shared {
+		connection.Close()
+	}
+	for _, connection := range lasting {
+		connection.Close()
+	}
+}
+
+func (e *endpoint) markFailed() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.cooldownUntil = time.Now().Add(doubled(firstCooldown, e.failures, maxCooldown))
+	e.failures++
+}
+
+func (e *endpoint) markAlive() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.failures, e.cooldownUntil = 0, time.Time{}
+}
+
+func (e *endpoint) isCoolingDown() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return time.Now().Before(e.cooldownUntil)
+}
+
+// followsLeader says whether the node had a leader when it was last asked.
+func (e *endpoint) followsLeader() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	last := e.lastProbe
+	return last != nil && isClosed(last.done) && last.status.GetLeaderId() != 0 && !last.status.GetWithoutQuorum()
+}
+
+func (e *endpoint) addRoundTrip(roundTrip time.Duration) {
+	const kept = 6
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.roundTrips = append(e.roundTrips, roundTrip); len(e.roundTrips) > kept {
+		e.roundTrips = e.roundTrips[1:]
+	}
+}
+
+// roundTrip is the shortest recent one. Longer ones measure load, not distance. A node that has stopped answering counts as far
+// away, so that calls do not wait for it after each cooldown; a refresh finds it again.
+func (e *endpoint) roundTrip() time.Duration {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	shortest := unmeasured
+	for _, roundTrip := range e.roundTrips {
+		if roundTrip < shortest && e.failures == 0 {
+			shortest = roundTrip
+		}
+	}
+	return shortest
+}
+
+// bearer sends a token with each call.
+type bearer string
+
+func (b bearer) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
+	return map[string]string{"authorization": "Bearer " + string(b)}, nil
+}
+
+func (bearer) RequireTransportSecurity() bool { return true }
+
+// bytesCodec passes messages that are already encoded.
+type bytesCodec struct{}
+
+func (bytesCodec) Name() string { return "proto" }
+
+func (bytesCodec) Marshal(message any) ([]byte, error) { return *message.(*[]byte), nil }
+
+// Unmarshal copies, since gRPC may reuse its buffer.
+func (bytesCodec) Unmarshal(data []byte, message any) error {
+	*message.(*[]byte) = append([]byte(nil), data...)
+	return nil
+}
+
+// withoutHeaders drops the fence and the transaction of a call from its context.
+func withoutHeaders(ctx context.Context) context.Context {
+	return metadata.NewOutgoingContext(ctx, nil)
+}

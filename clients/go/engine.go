@@ -1,0 +1,289 @@
+package meshstore
+
+import (
+	"context"
+	"errors"
+	"math"
+	"sync"
+	"time"
+
+	pb "meshstore/meshstorev1"
+)
+
+// EngineConfig holds the settings of an Engine. Mesh and Node are required.
+type EngineConfig struct {
+	// Mesh and Node name a node of the topology.
+	Mesh, Node string
+	// TTL is how long the node stays present after its process has died, from 1 s to 30 days. Default: 10 s.
+	TTL time.Duration
+	// State is stored as the node's state in JSON, for as long as it is present. With nil none is stored.
+	State any
+	// Metric says what makes a path short. Default: ByCost.
+	Metric Metric
+	// Claim is how long the engine's claims on messages last. With 0 the settings of its mailbox decide.
+	Claim time.Duration
+}
+
+// Engine is a node of a mesh that is present. Many goroutines may use it at once.
+//
+// The presence ends with Close, when another process joins under the same name, when the node is evicted, or when the store has not
+// heard from it for its TTL. Its link reports, state and claims end with it. From then on the store refuses its writes with
+// ErrFenced. While the store cannot be reached, the engine keeps its paths and goes on trying.
+type Engine struct {
+	// client sends the fence of the presence with its writes.
+	client  *Client
+	name    string
+	nodeID  string
+	lease   uint64
+	token   uint64
+	metric  Metric
+	mailbox *Mailbox
+	ending  *ending
+
+	mu    sync.Mutex
+	graph graph
+	// paths is nil until somebody asks for the paths of this graph.
+	paths *Paths
+	// changed is closed and replaced when the graph changes.
+	changed chan struct{}
+}
+
+// Link is what a node observes about its link to another.
+type Link struct {
+	// Peer is the name of the other node.
+	Peer string
+	Up   bool
+	// Latency is 0 if it was not measured.
+	Latency time.Duration
+	// Loss is the share of packets that are lost, from 0 to 1.
+	Loss float64
+}
+
+// Join makes a node of a mesh present, with the default settings; see JoinConfig.
+func (c *Client) Join(ctx context.Context, mesh, node string) (*Engine, error) {
+	return c.JoinConfig(ctx, EngineConfig{Mesh: mesh, Node: node})
+}
+
+// JoinConfig makes a node of a mesh present, and replaces a process that is present under its name. It returns when the engine
+// knows its paths. The context limits only this call. Errors: ErrNotFound if the mesh has no such node.
+func (c *Client) JoinConfig(ctx context.Context, config EngineConfig) (*Engine, error) {
+	request, err := config.request()
+	if err != nil {
+		return nil, err
+	}
+	joined, err := pb.NewPresenceClient(c).Join(ctx, request)
+	if err != nil {
+		return nil, err
+	}
+	engine := &Engine{
+		client: c.WithFence(joined.Fence.GetLock(), joined.Fence.GetToken()),
+		name:   config.Node, nodeID: joined.NodeId, lease: joined.Lease, token: joined.Fence.GetToken(), metric: config.Metric,
+		ending: newEnding(c.life), changed: make(chan struct{}),
+	}
+	engine.mailbox = engine.client.Mailbox(config.Node).WithClaim(config.Claim)
+	engine.mailbox.lease, engine.mailbox.engine = joined.Lease, engine
+
+	loaded := engine.changed
+	go engine.followGraph(joined)
+	go func() {
+		// Only the store's word ends a presence. The fence makes it safe to go on without it.
+		if !c.plain().keepAlive(engine.ending.life, joined.Lease, fromMillis(joined.TtlMs), func(time.Duration) {}) {
+			engine.lose()
+		}
+	}()
+
+	select {
+	case <-loaded:
+		return engine, nil
+	case <-engine.Done():
+		err = engine.Err()
+	case <-ctx.Done():
+		err = errorf(ctx.Err(), "%v, waiting for the graph of the mesh %s", ctx.Err(), config.Mesh)
+	}
+	// If this fails, the presence expires by itself.
+	_ = engine.Close()
+	return nil, err
+}
+
+func (c EngineConfig) request() (*pb.JoinRequest, error) {
+	if c.Metric != ByCost && c.Metric != ByLatency {
+		return nil, invalid("Metric", "must be ByCost or ByLatency, is %d", c.Metric)
+	}
+	if c.Claim != 0 && (c.Claim < 100*time.Millisecond || c.Claim > 12*time.Hour) {
+		return nil, invalid("Claim", "must be 0, or from 100ms to 12h, is %v", c.Claim)
+	}
+	ttl, err := toMillis("TTL", c.TTL)
+	request := &pb.JoinRequest{Mesh: c.Mesh, Node: c.Node, TtlMs: ttl}
+	if err == nil && c.State != nil {
+		var state []byte
+		state, err = encodeJSON("State", c.State)
+		request.StateJson = optional(string(state))
+	}
+	return request, err
+}
+
+// followGraph keeps the graph current for as long as the engine lives. An engine that can no longer follow it ends, since its paths
+// would be wrong without anybody knowing.
+func (e *Engine) followGraph(joined *pb.JoinResponse) {
+	// In this mode a node that is cut off goes on serving the watch.
+	client := e.client.WithRead(AtLeast(joined.Revision))
+	request := &pb.WatchRequest{What: &pb.WatchRequest_Graph{Graph: &pb.WatchGraph{MeshId: joined.MeshId}}}
+	watch, err := client.Watch(e.ending.life, request, Current())
+	if err != nil {
+		e.ending.end(err)
+		return
+	}
+	for event := range watch.Events() {
+		e.mu.Lock()
+		e.graph.apply(event)
+		present := e.graph.presenceOf(e.nodeID).GetToken() == e.token
+		e.paths = nil
+		close(e.changed)
+		e.changed = make(chan struct{})
+		e.mu.Unlock()
+		if !present {
+			e.lose()
+		}
+	}
+	e.ending.end(watch.Err())
+}
+
+// lose ends the engine because its presence has ended.
+func (e *Engine) lose() {
+	e.ending.end(errorf(ErrFenced, "the node %s is no longer present in this process: another process has joined under its name, "+
+		"it was evicted, or the store has not heard from it in time; stop, or join again", e.name))
+}
+
+// explain ends the engine if an error shows that its presence has ended. It returns the error to report. The engine may be nil.
+func (e *Engine) explain(err error) error {
+	if e == nil || err == nil || errors.Is(err, ErrUnknownOutcome) {
+		return err
+	}
+	if details := asError(err); details.Kind == ErrFenced || details.Kind == ErrNotFound && details.Resource == "lease" {
+		e.lose()
+	}
+	if reason := e.Err(); reason != nil {
+		return reason
+	}
+	return err
+}
+
+// Name returns the name of the engine's node, which is also that of its mailbox.
+func (e *Engine) Name() string { return e.name }
+
+// Done is closed when the engine has ended.
+func (e *Engine) Done() <-chan struct{} { return e.ending.life.Done() }
+
+// Err returns nil until the engine has ended. Then it returns ErrFenced if the presence was lost, ErrClosed after Close, or the
+// error that has ended the watch of the graph, such as ErrPermissionDenied.
+func (e *Engine) Err() error { return e.ending.err() }
+
+// Close ends the presence now. If that fails, it ends after its TTL.
+func (e *Engine) Close() error {
+	e.ending.end(errorf(ErrClosed, "the engine %s is closed", e.name))
+	if e.client.life.Err() != nil {
+		return nil
+	}
+	return e.client.plain().revoke(e.client.life, e.lease)
+}
+
+// Client returns a client whose writes fail with ErrFenced once the presence has ended.
+func (e *Engine) Client() *Client { return e.client }
+
+// Mailbox returns the engine's mailbox. Claims that are made through it end with the presence.
+func (e *Engine) Mailbox() *Mailbox { return e.mailbox }
+
+// Receive claims the next message to this node. It waits for one until the context or the engine ends.
+func (e *Engine) Receive(ctx context.Context) (*Delivery, error) { return e.mailbox.Receive(ctx) }
+
+// Send puts a message from this node into the mailbox of another; see Client.Send.
+func (e *Engine) Send(ctx context.Context, to string, content []byte) (Sent, error) {
+	sent, err := e.client.Send(ctx, Message{From: e.name, To: to, Content: content})
+	return sent, e.explain(err)
+}
+
+// SendOnce is Send with a key against duplicates; see Client.SendOnce.
+func (e *Engine) SendOnce(ctx context.Context, key, to string, content []byte) (Sent, error) {
+	sent, err := e.client.SendOnce(ctx, key, Message{From: e.name, To: to, Content: content})
+	return sent, e.explain(err)
+}
+
+// SendOp is Send as a part of an acknowledgement.
+func (e *Engine) SendOp(to string, content []byte) Op {
+	return SendOp(Message{From: e.name, To: to, Content: content})
+}
+
+// SaveState replaces the node's state with a value in JSON of up to 56 KiB. It is deleted when the presence ends.
+func (e *Engine) SaveState(ctx context.Context, state any) error {
+	_, err := e.client.WithLease(e.lease).NodeStates().PutJSON(ctx, e.name, state)
+	return e.explain(err)
+}
+
+// ReportLinks reports up to 1,000 links of this node. Reports about other peers stay. A link carries paths once one of its ends
+// reports it as up, and neither as down. Report as often as you measure: the store drops reports that differ little from the last.
+//
+// Errors: ErrNotFound if a peer is no node of the mesh. The reports about the other peers are stored all the same.
+func (e *Engine) ReportLinks(ctx context.Context, links ...Link) error {
+	if len(links) == 0 {
+		return nil
+	}
+	request := &pb.ReportLinksRequest{Node: e.name, Token: e.token}
+	for _, link := range links {
+		if link.Latency < 0 || link.Latency.Microseconds() >= math.MaxUint32 {
+			return invalid("Latency", "must be from 0 to 71m, is %v for %s", link.Latency, link.Peer)
+		}
+		microseconds := uint32((link.Latency + time.Microsecond - 1).Microseconds())
+		request.Links = append(request.Links, &pb.LinkReport{Peer: link.Peer, Up: link.Up, LatencyUs: optional(microseconds), Loss: link.Loss})
+	}
+	response, err := pb.NewPresenceClient(e.client).ReportLinks(ctx, request)
+	if unknown := response.GetUnknownPeers(); len(unknown) > 0 {
+		missing := errorf(ErrNotFound, "the mesh has no nodes %q; the links to other peers were reported", unknown)
+		missing.Resource, missing.Name = "node", unknown[0]
+		return missing
+	}
+	return e.explain(err)
+}
+
+// ReportApplied reports that this node has applied a revision of the topology.
+func (e *Engine) ReportApplied(ctx context.Context, revision uint64) error {
+	return e.reportRevision(ctx, revision, nil)
+}
+
+// ReportFailed reports that this node could not apply a revision of the topology, and why, in 1 to 1,024 bytes.
+func (e *Engine) ReportFailed(ctx context.Context, revision uint64, reason string) error {
+	return e.reportRevision(ctx, revision, &reason)
+}
+
+func (e *Engine) reportRevision(ctx context.Context, revision uint64, failure *string) error {
+	request := &pb.ReportRevisionRequest{Node: e.name, Token: e.token, Revision: revision, Failure: failure}
+	_, err := pb.NewPresenceClient(e.client).ReportRevision(ctx, request)
+	return e.explain(err)
+}
+
+// Paths returns the shortest paths from this node, without a call. The result does not change: ask again for each decision.
+func (e *Engine) Paths() *Paths {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.paths == nil {
+		e.paths = e.graph.paths(e.name, e.metric)
+		e.paths.changed = e.changed
+	}
+	return e.paths
+}
+
+// WaitForPath returns the path to a node as soon as there is one. It waits until the context or the engine ends.
+func (e *Engine) WaitForPath(ctx context.Context, to string) (Path, error) {
+	for e.Err() == nil {
+		paths := e.Paths()
+		if path, ok := paths.To(to); ok {
+			return path, nil
+		}
+		select {
+		case <-paths.Changed():
+		case <-e.Done():
+		case <-ctx.Done():
+			return Path{}, errorf(ctx.Err(), "%v, waiting for a path from %s to %s", ctx.Err(), e.name, to)
+		}
+	}
+	return Path{}, e.Err()
+}

@@ -1,0 +1,307 @@
+package meshstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protowire"
+)
+
+// The kinds of errors, for errors.Is. A call that runs out of time matches context.DeadlineExceeded, and one that is cancelled
+// matches context.Canceled.
+var (
+	// ErrUnknownOutcome matches every error of a write that may have been executed, in addition to the error's own kind. A write
+	// that fails with any other error has changed nothing.
+	ErrUnknownOutcome = errors.New("outcome unknown")
+
+	// ErrInvalidArgument: the request or a setting breaks a rule.
+	ErrInvalidArgument = errors.New("invalid argument")
+	// ErrNotFound: there is nothing to read or delete.
+	ErrNotFound = errors.New("not found")
+	// ErrAlreadyExists: it exists, and the call does not overwrite.
+	ErrAlreadyExists = errors.New("exists already")
+	// ErrConditionFailed: a condition of the call is false. Read again, then decide.
+	ErrConditionFailed = errors.New("condition failed")
+	// ErrFenced: the write carried the fence of a lock or a presence that has ended.
+	ErrFenced = errors.New("fenced")
+	// ErrRefused: the stored data does not allow the change.
+	ErrRefused = errors.New("refused")
+	// ErrConflict: others changed data that the call depends on. Try again.
+	ErrConflict = errors.New("conflict")
+	// ErrTransactionAborted: nothing of the transaction was written. Begin a new one.
+	ErrTransactionAborted = errors.New("transaction aborted")
+	// ErrUnauthenticated: the node does not accept the token or the certificate.
+	ErrUnauthenticated = errors.New("unauthenticated")
+	// ErrPermissionDenied: the caller lacks a grant.
+	ErrPermissionDenied = errors.New("permission denied")
+	// ErrViewTooOld: no node keeps the revision of a page cursor any more. Start the list again.
+	ErrViewTooOld = errors.New("view too old")
+	// ErrNoLongerCovered: no node has all changes after the revision. Watch from the current content.
+	ErrNoLongerCovered = errors.New("no longer covered")
+	// ErrTooStale: no node is as fresh as the read mode requires.
+	ErrTooStale = errors.New("too stale")
+	// ErrUnavailable: no node can serve the call at the moment.
+	ErrUnavailable = errors.New("unavailable")
+	// ErrResourceExhausted: a node is too busy, a quota is used up, or something is full.
+	ErrResourceExhausted = errors.New("resource exhausted")
+	// ErrFull is the ErrResourceExhausted that waiting does not cure: a full mailbox, namespace, collection or disk.
+	ErrFull = errors.New("full")
+	// ErrSessionExpired: the session ended before the outcome of a write was known. Read whether the write was executed.
+	ErrSessionExpired = errors.New("session expired")
+	// ErrClaimLost is the ErrNotFound for a delivery whose claim has ended. Somebody else may have the message now.
+	ErrClaimLost = errors.New("claim lost")
+	// ErrLeaseLost: a lease has expired, or may have.
+	ErrLeaseLost = errors.New("lease lost")
+	// ErrUnexpected: an answer that this client does not understand.
+	ErrUnexpected = errors.New("unexpected answer")
+	// ErrClosed: the client, engine or lease was closed.
+	ErrClosed = errors.New("closed")
+)
+
+// Error is the type of the errors of this package. Use errors.Is for the kind, and errors.As for the details.
+type Error struct {
+	// Kind is one of the Err variables, context.DeadlineExceeded or context.Canceled.
+	Kind error
+	// Message says what happened.
+	Message string
+	// MayHaveApplied is set if the write may have been executed, or may still be.
+	MayHaveApplied bool
+	// Field names the argument or setting of an ErrInvalidArgument.
+	Field string
+	// Resource and Name say what is missing or exists already, such as "state" and its key.
+	Resource, Name string
+	// RetryAfter is the wait that a node asks for with ErrResourceExhausted.
+	RetryAfter time.Duration
+
+	// leader is the address of the leader, if the node named one.
+	leader string
+	// status is the status as a node sent it; nil if the error arose in the client or on the way.
+	status *status.Status
+}
+
+func (e *Error) Error() string {
+	if e.MayHaveApplied && !strings.Contains(e.Message, "may have been applied") {
+		return e.Message + "; the write may have been applied"
+	}
+	return e.Message
+}
+
+// Unwrap returns Kind.
+func (e *Error) Unwrap() error { return e.Kind }
+
+// Is matches the errors that are no Kind, but follow from the details.
+func (e *Error) Is(target error) bool {
+	switch target {
+	case ErrUnknownOutcome:
+		return e.MayHaveApplied
+	case ErrFull:
+		return e.Kind == ErrResourceExhausted && e.RetryAfter >= maxDeadline
+	case ErrClaimLost:
+		return e.Kind == ErrNotFound && e.Resource == "claim"
+	}
+	return false
+}
+
+// GRPCStatus lets status.Code and status.FromError read the error.
+func (e *Error) GRPCStatus() *status.Status {
+	if e.status != nil && !e.MayHaveApplied {
+		return e.status
+	}
+	code := codes.Unknown
+	switch e.Kind {
+	case context.DeadlineExceeded:
+		code = codes.DeadlineExceeded
+	case context.Canceled, ErrClosed:
+		code = codes.Canceled
+	}
+	for _, reason := range reasons {
+		if reason.kind == e.Kind && !e.MayHaveApplied {
+			code = reason.code
+		}
+	}
+	return status.New(code, e.Error())
+}
+
+// retryable says whether the same call may succeed later.
+func (e *Error) retryable() bool {
+	switch e.Kind {
+	case ErrConflict, ErrUnavailable, ErrUnknownOutcome, ErrTooStale, context.DeadlineExceeded:
+		return true
+	}
+	return e.Kind == ErrResourceExhausted && !e.Is(ErrFull)
+}
+
+// aboutAddress says whether the error concerns the address that was called, so that only another address can help.
+func (e *Error) aboutAddress() bool {
+	return e.Kind == ErrInvalidArgument && (e.Field == "endpoint" || e.Field == "ca")
+}
+
+func errorf(kind error, format string, arguments ...any) *Error {
+	return &Error{Kind: kind, Message: fmt.Sprintf(format, arguments...)}
+}
+
+func invalid(field, format string, arguments ...any) *Error {
+	err := errorf(ErrInvalidArgument, "invalid %s: %s", field, fmt.Sprintf(format, arguments...))
+	err.Field = field
+	return err
+}
+
+// unknown is the error of an attempt that was sent, and got no answer.
+func unknown(format string, arguments ...any) *Error {
+	err := errorf(ErrUnknownOutcome, format, arguments...)
+	err.MayHaveApplied = true
+	return err
+}
+
+// reasons has the kind and the gRPC code for each reason that a node can give.
+var reasons = map[string]struct {
+	kind error
+	code codes.Code
+}{
+	"INVALID_ARGUMENT":    {ErrInvalidArgument, codes.InvalidArgument},
+	"NOT_FOUND":           {ErrNotFound, codes.NotFound},
+	"ALREADY_EXISTS":      {ErrAlreadyExists, codes.AlreadyExists},
+	"REFUSED":             {ErrRefused, codes.FailedPrecondition},
+	"CONFLICT":            {ErrConflict, codes.Aborted},
+	"CONDITION_FAILED":    {ErrConditionFailed, codes.Aborted},
+	"FENCED":              {ErrFenced, codes.FailedPrecondition},
+	"SESSION_EXPIRED":     {ErrSessionExpired, codes.FailedPrecondition},
+	"VIEW_TOO_OLD":        {ErrViewTooOld, codes.OutOfRange},
+	"NO_LONGER_COVERED":   {ErrNoLongerCovered, codes.OutOfRange},
+	"TOO_STALE":           {ErrTooStale, codes.FailedPrecondition},
+	"NOT_APPLIED":         {ErrUnavailable, codes.Unavailable},
+	"OUTCOME_UNKNOWN":     {ErrUnknownOutcome, codes.Unknown},
+	"DEADLINE_EXCEEDED":   {context.DeadlineExceeded, codes.DeadlineExceeded},
+	"TOO_BUSY":            {ErrResourceExhausted, codes.ResourceExhausted},
+	"PERMISSION_DENIED":   {ErrPermissionDenied, codes.PermissionDenied},
+	"UNAUTHENTICATED":     {ErrUnauthenticated, codes.Unauthenticated},
+	"TRANSACTION_ABORTED": {ErrTransactionAborted, codes.Aborted},
+	"UNEXPECTED":          {ErrUnexpected, codes.Internal},
+}
+
+// fromStatus converts the error of a request that was sent.
+func fromStatus(cause error) *Error {
+	received := status.Convert(cause)
+	details := map[string][]byte{}
+	for _, detail := range received.Proto().GetDetails() {
+		details[strings.TrimPrefix(detail.GetTypeUrl(), "type.googleapis.com/google.rpc.")] = detail.GetValue()
+	}
+	info := details["ErrorInfo"]
+	reason, known := reasons[textField(info, 1)]
+	if !known || textField(info, 2) != "meshstore" {
+		return fromTransport(received)
+	}
+	facts := map[string]string{}
+	for _, entry := range bytesFields(info, 3) {
+		facts[textField(entry, 1)] = textField(entry, 2)
+	}
+	err := &Error{Kind: reason.kind, Message: received.Message(), leader: facts["leader"], status: received}
+	switch err.Kind {
+	case ErrInvalidArgument:
+		err.Field = textField([]byte(textField(details["BadRequest"], 1)), 1)
+	case ErrNotFound, ErrAlreadyExists:
+		err.Resource = textField(details["ResourceInfo"], 1)
+		err.Name = textField(details["ResourceInfo"], 2)
+	case ErrResourceExhausted:
+		milliseconds, _ := strconv.ParseUint(facts["retry_after_ms"], 10, 64)
+		err.RetryAfter = fromMillis(milliseconds)
+	case context.DeadlineExceeded:
+		// Only a clear "no" is certain.
+		err.MayHaveApplied = facts["may_have_applied"] != "false"
+	case ErrUnknownOutcome, ErrUnexpected:
+		err.MayHaveApplied = true
+	}
+	return err
+}
+
+// fromTransport converts a status that no node made. Its sender cannot know whether the call was executed.
+func fromTransport(received *status.Status) *Error {
+	text := received.Message()
+	switch received.Code() {
+	case codes.Unimplemented:
+		return errorf(ErrUnavailable, "the node does not know this call: it runs an older meshstore, or is no meshstore node")
+	case codes.InvalidArgument, codes.OutOfRange:
+		return invalid("request", "%s", text)
+	case codes.PermissionDenied:
+		return errorf(ErrPermissionDenied, "permission denied: %s", text)
+	case codes.Unauthenticated:
+		return errorf(ErrUnauthenticated, "unauthenticated: %s", text)
+	}
+	if err := fromHandshake(text); err != nil {
+		return err
+	}
+	return unknown("%s", text)
+}
+
+// fromConnect converts the error of a request that was never sent.
+func fromConnect(cause error) *Error {
+	text := status.Convert(cause).Message()
+	if err := fromHandshake(text); err != nil {
+		return err
+	}
+	return errorf(ErrUnavailable, "%s", text)
+}
+
+// fromHandshake recognises mistakes in the settings for TLS, which gRPC reports only as text. It returns nil for all else.
+func fromHandshake(text string) *Error {
+	switch {
+	case strings.Contains(text, "x509: certificate signed by unknown authority"):
+		return invalid("ca", "the node's certificate is not signed by the given authority; give the cluster's ca.crt")
+	case strings.Contains(text, "x509: certificate is valid for"), strings.Contains(text, "x509: cannot validate certificate for"),
+		strings.Contains(text, "x509: certificate is not valid for any names"):
+		return invalid("endpoint", "call the node by a name in its certificate (%s)", text)
+	case strings.Contains(text, "first record does not look like a TLS handshake"):
+		return invalid("endpoint", "the node does not speak TLS at this address; connect without a CA, or call its client address")
+	case strings.Contains(text, "remote error: tls: ") && strings.Contains(text, "certificate"):
+		return errorf(ErrUnauthenticated, "the node refuses the client's certificate (%s)", text)
+	}
+	return nil
+}
+
+// bytesFields returns the values of a string or message field of an encoded message. The details of errors are read this way
+// because their generated package has moved between modules, and importing it breaks builds that mix old and new versions.
+func bytesFields(message []byte, wanted protowire.Number) [][]byte {
+	var values [][]byte
+	for len(message) > 0 {
+		number, wireType, length := protowire.ConsumeField(message)
+		if length < 0 {
+			break
+		}
+		if number == wanted && wireType == protowire.BytesType {
+			_, _, tagLength := protowire.ConsumeTag(message)
+			value, _ := protowire.ConsumeBytes(message[tagLength:])
+			values = append(values, value)
+		}
+		message = message[length:]
+	}
+	return values
+}
+
+func textField(message []byte, number protowire.Number) string {
+	if values := bytesFields(message, number); len(values) > 0 {
+		return string(values[0])
+	}
+	return ""
+}
+
+func fromMillis(milliseconds uint64) time.Duration {
+	if milliseconds > math.MaxInt64/uint64(time.Millisecond) {
+		return math.MaxInt64
+	}
+	return time.Duration(milliseconds) * time.Millisecond
+}
+
+// toMillis converts a duration for a request. It rounds up, since 0 often selects a default.
+func toMillis(field string, duration time.Duration) (uint64, error) {
+	if duration < 0 {
+		return 0, invalid(field, "must not be negative, is %v", duration)
+	}
+	return (uint64(duration) + uint64(time.Millisecond) - 1) / uint64(time.Millisecond), nil
+}

@@ -1,0 +1,183 @@
+package meshstore
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	pb "meshstore/meshstorev1"
+)
+
+// maxRequestBytes is the size of the largest request that a node reads.
+const maxRequestBytes = 4<<20 + 64<<10
+
+// Invoke makes a unary call for a generated client of the package meshstorev1. It chooses the node and retries, numbers a write
+// in the session, gives a read the client's read mode unless the request has one, and sends a page cursor to the node that made
+// it. Leave the request's Attempt empty.
+func (c *Client) Invoke(ctx context.Context, path string, request, response any, options ...grpc.CallOption) error {
+	method, err := methodAt(path)
+	if err != nil {
+		return err
+	}
+	in, isMessage := request.(proto.Message)
+	out, isResponse := response.(proto.Message)
+	if !isMessage || !isResponse || in.ProtoReflect().Descriptor() != method.request {
+		return invalid("request", "%s takes a %s, not a %T", method.name, method.request.Name(), request)
+	}
+	err = c.invoke(ctx, method, in, out, options)
+	if err != nil && method.writes {
+		return c.failedWrite(err)
+	}
+	return err
+}
+
+func (c *Client) invoke(ctx context.Context, method *method, request, response proto.Message, options []grpc.CallOption) error {
+	call, err := c.newCall(ctx, method, c.deadline)
+	if err != nil {
+		return err
+	}
+	defer call.cancel()
+	body, err := call.encode(request)
+	if err != nil {
+		return err
+	}
+
+	var answer []byte
+	send := func(ctx context.Context, to *endpoint, attempt *pb.Attempt) (err *Error) {
+		body := body
+		if attempt != nil {
+			body = withField(method.request.Fields().ByName("attempt"), attempt, body)
+		}
+		answer, err = to.exchange(ctx, method, body, options)
+		return err
+	}
+	if method.writes && method.request.Fields().ByName("attempt") != nil {
+		err = call.runInSession(send)
+	} else {
+		err = call.run(func(ctx context.Context, to *endpoint) *Error { return send(ctx, to, nil) })
+	}
+	if err != nil {
+		return err
+	}
+
+	if err := proto.Unmarshal(answer, response); err != nil {
+		return &Error{Kind: ErrUnexpected, Message: fmt.Sprintf("the answer to %s cannot be read: %v", method.name, err),
+			MayHaveApplied: method.writes}
+	}
+	if leader, ok := field(response.ProtoReflect(), "leader_id", protoreflect.Uint64Kind); ok && method.needsLeader {
+		c.cluster.setLeaderID(leader.Uint())
+	}
+	if cursor, ok := field(response.ProtoReflect(), "next_cursor", protoreflect.StringKind); ok {
+		c.cursors.remember(cursor.String(), call.last)
+	}
+	return nil
+}
+
+// encode returns the bytes of a request with the client's read mode, and notes which node should get it.
+func (c *call) encode(request proto.Message) ([]byte, error) {
+	if receive, ok := request.(*pb.ReceiveRequest); ok && receive != nil && receive.RequestId == 0 {
+		// With an id a retry gets the messages that a lost answer has claimed.
+		receive = proto.Clone(receive).(*pb.ReceiveRequest)
+		receive.RequestId = randomID()
+		request = receive
+	}
+	message := request.ProtoReflect()
+	if _, ok := field(message, "attempt", protoreflect.MessageKind); ok {
+		return nil, invalid("attempt", "leave it empty, since the client numbers its writes itself")
+	}
+	body, err := proto.Marshal(request)
+	if err != nil {
+		return nil, invalid("request", "keys, names and JSON must be UTF-8 (%v)", err)
+	}
+	if len(body) > maxRequestBytes {
+		return nil, invalid("request", "must have at most %d bytes, has %d", maxRequestBytes, len(body))
+	}
+	if cursor := cursorOf(message); cursor != "" {
+		c.preferred = c.client.cursors.owner(cursor)
+	}
+
+	readField := message.Descriptor().Fields().ByName("read")
+	if readField == nil || c.client.transaction != nil {
+		return body, nil
+	}
+	read, _ := message.Get(readField).Message().Interface().(*pb.ReadOptions)
+	if read.GetMode() == nil {
+		if read, err = c.client.read.options(); err != nil {
+			return nil, err
+		}
+		if read != nil {
+			body = withField(readField, read, body)
+		}
+	}
+	c.routeRead(read)
+	return body, nil
+}
+
+// withField puts a field in front of an encoded message. Decoders merge the two, so the caller's request is never changed, and
+// is encoded once for all attempts.
+func withField(descriptor protoreflect.FieldDescriptor, value proto.Message, body []byte) []byte {
+	encoded := encodeNumbers(value)
+	joined := make([]byte, 0, len(encoded)+len(body)+8)
+	joined = protowire.AppendTag(joined, descriptor.Number(), protowire.BytesType)
+	return append(protowire.AppendBytes(joined, encoded), body...)
+}
+
+// encodeNumbers encodes a message without strings, which cannot fail.
+func encodeNumbers(message proto.Message) []byte {
+	encoded, _ := proto.Marshal(message)
+	return encoded
+}
+
+// NewStream opens a stream for a generated client of the package meshstorev1, at a node that can be reached. A stream that breaks
+// is not resumed. Watch does that for watches, and StoreMessage and GetMessage for large messages.
+func (c *Client) NewStream(ctx context.Context, description *grpc.StreamDesc, path string, options ...grpc.CallOption) (grpc.ClientStream, error) {
+	method, err := methodAt(path)
+	if err != nil {
+		return nil, err
+	}
+	call, err := c.newCall(ctx, method, c.deadline)
+	if err != nil {
+		return nil, err
+	}
+	defer call.cancel()
+	var stream *heldStream
+	err = call.run(func(attempt context.Context, to *endpoint) (err *Error) {
+		stream, err = openLasting(attempt, call.caller, func(ctx context.Context) (*heldStream, *Error) {
+			return to.openStream(ctx, description, path, options...)
+		})
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &convertingStream{ClientStream: stream, client: c, caller: ctx, writes: method.writes}, nil
+}
+
+// convertingStream returns the errors of this package.
+type convertingStream struct {
+	grpc.ClientStream
+	client *Client
+	caller context.Context
+	writes bool
+}
+
+func (s *convertingStream) RecvMsg(message any) error {
+	cause := s.ClientStream.RecvMsg(message)
+	if cause == nil || cause == io.EOF {
+		return cause
+	}
+	err := fromStatus(cause)
+	mayHaveApplied := err.MayHaveApplied && s.writes
+	if interruption := s.client.interruption(s.caller); interruption != nil {
+		err = interruption
+	} else if err.Kind == ErrUnknownOutcome && !s.writes {
+		err.Kind = ErrUnavailable
+	}
+	err.MayHaveApplied = mayHaveApplied
+	return err
+}

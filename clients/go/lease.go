@@ -1,0 +1,136 @@
+package meshstore
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "meshstore/meshstorev1"
+)
+
+// Lease is a lease that the client keeps alive. Records that are attached to it (see Client.WithLease) are deleted when it ends.
+//
+// It counts as lost as soon as it may have expired. The client measures from before its last answered request, and the store from
+// when that request arrived. So a program stops relying on its lease while the lease still exists.
+type Lease struct {
+	client *Client
+	id     uint64
+	ending *ending
+	// expiry is the uptime until which the lease is certain to exist.
+	expiry atomic.Int64
+}
+
+// GrantLease creates a lease with a time to live from 1 s to 30 days. It is renewed until Revoke, or until the client is closed.
+// The context limits only this call.
+func (c *Client) GrantLease(ctx context.Context, ttl time.Duration) (*Lease, error) {
+	milliseconds, err := toMillis("time to live", ttl)
+	if err != nil {
+		return nil, err
+	}
+	sent := uptime()
+	response, err := pb.NewLeaseClient(c).Grant(ctx, &pb.GrantLeaseRequest{TtlMs: milliseconds})
+	if err != nil {
+		return nil, err
+	}
+	lease := &Lease{client: c.plain(), id: response.Id, ending: newEnding(c.life)}
+	// The store counts in whole milliseconds.
+	renewed := func(sent time.Duration) { lease.expiry.Store(int64(sent + ttl - time.Millisecond)) }
+	renewed(sent)
+	go func() {
+		if !lease.client.keepAlive(lease.ending.life, lease.id, ttl, renewed) {
+			lease.ending.end(errorf(ErrLeaseLost, "lease %d has expired or was revoked; grant a new one", lease.id))
+		}
+	}()
+	go func() {
+		// Timers stand still while the machine is suspended, so the clock is read at least once a second.
+		for lease.Err() == nil {
+			sleep(lease.ending.life, clamp(time.Duration(lease.expiry.Load())-uptime(), 0, time.Second))
+		}
+	}()
+	return lease, nil
+}
+
+// ID returns the id of the lease.
+func (l *Lease) ID() uint64 { return l.id }
+
+// Done is closed when the lease is lost or revoked, or the client is closed.
+func (l *Lease) Done() <-chan struct{} { return l.ending.life.Done() }
+
+// Err returns nil while the lease is certain to exist. Afterwards it returns ErrLeaseLost, or ErrClosed after Revoke and Close.
+func (l *Lease) Err() error {
+	if uptime() >= time.Duration(l.expiry.Load()) {
+		l.ending.end(errorf(ErrLeaseLost, "lease %d could not be renewed in time, and may have expired; grant a new one", l.id))
+	}
+	return l.ending.err()
+}
+
+// Revoke ends the lease, and deletes what is attached to it. It is no error if it has expired. After an error it expires by itself.
+func (l *Lease) Revoke(ctx context.Context) error {
+	l.ending.end(errorf(ErrClosed, "lease %d was revoked", l.id))
+	return l.client.revoke(ctx, l.id)
+}
+
+func (c *Client) revoke(ctx context.Context, id uint64) error {
+	_, err := pb.NewLeaseClient(c).Revoke(ctx, &pb.RevokeLeaseRequest{Id: id})
+	if errors.Is(err, ErrNotFound) {
+		return nil
+	}
+	return err
+}
+
+// keepAlive renews a lease after each third of its time, and tells renewed the uptime from before each answered request. It returns
+// true when life ends, and false if the store no longer has the lease.
+func (c *Client) keepAlive(life context.Context, id uint64, ttl time.Duration, renewed func(sent time.Duration)) bool {
+	// Several attempts must fit into the life of the lease, whatever the client's deadline is.
+	leases := pb.NewLeaseClient(c.WithDeadline(clamp(ttl/2, time.Second, defaultDeadline)))
+	for wait := ttl / 3; sleep(life, wait); {
+		sent := uptime()
+		_, err := leases.KeepAlive(life, &pb.KeepAliveRequest{Ids: []uint64{id}})
+		switch {
+		case err == nil:
+			renewed(sent)
+			wait = ttl/3 - (uptime() - sent)
+		case errors.Is(err, ErrNotFound):
+			return false
+		default:
+			wait = clamp(ttl/50, firstBackoff, maxBackoff)
+		}
+	}
+	return true
+}
+
+// ending is the life of a lease or an engine, and the reason for its end.
+type ending struct {
+	life   context.Context
+	cancel context.CancelFunc
+
+	mu     sync.Mutex
+	reason error
+}
+
+// newEnding returns a life that ends with that of the client at the latest.
+func newEnding(client context.Context) *ending {
+	life, cancel := context.WithCancel(client)
+	return &ending{life: life, cancel: cancel}
+}
+
+// end does nothing if the life has ended before.
+func (e *ending) end(reason error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.life.Err() == nil {
+		e.reason = reason
+		e.cancel()
+	}
+}
+
+func (e *ending) err() error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.reason == nil && e.life.Err() != nil {
+		return errorf(ErrClosed, "the client is closed")
+	}
+	return e.reason
+}

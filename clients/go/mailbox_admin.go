@@ -1,0 +1,129 @@
+package meshstore
+
+import (
+	"context"
+	"math"
+	"time"
+
+	pb "meshstore/meshstorev1"
+)
+
+// MailboxSettings are the settings of a mailbox. A field that is 0 means no limit, or the default.
+type MailboxSettings struct {
+	// MaxMessages is the number of messages at which the mailbox is full, dead letters included.
+	MaxMessages int
+	// RefuseWhenFull gives senders ErrFull. By default a full mailbox drops its oldest messages.
+	RefuseWhenFull bool
+	// MaxAge is the time after which a message is deleted, at least 1 s.
+	MaxAge time.Duration
+	// MaxDeliveries is the number of deliveries after which a message that was not acknowledged becomes a dead letter.
+	MaxDeliveries int
+	// Claim is how long claims last. Default: 30 s.
+	Claim time.Duration
+	// DedupWindow is how long the keys of SendOnce are remembered, from 1 s to 7 days. Default: 2 minutes.
+	DedupWindow time.Duration
+}
+
+// MailboxStatus counts the messages of a mailbox by their state.
+type MailboxStatus struct {
+	// Depth is the sum of Ready, Claimed and Delayed.
+	Depth, Ready, Claimed, Delayed, DeadLetters int
+	// OldestAge is how long ago the oldest ready or claimed message arrived.
+	OldestAge time.Duration
+	// Settings are the mailbox's own, or else those of all mailboxes.
+	Settings MailboxSettings
+}
+
+// DeadLetter is a message that is no longer delivered. Delete it with Client.DeleteMessage, or send it back with Redrive.
+type DeadLetter struct {
+	StoredMessage
+	// Count is how often it was delivered.
+	Count int
+	// Reason is that of Reject, or says that the last claim was lost.
+	Reason string
+}
+
+// Configure replaces the settings of the mailbox. Those of the mailbox "" apply to all that have none of their own.
+func (m *Mailbox) Configure(ctx context.Context, settings MailboxSettings) error {
+	if settings.MaxMessages < 0 || settings.MaxDeliveries < 0 || int64(settings.MaxDeliveries) > math.MaxUint32 {
+		return invalid("settings", "MaxMessages must not be negative, and MaxDeliveries must be from 0 to 4,294,967,295")
+	}
+	maxAge, ageErr := toMillis("MaxAge", settings.MaxAge)
+	claim, claimErr := toMillis("Claim", settings.Claim)
+	window, windowErr := toMillis("DedupWindow", settings.DedupWindow)
+	for _, err := range []error{ageErr, claimErr, windowErr} {
+		if err != nil {
+			return err
+		}
+	}
+	converted := &pb.MailboxSettings{
+		MaxMessages: optional(uint64(settings.MaxMessages)), MaxDeliveries: optional(uint32(settings.MaxDeliveries)),
+		MaxAgeMs: optional(maxAge), ClaimMs: optional(claim), DedupWindowMs: optional(window),
+	}
+	if settings.RefuseWhenFull {
+		converted.WhenFull = pb.MailboxSettings_REFUSE
+	}
+	_, err := pb.NewMailboxClient(m.client).Configure(ctx, &pb.ConfigureMailboxRequest{Mailbox: m.name, Settings: converted})
+	return m.engine.explain(err)
+}
+
+// Status shows how many messages the mailbox has, and its settings.
+func (m *Mailbox) Status(ctx context.Context) (MailboxStatus, error) {
+	response, err := pb.NewMailboxClient(m.client).Show(ctx, &pb.ShowMailboxRequest{Mailbox: m.name})
+	if err != nil {
+		return MailboxStatus{}, err
+	}
+	status, settings := response.Status, response.Settings
+	return MailboxStatus{
+		Depth:       int(status.GetDepth()),
+		Ready:       int(status.GetReady()),
+		Claimed:     int(status.GetClaimed()),
+		Delayed:     int(status.GetDelayed()),
+		DeadLetters: int(status.GetDeadLetters()),
+		OldestAge:   fromMillis(status.GetOldestAgeMs()),
+		Settings: MailboxSettings{
+			MaxMessages:    int(settings.GetMaxMessages()),
+			RefuseWhenFull: settings.GetWhenFull() == pb.MailboxSettings_REFUSE,
+			MaxAge:         fromMillis(settings.GetMaxAgeMs()),
+			MaxDeliveries:  int(settings.GetMaxDeliveries()),
+			Claim:          fromMillis(settings.GetClaimMs()),
+			DedupWindow:    fromMillis(settings.GetDedupWindowMs()),
+		},
+	}, nil
+}
+
+// DeadLetters returns up to limit dead letters in the order of their arrival, or all if limit is 0.
+func (m *Mailbox) DeadLetters(ctx context.Context, limit int) ([]DeadLetter, error) {
+	return collect(limit, func(page *pb.PageRequest) ([]DeadLetter, string, error) {
+		listed, err := pb.NewMailboxClient(m.client).ListDeadLetters(ctx, &pb.ListDeadLettersRequest{Mailbox: m.name, Page: page})
+		return convertAll(listed.GetDeadLetters(), func(letter *pb.DeadLetter) DeadLetter {
+			return DeadLetter{storedMessage(letter.Message, letter.Version), int(letter.DeliveryCount), letter.Reason}
+		}), listed.GetNextCursor(), err
+	})
+}
+
+// Redrive puts up to 1,000 dead letters back into the queue, as if they had never been delivered. Errors: ErrNotFound if an ID is
+// not that of a dead letter.
+func (m *Mailbox) Redrive(ctx context.Context, ids ...string) error {
+	if len(ids) == 0 {
+		return nil
+	}
+	_, err := pb.NewMailboxClient(m.client).Redrive(ctx, &pb.RedriveRequest{Mailbox: m.name, Ids: ids})
+	return m.engine.explain(err)
+}
+
+// RedriveAll puts all dead letters back into the queue, and returns how many it has put back, also after an error.
+func (m *Mailbox) RedriveAll(ctx context.Context) (int, error) {
+	// The number at the start is the bound, since consumers may reject the messages again as fast as they come back.
+	fresh := m.client.WithRead(Linearizable()).Mailbox(m.name)
+	status, err := fresh.Status(ctx)
+	total := 0
+	for err == nil && total < status.DeadLetters {
+		var response *pb.RedriveResponse
+		if response, err = pb.NewMailboxClient(m.client).Redrive(ctx, &pb.RedriveRequest{Mailbox: m.name}); response.GetCount() == 0 {
+			break
+		}
+		total += int(response.Count)
+	}
+	return total, m.engine.explain(err)
+}

@@ -1,0 +1,130 @@
+package meshstore
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	pb "meshstore/meshstorev1"
+)
+
+// maxValueBytes is the size of the largest content that fits into one request.
+const maxValueBytes = 1 << 20
+
+// Message is a message from one node of a mesh to another.
+type Message struct {
+	// ID, From and To have 1 to 255 bytes. A message overwrites the one with the same ID.
+	ID   string `json:"id"`
+	From string `json:"from"`
+	To   string `json:"to"`
+	// Content has at most 64 MiB.
+	Content []byte `json:"content"`
+	// Timestamp is in whatever unit the senders use. It orders lists, but not mailboxes.
+	Timestamp int64 `json:"timestamp"`
+}
+
+// StoredMessage is a message as the store has it.
+type StoredMessage struct {
+	Message
+	Version Version
+	// Size is the size of the content. Lists and watches leave out a Content of more than 1 MiB; GetMessage reads it.
+	Size int
+}
+
+func (m Message) proto() *pb.Message {
+	return &pb.Message{Id: m.ID, From: m.From, To: m.To, Content: m.Content, Timestamp: m.Timestamp}
+}
+
+// completed fills in ID and Timestamp, for the calls in which the store does not.
+func (m Message) completed() Message {
+	if m.ID == "" {
+		m.ID = fmt.Sprintf("%016x%016x", randomID(), randomID())
+	}
+	if m.Timestamp == 0 {
+		m.Timestamp = time.Now().UnixMilli()
+	}
+	return m
+}
+
+func messageFrom(m *pb.Message) Message {
+	return Message{ID: m.GetId(), From: m.GetFrom(), To: m.GetTo(), Content: m.GetContent(), Timestamp: m.GetTimestamp()}
+}
+
+func storedMessage(message *pb.Message, version *pb.Version) StoredMessage {
+	stored := StoredMessage{Message: messageFrom(message), Version: versionFrom(version), Size: len(message.GetContent())}
+	if large := message.GetLarge(); large != nil {
+		stored.Size = int(large.Size)
+	}
+	return stored
+}
+
+func listedMessage(listed *pb.GetMessageResponse) StoredMessage {
+	return storedMessage(listed.GetMessage(), listed.GetVersion())
+}
+
+// StoreMessage stores a message exactly as it is given, and returns the revision. Content of more than 1 MiB is sent in chunks,
+// with one more second for each MiB; that is not possible in a transaction.
+func (c *Client) StoreMessage(ctx context.Context, message Message) (revision uint64, err error) {
+	if len(message.Content) > maxValueBytes {
+		revision, err = c.upload(ctx, message)
+		return revision, c.failedWrite(err)
+	}
+	written, err := pb.NewMeshClient(c).StoreMessage(ctx, &pb.StoreMessageRequest{Message: message.proto()})
+	return written.GetRevision(), err
+}
+
+// GetMessage reads a message of any size, without claiming it. Errors: ErrNotFound.
+func (c *Client) GetMessage(ctx context.Context, id string) (StoredMessage, error) {
+	response, err := pb.NewMeshClient(c).GetMessage(ctx, &pb.GetMessageRequest{Id: id})
+	if err != nil {
+		return StoredMessage{}, err
+	}
+	stored := listedMessage(response)
+	switch {
+	case stored.Size == len(stored.Content):
+		return stored, nil
+	case c.transaction == nil:
+		return c.download(ctx, id, stored.Size)
+	}
+	// Streams cannot be part of a transaction, but the content is the right one if its revision is.
+	whole, found, err := c.withContent(ctx, stored)
+	if err == nil && !found {
+		err = errorf(ErrTransactionAborted, "the message %s was changed while the transaction read it; begin a new one", id)
+	}
+	return whole, err
+}
+
+// DeleteMessage deletes a message, and returns the revision. Errors: ErrNotFound.
+func (c *Client) DeleteMessage(ctx context.Context, id string) (revision uint64, err error) {
+	written, err := pb.NewMeshClient(c).DeleteMessage(ctx, &pb.DeleteMessageRequest{Id: id})
+	return written.GetRevision(), err
+}
+
+// MessageFilter selects messages. Its zero value selects all.
+type MessageFilter struct {
+	// From and To select the sender and the receiver.
+	From, To string
+	// Since and Until select the timestamps from Since to just before Until. 0 is no bound.
+	Since, Until int64
+	// Limit is the most messages to return. 0 is no limit.
+	Limit int
+}
+
+// ListMessages returns messages by timestamp, then ID, all at one revision. To consume messages use a Mailbox.
+func (c *Client) ListMessages(ctx context.Context, filter MessageFilter) ([]StoredMessage, error) {
+	return collect(filter.Limit, func(page *pb.PageRequest) ([]StoredMessage, string, error) {
+		listed, err := pb.NewMeshClient(c).ListMessages(ctx, &pb.ListMessagesRequest{
+			From: optional(filter.From), To: optional(filter.To), Since: optional(filter.Since), Until: optional(filter.Until), Page: page,
+		})
+		return convertAll(listed.GetMessages(), listedMessage), listed.GetNextCursor(), err
+	})
+}
+
+// optional returns nil for the zero value.
+func optional[T comparable](value T) *T {
+	var zero T
+	if value == zero {
+		return nil
+	}
+	return &value
+}

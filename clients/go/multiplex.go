@@ -1,0 +1,244 @@
+package meshstore
+
+import (
+	"context"
+	"strconv"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/runtime/protoimpl"
+
+	pb "meshstore/meshstorev1"
+)
+
+const (
+	// maxMultiplexedBytes is the size of the largest request in the shared stream, and the size at which a batch ends.
+	maxMultiplexedBytes = 64 << 10
+	// plainPeriod is how long a node that does not know the service Calls gets ordinary calls. It may be upgraded meanwhile.
+	plainPeriod = time.Minute
+)
+
+// errNoMultiplexing means that a call was not executed, and must be made as an ordinary call.
+var errNoMultiplexing = errorf(ErrUnavailable, "the node does not know the service Calls")
+
+// connection carries small calls in one stream, since a stream for each would be most of their cost. Calls that wait to be sent
+// go in one message, and answers find their calls by number. The first call opens the stream; after it has ended, the next call
+// opens another.
+type connection struct {
+	*grpc.ClientConn
+
+	// mu also guards the streams.
+	mu         sync.Mutex
+	current    *callStream
+	plainUntil time.Time
+}
+
+type callStream struct {
+	lastNumber uint64
+	// queue has the calls that are not sent yet, and givenUp the sent ones whose callers have left.
+	queue   []*pendingCall
+	givenUp []uint64
+	waiting map[uint64]*pendingCall
+	// wake tells the sender that there is work.
+	wake chan struct{}
+}
+
+type pendingCall struct {
+	request *pb.MultiplexedCall
+	sent    bool
+	// done is closed when answer or err is set.
+	done   chan struct{}
+	answer []byte
+	err    *Error
+}
+
+// multiplex makes one attempt of a call in the shared stream, which lasts at most as long as life.
+func (c *connection) multiplex(ctx, life context.Context, path string, body []byte) ([]byte, *Error) {
+	call := &pendingCall{request: &pb.MultiplexedCall{Method: path, Request: body, Headers: callHeaders(ctx)}, done: make(chan struct{})}
+	stream := c.enqueue(life, call)
+	if stream == nil {
+		return nil, errNoMultiplexing
+	}
+	select {
+	case <-call.done:
+		return call.answer, call.err
+	case <-ctx.Done():
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if isClosed(call.done) {
+		return call.answer, call.err
+	}
+	delete(stream.waiting, call.request.Number)
+	if !call.sent {
+		return nil, errorf(ErrUnavailable, "no connection")
+	}
+	stream.givenUp = append(stream.givenUp, call.request.Number)
+	stream.notify()
+	return nil, unknown("no answer")
+}
+
+func callHeaders(ctx context.Context) []*pb.CallHeader {
+	var headers []*pb.CallHeader
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout := clamp(time.Until(deadline), time.Millisecond, maxDeadline).Milliseconds()
+		headers = append(headers, &pb.CallHeader{Name: "grpc-timeout", Value: append(strconv.AppendInt(nil, timeout, 10), 'm')})
+	}
+	outgoing, _ := metadata.FromOutgoingContext(ctx)
+	for name, values := range outgoing {
+		for _, value := range values {
+			headers = append(headers, &pb.CallHeader{Name: name, Value: []byte(value)})
+		}
+	}
+	return headers
+}
+
+// enqueue returns the stream that has taken the call, or nil if the node needs ordinary calls.
+func (c *connection) enqueue(life context.Context, call *pendingCall) *callStream {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if time.Now().Before(c.plainUntil) {
+		return nil
+	}
+	if c.current == nil {
+		c.current = &callStream{waiting: map[uint64]*pendingCall{}, wake: make(chan struct{}, 1)}
+		go c.run(life, c.current)
+	}
+	stream := c.current
+	stream.lastNumber++
+	call.request.Number = stream.lastNumber
+	stream.queue = append(stream.queue, call)
+	stream.waiting[stream.lastNumber] = call
+	stream.notify()
+	return stream
+}
+
+func (s *callStream) notify() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// run opens a stream, and hands its answers to their callers until it ends.
+func (c *connection) run(life context.Context, stream *callStream) {
+	ctx, cancel := context.WithCancel(life)
+	defer cancel()
+	wire, err := pb.NewCallsClient(c.ClientConn).Multiplex(ctx)
+	if err != nil {
+		c.end(stream, fromConnect(err))
+		return
+	}
+	go c.sendBatches(ctx, stream, wire)
+	headers, _ := wire.Header()
+	for {
+		response, err := wire.Recv()
+		switch {
+		case err == nil:
+			c.dispatch(stream, response)
+			continue
+		case len(headers) > 0:
+			// The node had accepted the stream, so whatever ended it says nothing about the calls in it.
+			c.end(stream, unknown("the connection ended: %s", status.Convert(err).Message()))
+		case status.Code(err) == codes.Unimplemented:
+			c.end(stream, errNoMultiplexing)
+		default:
+			c.end(stream, fromStatus(err))
+		}
+		return
+	}
+}
+
+func (c *connection) sendBatches(ctx context.Context, stream *callStream, wire pb.Calls_MultiplexClient) {
+	for {
+		batch, retired := c.nextBatch(stream)
+		switch {
+		case len(batch.Calls)+len(batch.GivenUp) > 0:
+			// The receiver learns the reason of a failure, too.
+			if wire.Send(batch) != nil {
+				return
+			}
+		case retired:
+			_ = wire.CloseSend()
+			return
+		default:
+			select {
+			case <-stream.wake:
+			case <-ctx.Done():
+				return
+			}
+		}
+	}
+}
+
+// nextBatch takes what is to be sent, and says whether the stream gets no more calls.
+func (c *connection) nextBatch(stream *callStream) (batch *pb.MultiplexRequest, retired bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	batch = &pb.MultiplexRequest{GivenUp: stream.givenUp}
+	stream.givenUp = nil
+	for size := 0; len(stream.queue) > 0 && size < maxMultiplexedBytes; stream.queue = stream.queue[1:] {
+		if call := stream.queue[0]; stream.waiting[call.request.Number] != nil {
+			call.sent = true
+			batch.Calls = append(batch.Calls, call.request)
+			size += len(call.request.Method) + len(call.request.Request)
+		}
+	}
+	return batch, c.current != stream
+}
+
+func (c *connection) dispatch(stream *callStream, response *pb.MultiplexResponse) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if response.Closing && c.current == stream {
+		// The node is stopping. It still answers what it gets until this side ends the stream.
+		c.current = nil
+		stream.notify()
+	}
+	for _, answer := range response.Answers {
+		if call := stream.waiting[answer.Number]; call != nil {
+			delete(stream.waiting, answer.Number)
+			call.answer = answer.Response
+			if answer.Status != nil {
+				call.err = fromCallStatus(answer.Status)
+			}
+			close(call.done)
+		}
+	}
+}
+
+// end fails all calls of a stream.
+func (c *connection) end(stream *callStream, err *Error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.current == stream {
+		c.current = nil
+	}
+	if err == errNoMultiplexing {
+		c.plainUntil = time.Now().Add(plainPeriod)
+	}
+	for number, call := range stream.waiting {
+		delete(stream.waiting, number)
+		call.err = err
+		if !call.sent && err.MayHaveApplied {
+			call.err = errorf(ErrUnavailable, "%s", err.Message)
+		}
+		close(call.done)
+	}
+}
+
+func fromCallStatus(received *pb.CallStatus) *Error {
+	whole := status.New(codes.Unknown, "").Proto()
+	// With old versions of gRPC the status is a message of the first protobuf API, which must be wrapped.
+	if proto.Unmarshal(received.Details, protoimpl.X.ProtoMessageV2Of(whole)) != nil {
+		whole.Details = nil
+	}
+	whole.Code, whole.Message = received.Code, received.Message
+	return fromStatus(status.ErrorProto(whole))
+}

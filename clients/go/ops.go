@@ -1,0 +1,124 @@
+package meshstore
+
+import (
+	"context"
+
+	pb "meshstore/meshstorev1"
+)
+
+// Op is a change or a condition, for Client.Apply and for the acknowledgement of a delivery. Both make all their changes at one
+// revision if all their conditions hold, and otherwise none.
+type Op struct {
+	change    *pb.Change
+	condition *pb.Precondition
+	send      *pb.OutgoingMessage
+	err       error
+}
+
+// PutOp creates or overwrites a record, like Put.
+func (t Table) PutOp(key string, value []byte) Op {
+	change := &pb.Change{Lease: t.client.lease}
+	switch t.kind {
+	case stateTable:
+		change.Change = &pb.Change_PutState{PutState: &pb.StateValue{Key: key, Value: value}}
+	case nodeStateTable:
+		change.Change = &pb.Change_SaveNodeState{SaveNodeState: &pb.JsonValue{Key: key, Json: string(value)}}
+	case routeTable:
+		change.Change = &pb.Change_SaveRoute{SaveRoute: &pb.JsonValue{Key: key, Json: string(value)}}
+	case configTable:
+		change.Change = &pb.Change_SaveConfig{SaveConfig: &pb.JsonValue{Key: key, Json: string(value)}}
+	}
+	return Op{change: change}
+}
+
+// PutJSONOp creates or overwrites a record, like PutJSON.
+func (t Table) PutJSONOp(key string, value any) Op {
+	encoded, err := encodeJSON("value", value)
+	if err != nil {
+		return Op{err: err}
+	}
+	return t.PutOp(key, encoded)
+}
+
+// DeleteOp deletes a record. It is no error if there is none.
+func (t Table) DeleteOp(key string) Op {
+	return Op{change: &pb.Change{Change: &pb.Change_Delete{Delete: t.recordID(key)}}}
+}
+
+// IfUnchanged is the condition that this revision has last written the record: give its Version.ModRevision. With 0 the record
+// must not exist.
+func (t Table) IfUnchanged(key string, modRevision uint64) Op {
+	return Op{condition: &pb.Precondition{Record: t.recordID(key), Condition: &pb.Precondition_ModRevision{ModRevision: modRevision}}}
+}
+
+func (t Table) recordID(key string) *pb.RecordId {
+	switch t.kind {
+	case stateTable:
+		return &pb.RecordId{Record: &pb.RecordId_State{State: key}}
+	case nodeStateTable:
+		return &pb.RecordId{Record: &pb.RecordId_NodeState{NodeState: key}}
+	case routeTable:
+		return &pb.RecordId{Record: &pb.RecordId_Route{Route: key}}
+	default:
+		return &pb.RecordId{Record: &pb.RecordId_Config{Config: key}}
+	}
+}
+
+// SendOp sends a message of up to 1 MiB, like Client.Send.
+func SendOp(message Message) Op {
+	if len(message.Content) > maxValueBytes {
+		return Op{err: invalid("content", "a message that is sent together with other changes must have at most 1 MiB, has %d bytes; "+
+			"send it by itself", len(message.Content))}
+	}
+	return Op{send: &pb.OutgoingMessage{Message: message.proto()}}
+}
+
+// transaction is a list of Ops, sorted by kind.
+type transaction struct {
+	changes    []*pb.Change
+	conditions []*pb.Precondition
+	sends      []*pb.OutgoingMessage
+}
+
+func sortOps(ops []Op) (transaction, error) {
+	var sorted transaction
+	for i, op := range ops {
+		switch {
+		case op.err != nil:
+			return sorted, op.err
+		case op.change != nil:
+			sorted.changes = append(sorted.changes, op.change)
+		case op.condition != nil:
+			sorted.conditions = append(sorted.conditions, op.condition)
+		case op.send != nil:
+			sorted.sends = append(sorted.sends, op.send)
+		default:
+			return sorted, invalid("ops", "number %d is empty; make it with PutOp, SendOp or the like", i)
+		}
+	}
+	return sorted, nil
+}
+
+func conditionFailed() error {
+	return errorf(ErrConditionFailed, "a condition does not hold, so nothing was changed; read the records again")
+}
+
+// Apply makes 1 to 1,024 changes at one revision, and returns it. Errors: ErrConditionFailed.
+func (c *Client) Apply(ctx context.Context, ops ...Op) (revision uint64, err error) {
+	sorted, err := sortOps(ops)
+	if err != nil {
+		return 0, c.failedWrite(err)
+	}
+	for _, send := range sorted.sends {
+		message := messageFrom(send.Message).completed()
+		sorted.changes = append(sorted.changes, &pb.Change{Change: &pb.Change_StoreMessage{StoreMessage: message.proto()}})
+	}
+	response, err := pb.NewMeshClient(c).Transact(ctx, &pb.TransactRequest{Preconditions: sorted.conditions, Changes: sorted.changes})
+	if err != nil {
+		return 0, err
+	}
+	if !response.Succeeded {
+		return 0, conditionFailed()
+	}
+	return response.Revision, nil
+}

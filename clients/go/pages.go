@@ -1,0 +1,90 @@
+package meshstore
+
+import (
+	"errors"
+	"sync"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	pb "meshstore/meshstorev1"
+)
+
+const (
+	pageLimit = 1000
+	// listAttempts limits how often a list starts again because its revision is gone.
+	listAttempts = 3
+	// rememberedCursors is how many of the newest cursors are remembered at least.
+	rememberedCursors = 512
+)
+
+// cursorOwners remembers which node made a page cursor. Only that node promises to keep the cursor's revision.
+type cursorOwners struct {
+	mu           sync.Mutex
+	newer, older map[string]*endpoint
+}
+
+func (o *cursorOwners) remember(cursor string, owner *endpoint) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.newer == nil || len(o.newer) >= rememberedCursors {
+		o.newer, o.older = map[string]*endpoint{}, o.newer
+	}
+	o.newer[cursor] = owner
+}
+
+func (o *cursorOwners) owner(cursor string) *endpoint {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if owner := o.newer[cursor]; owner != nil {
+		return owner
+	}
+	return o.older[cursor]
+}
+
+// cursorOf returns the page cursor of a request, or "".
+func cursorOf(request protoreflect.Message) string {
+	if page, ok := field(request, "page", protoreflect.MessageKind); ok {
+		request = page.Message()
+	}
+	if cursor, ok := field(request, "cursor", protoreflect.StringKind); ok {
+		return cursor.String()
+	}
+	return ""
+}
+
+// collect reads a list at one revision, up to limit items, or all of them if it is 0. If the node that keeps the revision is
+// lost, the list starts again.
+func collect[T any](limit int, fetch func(*pb.PageRequest) (items []T, nextCursor string, err error)) ([]T, error) {
+	if limit < 0 {
+		return nil, invalid("limit", "must not be negative, is %d", limit)
+	}
+	var all []T
+	cursor := ""
+	for attempt := 1; ; {
+		page := &pb.PageRequest{Limit: pageLimit, Cursor: cursor}
+		if missing := limit - len(all); limit > 0 && missing < pageLimit {
+			page.Limit = uint32(missing)
+		}
+		items, next, err := fetch(page)
+		if errors.Is(err, ErrViewTooOld) && attempt < listAttempts {
+			all, cursor = nil, ""
+			attempt++
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		all, cursor = append(all, items...), next
+		if cursor == "" || limit > 0 && len(all) >= limit {
+			return all, nil
+		}
+	}
+}
+
+func convertAll[From, To any](items []From, convert func(From) To) []To {
+	converted := make([]To, len(items))
+	for i, item := range items {
+		converted[i] = convert(item)
+	}
+	return converted
+}

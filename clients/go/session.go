@@ -1,0 +1,192 @@
+package meshstore
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	pb "meshstore/meshstorev1"
+)
+
+const (
+	// sessionWindow limits the distance from the lowest unanswered sequence to the next. The store keeps 1,024 outcomes.
+	sessionWindow = 1000
+	// maxSessions is how many sessions a write tries.
+	maxSessions = 4
+)
+
+// session makes retried writes safe. Each write takes the next sequence number, and keeps it for all its attempts. The store
+// answers a number that it has seen with the first outcome.
+//
+// A number is released when its caller has the answer or has given up. An attempt that is still on its way is refused once a
+// later write has told the store so.
+type session struct {
+	id uint64
+	// window has an item for each number from lowest to next.
+	window chan struct{}
+	// stop ends the keep-alives.
+	stop context.CancelFunc
+
+	mu sync.Mutex
+	// lowest is the lowest number that is not released, or next if there is none.
+	lowest, next uint64
+	// released has the numbers above lowest that are released.
+	released map[uint64]bool
+	lastUsed time.Time
+}
+
+// sessionHolder has the session of a client. The first write opens it.
+type sessionHolder struct {
+	// opening is held by the one caller that opens the session.
+	opening chan struct{}
+
+	mu      sync.Mutex
+	current *session
+}
+
+// runInSession makes the attempts of a write, so that it is executed at most once.
+func (c *call) runInSession(send func(ctx context.Context, to *endpoint, attempt *pb.Attempt) *Error) error {
+	if c.client.config.DisableExactlyOnce {
+		return c.run(func(ctx context.Context, to *endpoint) *Error { return send(ctx, to, nil) })
+	}
+	c.repeatable = true
+	for tried := 1; ; tried++ {
+		session, err := c.client.session.get(c)
+		if err != nil {
+			return err
+		}
+		sequence, ok := session.take(c.ctx)
+		if !ok {
+			return c.interrupted()
+		}
+		var attempts uint32
+		err = c.run(func(ctx context.Context, to *endpoint) *Error {
+			attempts++
+			return send(ctx, to, &pb.Attempt{
+				Session: session.id, Sequence: sequence, AnsweredBelow: session.answeredBelow(), Attempt: attempts,
+			})
+		})
+		session.release(sequence, err == nil)
+		if !errors.Is(err, ErrSessionExpired) {
+			return err
+		}
+		c.client.session.forget(session)
+		// A new session would not recognise an attempt that was executed in the old one.
+		if c.mayHaveApplied || tried == maxSessions {
+			return err
+		}
+	}
+}
+
+// get returns the session, and opens one if there is none.
+func (h *sessionHolder) get(call *call) (*session, error) {
+	if current := h.peek(); current != nil {
+		return current, nil
+	}
+	select {
+	case h.opening <- struct{}{}:
+		defer func() { <-h.opening }()
+	case <-call.ctx.Done():
+		return nil, call.interrupted()
+	}
+	if current := h.peek(); current != nil {
+		return current, nil
+	}
+
+	client := call.client.plain()
+	client.deadline = call.client.deadline
+	client.only = call.client.only
+	request := &pb.OpenSessionRequest{TtlMs: uint64(client.config.SessionTTL.Milliseconds())}
+	response, err := pb.NewSessionClient(client).OpenSession(withoutHeaders(call.ctx), request)
+	if err != nil {
+		return nil, err
+	}
+	life, stop := context.WithCancel(client.life)
+	opened := &session{
+		id: response.Session, window: make(chan struct{}, sessionWindow), stop: stop,
+		lowest: 1, next: 1, released: map[uint64]bool{}, lastUsed: time.Now(),
+	}
+	h.mu.Lock()
+	h.current = opened
+	h.mu.Unlock()
+	go h.keepAlive(life, client.plain(), opened)
+	return opened, nil
+}
+
+func (h *sessionHolder) peek() *session {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.current
+}
+
+// forget stops using a session. Writes that have a number in it can finish.
+func (h *sessionHolder) forget(session *session) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	session.stop()
+	if h.current == session {
+		h.current = nil
+	}
+}
+
+func (h *sessionHolder) close(client *Client) {
+	if session := h.peek(); session != nil {
+		h.forget(session)
+		// If this fails, the session expires by itself.
+		_, _ = pb.NewSessionClient(client.WithDeadline(closeTimeout)).CloseSession(client.life, &pb.CloseSessionRequest{Session: session.id})
+	}
+}
+
+// keepAlive renews the session whenever it was idle for a third of its time.
+func (h *sessionHolder) keepAlive(life context.Context, client *Client, session *session) {
+	interval := client.config.SessionTTL / 3
+	for sleep(life, interval) {
+		if session.idleTime() < interval {
+			continue
+		}
+		_, err := pb.NewSessionClient(client).KeepSession(life, &pb.KeepSessionRequest{Session: session.id})
+		if errors.Is(err, ErrSessionExpired) {
+			h.forget(session)
+		}
+	}
+}
+
+// take returns the next number. It waits while the window is full, and returns false if the context ends first.
+func (s *session) take(ctx context.Context) (uint64, bool) {
+	select {
+	case s.window <- struct{}{}:
+	case <-ctx.Done():
+		return 0, false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.next++
+	return s.next - 1, true
+}
+
+func (s *session) release(sequence uint64, answered bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if answered {
+		s.lastUsed = time.Now()
+	}
+	s.released[sequence] = true
+	for s.released[s.lowest] {
+		delete(s.released, s.lowest)
+		s.lowest++
+		<-s.window
+	}
+}
+
+func (s *session) answeredBelow() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.lowest
+}
+
+func (s *session) idleTime() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return time.Since(s.lastUsed)
+}

@@ -1,0 +1,17 @@
+//go:build !linux
+
+package meshstore
+
+import "time"
+
+var processStart = time.Now()
+
+// uptime is the time since a fixed moment. The monotonic clock may stop while the machine is suspended, and the wall clock may be
+// set back, so the later of the two counts.
+func uptime() time.Duration {
+	monotonic, wall := time.Since(processStart), time.Since(processStart.Round(0))
+	if wall > monotonic {
+		return wall
+	}
+	return monotonic
+}

@@ -105,7 +105,7 @@ func (c *Client) JoinConfig(ctx context.Context, config EngineConfig) (*Engine, 
 	return nil, err
 }
 
-func (c EngineConfig) request() (*pb.JoinRequest, error) {
+func (c EngineConfig) request() (*pb.JoinPresenceRequest, error) {
 	if c.Metric != ByCost && c.Metric != ByLatency {
 		return nil, invalid("Metric", "must be ByCost or ByLatency, is %d", c.Metric)
 	}
@@ -113,7 +113,7 @@ func (c EngineConfig) request() (*pb.JoinRequest, error) {
 		return nil, invalid("Claim", "must be 0, or from 100ms to 12h, is %v", c.Claim)
 	}
 	ttl, err := toMillis("TTL", c.TTL)
-	request := &pb.JoinRequest{Mesh: c.Mesh, Node: c.Node, TtlMs: ttl}
+	request := &pb.JoinPresenceRequest{Mesh: c.Mesh, Node: c.Node, TtlMs: ttl}
 	if err == nil && c.State != nil {
 		var state []byte
 		state, err = encodeJSON("State", c.State)
@@ -124,7 +124,7 @@ func (c EngineConfig) request() (*pb.JoinRequest, error) {
 
 // followGraph keeps the graph current for as long as the engine lives. An engine that can no longer follow it ends, since its paths
 // would be wrong without anybody knowing.
-func (e *Engine) followGraph(joined *pb.JoinResponse) {
+func (e *Engine) followGraph(joined *pb.JoinPresenceResponse) {
 	// In this mode a node that is cut off goes on serving the watch.
 	client := e.client.WithRead(AtLeast(joined.Revision))
 	request := &pb.WatchRequest{What: &pb.WatchRequest_Graph{Graph: &pb.WatchGraph{MeshId: joined.MeshId}}}

@@ -19,7 +19,7 @@ const _ = grpc.SupportPackageIsVersion7
 type PresenceClient interface {
 	// Makes a node present: grants a lease and stores the node's state, in one transaction. If the node is present already, the
 	// earlier presence ends in the same transaction. NOT_FOUND if the mesh has no node of this name.
-	Join(ctx context.Context, in *JoinRequest, opts ...grpc.CallOption) (*JoinResponse, error)
+	Join(ctx context.Context, in *JoinPresenceRequest, opts ...grpc.CallOption) (*JoinPresenceResponse, error)
 	// Reports how the links from a node to others work. Reports about peers that are not named stay.
 	//
 	// A report that differs little from the stored one is not stored, so that it costs no write and wakes no watcher: `up` is the
@@ -68,8 +68,8 @@ func NewPresenceClient(cc grpc.ClientConnInterface) PresenceClient {
 	return &presenceClient{cc}
 }
 
-func (c *presenceClient) Join(ctx context.Context, in *JoinRequest, opts ...grpc.CallOption) (*JoinResponse, error) {
-	out := new(JoinResponse)
+func (c *presenceClient) Join(ctx context.Context, in *JoinPresenceRequest, opts ...grpc.CallOption) (*JoinPresenceResponse, error) {
+	out := new(JoinPresenceResponse)
 	err := c.cc.Invoke(ctx, "/meshstore.v1.Presence/Join", in, out, opts...)
 	if err != nil {
 		return nil, err
@@ -128,7 +128,7 @@ func (c *presenceClient) Paths(ctx context.Context, in *PathsRequest, opts ...gr
 type PresenceServer interface {
 	// Makes a node present: grants a lease and stores the node's state, in one transaction. If the node is present already, the
 	// earlier presence ends in the same transaction. NOT_FOUND if the mesh has no node of this name.
-	Join(context.Context, *JoinRequest) (*JoinResponse, error)
+	Join(context.Context, *JoinPresenceRequest) (*JoinPresenceResponse, error)
 	// Reports how the links from a node to others work. Reports about peers that are not named stay.
 	//
 	// A report that differs little from the stored one is not stored, so that it costs no write and wakes no watcher: `up` is the
@@ -174,7 +174,7 @@ type PresenceServer interface {
 type UnimplementedPresenceServer struct {
 }
 
-func (UnimplementedPresenceServer) Join(context.Context, *JoinRequest) (*JoinResponse, error) {
+func (UnimplementedPresenceServer) Join(context.Context, *JoinPresenceRequest) (*JoinPresenceResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Join not implemented")
 }
 func (UnimplementedPresenceServer) ReportLinks(context.Context, *ReportLinksRequest) (*ReportLinksResponse, error) {
@@ -206,7 +206,7 @@ func RegisterPresenceServer(s *grpc.Server, srv PresenceServer) {
 }
 
 func _Presence_Join_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(JoinRequest)
+	in := new(JoinPresenceRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
@@ -218,7 +218,7 @@ func _Presence_Join_Handler(srv interface{}, ctx context.Context, dec func(inter
 		FullMethod: "/meshstore.v1.Presence/Join",
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(PresenceServer).Join(ctx, req.(*JoinRequest))
+		return srv.(PresenceServer).Join(ctx, req.(*JoinPresenceRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }

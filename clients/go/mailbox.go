@@ -214,7 +214,7 @@ func (m *Mailbox) Ack(ctx context.Context, deliveries []*Delivery, ops ...Op) er
 	}
 	request := &pb.AckRequest{Mailbox: m.name, Send: sorted.sends, Preconditions: sorted.conditions, Changes: sorted.changes}
 	for _, delivery := range deliveries {
-		if delivery == nil || delivery.mailbox == nil || delivery.mailbox.name != m.name {
+		if delivery.check() != nil || delivery.mailbox.name != m.name {
 			return invalid("deliveries", "all must have been received from the mailbox %s", m.name)
 		}
 		request.Claims = append(request.Claims, delivery.claim)
@@ -240,12 +240,18 @@ type Delivery struct {
 
 // Ack deletes the message, and applies the ops in the same transaction. So their effect happens exactly once. See Mailbox.Ack.
 func (d *Delivery) Ack(ctx context.Context, ops ...Op) error {
+	if err := d.check(); err != nil {
+		return err
+	}
 	return d.mailbox.Ack(ctx, []*Delivery{d}, ops...)
 }
 
 // Forward is Ack that also passes the message on, with the same ID and Content, and this mailbox as its sender. The content may
 // have at most 1 MiB.
 func (d *Delivery) Forward(ctx context.Context, to string, ops ...Op) error {
+	if err := d.check(); err != nil {
+		return err
+	}
 	message := d.Message
 	message.From, message.To = d.mailbox.name, to
 	return d.Ack(ctx, append([]Op{SendOp(message)}, ops...)...)
@@ -266,6 +272,9 @@ func (d *Delivery) Reject(ctx context.Context, reason string) error {
 }
 
 func (d *Delivery) nack(ctx context.Context, request *pb.NackRequest) error {
+	if err := d.check(); err != nil {
+		return err
+	}
 	request.Mailbox, request.Claims = d.mailbox.name, []*pb.Claim{d.claim}
 	_, err := pb.NewMailboxClient(d.mailbox.client).Nack(ctx, request)
 	return d.mailbox.engine.explain(err)
@@ -277,7 +286,17 @@ func (d *Delivery) Extend(ctx context.Context, duration time.Duration) error {
 	if err != nil {
 		return err
 	}
+	if err := d.check(); err != nil {
+		return err
+	}
 	request := &pb.ExtendRequest{Mailbox: d.mailbox.name, Claims: []*pb.Claim{d.claim}, ClaimMs: milliseconds}
 	_, err = pb.NewMailboxClient(d.mailbox.client).Extend(ctx, request)
 	return d.mailbox.engine.explain(err)
+}
+
+func (d *Delivery) check() error {
+	if d == nil || d.mailbox == nil {
+		return invalid("delivery", "must have been received from a mailbox")
+	}
+	return nil
 }

@@ -1,6 +1,5 @@
 // Package storage is mesh storage behind one interface: messages, state, node states, a consensus log, routes and configuration.
-// It has the names of the package storage of redb's mesh service, so a program that keeps these in PostgreSQL with that package
-// moves to meshstore by changing its import and its Config.
+// A mesh service that uses this interface over PostgreSQL moves to meshstore by changing its import and its Config.
 //
 //	store, err := storage.NewStorage(ctx, storage.ConfigFromGlobal(nil), logger)
 //	if err != nil {

@@ -43,6 +43,7 @@ type cluster struct {
 	// active are the endpoints that calls choose from. The slice is replaced, never changed.
 	active []*endpoint
 	byID   map[uint64]*endpoint
+	id     string
 	// members is the newest list of members, which a node gave in term after it had applied appliedIndex.
 	members            []*pb.Member
 	term, appliedIndex uint64
@@ -218,6 +219,10 @@ func (c *cluster) learn(from *endpoint, status *pb.StatusResponse) {
 	// An address that the user gave works from here, while the one that the node reports may not.
 	if !contains(c.configured, c.byID[status.NodeId]) || contains(c.configured, from) {
 		c.byID[status.NodeId] = from
+	}
+	if status.ClusterId != "" && status.ClusterId != c.id {
+		// A cluster that was restored from a backup counts anew.
+		c.id, c.term, c.appliedIndex = status.ClusterId, 0, 0
 	}
 	if len(status.Members) > 0 && status.AppliedIndex >= c.appliedIndex {
 		c.members, c.appliedIndex = status.Members, status.AppliedIndex

@@ -280,6 +280,14 @@ func (e *endpoint) isCoolingDown() bool {
 	return time.Now().Before(e.cooldownUntil)
 }
 
+// isAnswering is false from an attempt without an answer until the node answers again, for example in a refresh. So a leader that
+// only the other nodes can reach does not delay a call after each cooldown.
+func (e *endpoint) isAnswering() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.failures == 0
+}
+
 // followsLeader says whether the node had a leader when it was last asked.
 func (e *endpoint) followsLeader() bool {
 	e.mu.Lock()

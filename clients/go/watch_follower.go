@@ -15,6 +15,9 @@ const (
 	progressGrace = 3 * time.Second
 	// leaveAtAge is the age of a node's data at which a watch moves to a node that has a leader, if there is one.
 	leaveAtAge = 5 * time.Second
+	// A watch moves to a node whose round trip is less than half as long, with farAway to spare, after stayAtLeast at its own.
+	farAway     = 5 * time.Millisecond
+	stayAtLeast = 5 * time.Second
 )
 
 // follower runs a watch: it chooses a node, turns its messages into events, and continues elsewhere after a failure.
@@ -30,6 +33,8 @@ type follower struct {
 	// start is where the next stream begins, and read how fresh its node must be.
 	start Start
 	read  *pb.ReadOptions
+	// opened is when the current stream began.
+	opened time.Time
 	// left is a node that the watch has left because its data was old.
 	left *endpoint
 }
@@ -158,6 +163,7 @@ func (f *follower) follow(stream *heldStream, node *endpoint) (worked bool, _ *E
 	if !f.hasStarted() {
 		close(f.started)
 	}
+	f.opened = time.Now()
 	silence := 3*fromMillis(f.request.ProgressMs) + progressGrace
 	// parts has the changes so far of a transaction or a snapshot that comes in several messages.
 	var parts []*pb.WatchChange
@@ -199,6 +205,9 @@ func (f *follower) follow(stream *heldStream, node *endpoint) (worked bool, _ *E
 				f.left = node
 				return worked, err
 			}
+			if nearer := f.muchNearerThan(node); nearer != nil {
+				return true, errorf(ErrUnavailable, "%s is nearer", nearer.address)
+			}
 		}
 		worked = true
 	}
@@ -228,6 +237,20 @@ func (f *follower) checkAge(age time.Duration, node *endpoint) *Error {
 	for _, other := range f.client.cluster.all() {
 		if other != node && other.followsLeader() {
 			return errorf(ErrUnavailable, "the data of %s is %v old", node.address, age)
+		}
+	}
+	return nil
+}
+
+// muchNearerThan returns a working node for which the watch should leave its own, or nil. So a watch that had to leave its site
+// comes back.
+func (f *follower) muchNearerThan(node *endpoint) *endpoint {
+	if f.client.only != nil || time.Since(f.opened) < stayAtLeast {
+		return nil
+	}
+	for _, other := range f.client.cluster.all() {
+		if other.followsLeader() && 2*other.roundTrip()+farAway < node.roundTrip() {
+			return other
 		}
 	}
 	return nil

@@ -3,6 +3,8 @@ package meshstore_test
 import (
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -89,4 +91,43 @@ func TestAStaleWatchEndsWhenNoNodeIsFreshEnough(t *testing.T) {
 	cluster.Kill(1)
 	Next(t, watch.Events())
 	Fails(t, watch.Err(), meshstore.ErrTooStale)
+}
+
+func TestAWatchOfAReplacedClusterGetsASnapshot(t *testing.T) {
+	cluster, client := single(t)
+	ctx := Context(t)
+	for i := 0; i < 20; i++ {
+		Must(client.State().Put(ctx, "old", nil))(t)
+	}
+	watch := Must(client.State().Watch(ctx, "", meshstore.Now()))(t)
+	cluster.Kill(1)
+	Check(t, os.RemoveAll(filepath.Join(cluster.Dir, "1")))
+	cluster.Restart(1)
+
+	event := Next(t, watch.Events())
+	Equal(t, []any{event.Snapshot, len(event.Changes)}, []any{true, 0})
+	// The session is gone, too. The write is made in a new one.
+	revision := Must(client.State().Put(ctx, "new", nil))(t)
+	Equal(t, Next(t, watch.Events()).Revision, revision)
+}
+
+func TestAWatchReturnsToTheNearNode(t *testing.T) {
+	t.Parallel()
+	cluster, ctx := Start(t, Options{}), Context(t)
+	cluster.AddLearner()
+	writer := cluster.Client()
+	config, proxies := behindProxies(t, cluster)
+	far, near := proxies[0], proxies[1]
+	far.Delay(100 * time.Millisecond)
+	client := Connect(t, config)
+	near.Cut()
+	watch := Must(client.State().Watch(ctx, "", meshstore.Now()))(t)
+	near.Heal()
+	Eventually(t, "a change comes from the near node", func() bool {
+		const size = 50 << 10
+		before := near.Answered()
+		revision := Must(writer.State().Put(ctx, "k", make([]byte, size)))(t)
+		Equal(t, Next(t, watch.Events()).Revision, revision)
+		return near.Answered()-before >= size
+	})
 }

@@ -13,6 +13,7 @@ type Proxy struct {
 	Address string
 
 	delay    atomic.Int64
+	answered atomic.Int64
 	deaf     atomic.Bool
 	mu       sync.Mutex
 	refusing bool
@@ -69,6 +70,7 @@ func (p *Proxy) pass(from, to net.Conn, answers bool) {
 			continue
 		}
 		if answers {
+			p.answered.Add(int64(length))
 			time.Sleep(time.Duration(p.delay.Load()))
 		}
 		if _, err := to.Write(buffer[:length]); err != nil {
@@ -109,3 +111,6 @@ func (p *Proxy) Connections() int {
 	defer p.mu.Unlock()
 	return len(p.open) / 2
 }
+
+// Answered returns how many bytes the node has sent through the proxy.
+func (p *Proxy) Answered() int { return int(p.answered.Load()) }

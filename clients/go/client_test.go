@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"runtime"
 	"strconv"
 	"testing"
 	"time"
@@ -110,9 +111,10 @@ func TestErrorsHaveDetailsAndCodes(t *testing.T) {
 	Fails(t, set("b"), meshstore.ErrResourceExhausted)
 }
 
+// This test runs alone, since it looks at all goroutines.
 func TestCloseEndsEverything(t *testing.T) {
-	cluster, client := single(t)
-	ctx := Context(t)
+	cluster, ctx := Start(t, Options{}), Context(t)
+	client := cluster.Client()
 	watch := Must(client.State().Watch(ctx, "", meshstore.Now()))(t)
 	lease := Must(client.GrantLease(ctx, time.Minute))(t)
 	Check(t, client.Close())
@@ -123,6 +125,11 @@ func TestCloseEndsEverything(t *testing.T) {
 	Next(t, lease.Done())
 	Fails(t, lease.Err(), meshstore.ErrClosed)
 	Fails(t, ErrorOf(client.State().Put(ctx, "k", nil)), meshstore.ErrClosed)
+	Eventually(t, "the goroutines of the client have ended", func() bool {
+		stacks := make([]byte, 1<<20)
+		stacks = stacks[:runtime.Stack(stacks, true)]
+		return !bytes.Contains(stacks, []byte("\nmeshstore.")) && !bytes.Contains(stacks, []byte("google.golang.org/grpc"))
+	})
 	Equal(t, Must(pb.NewClusterClient(cluster.Client()).Status(ctx, &pb.StatusRequest{}))(t).Sessions, 0)
 }
 

@@ -285,3 +285,34 @@ func TestALeaseIsLostBeforeTheStoreEndsIt(t *testing.T) {
 	Fails(t, lease.Err(), meshstore.ErrLeaseLost)
 	proxies[0].Heal()
 }
+
+// A session has room for 1,000 writes at once, so some of these wait for a number.
+func TestMoreWritesThanASessionHoldsWhileTheirNodeStops(t *testing.T) {
+	cluster, client := single(t)
+	const writes = 1500
+	ctx, state := Context(t), client.WithDeadline(Patience).State()
+	watch := Must(state.Watch(ctx, "", meshstore.Now()))(t)
+	wait := inParallel(t, writes, func(i int) error { return ErrorOf(state.Put(ctx, fmt.Sprint(i), nil)) })
+	Next(t, watch.Events())
+	cluster.Stop(1)
+	cluster.Restart(1)
+	wait()
+	records := Must(state.List(ctx, ""))(t)
+	Equal(t, len(records), writes)
+	for _, record := range records {
+		Equal(t, record.Version.Number, 1)
+	}
+}
+
+func TestAnIdleSessionIsKeptAlive(t *testing.T) {
+	cluster, observer := single(t)
+	ctx, config := Context(t), cluster.Config()
+	config.SessionTTL = 6 * time.Second
+	Must(Connect(t, config).State().Put(ctx, "open the session", nil))(t)
+	// This lease ends after the session would.
+	clock := Must(pb.NewLeaseClient(observer).Grant(ctx, &pb.GrantLeaseRequest{TtlMs: 7000}))(t)
+	Must(observer.WithLease(clock.Id).State().Put(ctx, "clock", nil))(t)
+	Eventually(t, "the time is over", func() bool { return ErrorOf(observer.State().Get(ctx, "clock")) != nil })
+	Must(observer.State().Put(ctx, "tick", nil))(t)
+	Equal(t, Must(pb.NewClusterClient(observer).Status(ctx, &pb.StatusRequest{}))(t).Sessions, 2)
+}

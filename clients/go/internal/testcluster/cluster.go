@@ -136,6 +136,13 @@ func (c *Cluster) Kill(id int) {
 	<-c.nodes[id-1].exited
 }
 
+// Stop lets a node stop in order, and waits for its end.
+func (c *Cluster) Stop(id int) {
+	c.t.Helper()
+	c.Signal(id, syscall.SIGTERM)
+	Next(c.t, c.nodes[id-1].exited)
+}
+
 // Signal sends a signal to a node, if it runs.
 func (c *Cluster) Signal(id int, signal syscall.Signal) {
 	c.mu.Lock()
@@ -242,7 +249,7 @@ func (c *Cluster) command(arguments []string) *exec.Cmd {
 
 var (
 	portsMu  sync.Mutex
-	nextPort = 10000 + os.Getpid()%200*100
+	nextPort = 10000
 )
 
 // FreeAddress returns an address on this machine at which nobody listens. Its port is below those that the system gives to outgoing

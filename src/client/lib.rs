@@ -39,6 +39,7 @@
 //! | key-value code that runs on any backend | [`storage`] | `storage/` |
 //! | JSON documents | [`Client::broker`], [`Documents`], [`Client::migrations`] | `documents/` |
 //! | the records of a mesh | [`Messages`], [`State`], [`NodeStates`], [`Routes`], [`Config`], [`Topology`] | `mesh/` |
+//! | presence, link reports, paths | [`Client::presence`], [`Paths`] | `mesh/` |
 //! | transactions, compare-and-set | [`transaction`], [`Client::commit`] | `transaction/` |
 //! | watches (change streams) | [`Client::watch`] | `watch/` |
 //! | leases, locks, leader election | [`Client::leases`], [`Client::lock`], [`Client::election`] | `coordination/` |
@@ -177,9 +178,12 @@ pub use self::{
         consensus_log::{
             GroupLog, RaftLog, {self},
         },
+        engine::{Engine, EngineBuilder},
         large_messages::{LargeMessage, Progress},
+        mailbox::{self, Delivery, Mailbox, Mailboxes},
         messages::Messages,
         node_state::NodeStates,
+        presence::{self, Paths, Presence, PresenceBuilder},
         retention::Retentions,
         routes::Routes,
         state::State,
@@ -341,6 +345,21 @@ impl Client {
         Messages::new(self.clone())
     }
 
+    /// A mesh engine: a node of a mesh with its presence, links, paths and mailbox. It begins with [`EngineBuilder::join`].
+    pub fn engine(&self, mesh: impl Into<String>, node: impl Into<String>) -> EngineBuilder {
+        EngineBuilder::new(self.presence(mesh, node))
+    }
+
+    /// The messages to one receiver, as a work queue.
+    pub fn mailbox(&self, name: impl Into<String>) -> Mailbox {
+        Mailbox::new(self.clone(), name.into())
+    }
+
+    /// All mailboxes: sending for several senders at once, lists, and the common settings.
+    pub fn mailboxes(&self) -> Mailboxes {
+        Mailboxes::new(self.clone())
+    }
+
     /// How long messages are kept, and how many.
     pub fn retention(&self) -> Retentions {
         Retentions::new(self.clone())
@@ -420,6 +439,11 @@ impl Client {
     /// The definition of meshes: nodes, routes and regions, with their history.
     pub fn topology(&self) -> Topology {
         Topology::new(self.clone())
+    }
+
+    /// Makes a node of a mesh present, by their names. That happens with [`PresenceBuilder::join`].
+    pub fn presence(&self, mesh: impl Into<String>, node: impl Into<String>) -> PresenceBuilder {
+        PresenceBuilder::new(self.clone(), mesh.into(), node.into())
     }
 
     /// The Raft log of the cluster.

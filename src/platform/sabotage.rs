@@ -24,11 +24,17 @@ pub enum Sabotage {
     PurgeEarly,
     /// The leader uses its applied index as the read index, although followers may have applied more.
     AppliedReadIndex,
+    /// A range of tombstones that scans jump over is kept when a key in it is written again.
+    DeadRangeKept,
+    /// An acknowledgement is accepted whatever the state of its claim.
+    ClaimNotChecked,
+    /// A process that joins under the name of another leaves that one's lease alive.
+    ReplacedLeaseKept,
 }
 
 impl Sabotage {
     /// All of them.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 12] = [
         Self::StaleRead,
         Self::NoReadIndex,
         Self::LongLease,
@@ -38,6 +44,9 @@ impl Sabotage {
         Self::SessionSkipped,
         Self::PurgeEarly,
         Self::AppliedReadIndex,
+        Self::DeadRangeKept,
+        Self::ClaimNotChecked,
+        Self::ReplacedLeaseKept,
     ];
 
     /// Its name in `MESHSTORE_SABOTAGE`.
@@ -52,6 +61,9 @@ impl Sabotage {
             Self::SessionSkipped => "session-skipped",
             Self::PurgeEarly => "purge-early",
             Self::AppliedReadIndex => "applied-read-index",
+            Self::DeadRangeKept => "dead-range-kept",
+            Self::ClaimNotChecked => "claim-not-checked",
+            Self::ReplacedLeaseKept => "replaced-lease-kept",
         }
     }
 }

@@ -3,10 +3,12 @@
 //! `scripts/bench` installs what is missing, and runs this program.
 
 mod chart;
+mod engines;
 mod footprint;
 mod growth;
 mod load;
 mod processes;
+mod queue;
 mod report;
 mod systems;
 mod timeline;
@@ -19,10 +21,12 @@ use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::{
+    engines::Engines,
     footprint::Footprint,
     growth::Growth,
     load::{Measured, Op, Plan},
     processes::Usage,
+    queue::Queue,
     report::Row,
     systems::{Kind, System},
     timeline::Timeline,
@@ -50,6 +54,10 @@ enum Other {
     Footprint(Footprint),
     /// Measure how the cost of puts and gets grows with value size, clients, nodes, records and watchers
     Growth(Growth),
+    /// Send, receive and acknowledge messages, beside a JetStream work queue and PostgreSQL with SKIP LOCKED
+    Queue(Queue),
+    /// Keep thousands of engines present, with link reports and messages, and kill the leader meanwhile
+    Engines(Engines),
     /// Run meshstore under load for a long time, and record speed, memory and disk space
     Timeline(Timeline),
 }
@@ -129,6 +137,8 @@ async fn main() -> ExitCode {
             None => measure(&shared, speed).await,
             Some(Other::Footprint(plan)) => footprint::run(&shared, plan).await,
             Some(Other::Growth(plan)) => growth::run(&shared, plan).await,
+            Some(Other::Queue(plan)) => queue::run(&shared, plan).await,
+            Some(Other::Engines(plan)) => engines::run(&shared, plan).await,
             Some(Other::Timeline(plan)) => timeline::run(&shared, plan).await,
         }
     };

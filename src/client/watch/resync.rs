@@ -7,7 +7,10 @@
 
 use std::collections::BTreeMap;
 
-use meshstore_api::model::watch::{Change, Changed, NamespaceEvent, Target};
+use meshstore_api::model::{
+    presence::GraphChange,
+    watch::{Change, Changed, NamespaceEvent, Target},
+};
 
 /// Estimated memory for a key in addition to its bytes.
 const KEY_OVERHEAD_BYTES: usize = 64;
@@ -152,11 +155,12 @@ fn deletion(target: &Target, key: String) -> Change {
         Changed { key, now: None, before: None }
     }
     match target {
-        Target::Messages(_) => Change::Message(deleted(key)),
+        Target::Messages(_) | Target::Mailbox { .. } => Change::Message(deleted(key)),
         Target::State(_) => Change::State(deleted(key)),
         Target::NodeStates(_) => Change::NodeState(deleted(key)),
         Target::Routes(_) => Change::Route(deleted(key)),
         Target::Config(_) => Change::Config(deleted(key)),
+        Target::Graph { .. } => Change::Graph(GraphChange::removed(key)),
         Target::Documents { .. } => Change::Document { id: key, now: None, before: None },
         // The history of the topology has no keys and loses no entries, so there are no deletions in it.
         Target::Values { .. } | Target::Topology => Change::Value { key, now: None, before: None },

@@ -13,9 +13,11 @@ pub mod insight;
 pub mod kv;
 pub mod lease;
 pub mod lock;
+pub(crate) mod mailbox;
 mod mesh;
 pub mod migrations;
 mod policy;
+mod presence;
 pub mod registry;
 mod session;
 mod topology;
@@ -60,6 +62,7 @@ pub fn handlers(node: &Arc<Node>, state: ServiceState) -> Handlers {
     let broker = documents::Broker::new(node(), searches(), insight.queries.clone());
     let mut handlers = Handlers::default();
     handlers.mesh(&Arc::new(mesh::Mesh::new(node())));
+    handlers.mailbox(&Arc::new(mailbox::Mailbox::new(node(), searches())));
     let storage = kv::Storage::new(node(), transactions, searches());
     let audits_etcd = etcd.is_audited;
     match audits_etcd {
@@ -67,6 +70,7 @@ pub fn handlers(node: &Arc<Node>, state: ServiceState) -> Handlers {
         false => handlers.storage(&Arc::new(storage)),
     }
     handlers.topology(&Arc::new(topology::Topology::new(node())));
+    handlers.presence(&Arc::new(presence::Presence::new(node())));
     handlers.broker(&auditor.audited(broker));
     handlers.registry(&auditor.audited(registry::Registry::new(node(), searches())));
     handlers.migrations(&auditor.audited(migrations::Migrations(node())));

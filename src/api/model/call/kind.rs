@@ -16,12 +16,18 @@ pub const MESH: &str = "mesh";
 pub const NODE: &str = "node";
 /// A route between two nodes of a mesh.
 pub const MESH_ROUTE: &str = "mesh route";
+/// The presence of a node of a mesh.
+pub const PRESENCE: &str = "presence";
 /// A region.
 pub const REGION: &str = "region";
 /// The assignment of a storage node to a mesh node.
 pub const LOCAL_IDENTITY: &str = "local identity";
 /// A retention rule for messages.
 pub const RETENTION: &str = "retention rule";
+/// A consumer's claim on a message.
+pub const CLAIM: &str = "claim";
+/// A message that is no longer delivered.
+pub const DEAD_LETTER: &str = "dead letter";
 /// A member of the cluster.
 pub const MEMBER: &str = "member";
 /// An entry of the consensus log.
@@ -78,6 +84,8 @@ pub const ITEM: &str = "item";
 pub fn known(name: &str) -> &'static str {
     let all = [
         MESSAGE,
+        CLAIM,
+        DEAD_LETTER,
         STATE,
         NODE_STATE,
         ROUTE,
@@ -88,6 +96,7 @@ pub fn known(name: &str) -> &'static str {
         MESH,
         NODE,
         MESH_ROUTE,
+        PRESENCE,
         REGION,
         LOCAL_IDENTITY,
         RETENTION,

@@ -133,7 +133,16 @@ pub(crate) enum Command {
     State(KeyWatch),
     /// Watch messages, by id
     #[command(after_help = format!("{RESUME_HELP}\n\n{HELP}\n\nExample:\n  meshstore watch messages --json | jq ."))]
-    Messages(KeyWatch),
+    Messages {
+        /// Watch only messages to this receiver
+        #[arg(long, value_name = "NODE", conflicts_with_all = ["only", "prefix"])]
+        to: Option<String>,
+        /// Watch only messages from this sender
+        #[arg(long, value_name = "NODE", conflicts_with_all = ["only", "prefix"])]
+        from: Option<String>,
+        #[command(flatten)]
+        keyed: KeyWatch,
+    },
     /// Watch the routing table, by destination
     #[command(after_help = format!("{RESUME_HELP}\n\n{HELP}\n\nExample:\n  meshstore watch routes --current"))]
     Routes(KeyWatch),
@@ -170,6 +179,16 @@ pub(crate) enum Command {
         #[command(flatten)]
         args: WatchArgs,
     },
+    /// Watch what decides the paths of a mesh: its nodes and routes, who is present, and the link reports
+    #[command(after_help = format!("{RESUME_HELP} Changes of the routes of other meshes are shown, too.\n\n{HELP}\n\nExample:\n  meshstore watch graph geant --current"))]
+    Graph {
+        /// Name of the mesh
+        mesh: String,
+        #[command(flatten)]
+        first: InitialContent,
+        #[command(flatten)]
+        args: WatchArgs,
+    },
 }
 
 impl Command {
@@ -181,7 +200,8 @@ impl Command {
                 args,
             ),
             Self::State(keyed) => keyed.into_parts(Target::State, &session.out),
-            Self::Messages(keyed) => keyed.into_parts(Target::Messages, &session.out),
+            Self::Messages { to: None, from: None, keyed } => keyed.into_parts(Target::Messages, &session.out),
+            Self::Messages { to, from, keyed } => (Target::Mailbox { to, from }, Some(keyed.first), keyed.args),
             Self::Routes(keyed) => keyed.into_parts(Target::Routes, &session.out),
             Self::NodeState(keyed) => keyed.into_parts(Target::NodeStates, &session.out),
             Self::Config(keyed) => keyed.into_parts(Target::Config, &session.out),
@@ -191,6 +211,10 @@ impl Command {
                 (Target::Documents { service, collection, filter }, Some(first), args)
             }
             Self::Topology { args } => (Target::Topology, None, args),
+            Self::Graph { mesh, first, args } => {
+                let mesh_id = session.reader()?.topology().mesh_by_name(&mesh).await?.value.id;
+                (Target::Graph { mesh_id }, Some(first), args)
+            }
         };
         let mut builder = session.reader()?.watch(target);
         if first.is_some_and(|first| first.current) {
@@ -291,6 +315,8 @@ fn kind(change: &Watched, resynced: bool) -> (&'static str, char) {
             stored_kind(changed, classify)
         }
         Watched::Topology(_) => ("topology", '~'),
+        // Whether an item of a graph is new is not known.
+        Watched::Graph(change) => classify(change.item.is_some(), true),
         // A document that begins to match the filter counts as new, however often it was written before.
         Watched::Document { now, before, .. } => classify(now.is_some(), before.is_some()),
     }
@@ -328,6 +354,7 @@ fn object(revision: u64, event: &str, change: &Watched, resynced: bool) -> Value
         }
         Watched::Config(Changed { key, now, before }) => (json("key", key, now), json("key", key, before)),
         Watched::Topology(entry) => (Some(mesh::render::entry_json(entry)), None),
+        Watched::Graph(change) => (change.item.as_ref().map(mesh::presence::item_json), None),
         Watched::Document { now, before, .. } => (now.as_ref().map(doc::object), before.as_ref().map(doc::object)),
     };
     object.extend(now.map(|now| ("now".to_owned(), now)));
@@ -383,6 +410,7 @@ fn line(revision: u64, sign: char, change: &Watched, resynced: bool) -> String {
             let text = |document: &Option<Document>| document.as_ref().map(|it| cell(&visible(&it.json)));
             (text(now), text(before))
         }
+        Watched::Graph(change) => (change.item.as_ref().map(mesh::presence::item_text), None),
         Watched::Topology(entry) => {
             return mesh::render::entry_text(entry, &mesh::render::names(std::slice::from_ref(entry)));
         }

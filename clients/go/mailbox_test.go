@@ -29,7 +29,6 @@ func contentsOf(deliveries []*meshstore.Delivery) []string {
 func TestMessagesAreDeliveredInTheOrderOfArrival(t *testing.T) {
 	_, client := single(t)
 	ctx, mailbox := Context(t), client.Mailbox("a")
-	watch := Must(client.WatchMessages(ctx, "", "a", meshstore.Now()))(t)
 	Must(client.Send(ctx, to("other", "0")))(t)
 	Equal(t, len(Must(mailbox.TryReceive(ctx, 10))(t)), 0)
 
@@ -37,7 +36,6 @@ func TestMessagesAreDeliveredInTheOrderOfArrival(t *testing.T) {
 	Must(client.StoreMessage(ctx, meshstore.Message{ID: "old", From: "sender", To: "a", Content: []byte("2"), Timestamp: 1}))(t)
 	Equal(t, len(Must(client.SendAll(ctx, []meshstore.Message{to("a", "3"), to("a", "4")}))(t)), 2)
 	Must(client.Apply(ctx, meshstore.SendOp(to("a", "5"))))(t)
-	Equal(t, Next(t, watch.Events()).Changes[0].Key, first.ID)
 
 	deliveries := Must(mailbox.ReceiveBatch(ctx, 4))(t)
 	Equal(t, contentsOf(deliveries), []string{"1", "2", "3", "4"})
@@ -49,6 +47,24 @@ func TestMessagesAreDeliveredInTheOrderOfArrival(t *testing.T) {
 	Check(t, mailbox.Ack(ctx, deliveries))
 	Fails(t, deliveries[0].Ack(ctx), meshstore.ErrClaimLost)
 	Equal(t, contentsOf(Must(mailbox.TryReceive(ctx, 10))(t)), []string{"5"})
+}
+
+func TestMessagesCanBeWatchedByReceiverAndSender(t *testing.T) {
+	_, client := single(t)
+	ctx := Context(t)
+	send := func(from, to string) string { return Must(client.Send(ctx, meshstore.Message{From: from, To: to}))(t).ID }
+	for _, parties := range []struct{ from, to string }{{from: "a"}, {to: "b"}, {from: "a", to: "b"}} {
+		earlier := send("a", "b")
+		watch := Must(client.WatchMessages(ctx, parties.from, parties.to, meshstore.Current()))(t)
+		Equal(t, Next(t, watch.Events()).Changes[0].Key, earlier)
+		send("b", "a")
+		later := send("a", "b")
+		last := Must(client.DeleteMessage(ctx, earlier))(t)
+		Equal(t, Next(t, watch.Events()).Changes[0].Now.ID, later)
+		deletion := Next(t, watch.Events())
+		Equal(t, []any{deletion.Revision, deletion.Changes[0].Before.ID}, []any{last, earlier})
+		Must(client.DeleteMessage(ctx, later))(t)
+	}
 }
 
 func TestAnAcknowledgementIsOneTransaction(t *testing.T) {

@@ -52,7 +52,9 @@ func TestMessagesAreDeliveredInTheOrderOfArrival(t *testing.T) {
 func TestMessagesCanBeWatchedByReceiverAndSender(t *testing.T) {
 	_, client := single(t)
 	ctx := Context(t)
-	send := func(from, to string) string { return Must(client.Send(ctx, meshstore.Message{From: from, To: to}))(t).ID }
+	send := func(from, to string) string {
+		return Must(client.Send(ctx, meshstore.Message{From: from, To: to}))(t).ID
+	}
 	for _, parties := range []struct{ from, to string }{{from: "a"}, {to: "b"}, {from: "a", to: "b"}} {
 		earlier := send("a", "b")
 		watch := Must(client.WatchMessages(ctx, parties.from, parties.to, meshstore.Current()))(t)

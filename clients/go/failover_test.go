@@ -210,10 +210,15 @@ func TestTheNearestNodeServesStaleReadsAlsoWhenItIsCutOff(t *testing.T) {
 	answeredBy := func(mode meshstore.ReadMode) int {
 		return int(Must(pb.NewMeshClient(client.WithRead(mode)).ListState(ctx, &pb.ListStateRequest{}))(t).Header.NodeId)
 	}
-	Eventually(t, "the learner is known to be near", func() bool { return answeredBy(meshstore.AtLeast(revision)) == learner })
-	for i := 0; i < 20; i++ {
-		Equal(t, answeredBy(meshstore.Stale(time.Hour)), learner)
-	}
+	// On a busy machine the first round trips say little about distance.
+	Eventually(t, "30 reads in a row go to the learner", func() bool {
+		for i := 0; i < 15; i++ {
+			if answeredBy(meshstore.AtLeast(revision)) != learner || answeredBy(meshstore.Stale(time.Hour)) != learner {
+				return false
+			}
+		}
+		return true
+	})
 	Equal(t, answeredBy(meshstore.Linearizable()), 1)
 
 	// Watches have connections of their own.
@@ -277,10 +282,12 @@ func TestALeaseIsLostBeforeTheStoreEndsIt(t *testing.T) {
 	cluster, observer := single(t)
 	ctx := Context(t)
 	config, proxies := behindProxies(t, cluster)
-	lease := Must(Connect(t, config).GrantLease(ctx, 3*time.Second))(t)
-	Must(observer.WithLease(lease.ID()).State().Put(ctx, "k", nil))(t)
 	watch := Must(observer.State().Watch(ctx, "", meshstore.Now()))(t)
+	client := Connect(t, config)
+	lease := Must(client.GrantLease(ctx, 6*time.Second))(t)
+	Must(client.WithLease(lease.ID()).State().Put(ctx, "k", nil))(t)
 	proxies[0].Cut()
+	Equal(t, Next(t, watch.Events()).Changes[0].Before, nil)
 	Equal(t, Next(t, watch.Events()).Changes[0].Now, nil)
 	Fails(t, lease.Err(), meshstore.ErrLeaseLost)
 	proxies[0].Heal()

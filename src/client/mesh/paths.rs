@@ -39,6 +39,20 @@ struct LocalCopy {
     error: Option<Error>,
 }
 
+impl LocalCopy {
+    /// Applies the changes of one transaction. Returns whether any concerned the graph.
+    fn advance(&mut self, revision: u64, changes: Vec<Change>) -> bool {
+        let graph = Arc::make_mut(&mut self.graph);
+        let has_changed = apply(graph, changes);
+        if has_changed {
+            graph.revision = revision;
+            self.by_cost.take();
+            self.by_latency.take();
+        }
+        has_changed
+    }
+}
+
 impl Paths {
     /// Starts the watch, and waits for the whole graph.
     pub(super) async fn start(client: &Client, mesh_id: &str, from: &str) -> Result<Self> {
@@ -56,15 +70,16 @@ impl Paths {
         })??;
         let (sender, copy) = watch::channel(LocalCopy { graph: Arc::new(graph), ..LocalCopy::default() });
         tokio::spawn(async move {
-            tokio::select! {
+            let ended = tokio::select! {
                 biased;
-                () = sender.closed() => {}
-                Err(error) = follow(&mut events, &sender) => drop(sender.send_if_modified(|copy| {
-                    copy.error = Some(error);
-                    // Those who wait are woken when the sender is dropped.
-                    false
-                })),
-            }
+                () = sender.closed() => return,
+                ended = follow(&mut events, &sender) => ended,
+            };
+            // This is no change of the graph. Those who wait are woken when the sender is dropped.
+            sender.send_if_modified(|copy| {
+                copy.error = ended.err();
+                false
+            });
         });
         Ok(Self { copy, from: from.into(), metric: Metric::default() })
     }
@@ -144,7 +159,7 @@ async fn catch_up(events: &mut Watch, mut graph: Graph) -> Result<Graph> {
     loop {
         match events.next().await? {
             Event::Content { records: changes, .. } | Event::Changes { changes, .. } => {
-                drop(apply(&mut graph, changes))
+                apply(&mut graph, changes);
             }
             Event::Current { revision } => return Ok(Graph { revision, ..graph }),
             Event::Progress { .. } | Event::Reset { .. } => {}
@@ -156,16 +171,9 @@ async fn catch_up(events: &mut Watch, mut graph: Graph) -> Result<Graph> {
 async fn follow(events: &mut Watch, sender: &watch::Sender<LocalCopy>) -> Result<()> {
     loop {
         match events.next().await? {
-            Event::Changes { revision, changes, .. } => drop(sender.send_if_modified(|copy| {
-                let graph = Arc::make_mut(&mut copy.graph);
-                let has_changed = apply(graph, changes);
-                if has_changed {
-                    graph.revision = revision;
-                    copy.by_cost.take();
-                    copy.by_latency.take();
-                }
-                has_changed
-            })),
+            Event::Changes { revision, changes, .. } => {
+                sender.send_if_modified(|copy| copy.advance(revision, changes));
+            }
             Event::Reset { .. } => {
                 let outdated = Graph::clone(&sender.borrow().graph);
                 let graph = Arc::new(catch_up(events, outdated).await?);

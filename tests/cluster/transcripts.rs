@@ -24,7 +24,7 @@ use meshstore_test_support::{
 use regex::Regex;
 
 /// Patterns for values that differ from run to run, and the words that replace them.
-const DIFFERENT: [(&str, &str); 26] = [
+const DIFFERENT: [(&str, &str); 27] = [
     (r"\b\d{8}T\d{6}\.\d{3}Z-r\d+-[0-9a-f]{8}\b", "NAME"),
     (r"\b[0-9a-f]{64}\b", "SHA256"),
     (r"\b[0-9a-f]{32}\b", "HEX"),
@@ -34,6 +34,7 @@ const DIFFERENT: [(&str, &str); 26] = [
     (r"\b\d{4}-\d\d-\d\d\b", "DATE"),
     (r#"("[a-z_]+_at_ms"|"[a-z_]*timestamp_ms"):\s*\d+"#, "$1:MS"),
     (r"(holds it since TIME, with lease) \d+", "$1 ID"),
+    (r"--lease \d+ --fence (\S+):\d+", "--lease ID --fence $1:N"),
     (r"127\.0\.0\.1:\d+", "HOST:PORT"),
     (r#"("?revision"?:?) (\d+)"#, "$1 N"),
     (r#"("[a-z_]*revision"):\d+"#, "$1:N"),

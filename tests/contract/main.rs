@@ -22,6 +22,7 @@ mod etcd;
 mod harness;
 mod patterns;
 mod policy;
+mod presence;
 mod registry;
 mod rows;
 mod storage;
@@ -48,6 +49,7 @@ const ALONE: &[&str] = &[
     "locks_and_queues_outlive_a_change_of_the_leader",
     "members",
     "messages::large::",
+    "records::presence::",
     "retention",
     "status",
     "topology",

@@ -92,6 +92,7 @@ pub fn all() -> Vec<(&'static str, Case)> {
         records::tables::a_cursor_of_another_table_is_refused,
     ];
     all.extend([large_messages(), topology(), members(), consensus_log(), transactions()].concat());
+    all.extend(presence());
     all.extend([interactive_transactions(), kv(), query(), watch(), leases(), broker()].concat());
     of_tables!(all: [State, NodeState, Route, Config] [
         records::tables::what_is_stored_is_read_back,
@@ -369,6 +370,24 @@ fn consensus_log() -> Vec<(&'static str, Case)> {
         records::consensus_log::entries_that_are_appended_together_have_places_of_their_own,
         records::consensus_log::the_raft_log_shows_what_was_written,
         records::consensus_log::bad_log_entries_are_refused,
+    ]
+}
+
+fn presence() -> Vec<(&'static str, Case)> {
+    cases![
+        records::presence::a_join_ties_lease_state_and_node_together,
+        records::presence::a_second_join_replaces_and_fences_the_first,
+        records::presence::a_node_that_goes_takes_its_presence_along,
+        records::presence::a_presence_that_is_not_renewed_expires,
+        records::presence::a_repeated_join_answers_as_the_first,
+        records::presence::joins_and_reports_are_checked,
+        records::presence::link_reports_are_no_changes_of_the_topology,
+        records::presence::a_report_that_differs_little_is_not_stored,
+        records::presence::paths_go_over_what_is_observed_up,
+        records::presence::local_paths_follow_every_change,
+        records::presence::a_failure_to_apply_is_shown_and_stops_the_confirmation,
+        records::presence::a_change_that_waits_holds_up_only_its_own_mesh,
+        records::presence::nothing_gets_in_the_way_of_a_rollback,
     ]
 }
 

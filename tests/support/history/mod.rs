@@ -9,8 +9,8 @@
 //! lists), `bank`, `counter`, `messages`, `session` (writes that are retried), `expiry` (sessions that end), `freshness` (reads
 //! of all consistency modes), `journal` (transactions over several kinds of records), `topology` (changes and the history that
 //! the store keeps of them), `query` (index queries compared with full scans), `watch` (events of watchers), `lease` (leases and
-//! their keys), `lock` (fencing tokens), `jobs` (a queue with unique numbers), `constraints` (documents that refer to others).
-//! Each holds the calls, the replies, and `check`. A checker that gives up returns [`Verdict::Unknown`], which counts as a
+//! their keys), `lock` (fencing tokens), `jobs` (a queue with unique numbers), `constraints` (documents that refer to others),
+//! `presence` (processes that replace each other). Each holds the calls, the replies, and `check`. A checker that gives up returns [`Verdict::Unknown`], which counts as a
 //! failure.
 
 #![allow(
@@ -33,6 +33,7 @@ pub mod lease;
 pub mod linearizable;
 pub mod lock;
 pub mod messages;
+pub mod presence;
 pub mod query;
 pub mod session;
 pub mod set;

@@ -27,6 +27,7 @@ mod journal;
 mod leases;
 mod messages;
 mod numbers;
+mod presence;
 mod queries;
 mod recording;
 mod registers;

@@ -19,6 +19,7 @@ mod journal;
 mod lease;
 mod lock;
 mod messages;
+mod presence;
 mod query;
 mod register;
 mod session;
@@ -201,6 +202,7 @@ pub fn all() -> Vec<Arc<dyn Workload>> {
         Arc::<watch::Watch>::default(),
         Arc::<lease::Leases>::default(),
         Arc::<lock::Locks>::default(),
+        Arc::<presence::Presences>::default(),
         Arc::<constraints::Constraints>::default(),
         Arc::new(register::Register::through_etcd()),
     ]

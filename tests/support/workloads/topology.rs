@@ -153,7 +153,8 @@ async fn everything(topology: &Handle) -> Result<(Vec<HistoryEntry>, MeshTopolog
 fn problem(entries: &[HistoryEntry], shown: &MeshTopology) -> Option<String> {
     let mut items: BTreeMap<&str, &Item> = BTreeMap::new();
     let mut waits = None;
-    for HistoryEntry { revision, change, .. } in entries {
+    let own = entries.iter().filter(|entry| entry.change.author != super::presence::AUTHOR);
+    for HistoryEntry { revision, change, .. } in own {
         match (waits, &change.cause) {
             (Some(at), Cause::ApplyUnconfirmed(_)) if at == *revision => {}
             (None, Cause::ApplyUnconfirmed(_)) => waits = Some(*revision),

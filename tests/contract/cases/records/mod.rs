@@ -3,6 +3,7 @@
 pub mod consensus_log;
 pub mod json;
 pub mod kv;
+pub mod presence;
 pub mod query;
 pub mod tables;
 pub mod topology;

@@ -452,9 +452,12 @@ pub async fn while_a_change_waits_others_are_refused(client: &Client) {
     let mesh = unique("mesh");
     let members = names(3);
     let applied = topology.apply_to_confirm(ring(&mesh, &members), None, Duration::from_secs(3_600)).await.unwrap();
-    let why = refusal(topology.create_mesh(&unique("mesh"), open(), None, node(&unique("node"))).await);
+    let mesh_id = topology.mesh_by_name(&mesh).await.unwrap().value.id;
+    let why = refusal(topology.join_mesh(&mesh_id, None, node(&unique("node"))).await);
     assert!(why.contains(&format!("at revision {} is waiting to be confirmed", applied.revision)), "{why}");
-    refusal(topology.apply(ring(&unique("mesh"), &names(2)), None).await);
+    // Even a specification that changes nothing, since the mesh may not stay as it says.
+    refusal(topology.apply(ring(&mesh, &members), None).await);
+    refusal(topology.plan(ring(&mesh, &members), None).await);
     let (_, pending) = topology.mesh_and_pending(&mesh).await.unwrap();
     assert_eq!(pending.map(|(revision, pending)| (revision, pending.confirm_ms)), Some((applied.revision, 3_600_000)));
     refusal(topology.confirm(applied.revision - 1).await);

@@ -1,0 +1,147 @@
+//! Presence and local paths while nodes of the cluster are killed or cut off.
+
+use std::{env, time::Duration};
+
+use meshstore::{
+    Client, Error,
+    client::{
+        Presence, ReadMode, Target,
+        presence::Link,
+        topology::{JoinPolicy, MeshChange, NodeChange, NodeSpec, RouteChange, RouteSpec, Spec},
+    },
+};
+use meshstore_test_support::processes::{Cluster, Settings, until};
+use rand::{Rng, SeedableRng, rngs::StdRng};
+use tokio::task::JoinSet;
+
+const MESH: &str = "ring";
+const HOUR: Duration = Duration::from_secs(3_600);
+
+fn name(number: usize) -> String {
+    format!("n{number}")
+}
+
+/// A ring in which each node has routes to the nodes that are `steps` ahead.
+fn ring(count: usize, steps: &[usize]) -> Spec {
+    let change = NodeChange { ip_address: Some("10.0.0.1".into()), ..NodeChange::default() };
+    let both_ways = RouteChange { bidirectional: Some(true), ..RouteChange::default() };
+    let route = |from: usize, step| RouteSpec {
+        source: name(from),
+        target: name((from + step) % count),
+        change: both_ways.clone(),
+    };
+    Spec {
+        mesh: MESH.into(),
+        mesh_change: MeshChange { join: Some(JoinPolicy::Open), ..MeshChange::default() },
+        nodes: (0..count).map(|number| NodeSpec { name: name(number), region: None, change: change.clone() }).collect(),
+        routes: steps.iter().flat_map(|step| (0..count).map(|from| route(from, *step))).collect(),
+        ..Spec::default()
+    }
+}
+
+/// Creates a ring of four nodes that are present, with all links up.
+async fn square(client: &Client) -> Vec<Presence> {
+    client.topology().apply(ring(4, &[1]), None).await.unwrap();
+    let mut presences = Vec::new();
+    for number in 0..4 {
+        let presence = client.presence(MESH, name(number)).ttl(HOUR).join().await.unwrap();
+        presence.report_link(&name((number + 1) % 4), Link::up()).await.unwrap();
+        presences.push(presence);
+    }
+    presences
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_cut_off_still_serves_paths() {
+    let mut cluster = Cluster::start(3, Settings::default()).await;
+    let client = cluster.client();
+    let presences = square(&client).await;
+    let left = cluster.follower().await;
+    let caught_up = cluster.node(left).pinned().with_read(ReadMode::AtLeast(client.last_seen_revision()));
+    caught_up.topology().graph(MESH).await.unwrap();
+    for id in (1..=3).filter(|id| *id != left) {
+        cluster.node(id).kill();
+    }
+    assert_eq!(presences[0].paths().await.unwrap().next_hop("n2").as_deref(), Some("n1"));
+    let stale = cluster.client().with_read(ReadMode::Stale(HOUR));
+    assert_eq!(stale.topology().follow_paths("n1").await.unwrap().next_hop("n3").as_deref(), Some("n0"));
+}
+
+/// The test has one thread, which it blocks to keep the copy from following.
+#[tokio::test]
+async fn paths_catch_up_with_changes_that_no_node_has_any_more() {
+    let cluster = Cluster::start(1, Settings { storage: "", raft: "[limits]\nwatch_mib = 1\n" }).await;
+    let client = cluster.client();
+    let presences = square(&client).await;
+    let paths = presences[0].paths().await.unwrap();
+    let flood = async |client: &Client| {
+        for round in 0..10 {
+            let mut spec = ring(100, &[1]);
+            spec.nodes.iter_mut().for_each(|node| node.change.description = Some(round.to_string().repeat(4_000)));
+            client.topology().apply(spec, None).await.unwrap();
+        }
+    };
+    let change_meanwhile = async {
+        let client = cluster.client();
+        flood(&client).await;
+        let missed = client.leases().revoke(presences[1].lease()).await.unwrap().revision;
+        client.topology().leave_mesh(presences[2].mesh_id(), presences[2].node_id()).await.unwrap();
+        flood(&client).await;
+        let watch = client.watch(Target::Graph { mesh_id: presences[0].mesh_id().into() }).after(missed);
+        assert!(matches!(watch.start().await, Err(Error::NoLongerCovered { .. })));
+        client.topology().graph(MESH).await.unwrap()
+    };
+    let run = || tokio::runtime::Runtime::new().unwrap().block_on(change_meanwhile);
+    let mut expected = std::thread::scope(|scope| scope.spawn(run).join().unwrap());
+    assert_eq!(paths.next_hop("n1").as_deref(), Some("n1"));
+    until("the copy to catch up", async || {
+        expected.revision = paths.revision();
+        (*paths.graph() == expected).then_some(())
+    })
+    .await;
+    assert_eq!(paths.next_hop("n1"), None);
+}
+
+/// Each engine has a client of its own, and reports four links every ten seconds, with latencies that vary by 4 %. The leader is
+/// killed halfway. `PRESENCE_ENGINES`, `PRESENCE_SECONDS` and `PRESENCE_WATCHERS` (engines that follow the paths) change the load.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a load test: it needs the machine to itself, and about 10 open files for each engine"]
+async fn many_engines_stay_present_across_a_change_of_leader() {
+    let setting = |name, default| env::var(name).map_or(default, |text| text.parse::<usize>().unwrap());
+    let count = setting("PRESENCE_ENGINES", 2_000);
+    let half_time = Duration::from_secs(setting("PRESENCE_SECONDS", 600) as u64 / 2);
+    let watchers = setting("PRESENCE_WATCHERS", 20);
+    let mut cluster = Cluster::start(3, Settings::default()).await;
+    cluster.client().topology().apply(ring(count, &[1, 45]), None).await.unwrap();
+    let mut engines = JoinSet::new();
+    for number in 0..count {
+        let client = Client::connect(cluster.endpoints()).await.unwrap();
+        let presence = client.presence(MESH, name(number)).join().await.unwrap();
+        if number < watchers {
+            presence.paths().await.unwrap();
+        }
+        engines.spawn(async move {
+            let mut rng = StdRng::seed_from_u64(number as u64);
+            loop {
+                let mut latency = || Duration::from_micros(rng.random_range(6_720..7_280));
+                let peers = [1, 45, count - 1, count - 45].map(|step| name((number + step) % count));
+                // A report that finds no leader is made again in ten seconds.
+                let _ = presence.report_links(peers.map(|peer| (peer, Link::up().latency(latency())))).await;
+                if tokio::time::timeout(Duration::from_secs(10), presence.lost()).await.is_ok() {
+                    return;
+                }
+            }
+        });
+    }
+    tokio::time::sleep(half_time).await;
+    let leader = cluster.leader().await;
+    cluster.node(leader).kill();
+    tokio::time::sleep(half_time).await;
+    for node in cluster.nodes.iter().filter(|node| node.id != leader) {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", node.process_id())).unwrap();
+        println!("node {}: {}", node.id, status.lines().find(|line| line.starts_with("VmHWM")).unwrap());
+    }
+    let lost = std::iter::from_fn(|| engines.try_join_next()).count();
+    assert_eq!(lost, 0, "engines that lost their presence");
+    assert_eq!(cluster.client().topology().graph(MESH).await.unwrap().presences.len(), count);
+}

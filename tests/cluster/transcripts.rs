@@ -34,6 +34,7 @@ const DIFFERENT: [(&str, &str); 28] = [
     (r"\b\d{4}-\d\d-\d\d\b", "DATE"),
     (r#"("[a-z_]+_at_ms"|"[a-z_]*timestamp_ms"):\s*\d+"#, "$1:MS"),
     (r"(holds it since TIME, with lease) \d+", "$1 ID"),
+    (r"--lease \d+ --fence (\S+):\d+", "--lease ID --fence $1:N"),
     (r"127\.0\.0\.1:\d+", "HOST:PORT"),
     (r#"("?revision"?:?) (\d+)"#, "$1 N"),
     (r#"("[a-z_]*revision"):\d+"#, "$1:N"),

@@ -23,6 +23,7 @@ mod harness;
 mod mailboxes;
 mod patterns;
 mod policy;
+mod presence;
 mod registry;
 mod rows;
 mod storage;
@@ -49,6 +50,7 @@ const ALONE: &[&str] = &[
     "locks_and_queues_outlive_a_change_of_the_leader",
     "members",
     "messages::large::",
+    "records::presence::",
     "retention",
     "status",
     "topology",

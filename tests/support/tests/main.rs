@@ -28,6 +28,7 @@ mod leases;
 mod mailboxes;
 mod messages;
 mod numbers;
+mod presence;
 mod queries;
 mod recording;
 mod registers;

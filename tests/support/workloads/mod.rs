@@ -20,6 +20,7 @@ mod lease;
 mod lock;
 mod mailbox;
 mod messages;
+mod presence;
 mod query;
 mod register;
 mod session;
@@ -202,6 +203,7 @@ pub fn all() -> Vec<Arc<dyn Workload>> {
         Arc::<watch::Watch>::default(),
         Arc::<lease::Leases>::default(),
         Arc::<lock::Locks>::default(),
+        Arc::<presence::Presences>::default(),
         Arc::<constraints::Constraints>::default(),
         Arc::new(register::Register::through_etcd()),
         Arc::<mailbox::Mailboxes>::default(),

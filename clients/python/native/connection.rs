@@ -117,6 +117,26 @@ impl Connection {
         })
     }
 
+    /// Makes a node of a mesh present, and keeps it so.
+    fn join(
+        &self,
+        mesh: &Bound<'_, PyAny>,
+        node: &Bound<'_, PyAny>,
+        ttl_ms: u64,
+        state_json: Option<String>,
+    ) -> PyResult<Pending> {
+        let runtime = self.0.runtime;
+        let mesh = text("mesh", mesh)?;
+        let node = text("node", node)?;
+        self.pending(|client| async move {
+            let mut presence = client.presence(mesh, node).ttl(Duration::from_millis(ttl_ms));
+            if let Some(state_json) = state_json {
+                presence = presence.state_json(state_json);
+            }
+            Ok(LeaseGuard::from_presence(runtime, presence.join().await?))
+        })
+    }
+
     /// Stores a `Message` in chunks, and returns the revision.
     fn store_large(&self, message: &Bound<'_, PyAny>) -> PyResult<Pending> {
         let message = v1::Message::decode(encode_as("Message", message)?);

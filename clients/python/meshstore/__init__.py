@@ -22,13 +22,16 @@ except ImportError as error:
         "install a wheel for this platform, or build one: pip install ./clients/python"
     ) from error
 
-from . import _client, _connecting, _documents, _locks, _results, _values, _watch
+from . import _client, _connecting, _documents, _engine, _locks, _mailbox, _paths, _results, _values, _watch
 from . import aio as aio
 from ._arguments import text
 from ._contract import Contract
 from ._documents import Index, Updated
+from ._engine import LinkReport, ReportedLinks
+from ._graph import FoundPaths, Path
 from ._link import Link
 from ._locks import Holder
+from ._mailbox import Committed, DeadLetter, MailboxSettings, MailboxStatus, Outgoing, Sent, Writes
 from ._mesh import Message
 from ._modes import Blocking
 from ._results import Entry
@@ -65,30 +68,44 @@ __all__ = [
     "Client",
     "Closed",
     "Collection",
+    "Committed",
     "ConditionFailed",
     "Conflict",
     "Contract",
+    "DeadLetter",
     "DeadlineExceeded",
+    "Delivery",
     "DuplicateKey",
+    "Engine",
     "Entry",
     "Error",
+    "FoundPaths",
     "HeldLock",
     "Holder",
     "Index",
     "InvalidArgument",
     "Lease",
+    "LinkReport",
     "Lock",
     "LockLost",
+    "Mailbox",
+    "MailboxSettings",
+    "MailboxStatus",
     "Message",
     "Misfit",
     "Namespace",
     "NotFound",
     "OutcomeUnknown",
+    "Outgoing",
     "Pages",
+    "Path",
+    "Paths",
     "PermissionDenied",
     "QuotaExceeded",
     "Refused",
+    "ReportedLinks",
     "RevisionGone",
+    "Sent",
     "Store",
     "Transaction",
     "TransactionAborted",
@@ -97,6 +114,7 @@ __all__ = [
     "UnsupportedType",
     "Updated",
     "Watch",
+    "Writes",
     "connect",
 ]
 
@@ -113,6 +131,10 @@ Namespace = _values.Namespace[Blocking]
 Lock = _locks.Lock[Blocking]
 HeldLock = _locks.HeldLock[Blocking]
 Lease = _locks.Lease[Blocking]
+Mailbox = _mailbox.Mailbox[Blocking]
+Delivery = _mailbox.Delivery[Blocking]
+Engine = _engine.Engine[Blocking]
+Paths = _paths.Paths[Blocking]
 Pages = _results.Pages[Blocking, _T]
 Watch = _watch.Watch[Blocking, _T]
 

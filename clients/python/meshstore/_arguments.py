@@ -16,17 +16,31 @@ Sort = Union[str, Sequence[str], Mapping[str, Union[str, int]]]
 """`"-at"`, `["name", "-at"]` or `{"name": "asc", "at": "desc"}`."""
 
 FOREVER_MS = 2**40
+_MAX_MICROSECONDS = 2**32 - 1
 _DESCENDING = {"asc": False, "ascending": False, 1: False, "desc": True, "descending": True, -1: True}
 
 
 def milliseconds(name: str, time: Seconds) -> int:
     """A duration in milliseconds. A positive one is never rounded to 0, since zero often means "the default"."""
+    seconds = _seconds(name, time)
+    return max(round(min(seconds * 1000, FOREVER_MS)), 1) if seconds else 0
+
+
+def microseconds(name: str, time: Seconds) -> int:
+    """A duration in microseconds, which must fit into 32 bits."""
+    seconds = _seconds(name, time)
+    if seconds > _MAX_MICROSECONDS / 1e6:
+        raise invalid(name, f"must be at most {_MAX_MICROSECONDS // 10**6} seconds")
+    return round(seconds * 1e6)
+
+
+def _seconds(name: str, time: Seconds) -> float:
     seconds = time.total_seconds() if isinstance(time, timedelta) else time
     if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
         raise wrong_type(name, "seconds or a timedelta", time)
     if not seconds >= 0:
         raise invalid(name, "must be 0 seconds or more")
-    return max(round(min(seconds * 1000, FOREVER_MS)), 1) if seconds else 0
+    return seconds
 
 
 def positive_milliseconds(name: str, time: Seconds | None) -> int:

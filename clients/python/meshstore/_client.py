@@ -14,8 +14,10 @@ from typing import Any, Callable, Literal, TypeVar, overload
 from . import _json, _mesh, _native, _typed
 from ._arguments import Seconds, milliseconds, positive_milliseconds, text
 from ._documents import Collection
+from ._engine import EngineRequest
 from ._link import Fields, Handle, Link
-from ._locks import LeaseRequest, Lock
+from ._locks import Lease, LeaseRequest, Lock
+from ._mailbox import Mailbox, Mailboxes
 from ._mesh import ListedRecords, Messages, Records
 from ._modes import Asyncio, Blocking, M, Scope, operation
 from ._repositories import Registry
@@ -155,7 +157,7 @@ class TransactionRequest(Scope[M, Transaction[M]]):
 
 
 class Store(Data[M]):
-    """The whole API of a cluster: data, transactions, locks, leases and the registry."""
+    """The whole API of a cluster: data, transactions, locks, leases, mailboxes, engines and the registry."""
 
     def lock(
         self, name: str, *, ttl: Seconds = 10, timeout: Seconds | None = None, value: bytes | str = b""
@@ -169,6 +171,29 @@ class Store(Data[M]):
     def lease(self, ttl: Seconds) -> LeaseRequest[M]:
         """A lease for `with`. If this process dies, it ends after `ttl`, and its keys are deleted."""
         return LeaseRequest(self._link, ttl)
+
+    def mailbox(
+        self, name: str, *, claim_time: Seconds | None = None, lease: Lease[M] | int | None = None
+    ) -> Mailbox[M]:
+        """The messages to one receiver, as a work queue. It need not be created.
+
+        Claims last for `claim_time`, or as the mailbox's settings say. With `lease` they also end when that does.
+        """
+        return Mailbox(self._link, name, claim_time=claim_time, lease=lease)
+
+    @property
+    def mailboxes(self) -> Mailboxes[M]:
+        """The list of mailboxes, and the settings of those that have none of their own."""
+        return Mailboxes(self._link)
+
+    def engine(
+        self, mesh: str, node: str, *, ttl: Seconds = 10, state: object = None, claim_time: Seconds | None = None
+    ) -> EngineRequest[M]:
+        """The engine of a node, by the names of mesh and node, for `with`. If this process dies, it is gone after `ttl`.
+
+        `state` is stored as the node state while it is present. `claim_time` is as for `mailbox`.
+        """
+        return EngineRequest(self._link, mesh, node, ttl=ttl, state=state, claim_time=claim_time)
 
     def transaction(
         self, *, isolation: Isolation = "serializable", timeout: Seconds = 30, despite_failures: bool = False
@@ -261,7 +286,7 @@ class Client(Store[M], Scope[M, "Client[M]"]):
 
     @operation
     async def close(self) -> None:
-        """Ends the watches, releases the locks and leases, and closes the session."""
+        """Ends the watches, releases the locks, leases and engines, and closes the session."""
         await self._exit(failed=False)
 
     async def _enter(self) -> Client[M]:

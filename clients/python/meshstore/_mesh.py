@@ -162,13 +162,13 @@ class Messages(Handle[M]):
         """The message, with its content of any size."""
         response = await self._link.call_if_found("Mesh/GetMessage", {"id": text("id", id)})
         if response is None or response["message"]["large"] is None:
-            return None if response is None else _message(response)
+            return None if response is None else message_of(response)
         try:
             whole = await self._mode.wait(self._link.connection.get_large(id))
         except NotFound:
             return None
         whole["message"]["large"] = None
-        return _message(whole)
+        return message_of(whole)
 
     @write_operation
     async def delete(self, id: str) -> bool:
@@ -186,16 +186,32 @@ class Messages(Handle[M]):
     ) -> Pages[M, Message]:
         """The messages with `since <= timestamp < until`, the oldest first."""
         request = {"from": sender, "to": receiver, "since": since, "until": until}
-        return Pages(self._link, "Mesh/ListMessages", request, items="messages", read=_message, limit=limit)
+        return Pages(self._link, "Mesh/ListMessages", request, items="messages", read=message_of, limit=limit)
 
     def watch(
-        self, id: str | None = None, *, prefix: str | None = None, after: int | None = None, current: bool = False
+        self,
+        id: str | None = None,
+        *,
+        prefix: str | None = None,
+        sender: str | None = None,
+        receiver: str | None = None,
+        after: int | None = None,
+        current: bool = False,
     ) -> Watch[M, Message]:
-        """The changes from now on, or `after` a revision, or the `current` content and then its changes."""
-        return Watch(self._link, {"messages": watch_keys(id, prefix)}, _message, after=after, current=current)
+        """The changes from now on, or `after` a revision, or the `current` content and then its changes.
+
+        Select messages by `id` or a `prefix` of it, or else by `sender`, `receiver` or both. A watch claims nothing.
+        """
+        if sender is None and receiver is None:
+            target = {"messages": watch_keys(id, prefix)}
+        elif id is None and prefix is None:
+            target = {"mailbox": {"from": sender, "to": receiver}}
+        else:
+            raise invalid("prefix" if id is None else "id", "cannot be combined with sender or receiver")
+        return Watch(self._link, target, message_of, after=after, current=current)
 
 
-def _message(stored: Fields) -> Message:
+def message_of(stored: Fields) -> Message:
     fields = stored["message"]
     content = fields["content"] if fields["large"] is None else None
     return Message(fields["id"], fields["from"], fields["to"], content, fields["timestamp"])

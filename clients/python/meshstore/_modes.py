@@ -11,6 +11,7 @@ have blocking methods, and objects in asyncio belong to subclasses in which the 
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import functools
 import inspect
 import time
@@ -54,6 +55,10 @@ class Blocking:
             pending.wait()
 
     @staticmethod
+    async def wait_for_thread(future: concurrent.futures.Future[None], seconds: float) -> None:
+        concurrent.futures.wait([future], seconds)
+
+    @staticmethod
     async def sleep(seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251 (blocking is what this mode does)
 
@@ -94,6 +99,15 @@ class Asyncio:
     async def finish(*pendings: Pending[Any]) -> None:
         """Makes shielded clean-up calls: they complete even if the task is cancelled, as anyio does at every `await`."""
         await asyncio.gather(*map(_start, pendings))
+
+    @staticmethod
+    async def wait_for_thread(future: concurrent.futures.Future[None], seconds: float) -> None:
+        """Waits until another thread completes the future, or the time is over."""
+        wrapped = asyncio.wrap_future(future)
+        try:
+            await asyncio.wait([wrapped], timeout=seconds)
+        finally:
+            wrapped.cancel()
 
     @staticmethod
     async def sleep(seconds: float) -> None:

@@ -8,12 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
-from ._arguments import Seconds, as_list, non_negative, positive_milliseconds
+from ._arguments import Seconds, as_list, non_negative, positive_milliseconds, text
+from ._graph import FoundPaths, Metric, Path, checked_metric
 from ._link import Fields, Handle, Link
 from ._modes import M, operation
 from ._results import Pages
 from ._watch import Watch
 from ._writes import write_operation
+from .errors import invalid
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -155,9 +157,18 @@ class Topology(Handle[M]):
         return await self._change("Apply", spec=spec, dry_run=dry_run, confirm_within_ms=confirm_within_ms, **keep)
 
     @write_operation
-    async def confirm(self, revision: int) -> int:
-        """Confirms the change with this revision, so that it is not rolled back."""
-        return await self._write("Confirm", revision=non_negative("revision", revision))
+    async def confirm(self, revision: int, *, despite_failures: bool = False) -> int:
+        """Confirms the change with this revision, so that it is not rolled back.
+
+        Raises `Refused` if a node has reported that it could not apply it, unless `despite_failures` is set.
+        """
+        revision = non_negative("revision", revision)
+        return await self._write("Confirm", revision=revision, despite_failures=despite_failures)
+
+    @write_operation
+    async def reject(self, revision: int) -> Fields:
+        """Undoes the change with this revision, which waits to be confirmed, and returns `revision` and `edits`."""
+        return await self._change("Reject", revision=non_negative("revision", revision))
 
     @write_operation
     async def rollback(self, revision: int, *, dry_run: bool = False) -> Fields:
@@ -219,6 +230,44 @@ class Topology(Handle[M]):
         nodes = {"mesh_id": mesh_id, "node_ids": as_list("node_ids", node_ids)}
         return await self._link.call("Topology/ShowApplied", {"nodes": nodes})
 
+    @operation
+    async def presence(self, node: str) -> Fields:
+        """The `presence` of the node with this name, which is None unless an engine runs it, and its reports about `links`."""
+        return await self._link.call("Presence/Show", {"node": text("node", node)})
+
+    @operation
+    async def paths(
+        self,
+        source: str,
+        *,
+        to: Iterable[str] | None = None,
+        metric: Metric = "cost",
+        without_nodes: Iterable[str] = (),
+        without_routes: Iterable[tuple[str, str]] = (),
+        assume_up: bool = False,
+    ) -> FoundPaths:
+        """Asks the store for the shortest paths from a node `to` others, or to all others. Nodes are given by their names.
+
+        It answers as if `without_nodes` and `without_routes` had failed. `assume_up` ignores presence and link reports.
+        """
+        destinations = None if to is None else as_list("to", to)
+        # In a request an empty list would stand for all nodes.
+        if destinations == []:
+            raise invalid("to", "must name a node; leave it out to ask for all")
+        request = {
+            "from": text("source", source),
+            "to": destinations,
+            "metric": checked_metric(metric).upper(),
+            "without_nodes": as_list("without_nodes", without_nodes),
+            "without_routes": [_node_pair(route) for route in as_list("without_routes", without_routes)],
+            "assume_up": assume_up,
+        }
+        response = await self._link.call("Presence/Paths", request)
+        paths = {
+            path["to"]: Path(path["cost"], tuple(path["next_hops"]), tuple(path["nodes"])) for path in response["paths"]
+        }
+        return FoundPaths(response["header"]["revision"], paths, response["unreachable"])
+
     def watch(self, *, after: int | None = None) -> Watch[M, Fields]:
         """The entries of the history, from now on or `after` a revision."""
         return Watch(self._link, {"topology": {}}, dict, after=after, current=False)
@@ -228,6 +277,12 @@ class Topology(Handle[M]):
 
     async def _write(self, method: str, **request: object) -> int:
         return int((await self._change(method, **request))["revision"])
+
+
+def _node_pair(route: tuple[str, str]) -> dict[str, str]:
+    if not isinstance(route, (tuple, list)) or len(route) != 2:
+        raise invalid("without_routes", 'must be a list of pairs of names, like [("a", "b")]')
+    return {"a": route[0], "b": route[1]}
 
 
 def _route(mesh_id: str, source: str, target: str) -> dict[str, str]:

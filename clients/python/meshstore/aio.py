@@ -12,12 +12,15 @@ from __future__ import annotations
 from collections.abc import Generator, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from . import _client, _connecting, _documents, _locks, _native, _results, _values, _watch
+from . import _client, _connecting, _documents, _engine, _locks, _mailbox, _native, _paths, _results, _values, _watch
 from ._arguments import text
 from ._contract import Contract
 from ._documents import Index, Updated
+from ._engine import LinkReport, ReportedLinks
+from ._graph import FoundPaths, Path
 from ._link import Link
 from ._locks import Holder
+from ._mailbox import Committed, DeadLetter, MailboxSettings, MailboxStatus, Outgoing, Sent, Writes
 from ._mesh import Message
 from ._modes import Asyncio, asyncio_class
 from ._results import Entry
@@ -54,30 +57,44 @@ __all__ = [
     "Client",
     "Closed",
     "Collection",
+    "Committed",
     "ConditionFailed",
     "Conflict",
     "Contract",
+    "DeadLetter",
     "DeadlineExceeded",
+    "Delivery",
     "DuplicateKey",
+    "Engine",
     "Entry",
     "Error",
+    "FoundPaths",
     "HeldLock",
     "Holder",
     "Index",
     "InvalidArgument",
     "Lease",
+    "LinkReport",
     "Lock",
     "LockLost",
+    "Mailbox",
+    "MailboxSettings",
+    "MailboxStatus",
     "Message",
     "Misfit",
     "Namespace",
     "NotFound",
     "OutcomeUnknown",
+    "Outgoing",
     "Pages",
+    "Path",
+    "Paths",
     "PermissionDenied",
     "QuotaExceeded",
     "Refused",
+    "ReportedLinks",
     "RevisionGone",
+    "Sent",
     "Store",
     "Transaction",
     "TransactionAborted",
@@ -86,6 +103,7 @@ __all__ = [
     "UnsupportedType",
     "Updated",
     "Watch",
+    "Writes",
     "connect",
 ]
 
@@ -101,6 +119,10 @@ if TYPE_CHECKING:
     Lock = _locks.Lock[Asyncio]
     HeldLock = _locks.HeldLock[Asyncio]
     Lease = _locks.Lease[Asyncio]
+    Mailbox = _mailbox.Mailbox[Asyncio]
+    Delivery = _mailbox.Delivery[Asyncio]
+    Engine = _engine.Engine[Asyncio]
+    Paths = _paths.Paths[Asyncio]
     Pages = _results.Pages[Asyncio, _T]
     Watch = _watch.Watch[Asyncio, _T]
 else:
@@ -112,6 +134,10 @@ else:
     Lock = asyncio_class(_locks.Lock)
     HeldLock = asyncio_class(_locks.HeldLock)
     Lease = asyncio_class(_locks.Lease)
+    Mailbox = asyncio_class(_mailbox.Mailbox)
+    Delivery = asyncio_class(_mailbox.Delivery)
+    Engine = asyncio_class(_engine.Engine)
+    Paths = asyncio_class(_paths.Paths)
     Pages = asyncio_class(_results.Pages)
     Watch = asyncio_class(_watch.Watch)
 

@@ -57,7 +57,7 @@ class TransactionAborted(Conflict):
 
 
 class LockLost(Error):
-    """The lock is no longer yours, so the write was refused. Stop the work that it protects."""
+    """The lock, or the presence of an engine, is no longer yours, so the write was refused. Stop the work that it protects."""
 
 
 class RevisionGone(Error):

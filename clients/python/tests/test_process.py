@@ -56,6 +56,22 @@ def test_ctrl_c_interrupts_a_call_and_the_client_goes_on(python, db, name):
     assert db.state.get(name) == b"interrupted"
 
 
+@pytest.mark.parametrize("wait", ["db.mailbox(name).next()", "engine.receive()", "engine.paths().changed()"])
+def test_ctrl_c_interrupts_a_wait_for_messages_or_paths(python, db, name, wait):
+    db.topology.seed_mesh({"mesh_name": name}, {"node_name": name, "ip_address": "10.0.0.1"})
+    process = python(f"""
+        db = meshstore.connect(url)
+        engine = db.engine(name, name, ttl=1).join()
+        try:
+            threading.Timer(0.3, os.kill, [os.getpid(), signal.SIGINT]).start()
+            {wait}
+        except KeyboardInterrupt:
+            db.state.put(name, "interrupted")
+    """)
+    assert process.communicate(timeout=30) == ("", "")
+    assert (process.returncode, db.state.get(name)) == (0, b"interrupted")
+
+
 def test_the_interpreter_exits_with_calls_and_watches_open(python):
     process = python("""
         db = meshstore.connect(url)

@@ -26,6 +26,12 @@ def blocking(db: meshstore.Client) -> None:
         assert_type(change.value, Optional[Order])
     with db.lock("a") as held, held.client.transaction() as tx:
         assert_type(tx.state.put("a", "b", lease=held), int)
+    with db.engine("mesh", "a") as engine:
+        assert_type(engine.paths().next_hop("b"), Optional[str])
+        for delivery in engine:
+            assert_type(delivery, meshstore.Delivery)
+            assert_type(delivery.content(), bytes)
+        engine.paths("hops")  # type: ignore[arg-type]
     orders.insert({"number": 1})  # type: ignore[arg-type]
     orders.find()  # type: ignore[call-arg]
     db.topology.add_region(region_nmae="a")  # type: ignore[call-arg]
@@ -39,5 +45,10 @@ async def awaited(url: str) -> None:
             assert_type(order, Order)
         async with db.transaction() as tx:
             tx.state.put("a", "b")  # type: ignore[unused-coroutine]
+        async with db.engine("mesh", "a") as engine:
+            assert_type(await (await engine.paths()).changed(), bool)
+            assert_type(await engine.mailbox.receive(10), list[meshstore.aio.Delivery])
+            async for delivery in engine:
+                delivery.ack()  # type: ignore[unused-coroutine]
     storage: meshstore.registry.StorageBackend = await meshstore.registry.create_storage(meshstore.registry.Settings())
     assert_type(await storage.contracts.get("a"), Optional[meshstore.Contract])

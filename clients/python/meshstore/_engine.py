@@ -1,0 +1,247 @@
+"""A mesh engine: the presence of a node, its link reports and paths, and the mailbox with its name.
+
+The native module keeps the presence alive. The mailbox writes with the presence's fence and claims with its lease. So a process
+that was replaced can neither send nor acknowledge, and the messages that a dead one had claimed go to its successor.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from . import _json, _native
+from ._arguments import Seconds, microseconds, non_negative, positive_milliseconds, text, timeout_ms
+from ._graph import Metric, checked_metric
+from ._link import Fields, Link
+from ._locks import Lease
+from ._mailbox import Delivery, Mailbox, Outgoing, Sent
+from ._modes import M, Scope, Stream, operation
+from ._paths import GraphFollower, Paths
+from .errors import Closed, DeadlineExceeded, Error, LockLost, NotFound, Unavailable, invalid, wrong_type
+
+if TYPE_CHECKING:
+    from ._client import Store
+
+
+@dataclass(frozen=True)
+class LinkReport:
+    """What a node observes about its link to another."""
+
+    up: bool = True
+    latency: Seconds | None = None
+    """None: not measured."""
+    loss: float = 0.0
+    """The share of packets that are lost, 0 to 1."""
+
+
+@dataclass(frozen=True)
+class ReportedLinks:
+    """The outcome of reporting links."""
+
+    revision: int
+    unknown_peers: list[str]
+    """The peers that are not in the mesh, for example because they were just evicted. Their reports were left out."""
+
+
+class Engine(Lease[M], Stream[M, Delivery[M]]):
+    """A node of a mesh that is present until it leaves. A loop over it claims its messages, until the presence ends.
+
+    It is also the lease of that presence: keys that are written with `lease=engine` are deleted when it ends.
+    """
+
+    def __init__(self, link: Link[M], guard: _native.LeaseGuard, name: str, claim_time: Seconds | None) -> None:
+        from ._client import Store  # noqa: PLC0415 (a store has engines, and an engine has a store)
+
+        super().__init__(link, guard)
+        fenced = link.with_connection(guard.fenced())
+        self.name = name
+        """The name of the node, and of its mailbox."""
+        self.token = guard.token
+        """The fencing token, which is greater than those of all earlier presences of the node."""
+        self.client: Store[M] = Store(fenced)
+        """A client whose writes raise `LockLost` once the presence has ended."""
+        self.mailbox: Mailbox[M] = Mailbox(fenced, name, claim_time=claim_time, lease=self.id)
+        """The mailbox, for batches, dead letters and settings."""
+        self._follower: GraphFollower | None = None
+        self._follower_lock = threading.Lock()
+
+    @operation
+    async def report_link(self, peer: str, *, up: bool = True, latency: Seconds | None = None, loss: float = 0) -> int:
+        """Reports how the link to a node works, and returns the revision. What differs little from before costs no write."""
+        return (await self._report_links({text("peer", peer): LinkReport(up, latency, loss)})).revision
+
+    @operation
+    async def report_links(self, links: Mapping[str, LinkReport]) -> ReportedLinks:
+        """Reports 1 to 1,000 links at one revision. Earlier reports about other peers stay."""
+        if not isinstance(links, Mapping):
+            raise wrong_type("links", "a dict of LinkReport by peer", links)
+        return await self._report_links(links)
+
+    @operation
+    async def report_applied(self, revision: int) -> int:
+        """Reports that the node has applied a revision of the topology."""
+        return await self._report_revision(revision, None)
+
+    @operation
+    async def report_failure(self, revision: int, reason: str) -> int:
+        """Reports that the node could not apply a revision. Until its next report, a change up to that is not confirmed."""
+        return await self._report_revision(revision, text("reason", reason))
+
+    @operation
+    async def set_state(self, state: object) -> int:
+        """Replaces the node state, which is deleted when the presence ends."""
+        request = {"node_id": self.name, "state_json": _json.dumps("state", state), "lease": self.id}
+        return await self.client._link.write("Mesh/SaveNodeState", request)
+
+    @operation
+    async def paths(self, metric: Metric = "cost", *, timeout: Seconds = 10) -> Paths[M]:
+        """The paths from this node. The first call starts a watch, and waits for the whole graph; later calls share it."""
+        checked_metric(metric)
+        wait_ms = timeout_ms(timeout)
+        with self._follower_lock:
+            if self._has_left:
+                raise Closed(f"the engine {self.name} has left, so it has no paths; join again")
+            if self._follower is None or self._follower.error is not None:
+                self._follower = GraphFollower(self._link.connection, self.name)
+                self._link.resources.watches.add(self._follower)
+            follower = self._follower
+        if not await follower.wait(self._mode, 0, wait_ms):
+            raise DeadlineExceeded(f"the graph for the paths of {self.name} did not arrive in {wait_ms} ms; try again")
+        return Paths(self._link, follower, metric)
+
+    @operation
+    async def send(self, receiver: str, content: bytes | str, *, dedup_key: str = "", id: str = "") -> Sent:
+        """Puts a message into the mailbox of a node, whether that is present or not."""
+        return (await self.mailbox._send([Outgoing(receiver, content, dedup_key, id)]))[0]
+
+    @operation
+    async def receive(self, timeout: Seconds | None = None) -> Delivery[M] | None:
+        """Claims the next message, and waits for it also through a change of the leader.
+
+        Returns None after `timeout`, or once the presence has ended; `lost` tells which. Raises `LockLost` if another process
+        has joined as this node.
+        """
+        return await self._receive(timeout_ms(timeout))
+
+    @operation
+    async def leave(self) -> None:
+        """Ends the presence, with the node's state and link reports. A process that has replaced this one stays."""
+        await self._release()
+
+    def __repr__(self) -> str:
+        return f"<Engine {self.name!r}>"
+
+    @property
+    def _has_left(self) -> bool:
+        return self._guard not in self._link.resources.guards
+
+    async def _release(self, *, quietly: bool = False) -> None:
+        with self._follower_lock:
+            self._link.resources.guards.discard(self._guard)
+            if self._follower is not None:
+                self._follower.close()
+        await super()._release(quietly=quietly)
+
+    async def _next(self) -> Delivery[M]:
+        delivery = await self._receive(timeout_ms(None))
+        if delivery is None:
+            raise StopAsyncIteration
+        return delivery
+
+    async def _receive(self, wait_ms: int) -> Delivery[M] | None:
+        deadline = time.monotonic() + wait_ms / 1000
+        while not self.lost:
+            try:
+                if deliveries := await self.mailbox._poll(1, wait_ms):
+                    return deliveries[0]
+            except (LockLost, NotFound):
+                # The store has ended the lease. Releasing it makes `lost` true now, not only at the next renewal.
+                with suppress(Error):
+                    await self._mode.finish(self._guard.release())
+                break
+            except Closed:
+                if not self._link.resources.closed:
+                    raise
+                return None
+            except Unavailable:
+                # The presence is lost if this goes on for too long.
+                pass
+            wait_ms = round((deadline - time.monotonic()) * 1000)
+            if wait_ms <= 0 and not self.lost:
+                return None
+        if not self._has_left and await self._is_replaced():
+            raise LockLost(f"another process has joined as the node {self.name}, and has replaced this one; stop it")
+        return None
+
+    async def _is_replaced(self) -> bool:
+        try:
+            shown = await self._link.call("Presence/Show", {"node": self.name, "read": {"linearizable": True}})
+        except (NotFound, Unavailable, Closed):
+            return False
+        return shown["presence"] is not None and shown["presence"]["token"] != self.token
+
+    async def _report_links(self, links: Mapping[str, LinkReport]) -> ReportedLinks:
+        reports = [_link_fields(peer, report) for peer, report in links.items()]
+        request = {"node": self.name, "token": self.token, "links": reports}
+        response = await self._link.call("Presence/ReportLinks", request)
+        return ReportedLinks(response["revision"], response["unknown_peers"])
+
+    async def _report_revision(self, revision: int, failure: str | None) -> int:
+        revision = non_negative("revision", revision)
+        request = {"node": self.name, "token": self.token, "revision": revision, "failure": failure}
+        return await self._link.write("Presence/ReportRevision", request)
+
+
+class EngineRequest(Scope[M, Engine[M]]):
+    """An engine that joins with `with`, or by `join`."""
+
+    def __init__(
+        self, link: Link[M], mesh: str, node: str, *, ttl: Seconds, state: object, claim_time: Seconds | None
+    ) -> None:
+        self._link = link
+        self._mode = link.mode
+        self._mesh = text("mesh", mesh)
+        self._node = text("node", node)
+        self._ttl_ms = positive_milliseconds("ttl", ttl)
+        self._state_json = None if state is None else _json.dumps("state", state)
+        # Checked now, so that a mistake does not replace a running engine first.
+        positive_milliseconds("claim_time", claim_time)
+        self._claim_time = claim_time
+        self._entered: Engine[M] | None = None
+
+    @operation
+    async def join(self) -> Engine[M]:
+        """Makes the node present, until the engine leaves or the client is closed. It replaces a process of the same name."""
+        return await self._join()
+
+    async def _join(self) -> Engine[M]:
+        joining = self._link.connection.join(self._mesh, self._node, self._ttl_ms, self._state_json)
+        guard = await self._mode.acquire(joining, undo=_native.LeaseGuard.release)
+        if self._link.resources.closed:
+            await self._mode.finish(guard.release())
+            raise Closed(f"the client was closed while the engine {self._node} joined")
+        return Engine(self._link, guard, self._node, self._claim_time)
+
+    async def _enter(self) -> Engine[M]:
+        if self._entered is not None:
+            raise invalid("engine", "is in use by another `with`; call client.engine() for each")
+        self._entered = await self._join()
+        return self._entered
+
+    async def _exit(self, *, failed: bool) -> None:
+        engine, self._entered = self._entered, None
+        if engine is not None:
+            await engine._release(quietly=failed)
+
+
+def _link_fields(peer: str, report: LinkReport) -> Fields:
+    if not isinstance(report, LinkReport):
+        raise wrong_type("links", "a dict of LinkReport by peer", report)
+    if not isinstance(report.up, bool):
+        raise wrong_type("up", "a bool", report.up)
+    latency_us = None if report.latency is None else microseconds("latency", report.latency)
+    return {"peer": peer, "up": report.up, "latency_us": latency_us, "loss": report.loss}

@@ -1,0 +1,470 @@
+"""Mailboxes: the messages to one receiver, as a work queue."""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Iterable
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Literal
+
+from . import _mesh
+from ._arguments import Seconds, as_list, data, milliseconds, positive_milliseconds, text, timeout_ms
+from ._link import Fields, Handle, Link
+from ._locks import Lease, lease_id
+from ._mesh import Message, message_of
+from ._modes import M, Stream, operation
+from ._results import Pages, datetime_from_ms
+from .errors import Closed, ConditionFailed, NotFound, invalid, wrong_type
+
+# The longest time that one request waits. A node answers sooner if the attempt has less time.
+POLL_MS = 5_000
+
+RecordKind = Literal["state", "node_states", "routes", "config"]
+
+# For each kind its table, and its fields in `RecordId` and in `Change`.
+_RECORDS = {
+    "state": (_mesh.STATE, "state", "put_state"),
+    "node_states": (_mesh.NODE_STATES, "node_state", "save_node_state"),
+    "routes": (_mesh.ROUTES, "route", "save_route"),
+    "config": (_mesh.CONFIG, "config", "save_config"),
+}
+
+
+@dataclass(frozen=True)
+class Outgoing:
+    """A message to be sent."""
+
+    receiver: str
+    content: bytes | str
+    """Up to 1 MiB. A str is sent in UTF-8."""
+    dedup_key: str = ""
+    """If this sender has used the key for this receiver within the mailbox's `dedup_window`, the message is dropped."""
+    id: str = ""
+    """Replaces the message with this id. Without it the store chooses one."""
+
+
+@dataclass(frozen=True)
+class Sent:
+    """What became of an outgoing message."""
+
+    id: str
+    """Of a duplicate, the id of the first message."""
+    duplicate: bool
+    revision: int
+
+
+@dataclass(frozen=True)
+class Committed:
+    """The outcome of `commit`."""
+
+    revision: int
+    sent: list[Sent]
+
+
+@dataclass(frozen=True)
+class DeadLetter:
+    """A message that is no longer delivered."""
+
+    message: Message
+    delivery_count: int
+    reason: str
+    arrived_at: datetime
+
+
+@dataclass(frozen=True)
+class MailboxSettings:
+    """The settings of a mailbox. None means no limit, or the default time."""
+
+    max_messages: int | None = None
+    """The mailbox is full with so many messages, dead letters included."""
+    when_full: Literal["drop_oldest", "refuse"] = "drop_oldest"
+    max_age: Seconds | None = None
+    """Messages are deleted so long after their arrival."""
+    max_deliveries: int | None = None
+    """A message that was delivered so often, and not acknowledged, becomes a dead letter."""
+    claim_time: Seconds | None = None
+    """How long a claim lasts unless the consumer says otherwise; 30 seconds by default."""
+    dedup_window: Seconds | None = None
+    """How long a `dedup_key` holds; 2 minutes by default."""
+
+
+@dataclass(frozen=True)
+class MailboxStatus:
+    """The messages of a mailbox, counted by their state."""
+
+    mailbox: str
+    depth: int
+    """All but the dead letters: the sum of `ready`, `claimed` and `delayed`."""
+    ready: int
+    claimed: int
+    delayed: int
+    dead_letters: int
+    oldest_age: float
+    """Seconds since the oldest ready or claimed message arrived; 0 if there is none."""
+
+
+class Writes:
+    """Changes of records that go with an acknowledgement. Each method returns this object, so calls can be chained.
+
+    A kind of record is named like the client's attribute that reads it, and takes the same values.
+    """
+
+    def __init__(self) -> None:
+        self._preconditions: list[Fields] = []
+        self._changes: list[Fields] = []
+
+    def put(self, kind: RecordKind, key: str, value: object, *, lease: Lease[M] | int | None = None) -> Writes:
+        """Writes a value. With `lease` it is deleted when that ends."""
+        table, _, change = _record_kind(kind)
+        record = {"key": text("key", key), "value" if kind == "state" else "json": table.write("value", value)}
+        self._changes.append({change: record, "lease": lease_id(lease)})
+        return self
+
+    def delete(self, kind: RecordKind, key: str) -> Writes:
+        """Deletes a value, if there is one."""
+        self._changes.append({"delete": _record_id(kind, key)})
+        return self
+
+    def require(self, kind: RecordKind, key: str, *, revision: int) -> Writes:
+        """Commits only if the value was last written at this `Entry.revision`; with 0, only if there is none."""
+        if revision is None:
+            raise wrong_type("revision", "an int", revision)
+        self._preconditions.append({"record": _record_id(kind, key), "mod_revision": revision})
+        return self
+
+
+class Mailboxes(Handle[M]):
+    """All mailboxes."""
+
+    def list(self, prefix: str = "") -> Pages[M, MailboxStatus]:
+        """The mailboxes that have messages and whose names begin with `prefix`, ordered by name."""
+        return Pages(self._link, "Mailbox/List", {"prefix": text("prefix", prefix)}, items="mailboxes", read=_status)
+
+    @operation
+    async def configure(self, settings: MailboxSettings) -> int:
+        """Replaces the settings of all mailboxes that have none of their own, and returns the revision."""
+        return await self._link.write("Mailbox/Configure", {"settings": _settings_fields(settings)})
+
+    @operation
+    async def settings(self) -> MailboxSettings:
+        """The settings of all mailboxes that have none of their own."""
+        return _settings((await self._link.call("Mailbox/Show", {}))["settings"])
+
+
+class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
+    """The messages to one receiver. A loop over it claims one after the other, until the client is closed.
+
+    A call that names a lost claim raises `NotFound` of the kind `claim`, and changes nothing.
+    """
+
+    def __init__(self, link: Link[M], name: str, *, claim_time: Seconds | None, lease: Lease[M] | int | None) -> None:
+        super().__init__(link)
+        # In a request an empty name would stand for all mailboxes.
+        if not text("name", name):
+            raise invalid("name", "must not be empty")
+        self.name = name
+        self._claim_ms = positive_milliseconds("claim_time", claim_time)
+        self._lease = lease_id(lease)
+
+    @operation
+    async def send(self, receiver: str, content: bytes | str, *, dedup_key: str = "", id: str = "") -> Sent:
+        """Sends a message from this mailbox's owner to another. `QuotaExceeded` if that is full and refuses senders."""
+        return (await self._send([Outgoing(receiver, content, dedup_key, id)]))[0]
+
+    @operation
+    async def send_many(self, messages: Iterable[Outgoing]) -> list[Sent]:
+        """Sends 1 to 1,000 messages from this mailbox's owner, all or none, in this order."""
+        return await self._send(messages)
+
+    @operation
+    async def next(self, timeout: Seconds | None = None) -> Delivery[M] | None:
+        """Claims the next message; None if none comes within `timeout`."""
+        deliveries = await self._receive(1, timeout_ms(timeout))
+        return deliveries[0] if deliveries else None
+
+    @operation
+    async def receive(self, max_messages: int, *, timeout: Seconds | None = None) -> list[Delivery[M]]:
+        """Claims up to `max_messages` (1 to 1,000). Returns as soon as there is one, or with none after `timeout`."""
+        if not max_messages:
+            raise invalid("max_messages", "must be at least 1")
+        return await self._receive(max_messages, timeout_ms(timeout))
+
+    @operation
+    async def ack(self, deliveries: Iterable[Delivery[M]]) -> int:
+        """Deletes 1 to 1,000 claimed messages, all or none, and returns the revision."""
+        return (await self._commit(deliveries, (), None)).revision
+
+    @operation
+    async def commit(
+        self, deliveries: Iterable[Delivery[M]], *, send: Iterable[Outgoing] = (), writes: Writes | None = None
+    ) -> Committed:
+        """Deletes claimed messages, sends others and changes records, in one transaction.
+
+        Raises `ConditionFailed` if something that `writes` requires is not so; the claims then remain.
+        """
+        return await self._commit(deliveries, send, writes)
+
+    @operation
+    async def nack(self, deliveries: Iterable[Delivery[M]], *, delay: Seconds = 0, reason: str = "") -> int:
+        """Gives messages back, to be delivered again after `delay`. `reason` is shown with those that become dead letters."""
+        return await self._nack(deliveries, delay, reason)
+
+    @operation
+    async def reject(self, deliveries: Iterable[Delivery[M]], reason: str) -> int:
+        """Makes claimed messages dead letters."""
+        return await self._reject(deliveries, reason)
+
+    @operation
+    async def extend(self, deliveries: Iterable[Delivery[M]], claim_time: Seconds | None = None) -> int:
+        """Lets claims last for `claim_time` from now; without it, as long as a new claim would."""
+        return await self._extend(deliveries, claim_time)
+
+    def dead_letters(self) -> Pages[M, DeadLetter]:
+        """The dead letters, in the order of their arrival."""
+        request = {"mailbox": self.name}
+        return Pages(self._link, "Mailbox/ListDeadLetters", request, items="dead_letters", read=_dead_letter)
+
+    @operation
+    async def redrive(self, ids: Iterable[str]) -> int:
+        """Puts up to 1,000 dead letters back into the queue, all or none, and returns their number."""
+        ids = as_list("ids", ids)
+        return await self._redrive(ids) if ids else 0
+
+    @operation
+    async def redrive_all(self) -> int:
+        """Puts all dead letters back, in as many transactions as that takes, and returns their number."""
+        # Consumers may reject them again at once, so this cannot go on until none is left.
+        shown = await self._link.call("Mailbox/Show", {"mailbox": self.name, "read": {"linearizable": True}})
+        total = 0
+        while total < shown["status"]["dead_letters"] and (count := await self._redrive([])):
+            total += count
+        return total
+
+    @operation
+    async def configure(self, settings: MailboxSettings) -> int:
+        """Replaces the settings of the mailbox, and returns the revision."""
+        request = {"mailbox": self.name, "settings": _settings_fields(settings)}
+        return await self._link.write("Mailbox/Configure", request)
+
+    @operation
+    async def settings(self) -> MailboxSettings:
+        """The settings that apply: the mailbox's own, or else those of all mailboxes."""
+        return _settings((await self._link.call("Mailbox/Show", {"mailbox": self.name}))["settings"])
+
+    @operation
+    async def status(self) -> MailboxStatus:
+        """How many messages the mailbox has, and how old they are."""
+        return _status((await self._link.call("Mailbox/Show", {"mailbox": self.name}))["status"])
+
+    def __repr__(self) -> str:
+        return f"<Mailbox {self.name!r}>"
+
+    async def _next(self) -> Delivery[M]:
+        try:
+            return (await self._receive(1, timeout_ms(None)))[0]
+        except Closed:
+            if self._link.resources.closed:
+                raise StopAsyncIteration from None
+            raise
+
+    async def _receive(self, max_messages: int, wait_ms: int) -> list[Delivery[M]]:
+        deadline = time.monotonic() + wait_ms / 1000
+        while True:
+            deliveries = await self._poll(max_messages, wait_ms)
+            wait_ms = round((deadline - time.monotonic()) * 1000)
+            if deliveries or wait_ms <= 0:
+                return deliveries
+
+    async def _poll(self, max_messages: int, wait_ms: int) -> list[Delivery[M]]:
+        """Makes one call, which may return empty before `wait_ms` is over."""
+        request = {
+            "mailbox": self.name,
+            "max_messages": max_messages,
+            "wait_ms": min(wait_ms, POLL_MS),
+            "claim_ms": self._claim_ms,
+            "lease": self._lease,
+            # Not from `random`: consumers that seed it alike, or were forked, would be handed each other's claims.
+            "request_id": 1 + secrets.randbelow(2**64 - 1),
+        }
+        response = await self._link.call("Mailbox/Receive", request)
+        return [Delivery(self._link, self, fields) for fields in response["deliveries"]]
+
+    async def _send(self, messages: Iterable[Outgoing]) -> list[Sent]:
+        return _sent(await self._link.call("Mailbox/Send", {"messages": self._outgoing("messages", messages)}))
+
+    async def _commit(
+        self, deliveries: Iterable[Delivery[M]], send: Iterable[Outgoing], writes: Writes | None
+    ) -> Committed:
+        request = {**self._claims(deliveries), "send": self._outgoing("send", send)}
+        if isinstance(writes, Writes):
+            request.update(preconditions=writes._preconditions, changes=writes._changes)
+        elif writes is not None:
+            raise wrong_type("writes", "a Writes", writes)
+        response = await self._link.call("Mailbox/Ack", request)
+        if not response["succeeded"]:
+            raise ConditionFailed(
+                f"a record is not at its required revision, so nothing was committed in the mailbox {self.name}; "
+                "you still have the claims, so read it again"
+            )
+        return Committed(response["revision"], _sent(response))
+
+    async def _nack(self, deliveries: Iterable[Delivery[M]], delay: Seconds, reason: str) -> int:
+        request = {**self._claims(deliveries), "delay_ms": milliseconds("delay", delay), "reason": reason}
+        return await self._link.write("Mailbox/Nack", request)
+
+    async def _reject(self, deliveries: Iterable[Delivery[M]], reason: str) -> int:
+        request = {**self._claims(deliveries), "dead_letter": True, "reason": text("reason", reason)}
+        return await self._link.write("Mailbox/Nack", request)
+
+    async def _extend(self, deliveries: Iterable[Delivery[M]], claim_time: Seconds | None) -> int:
+        claim_ms = positive_milliseconds("claim_time", claim_time) or self._claim_ms
+        return await self._link.write("Mailbox/Extend", {**self._claims(deliveries), "claim_ms": claim_ms})
+
+    async def _redrive(self, ids: list[str]) -> int:
+        return int((await self._link.call("Mailbox/Redrive", {"mailbox": self.name, "ids": ids}))["count"])
+
+    def _claims(self, deliveries: Iterable[Delivery[M]]) -> Fields:
+        """The fields of a request that name this mailbox and the claims of these deliveries."""
+        claims = []
+        for delivery in as_list("deliveries", deliveries):
+            if not isinstance(delivery, Delivery):
+                raise wrong_type("deliveries", "a list of Delivery", delivery)
+            claims.append({"id": delivery.message.id, "token": delivery._token})
+        return {"mailbox": self.name, "claims": claims}
+
+    def _outgoing(self, name: str, messages: Iterable[Outgoing]) -> list[Fields]:
+        outgoing = []
+        for message in as_list(name, messages):
+            if not isinstance(message, Outgoing):
+                raise wrong_type(name, "a list of Outgoing", message)
+            fields = {
+                "id": message.id,
+                "from": self.name,
+                "to": text("receiver", message.receiver),
+                "content": data("content", message.content),
+            }
+            outgoing.append({"message": fields, "dedup_key": text("dedup_key", message.dedup_key)})
+        return outgoing
+
+
+class Delivery(Handle[M]):
+    """A message that you have claimed. Unless you settle it, it is delivered again when the claim runs out.
+
+    Once the claim is lost, each call raises `NotFound` of the kind `claim`, and changes nothing.
+    """
+
+    def __init__(self, link: Link[M], mailbox: Mailbox[M], fields: Fields) -> None:
+        super().__init__(link)
+        self._mailbox = mailbox
+        self._token: int = fields["token"]
+        self._position: int = fields["version"]["mod_revision"]
+        self.message = message_of(fields)
+        """Its `content` is None if it has more than 1 MiB; `content()` returns any."""
+        self.delivery_count: int = fields["delivery_count"]
+        """How often the message was delivered, with this time: 1 at first."""
+        self.claim_time: float = fields["claim_ms"] / 1000
+        """For how many seconds the claim lasted when the message was received."""
+        self.arrived_at = datetime_from_ms(fields["version"]["updated_at_ms"])
+
+    @operation
+    async def content(self) -> bytes:
+        """The content of the message, which is fetched if it has more than 1 MiB."""
+        if self.message.content is not None:
+            return self.message.content
+        try:
+            stored = await self._mode.wait(self._link.connection.get_large(self.message.id))
+        except NotFound:
+            stored = None
+        if stored is None or stored["version"]["mod_revision"] != self._position:
+            lost = NotFound(f"the message {self.message.id} was deleted or overwritten; go on with the next one")
+            lost.kind, lost.name = "claim", self.message.id
+            raise lost
+        return bytes(stored["message"]["content"])
+
+    @operation
+    async def ack(self) -> int:
+        """Deletes the message, and returns the revision."""
+        return (await self._mailbox._commit([self], (), None)).revision
+
+    @operation
+    async def forward(self, receiver: str, content: bytes | str) -> Sent:
+        """Deletes the message and sends another in the same transaction, so that the hop happens exactly once."""
+        return (await self._mailbox._commit([self], [Outgoing(receiver, content)], None)).sent[0]
+
+    @operation
+    async def commit(self, *, send: Iterable[Outgoing] = (), writes: Writes | None = None) -> Committed:
+        """Deletes the message, sends others and changes records, in one transaction; see `Mailbox.commit`."""
+        return await self._mailbox._commit([self], send, writes)
+
+    @operation
+    async def nack(self, *, delay: Seconds = 0, reason: str = "") -> int:
+        """Gives the message back, to be delivered again after `delay`. `reason` is shown if it becomes a dead letter."""
+        return await self._mailbox._nack([self], delay, reason)
+
+    @operation
+    async def reject(self, reason: str) -> int:
+        """Makes the message a dead letter."""
+        return await self._mailbox._reject([self], reason)
+
+    @operation
+    async def extend(self, claim_time: Seconds | None = None) -> int:
+        """Lets the claim last for `claim_time` from now; without it, as long as a new claim would."""
+        return await self._mailbox._extend([self], claim_time)
+
+    def __repr__(self) -> str:
+        return f"<Delivery {self.delivery_count} of {self.message.id!r} to {self._mailbox.name!r}>"
+
+
+def _record_kind(kind: RecordKind) -> tuple[_mesh.Table, str, str]:
+    if text("kind", kind) not in _RECORDS:
+        raise invalid("kind", f"must be one of {', '.join(_RECORDS)}")
+    return _RECORDS[kind]
+
+
+def _record_id(kind: RecordKind, key: str) -> Fields:
+    _, field, _ = _record_kind(kind)
+    return {field: text("key", key)}
+
+
+def _sent(response: Fields) -> list[Sent]:
+    return [Sent(sent["id"], sent["duplicate"], response["revision"]) for sent in response["sent"]]
+
+
+def _dead_letter(fields: Fields) -> DeadLetter:
+    arrived_at = datetime_from_ms(fields["version"]["updated_at_ms"])
+    return DeadLetter(message_of(fields), fields["delivery_count"], fields["reason"], arrived_at)
+
+
+def _status(fields: Fields) -> MailboxStatus:
+    return MailboxStatus(oldest_age=fields.pop("oldest_age_ms") / 1000, **fields)
+
+
+def _settings_fields(settings: MailboxSettings) -> Fields:
+    if not isinstance(settings, MailboxSettings):
+        raise wrong_type("settings", "a MailboxSettings", settings)
+    if settings.when_full not in ("drop_oldest", "refuse"):
+        raise invalid("when_full", "must be drop_oldest or refuse")
+    return {
+        "max_messages": settings.max_messages,
+        "when_full": settings.when_full.upper(),
+        "max_age_ms": positive_milliseconds("max_age", settings.max_age) or None,
+        "max_deliveries": settings.max_deliveries,
+        "claim_ms": positive_milliseconds("claim_time", settings.claim_time) or None,
+        "dedup_window_ms": positive_milliseconds("dedup_window", settings.dedup_window) or None,
+    }
+
+
+def _settings(fields: Fields) -> MailboxSettings:
+    def seconds(name: str) -> float | None:
+        return None if fields[name] is None else fields[name] / 1000
+
+    return MailboxSettings(
+        max_messages=fields["max_messages"],
+        when_full=fields["when_full"].lower(),
+        max_age=seconds("max_age_ms"),
+        max_deliveries=fields["max_deliveries"],
+        claim_time=seconds("claim_ms"),
+        dedup_window=seconds("dedup_window_ms"),
+    )

@@ -21,6 +21,7 @@ export interface Abilities {
   history: boolean;
   watch: boolean;
   collections: boolean;
+  mailboxes: boolean;
   durable: boolean;
 }
 
@@ -53,10 +54,15 @@ export class Connection {
   readonly writes = new WriteTracker();
   readonly #calls = new Set<Promise<unknown>>();
   readonly #watches = new Set<AbortController>();
+  readonly #interrupts = new Set<() => void>();
   #closing: Promise<void> | undefined;
 
   constructor(backend: Backend) {
     this.backend = backend;
+  }
+
+  get isClosed(): boolean {
+    return this.#closing !== undefined;
   }
 
   async call<I extends DescMessage, O extends DescMessage>(
@@ -75,6 +81,36 @@ export class Connection {
     }
   }
 
+  /**
+   * Makes a call whose caller stops waiting with the signal, or when the store is closed. A backend cannot take a call back, so
+   * its late result goes to `undo`, for which `close` waits.
+   */
+  interruptible<R>(
+    call: () => Promise<R>,
+    { signal, undo }: { signal?: AbortSignal; undo: (result: R) => Promise<void> },
+  ): Promise<R> {
+    return new Promise((resolve, reject) => {
+      this.#checkOpen();
+      signal?.throwIfAborted();
+      let isInterrupted = false;
+      const interrupt = (): void => {
+        isInterrupted = true;
+        reject(signal?.aborted ? signal.reason : closed());
+      };
+      signal?.addEventListener('abort', interrupt);
+      this.#interrupts.add(interrupt);
+      const work: Promise<void> = call()
+        .then((result) => (isInterrupted ? undo(result) : resolve(result)))
+        .catch(reject)
+        .finally(() => {
+          signal?.removeEventListener('abort', interrupt);
+          this.#interrupts.delete(interrupt);
+          this.#calls.delete(work);
+        });
+      this.#calls.add(work);
+    });
+  }
+
   /** Starts a watch, which ends when `stop` is aborted: by the caller, or by `close`. */
   watch(request: WatchRequest, stop: AbortController): AsyncGenerator<WatchResponse, void> {
     this.#checkOpen();
@@ -91,6 +127,7 @@ export class Connection {
 
   close(): Promise<void> {
     for (const watch of this.#watches) watch.abort();
+    for (const interrupt of this.#interrupts) interrupt();
     this.#closing ??= Promise.allSettled(this.#calls).then(() => this.backend.close());
     return this.#closing;
   }
@@ -100,6 +137,10 @@ export class Connection {
   }
 
   #checkOpen(): void {
-    if (this.#closing) throw new Unavailable('unavailable: the store is closed; open it again');
+    if (this.#closing) throw closed();
   }
+}
+
+function closed(): Unavailable {
+  return new Unavailable('unavailable: the store is closed; open it again');
 }

@@ -22,6 +22,7 @@ export { JsonText } from './json.js';
 
 export type { Answer, BatchAnswer, KeyAnswer } from './answers.js';
 export type * from './collection.js';
+export type * from './mailbox.js';
 export type { Namespace, WatchKeysOptions } from './namespace.js';
 export type { Namespaces } from './namespaces.js';
 export type { ClusterOptions, Config, Options, Tls } from './options.js';

@@ -1,5 +1,5 @@
 // An open store. The API has two forms: the methods here, which return `{ success, ... }` as the storage contract demands,
-// and the handles from `namespace`, `namespaces`, `collection` and `transactions`, which throw (the "throwing form").
+// and the handles from `namespace`, `namespaces`, `collection`, `mailbox` and `transactions`, which throw (the "throwing form").
 //
 // Each method of this facade calls the throwing form, and wraps its result or its error in an answer.
 
@@ -9,6 +9,7 @@ import { Collection } from './collection.js';
 import { type MeshstoreError, notFound } from './errors.js';
 import { unchecked, members, object, text } from './input.js';
 import type { JsonText } from './json.js';
+import { Mailbox, Mailboxes, type MailboxOptions } from './mailbox.js';
 import { Namespace } from './namespace.js';
 import { Namespaces } from './namespaces.js';
 import { publicConfig, type Config, type Options } from './options.js';
@@ -35,6 +36,7 @@ export class Storage {
   readonly supportsHistory: boolean;
   readonly supportsWatch: boolean;
   readonly supportsCollections: boolean;
+  readonly supportsMailboxes: boolean;
   /** Whether acknowledged writes survive the end of the process. */
   readonly isDurable: boolean;
   /** The backend. Its methods are internal. */
@@ -56,6 +58,7 @@ export class Storage {
     this.supportsHistory = backend.abilities.history;
     this.supportsWatch = backend.abilities.watch;
     this.supportsCollections = backend.abilities.collections;
+    this.supportsMailboxes = backend.abilities.mailboxes;
     this.isDurable = backend.abilities.durable;
     this._storageBackend = backend;
     this._config = publicConfig(options);
@@ -77,7 +80,17 @@ export class Storage {
     return new Collection(new Scope(this.#connection, options), { service: this.#service, collection: name });
   }
 
-  /** Ends all watches, waits for the calls in progress, and closes files or the session. Later calls fail. */
+  /** The messages to one receiver, as a work queue. It need not be created. Only on a cluster. */
+  mailbox(name: string, options: MailboxOptions = {}): Mailbox {
+    return new Mailbox(this.#connection, name, options);
+  }
+
+  /** Lists and watches mailboxes, and configures those without settings of their own. Only on a cluster. */
+  mailboxes(): Mailboxes {
+    return new Mailboxes(this.#connection);
+  }
+
+  /** Interrupts watches and receives, waits for the calls in progress, and closes files or the session. Later calls fail. */
   close(): Promise<void> {
     return this.#connection.close();
   }

@@ -75,6 +75,21 @@ describe.skipIf(!executablePath)('in Chromium', () => {
     expect(seen).toEqual(['Unauthenticated', 'seen', 'person/admin']);
   });
 
+  test('a page waits for a message, and passes it on', async () => {
+    const visit = async (addresses) => {
+      const storage = await window.meshstore.open({ backend: 'cluster', addresses });
+      const waiting = storage.mailbox('last').next();
+      await storage.mailbox('first').send('page', 'hello');
+      for await (const delivery of storage.mailbox('page')) {
+        await delivery.forward('last', delivery.message.content);
+        break;
+      }
+      const { from, content } = (await waiting).message;
+      return [from, new TextDecoder().decode(content), (await storage.mailbox('page').status()).depth];
+    };
+    expect(await inNewTab(visit, cluster.addresses)).toEqual(['page', 'hello', 0]);
+  });
+
   test('IndexedDB keeps its data, and loses no update of two tabs', async () => {
     const increment = async (times) => {
       const counters = (await window.meshstore.open({ backend: 'indexeddb', name: 'tabs' })).namespace();

@@ -36,6 +36,7 @@ class NativeBackend implements Backend {
       history: true,
       watch: isCluster,
       collections: isCluster,
+      mailboxes: isCluster,
       durable: options.backend !== 'memory',
     };
     this.#store = store;

@@ -24,6 +24,7 @@ export class ConnectBackend implements Backend {
     history: true,
     watch: true,
     collections: true,
+    mailboxes: true,
     durable: true,
   };
   readonly pageLimit = PAGE_LIMIT;

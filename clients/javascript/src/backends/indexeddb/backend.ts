@@ -23,6 +23,7 @@ export class IndexedDbBackend implements Backend {
     history: false,
     watch: false,
     collections: false,
+    mailboxes: false,
     durable: true,
   };
   /** A whole list fits on one page, so that it shows one revision. */

@@ -14,7 +14,7 @@ from meshstore.testing import LocalCluster
 def spec(mesh, nodes, routes):
     """`routes` are the fields of each route by its two ends."""
     return {
-        "mesh": {"mesh_name": mesh},
+        "mesh": {"mesh_name": mesh, "allow_join": "CLOSED"},
         "nodes": [{"fields": {"node_name": node, "ip_address": f"10.0.0.{n + 1}"}} for n, node in enumerate(nodes)],
         "routes": [{"source": a, "target": b, "fields": fields} for (a, b), fields in routes.items()],
     }

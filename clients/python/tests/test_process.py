@@ -1,6 +1,7 @@
 """Signals, threads, `fork` and the end of the interpreter, each in a process of its own."""
 
 import asyncio
+import os
 import shutil
 import signal
 import subprocess
@@ -13,6 +14,13 @@ from pathlib import Path
 import pytest
 
 import meshstore
+from meshstore.testing import LocalCluster
+
+
+@pytest.fixture
+def forgetful(tmp_path):
+    with LocalCluster(tmp_path / "forgetful", config="[limits]\nwatch_mib = 1\n") as node:
+        yield node
 
 
 @pytest.fixture
@@ -58,7 +66,7 @@ def test_ctrl_c_interrupts_a_call_and_the_client_goes_on(python, db, name):
 
 @pytest.mark.parametrize("wait", ["db.mailbox(name).next()", "engine.receive()", "engine.paths().changed()"])
 def test_ctrl_c_interrupts_a_wait_for_messages_or_paths(python, db, name, wait):
-    db.topology.seed_mesh({"mesh_name": name}, {"node_name": name, "ip_address": "10.0.0.1"})
+    db.topology.seed_mesh({"mesh_name": name, "allow_join": "CLOSED"}, {"node_name": name, "ip_address": "10.0.0.1"})
     process = python(f"""
         db = meshstore.connect(url)
         engine = db.engine(name, name, ttl=1).join()
@@ -70,6 +78,33 @@ def test_ctrl_c_interrupts_a_wait_for_messages_or_paths(python, db, name, wait):
     """)
     assert process.communicate(timeout=30) == ("", "")
     assert (process.returncode, db.state.get(name)) == (0, b"interrupted")
+
+
+def test_paths_catch_up_with_changes_that_no_node_remembers(python, forgetful):
+    db = forgetful.connect()
+    nodes = [{"fields": {"node_name": name, "ip_address": "10.0.0.1"}} for name in "abc"]
+    routes = [{"source": "a", "target": name} for name in "bc"]
+    db.topology.apply({"mesh": {"mesh_name": "m", "allow_join": "CLOSED"}, "nodes": nodes, "routes": routes})
+    b = db.engine("m", "b", ttl=600).join()
+    b.report_link("a")
+    process = python(f"""
+        paths = meshstore.connect({forgetful.url!r}).engine("m", "a", ttl=600).join().paths()
+        print(list(paths.snapshot().paths), flush=True)
+        os.kill(os.getpid(), signal.SIGSTOP)
+        print(paths.changed(timeout=30), list(paths.snapshot().paths))
+    """)
+    assert process.stdout.readline() == "['b']\n"
+    os.waitpid(process.pid, os.WUNTRACED)
+    # The restart breaks the watch, and the large values push the changes out of what the node keeps.
+    forgetful.stop()
+    forgetful.start()
+    b.leave()
+    db.engine("m", "c", ttl=600).join().report_link("a")
+    for _ in range(4):
+        db.state.put("large", bytes(1 << 20))
+    process.send_signal(signal.SIGCONT)
+    assert process.communicate(timeout=60) == ("True ['c']\n", "")
+    db.close()
 
 
 def test_the_interpreter_exits_with_calls_and_watches_open(python):

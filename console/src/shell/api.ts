@@ -4,14 +4,22 @@ import type { DescService } from '@bufbuild/protobuf';
 import { Code, ConnectError, createClient, type Client } from '@connectrpc/connect';
 import { createConnectTransport } from '@connectrpc/connect-web';
 
-import { currentNode, post, type ConsoleNode } from './nodes';
+import { currentNode, fetchNode, post, type ConsoleNode } from './nodes';
 
-/** A client of a service. Its calls go to `node`, or else to the node that is current at the time. They are never retried. */
+/** A node that has restarted has a new CSRF token, and refuses the old one before it looks at the call. So that call is sent again. */
+async function postWithFreshToken(node: ConsoleNode, path: string, request: RequestInit): Promise<Response> {
+  const answer = await post(node, path, request);
+  if (answer.status !== 403) return answer;
+  const now = await fetchNode(node.url).catch(() => node);
+  return now.requestToken === node.requestToken ? answer : post(now, path, request);
+}
+
+/** A client of a service. Its calls go to `node`, or else to the node that is current at the time. None is applied twice. */
 export function client<S extends DescService>(service: S, node?: ConsoleNode): Client<S> {
   const send = async (path: RequestInfo | URL, request: RequestInit = {}): Promise<Response> => {
     const target = node ?? currentNode.value;
     if (!target) throw new ConnectError('no node has answered yet', Code.Unavailable);
-    return post(target, String(path), request).catch((error: unknown) => {
+    return postWithFreshToken(target, String(path), request).catch((error: unknown) => {
       throw request.signal?.aborted
         ? error
         : new ConnectError(`node ${target.nodeId} does not answer`, Code.Unavailable);

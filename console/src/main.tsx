@@ -19,6 +19,7 @@ type View = (props: Route) => JSX.Element;
 const PAGES = new Map<string, () => Promise<View>>([
   ['Cluster', async () => (await import('./pages/cluster')).ClusterPage],
   ['Mesh', async () => (await import('./pages/mesh')).MeshPage],
+  ['Mailboxes', async () => (await import('./pages/mailboxes')).MailboxesPage],
   ['Data', async () => (await import('./pages/data')).DataPage],
   ['Registry', async () => (await import('./pages/registry')).RegistryPage],
   ['Audit', async () => (await import('./pages/audit')).AuditPage],

@@ -12,7 +12,7 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vit
 import { kill } from '../../clients/javascript/tests/support/cluster.js';
 import { Cluster, expectSound, launch, open, picture, start, until } from './support/browser.js';
 
-const PAGES = ['Cluster', 'Mesh', 'Data', 'Registry', 'Audit', 'Grants', 'Backups', 'Migrations'];
+const PAGES = ['Cluster', 'Mesh', 'Mailboxes', 'Data', 'Registry', 'Audit', 'Grants', 'Backups', 'Migrations'];
 const [STATUS, GET, PUT] = ['Cluster/Status', 'Mesh/GetState', 'Mesh/PutState'].map((name) => `/meshstore.v1.${name}`);
 const RECORD = { key: 'forged', value: 'AA==' };
 
@@ -228,6 +228,23 @@ test('every page says that the quorum is lost, until it is back', async () => {
   }
   await cluster.restart(2);
   await notice.waitFor({ state: 'detached' });
+});
+
+test('a call with the request token from before a restart is sent again with the new one', async () => {
+  const cluster = await start();
+  const page = await visit(`${cluster.consoles[0]}/#/mesh`);
+  await page.getByText('There is no mesh yet').waitFor();
+  // The page learns of the restart from the refusal: until then it gets no answer about the node.
+  let isRefused = false;
+  const refusal = page
+    .waitForResponse((answer) => answer.status() === 403 && answer.url().endsWith('/History'))
+    .then(() => (isRefused = true));
+  await page.route('**/console/node', (route) => (isRefused ? route.continue() : route.abort()));
+  await cluster.kill(1);
+  await cluster.restart(1);
+  await refusal;
+  await cluster.command('mesh', 'seed', 'seed', 'first', '--address', '192.0.2.1');
+  await page.getByRole('heading', { level: 1, name: 'seed' }).waitFor();
 });
 
 describe('logins', () => {

@@ -97,7 +97,7 @@ async function transact(kind: RecordKind, item: Item, change?: MessageInitShape<
   if (!succeeded) throw new ConnectError(`${item.key} has changed`, Code.Aborted);
 }
 
-export function messageItem({ message, version }: GetMessageResponse): Item {
+export function messageItem({ message, version }: Pick<GetMessageResponse, 'message' | 'version'>): Item {
   const { id, from, to, timestamp, content, large } = required(message);
   const command = `meshstore message get ${shellQuote(id)} --output FILE`;
   return {

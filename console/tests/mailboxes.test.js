@@ -1,0 +1,109 @@
+// The Mailboxes page in a browser, against real nodes.
+
+import { afterAll, expect, onTestFinished, test } from 'vitest';
+
+import { HOSTILE, expectSound, launch, open, picture, start } from './support/browser.js';
+import { call } from './support/engines.js';
+
+const browser = await launch();
+afterAll(() => browser.close());
+
+const eventually = (ask) => expect.poll(ask, { timeout: Number(process.env.CONSOLE_PATIENCE_MS ?? 60_000) });
+const row = (page, text) => page.getByRole('row').filter({ hasText: text });
+const revisionOf = async (cluster) => (await call(cluster, 'Mailbox/Count', {})).header.revision;
+
+async function visit(cluster, place, options) {
+  const page = await open(browser, `${cluster.consoles[0]}/#/mailboxes${place}`, options);
+  onTestFinished(() => page.context().close());
+  return page;
+}
+
+/** Leaves 4 ready messages, 2 claimed ones, 1 delayed one and 3 dead letters, whose ids are `m0` to `m2`. */
+async function fill(cluster, mailbox) {
+  const settings = { maxMessages: 500, whenFull: 'REFUSE', maxDeliveries: 5, claimMs: 3_600_000 };
+  await call(cluster, 'Mailbox/Configure', { mailbox, settings });
+  const messages = Array.from({ length: 10 }, (_, index) => ({
+    message: { id: `m${index}`, from: 'nl1.nl', to: mailbox, content: btoa(HOSTILE) },
+  }));
+  await call(cluster, 'Mailbox/Send', { messages });
+  const { deliveries } = await call(cluster, 'Mailbox/Receive', { mailbox, maxMessages: 6 });
+  const claims = deliveries.map(({ message, token }) => ({ id: message.id, token }));
+  await call(cluster, 'Mailbox/Nack', { mailbox, claims: claims.slice(0, 3), deadLetter: true, reason: HOSTILE });
+  await call(cluster, 'Mailbox/Nack', { mailbox, claims: claims.slice(3, 4), delayMs: 3_600_000 });
+}
+
+test('looking writes nothing, also before the first write of a mailbox', async () => {
+  const cluster = await start();
+  await call(cluster, 'Mesh/StoreMessage', { message: { id: 'old', from: 'a', to: 'b', timestamp: 1 } });
+  const before = await revisionOf(cluster);
+  const page = await visit(cluster, '');
+  await expectSound(page);
+  await picture(page, 'mailboxes-unused');
+  await row(page, 'b').getByRole('link', { name: 'b', exact: true }).click();
+  await page.getByText('There are no dead letters').waitFor();
+  expect(await page.getByRole('region', { name: 'Messages' }).textContent()).toContain('Depth1Ready1');
+  expect(await revisionOf(cluster)).toBe(before);
+});
+
+test('counts, settings and dead letters are shown, and dead letters are sent back', async () => {
+  const cluster = await start();
+  const page = await visit(cluster, '');
+  await page.getByText('No mailbox has messages').waitFor();
+  const mailbox = `a/${HOSTILE}`;
+  await fill(cluster, mailbox);
+  await call(cluster, 'Mailbox/Send', { messages: [{ message: { from: 'nl1.nl', to: 'de1.de' } }] });
+  const before = await revisionOf(cluster);
+  const cells = () => row(page, 'onerror').getByRole('cell').allTextContents();
+  await eventually(cells).toEqual([mailbox, '7', '4', '2', '1', '▲ 3', expect.stringMatching(/^[\d.]+ (ms|s|min)$/)]);
+  await page.getByText('In 2 mailboxes').waitFor();
+  await picture(page, 'mailboxes');
+  await expectSound(page);
+  await page.getByLabel('Name begins with').fill('a/');
+  await page.keyboard.press('Enter');
+  await row(page, 'de1.de').waitFor({ state: 'detached' });
+
+  await page.getByRole('link', { name: mailbox }).click();
+  await page.getByText('500 messages, then it refuses senders').waitFor();
+  await page.getByText('after 5 deliveries').waitFor();
+  await eventually(() => row(page, 'm1').getByText(HOSTILE).count()).toBe(2);
+  await picture(page, 'mailbox');
+  await expectSound(page);
+  expect(await revisionOf(cluster)).toBe(before);
+
+  const send = async (within, name) => {
+    await within.getByRole('button', { name }).click();
+    await page.getByRole('dialog').getByRole('button', { name }).click();
+  };
+  await send(row(page, 'm1'), 'Send back');
+  await eventually(() => page.locator('tbody td:first-child').allTextContents()).toEqual(['m0', 'm2']);
+  await send(page, 'Send all back');
+  await page.getByText('There are no dead letters').waitFor();
+  expect((await call(cluster, 'Mailbox/Show', { mailbox })).status).toMatchObject({ depth: '10', ready: '7' });
+  expect(await page.title()).not.toBe('owned');
+});
+
+test('a read-only console shows dead letters, and no way to send them back', async () => {
+  const cluster = await start({ more: '[console]\nread_only = true' });
+  await fill(cluster, 'de1.de');
+  const page = await visit(cluster, '/de1.de');
+  await row(page, 'm2').waitFor();
+  expect(await page.getByRole('button', { name: 'Send' }).count()).toBe(0);
+  expect(page.errors).toEqual([]);
+});
+
+test('a permission for one mailbox opens only that one', async () => {
+  let token;
+  const prepare = async (unstarted) => {
+    token = (await unstarted.command('security', 'token', 'add', 'tls', '--service', 'shop')).trim();
+  };
+  const cluster = await start({ tls: true, prepare });
+  const access = ['--ca', 'tls/ca.crt', '--token-file', 'tls/admin.token'];
+  await cluster.command('policy', 'grant', 'service/shop', 'read', 'messages:de1.de', ...access);
+  const page = await visit(cluster, '?prefix=de1.de', { token });
+  await page.getByText('Not permitted').waitFor();
+  await page.getByRole('link', { name: 'Open the mailbox' }).click();
+  await page.getByText('There are no dead letters').waitFor();
+  await page.goto(`${cluster.consoles[0]}/#/mailboxes/nl1.nl`);
+  await page.getByText('Not permitted').waitFor();
+  await expectSound(page, { failedCalls: true });
+});

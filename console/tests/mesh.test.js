@@ -1,13 +1,14 @@
 // The Mesh page in a browser, against real nodes. The tests run in order: the first finds an empty store, and the later ones
 // add meshes of their own.
 
-import { readFileSync, writeFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { afterAll, describe, beforeAll, expect, onTestFinished, test } from 'vitest';
 
 import { outline } from '../src/pages/mesh/outline/make.js';
 import { Cluster, HOSTILE, expectSound, launch, open, picture } from './support/browser.js';
+import { apply as applyTo } from './support/engines.js';
 
 const DATA = join(import.meta.dirname, '../../examples/data');
 const GEANT = JSON.parse(readFileSync(join(DATA, 'geant.json'), 'utf8'));
@@ -38,11 +39,7 @@ async function call(method, request) {
   return answer.json();
 }
 
-/** Applies a mesh, given as an object or as the text of a file. Returns the revision. */
-async function apply(spec, ...words) {
-  writeFileSync(join(cluster.directory, 'mesh.yaml'), typeof spec === 'string' ? spec : JSON.stringify(spec));
-  return /at revision (\d+)/.exec(await mesh('apply', 'mesh.yaml', ...words))[1];
-}
+const apply = (spec, ...words) => applyTo(cluster, spec, ...words);
 
 async function saveRoutes(entries) {
   const changes = entries.map(([key, value]) => ({ saveRoute: { key, json: JSON.stringify(value) } }));
@@ -167,6 +164,7 @@ describe('GÉANT', () => {
 
     await page.getByLabel('From', { exact: true }).selectOption({ label: 'pt1.pt' });
     await page.getByLabel('To', { exact: true }).selectOption({ label: 'pl1.pl' });
+    await page.getByLabel('Found by').selectOption('table');
     await page.getByRole('button', { name: 'Draw' }).click();
     const hops = page.getByRole('list', { name: 'Hops' }).getByRole('link');
     await eventually(() => texts(hops)).toEqual(['pt1.pt', 'es1.es', 'fr1.fr', 'de1.de', 'cz1.cz', 'pl1.pl']);
@@ -227,8 +225,8 @@ describe('GÉANT', () => {
     await expectSound(page);
     await line.press('End');
     await page.getByText('As it was').waitFor({ state: 'detached' });
-    await line.locator('.rollbackTo').click();
-    await panel(page).getByText('went back to revision').waitFor();
+    await line.locator('.unconfirmedTo').click();
+    await panel(page).getByText('took back the unconfirmed change').waitFor();
     await page.getByRole('button', { name: 'Now' }).click();
     await page.getByRole('img', { name: '21 nodes and 34 routes' }).waitFor();
   });
@@ -261,7 +259,7 @@ test('nodes without coordinates stay put, and a change that nobody confirms goes
 
   await apply({ ...spec, routes: [] }, '--confirm-within', '1s');
   await tab(page, 'History');
-  await row(page, 'by itself').waitFor();
+  await row(page, 'took back the unconfirmed change').waitFor();
   await page.getByRole('img', { name: '13 nodes and 12 routes' }).waitFor();
   expect(await page.getByRole('timer').count()).toBe(0);
 });
@@ -321,7 +319,11 @@ test('a large mesh and a large routing table say what they leave out', async () 
   await panel(page).getByRole('link', { name: 'Close' }).click();
   await page.getByText('Only its first 5,000 entries are counted').waitFor();
   await page.getByRole('button', { name: 'Show all nodes' }).click();
-  await eventually(() => page.locator('.mesh-node').count()).toBe(600);
+  // Nodes without a region are grouped with their neighbours, and none is left out.
+  const grouped = async () =>
+    (await page.locator('.mesh-bubble text').allTextContents()).reduce((sum, text) => sum + Number(text), 0);
+  await eventually(async () => (await grouped()) + (await page.locator('.mesh-node').count())).toBe(600);
+  expect(await grouped()).toBeGreaterThan(300);
   await picture(page, 'mesh-large');
   expect(page.errors).toEqual([]);
 });

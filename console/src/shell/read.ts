@@ -5,11 +5,19 @@ import { useEffect, useState } from 'preact/hooks';
 
 import { client, isTransient } from './api';
 import { currentNode } from './nodes';
-import { useObservable } from './observable';
+import { Observable, useObservable } from './observable';
 import type { MessageInitShape } from '@bufbuild/protobuf';
-import { Watch, type WatchRequestSchema } from '../generated/meshstore/v1/watch_pb';
+import { Watch, type WatchRequestSchema, type WatchResponse } from '../generated/meshstore/v1/watch_pb';
 
 const RETRY_MS = 500;
+/** After any other error a new watch may succeed: the stream broke off, or fell too far behind. */
+const FINAL_WATCH_ERRORS = [
+  Code.PermissionDenied,
+  Code.Unauthenticated,
+  Code.NotFound,
+  Code.InvalidArgument,
+  Code.Unimplemented,
+];
 
 export interface Read<T> {
   /** The last result for this query key; `undefined` before the first. */
@@ -70,31 +78,53 @@ export function useRead<T>(
   return { value: current?.value, error: current?.error, reload: () => setReloads((count) => count + 1) };
 }
 
+const isTabVisible = new Observable(!document.hidden);
+document.addEventListener('visibilitychange', () => (isTabVisible.value = !document.hidden));
+
+export interface Watcher {
+  /** Returns whether the message has changed anything. After an interruption the messages begin again with `started`. */
+  onMessage: (message: WatchResponse) => boolean;
+  /** Called after changes, at most once in `RETRY_MS`. */
+  onChange: () => void;
+}
+
 /**
- * A number that grows when the watch shows a change, at most once in `RETRY_MS`; also when the watch starts, since a change may
- * have been missed before. A browser opens six connections to a node, and a watch takes one: use one for a page.
+ * Follows a watch, and starts it again when it is interrupted. Returns the error that has ended it for good.
+ *
+ * A browser opens six connections to a node for all its tabs, and a watch takes one. So a hidden tab gives up its watches, and a
+ * page should have no more than two.
  */
-export function useChanges(request: MessageInitShape<typeof WatchRequestSchema>): number {
-  const [changes, setChanges] = useState(0);
+export function useWatch(
+  request: MessageInitShape<typeof WatchRequestSchema>,
+  watcher: Watcher,
+): ConnectError | undefined {
+  const [failure, setFailure] = useState<ConnectError>();
   const url = useObservable(currentNode)?.url;
+  const isVisible = useObservable(isTabVisible);
   useEffect(() => {
+    if (!isVisible) return undefined;
     const controller = new AbortController();
     let timer: number | undefined;
+    let lastChangeMs = -Infinity;
     const changed = (): void => {
-      timer ??= setTimeout(() => {
+      const notify = (): void => {
         timer = undefined;
-        setChanges((count) => count + 1);
-      }, RETRY_MS);
+        lastChangeMs = performance.now();
+        watcher.onChange();
+      };
+      timer ??= setTimeout(notify, Math.max(0, lastChangeMs + RETRY_MS - performance.now()));
     };
+    setFailure(undefined);
     void (async () => {
       while (!controller.signal.aborted) {
         try {
-          for await (const { told } of client(Watch).watch(request, { signal: controller.signal })) {
-            if (told.case !== 'progress') changed();
+          for await (const message of client(Watch).watch(request, { signal: controller.signal })) {
+            if (watcher.onMessage(message)) changed();
           }
         } catch (thrown) {
-          // A permanent error needs no notice here: the reads of the page get it too.
-          if (!isTransient(ConnectError.from(thrown))) return;
+          if (controller.signal.aborted) return;
+          const error = ConnectError.from(thrown);
+          if (FINAL_WATCH_ERRORS.includes(error.code)) return setFailure(error);
         }
         await new Promise((resume) => setTimeout(resume, RETRY_MS));
       }
@@ -103,6 +133,19 @@ export function useChanges(request: MessageInitShape<typeof WatchRequestSchema>)
       controller.abort();
       clearTimeout(timer);
     };
-  }, [JSON.stringify(request), url]);
+  }, [JSON.stringify(request), url, isVisible]);
+  return failure;
+}
+
+/**
+ * A number that grows when the watch shows a change; also when the watch starts, since a change may have been missed before. A
+ * permanent error needs no notice here: the reads of the page get it too.
+ */
+export function useChanges(request: MessageInitShape<typeof WatchRequestSchema>): number {
+  const [changes, setChanges] = useState(0);
+  useWatch(request, {
+    onMessage: ({ told }) => told.case !== 'progress',
+    onChange: () => setChanges((count) => count + 1),
+  });
   return changes;
 }

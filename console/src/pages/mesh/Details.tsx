@@ -2,9 +2,11 @@
 
 import type { ComponentChildren, JSX } from 'preact';
 
+import { Loaded } from '../../components/Loaded';
 import { Notice } from '../../components/Notice';
 import { count, pluralize, time } from '../../format';
 import type { RegionInfo } from '../../generated/meshstore/v1/topology_pb';
+import { FailureNotice, LinkReports, NodeMailbox } from './Engine';
 import {
   decimal,
   nodeFacts,
@@ -15,18 +17,33 @@ import {
   type Link,
   type Node,
 } from './network';
+import { PathForm } from './PathForm';
+import { countPresent, linkStateOf, reportOf, type Observed } from './presence';
+import type { Path } from './routing';
 import { selectionHref, type MapSelection, type Scene } from './scene';
-import { AppliedBadge, Load, NodeLink, NodeLinks, RouteLink, Status } from './widgets';
+import type { ShortestPath } from './shortest';
+import {
+  AppliedBadge,
+  LinkReportBadge,
+  LinkStateBadge,
+  Load,
+  MAX_LISTED,
+  NodeLink,
+  NodeLinks,
+  PresenceBadge,
+  RouteLink,
+  Status,
+} from './widgets';
 
-const MAX_LISTED = 50;
 const LONGEST_JSON = 2_000;
 
 /** `undefined` if nothing is selected. */
 export function details(scene: Scene): JSX.Element | undefined {
-  const { node, link, region, path } = scene.selection;
+  const { node, link, region, shortest, path } = scene.selection;
   if (node) return <NodeDetails node={node} scene={scene} />;
   if (link) return <LinkDetails link={link} scene={scene} />;
   if (region) return <RegionDetails region={region} scene={scene} />;
+  if (shortest) return <ShortestPathDetails path={shortest} scene={scene} />;
   return path && <PathDetails path={path} isPast={scene.step !== undefined} />;
 }
 
@@ -67,7 +84,11 @@ export function LinkList({ links, scene }: { links: Link[]; scene: Scene }): JSX
 function NodeDetails({ node, scene }: { node: Node; scene: Scene }): JSX.Element {
   const report = scene.reports.get(node.id);
   const region = node.region?.regionName;
+  const { observed } = scene;
+  const presence = observed?.presences.get(node.id);
   const more = {
+    Engine: observed && <PresenceBadge node={node} observed={observed} />,
+    Joined: presence && [time(presence.sinceMs), presence.principal].filter(Boolean).join(', as '),
     Region: region && <a href={selectionHref({ region })}>{region}</a>,
     Applied: report && <AppliedBadge report={report} />,
     Reported: report?.reportedAtMs ? time(report.reportedAtMs) : '',
@@ -77,7 +98,11 @@ function NodeDetails({ node, scene }: { node: Node; scene: Scene }): JSX.Element
       <Heading kind="Node" isAbsent={node.isAbsent}>
         {node.name}
       </Heading>
+      {report?.failure && <FailureNotice failure={report.failure} />}
       <FactList facts={nodeFacts(node.info, node.region)} more={more} />
+      <LinkReports node={node} scene={scene} />
+      {!scene.step && !node.isAbsent && <NodeMailbox node={node} />}
+      {!node.isAbsent && <PathForm scene={scene} />}
       <section>
         <h3>
           {node.links.length > MAX_LISTED && `The first ${MAX_LISTED} of `}
@@ -90,11 +115,23 @@ function NodeDetails({ node, scene }: { node: Node; scene: Scene }): JSX.Element
   );
 }
 
-function LinkDetails({ link, scene: { loads } }: { link: Link; scene: Scene }): JSX.Element {
+function LinkDetails({ link, scene: { loads, observed } }: { link: Link; scene: Scene }): JSX.Element {
+  const state = linkStateOf(link, observed);
+  const forth = reportOf(link.source, link.target, observed);
+  const back = reportOf(link.target, link.source, observed);
   const more = {
+    Link: state && <LinkStateBadge state={state} />,
     Load: loads.max > 0 && `${count(loads.byLink.get(link.id) ?? 0)} of ${pluralize(loads.paths, 'path')}`,
-    From: <NodeLink node={link.source} />,
-    To: <NodeLink node={link.target} />,
+    From: (
+      <>
+        <NodeLink node={link.source} /> {forth && <LinkReportBadge report={forth} />}
+      </>
+    ),
+    To: (
+      <>
+        <NodeLink node={link.target} /> {back && <LinkReportBadge report={back} />}
+      </>
+    ),
   };
   return (
     <>
@@ -108,10 +145,17 @@ function LinkDetails({ link, scene: { loads } }: { link: Link; scene: Scene }): 
 
 function RegionDetails({ region, scene }: { region: RegionInfo; scene: Scene }): JSX.Element {
   const nodes = withoutAbsent(scene.network.nodes).filter(({ info }) => info.regionId === region.regionId);
+  const { observed } = scene;
+  const missing = nodes.filter(({ id }) => observed?.presences.has(id) === false);
+  const more = {
+    Present: observed && `${count(countPresent(nodes, observed))} of ${count(nodes.length)}`,
+    'Not present': missing.length > 0 && <NodeLinks nodes={missing} limit={MAX_LISTED} />,
+    Nodes: <NodeLinks nodes={nodes} limit={MAX_LISTED} />,
+  };
   return (
     <>
       <Heading kind="Region">{region.regionName}</Heading>
-      <FactList facts={regionFacts(region)} more={{ Nodes: <NodeLinks nodes={nodes} limit={MAX_LISTED} /> }} />
+      <FactList facts={regionFacts(region)} more={more} />
     </>
   );
 }
@@ -129,8 +173,77 @@ export function Figures({ figures }: { figures: Record<string, string> }): JSX.E
   );
 }
 
+/** The latency of a hop is the reported one if there is one, as in `Presence.Paths`. */
+function Hops({
+  path: { nodes, links },
+  observed,
+}: {
+  path: Path;
+  observed: Observed | undefined;
+}): JSX.Element | null {
+  if (links.length === 0) return null;
+  return (
+    <ol class="mesh-hops" aria-label="Hops">
+      {nodes.map((node, index) => {
+        const onward = links[index]?.info;
+        const next = nodes[index + 1];
+        const reportedUs =
+          next && (reportOf(node, next, observed)?.latencyUs ?? reportOf(next, node, observed)?.latencyUs);
+        return (
+          <li key={node.id}>
+            <NodeLink node={node} />
+            {onward && (
+              <p class="quiet">
+                cost {decimal(onward.cost)}, {decimal(reportedUs === undefined ? onward.latency : reportedUs / 1_000)}{' '}
+                ms
+              </p>
+            )}
+          </li>
+        );
+      })}
+    </ol>
+  );
+}
+
+function ShortestPathDetails({ path, scene }: { path: ShortestPath; scene: Scene }): JSX.Element {
+  const { observed } = scene;
+  const missing = path.nodes.filter(({ id }) => observed?.presences.has(id) === false).map(({ name }) => name);
+  return (
+    <>
+      <Heading
+        kind={observed ? 'Shortest path, live' : 'Shortest path, as configured'}
+      >{`${path.from} → ${path.to}`}</Heading>
+      <Loaded read={path.answer}>
+        {(answer) => {
+          if (!answer) {
+            const cause = observed ? 'No links that are up lead there.' : 'No routes lead there.';
+            return (
+              <Notice tone="warning" title="There is no path">
+                {missing.length > 0 ? `Not present: ${missing.join(', ')}.` : cause}
+              </Notice>
+            );
+          }
+          const weight: Facts = path.byLatency
+            ? { 'Latency, ms': decimal(Number(answer.cost) / 1_000) }
+            : { Cost: count(answer.cost) };
+          return (
+            <>
+              <Figures figures={{ Hops: count(answer.nodes.length - 1), ...weight }} />
+              <Hops path={path} observed={observed} />
+              {answer.nextHops.length > 1 && (
+                <p class="quiet small">Equally short: over {answer.nextHops.slice(1).join(', ')}.</p>
+              )}
+            </>
+          );
+        }}
+      </Loaded>
+      <PathForm scene={scene} />
+    </>
+  );
+}
+
 function PathDetails({ path, isPast }: { path: NonNullable<MapSelection['path']>; isPast: boolean }): JSX.Element {
-  const { nodes, links, problem, destination, json } = path;
+  const { links, problem, destination, json } = path;
   const sum = (field: 'cost' | 'latency'): string => decimal(links.reduce((all, { info }) => all + info[field], 0));
   return (
     <>
@@ -142,23 +255,7 @@ function PathDetails({ path, isPast }: { path: NonNullable<MapSelection['path']>
       ) : (
         <Figures figures={{ Hops: count(links.length), Cost: sum('cost'), 'Latency, ms': sum('latency') }} />
       )}
-      {links.length > 0 && (
-        <ol class="mesh-hops" aria-label="Hops">
-          {nodes.map((node, index) => {
-            const onward = links[index]?.info;
-            return (
-              <li key={node.id}>
-                <NodeLink node={node} />
-                {onward && (
-                  <p class="quiet">
-                    cost {decimal(onward.cost)}, {decimal(onward.latency)} ms
-                  </p>
-                )}
-              </li>
-            );
-          })}
-        </ol>
-      )}
+      <Hops path={path} observed={undefined} />
       {json && (
         <section>
           <h3>As it is stored</h3>

@@ -4,9 +4,12 @@ import type { JSX } from 'preact';
 
 import { pluralize } from '../../format';
 import { navigate } from '../../shell/route';
+import type { Grouping } from './groups';
 import { convexHull, type Point, type Positions } from './layout';
 import { decimal, toneOf, withoutAbsent, type Link, type Node } from './network';
+import { linkStateOf } from './presence';
 import { selectionHref, type Scene } from './scene';
+import { LINK_STATE_LABELS } from './widgets';
 
 /** More routes than these make the map slow, and grey all over. */
 export const MAX_LINES = 2_000;
@@ -55,7 +58,9 @@ export function pointOnCurve([from, control, to]: Curve, share: number): Point {
 }
 
 /** The ids of the highlighted nodes and routes; `undefined`: none is highlighted, so none is dimmed. */
-export function highlightedIds({ selection: { node, link, region, path }, network }: Scene): Set<string> | undefined {
+export function highlightedIds({ selection, network }: Scene): Set<string> | undefined {
+  const { node, link, region } = selection;
+  const path = selection.shortest ?? selection.path;
   const withEnds = (links: Link[]): (Link | Node)[] => links.flatMap((each) => [each, each.source, each.target]);
   let highlighted = [
     ...network.nodes.filter(({ mark }) => mark),
@@ -63,13 +68,23 @@ export function highlightedIds({ selection: { node, link, region, path }, networ
   ];
   if (node) highlighted = [node, ...withEnds(node.links)];
   if (link) highlighted = withEnds([link]);
-  if (region) highlighted = network.nodes.filter(({ info }) => info.regionId === region.regionId);
+  if (region) {
+    const isInside = ({ info }: Node): boolean => info.regionId === region.regionId;
+    highlighted = [
+      ...network.nodes.filter(isInside),
+      ...network.links.filter(({ source, target }) => isInside(source) && isInside(target)),
+    ];
+  }
   if (path) highlighted = [...path.nodes, ...path.links];
   return highlighted.length > 0 ? new Set(highlighted.map(({ id }) => id)) : undefined;
 }
 
 /** The routes to draw, the most important first. Ties go round-robin over the nodes, so that none looks disconnected. */
-export function drawnLinks({ network, loads }: Scene, highlighted: Set<string> | undefined): Link[] {
+export function drawnLinks(
+  { network, loads }: Scene,
+  highlighted: Set<string> | undefined,
+  { hidden }: Grouping,
+): Link[] {
   const weight = ({ id }: Link): number => (highlighted?.has(id) ? loads.max + 1 : 0) + (loads.byLink.get(id) ?? 0);
   const turns = new Map<Link, number>();
   for (const { links } of network.nodes) {
@@ -77,6 +92,7 @@ export function drawnLinks({ network, loads }: Scene, highlighted: Set<string> |
   }
   const turn = (link: Link): number => turns.get(link) ?? 0;
   return network.links
+    .filter(({ source, target }) => !hidden.has(source.id) && !hidden.has(target.id))
     .toSorted((one, other) => weight(other) - weight(one) || turn(one) - turn(other))
     .slice(0, MAX_LINES);
 }
@@ -89,20 +105,57 @@ export function byRegion(nodes: Node[]): Map<string, Node[]> {
 
 interface LinesProps {
   scene: Scene;
-  positions: Positions;
+  grouping: Grouping;
   links: Link[];
   highlighted: Set<string> | undefined;
 }
 
-export function Lines({ scene, positions, links, highlighted }: LinesProps): JSX.Element {
-  const { path, region } = scene.selection;
+/** The routes that end in a bubble, as one line for each pair of ends. */
+function Trunks({ scene, grouping: { hidden, anchors } }: { scene: Scene; grouping: Grouping }): JSX.Element {
+  const endsOf = ({ source, target }: Link): string[] =>
+    [source, target].map(({ id }) => String(anchors.get(id))).toSorted();
+  const bundled = withoutAbsent(scene.network.links).filter(
+    ({ source, target }) => hidden.get(source.id) !== hidden.get(target.id),
+  );
+  const trunks = [...Map.groupBy(bundled, (link) => `M${endsOf(link).join('L')}`)];
+  return (
+    <>
+      {trunks.slice(0, MAX_LINES).map(([shape, links]) => {
+        const states = links.map((link) => linkStateOf(link, scene.observed));
+        const up = states.filter((state) => state === 'up').length;
+        const best = (['up', 'unreported', 'down', 'gone'] as const).find((state) => states.includes(state));
+        return (
+          <path
+            key={shape}
+            class={`mesh-trunk ${best ?? ''}`}
+            d={shape}
+            stroke-width={Math.min(1 + Math.log2(links.length) / 2, 4)}
+          >
+            <title>
+              {scene.observed && `${up} up of `}
+              {pluralize(links.length, 'route')}
+            </title>
+          </path>
+        );
+      })}
+    </>
+  );
+}
+
+export function Lines({ scene, grouping, links, highlighted }: LinesProps): JSX.Element {
+  const { region } = scene.selection;
+  const path = scene.selection.shortest ?? scene.selection.path;
+  const positions = grouping.anchors;
+  const shownNodes = scene.network.nodes.filter(({ id }) => !grouping.hidden.has(id));
   const pathSegments = path?.links.map((link, index) => {
-    const [from, control, to] = curveOf(link, positions);
+    const [from, bow, to] = curveOf(link, positions);
+    // A route that ends in a bubble is part of a straight trunk.
+    const control = grouping.hidden.has(link.source.id) || grouping.hidden.has(link.target.id) ? from : bow;
     return link.source === path.nodes[index] ? `M${from}Q${control} ${to}` : `M${to}Q${control} ${from}`;
   });
   return (
     <>
-      {[...byRegion(scene.network.nodes)].map(([name, nodes]) => (
+      {[...byRegion(shownNodes)].map(([name, nodes]) => (
         <path
           key={name}
           class={`mesh-region ${nodes.length > 1 ? '' : 'single'} ${name === region?.regionName ? 'chosen' : ''}`}
@@ -112,6 +165,7 @@ export function Lines({ scene, positions, links, highlighted }: LinesProps): JSX
           <title>Region {name}</title>
         </path>
       ))}
+      <Trunks scene={scene} grouping={grouping} />
       {links.toReversed().map((link) => (
         <Line
           key={link.id}
@@ -137,7 +191,15 @@ function Line(props: { link: Link; scene: Scene; positions: Positions; isDimmed:
   const [from, control, to] = curveOf(link, positions);
   const shape = `M${from}Q${control} ${to}`;
   const load = scene.loads.byLink.get(link.id) ?? 0;
-  const classes = ['mesh-line', toneOf(link.info.status), link.mark, link.isAbsent && 'absent', isDimmed && 'faint'];
+  const state = linkStateOf(link, scene.observed);
+  const classes = [
+    'mesh-line',
+    toneOf(link.info.status),
+    !link.mark && state,
+    link.mark,
+    link.isAbsent && 'absent',
+    isDimmed && 'faint',
+  ];
   return (
     <g
       class={classes.filter(Boolean).join(' ')}
@@ -146,6 +208,7 @@ function Line(props: { link: Link; scene: Scene; positions: Positions; isDimmed:
     >
       <title>
         {link.name}: cost {decimal(link.info.cost)}
+        {state && `, ${LINK_STATE_LABELS[state]}`}
         {scene.loads.max > 0 && `, load ${pluralize(load, 'path')}`}
       </title>
       <path class="glow" d={shape} />

@@ -13,9 +13,20 @@ import { hrefWithQuery } from '../../shell/route';
 import { causeOf, type Step } from './history';
 import { byRegion } from './Lines';
 import { addressOf, coordinatesOf, decimal, withoutAbsent, type Link, type Node } from './network';
+import { countPresent, linkStateOf } from './presence';
 import type { Path } from './routing';
 import { revisionHref, selectionHref, type Scene } from './scene';
-import { AppliedBadge, Load, NodeLink, NodeLinks, RouteLink, Status } from './widgets';
+import {
+  AppliedBadge,
+  LinkStateBadge,
+  Load,
+  NodeLink,
+  NodeLinks,
+  PresenceBadge,
+  RouteLink,
+  Status,
+  presenceWords,
+} from './widgets';
 
 const INITIAL_ROWS = 50;
 
@@ -92,7 +103,7 @@ function numberColumn<Row>(title: string, value: (row: Row) => number): Column<R
   return { title, cell: (row) => decimal(value(row)), sortBy: value, isNumber: true };
 }
 
-function Nodes({ scene: { network, reports } }: { scene: Scene }): JSX.Element {
+function Nodes({ scene: { network, reports, observed } }: { scene: Scene }): JSX.Element {
   const nodes = withoutAbsent(network.nodes);
   if (nodes.length === 0)
     return <Empty command="meshstore mesh join MESH NODE --address HOST">There are no nodes.</Empty>;
@@ -100,6 +111,11 @@ function Nodes({ scene: { network, reports } }: { scene: Scene }): JSX.Element {
   const columns: ListingProps<Node>['columns'] = [
     { title: 'Node', cell: (node) => <NodeLink node={node} />, sortBy: ({ name }) => name },
     { title: 'Status', cell: ({ info }) => <Status status={info.status} />, sortBy: ({ info }) => info.status },
+    observed !== undefined && {
+      title: 'Engine',
+      cell: (node) => <PresenceBadge node={node} observed={observed} />,
+      sortBy: (node) => presenceWords(node, observed),
+    },
     reports.size > 0 && {
       title: 'Applied revision',
       cell: ({ id }) => <AppliedBadge report={reports.get(id)} />,
@@ -109,16 +125,22 @@ function Nodes({ scene: { network, reports } }: { scene: Scene }): JSX.Element {
     { title: 'Address', cell: ({ info }) => <code>{addressOf(info)}</code> },
     numberColumn('Routes', ({ links }) => links.length),
   ];
-  const searchText = (node: Node): string => `${node.name} ${region(node)} ${addressOf(node.info)} ${node.info.status}`;
+  const searchText = (node: Node): string =>
+    `${node.name} ${region(node)} ${addressOf(node.info)} ${node.info.status} ${observed ? presenceWords(node, observed) : ''}`;
   return <Listing label="Nodes" rows={nodes} columns={columns} rowKey={({ id }) => id} searchText={searchText} />;
 }
 
-function Routes({ scene: { network, loads } }: { scene: Scene }): JSX.Element {
+function Routes({ scene: { network, loads, observed } }: { scene: Scene }): JSX.Element {
   const links = withoutAbsent(network.links);
   if (links.length === 0) return <Empty command="meshstore mesh route add FROM TO">There are no routes.</Empty>;
   const columns: ListingProps<Link>['columns'] = [
     { title: 'Route', cell: (link) => <RouteLink link={link} />, sortBy: ({ name }) => name },
     { title: 'Status', cell: ({ info }) => <Status status={info.status} />, sortBy: ({ info }) => info.status },
+    observed !== undefined && {
+      title: 'Link',
+      cell: (link) => <LinkStateBadge state={linkStateOf(link, observed) ?? 'unreported'} />,
+      sortBy: (link) => linkStateOf(link, observed) ?? '',
+    },
     numberColumn('Cost', ({ info }) => info.cost),
     numberColumn('Latency, ms', ({ info }) => info.latency),
     numberColumn('Bandwidth, Mbit/s', ({ info }) => info.bandwidth),
@@ -127,21 +149,28 @@ function Routes({ scene: { network, loads } }: { scene: Scene }): JSX.Element {
       cell: (link) => <Load link={link} loads={loads} />,
     },
   ];
-  const searchText = ({ name, info }: Link): string => `${name} ${info.status}`;
+  const searchText = (link: Link): string => `${link.name} ${link.info.status} ${linkStateOf(link, observed) ?? ''}`;
   return <Listing label="Routes" rows={links} columns={columns} rowKey={({ id }) => id} searchText={searchText} />;
 }
 
-function Regions({ scene: { network } }: { scene: Scene }): JSX.Element {
+function Regions({ scene: { network, observed } }: { scene: Scene }): JSX.Element {
   if (network.regions.length === 0)
     return <Empty command="meshstore mesh region add NAME">No node is in a region.</Empty>;
   const members = byRegion(network.nodes);
-  const columns: Column<RegionInfo>[] = [
+  const columns: ListingProps<RegionInfo>['columns'] = [
     {
       title: 'Region',
       cell: ({ regionName }) => <a href={selectionHref({ region: regionName })}>{regionName}</a>,
       sortBy: ({ regionName }) => regionName,
     },
     { title: 'Status', cell: ({ status }) => <Status status={status} /> },
+    observed !== undefined && {
+      title: 'Present',
+      cell: ({ regionName }) => {
+        const nodes = members.get(regionName) ?? [];
+        return `${count(countPresent(nodes, observed))} of ${count(nodes.length)}`;
+      },
+    },
     { title: 'Type', cell: ({ regionType }) => regionType },
     { title: 'Location', cell: ({ regionLocation }) => regionLocation },
     { title: 'Coordinates', cell: coordinatesOf },

@@ -4,30 +4,44 @@ import type { JSX } from 'preact';
 
 import { navigate } from '../../shell/route';
 import type { Basemap } from './basemap';
+import { BubbleMarker, bubbleLabel, radiusOf } from './Bubbles';
 import type { Camera } from './camera';
+import type { Bubble, Grouping } from './groups';
 import { LabelPlacer, truncate, widthOf } from './labels';
-import type { Point } from './layout';
+import { LARGE_MESH, type Point } from './layout';
 import { byRegion, curveOf, pointOnCurve, type Curve } from './Lines';
 import { MARK_SIGNS, decimal, statusWord, toneOf, type Link, type Node } from './network';
+import { isDrained, linkStateOf, type LinkState } from './presence';
 import { selectionHref, type Scene } from './scene';
+import { presenceWords } from './widgets';
 
 /** With more nodes in view than these, only highlighted ones get a label. */
 export const MAX_LABELS = 200;
 const MAX_POINTERS = 6;
 
-export type NodeStyle = 'silent' | 'current' | 'behind' | 'warning' | 'bad';
+export type NodeStyle = 'silent' | 'present' | 'current' | 'behind' | 'failed' | 'drained' | 'warning' | 'bad' | 'gone';
 
 const SHAPES: Partial<Record<NodeStyle, string>> = {
   current: 'M-.5 0l.35.4L.5-.35',
+  present: 'M-.12 0a.12.12 0 1 0 .24 0a.12.12 0 1 0-.24 0',
+  failed: 'M0-.5V.08M0 .5v.01',
+  drained: 'M-.25-.4v.8m.5 0v-.8',
+  gone: 'M-.45 0h.9',
   behind: 'M0-.55V0l.42.3',
   warning: 'M0-.5V.08M0 .5v.01',
   bad: 'M-.4-.4l.8.8m0-.8l-.8.8',
 };
 
-/** Trouble with a node matters more than the revision that it has applied. */
-export function styleOf(node: Node, { reports }: Scene): NodeStyle {
+/** A missing engine matters most, then trouble with a node, then the revision that it has applied. */
+export function styleOf(node: Node, { reports, observed }: Scene): NodeStyle {
+  if (observed && !observed.presences.has(node.id)) return 'gone';
+  if (isDrained(node)) return 'drained';
+  const report = reports.get(node.id);
+  if (report?.failure) return 'failed';
   const tone = toneOf(node.info.status);
-  return tone === 'bad' || tone === 'warning' ? tone : (reports.get(node.id)?.syncState ?? 'silent');
+  if (tone === 'bad' || tone === 'warning') return tone;
+  const syncState = report?.syncState ?? 'silent';
+  return observed && syncState === 'silent' ? 'present' : syncState;
 }
 
 export function Dot({
@@ -53,6 +67,8 @@ interface MarkersProps {
   camera: Camera;
   links: Link[];
   highlighted: Set<string> | undefined;
+  grouping: Grouping;
+  onOpen: (bubble: Bubble) => void;
 }
 
 interface Marker {
@@ -71,11 +87,18 @@ export function Markers({
   camera: { size, transform },
   links,
   highlighted,
+  grouping,
+  onOpen,
 }: MarkersProps): JSX.Element {
-  const all = scene.network.nodes.map((node) => ({
-    node,
-    position: transform.apply(basemap.positions.get(node.id) ?? [0, 0]),
-  }));
+  const bubbles = grouping.bubbles
+    .map((bubble) => ({ bubble, position: transform.apply(bubble.main.centre) }))
+    .filter(({ bubble, position }) => isWithin(position, size, -radiusOf(bubble)));
+  const all = scene.network.nodes
+    .filter(({ id }) => !grouping.hidden.has(id))
+    .map((node) => ({
+      node,
+      position: transform.apply(basemap.positions.get(node.id) ?? [0, 0]),
+    }));
   const inView = all.filter(({ position }) => isWithin(position, size));
   const isCrowded = inView.length > MAX_LABELS;
   const scale = isCrowded ? 0.4 : size[0] < 500 ? 0.75 : 1;
@@ -83,7 +106,16 @@ export function Markers({
   const markers = inView
     .map((marker) => ({ ...marker, radius: scale * Math.min(4.6 + 0.5 * marker.node.links.length, 9) }))
     .toSorted((one, other) => rank(other.node) - rank(one.node));
+  // In a large mesh the costs of all routes would hide its nodes.
+  const isLarge = scene.network.nodes.length > LARGE_MESH;
+  const hasCost = (link: Link): boolean => {
+    const state = linkStateOf(link, scene.observed);
+    if (state === 'down' || (link.mark && highlighted?.has(link.id))) return true;
+    if (state === 'gone' || (isLarge && scene.selection.region)) return false;
+    return highlighted?.has(link.id) ?? !isLarge;
+  };
   const curves = links
+    .filter((link) => !isLarge || !link.info.bidirectional || hasCost(link))
     .map((link) => ({ link, curve: curveOf(link, basemap.positions).map((point) => transform.apply(point)) as Curve }))
     .filter(
       ({ link, curve }) => (!isCrowded || highlighted?.has(link.id)) && curve.some((point) => isWithin(point, size)),
@@ -92,17 +124,23 @@ export function Markers({
 
   const placer = new LabelPlacer(size);
   for (const { position, radius } of markers) placer.addNode(position, radius + 1);
+  for (const { bubble, position } of bubbles) placer.addNode(position, radiusOf(bubble) + 1);
   for (const { curve } of curves)
     placer.addLine(Array.from({ length: 40 }, (_, index) => pointOnCurve(curve, index / 40)));
   const offScreen =
     all.length - inView.length <= MAX_POINTERS ? all.filter(({ position }) => !isWithin(position, size)) : [];
   const pointers = offScreen.map(({ node, position }) => pointer(node, position, curves, placer, size));
+  const groupNames = bubbles.map((bubble) => bubbleLabel(bubble, placer));
   const named = markers.filter(({ node }) => !isCrowded || highlighted?.has(node.id)).slice(0, MAX_LABELS);
-  const names = named.map((marker) => nodeLabel(marker, placer, highlighted?.has(marker.node.id) === false));
+  const names = named.map((marker) =>
+    nodeLabel(marker, placer, highlighted?.has(marker.node.id) === false || styleOf(marker.node, scene) === 'gone'),
+  );
   const regions = isCrowded ? [] : regionNames(markers, placer);
   const costs = curves
-    .filter(({ link }) => highlighted?.has(link.id) ?? true)
-    .map(({ link, curve }) => costLabel(link, curve, placer, highlighted !== undefined));
+    .filter(({ link }) => hasCost(link))
+    .map(({ link, curve }) =>
+      costLabel(link, linkStateOf(link, scene.observed), curve, placer, highlighted !== undefined),
+    );
   return (
     <>
       <g>{curves.map(({ link, curve }) => !link.info.bidirectional && arrow(link, curve))}</g>
@@ -113,6 +151,18 @@ export function Markers({
           .toReversed()
           .map((marker) => nodeMarker(marker, scene, basemap, highlighted?.has(marker.node.id) === false))}
       </g>
+      <g>
+        {bubbles.map((placed) => (
+          <BubbleMarker
+            key={placed.bubble.main.name}
+            {...placed}
+            observed={scene.observed}
+            highlighted={highlighted}
+            onOpen={onOpen}
+          />
+        ))}
+      </g>
+      <g>{groupNames}</g>
       <g>{names}</g>
       <g>{pointers}</g>
     </>
@@ -125,7 +175,13 @@ function nodeMarker(
   basemap: Basemap,
   isDimmed: boolean,
 ): JSX.Element {
-  const { node: selectedNode, path } = scene.selection;
+  const { node: selectedNode, shortest } = scene.selection;
+  const path = shortest ?? scene.selection.path;
+  const from = scene.step ? undefined : (selectedNode?.name ?? shortest?.from);
+  const select = ({ shiftKey }: MouseEvent): void => {
+    const by = shortest?.byLatency ? 'latency' : undefined;
+    navigate(selectionHref(shiftKey && from ? { from, to: node.name, by } : { node: node.name }));
+  };
   const isSelected = node === selectedNode || node === path?.nodes[0] || node === path?.nodes.at(-1);
   const classes = ['mesh-node', node.mark, node.isAbsent && 'absent', isDimmed && 'faint'];
   return (
@@ -133,10 +189,10 @@ function nodeMarker(
       key={node.id}
       class={classes.filter(Boolean).join(' ')}
       transform={`translate(${position.map((pixels) => pixels.toFixed(1))})`}
-      onClick={() => navigate(selectionHref({ node: node.name }))}
+      onClick={select}
     >
       <title>
-        {node.name}: {statusWord(node.info.status)}
+        {node.name}: {scene.observed ? presenceWords(node, scene.observed) : statusWord(node.info.status)}
       </title>
       <circle class={isSelected || node.mark ? 'ring lit' : 'ring'} r={radius + 5} />
       <Dot nodeStyle={styleOf(node, scene)} radius={radius} isSquare={basemap.unplaced.has(node.id)} />
@@ -186,10 +242,16 @@ function regionNames(markers: Marker[], placer: LabelPlacer): (JSX.Element | und
   });
 }
 
-function costLabel(link: Link, curve: Curve, placer: LabelPlacer, isHighlighted: boolean): JSX.Element | undefined {
-  const tone = toneOf(link.info.status);
+function costLabel(
+  link: Link,
+  state: LinkState | undefined,
+  curve: Curve,
+  placer: LabelPlacer,
+  isHighlighted: boolean,
+): JSX.Element | undefined {
+  const tone = state === 'down' ? 'bad' : toneOf(link.info.status);
   const signs = [link.mark && MARK_SIGNS[link.mark], tone === 'bad' && '✕', tone === 'warning' && '▲'].filter(Boolean);
-  const text = [...signs, decimal(link.info.cost)].join(' ');
+  const text = [...signs, state === 'down' ? 'down' : decimal(link.info.cost)].join(' ');
   const width = widthOf(text, 9.5) + 8;
   // A short line would vanish under its cost.
   const length = Math.hypot(curve[0][0] - curve[2][0], curve[0][1] - curve[2][1]);

@@ -7,18 +7,25 @@ import { count, pluralize } from '../../format';
 import { navigate } from '../../shell/route';
 import { useBasemap, type Basemap } from './basemap';
 import { useCamera } from './camera';
-import { withoutOutliers, type Point } from './layout';
+import { bubblesIn, groupingOf, groupsOf, openScales, type Bubble } from './groups';
+import { LARGE_MESH, withoutOutliers, type Point } from './layout';
 import { Lines, MAX_LINES, drawnLinks, highlightedIds } from './Lines';
-import { Dot, MAX_LABELS, Markers, isWithin, styleOf, type NodeStyle } from './Markers';
+import { Dot, Markers, isWithin, styleOf, type NodeStyle } from './Markers';
 import { MARK_SIGNS, withoutAbsent, type Node } from './network';
+import { linkStateOf } from './presence';
 import { selectionHref, type Scene } from './scene';
+import { LINK_STATE_LABELS } from './widgets';
 
 const STYLE_LABELS: [NodeStyle, string][] = [
+  ['present', 'present'],
   ['current', 'up to date'],
   ['behind', 'behind'],
   ['silent', 'no report'],
+  ['failed', 'could not apply'],
+  ['drained', 'drained'],
   ['warning', 'in trouble'],
   ['bad', 'down'],
+  ['gone', 'not present'],
 ];
 
 export function MeshMap({ scene }: { scene: Scene }): JSX.Element {
@@ -36,7 +43,7 @@ export function MeshMap({ scene }: { scene: Scene }): JSX.Element {
 }
 
 function Viewport({ scene, basemap }: { scene: Scene; basemap: Basemap }): JSX.Element {
-  const { network, selection, loads } = scene;
+  const { network, selection, loads, observed } = scene;
   const { positions, outline } = basemap;
   const pointsOf = (nodes: Node[]): Point[] => nodes.map(({ id }) => positions.get(id) ?? [0, 0]);
   const allPoints = pointsOf(network.nodes);
@@ -46,27 +53,45 @@ function Viewport({ scene, basemap }: { scene: Scene; basemap: Basemap }): JSX.E
   const element = useRef<HTMLDivElement>(null);
   const camera = useCamera(element, homePoints);
   const highlighted = useMemo(() => highlightedIds(scene), [network, selection]);
-  const links = useMemo(() => drawnLinks(scene, highlighted), [network, loads, highlighted]);
+  const groups = useMemo(() => groupsOf(network.nodes, positions), [network, positions]);
+  const bubbles = bubblesIn(groups, camera);
+  // The lines are drawn again only when a group opens, closes or joins another, not at every step of a zoom.
+  const bubblesKey = JSON.stringify(bubbles.map((bubble) => bubble.groups.map(({ name }) => name)));
+  const grouping = useMemo(() => groupingOf(bubbles, positions), [groups, bubblesKey]);
+  const links = useMemo(() => drawnLinks(scene, highlighted, grouping), [network, loads, highlighted, grouping]);
   const lines = useMemo(
-    () => <Lines scene={scene} positions={positions} links={links} highlighted={highlighted} />,
-    [network, selection, loads, positions],
+    () => <Lines scene={scene} grouping={grouping} links={links} highlighted={highlighted} />,
+    [network, selection, loads, grouping, observed],
   );
+
+  const open = ({ main, groups: members, nodes }: Bubble): void => {
+    const scale = camera.transform.k;
+    // Groups that share a bubble first move apart.
+    camera.show(pointsOf(nodes), members.length > 1 ? [1.5 * scale, 4 * scale] : openScales(main));
+    if (members.length === 1 && main.region) navigate(selectionHref({ region: main.region }));
+  };
 
   const hasSelection = Object.values(selection).some(Boolean);
   const nodesToReveal = selection.node
     ? [selection.node]
     : network.nodes.filter(({ id }) => hasSelection && highlighted?.has(id));
+  // The camera does not follow a shortest path that moves: the user may be looking elsewhere.
+  const revealKey = selection.shortest
+    ? JSON.stringify([selection.shortest.from, selection.shortest.to, selection.shortest.answer.value === undefined])
+    : nodesToReveal.map(({ id }) => id).join();
   useEffect(() => {
     const points = pointsOf(nodesToReveal);
-    const isHidden = points.some((point) => !isWithin(camera.transform.apply(point), camera.size, 12));
     if (points.length === 0 || camera.size[0] === 0) return;
-    if (allPoints.length > MAX_LABELS) camera.show(points);
-    else if (isHidden) camera.show([...homePoints, ...points]);
-  }, [nodesToReveal.map(({ id }) => id).join(), camera.size[0] > 0]);
+    const isOffScreen = points.some((point) => !isWithin(camera.transform.apply(point), camera.size, 12));
+    const isInBubble = nodesToReveal.some(({ id }) => grouping.hidden.has(id));
+    const group = groups.find(({ nodes }) => nodesToReveal.every((node) => nodes.includes(node)));
+    if (group && (isInBubble || isOffScreen)) camera.show(points, openScales(group));
+    else if (isOffScreen) camera.show(groups.length > 0 ? points : [...homePoints, ...points]);
+  }, [revealKey, camera.size[0] > 0]);
 
   const nodeCount = pluralize(withoutAbsent(network.nodes).length, 'node');
   const routeCount = pluralize(withoutAbsent(network.links).length, 'route');
-  const classes = ['mesh-plane', !outline && 'blank', links.length > 300 && 'dense'];
+  const classes = ['mesh-plane', !outline && 'blank', links.length > 300 && 'dense', highlighted && 'focused'];
   return (
     <>
       <div
@@ -87,7 +112,15 @@ function Viewport({ scene, basemap }: { scene: Scene; basemap: Basemap }): JSX.E
         <svg role="img" aria-label={`${nodeCount} and ${routeCount}. The tables below list them.`}>
           <rect class="mesh-nothing" width="100%" height="100%" onClick={() => navigate(selectionHref())} />
           <g transform={String(camera.transform)}>{lines}</g>
-          <Markers scene={scene} basemap={basemap} camera={camera} links={links} highlighted={highlighted} />
+          <Markers
+            scene={scene}
+            basemap={basemap}
+            camera={camera}
+            links={links}
+            highlighted={highlighted}
+            grouping={grouping}
+            onOpen={open}
+          />
         </svg>
       </div>
       {allPoints.length === 0 && <p class="mesh-stamp">This mesh has no nodes.</p>}
@@ -119,7 +152,9 @@ function Icon({ shape }: { shape: string }): JSX.Element {
 
 /** Lists only the symbols that are on the map. */
 function Legend({ scene, basemap }: { scene: Scene; basemap: Basemap }): JSX.Element {
-  const { network, loads, reports } = scene;
+  const { network, loads, reports, observed } = scene;
+  const isLarge = network.nodes.length > LARGE_MESH;
+  const linkStates = new Set(network.links.map((link) => linkStateOf(link, observed)));
   const nodeStyles = new Set(network.nodes.map((node) => styleOf(node, scene)));
   const marks = new Set([...network.nodes, ...network.links].map(({ mark }) => mark));
   const dot = (nodeStyle: NodeStyle, text: string, isSquare = false): JSX.Element => (
@@ -136,6 +171,20 @@ function Legend({ scene, basemap }: { scene: Scene; basemap: Basemap }): JSX.Ele
         dot(nodeStyle, nodeStyle === 'silent' && (reports.size === 0 || nodeStyles.size === 1) ? 'node' : text),
       )}
       {network.nodes.some(({ id }) => basemap.unplaced.has(id)) && dot('silent', 'no coordinates', true)}
+      {isLarge && (
+        <li>
+          <span class="bubble" />
+          {observed ? 'group: present/all' : 'group of nodes'}; click to open
+        </li>
+      )}
+      {(['down', 'unreported'] as const)
+        .filter((state) => linkStates.has(state))
+        .map((state) => (
+          <li key={state}>
+            <span class={`stroke ${state}`} />
+            link {LINK_STATE_LABELS[state]}
+          </li>
+        ))}
       {network.regions.length > 0 && (
         <li>
           <span class="area" />
@@ -163,7 +212,7 @@ function Legend({ scene, basemap }: { scene: Scene; basemap: Basemap }): JSX.Ele
         ))}
       {network.links.length > MAX_LINES && (
         <li>
-          {count(MAX_LINES)} of {count(network.links.length)} routes are drawn
+          at most {count(MAX_LINES)} of {count(network.links.length)} routes are drawn
         </li>
       )}
       {!basemap.outline && network.nodes.length > 0 && (

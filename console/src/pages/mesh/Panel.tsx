@@ -6,16 +6,18 @@ import { useEffect, useRef } from 'preact/hooks';
 import { Loaded } from '../../components/Loaded';
 import { Tabs } from '../../components/Tabs';
 import { count, pluralize, time } from '../../format';
-import { hrefWithQuery, navigate } from '../../shell/route';
+import { hrefWithQuery } from '../../shell/route';
 import { Figures, LinkList, details } from './Details';
 import { Differences } from './Differences';
 import { causeOf, type Step } from './history';
 import { withoutAbsent, type Link } from './network';
-import { selectionHref, type Scene } from './scene';
-import { NodeLinks } from './widgets';
+import { PathForm } from './PathForm';
+import { countPresent, isDrained, linkStateOf, type Observed } from './presence';
+import { SELECTION_PARAMETERS, type Scene } from './scene';
+import { NodeLinks, RouteLink } from './widgets';
 
 export function Panel({ scene, query }: { scene: Scene; query: URLSearchParams }): JSX.Element {
-  const selectionKey = ['node', 'route', 'region', 'path'].map((kind) => query.get(kind)).join();
+  const selectionKey = SELECTION_PARAMETERS.map((kind) => query.get(kind)).join();
   const panel = useRef<HTMLElement>(null);
   const last = useRef(selectionKey);
   // Take the focus: a selection made in a table shows up here, perhaps off screen, and a link in the panel vanishes when clicked.
@@ -65,6 +67,7 @@ function Overview({ scene }: { scene: Scene }): JSX.Element {
   const links = withoutAbsent(network.links);
   const load = ({ id }: Link): number => loads.byLink.get(id) ?? 0;
   const busiest = links.filter(load).toSorted((one, other) => load(other) - load(one));
+  const failed = nodes.filter(({ id }) => scene.reports.get(id)?.failure);
   const figures = { Nodes: count(nodes.length), Routes: count(links.length), Regions: count(network.regions.length) };
   return (
     <>
@@ -75,10 +78,17 @@ function Overview({ scene }: { scene: Scene }): JSX.Element {
           <Differences differences={network.differences} />
         </section>
       )}
+      {scene.observed && <Engines scene={scene} observed={scene.observed} />}
+      <PathForm scene={scene} />
       {nodes.length > 0 && (
         <section>
           <h2>Applied revisions</h2>
           <Loaded read={scene.applied}>{({ revision }) => <Rollout scene={scene} revision={revision} />}</Loaded>
+          {failed.length > 0 && (
+            <p class="small">
+              Could not apply a revision: <NodeLinks nodes={failed} limit={5} />
+            </p>
+          )}
         </section>
       )}
       <section>
@@ -97,8 +107,41 @@ function Overview({ scene }: { scene: Scene }): JSX.Element {
           )}
         </Loaded>
       </section>
-      {(loads.max > 0 || routingTable.value?.isComplete === false) && nodes.length > 1 && <PathForm scene={scene} />}
     </>
+  );
+}
+
+/** How many engines are present, and what does not work. */
+function Engines({ scene: { network }, observed }: { scene: Scene; observed: Observed }): JSX.Element {
+  const nodes = withoutAbsent(network.nodes);
+  const missing = nodes.filter(({ id }) => !observed.presences.has(id));
+  const drained = nodes.filter(isDrained);
+  const down = withoutAbsent(network.links).filter((link) => linkStateOf(link, observed) === 'down');
+  const troubles = {
+    'Not present': missing.length > 0 && <NodeLinks nodes={missing} limit={4} />,
+    Drained: drained.length > 0 && <NodeLinks nodes={drained} limit={4} />,
+    'Links down': down.length > 0 && (
+      <span class="mesh-names">
+        {down.slice(0, 3).map((link) => (
+          <RouteLink key={link.id} link={link} />
+        ))}
+        {down.length > 3 && <span class="quiet">and {count(down.length - 3)} more</span>}
+      </span>
+    ),
+  };
+  const rows = Object.entries(troubles).filter(([, value]) => value);
+  return (
+    <section>
+      <h2>Engines</h2>
+      <p role="status">
+        {count(countPresent(nodes, observed))} of {count(nodes.length)} present
+      </p>
+      {rows.length > 0 && (
+        <dl class="facts small">
+          {rows.flatMap(([name, value]) => [<dt key={name}>{name}</dt>, <dd key={`${name}.`}>{value}</dd>])}
+        </dl>
+      )}
+    </section>
   );
 }
 
@@ -141,37 +184,5 @@ function Rollout({ scene: { network, reports }, revision }: { scene: Scene; revi
         </dl>
       )}
     </>
-  );
-}
-
-function PathForm({ scene }: { scene: Scene }): JSX.Element {
-  const nodes = withoutAbsent(scene.network.nodes);
-  const submit = (event: SubmitEvent): void => {
-    event.preventDefault();
-    const fields = new FormData(event.target as HTMLFormElement);
-    const [from, to] = ['from', 'to'].map((end) => nodes.find(({ id }) => id === fields.get(end)));
-    const byIds = `${from?.id}/${to?.id}`;
-    navigate(selectionHref({ path: scene.paths.has(byIds) ? byIds : `${from?.name}/${to?.name}` }));
-  };
-  const options = (ordered: typeof nodes): JSX.Element[] =>
-    ordered.map(({ id, name }) => (
-      <option key={id} value={id}>
-        {name}
-      </option>
-    ));
-  return (
-    <section>
-      <h2>Follow a path</h2>
-      <form class="mesh-ask" onSubmit={submit}>
-        <select name="from" aria-label="From">
-          {options(nodes)}
-        </select>
-        <span aria-hidden="true">→</span>
-        <select name="to" aria-label="To">
-          {options([...nodes.slice(1), ...nodes.slice(0, 1)])}
-        </select>
-        <button>Draw</button>
-      </form>
-    </section>
   );
 }

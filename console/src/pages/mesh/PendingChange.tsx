@@ -1,21 +1,25 @@
-// The change that awaits confirmation (commit confirmed): its countdown, and the buttons that confirm it or roll it back.
+// A change that awaits confirmation (commit confirmed): its countdown, and the buttons that confirm it or take it back.
 
-import { Code, ConnectError } from '@connectrpc/connect';
 import type { JSX } from 'preact';
 import { useEffect, useMemo, useState } from 'preact/hooks';
 
 import { ChangeButton } from '../../components/ChangeButton';
-import { Topology } from '../../generated/meshstore/v1/topology_pb';
+import { Failure } from '../../components/Loaded';
+import { Notice } from '../../components/Notice';
+import { pluralize } from '../../format';
+import { Topology, type AppliedInfo } from '../../generated/meshstore/v1/topology_pb';
 import { client } from '../../shell/api';
+import { useRead, type Read } from '../../shell/read';
+import { hrefOf } from '../../shell/route';
 import { Differences } from './Differences';
-import { stateAt, type Step } from './history';
+import { meshesOf, stateAt, type Step } from './history';
 import { differencesOf } from './network';
+
+const MAX_FAILURES = 10;
 
 interface PendingChangeProps {
   history: Step[];
   step: Step;
-  /** Any mesh that exists: the change may be of another one. */
-  meshId: string;
   onDone: () => void;
 }
 
@@ -23,22 +27,47 @@ function noteOf(fields: FormData): { reason: string } {
   return { reason: String(fields.get('reason')) };
 }
 
-export function PendingChange({ history, step, meshId, onDone }: PendingChangeProps): JSX.Element {
-  const { revision, author, reason } = step;
-  const differences = useMemo(() => differencesOf(stateAt(history, revision - 1n), stateAt(history)), [history]);
-  const rollBack = async (fields: FormData): Promise<unknown> => {
-    // A rollback has no condition, and would also undo what others have done since this change was confirmed.
-    const { pending } = await client(Topology).showMesh({ meshId });
-    if (pending?.revision !== revision) {
-      throw new ConnectError(`the change at revision ${revision} does not wait any more`, Code.FailedPrecondition);
-    }
-    return client(Topology).rollback({ revision: pending.before, note: noteOf(fields) });
+/** The nodes of these meshes that could not apply the revision, or a later one. */
+function useFailedNodes(meshIds: string[], revision: bigint): Read<AppliedInfo[]> {
+  const fetcher = async (call: { signal: AbortSignal }): Promise<AppliedInfo[]> => {
+    const answers = await Promise.all(
+      meshIds.map((meshId) => client(Topology).showApplied({ nodes: { meshId } }, call)),
+    );
+    return answers.flatMap(({ nodes }) => nodes).filter(({ failure }) => failure && failure.revision >= revision);
   };
-  const confirm = (fields: FormData): Promise<unknown> => client(Topology).confirm({ revision, note: noteOf(fields) });
+  return useRead(fetcher, [meshIds, revision], { everyMs: 2_000 });
+}
+
+export function PendingChange({ history, step, onDone }: PendingChangeProps): JSX.Element {
+  const { revision, author, reason } = step;
+  const differences = useMemo(() => differencesOf(stateAt(history, revision - 1n), stateAt(history, revision)), [step]);
+  const meshes = useMemo(() => meshesOf(history, step), [step]);
+  const failures = useFailedNodes(
+    meshes.map(({ meshId }) => meshId),
+    revision,
+  );
+  const failed = failures.value ?? [];
+  const failedTitle = `${pluralize(failed.length, 'engine')} could not apply it`;
+  const reject = (fields: FormData): Promise<unknown> => client(Topology).reject({ revision, note: noteOf(fields) });
+  const confirm = (fields: FormData): Promise<unknown> =>
+    client(Topology).confirm({ revision, note: noteOf(fields), despiteFailures: fields.has('despite') });
   const form = (outcome: string): JSX.Element => (
     <>
       <p>{outcome}</p>
       <Differences differences={differences} />
+      {failures.error && <Failure error={failures.error} />}
+      {failed.length > 0 && (
+        <Notice tone="warning" title={failedTitle}>
+          <ul class="mesh-failures">
+            {failed.slice(0, MAX_FAILURES).map(({ nodeId, nodeName, failure }) => (
+              <li key={nodeId}>
+                <strong>{nodeName}</strong>: {failure?.reason}
+              </li>
+            ))}
+            {failed.length > MAX_FAILURES && <li>and {failed.length - MAX_FAILURES} more</li>}
+          </ul>
+        </Notice>
+      )}
       <label>
         Reason (optional)
         <input name="reason" />
@@ -46,24 +75,45 @@ export function PendingChange({ history, step, meshId, onDone }: PendingChangePr
     </>
   );
   return (
-    <section class="mesh-waiting" aria-label="Waiting change">
+    <section class="mesh-waiting" aria-label={`Waiting change ${revision}`}>
       <Countdown step={step} />
       <div class="what" role="status">
-        <h2>Revision {String(revision)} waits to be confirmed</h2>
+        <h2>
+          Revision {String(revision)}
+          {meshes.flatMap(({ meshName }, index) => [
+            index === 0 ? ' of ' : ', ',
+            <a key={meshName} href={hrefOf(['mesh', meshName])}>
+              {meshName}
+            </a>,
+          ])}{' '}
+          waits to be confirmed
+        </h2>
         <p>
           By {author}
-          {reason && `: “${reason}”`}. It is taken back when the time is up. Until then no mesh can be changed.
+          {reason && `: “${reason}”`}. It is taken back when the time is up. Until then its mesh cannot be changed.
         </p>
+        {failed.length > 0 && (
+          <p class="failed">
+            <span aria-hidden="true">▲ </span>
+            {failedTitle}.
+          </p>
+        )}
       </div>
       <div class="row">
         <ChangeButton label="Confirm" title={`Confirm revision ${revision}`} send={confirm} onDone={onDone}>
           {form('This stays:')}
+          {failed.length > 0 && (
+            <label class="mesh-despite">
+              <input type="checkbox" name="despite" required />
+              Confirm despite the failures
+            </label>
+          )}
         </ChangeButton>
         <ChangeButton
           label="Take back"
           title={`Take back revision ${revision}`}
           isDangerous
-          send={rollBack}
+          send={reject}
           onDone={onDone}
         >
           {form('This is undone:')}

@@ -7,20 +7,24 @@ import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
 
 import type { Point } from './layout';
 
+/** The least and the greatest scale. */
+export type Scales = [number, number];
+
 export interface Camera {
   /** In pixels. */
   size: Point;
   transform: ZoomTransform;
   zoomBy: (factor: number) => void;
-  /** Fills the map with these points. */
-  show: (points: Point[]) => void;
+  /** Fills the map with these points, as far as the range of scales allows. */
+  show: (points: Point[], scales?: Scales) => void;
   onKeyDown: (event: KeyboardEvent) => void;
 }
 
 const ARROWS: Record<string, Point> = { ArrowLeft: [1, 0], ArrowRight: [-1, 0], ArrowUp: [0, 1], ArrowDown: [0, -1] };
 const KEY_STEP_PX = 80;
+const OVERVIEW_SCALES: Scales = [0, 1.6];
 
-function transformToFit(points: Point[], [width, height]: Point): ZoomTransform {
+function transformToFit(points: Point[], [width, height]: Point, [least, greatest]: Scales): ZoomTransform {
   const span = (axis: 0 | 1): Point => {
     const values = points.length > 0 ? points.map((point) => point[axis]) : [0];
     return [Math.min(...values), Math.max(...values)];
@@ -28,7 +32,8 @@ function transformToFit(points: Point[], [width, height]: Point): ZoomTransform 
   const [left, right] = span(0);
   const [top, bottom] = span(1);
   const margin = Math.min(44, width / 12);
-  const scale = Math.min((width - 3 * margin) / (right - left), (height - 2 * margin) / (bottom - top), 1.6);
+  const fitting = Math.min((width - 3 * margin) / (right - left), (height - 2 * margin) / (bottom - top));
+  const scale = Math.max(least, Math.min(fitting, greatest));
   return zoomIdentity
     .translate(width / 2, height / 2)
     .scale(scale)
@@ -45,13 +50,13 @@ function isForMap(event: MouseEvent | TouchEvent): boolean {
 /** Begins with `homePoints` in view, and keeps what it was last told to show in view when the map is resized. */
 export function useCamera(element: RefObject<HTMLDivElement | null>, homePoints: Point[]): Camera {
   const [view, setView] = useState({ size: [0, 0] as Point, transform: zoomIdentity });
-  const framed = useRef<Point[] | undefined>(homePoints);
+  const framed = useRef<{ points: Point[]; scales: Scales } | undefined>(undefined);
   const behaviour = useMemo(() => zoom<HTMLDivElement, unknown>().scaleExtent([0.02, 200]).filter(isForMap), []);
   const sizeNow = (): Point => [element.current?.clientWidth ?? 0, element.current?.clientHeight ?? 0];
   const target = (): Parameters<typeof behaviour>[0] => select(element.current as HTMLDivElement);
-  const show = (points: Point[]): void => {
-    behaviour.transform(target(), transformToFit(points, sizeNow()));
-    framed.current = points;
+  const show = (points: Point[], scales = OVERVIEW_SCALES): void => {
+    behaviour.transform(target(), transformToFit(points, sizeNow(), scales));
+    framed.current = { points, scales };
   };
   useLayoutEffect(() => {
     behaviour.on('zoom', ({ transform }: D3ZoomEvent<HTMLDivElement, unknown>) => {
@@ -61,7 +66,9 @@ export function useCamera(element: RefObject<HTMLDivElement | null>, homePoints:
     target().call(behaviour);
     show(homePoints);
     const observer = new ResizeObserver(() =>
-      framed.current ? show(framed.current) : setView((last) => ({ ...last, size: sizeNow() })),
+      framed.current
+        ? show(framed.current.points, framed.current.scales)
+        : setView((last) => ({ ...last, size: sizeNow() })),
     );
     observer.observe(element.current as HTMLDivElement);
     return () => observer.disconnect();

@@ -101,16 +101,33 @@ export function stepsOf(history: Step[], meshId: string): Step[] {
       if (item?.case === 'region') return ids.has(item.value.regionId);
       return item?.value?.meshId === meshId;
     });
-    const confirms = step.cause.case === 'confirmOf' && step.cause.value === steps.at(-1)?.revision;
+    const { cause } = step;
+    const confirms = cause.case === 'confirmOf' && steps.some(({ revision }) => revision === cause.value);
     if (concerns || confirms) steps.push(step);
   }
   return steps;
 }
 
-/** The change that waits to be confirmed. Nothing else can change meanwhile, so it is the last one. */
-export function pendingStepOf(history: Step[]): Step | undefined {
-  const last = history.at(-1);
-  return last?.cause.case === 'applyToConfirmMs' ? last : undefined;
+/** The changes that wait to be confirmed, the oldest first. Each mesh can have one. */
+export function pendingStepsOf(history: Step[]): Step[] {
+  let pending: Step[] = [];
+  for (const step of history) {
+    const { cause } = step;
+    if (cause.case === 'applyToConfirmMs') pending.push(step);
+    if (cause.case === 'rollbackTo') pending = [];
+    if (cause.case === 'confirmOf') pending = pending.filter(({ revision }) => revision !== cause.value);
+    if (cause.case === 'unconfirmedTo') {
+      const undone = history.find(({ revision }) => revision > cause.value);
+      pending = pending.filter((each) => each !== undone);
+    }
+  }
+  return pending;
+}
+
+/** The meshes that a change concerns, as they are after it. */
+export function meshesOf(history: Step[], step: Step): MeshInfo[] {
+  const meshes = [...stateAt(history, step.revision).meshes.values()];
+  return meshes.filter(({ meshId }) => stepsOf(history, meshId).includes(step));
 }
 
 /** What kind of change it was, in words. */
@@ -125,7 +142,7 @@ export function causeOf({ cause }: Step): string {
     case 'rollbackTo':
       return `went back to revision ${cause.value}`;
     case 'unconfirmedTo':
-      return `went back to revision ${cause.value} by itself`;
+      return `took back the unconfirmed change after revision ${cause.value}`;
     default:
       return 'edited the mesh';
   }

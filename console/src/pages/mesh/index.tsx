@@ -1,5 +1,6 @@
 // The Mesh page: a mesh as a map, now or at any revision of its history.
-// Its URL: `#/mesh/NAME?at=REVISION&against=now&list=LIST`, with one of `node`, `route`, `region` and `path`.
+// Its URL: `#/mesh/NAME?at=REVISION&against=now&list=LIST`, with one of `node`, `route`, `region` and `path`, or with
+// `from=NODE&to=NODE&by=latency`.
 
 import './map.css';
 import './mesh.css';
@@ -8,10 +9,10 @@ import type { JSX } from 'preact';
 import { useMemo } from 'preact/hooks';
 
 import { Loaded } from '../../components/Loaded';
-import { Empty } from '../../components/Notice';
+import { Empty, Notice } from '../../components/Notice';
 import type { MeshInfo } from '../../generated/meshstore/v1/topology_pb';
 import { hrefOf, navigate, type Route } from '../../shell/route';
-import { pendingStepOf, stateAt, useHistory, type Step } from './history';
+import { pendingStepsOf, stateAt, useHistory, type Step } from './history';
 import { Lists } from './Lists';
 import { MeshMap } from './MeshMap';
 import { Panel } from './Panel';
@@ -24,7 +25,7 @@ export function MeshPage({ path: [name], query }: Route): JSX.Element {
   const read = useHistory();
   const meshes = useMemo(() => [...stateAt(read.value ?? []).meshes.values()], [read.value]);
   const mesh = meshes.find(({ meshName, meshId }) => !name || name === meshName || name === meshId);
-  const pendingStep = pendingStepOf(read.value ?? []);
+  const pendingSteps = useMemo(() => pendingStepsOf(read.value ?? []), [read.value]);
   return (
     <>
       <Title mesh={mesh} meshes={meshes} />
@@ -41,15 +42,9 @@ export function MeshPage({ path: [name], query }: Route): JSX.Element {
           const { meshId } = mesh;
           return (
             <>
-              {pendingStep && (
-                <PendingChange
-                  key={pendingStep.revision}
-                  history={history}
-                  step={pendingStep}
-                  meshId={meshId}
-                  onDone={read.reload}
-                />
-              )}
+              {pendingSteps.map((step) => (
+                <PendingChange key={step.revision} history={history} step={step} onDone={read.reload} />
+              ))}
               <Stage key={meshId} history={history} meshId={meshId} query={query} />
             </>
           );
@@ -89,6 +84,11 @@ function Stage({ history, meshId, query }: { history: Step[]; meshId: string; qu
   const scene = useScene(history, meshId, query);
   return (
     <>
+      {scene.graphError && (
+        <Notice tone="warning" title="Presence and links are not followed">
+          {scene.graphError.rawMessage}
+        </Notice>
+      )}
       <div class="mesh-stage">
         <MeshMap scene={scene} />
         <Timeline scene={scene} />

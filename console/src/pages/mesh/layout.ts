@@ -13,6 +13,9 @@ export type Point = [number, number];
 /** By the id of the node. */
 export type Positions = Map<string, Point>;
 
+/** A mesh with more nodes than these is drawn in groups. */
+export const LARGE_MESH = 100;
+
 /** On the plane, the main part of a mesh with coordinates has this radius. */
 const RADIUS = 400;
 /** The side of the squares of which each holds at most one node without coordinates. */
@@ -53,16 +56,29 @@ function spiralPoint([x, y]: Point, number: number, gap: number): Point {
   return [x + radius * Math.cos(angle), y + radius * Math.sin(angle)];
 }
 
-/** Projects nodes. Those with the same coordinates gather around the oldest of them. */
+/** Projects nodes. Those with the same coordinates gather around the oldest of them; in a large mesh so closely that sites stay apart. */
 export function projectNodes(coordinates: Positions, projection: GeoProjection): Positions {
+  const oldestFirst = [...coordinates].toSorted(([one], [other]) => (one < other ? -1 : 1));
+  const sites = [...Map.groupBy(oldestFirst, ([, point]) => String(point)).values()].map((members) => ({
+    ids: members.map(([id]) => id),
+    centre: projection(members[0]?.[1] ?? [0, 0]) ?? ([0, 0] as Point),
+  }));
+  const centres = sites.map(({ centre }) => centre);
   const positions: Positions = new Map();
-  const nodesAtPoint = new Map<string, number>();
-  for (const [id, point] of [...coordinates].toSorted(([one], [other]) => (one < other ? -1 : 1))) {
-    const before = nodesAtPoint.get(String(point)) ?? 0;
-    nodesAtPoint.set(String(point), before + 1);
-    positions.set(id, spiralPoint(projection(point) ?? [0, 0], before, 20));
+  for (const { ids, centre } of sites) {
+    const isCrowded = coordinates.size > LARGE_MESH && ids.length > 1;
+    const gap = isCrowded
+      ? Math.max(0.2, Math.min((0.35 * clearanceOf(centre, centres)) / Math.sqrt(ids.length), 4))
+      : 20;
+    for (const [number, id] of ids.entries()) positions.set(id, spiralPoint(centre, number, gap));
   }
   return positions;
+}
+
+/** The distance from one of the points to the nearest other. */
+function clearanceOf(point: Point, points: Point[]): number {
+  const others = points.filter((other) => other !== point);
+  return Math.min(...others.map(([x, y]) => Math.hypot(x - point[0], y - point[1])));
 }
 
 interface Body extends SimulationNodeDatum {
@@ -97,8 +113,8 @@ function setInitialPositions(bodies: Body[], links: { source: Body; target: Body
 }
 
 /** Places new nodes by a force simulation: routes and common regions attract, nodes repel. d3-force is deterministic. */
-function simulate(newNodes: NodeInfo[], edges: [string, string][], positions: Positions): Body[] {
-  const bodies = new Map(newNodes.map(({ nodeId: id }): [string, Body] => [id, { id }]));
+function simulate(newIds: string[], edges: [string, string][], positions: Positions): Body[] {
+  const bodies = new Map(newIds.map((id): [string, Body] => [id, { id }]));
   const free = [...bodies.values()];
   const near = edges.filter((ends) => ends.some((id) => bodies.has(id)));
   for (const id of near.flat()) {
@@ -123,6 +139,28 @@ function simulate(newNodes: NodeInfo[], edges: [string, string][], positions: Po
     .force('y', forceY().strength(2 * pull))
     .tick(ticks);
   return free;
+}
+
+/** Places the regions of a large mesh by the routes between them, and their nodes around them, so that no two regions mix. */
+function simulateRegions(newNodes: NodeInfo[], edges: [string, string][]): Body[] {
+  const members = Map.groupBy(newNodes, ({ regionId }) => regionId);
+  const regionIds = new Map(newNodes.map(({ nodeId, regionId }) => [nodeId, regionId]));
+  const between = new Map<string, [string, string]>();
+  for (const ends of edges) {
+    const [from = '', to = ''] = ends.map((id) => regionIds.get(id)).toSorted();
+    if (from !== to) between.set(`${from} ${to}`, [from, to]);
+  }
+  const regions = simulate([...members.keys()], [...between.values()], new Map());
+  const centres = regions.map(({ x = 0, y = 0 }): Point => [x, y]);
+  const gap = 2 * CELL;
+  const radius = gap * Math.sqrt(Math.max(...[...members.values()].map(({ length }) => length)));
+  const scale = (2.6 * radius) / Math.max(Math.min(...centres.map((centre) => clearanceOf(centre, centres))), CELL);
+  return regions.flatMap(({ id, x = 0, y = 0 }) =>
+    (members.get(id) ?? []).map(({ nodeId }, number) => {
+      const position = spiralPoint([scale * x, scale * y], number, gap);
+      return { id: nodeId, x: position[0], y: position[1] };
+    }),
+  );
 }
 
 /** The places of all nodes that the mesh has ever had. `fixed` has those with coordinates. */
@@ -152,7 +190,15 @@ export function layOut(steps: Step[], meshId: string, fixed: Positions): Positio
       if (first) edges.push([first, nodeId]);
       else if (regionId) firstInRegion.set(regionId, nodeId);
     }
-    for (const { id, x = 0, y = 0 } of simulate(newNodes, edges, positions)) {
+    const isByRegion = positions.size === 0 && newNodes.length > LARGE_MESH && firstInRegion.size > 1;
+    const bodies = isByRegion
+      ? simulateRegions(newNodes, edges)
+      : simulate(
+          newNodes.map(({ nodeId }) => nodeId),
+          edges,
+          positions,
+        );
+    for (const { id, x = 0, y = 0 } of bodies) {
       let position: Point = [x, y];
       for (let tries = 1; occupiedCells.has(String(cellOf(position))); tries += 1)
         position = spiralPoint([x, y], tries, CELL);

@@ -61,8 +61,11 @@ export function toneOf(status: string): Tone {
   return GOOD.test(word) ? 'good' : 'plain';
 }
 
+/** Made once: making a format takes far longer than using it, and every route of the map needs one. */
+const DECIMAL = new Intl.NumberFormat('en', { maximumFractionDigits: 6 });
+
 export function decimal(number: number): string {
-  return number.toLocaleString('en', { maximumFractionDigits: 6 });
+  return DECIMAL.format(number);
 }
 
 export function byName<T extends { name: string }>(one: T, other: T): number {

@@ -1,5 +1,6 @@
 // The view model of the Mesh page: all that map, timeline, panel and tables show, derived from the URL and the store's data.
 
+import type { ConnectError } from '@connectrpc/connect';
 import { useMemo } from 'preact/hooks';
 
 import {
@@ -11,8 +12,9 @@ import {
 import { client } from '../../shell/api';
 import { useRead, type Read } from '../../shell/read';
 import { hrefWithQuery } from '../../shell/route';
-import { pendingStepOf, restrictToMesh, stateAt, stepsOf, type State, type Step } from './history';
+import { pendingStepsOf, restrictToMesh, stateAt, stepsOf, type State, type Step } from './history';
 import { differencesOf, networkOf, type Link, type Network, type Node } from './network';
+import { useGraph, type Observed } from './presence';
 import {
   fetchEntriesOnPath,
   loadsOf,
@@ -22,6 +24,7 @@ import {
   type Path,
   type RoutingTable,
 } from './routing';
+import { useShortestPath, type ShortestPath } from './shortest';
 
 /** The mesh at the revision that the URL names, and its differences from the revision that it is compared with. */
 interface Snapshot {
@@ -42,6 +45,8 @@ export interface MapSelection {
   node?: Node;
   link?: Link;
   region?: RegionInfo;
+  shortest?: ShortestPath;
+  /** A path of the routing table. */
   path?: Path & { destination: string; json: string | undefined };
 }
 
@@ -55,17 +60,23 @@ export interface Scene extends Snapshot {
   applied: Read<ShowAppliedResponse>;
   /** By the id of the node. Empty while a past revision is shown. */
   reports: Map<string, AppliedReport>;
+  /** `undefined` while a past revision is shown, and in a mesh that does not use presence. */
+  observed: Observed | undefined;
+  graphError: ConnectError | undefined;
   selection: MapSelection;
 }
 
 /** The revision that a node has reported as applied. `silent`: it has never reported. */
-export interface AppliedReport extends Pick<AppliedInfo, 'revision' | 'reportedAtMs'> {
+export interface AppliedReport extends Pick<AppliedInfo, 'revision' | 'reportedAtMs' | 'failure'> {
   syncState: 'current' | 'behind' | 'silent';
 }
 
+/** The query parameters that name the selection. */
+export const SELECTION_PARAMETERS = ['node', 'route', 'region', 'path', 'from', 'to', 'by'] as const;
+
 /** The `href` that selects one thing. Without an argument it clears the selection. */
-export function selectionHref(target: { node?: string; route?: string; region?: string; path?: string } = {}): string {
-  return hrefWithQuery({ node: undefined, route: undefined, region: undefined, path: undefined, ...target });
+export function selectionHref(target: Partial<Record<(typeof SELECTION_PARAMETERS)[number], string>> = {}): string {
+  return hrefWithQuery({ ...Object.fromEntries(SELECTION_PARAMETERS.map((name) => [name, undefined])), ...target });
 }
 
 /** The `href` of the mesh after a change; without one, of the mesh as it is now. */
@@ -79,13 +90,13 @@ function snapshotOf(history: Step[], meshId: string, atRevision: string, compare
   const step = /^\d+$/.test(atRevision)
     ? (steps.findLast(({ revision }) => revision <= BigInt(atRevision)) ?? steps[0])
     : undefined;
-  const pendingStep = pendingStepOf(history) === steps.at(-1) ? steps.at(-1) : undefined;
+  const pendingStep = pendingStepsOf(history).findLast((pending) => steps.includes(pending));
   const meshAt = (revision?: bigint): State => restrictToMesh(stateAt(history, revision), meshId);
   const now = meshAt();
   const snapshot = { steps, step, pendingStep, now, comparesWithNow: comparesWithNow && step !== undefined };
   const change = step ?? pendingStep;
   if (!change) return { ...snapshot, network: networkOf(now, now, []) };
-  const shown = meshAt(change.revision);
+  const shown = step ? meshAt(step.revision) : now;
   if (snapshot.comparesWithNow) return { ...snapshot, network: networkOf(shown, now, differencesOf(shown, now)) };
   const before = meshAt(change.revision - 1n);
   return { ...snapshot, network: networkOf(shown, before, differencesOf(before, shown)) };
@@ -93,9 +104,9 @@ function snapshotOf(history: Step[], meshId: string, atRevision: string, compare
 
 function reportsOf(applied: ShowAppliedResponse | undefined): Map<string, AppliedReport> {
   const reports = new Map<string, AppliedReport>();
-  for (const { nodeId, revision, reportedAtMs } of applied?.nodes ?? []) {
+  for (const { nodeId, revision, reportedAtMs, failure } of applied?.nodes ?? []) {
     const syncState = revision >= (applied?.revision ?? 0n) ? 'current' : reportedAtMs > 0n ? 'behind' : 'silent';
-    reports.set(nodeId, { revision, reportedAtMs, syncState });
+    reports.set(nodeId, { revision, reportedAtMs, failure, syncState });
   }
   return reports;
 }
@@ -129,13 +140,32 @@ export function useScene(history: Step[], meshId: string, query: URLSearchParams
   const pathLookup = useRead(fetchPathEntries, [destination, needsPathLookup], { reloadOn: paths });
   const entries = needsPathLookup ? pathLookup.value : routingTable.value?.entries;
 
+  const graph = useGraph(meshId);
+  const from = query.get('from');
+  const to = query.get('to');
+  const pathQuery = from && to && !step ? { from, to, byLatency: query.get('by') === 'latency' } : undefined;
+  const shortest = useShortestPath(pathQuery, network, graph);
+
   const selection = useMemo((): MapSelection => {
     const node = network.nodes.find(({ name }) => name === query.get('node'));
     const link = network.links.find(({ id }) => id === query.get('route'));
     const region = network.regions.find(({ regionName }) => regionName === query.get('region'));
-    if (node || link || region || !destination || !entries) return { node, link, region };
+    if (node || link || region) return { node, link, region };
+    if (!destination || !entries) return { shortest };
     return { path: { ...trace(entries, destination), destination, json: entries.get(destination) } };
-  }, [trace, query, entries]);
+  }, [trace, query, entries, shortest]);
   const reports = reportsOf(step ? undefined : applied.value);
-  return { ...snapshot, meshId, routingTable, paths, loads, applied, reports, selection };
+  const observed = step ? undefined : graph.observed;
+  return {
+    ...snapshot,
+    meshId,
+    routingTable,
+    paths,
+    loads,
+    applied,
+    reports,
+    observed,
+    graphError: graph.error,
+    selection,
+  };
 }

@@ -4,15 +4,51 @@ import type { JSX } from 'preact';
 
 import { Badge } from '../../components/Notice';
 import { count } from '../../format';
-import { statusWord, toneOf, type Link, type Node } from './network';
+import type { LinkReport } from '../../generated/meshstore/v1/presence_pb';
+import { decimal, statusWord, toneOf, type Link, type Node } from './network';
+import { isDrained, type LinkState, type Observed } from './presence';
 import type { Loads } from './routing';
 import { selectionHref, type AppliedReport } from './scene';
+
+/** The panel lists no more items of a kind than these. */
+export const MAX_LISTED = 50;
+
+export const LINK_STATE_LABELS: Record<LinkState, string> = {
+  up: 'up',
+  down: 'reported down',
+  unreported: 'not reported',
+  gone: 'an end is not present',
+};
+
+export function presenceWords(node: Node, { presences }: Observed): string {
+  if (!presences.has(node.id)) return 'not present';
+  return isDrained(node) ? 'present, drained' : 'present';
+}
+
+export function PresenceBadge({ node, observed }: { node: Node; observed: Observed }): JSX.Element {
+  const tone = observed.presences.has(node.id) ? (isDrained(node) ? 'warning' : 'good') : 'plain';
+  return <Badge tone={tone}>{presenceWords(node, observed)}</Badge>;
+}
+
+export function LinkStateBadge({ state }: { state: LinkState }): JSX.Element {
+  return <Badge tone={state === 'up' ? 'good' : state === 'down' ? 'bad' : 'plain'}>{LINK_STATE_LABELS[state]}</Badge>;
+}
+
+export function LinkReportBadge({ report: { up, latencyUs, loss } }: { report: LinkReport }): JSX.Element {
+  const parts = [
+    up ? 'up' : 'down',
+    latencyUs !== undefined && `${decimal(latencyUs / 1_000)} ms`,
+    loss > 0 && `${decimal(Number((100 * loss).toPrecision(2)))} % loss`,
+  ];
+  return <Badge tone={up ? 'good' : 'bad'}>{parts.filter(Boolean).join(', ')}</Badge>;
+}
 
 export function Status({ status }: { status: string }): JSX.Element {
   return <Badge tone={toneOf(status)}>{statusWord(status)}</Badge>;
 }
 
 export function AppliedBadge({ report }: { report: AppliedReport | undefined }): JSX.Element {
+  if (report?.failure) return <Badge tone="bad">could not apply {String(report.failure.revision)}</Badge>;
   if (!report || report.syncState === 'silent') return <span class="quiet">no report</span>;
   const isCurrent = report.syncState === 'current';
   return (

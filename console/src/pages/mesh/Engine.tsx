@@ -1,0 +1,72 @@
+// The parts of a node's details that its engine supplies: a failure to apply a revision, link reports, and its mailbox.
+
+import type { JSX } from 'preact';
+
+import { Loaded } from '../../components/Loaded';
+import { Notice } from '../../components/Notice';
+import { time } from '../../format';
+import { Mailbox } from '../../generated/meshstore/v1/mailbox_pb';
+import type { ApplyFailure } from '../../generated/meshstore/v1/topology_pb';
+import { client } from '../../shell/api';
+import { useRead } from '../../shell/read';
+import { hrefOf } from '../../shell/route';
+import { EVERY_MS, figuresOf } from '../mailboxes/Counts';
+import type { Node } from './network';
+import { selectionHref, type Scene } from './scene';
+import { LinkReportBadge, MAX_LISTED } from './widgets';
+
+export function FailureNotice({ failure }: { failure: ApplyFailure }): JSX.Element {
+  return (
+    <Notice tone="warning" title={`Could not apply revision ${failure.revision}`}>
+      {failure.reason}
+      <p class="quiet small">{time(failure.reportedAtMs)}</p>
+    </Notice>
+  );
+}
+
+export function LinkReports({ node, scene: { observed } }: { node: Node; scene: Scene }): JSX.Element | null {
+  if (!observed?.presences.has(node.id)) return null;
+  const reports = [...(observed.linkReports.get(node.id)?.values() ?? [])];
+  const downFirst = reports.toSorted((one, other) => Number(one.up) - Number(other.up));
+  return (
+    <section>
+      <h3>{reports.length > MAX_LISTED ? `${MAX_LISTED} of its ${reports.length} link reports` : 'Link reports'}</h3>
+      {reports.length === 0 && <p class="quiet small">Its engine has reported no link.</p>}
+      <ul class="mesh-rows" aria-label="Link reports">
+        {downFirst.slice(0, MAX_LISTED).map((report) => (
+          <li key={report.peer}>
+            <a href={selectionHref({ node: report.peer })}>{report.peer}</a>
+            <LinkReportBadge report={report} />
+          </li>
+        ))}
+      </ul>
+    </section>
+  );
+}
+
+export function NodeMailbox({ node: { name: mailbox } }: { node: Node }): JSX.Element {
+  const read = useRead((call) => client(Mailbox).show({ mailbox }, call), [mailbox], { everyMs: EVERY_MS });
+  return (
+    <section>
+      <h3>
+        <a href={hrefOf(['mailboxes', mailbox])}>Mailbox</a>
+      </h3>
+      <Loaded read={read}>
+        {({ status }) =>
+          status && status.depth + status.deadLetters > 0n ? (
+            <dl class="mesh-mailbox">
+              {Object.entries(figuresOf(status)).map(([title, value]) => (
+                <div key={title}>
+                  <dt>{title}</dt>
+                  <dd>{value}</dd>
+                </div>
+              ))}
+            </dl>
+          ) : (
+            <p class="quiet small">It is empty.</p>
+          )
+        }
+      </Loaded>
+    </section>
+  );
+}

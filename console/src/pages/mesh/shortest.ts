@@ -1,0 +1,67 @@
+// The shortest path between two nodes. The store computes it, again after every change of the graph.
+
+import { useMemo } from 'preact/hooks';
+
+import { PathsRequest_Metric, Presence, type PathInfo } from '../../generated/meshstore/v1/presence_pb';
+import { client } from '../../shell/api';
+import { useRead, type Read } from '../../shell/read';
+import { withoutAbsent, type Link, type Network, type Node } from './network';
+import { isDrained, type Graph } from './presence';
+import type { Path } from './routing';
+
+export interface PathQuery {
+  from: string;
+  to: string;
+  byLatency: boolean;
+}
+
+/** If there is no path, `nodes` has only the two ends, and `links` is empty. */
+export interface ShortestPath extends Path, PathQuery {
+  /** `null`: no path reaches the destination. */
+  answer: Read<PathInfo | null>;
+}
+
+function cheapestLink(from: Node, to: Node): Link | undefined {
+  return from.links
+    .filter(({ source, target, info }) => target === to || (source === to && info.bidirectional))
+    .filter((link) => !isDrained(link))
+    .toSorted((one, other) => one.info.cost - other.info.cost)[0];
+}
+
+function pathAlong(names: string[], network: Network): Path | undefined {
+  const nodesByName = new Map(withoutAbsent(network.nodes).map((node) => [node.name, node]));
+  const nodes = names.flatMap((name) => nodesByName.get(name) ?? []);
+  const links = nodes.flatMap((node, index) => {
+    const next = nodes[index + 1];
+    return (next && cheapestLink(node, next)) ?? [];
+  });
+  // The answer can be newer or older than the network for a moment.
+  return links.length === names.length - 1 ? { nodes, links } : undefined;
+}
+
+/** In a mesh that does not use presence, all nodes and routes count as up. */
+export function useShortestPath(
+  query: PathQuery | undefined,
+  network: Network,
+  graph: Graph,
+): ShortestPath | undefined {
+  const assumeUp = graph.observed === undefined;
+  const isKnown = graph.version > 0 || graph.error !== undefined;
+  const fetcher = async (call: { signal: AbortSignal }): Promise<PathInfo | null | undefined> => {
+    if (!query || !isKnown) return undefined;
+    const metric = query.byLatency ? PathsRequest_Metric.LATENCY : PathsRequest_Metric.COST;
+    const { paths } = await client(Presence).paths({ from: query.from, to: [query.to], metric, assumeUp }, call);
+    return paths[0] ?? null;
+  };
+  const answer = useRead(fetcher, [query, assumeUp, isKnown], { reloadOn: query && graph.version });
+  // An answer that equals the last must not make the map draw again.
+  const answerKey = JSON.stringify(
+    answer.value && [answer.value.nodes, answer.value.nextHops, String(answer.value.cost)],
+  );
+  return useMemo(() => {
+    if (!query) return undefined;
+    const ends = network.nodes.filter(({ name }) => name === query.from || name === query.to);
+    const path = answer.value && pathAlong(answer.value.nodes, network);
+    return { ...query, ...(path ?? { nodes: ends, links: [] }), answer: answer as Read<PathInfo | null> };
+  }, [JSON.stringify(query), answerKey, answer.error, network]);
+}

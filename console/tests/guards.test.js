@@ -243,7 +243,7 @@ test('a call with the request token from before a restart is sent again with the
   await cluster.kill(1);
   await cluster.restart(1);
   await refusal;
-  await cluster.command('mesh', 'seed', 'seed', 'first', '--address', '192.0.2.1');
+  await cluster.command('mesh', 'seed', 'seed', 'first', '--address', '192.0.2.1', '--join', 'open');
   await page.getByRole('heading', { level: 1, name: 'seed' }).waitFor();
 });
 

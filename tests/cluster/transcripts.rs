@@ -24,7 +24,7 @@ use meshstore_test_support::{
 use regex::Regex;
 
 /// Patterns for values that differ from run to run, and the words that replace them.
-const DIFFERENT: [(&str, &str); 28] = [
+const DIFFERENT: [(&str, &str); 29] = [
     (r"\b\d{8}T\d{6}\.\d{3}Z-r\d+-[0-9a-f]{8}\b", "NAME"),
     (r"\b[0-9a-f]{64}\b", "SHA256"),
     (r"\b[0-9a-f]{32}\b", "HEX"),

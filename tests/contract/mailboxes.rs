@@ -69,11 +69,11 @@ fn assert_denied<T>(answer: Result<T, Error>) {
 async fn an_engine_reads_only_its_own_mailbox_and_sends_only_in_its_own_name() {
     let nodes = Nodes::start_with_tls(1, "memory").await;
     let admin = nodes.client().connect().await.unwrap();
-    for (to, rule) in [("service/de", "write messages:de"), ("service/old", "write messages")] {
+    for (to, rule) in [("service/billing", "write messages:de"), ("service/shop", "write messages")] {
         admin.policy().add_grant(to, rule.parse().unwrap(), "a test", None).await.unwrap();
     }
-    let de = nodes.client_of("service/de").connect().await.unwrap();
-    let old = nodes.client_of("service/old").connect().await.unwrap();
+    let de = nodes.client_of("service/billing").connect().await.unwrap();
+    let old = nodes.client_of("service/shop").connect().await.unwrap();
     old.messages().store(message("theirs", "nl", "pt")).await.unwrap();
     old.messages().store(message("mine", "nl", "de")).await.unwrap();
 
@@ -126,9 +126,9 @@ async fn a_replaced_engine_is_fenced_and_its_successor_gets_its_messages() {
     };
     admin.topology().apply(spec(vec![NodeSpec { name: "de".into(), region: None, change }]), None).await.unwrap();
     for rule in ["write lease", "read topology", "write node-state:de", "write messages:de"] {
-        admin.policy().add_grant("service/de", rule.parse().unwrap(), "a test", None).await.unwrap();
+        admin.policy().add_grant("service/billing", rule.parse().unwrap(), "a test", None).await.unwrap();
     }
-    let client = nodes.client_of("service/de").connect().await.unwrap();
+    let client = nodes.client_of("service/billing").connect().await.unwrap();
     let hour = Duration::from_secs(3_600);
     let join = || client.engine("m", "de").ttl(hour).claim_time(hour).join();
 

@@ -11,10 +11,11 @@ use std::{
 };
 
 use meshstore_api::model::{
-    Record, Reference, ScopeId,
+    Entry, Record, Reference, ScopeId,
     keyspace::{
-        ATTRIBUTES, COLLECTIONS, DOCUMENTS, GRANTS, Keyspace, LEASES, LINK_REPORTS, MESSAGES, NAMESPACES, NODE_STATE,
-        PRESENCE, ROUTING_TABLE, RUNTIME_CONFIG, STATE, TOPOLOGY, TOPOLOGY_CHANGES, VALUES,
+        ATTRIBUTES, COLLECTIONS, DOCUMENTS, GRANTS, INDEX_MESSAGE_FROM, INDEX_MESSAGE_TO, Keyspace, LEASES,
+        LINK_REPORTS, MESSAGES, NAMESPACES, NODE_STATE, PRESENCE, ROUTING_TABLE, RUNTIME_CONFIG, STATE, TOPOLOGY,
+        TOPOLOGY_CHANGES, VALUES,
     },
 };
 use meshstore_core::{Change, Commit};
@@ -120,14 +121,18 @@ impl Group {
     }
 }
 
-/// Removes from a record what watchers are never shown. Returns the size of the rest.
+/// The indexes by whose entries watchers select records: the sender and the receiver of a message.
+const SELECTING_INDEXES: [u32; 2] = [INDEX_MESSAGE_FROM, INDEX_MESSAGE_TO];
+
+/// Removes from a record what watchers neither see nor select by. Returns the size of the rest.
 fn strip_record(record: &mut Option<Record>) -> usize {
     let Some(record) = record else { return 0 };
     let leases = record.references.iter().filter(|reference| reference.key.scope().keyspace == LEASES);
     let leases = leases.map(|reference| Reference { key: reference.key.detached(), ..*reference }).collect();
-    record.entries = Vec::new();
     record.references = leases;
-    record.value.len()
+    let selecting = record.entries.iter().filter(|entry| !entry.unique && SELECTING_INDEXES.contains(&entry.scope));
+    record.entries = selecting.map(Entry::detached).collect();
+    record.value.len() + record.entries.iter().map(|entry| size_of::<Entry>() + entry.key.len()).sum::<usize>()
 }
 
 /// The result of searching the ring for changes after a revision.
@@ -271,12 +276,7 @@ mod tests {
             created_at_ms: 0,
             updated_at_ms: 0,
             expires_at_ms: None,
-            entries: vec![meshstore_api::model::Entry {
-                scope: 1,
-                key: "e".into(),
-                payload: Bytes::new(),
-                unique: false,
-            }],
+            entries: vec![Entry { scope: 1, key: "e".into(), payload: Bytes::new(), unique: false }],
             references: vec![],
         }
     }

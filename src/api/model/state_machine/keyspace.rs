@@ -166,6 +166,9 @@ pub const INDEX_MESSAGE_UPLOAD: u32 = 9;
 
 /// Indexes that are ordered by arrival, and counted. An entry key is `escaped queue | anything | ordinal u32 BE`. The core stores
 /// it with the `mod_revision` of its record (u64 BE) before the ordinal, and counts the entries of each queue.
+///
+/// They are for records of scopes below [`FIRST_DYNAMIC_SCOPE`]: dropping a scope does not visit its records, so their entries
+/// would stay counted.
 pub const QUEUE_INDEXES: std::ops::Range<u32> = 512..FIRST_DYNAMIC_SCOPE;
 /// Queue index: messages that wait for a consumer: `escaped to | ordinal`.
 pub const INDEX_MESSAGE_READY: u32 = 512;

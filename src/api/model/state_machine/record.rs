@@ -33,15 +33,10 @@ impl Record {
     /// A copy with memory of its own. The original may be a part of a larger buffer, which it keeps in memory.
     #[must_use]
     pub fn detached(&self) -> Self {
-        let entry = |entry: &Entry| Entry {
-            key: Bytes::copy_from_slice(&entry.key),
-            payload: Bytes::copy_from_slice(&entry.payload),
-            ..*entry
-        };
         let reference = |reference: &Reference| Reference { key: reference.key.detached(), ..*reference };
         Self {
             value: Bytes::copy_from_slice(&self.value),
-            entries: self.entries.iter().map(entry).collect(),
+            entries: self.entries.iter().map(Entry::detached).collect(),
             references: self.references.iter().map(reference).collect(),
             ..*self
         }
@@ -64,6 +59,12 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// A copy with memory of its own.
+    #[must_use]
+    pub fn detached(&self) -> Self {
+        Self { key: Bytes::copy_from_slice(&self.key), payload: Bytes::copy_from_slice(&self.payload), ..*self }
+    }
+
     /// Whether the entry belongs to one of the [`keyspace::QUEUE_INDEXES`].
     pub fn is_queued(&self) -> bool {
         !self.unique && keyspace::QUEUE_INDEXES.contains(&self.scope)

@@ -291,17 +291,23 @@ impl KeyAt {
 }
 
 impl PutAt {
-    fn put(&self, naive: &Naive) -> Put {
+    fn put(&self, key: &Key, naive: &Naive) -> Put {
         let mode = |cascade| if cascade { ReferenceMode::Cascade } else { ReferenceMode::Restrict };
         let references = self.references.iter();
         let references = references.map(|(at, cascade)| Reference { key: at.key(naive), mode: mode(*cascade) });
         Put {
             value: Bytes::from_static(VALUES[self.value]),
-            entries: self.entries.iter().map(|entry| entry.entry(naive)).collect(),
+            entries: entries_of(key, &self.entries, naive),
             references: references.collect(),
             ttl_ms: self.ttl_ms,
         }
     }
+}
+
+/// The index entries of a record. Only the records of permanent scopes may be in queues.
+fn entries_of(key: &Key, entries: &[EntryAt], naive: &Naive) -> Vec<Entry> {
+    let is_permanent = key.scope().scope < keyspace::FIRST_DYNAMIC_SCOPE;
+    entries.iter().map(|entry| entry.entry(naive)).filter(|entry| is_permanent || !entry.is_queued()).collect()
 }
 
 impl EntryAt {
@@ -336,10 +342,12 @@ fn end(start: &Key, at: KeyAt) -> Bytes {
 
 impl Step {
     fn operation(&self, naive: &Naive) -> Operation {
-        let indexed = |entries: &[EntryAt]| entries.iter().map(|entry| entry.entry(naive)).collect();
+        let indexed = |key: &KeyAt, entries: &[EntryAt]| entries_of(&key.key(naive), entries, naive);
         match self {
-            Self::Put(key, put) => Operation::Put { key: key.key(naive), put: put.put(naive) },
-            Self::PutStamped(key, put) => Operation::PutStamped { prefix: key.key(naive), put: put.put(naive) },
+            Self::Put(key, put) => Operation::Put { key: key.key(naive), put: put.put(&key.key(naive), naive) },
+            Self::PutStamped(key, put) => {
+                Operation::PutStamped { prefix: key.key(naive), put: put.put(&key.key(naive), naive) }
+            }
             Self::Add(key, delta, min, max) => {
                 Operation::Add { key: key.key(naive), delta: *delta, min: *min, max: *max }
             }
@@ -348,7 +356,7 @@ impl Step {
                 let start = from.key(naive);
                 Operation::DeleteRange { end: end(&start, *to), start }
             }
-            Self::Reindex(key, entries) => Operation::Reindex { key: key.key(naive), entries: indexed(entries) },
+            Self::Reindex(key, entries) => Operation::Reindex { key: key.key(naive), entries: indexed(key, entries) },
             Self::SetScope(place, kind, settings) => {
                 // The naive model does not support limits for indexes.
                 let settings = match kind {

@@ -391,6 +391,18 @@ async fn an_idle_session_is_kept_until_the_last_clone_goes() {
     assert_eq!(kept(), count);
 }
 
+/// A write that changes nothing is answered without a log entry, and does not renew the session.
+#[tokio::test(start_paused = true)]
+async fn a_session_is_renewed_also_while_writes_are_answered() {
+    let network = Network::with(1, 1);
+    let client = network.client(&[1]).session_ttl(Duration::from_secs(30)).connect().await.unwrap();
+    for _ in 0..25 {
+        put(&client).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    assert_eq!(network.received().iter().filter(|call| call.method == "keep").count(), 2);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_closed_session_is_not_used_again() {
     let network = Network::with(1, 1);

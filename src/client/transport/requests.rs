@@ -165,10 +165,7 @@ impl Client {
             let mut sequence = self.shared.session.next_sequence(self, &call).await?;
             let session = loop {
                 match write.attempt(&mut call, Some(sequence.next_attempt())).await {
-                    Ok(response) => {
-                        sequence.mark_answered();
-                        return Ok(response);
-                    }
+                    Ok(response) => return Ok(response),
                     Err(Error::SessionExpired { .. }) => break sequence.session(),
                     Err(error) => call.wait_to_retry(error).await?,
                 }

@@ -53,7 +53,6 @@ struct OpenSession {
 struct SequenceWindow {
     next: u64,
     unanswered: BTreeSet<u64>,
-    last_used: Instant,
 }
 
 /// The task that keeps a session alive; it ends with the session.
@@ -113,7 +112,7 @@ impl Session {
 
 impl OpenSession {
     fn start(id: u64, ttl: Duration, client: Weak<Shared>) -> Arc<Self> {
-        let window = SequenceWindow { next: 1, unanswered: BTreeSet::new(), last_used: Instant::now() };
+        let window = SequenceWindow { next: 1, unanswered: BTreeSet::new() };
         Arc::new_cyclic(|open| {
             let task = tokio::spawn(keep_alive(open.clone(), ttl / 3, client));
             Self {
@@ -188,11 +187,6 @@ impl SequenceGuard {
             request: None,
         }
     }
-
-    /// Records a response: the call has kept the session alive, so the next keep-alive can be later.
-    pub(crate) fn mark_answered(&self) {
-        lock(&self.open.window).last_used = Instant::now();
-    }
 }
 
 impl Drop for SequenceGuard {
@@ -207,18 +201,15 @@ impl Drop for KeepAlive {
     }
 }
 
-/// Renews the session whenever it was idle for `interval`, until it expires or the client is dropped.
+/// Renews the session every `interval`, until it expires or the client is dropped. Writes cannot be relied on for that: one that
+/// changes nothing, such as a link report that differs little, is answered without a log entry.
 async fn keep_alive(open: Weak<OpenSession>, interval: Duration, client: Weak<Shared>) {
     loop {
         tokio::time::sleep(interval).await;
         let Some(open) = open.upgrade() else { return };
         let Some(shared) = client.upgrade() else { return };
         let session = open.id;
-        let last_used = lock(&open.window).last_used;
         drop(open);
-        if last_used.elapsed() < interval {
-            continue;
-        }
         let client = Client::new(shared);
         let renewal = client.call(Preference::Leader, v1::KeepSessionRequest { session }).await;
         if let Err(meshstore_api::Error::SessionExpired { .. }) = renewal {

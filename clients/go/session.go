@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"sync"
-	"time"
 
 	pb "meshstore/meshstorev1"
 )
@@ -33,7 +32,6 @@ type session struct {
 	lowest, next uint64
 	// released has the numbers above lowest that are released.
 	released map[uint64]bool
-	lastUsed time.Time
 }
 
 // sessionHolder has the session of a client. The first write opens it.
@@ -67,7 +65,7 @@ func (c *call) runInSession(send func(ctx context.Context, to *endpoint, attempt
 				Session: session.id, Sequence: sequence, AnsweredBelow: session.answeredBelow(), Attempt: attempts,
 			})
 		})
-		session.release(sequence, err == nil)
+		session.release(sequence)
 		if !errors.Is(err, ErrSessionExpired) {
 			return err
 		}
@@ -105,7 +103,7 @@ func (h *sessionHolder) get(call *call) (*session, error) {
 	life, stop := context.WithCancel(client.life)
 	opened := &session{
 		id: response.Session, window: make(chan struct{}, sessionWindow), stop: stop,
-		lowest: 1, next: 1, released: map[uint64]bool{}, lastUsed: time.Now(),
+		lowest: 1, next: 1, released: map[uint64]bool{},
 	}
 	h.mu.Lock()
 	h.current = opened
@@ -138,13 +136,11 @@ func (h *sessionHolder) close(client *Client) {
 	}
 }
 
-// keepAlive renews the session whenever it was idle for a third of its time.
+// keepAlive renews the session after each third of its time. Writes cannot be relied on for that: one that changes nothing is
+// answered without a log entry.
 func (h *sessionHolder) keepAlive(life context.Context, client *Client, session *session) {
 	interval := client.config.SessionTTL / 3
 	for sleep(life, interval) {
-		if session.idleTime() < interval {
-			continue
-		}
 		_, err := pb.NewSessionClient(client).KeepSession(life, &pb.KeepSessionRequest{Session: session.id})
 		if errors.Is(err, ErrSessionExpired) {
 			h.forget(session)
@@ -165,12 +161,9 @@ func (s *session) take(ctx context.Context) (uint64, bool) {
 	return s.next - 1, true
 }
 
-func (s *session) release(sequence uint64, answered bool) {
+func (s *session) release(sequence uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if answered {
-		s.lastUsed = time.Now()
-	}
 	s.released[sequence] = true
 	for s.released[s.lowest] {
 		delete(s.released, s.lowest)
@@ -183,10 +176,4 @@ func (s *session) answeredBelow() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.lowest
-}
-
-func (s *session) idleTime() time.Duration {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return time.Since(s.lastUsed)
 }

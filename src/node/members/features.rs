@@ -180,7 +180,13 @@ impl Node {
             |id: &NodeId| others.get(id).is_some_and(|member| self.has_reported_level(member, level));
         answers.retain(|id, answer| answer.is_ok() || !has_reported_level(id));
         match outdated_members(level, answers.iter()) {
-            Ok(None) => self.record_level(level, view.revision()).await,
+            Ok(None) => {
+                // Writes of messages are guarded by the record of this very level, so it is never skipped.
+                if reached < features::ENGINES && level > features::ENGINES {
+                    self.record_level(features::ENGINES, view.revision()).await?;
+                }
+                self.record_level(level, view.revision()).await
+            }
             Ok(Some(older)) => Err(Error::Refused(format!(
                 "{} cannot be used until every member supports feature level {level}: {older}; upgrade it, or remove it",
                 describe_level(level)

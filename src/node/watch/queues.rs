@@ -40,6 +40,10 @@ pub struct Consumers {
     pub reserved: HashSet<Key>,
     /// The calls that may have claims: those that the last survey found, and those that have come since.
     pub request_ids: HashSet<u64>,
+    /// The leases that may have claims, likewise.
+    pub leases: HashSet<u64>,
+    /// The calls whose claim is being proposed.
+    pub claiming: HashSet<u64>,
     last_survey: Option<Survey>,
 }
 
@@ -49,6 +53,12 @@ struct Survey {
 }
 
 impl Consumers {
+    /// Notes that a call may have claims.
+    pub fn add_holder(&mut self, request_id: u64, lease: u64) {
+        self.request_ids.insert(request_id);
+        self.leases.insert(lease);
+    }
+
     /// Whether the claims must be surveyed, because they have not been for a while, or not in this term.
     pub fn needs_survey(&self, term: u64) -> bool {
         self.last_survey.as_ref().is_none_or(|last| last.term != term || last.at.elapsed() >= SURVEY_LIFETIME)

@@ -75,6 +75,11 @@ impl Entry {
         let (queue, _) = self.is_queued().then(|| unescape(&self.key))??;
         Some(queue)
     }
+
+    /// The place of a queue entry among those that one transaction has written; `None` for an entry of another kind of index.
+    pub fn ordinal(&self) -> Option<u32> {
+        self.key.last_chunk().filter(|_| self.is_queued()).copied().map(u32::from_be_bytes)
+    }
 }
 
 /// A reference to a record that must exist as long as this one does.

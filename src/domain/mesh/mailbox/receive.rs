@@ -44,6 +44,8 @@ pub struct Selection {
 pub struct ClaimSurvey {
     /// The calls that have taken them.
     pub request_ids: HashSet<u64>,
+    /// The leases that they end with.
+    pub leases: HashSet<u64>,
     /// The claims whose lease has ended.
     orphans: Vec<IndexEntry>,
 }
@@ -77,14 +79,18 @@ fn all_claims(view: &View, mailbox: &str) -> Result<Vec<IndexEntry>> {
     }
 }
 
+/// Whether the lease of a claim has ended. 0 stands for no lease.
+pub fn has_ended(view: &View, lease: u64) -> Result<bool> {
+    Ok(lease != 0 && !lease::exists(view, lease)?)
+}
+
 /// Looks at all claims of a mailbox.
 pub fn survey(view: &View, mailbox: &str) -> Result<ClaimSurvey> {
     let mut survey = ClaimSurvey::default();
-    let mut living_leases = HashSet::from([0]);
     for claim in all_claims(view, mailbox)? {
         let Deliveries { lease, request_id, .. } = Deliveries::decode(view, &claim.payload)?;
-        if living_leases.contains(&lease) || lease::exists(view, lease)? {
-            living_leases.insert(lease);
+        if survey.leases.contains(&lease) || !has_ended(view, lease)? {
+            survey.leases.insert(lease);
             survey.request_ids.insert(request_id);
         } else {
             survey.orphans.push(claim);

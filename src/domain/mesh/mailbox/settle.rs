@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 use meshstore_api::{
     Error, Result, limits,
     model::{
-        Key, kind,
+        Key, Refusal, kind,
         mailbox::{Claim, MailboxSettings, Nack, SentMessage},
         mesh::Transaction,
         transaction::Operation,
     },
 };
-use meshstore_core::View;
+use meshstore_core::{View, constants::REPLACED_BYTES};
 
 use super::{
     check_mailbox,
@@ -30,6 +30,7 @@ use crate::{
         message,
         transaction::{self, locate_error},
     },
+    refusal,
 };
 
 /// The claims that a call names.
@@ -60,16 +61,24 @@ impl Claims {
         &self.mailbox
     }
 
-    /// The claimed messages. Guards the write by their leases. `now_ms`: log time. Errors: `NotFound` if a claim is lost.
+    /// The claimed messages. Guards the write by their leases. `now_ms`: log time.
+    ///
+    /// Errors: `NotFound` if a claim is lost; `Refused` if they are too large together.
     fn messages(&self, view: &View, now_ms: u64, write: &mut Write) -> Result<Vec<QueuedMessage>> {
         let mut messages = Vec::with_capacity(self.claims.len());
         let mut living_leases = BTreeSet::from([0]);
+        let mut bytes = 0;
         for (key, Claim { id, token }) in &self.claims {
             let lost = || Error::NotFound { kind: kind::CLAIM, name: id.clone() };
             let message = QueuedMessage::find(view, &self.mailbox, key.clone())?.ok_or_else(lost)?;
             let is_running = matches!(message.entry.state, State::Claimed { until_ms } if until_ms > now_ms);
             if !is_running || message.entry.deliveries.token != *token {
                 return Err(lost());
+            }
+            // Apply would refuse it, too, but only after all messages were read here.
+            bytes += message.record.value.len();
+            if bytes > REPLACED_BYTES {
+                return Err(Error::Refused(refusal::describe(&Refusal::TooManyBytes)));
             }
             let lease = message.entry.deliveries.lease;
             if living_leases.insert(lease) {

@@ -6,7 +6,7 @@
 
 use std::collections::{BinaryHeap, VecDeque};
 
-use meshstore_api::model::{Key, Record};
+use meshstore_api::model::{Entry, Key, Record};
 
 /// The most arrivals that one search finds, and that are kept for all mailboxes together.
 pub(super) const MAX_QUEUED: usize = 100_000;
@@ -15,6 +15,8 @@ pub(super) const MAX_QUEUED: usize = 100_000;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Arrival {
     pub(super) revision: u64,
+    /// Orders the messages of one transaction, as their mailbox does.
+    ordinal: u32,
     pub(super) key: Key,
 }
 
@@ -36,7 +38,8 @@ impl Search {
     }
 
     pub(super) fn add(&mut self, key: &Key, record: &Record) {
-        let arrival = Arrival { revision: record.mod_revision, key: key.detached() };
+        let ordinal = record.entries.iter().find_map(Entry::ordinal).unwrap_or(0);
+        let arrival = Arrival { revision: record.mod_revision, ordinal, key: key.detached() };
         if self.after.as_ref().is_some_and(|after| arrival <= *after) {
             return;
         }

@@ -24,13 +24,15 @@ use meshstore_domain::{
     mesh::mailbox::receive::{self, ClaimSurvey, Selection},
 };
 use meshstore_node::{Consumers, Node, Queue};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::operations::{change_guarded, require_queues};
 use crate::{execution::Caller, services::lock::operations::wait_deadline_within};
 
 /// How often a waiting call looks whether a lease with claims has ended, and whether this node still leads.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a repeated call looks whether its earlier attempt has ended, or a call whether overdue messages were put back.
+const BUSY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Claims the next messages, and waits for them if necessary. Returns the revision, and the messages.
 ///
@@ -48,6 +50,11 @@ pub(super) async fn receive(node: &Node, caller: Caller, request: &Receive) -> R
         node.check_leads()?;
         let view = node.local_view_until(caller.deadline)?;
         let (write, step) = consumer.next_step(&view, may_requeue)?;
+        if matches!(step, Step::AwaitEarlierAttempt) {
+            drop(view);
+            sleep(BUSY_INTERVAL).await;
+            continue;
+        }
         let is_time_over = Instant::now() >= until;
         if matches!(step, Step::Wait) && !is_time_over {
             let wake_at = consumer.next_look(&view)?.min(until);
@@ -69,7 +76,7 @@ pub(super) async fn receive(node: &Node, caller: Caller, request: &Receive) -> R
             // Delays that keep running out must not keep this call from claiming.
             Some(Step::Requeue { .. }) => may_requeue = false,
             Some(Step::Wait) | None if is_time_over => return Ok((done.revision, Vec::new())),
-            Some(Step::Wait) | None => {}
+            Some(Step::Wait | Step::AwaitEarlierAttempt) | None => {}
         }
     }
 }
@@ -87,6 +94,8 @@ enum Step<'a> {
     Requeue { _reservation: Reservation<'a> },
     /// Answers with these messages. Those that an earlier attempt has claimed need no reservation.
     Deliver { claimed: Vec<ClaimedMessage>, _reservation: Option<Reservation<'a>> },
+    /// An earlier attempt of this call is about to claim messages. This one must answer with those, not with later ones.
+    AwaitEarlierAttempt,
     /// There is nothing to do.
     Wait,
 }
@@ -97,6 +106,9 @@ impl<'a> Consumer<'a> {
         let Self { node, request, .. } = *self;
         let now_ms = node.log_time_ms();
         let mut consumers = self.queue.consumers();
+        if request.request_id != 0 && consumers.claiming.contains(&request.request_id) {
+            return Ok((Write::default(), Step::AwaitEarlierAttempt));
+        }
         let survey = if may_requeue { self.survey_if_due(view, &mut consumers)? } else { ClaimSurvey::default() };
         if request.request_id != 0 && consumers.request_ids.contains(&request.request_id) {
             let claimed = receive::resume(view, request, now_ms)?;
@@ -108,7 +120,7 @@ impl<'a> Consumer<'a> {
             let Selection { write, keys, .. } =
                 receive::requeue(view, &request.mailbox, now_ms, survey, &consumers.reserved)?;
             if !keys.is_empty() {
-                return Ok((write, Step::Requeue { _reservation: self.reserve(&mut consumers, keys) }));
+                return Ok((write, Step::Requeue { _reservation: self.reserve(&mut consumers, keys, None) }));
             }
         }
         let token = receive::generate_token(node.id_parts().1);
@@ -116,35 +128,44 @@ impl<'a> Consumer<'a> {
         if claimed.is_empty() {
             return Ok((Write::default(), Step::Wait));
         }
-        consumers.request_ids.insert(request.request_id);
+        consumers.claiming.insert(request.request_id);
+        consumers.add_holder(request.request_id, request.lease);
         self.queue.wake_one();
-        Ok((write, Step::Deliver { claimed, _reservation: Some(self.reserve(&mut consumers, keys)) }))
+        Ok((write, Step::Deliver { claimed, _reservation: Some(self.reserve(&mut consumers, keys, Some(request))) }))
     }
 
-    /// Looks at all claims, unless that was done a moment ago.
+    /// Looks at all claims, unless that was done a moment ago and none of their leases has ended since.
     fn survey_if_due(&self, view: &View, consumers: &mut Consumers) -> Result<ClaimSurvey> {
         let term = self.node.applied_term();
-        if !consumers.needs_survey(term) {
+        let mut is_due = consumers.needs_survey(term);
+        for lease in &consumers.leases {
+            is_due = is_due || receive::has_ended(view, *lease)?;
+        }
+        if !is_due {
             return Ok(ClaimSurvey::default());
         }
         let mut survey = receive::survey(view, &self.request.mailbox)?;
         consumers.request_ids = std::mem::take(&mut survey.request_ids);
-        // One step may not put back all orphans.
-        if !survey.has_orphans() {
+        // One step may not put back all orphans, and then the next must look again.
+        if survey.has_orphans() {
+            consumers.leases.extend(&survey.leases);
+        } else {
+            consumers.leases = std::mem::take(&mut survey.leases);
             consumers.set_surveyed(term);
         }
         Ok(survey)
     }
 
-    fn reserve(&self, consumers: &mut Consumers, keys: Vec<Key>) -> Reservation<'a> {
+    fn reserve(&self, consumers: &mut Consumers, keys: Vec<Key>, claimant: Option<&'a Receive>) -> Reservation<'a> {
         consumers.reserved.extend(keys.iter().cloned());
-        Reservation { queue: self.queue, keys }
+        Reservation { queue: self.queue, keys, claimant }
     }
 
     /// When to look again if no message arrives.
     fn next_look(&self, view: &View) -> Result<Instant> {
         // What is overdue is being put back by another call, which then wakes this one.
-        let due_in = |due_ms: u64| Duration::from_millis(due_ms.saturating_sub(self.node.log_time_ms()).max(10));
+        let due_in =
+            |due_ms: u64| Duration::from_millis(due_ms.saturating_sub(self.node.log_time_ms())).max(BUSY_INTERVAL);
         let pause = receive::next_due_ms(view, &self.request.mailbox)?.map_or(CHECK_INTERVAL, due_in);
         Ok(Instant::now() + pause.min(CHECK_INTERVAL))
     }
@@ -161,6 +182,8 @@ impl Drop for Consumer<'_> {
 struct Reservation<'a> {
     queue: &'a Queue,
     keys: Vec<Key>,
+    /// The call that claims them; `None` if they are put back.
+    claimant: Option<&'a Receive>,
 }
 
 impl Drop for Reservation<'_> {
@@ -168,6 +191,11 @@ impl Drop for Reservation<'_> {
         let mut consumers = self.queue.consumers();
         for key in &self.keys {
             consumers.reserved.remove(key);
+        }
+        if let Some(request) = self.claimant {
+            consumers.claiming.remove(&request.request_id);
+            // A survey since the proposal has not seen these claims yet.
+            consumers.add_holder(request.request_id, request.lease);
         }
     }
 }

@@ -145,6 +145,16 @@ pub async fn a_claim_can_be_extended_and_ends_with_its_lease(client: &Client) {
     assert_missing(leased.next().await, "lease", &lease.to_string());
 }
 
+pub async fn the_claims_of_an_ended_lease_come_before_later_messages(client: &Client) {
+    let mailbox = new_mailbox(client);
+    send(client, &mailbox, &["a", "b"]).await;
+    for _ in 0..5 {
+        let lease = client.leases().grant_only(LONG, None).await.unwrap();
+        assert_eq!(mailbox.clone().with_lease(lease).next().await.unwrap().message().content, "a");
+        client.leases().revoke(lease).await.unwrap();
+    }
+}
+
 pub async fn overwriting_or_deleting_a_message_ends_its_claim(client: &Client) {
     let mailbox = new_mailbox(client);
     send(client, &mailbox, &["old", "deleted", "kept"]).await;
@@ -283,6 +293,34 @@ pub async fn a_retry_gets_the_answer_of_its_lost_attempt(client: &Client) {
     assert_eq!(acked.sent.iter().map(|sent| sent.duplicate).collect::<Vec<_>>(), [true, false, false]);
     assert_eq!(calls.ack(ack(2)).await.unwrap().into_inner(), acked);
     assert_eq!(counts(&mailbox).await, [3, 0, 0, 0]);
+}
+
+pub async fn attempts_of_one_receive_that_overlap_get_the_same_message(client: &Client) {
+    let mailbox = new_mailbox(client);
+    let calls = MailboxClient::new(leader(client).await);
+    send(client, &mailbox, &["a", "b", "c", "d"]).await;
+    let receive =
+        v1::ReceiveRequest { mailbox: mailbox.name().into(), claim_ms: 600_000, request_id: 7, ..Default::default() };
+    let mut attempts = JoinSet::new();
+    for _ in 0..4 {
+        let mut calls = calls.clone();
+        let receive = receive.clone();
+        attempts.spawn(async move { calls.receive(receive).await.unwrap().into_inner().deliveries[0].token });
+    }
+    assert_eq!(BTreeSet::from_iter(attempts.join_all().await).len(), 1);
+    assert_eq!(counts(&mailbox).await, [3, 1, 0, 0]);
+}
+
+pub async fn a_full_mailbox_drops_the_first_messages_of_a_batch(client: &Client) {
+    let mailbox = new_mailbox(client);
+    mailbox.configure(MailboxSettings { max_messages: Some(2), ..MailboxSettings::default() }).await.unwrap();
+    let numbered =
+        |number| OutgoingMessage::new("a", mailbox.name(), number).with_id(format!("{}-{number}", mailbox.name()));
+    client.mailboxes().send(["8", "9", "10", "11"].map(numbered).into()).await.unwrap();
+    while counts(&mailbox).await[0] > 2 {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    assert_eq!(contents(&take_all(&mailbox).await), ["10", "11"]);
 }
 
 pub async fn a_large_message_is_delivered_like_any_other(client: &Client) {

@@ -6,7 +6,7 @@ use std::{
     process::ExitCode,
 };
 
-use meshstore_api::{Error, error::Fault};
+use meshstore_api::{Error, error::Fault, model::kind};
 use meshstore_platform::config;
 use serde_json::json;
 
@@ -121,6 +121,9 @@ impl Failure {
             }
             Self::Api(Error::Fenced { .. }) => {
                 Some("stop the work that needs this lock: another process may hold it now")
+            }
+            Self::Api(Error::NotFound { kind: kind::CLAIM, .. }) => {
+                Some("the claim has run out or was settled, or the message is gone; receive the next message")
             }
             Self::Api(Error::TooStale { .. }) => {
                 Some("allow older data with --read stale:AGE, or use --read linearizable")

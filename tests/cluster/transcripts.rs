@@ -24,7 +24,7 @@ use meshstore_test_support::{
 use regex::Regex;
 
 /// Patterns for values that differ from run to run, and the words that replace them.
-const DIFFERENT: [(&str, &str); 29] = [
+const DIFFERENT: [(&str, &str); 30] = [
     (r"\b\d{8}T\d{6}\.\d{3}Z-r\d+-[0-9a-f]{8}\b", "NAME"),
     (r"\b[0-9a-f]{64}\b", "SHA256"),
     (r"\b[0-9a-f]{32}\b", "HEX"),
@@ -46,6 +46,7 @@ const DIFFERENT: [(&str, &str); 29] = [
     (r"\btoken \d+", "token N"),
     (r"(claim +[\w-]+):\d+", "$1:TOKEN"),
     (r"(?m)(oldest +|\d  {9,})[\d.]+[mn]?s$", "${1}AGE"),
+    (r" at \d{13}:", " at MS:"),
     (r"after \d+ ms", "after N ms"),
     (r"at offset \d+", "at offset N"),
     (r"holds \d+ to \d+", "holds N to N"),

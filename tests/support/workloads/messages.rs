@@ -15,7 +15,7 @@ use meshstore::{
 };
 use rand::Rng;
 
-use super::{Seat, Workload, answered, journal, lines, number};
+use super::{Seat, Workload, answered, lines, number};
 use crate::history::{
     Recorder, Verdict,
     messages::{
@@ -24,6 +24,8 @@ use crate::history::{
 };
 
 const NODES: u64 = 4;
+/// What the ids of this workload begin with, and those of no other.
+const ID_PREFIX: &str = "m";
 /// One in this many messages is large.
 const LARGE_EVERY: u64 = 200;
 /// Approximate size of a large message in bytes: more than a value may have.
@@ -40,7 +42,7 @@ fn is_large(id: u64) -> bool {
 }
 
 fn name(id: u64) -> String {
-    format!("m{id:08}")
+    format!("{ID_PREFIX}{id:08}")
 }
 
 /// The content stored under an id.
@@ -119,8 +121,8 @@ impl Messages {
             let mut page = PageRequest { limit: 1_000, cursor: String::new() };
             loop {
                 let next = messages.list(of.clone(), page).await?;
-                // The journal workload stores messages, too.
-                let ours = next.items.iter().filter(|stored| stored.value.from != journal::NAME);
+                // Other workloads store messages, too.
+                let ours = next.items.iter().filter(|stored| stored.value.id.starts_with(ID_PREFIX));
                 all.extend(ours.map(listed));
                 if next.next_cursor.is_empty() {
                     return Ok(Some(Reply::Listed { revision: next.revision, listed: all }));

@@ -377,6 +377,7 @@ mod tests {
             "read namespace:principal://ada",
             "admin collection:shop.*",
             "read node-state:n1",
+            "write messages:n1",
         ] {
             assert_eq!(rule(text).to_string(), text);
         }
@@ -385,7 +386,7 @@ mod tests {
             ("read", "a permission and a resource"),
             ("own config", "read, write or admin"),
             ("read configs", "one of messages, state"),
-            ("read messages:m1", "as a whole"),
+            ("read topology:m1", "as a whole"),
             ("read config:", "1 to 1024 bytes"),
             ("read config:a\nb", "1 to 1024 bytes"),
         ] {

@@ -149,7 +149,8 @@ fn restart_path(program: PathBuf, running: &Path) -> PathBuf {
 
 /// These modules log an error for each message that reaches Raft or its state machine while they stop. If that is for a fault, the
 /// node logs the fault.
-const QUIET: &str = "openraft::raft::raft_inner=off,openraft::raft::stream_append=off,openraft::core::sm::worker=off";
+const QUIET: &str = "openraft::raft::raft_inner=off,openraft::raft::stream_append=off,openraft::core::sm::worker=off,\
+                     openraft::core::heartbeat::worker=off";
 
 fn start_log(log: &Log) -> Result<(), Failure> {
     let filter = EnvFilter::builder()

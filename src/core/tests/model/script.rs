@@ -304,10 +304,14 @@ impl PutAt {
     }
 }
 
-/// The index entries of a record. Only the records of permanent scopes may be in queues.
+/// The index entries of a record. Only the records of permanent scopes may be in queues, and only with the key of a queue entry.
 fn entries_of(key: &Key, entries: &[EntryAt], naive: &Naive) -> Vec<Entry> {
     let is_permanent = key.scope().scope < keyspace::FIRST_DYNAMIC_SCOPE;
-    entries.iter().map(|entry| entry.entry(naive)).filter(|entry| is_permanent || !entry.is_queued()).collect()
+    let allowed = |choice: &EntryAt| {
+        let may_be_queued = is_permanent && matches!(choice, EntryAt::Queued(..));
+        Some(choice.entry(naive)).filter(|entry| may_be_queued || !entry.is_queued())
+    };
+    entries.iter().filter_map(allowed).collect()
 }
 
 impl EntryAt {

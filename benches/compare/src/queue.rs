@@ -36,7 +36,7 @@ const PINGS: usize = 500;
 #[derive(Debug, clap::Args)]
 pub struct Queue {
     /// Systems to measure
-    #[arg(long, value_delimiter = ',', default_value = "stream,jetstream,postgres")]
+    #[arg(long, value_delimiter = ',', default_value = "stream,jetstream,postgres,postgres-indexed")]
     systems: Vec<Kind>,
     /// Number of producers, each with one message in flight
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..))]
@@ -113,11 +113,12 @@ async fn throughput(system: &System, plan: &Queue, batch: u32) -> Result<f64> {
         let room = Arc::clone(&room);
         let acknowledged = Arc::clone(&acknowledged);
         loops.spawn(async move {
+            let mut held = consumer.receive().await?.len();
             loop {
-                let count = consumer.receive().await?.len();
-                consumer.ack().await?;
-                acknowledged.fetch_add(count as u64, Relaxed);
-                room.add_permits(count);
+                let next = consumer.ack_and_receive().await?.len();
+                acknowledged.fetch_add(held as u64, Relaxed);
+                room.add_permits(held);
+                held = next;
             }
         });
     }

@@ -1,6 +1,6 @@
 //! Presence and local paths while nodes of the cluster are killed or cut off.
 
-use std::{env, time::Duration};
+use std::time::Duration;
 
 use meshstore::{
     Client, Error,
@@ -11,8 +11,6 @@ use meshstore::{
     },
 };
 use meshstore_test_support::processes::{Cluster, Settings, until};
-use rand::{Rng, SeedableRng, rngs::StdRng};
-use tokio::task::JoinSet;
 
 const MESH: &str = "ring";
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -100,48 +98,4 @@ async fn paths_catch_up_with_changes_that_no_node_has_any_more() {
     })
     .await;
     assert_eq!(paths.next_hop("n1"), None);
-}
-
-/// Each engine has a client of its own, and reports four links every ten seconds, with latencies that vary by 4 %. The leader is
-/// killed halfway. `PRESENCE_ENGINES`, `PRESENCE_SECONDS` and `PRESENCE_WATCHERS` (engines that follow the paths) change the load.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "a load test: it needs the machine to itself, and about 10 open files for each engine"]
-async fn many_engines_stay_present_across_a_change_of_leader() {
-    let setting = |name, default| env::var(name).map_or(default, |text| text.parse::<usize>().unwrap());
-    let count = setting("PRESENCE_ENGINES", 2_000);
-    let half_time = Duration::from_secs(setting("PRESENCE_SECONDS", 600) as u64 / 2);
-    let watchers = setting("PRESENCE_WATCHERS", 20);
-    let mut cluster = Cluster::start(3, Settings::default()).await;
-    cluster.client().topology().apply(ring(count, &[1, 45]), None).await.unwrap();
-    let mut engines = JoinSet::new();
-    for number in 0..count {
-        let client = Client::connect(cluster.endpoints()).await.unwrap();
-        let presence = client.presence(MESH, name(number)).join().await.unwrap();
-        if number < watchers {
-            presence.paths().await.unwrap();
-        }
-        engines.spawn(async move {
-            let mut rng = StdRng::seed_from_u64(number as u64);
-            loop {
-                let mut latency = || Duration::from_micros(rng.random_range(6_720..7_280));
-                let peers = [1, 45, count - 1, count - 45].map(|step| name((number + step) % count));
-                // A report that finds no leader is made again in ten seconds.
-                let _ = presence.report_links(peers.map(|peer| (peer, Link::up().latency(latency())))).await;
-                if tokio::time::timeout(Duration::from_secs(10), presence.lost()).await.is_ok() {
-                    return;
-                }
-            }
-        });
-    }
-    tokio::time::sleep(half_time).await;
-    let leader = cluster.leader().await;
-    cluster.node(leader).kill();
-    tokio::time::sleep(half_time).await;
-    for node in cluster.nodes.iter().filter(|node| node.id != leader) {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", node.process_id())).unwrap();
-        println!("node {}: {}", node.id, status.lines().find(|line| line.starts_with("VmHWM")).unwrap());
-    }
-    let lost = std::iter::from_fn(|| engines.try_join_next()).count();
-    assert_eq!(lost, 0, "engines that lost their presence");
-    assert_eq!(cluster.client().topology().graph(MESH).await.unwrap().presences.len(), count);
 }

@@ -228,6 +228,13 @@ impl Consumer for MailboxConsumer {
         self.mailbox.ack(self.received.iter().map(Delivery::claim)).await?;
         Ok(())
     }
+
+    async fn ack_and_receive(&mut self) -> Result<Vec<Bytes>> {
+        let mailbox = self.mailbox.clone();
+        let claims: Vec<_> = self.received.iter().map(Delivery::claim).collect();
+        let ack = async { Ok(mailbox.ack(claims).await?) };
+        Ok(tokio::try_join!(ack, self.receive())?.1)
+    }
 }
 
 /// The revision of a transaction. Errors: it was refused.

@@ -41,6 +41,10 @@ pub enum Kind {
     AsEtcd,
     /// PostgreSQL with two standbys; each commit waits for one of them
     Postgres,
+    /// Like `postgres`, and the table of its work queue has the four indexes by which meshstore lists messages
+    #[value(name = "postgres-indexed")]
+    #[serde(rename = "postgres-indexed")]
+    IndexedPostgres,
     /// NATS JetStream with three replicas, for puts and stale gets. It does not sync before it acknowledges
     Nats,
     /// A JetStream work queue with three replicas that syncs each write. It needs NATS 2.10 or newer
@@ -57,6 +61,7 @@ impl Kind {
             Self::Lease => "meshstore, lease reads",
             Self::AsEtcd => "meshstore, etcd's API",
             Self::Postgres => "PostgreSQL",
+            Self::IndexedPostgres => "PostgreSQL, same indexes",
             Self::Nats => "NATS, not synced",
             Self::JetStream => "NATS JetStream",
         }
@@ -71,7 +76,7 @@ impl Kind {
             Self::Unary | Self::Stream => true,
             Self::Lease => matches!(op, Op::Get | Op::Find),
             Self::Nats => matches!(op, Op::Put | Op::Stale),
-            Self::JetStream => false,
+            Self::JetStream | Self::IndexedPostgres => false,
             Self::Postgres => op == Op::Message || op.is_of_documents(),
         }
     }
@@ -115,6 +120,12 @@ pub trait Consumer: Send {
 
     /// Acknowledges what the last call has received, and waits until the system has confirmed that.
     async fn ack(&mut self) -> Result<()>;
+
+    /// Does both, and asks for the next messages without waiting for the confirmation where the client does not do that by itself.
+    async fn ack_and_receive(&mut self) -> Result<Vec<Bytes>> {
+        self.ack().await?;
+        self.receive().await
+    }
 }
 
 enum Target {
@@ -157,8 +168,11 @@ impl System {
                 let (nodes, queue) = nats::start_work_queue(&options.nats, home).await?;
                 (nodes, Target::JetStream(queue))
             }
-            Kind::Postgres => {
+            Kind::Postgres | Kind::IndexedPostgres => {
                 let (nodes, postgres) = postgres::start(&options.postgres, home).await?;
+                if kind == Kind::IndexedPostgres {
+                    postgres.index_queue().await?;
+                }
                 (nodes, Target::Postgres(postgres))
             }
         };

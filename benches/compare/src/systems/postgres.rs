@@ -1,7 +1,7 @@
 //! PostgreSQL: a primary and two standbys. A commit waits until one standby has synced it, so that it is on two of three disks,
 //! like a write to the other systems.
 
-use std::{fs, os::unix::fs::PermissionsExt, path::Path, process::Command, time::Duration};
+use std::{fs, os::unix::fs::PermissionsExt, path::Path, process::Command, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
@@ -35,6 +35,14 @@ const STORE: &str = "
     ON CONFLICT (id) DO UPDATE SET sender = $2, receiver = $3, content = $4, time = $5";
 
 const QUEUE: &str = "CREATE TABLE queue (id bigserial PRIMARY KEY, content bytea NOT NULL)";
+/// What a mailbox has besides: sender, receiver and time, and the indexes by which messages are listed.
+const QUEUE_LISTS: &str = "
+    ALTER TABLE queue ADD sender text NOT NULL DEFAULT 'producer', ADD receiver text NOT NULL DEFAULT 'workers',
+        ADD time timestamptz NOT NULL DEFAULT now();
+    CREATE INDEX ON queue (time, id);
+    CREATE INDEX ON queue (sender, time, id);
+    CREATE INDEX ON queue (receiver, time, id);
+    CREATE INDEX ON queue (sender, receiver, time, id)";
 const SEND: &str = "INSERT INTO queue (content) VALUES ($1)";
 /// The row locks are the claims, and the commit is the acknowledgement. So a message costs two commits, and not three.
 const RECEIVE: &str = "
@@ -131,6 +139,11 @@ impl Postgres {
         self.clients.get(number as usize % CONNECTIONS).cloned().context("no connection")
     }
 
+    /// Gives the queue the columns and indexes that a mailbox has.
+    pub async fn index_queue(&self) -> Result<()> {
+        Ok(self.client(0).await?.client.batch_execute(QUEUE_LISTS).await?)
+    }
+
     /// A consumer has a connection of its own, since it keeps a transaction open.
     pub async fn consumer(&self, batch: u32) -> Result<Worker> {
         let (client, connection) = tokio_postgres::connect(&self.config, NoTls).await?;
@@ -138,7 +151,7 @@ impl Postgres {
         // The statistics of a queue say that it is empty, and the planner would scan all its dead rows.
         client.batch_execute("SET enable_seqscan = off").await?;
         let receive = client.prepare(RECEIVE).await?;
-        Ok(Worker { client, receive, batch: batch.into() })
+        Ok(Worker { client: client.into(), receive, batch: batch.into() })
     }
 
     pub async fn fill_documents(&self, count: u64, text: usize) -> Result<()> {
@@ -156,7 +169,7 @@ impl Postgres {
 /// A connection with its prepared statements.
 #[derive(Clone)]
 pub struct Session {
-    client: std::sync::Arc<tokio_postgres::Client>,
+    client: Arc<tokio_postgres::Client>,
     store: Statement,
     insert: Statement,
     find: Statement,
@@ -204,7 +217,7 @@ impl Producer for Session {
 }
 
 pub struct Worker {
-    client: tokio_postgres::Client,
+    client: Arc<tokio_postgres::Client>,
     receive: Statement,
     batch: i64,
 }
@@ -226,5 +239,11 @@ impl Consumer for Worker {
 
     async fn ack(&mut self) -> Result<()> {
         Ok(self.client.batch_execute("COMMIT").await?)
+    }
+
+    async fn ack_and_receive(&mut self) -> Result<Vec<Bytes>> {
+        let client = Arc::clone(&self.client);
+        let commit = async { Ok(client.batch_execute("COMMIT").await?) };
+        Ok(tokio::try_join!(biased; commit, self.receive())?.1)
     }
 }

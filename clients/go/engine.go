@@ -151,7 +151,7 @@ func (e *Engine) followGraph(joined *pb.JoinPresenceResponse) {
 // lose ends the engine because its presence has ended.
 func (e *Engine) lose() {
 	e.ending.end(errorf(ErrFenced, "the node %s is no longer present in this process: another process has joined under its name, "+
-		"it was evicted, or the store has not heard from it in time; stop, or join again", e.name))
+		"it was evicted, or the store has not heard from it in time; join again unless Engine.Replaced says that it was replaced", e.name))
 }
 
 // explain ends the engine if an error shows that its presence has ended. It returns the error to report. The engine may be nil.
@@ -177,6 +177,16 @@ func (e *Engine) Done() <-chan struct{} { return e.ending.life.Done() }
 // Err returns nil until the engine has ended. Then it returns ErrFenced if the presence was lost, ErrClosed after Close, or the
 // error that has ended the watch of the graph, such as ErrPermissionDenied.
 func (e *Engine) Err() error { return e.ending.err() }
+
+// Replaced asks the store whether another process is present as this node. An engine that has ended should join again only if
+// not, or two processes keep replacing each other.
+func (e *Engine) Replaced(ctx context.Context) (bool, error) {
+	shown, err := pb.NewPresenceClient(e.client.plain()).Show(ctx, &pb.ShowPresenceRequest{Node: e.name})
+	if errors.Is(err, ErrNotFound) {
+		return false, nil
+	}
+	return shown.GetPresence() != nil && shown.GetPresence().GetToken() != e.token, err
+}
 
 // Close ends the presence now. If that fails, it ends after its TTL.
 func (e *Engine) Close() error {

@@ -94,6 +94,7 @@ func TestASecondProcessReplacesTheFirst(t *testing.T) {
 	} {
 		Fails(t, err, meshstore.ErrFenced)
 	}
+	Equal(t, []bool{Must(first.Replaced(ctx))(t), Must(second.Replaced(ctx))(t)}, []bool{true, false})
 	Check(t, first.Close())
 	Check(t, taken.Ack(ctx, second.SendOp("b", nil)))
 	Equal(t, Must(client.Mailbox("b").Receive(ctx))(t).From, "a")
@@ -121,6 +122,7 @@ func TestEvictionEndsAnEngineAndItsState(t *testing.T) {
 	Must(topology.EvictNode(ctx, &pb.EvictNodeRequest{MeshId: node.MeshId, NodeId: node.NodeId, Note: &pb.Note{Reason: "broken"}}))(t)
 	Next(t, engine.Done())
 	Fails(t, engine.Err(), meshstore.ErrFenced)
+	Equal(t, Must(engine.Replaced(ctx))(t), false)
 	Fails(t, ErrorOf(client.NodeStates().Get(ctx, "a")), meshstore.ErrNotFound)
 	Fails(t, ErrorOf(client.Join(ctx, "mesh", "a")), meshstore.ErrNotFound)
 }

@@ -137,9 +137,14 @@ pub(crate) fn fields(fields: &[(&str, String)]) -> String {
     lines.join("\n")
 }
 
+/// Whether a character controls a terminal, or changes the direction of the text after it.
+fn is_control(char: char) -> bool {
+    char.is_control() || matches!(char, '\u{202A}'..='\u{202E}' | '\u{2066}'..='\u{2069}')
+}
+
 /// The text with its control characters escaped, so that it cannot control the terminal.
 pub(crate) fn visible(text: &str) -> Cow<'_, str> {
-    let controls = |char: char| char.is_control() && char != '\n' && char != '\t';
+    let controls = |char: char| is_control(char) && char != '\n' && char != '\t';
     if !text.contains(controls) {
         return Cow::Borrowed(text);
     }
@@ -205,7 +210,7 @@ pub(crate) fn revision_cell(revision: u64) -> String {
 
 /// A key as one line, even if it contains line breaks.
 pub(crate) fn key(key: &str) -> String {
-    key.chars().map(|char| if char.is_control() { char.escape_default().to_string() } else { char.into() }).collect()
+    key.chars().map(|char| if is_control(char) { char.escape_default().to_string() } else { char.into() }).collect()
 }
 
 /// Parses JSON, and keeps all digits of its numbers. The store contains only valid JSON; any other text would be shown
@@ -279,6 +284,7 @@ mod tests {
     #[test]
     fn a_value_cannot_control_the_terminal() {
         assert_eq!(visible("a\u{1b}[2Jb\n"), "a\\u{1b}[2Jb\n");
+        assert_eq!(key("a\u{202e}b\n"), "a\\u{202e}b\\n");
         assert_eq!(display_bytes(&[0xff, 0]), "(2 bytes, base64) /wA=");
         assert_eq!(cell("a\nb"), "a b");
         assert_eq!(key("a\nb\tc"), "a\\nb\\tc");

@@ -175,6 +175,8 @@ async fn without_room_for_a_quorum_only_deletes_and_reads_go_on_until_there_is_r
     for number in 0..20 {
         client.state().put(&format!("key-{number}"), content("before", BYTES)).await.unwrap();
     }
+    let mailbox = client.mailbox("billing");
+    mailbox.send("billing", "before").await.unwrap();
     let leader = cluster.leader().await;
     for (mount, node) in mounts.iter().zip(&cluster.nodes).filter(|(_, node)| node.id != leader) {
         mount.leave(100);
@@ -189,6 +191,10 @@ async fn without_room_for_a_quorum_only_deletes_and_reads_go_on_until_there_is_r
     assert!(reason.contains("MiB free") && reason.contains("deletes are accepted"), "{reason}");
     client.state().delete("key-0").await.unwrap();
     assert!(client.state().get("key-1").await.is_ok());
+    // A mailbox takes nothing, and can be emptied.
+    assert!(matches!(mailbox.send("billing", "more").await, Err(Error::ResourceExhausted { .. })));
+    mailbox.next().await.unwrap().nack(Duration::ZERO).await.unwrap();
+    mailbox.next().await.unwrap().ack().await.unwrap();
     // If the leader's own disk is short as well, the error names that one.
     mounts[leader as usize - 1].leave(100);
     status_where(&cluster, leader, "the leader's own alarm", short).await;

@@ -115,7 +115,8 @@ fn text(delivery: &Delivery) -> String {
         ("claim", output::key(&claim_text(delivery))),
         ("from", output::key(&delivery.message().from)),
         ("delivery", delivery.delivery_count().to_string()),
-        ("content", message::content::display(delivery.message())),
+        // Further lines are indented, so that they cannot pass for another message.
+        ("content", message::content::display(delivery.message()).replace('\n', "\n          ")),
     ])
 }
 

@@ -138,8 +138,8 @@ impl Send {
         for SentMessage { id, duplicate } in sent.messages {
             let json = json!({ "id": id, "duplicate": duplicate, "revision": sent.revision });
             session.out.answer(&json, || match duplicate {
-                true => format!("not sent: it is a duplicate of {}", output::visible(&id)),
-                false => format!("sent {} at revision {}", output::visible(&id), sent.revision),
+                true => format!("not sent: it is a duplicate of {}", output::key(&id)),
+                false => format!("sent {} at revision {}", output::key(&id), sent.revision),
             })?;
         }
         Ok(())

@@ -331,7 +331,7 @@ pub(super) fn failures_text(failures: &[ApplyFailure]) -> String {
     for ApplyFailure { node_name, revision, reason, .. } in failures {
         let line = format!("{node_name} could not apply revision {revision}: {reason}");
         text.push('\n');
-        text.push_str(&output::visible(&line));
+        text.push_str(&output::key(&line));
     }
     text
 }

@@ -261,11 +261,11 @@ pub(crate) fn entry_text(entry: &HistoryEntry, names: &Names) -> String {
     let mut text = format!(
         "revision {revision}  {}  {}  ({})",
         output::time(*at_ms),
-        output::visible(&change.author),
+        output::key(&change.author),
         cause_text(&change.cause)
     );
     if !change.reason.is_empty() {
-        text.push_str(&format!("\n    {}", output::visible(&change.reason)));
+        text.push_str(&format!("\n    {}", output::visible(&change.reason).replace('\n', "\n    ")));
     }
     for line in edit_lines(&change.edits, names) {
         text.push_str(&format!("\n    {line}"));

@@ -20,7 +20,8 @@ use meshstore_core::{View, view::IndexEntry};
 
 use super::{
     backfill,
-    entry::{self, IndexKey},
+    entry::{self, Deliveries, IndexKey},
+    receive::has_ended,
     settings,
 };
 use crate::{
@@ -72,7 +73,11 @@ fn status(view: &View, mailbox: &str, now: Now) -> Result<MailboxStatus> {
     if lengths.of(INDEX_MESSAGE_CLAIMED) > 0 {
         visit(view, INDEX_MESSAGE_CLAIMED, entry::whole(mailbox), |claim| {
             let IndexKey { until_ms, revision, .. } = IndexKey::of(view, &claim)?;
-            *(if until_ms > now.log_time_ms { &mut status.claimed } else { &mut status.ready }) += 1;
+            if until_ms > now.log_time_ms && !has_ended(view, Deliveries::decode(view, &claim.payload)?.lease)? {
+                status.claimed += 1;
+            } else {
+                status.ready += 1;
+            }
             oldest.add(revision, claim);
             Ok(())
         })?;

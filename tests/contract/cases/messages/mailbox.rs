@@ -152,6 +152,7 @@ pub async fn the_claims_of_an_ended_lease_come_before_later_messages(client: &Cl
         let lease = client.leases().grant_only(LONG, None).await.unwrap();
         assert_eq!(mailbox.clone().with_lease(lease).next().await.unwrap().message().content, "a");
         client.leases().revoke(lease).await.unwrap();
+        assert_eq!(counts(&mailbox).await, [2, 0, 0, 0]);
     }
 }
 

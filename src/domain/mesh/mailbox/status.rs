@@ -1,6 +1,6 @@
 //! How many messages mailboxes have, and how old these are.
 //!
-//! The counts come from the lengths that the core keeps. Before the [backfill](super::backfill) is done these lack some messages,
+//! The counts come from the lengths that the core keeps. Before the [backfill] is done these lack some messages,
 //! and each mailbox is read whole instead. Nothing can have been claimed by then.
 
 use bytes::Bytes;

@@ -5,7 +5,7 @@
 //! one transaction those with the lowest id. A message's own timestamp is used for neither, since only its sender knows the unit.
 //! [`Trim`] applies the rules on the leader in the background, within about a second if there is little to go through.
 //!
-//! A rule is a part of a mailbox's [settings](super::mailbox::settings), and is stored in the same record.
+//! A rule is a part of a mailbox's [settings], and is stored in the same record.
 
 mod oldest;
 mod trim;

@@ -144,6 +144,7 @@ fn fill(program: &Path, cluster: &Cluster, name: &str) -> Vec<String> {
     for line in [
         format!("state put {name} up --lease {}", lease.trim()),
         format!("lock {name} -- true"),
+        format!("message store --id {name} --from shop --to billing hello"),
         format!("kv set one {{\"a\":1}} -n {name}"),
         format!("kv index create by-a a -n {name}"),
         format!("broker declare shop.{name} --index item"),
@@ -184,7 +185,8 @@ async fn upgrade_and_go_back(old: &Path, level: u32) {
     reads.extend(fill(&new, &cluster, "between"));
     let answers = |cluster: &Cluster| reads.iter().map(|read| ask(old, cluster, read)).collect::<Vec<_>>();
     let upgraded = answers(&cluster);
-    if raises_level {
+    // Below this level a check of sessions is off, which is worth a reminder.
+    if level < features::REQUESTS {
         assert!(
             run(&["doctor", "--endpoints", &cluster.nodes[0].client]).1.contains("meshstore member finish-upgrade")
         );
@@ -200,6 +202,8 @@ async fn upgrade_and_go_back(old: &Path, level: u32) {
     let ledger = load.finish().await;
     assert!(ledger.failures().is_empty(), "{:?}", ledger.failures());
     for name in ["before", "between"] {
+        let delivery = ask(&new, &cluster, "mailbox receive billing --ack");
+        assert!(delivery.contains(&format!(" {name}:")), "{delivery}");
         ask(&new, &cluster, &format!("state delete {name}"));
     }
     prove(&cluster, &ledger, 256).await;

@@ -200,16 +200,8 @@ impl Endpoints {
             }
             Preference::Any | Preference::Nearest => {}
         }
-        // Prefers endpoints without a cooldown, then those that failed this call least often, then near ones if that is asked
-        // for, then the next in rotation. If all are cooling down, the one whose cooldown ends first.
-        let start = self.round_robin.fetch_add(1, Ordering::Relaxed) % table.all.len().max(1);
-        let rotated = table.all.iter().skip(start).chain(table.all.iter().take(start));
-        let shortest = shortest_round_trip(&table.all).filter(|_| matches!(preference, Preference::Nearest));
-        let best = rotated.min_by_key(|endpoint| {
-            let cooldown = endpoint.cooldown_until();
-            (cooldown.is_some(), failures.count_at(&endpoint.address), cooldown, endpoint.distance(shortest))
-        });
-        best.cloned().ok_or_else(|| Error::Unavailable { reason: "no endpoint is known".into(), leader: None })
+        let turn = self.round_robin.fetch_add(1, Ordering::Relaxed);
+        best_endpoint(&table.all, preference, failures, turn).ok_or_else(|| Error::Unavailable { reason: "no endpoint is known".into(), leader: None })
     }
 
     /// Records the leader's address, as another node reported it. Returns false if it is not a usable address.
@@ -329,7 +321,7 @@ impl Endpoint {
     }
 
     /// A key that sorts near endpoints first. It is zero for all that are about as near as `shortest`, and for all without one.
-    pub(crate) fn distance(&self, shortest: Option<Duration>) -> Duration {
+    fn distance(&self, shortest: Option<Duration>) -> Duration {
         let Some(shortest) = shortest else { return Duration::ZERO };
         let round_trip = lock(&self.round_trip).unwrap_or(Duration::MAX);
         round_trip.saturating_sub(shortest + NEAR_TOLERANCE.max(shortest / 2))
@@ -354,9 +346,24 @@ impl Endpoint {
     }
 }
 
-/// The shortest round trip that was measured to one of these endpoints.
-pub(crate) fn shortest_round_trip(endpoints: &[Arc<Endpoint>]) -> Option<Duration> {
-    endpoints.iter().filter_map(|endpoint| *lock(&endpoint.round_trip)).min()
+/// The candidate to try next. Prefers those without a cooldown, then those that failed least often, then the cooldown that ends
+/// first, then, for [`Preference::Nearest`], the near ones. `turn` rotates among equals.
+pub(crate) fn best_endpoint(
+    candidates: &[Arc<Endpoint>],
+    preference: &Preference,
+    failures: &FailedAttempts,
+    turn: usize,
+) -> Option<Arc<Endpoint>> {
+    let shortest = match preference {
+        Preference::Nearest => candidates.iter().filter_map(|endpoint| *lock(&endpoint.round_trip)).min(),
+        _ => None,
+    };
+    let (front, back) = candidates.split_at(turn % candidates.len().max(1));
+    let best = back.iter().chain(front).min_by_key(|endpoint| {
+        let cooldown = endpoint.cooldown_until();
+        (cooldown.is_some(), failures.count_at(&endpoint.address), cooldown, endpoint.distance(shortest))
+    });
+    best.cloned()
 }
 
 /// Reduces an address, which may be written as a URL, to `host:port`.

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     Client,
     transport::{
-        endpoints::{Endpoint, shortest_round_trip},
+        endpoints::{Endpoint, Preference, best_endpoint},
         failures::{FailedAttempts, FailureKind},
     },
 };
@@ -241,17 +241,8 @@ impl Watch {
         }
         let candidates: Vec<_> =
             self.endpoints().into_iter().filter(|endpoint| !compacted_addresses.contains(&endpoint.address)).collect();
-        let offset =
-            usize::try_from(self.client.shared.jitter.next() % 1_024).unwrap_or_default() % candidates.len().max(1);
-        let rotated = candidates.iter().skip(offset).chain(candidates.iter().take(offset));
-        // Prefers no cooldown, then the fewest failures, then the cooldown that ends first, then the nearest. The rotation breaks
-        // ties at random.
-        let shortest = shortest_round_trip(&candidates);
-        let best = rotated.min_by_key(|endpoint| {
-            let cooldown = endpoint.cooldown_until();
-            (cooldown.is_some(), failed_attempts.count_at(&endpoint.address), cooldown, endpoint.distance(shortest))
-        });
-        best.cloned()
+        let random_turn = usize::try_from(self.client.shared.jitter.next() % 1_024).unwrap_or_default();
+        best_endpoint(&candidates, &Preference::Nearest, failed_attempts, random_turn)
     }
 
     /// Decides after an error whether and how the watch continues.

@@ -42,6 +42,16 @@ pub(super) fn check_range(field: &str, number: u64, bounds: RangeInclusive<u64>)
     Err(Error::invalid(field, number.to_string(), format!("must be from {} to {}", bounds.start(), bounds.end())))
 }
 
+/// Checks that a number, if it is given, is not below `min`. Errors: `InvalidArgument` naming `field`.
+pub(super) fn check_at_least(field: &str, number: Option<u64>, min: u64) -> Result<()> {
+    match number {
+        Some(number) if number < min => {
+            Err(Error::invalid(field, number.to_string(), format!("must be at least {min}")))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Checks the size of a value. Errors: `InvalidArgument` naming `field`.
 pub(super) fn check_size(field: &str, bytes: usize) -> Result<()> {
     check_length(field, bytes, limits::VALUE_BYTES)

@@ -201,7 +201,8 @@ impl Endpoints {
             Preference::Any | Preference::Nearest => {}
         }
         let turn = self.round_robin.fetch_add(1, Ordering::Relaxed);
-        best_endpoint(&table.all, preference, failures, turn).ok_or_else(|| Error::Unavailable { reason: "no endpoint is known".into(), leader: None })
+        best_endpoint(&table.all, preference, failures, turn)
+            .ok_or_else(|| Error::Unavailable { reason: "no endpoint is known".into(), leader: None })
     }
 
     /// Records the leader's address, as another node reported it. Returns false if it is not a usable address.

@@ -15,7 +15,11 @@ use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
-use crate::{Write, check::check_range, mesh::retention};
+use crate::{
+    Write,
+    check::{check_at_least, check_range},
+    mesh::retention,
+};
 
 /// Settings that are only a retention rule, which every release reads. Frozen (kind `Retention`, version 1).
 #[derive(Serialize, Deserialize)]
@@ -39,12 +43,6 @@ struct StoredSettings {
 pub fn configure(mailbox: &str, settings: &MailboxSettings) -> Result<Write> {
     let key = retention::key(mailbox)?;
     let MailboxSettings { max_messages, when_full, max_age_ms, max_deliveries, claim_ms, dedup_window_ms } = *settings;
-    let check_at_least = |field: &str, number: Option<u64>, min: u64| match number {
-        Some(number) if number < min => {
-            Err(Error::invalid(field, number.to_string(), format!("must be at least {min}")))
-        }
-        _ => Ok(()),
-    };
     check_at_least("settings.max_messages", max_messages, 1)?;
     check_at_least("settings.max_age_ms", max_age_ms, limits::RETENTION_AGE_MIN_MS)?;
     check_at_least("settings.max_deliveries", max_deliveries.map(u64::from), 1)?;

@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     Write,
-    check::{check_name, stored},
+    check::{check_at_least, check_name, stored},
 };
 
 pub(super) const TABLE: Table =
@@ -55,13 +55,8 @@ fn set_with(mailbox: &str, retention: Retention, others: MailboxSettings) -> Res
     if max_age_ms.is_none() && max_count.is_none() {
         return Err(Error::invalid("retention", "", "must have a max_age_ms, a max_count, or both"));
     }
-    let min = limits::RETENTION_AGE_MIN_MS;
-    if let Some(age) = max_age_ms.filter(|age| *age < min) {
-        return Err(Error::invalid("retention.max_age_ms", age.to_string(), format!("must be at least {min}")));
-    }
-    if max_count == Some(0) {
-        return Err(Error::invalid("retention.max_count", "0", "must be at least 1"));
-    }
+    check_at_least("retention.max_age_ms", max_age_ms, limits::RETENTION_AGE_MIN_MS)?;
+    check_at_least("retention.max_count", max_count, 1)?;
     let value = settings::encode(&MailboxSettings { max_age_ms, max_messages: max_count, ..others });
     Ok(Write::always(vec![Operation::Put { key, put: Put::value(value) }]))
 }

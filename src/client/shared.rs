@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use meshstore_api::model::ReadMode;
+use meshstore_api::model::{ReadMode, millis};
 use tokio::time::Instant;
 
 use crate::{
@@ -55,7 +55,7 @@ impl Shared {
     /// succeed: all nodes that this client knows might be replaced in the meantime.
     pub(crate) fn observe_revision(self: &Arc<Self>, revision: u64) {
         self.last_seen.fetch_max(revision, Ordering::AcqRel);
-        let now_ms = u64::try_from(self.created_at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let now_ms = millis(self.created_at.elapsed());
         let due_ms = self.next_refresh_ms.load(Ordering::Relaxed);
         if now_ms < due_ms {
             return;

@@ -31,6 +31,7 @@ pub use security::{audit, pem, policy, principal};
 pub use state_machine::{features, key, keyspace, outcome, position, proposal, record, transaction, zero_copy};
 pub use storage::{filter, glob, kv, query};
 
+pub use call::duration::millis;
 pub use key::{Key, ScopeId};
 pub use outcome::{OperationResult, Outcome, Refusal};
 pub use position::Position;

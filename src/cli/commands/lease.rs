@@ -6,7 +6,7 @@ use std::{
 };
 
 use clap::Subcommand;
-use meshstore_api::Error;
+use meshstore_api::{Error, model::millis};
 use meshstore_client::{AttachedKey, Kept, Lease};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -78,7 +78,7 @@ impl Command {
         match self {
             Self::Grant { ttl, id } => {
                 let id = session.writer()?.leases().grant_only(ttl, id).await?;
-                out.answer(&json!({ "id": id, "ttl_ms": ms(ttl) }), || id.to_string())
+                out.answer(&json!({ "id": id, "ttl_ms": millis(ttl) }), || id.to_string())
             }
             Self::KeepAlive { ids, forever: true, .. } => tokio::select! {
                 failure = keep_alive_forever(session, ids) => Err(failure),
@@ -159,10 +159,6 @@ async fn keep_alive(session: &Session, ids: Vec<u64>) -> Result<Duration, Failur
     })?;
     let shortest = kept.iter().map(|(_, ttl_ms)| *ttl_ms).min().filter(|_| missing.is_empty());
     shortest.map(Duration::from_millis).ok_or(Failure::Exit(NOT_FOUND))
-}
-
-fn ms(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn object(lease: &Lease) -> Value {

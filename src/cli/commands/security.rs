@@ -14,7 +14,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use meshstore_api::model::{Principal, text_file};
+use meshstore_api::model::{Principal, millis, text_file};
 use meshstore_platform::{
     Environment,
     config::{self, Cluster},
@@ -323,8 +323,7 @@ impl TokenCommand {
                 let path = dir.join(TOKENS);
                 let principal = client.required()?;
                 let mut tokens = read(&path)?;
-                let expires_ms =
-                    days.map(|days| now_ms.saturating_add(u64::try_from((days * DAY).as_millis()).unwrap_or(u64::MAX)));
+                let expires_ms = days.map(|days| now_ms.saturating_add(millis(days * DAY)));
                 let token = tokens.add(principal.clone(), now_ms, expires_ms).map_err(Failure::Failed)?;
                 write_all(&[File { path, content: &tokens.text(), mode: 0o600 }], true)?;
                 out.answer(&json!({ "token": token, "principal": principal.to_string() }), || token.clone())

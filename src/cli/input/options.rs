@@ -6,7 +6,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use meshstore_api::model::text_file;
+use meshstore_api::model::{millis, text_file};
 use meshstore_client::{
     Builder, Client, Fence, ReadMode, Tls,
     connection_string::{
@@ -153,7 +153,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
 /// Parses a date, or how long ago it was. Returns milliseconds since 1970.
 pub(crate) fn point_in_time(text: &str) -> Result<u64, &'static str> {
     if let Ok(ago) = duration(text) {
-        return Ok(RealClock.wall_ms().saturating_sub(u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)));
+        return Ok(RealClock.wall_ms().saturating_sub(millis(ago)));
     }
     let whole = if text.len() == "2026-12-18".len() { format!("{text}T00:00:00Z") } else { text.replacen(' ', "T", 1) };
     let read = |text: &str| {

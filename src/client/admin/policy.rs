@@ -5,7 +5,7 @@ use std::time::Duration;
 use meshstore_api::{
     Result,
     model::{
-        Principal,
+        Principal, millis,
         policy::{Granted, PolicyExplanation, PolicyGrant, Quota, Role, Rule},
     },
     proto::v1,
@@ -39,7 +39,7 @@ impl Policy {
     /// Errors: `InvalidArgument`; `NotFound` if the role does not exist; `PermissionDenied` if the caller may not administer
     /// the rule's resource.
     pub async fn add_grant(&self, to: &str, granted: Granted, reason: &str, ttl: Option<Duration>) -> Result<Written> {
-        let ttl_ms = ttl.map_or(0, |ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+        let ttl_ms = ttl.map_or(0, millis);
         let to = to.into();
         let granted = granted.to_string();
         let reason = reason.into();

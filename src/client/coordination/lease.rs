@@ -12,6 +12,7 @@ use meshstore_api::{
     model::{
         kind,
         lease::{AttachedKey, Lease, Renewals},
+        millis,
     },
     proto::v1,
 };
@@ -26,10 +27,6 @@ use crate::{Client, Page, PageRequest, ReadMode, Written, pages, transport::endp
 
 /// The store counts leases in whole milliseconds.
 const RESOLUTION: Duration = Duration::from_millis(1);
-
-fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
 
 /// Leases: keys that are attached to a lease are deleted when it ends; see [`Client::leases`].
 ///

@@ -12,6 +12,7 @@ use meshstore_api::{
     model::{
         kind,
         lease::{Fence, Holder},
+        millis,
     },
     proto::{convert::expected, v1},
 };
@@ -141,7 +142,7 @@ impl Lock {
             if Instant::now() >= give_up_at {
                 let reason = transient_error.map_or("which is held by others".into(), |error| error.to_string());
                 return Err(Error::DeadlineExceeded {
-                    deadline_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
+                    deadline_ms: millis(timeout),
                     waiting_for: format!("the lock {}, {reason}", self.name),
                     may_have_applied: false,
                 });

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use meshstore_api::{
     Result,
-    model::document::{Grant, Permission},
+    model::{
+        document::{Grant, Permission},
+        millis,
+    },
     proto::v1,
 };
 
@@ -13,7 +16,7 @@ use crate::{Page, PageRequest, Written, pages};
 
 /// A time in milliseconds; 0 for `None`.
 fn millis_or_zero(time: Option<Duration>) -> u64 {
-    time.map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
+    time.map_or(0, millis)
 }
 
 impl Documents {

@@ -20,6 +20,7 @@ pub use meshstore_api::model::mailbox::{
 };
 use meshstore_api::{
     Error, Result,
+    model::millis,
     proto::{
         convert::{expected, list},
         v1,
@@ -31,10 +32,6 @@ use crate::{Client, Message, Page, PageRequest, Stored, Transaction, Written, pa
 
 /// The longest time that one request waits for messages. A node that has frozen is noticed only after it.
 const POLL: Duration = Duration::from_secs(5);
-
-fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
 
 /// The length of a claim on the wire, where 0 stands for that of the mailbox.
 fn claim_ms(claim_time: Option<Duration>) -> u64 {

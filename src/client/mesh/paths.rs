@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use meshstore_api::{
     Error, Result,
     model::{
+        millis,
         paths::{Metric, Path, PathOptions, PathTree},
         presence::Graph,
         watch::{Change, Target},
@@ -61,7 +62,7 @@ impl Paths {
         let mut events = client.watch(target).current().without_previous().remember(usize::MAX).start().await?;
         let empty = Graph { mesh_id: mesh_id.into(), ..Graph::default() };
         let graph = tokio::time::timeout(client.deadline, catch_up(&mut events, empty)).await.map_err(|_| {
-            let deadline_ms = u64::try_from(client.deadline.as_millis()).unwrap_or(u64::MAX);
+            let deadline_ms = millis(client.deadline);
             Error::DeadlineExceeded {
                 deadline_ms,
                 waiting_for: "the graph of the mesh".into(),

@@ -12,7 +12,7 @@ pub use meshstore_api::model::{
 };
 use meshstore_api::{
     Error, Result, limits,
-    model::lease::Fence,
+    model::{lease::Fence, millis},
     proto::{
         convert::{expected, presence::link_reports},
         v1,
@@ -58,7 +58,7 @@ impl PresenceBuilder {
     pub async fn join(self) -> Result<Presence> {
         let Self { client, mesh, node, ttl, state_json } = self;
         // On the wire 0 means the default, so a time below a millisecond is sent as one, and refused.
-        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1);
+        let ttl_ms = millis(ttl).max(1);
         let request = v1::JoinPresenceRequest { attempt: None, mesh, node: node.clone(), ttl_ms, state_json };
         let sent_at = Timestamp::now(&client.shared.clock);
         let joined = client.execute(request).await?;

@@ -12,6 +12,7 @@ pub use meshstore_api::model::topology::{
 pub use self::KeepExisting as Kept;
 use meshstore_api::{
     Result,
+    model::millis,
     proto::{
         convert::expected,
         topology::{edits, mesh_fields, page, spec_message, stored_mesh, stored_node, stored_region, stored_route},
@@ -277,7 +278,7 @@ impl Topology {
         confirm_within: Duration,
     ) -> Result<Changed> {
         let spec = Some(spec_message(spec, join_key));
-        let confirm_within_ms = u64::try_from(confirm_within.as_millis()).unwrap_or(u64::MAX);
+        let confirm_within_ms = millis(confirm_within);
         let KeepExisting { nodes: keep_nodes, routes: keep_routes } = self.keep;
         let note = self.note();
         let request =
@@ -562,7 +563,7 @@ impl Topology {
         loop {
             // The server answers after a while even if the nodes have not applied the revision; then ask again.
             let remaining = deadline.saturating_duration_since(Instant::now());
-            let timeout_ms = u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX).max(1);
+            let timeout_ms = millis(remaining).max(1);
             let request = v1::WaitUntilAppliedRequest { nodes: Some(nodes.clone().into()), revision, timeout_ms };
             let client = self.client.clone().with_deadline(remaining + self.client.deadline);
             let response: Convergence = client.call(Preference::Leader, request).await?.into();

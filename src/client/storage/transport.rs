@@ -6,7 +6,7 @@
 
 use meshstore_api::{
     Error, Result, limits,
-    model::kv::Set,
+    model::{kv::Set, millis},
     proto::{convert::expected, query::fields, storage_service::StorageRequest, v1},
 };
 
@@ -246,7 +246,7 @@ impl<T: Transport> Storage for T {
         let isolation = v1::Isolation::from(options.isolation).into();
         let timeout_ms = match options.timeout {
             // At least 1, because 0 would ask for the default.
-            Some(timeout) => u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX).max(1),
+            Some(timeout) => millis(timeout).max(1),
             None => limits::TRANSACTION_TIMEOUT_DEFAULT_MS,
         };
         Ok(self.open_transaction(v1::BeginTransactionRequest { isolation, timeout_ms }).await?.into())

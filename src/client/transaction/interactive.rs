@@ -18,6 +18,7 @@ use meshstore_api::{
     model::{
         ReadMode,
         isolation::{Isolation, TransactionStart},
+        millis,
     },
     proto::v1,
 };
@@ -89,7 +90,7 @@ impl Client {
     ///
     /// Errors: as for [`begin_interactive_for`](Self::begin_interactive_for).
     pub async fn begin_interactive_id(&self, isolation: Isolation, timeout: Duration) -> Result<TransactionStart> {
-        self.send_begin(isolation, u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX).max(1)).await
+        self.send_begin(isolation, millis(timeout).max(1)).await
     }
 
     async fn send_begin(&self, isolation: Isolation, timeout_ms: u64) -> Result<TransactionStart> {

@@ -17,7 +17,7 @@ use std::{error::Error as _, pin::pin, sync::Arc, time::Duration};
 use bytes::Bytes;
 use meshstore_api::{
     Error, Result, limits,
-    model::{isolation::TRANSACTION, trace::TraceParent},
+    model::{isolation::TRANSACTION, millis, trace::TraceParent},
     proto::{
         error_from_status,
         lease::{FENCE, fence_header},
@@ -380,7 +380,7 @@ impl<'a> Call<'a> {
             false => format!("{} attempts: {}", self.attempts, self.failures),
         };
         Error::DeadlineExceeded {
-            deadline_ms: u64::try_from(self.budget.as_millis()).unwrap_or(u64::MAX),
+            deadline_ms: millis(self.budget),
             waiting_for: format!("an answer to {} ({detail})", self.name),
             may_have_applied: self.may_have_applied,
         }

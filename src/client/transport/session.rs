@@ -15,7 +15,11 @@ use std::{
     time::Duration,
 };
 
-use meshstore_api::{Result, model::session::Attempt, proto::v1};
+use meshstore_api::{
+    Result,
+    model::{millis, session::Attempt},
+    proto::v1,
+};
 use tokio::{
     sync::Notify,
     task::AbortHandle,
@@ -89,7 +93,7 @@ impl Session {
     }
 
     async fn start(&self, client: &Client, deadline: Instant) -> Result<()> {
-        let request = v1::OpenSessionRequest { ttl_ms: u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX) };
+        let request = v1::OpenSessionRequest { ttl_ms: millis(self.ttl) };
         let response = client.outside().call_until(deadline, Preference::Leader, request).await?;
         let ttl = Duration::from_millis(response.ttl_ms).max(Duration::from_secs(1));
         *lock(&self.open) = Some(OpenSession::start(response.session, ttl, Arc::downgrade(&client.shared)));

@@ -17,7 +17,10 @@ use std::time::Duration;
 
 use meshstore_api::{
     Result, limits,
-    model::watch::{Change, Start, Target, WatchRequest},
+    model::{
+        millis,
+        watch::{Change, Start, Target, WatchRequest},
+    },
 };
 
 pub use self::run::Watch;
@@ -99,7 +102,7 @@ impl WatchBuilder {
     /// all changes after the revision; `Unavailable` or `DeadlineExceeded` if no node answers within the client's deadline.
     pub async fn start(self) -> Result<Watch> {
         let Self { client, target, start, progress, previous, remember } = self;
-        let progress_ms = u64::try_from(progress.as_millis()).unwrap_or(u64::MAX);
+        let progress_ms = millis(progress);
         let request = WatchRequest { target, start, mode: client.mode, progress_ms, previous };
         Watch::start(client, request, remember).await
     }

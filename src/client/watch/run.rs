@@ -5,7 +5,7 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 use meshstore_api::{
     Error, Result,
     model::{
-        ReadMode,
+        ReadMode, millis,
         watch::{Change, Start, Target, WatchMessage, WatchRequest},
     },
     proto::{error_from_status, status::is_endpoint_error},
@@ -154,7 +154,7 @@ impl Watch {
             failed_attempts if failed_attempts.is_empty() => "the watch to begin".into(),
             failed_attempts => format!("the watch to begin ({} attempts: {failed_attempts})", self.failover.failures),
         };
-        let deadline_ms = u64::try_from(budget.as_millis()).unwrap_or(u64::MAX);
+        let deadline_ms = millis(budget);
         Error::DeadlineExceeded { deadline_ms, waiting_for, may_have_applied: false }
     }
 
@@ -401,7 +401,7 @@ fn check_freshness(message: WatchMessage, mode: ReadMode) -> Result<WatchMessage
     if let WatchMessage::Progress { age_ms, .. } = &message
         && let ReadMode::Stale(max_age) = mode
     {
-        let max_age_ms = u64::try_from(max_age.as_millis()).unwrap_or(u64::MAX);
+        let max_age_ms = millis(max_age);
         if *age_ms > max_age_ms {
             return Err(Error::TooStale { age_ms: *age_ms, max_age_ms });
         }

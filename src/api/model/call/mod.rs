@@ -1,5 +1,7 @@
-//! What accompanies a call of any service: its session, read mode, transaction and trace, and the kinds of items in its errors.
+//! What accompanies a call of any service: its session, read mode, transaction and trace, its durations, and the kinds of items in
+//! its errors.
 
+pub(super) mod duration;
 pub mod isolation;
 pub mod kind;
 pub mod read;

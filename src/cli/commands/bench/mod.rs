@@ -21,7 +21,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use futures_util::future::join_all;
 use hdrhistogram::Histogram;
 use indicatif::ProgressBar;
-use meshstore_api::Error;
+use meshstore_api::{Error, model::millis};
 use meshstore_client::Client;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde_json::{Value, json};
@@ -342,11 +342,11 @@ fn kind(error: &Error) -> String {
 /// Draws a bar until the measurement ends.
 async fn show_progress(workload: &Workload, what: String) {
     let total = workload.end.saturating_duration_since(Instant::now());
-    let bar = ProgressBar::new(u64::try_from(total.as_millis()).unwrap_or(u64::MAX)).with_prefix(what);
+    let bar = ProgressBar::new(millis(total)).with_prefix(what);
     bar.set_style(progress::style("{prefix:>14} [{bar:30}] {msg}"));
     let began = Instant::now();
     while Instant::now() < workload.end {
-        bar.set_position(u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX));
+        bar.set_position(millis(began.elapsed()));
         let phase = if Instant::now() < workload.measure_from { "warming up" } else { "measuring" };
         bar.set_message(format!("{phase}, {} calls", workload.calls.load(Ordering::Relaxed)));
         sleep_until(workload.end.min(Instant::now() + Duration::from_millis(200))).await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressDrawTarget};
-use meshstore_api::model::{file_kind::FileKind, json::describe_error_in};
+use meshstore_api::model::{file_kind::FileKind, json::describe_error_in, millis};
 use meshstore_client::{Collection, CollectionSettings, Declaration, Documents, IndexSpec, IndexState, TextIndex};
 use serde_json::{json, value::RawValue};
 
@@ -127,7 +127,7 @@ impl Declare {
         };
         let settings = if ttl.is_some() || max_documents.is_some() || max_bytes.is_some() {
             let before = before.settings;
-            let ttl_ms = ttl.map_or(before.ttl_ms, |ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+            let ttl_ms = ttl.map_or(before.ttl_ms, millis);
             let max_documents = max_documents.unwrap_or(before.max_documents);
             Some(CollectionSettings { ttl_ms, max_documents, max_bytes: max_bytes.unwrap_or(before.max_bytes) })
         } else {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use meshstore_api::model::millis;
 use meshstore_client::{DocumentRetention, Documents, Retained, Written};
 use serde_json::{Value as Json, json};
 
@@ -70,7 +71,7 @@ impl Set {
             retained => retained?.retention,
         };
         let retention = DocumentRetention {
-            after_ms: u64::try_from(self.after.as_millis()).unwrap_or(u64::MAX),
+            after_ms: millis(self.after),
             field: self.field.unwrap_or(current.field),
             archive: self.archive || current.archive && !self.no_archive,
         };

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use clap::Args;
-use meshstore_api::{Error, model::kind};
+use meshstore_api::{
+    Error,
+    model::{kind, millis},
+};
 use meshstore_client::{
     Delivery,
     mailbox::{self, Claim},
@@ -130,7 +133,7 @@ impl Claims {
 impl Nack {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         let Self { claims: Claims { mailbox, claims }, delay, dead_letter, reason } = self;
-        let delay_ms = u64::try_from(delay.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
+        let delay_ms = millis(delay.unwrap_or_default());
         let nack = mailbox::Nack { delay_ms, dead_letter, reason: reason.unwrap_or_default() };
         session.out.written(session.writer()?.mailbox(mailbox).nack(claims, nack).await?)
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use meshstore_api::limits;
+use meshstore_api::{limits, model::millis};
 use meshstore_client::mailbox::{DeadLetter, MailboxSettings, MailboxStatus, WhenFull};
 use serde_json::{Value, json};
 
@@ -72,7 +72,6 @@ impl Configure {
 
 impl Changes {
     fn apply_to(self, current: MailboxSettings) -> MailboxSettings {
-        let millis = |time: Option<Duration>| time.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
         let when_full = match self.when_full {
             Some(FullAction::Refuse) => WhenFull::Refuse,
             Some(FullAction::DropOldest) => WhenFull::DropOldest,
@@ -83,10 +82,10 @@ impl Changes {
         MailboxSettings {
             max_messages: self.max_messages.or(current.max_messages).filter(|max| *max > 0),
             when_full,
-            max_age_ms: millis(self.max_age).or(current.max_age_ms).filter(|max| *max > 0),
+            max_age_ms: self.max_age.map(millis).or(current.max_age_ms).filter(|max| *max > 0),
             max_deliveries: self.max_deliveries.or(current.max_deliveries).filter(|max| *max > 0),
-            claim_ms: millis(self.claim).or(current.claim_ms),
-            dedup_window_ms: millis(self.dedup_window).or(current.dedup_window_ms),
+            claim_ms: self.claim.map(millis).or(current.claim_ms),
+            dedup_window_ms: self.dedup_window.map(millis).or(current.dedup_window_ms),
         }
     }
 }

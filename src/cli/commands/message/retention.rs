@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use meshstore_api::model::millis;
 use meshstore_client::{Retention, Stored};
 use serde_json::{Map, Value};
 
@@ -61,7 +62,7 @@ impl Command {
         let out = &session.out;
         match self {
             Self::Set(Set { mailbox, max_age, max_count }) => {
-                let max_age_ms = max_age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+                let max_age_ms = max_age.map(millis);
                 let rules = session.writer()?.retention();
                 let current = match rules.get(mailbox.mailbox.as_deref()).await {
                     Err(meshstore_api::Error::NotFound { .. }) => Retention { max_age_ms: None, max_count: None },

@@ -1,0 +1,8 @@
+//! Durations as they stand in requests and errors.
+
+use std::time::Duration;
+
+/// A duration in whole milliseconds, rounded down; `u64::MAX` if it has more.
+pub fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}

@@ -159,7 +159,7 @@ needs! {
     AckRequest
 }
 
-// Whose message it is shows only when it is read: their handlers call `Call::require_message`.
+// These name a message by its id, so its sender and receiver are not known yet. Their handlers call `Call::require_message`.
 needs!(|_request, _access| vec![]; GetMessageRequest DeleteMessageRequest ReadLargeMessageRequest);
 
 // The handler checks the sender, which is in the first frame.
@@ -176,7 +176,7 @@ impl RequiredPermissions for Streaming<v1::StoreLargeMessageRequest> {
 // The permissions were checked when the calls of the transaction were made.
 needs!(|_request, _access| vec![]; CommitTransactionRequest);
 
-// Whoever could not keep the lease alive would replace the node's process, and then expire.
+// Joining also needs the right to renew leases. Without it a caller could replace the node's process, but not stay present itself.
 needs! {
     |request, _access| vec![
         rule(Permission::Write, Surface::NodeState, &request.node),

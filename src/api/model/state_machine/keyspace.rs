@@ -15,9 +15,8 @@ pub const ROUTING_TABLE: Keyspace = 0x13;
 /// Runtime configuration (JSON), by key.
 pub const RUNTIME_CONFIG: Keyspace = 0x14;
 /// Meshes, nodes, routes and regions, by id. In addition: `head`, which every change of the topology writes, so that concurrent
-/// changes conflict; `pending`, which expires if a change is not confirmed in time (`pending/` and a number for further
-/// ones); and `identity/` with the id of a storage
-/// node, for the mesh node to which it belongs.
+/// changes conflict; `pending`, which expires if a change is not confirmed in time (`pending/` and a number for further ones); and
+/// `identity/` with the id of a storage node, for the mesh node to which it belongs.
 pub const TOPOLOGY: Keyspace = 0x15;
 /// The history of [`TOPOLOGY`]: `revision u64 BE | ordinal u32 BE`.
 pub const TOPOLOGY_CHANGES: Keyspace = 0x16;

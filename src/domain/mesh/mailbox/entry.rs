@@ -143,8 +143,8 @@ impl QueuedMessage {
         (self.record.mod_revision, self.entry.ordinal)
     }
 
-    /// Guards a write by the message being in the same state still. A message that was overwritten may have the same entry again,
-    /// unless that is a claim, which has a random token.
+    /// Guards that the message still has this queue entry. Its revision is guarded too, since a message that overwrites it may have
+    /// an equal entry. A claim needs no such guard: its token is random.
     pub(super) fn guard(&self, write: &mut Write) {
         write.guards.push(Compare::HasEntry { key: self.key.clone(), entry: self.entry.encode() });
         if !matches!(self.entry.state, State::Claimed { .. }) {

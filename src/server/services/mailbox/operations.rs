@@ -154,7 +154,7 @@ pub(super) async fn redrive(node: &Node, caller: Caller, mailbox: &str, ids: &[S
 /// Replaces the settings of a mailbox. Returns the revision. Errors: `InvalidArgument`; those of a write.
 pub(super) async fn configure(node: &Node, caller: Caller, mailbox: &str, settings: &MailboxSettings) -> Result<u64> {
     let write = settings::configure(mailbox, settings)?;
-    // Before that, the length of a queue is too low to refuse senders by it.
+    // A mailbox refuses senders by the length of its queue, which lacks older messages until the backfill is done.
     require_queues(node, caller.deadline).await?;
     Ok(change_guarded(node, caller, |_| Ok((write.clone(), ()))).await?.revision)
 }

@@ -52,6 +52,7 @@ pub(super) async fn receive(node: &Node, caller: Caller, request: &Receive) -> R
         let (write, step) = consumer.next_step(&view, may_requeue)?;
         if matches!(step, Step::AwaitEarlierAttempt) {
             drop(view);
+            // Waiting for the queue's signal would take it from a call that can claim. This case is rare, and lasts one proposal.
             sleep(BUSY_INTERVAL).await;
             continue;
         }

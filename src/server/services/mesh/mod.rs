@@ -85,7 +85,7 @@ impl handlers::Mesh for Mesh {
     async fn set_retention(self: Arc<Self>, request: Request<v1::SetRetentionRequest>) -> Answer<v1::WriteResponse> {
         let (call, v1::SetRetentionRequest { attempt, mailbox, retention }) = Call::open(request).await?;
         let rule = required("retention", retention)?.into();
-        // Bad input must not raise the feature level.
+        // Only checks the input here, since bad input must not raise the feature level.
         retention::set(&mailbox, rule)?;
         self.node.require(features::LARGE_MESSAGES, call.deadline).await?;
         call.change(&self.node, attempt, |view| retention::update(view, &mailbox, rule)).await

@@ -26,7 +26,7 @@ use tokio::{
 };
 
 use crate::{
-    Shared, report,
+    Shared, load, report,
     systems::{Kind, System},
 };
 
@@ -146,6 +146,7 @@ pub async fn run(shared: &Shared, plan: &Engines) -> Result<()> {
 }
 
 async fn work(engine: Engine, peers: Vec<String>, counts: Arc<Counts>) {
+    static NEXT_MESSAGE: AtomicU64 = AtomicU64::new(0);
     let count = |succeeded: bool, counter: &AtomicU64| {
         if succeeded { counter } else { &counts.failed_calls }.fetch_add(1, Relaxed);
     };
@@ -162,7 +163,8 @@ async fn work(engine: Engine, peers: Vec<String>, counts: Arc<Counts>) {
             ticks.tick().await;
             let link = Link::up().latency(Duration::from_millis(5 + 5 * (round % 2)));
             count(engine.presence().report_links(peers.iter().map(|peer| (peer, link))).await.is_ok(), &counts.reports);
-            count(engine.send(neighbour, vec![0; 256]).await.is_ok(), &counts.sent);
+            let content = load::value(NEXT_MESSAGE.fetch_add(1, Relaxed), 256);
+            count(engine.send(neighbour, content).await.is_ok(), &counts.sent);
         }
     };
     tokio::select! {

@@ -17,7 +17,7 @@ use tokio::{task::JoinSet, time::sleep};
 
 use crate::{
     Shared,
-    load::{self, Op, Turn},
+    load::{Op, Turn},
     report,
     systems::{Kind, System},
 };
@@ -46,7 +46,7 @@ pub struct Footprint {
     overwrites: u64,
     /// Size of a value, in bytes
     #[arg(long, default_value_t = 256)]
-    value_bytes: u32,
+    value_bytes: usize,
 }
 
 #[derive(Serialize)]
@@ -79,11 +79,10 @@ pub async fn run(shared: &Shared, plan: &Footprint) -> Result<()> {
 }
 
 async fn measure(shared: &Shared, plan: &Footprint, kind: Kind) -> Result<Found> {
-    let value = load::value(plan.value_bytes);
     let home = shared.home()?;
     eprintln!("{kind}: {} keys are overwritten {} times", plan.keys, plan.overwrites);
     let system = System::start(kind, shared, home.path()).await?;
-    system.fill(plan.keys, &value).await?;
+    system.fill(plan.keys, plan.value_bytes).await?;
     let mut disk_mib = Vec::new();
     for look in 1..=LOOKS {
         overwrite(&system, plan, look, plan.overwrites / LOOKS).await?;
@@ -94,10 +93,10 @@ async fn measure(shared: &Shared, plan: &Footprint, kind: Kind) -> Result<Found>
     let home = shared.home()?;
     eprintln!("{kind}: {} records", plan.records);
     let mut system = System::start(kind, shared, home.path()).await?;
-    system.fill(plan.records, &value).await?;
+    system.fill(plan.records, plan.value_bytes).await?;
     sleep(REST).await;
     let used = system.usage().await?;
-    let mut turn = Turn::new(plan.records, value, 0, 0);
+    let mut turn = Turn::new(plan.records, plan.value_bytes, 0, 0);
     let after_stop = system.restart(true, &mut turn).await?.as_secs_f64();
     sleep(REST).await;
     let after_kill = system.restart(false, &mut turn).await?.as_secs_f64();
@@ -119,7 +118,7 @@ async fn overwrite(system: &System, plan: &Footprint, look: u64, times: u64) -> 
     for number in 0..CLIENTS {
         let client = system.client(number).await?;
         let left = left.clone();
-        let mut turn = Turn::new(plan.keys, load::value(plan.value_bytes), look, number);
+        let mut turn = Turn::new(plan.keys, plan.value_bytes, look, number);
         loops.spawn(async move {
             while left.fetch_sub(1, Relaxed) > 0 {
                 client.call(Op::Put, &mut turn).await?;

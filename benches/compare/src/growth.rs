@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 use crate::{
     Shared,
-    load::{self, Op, Plan},
+    load::{Op, Plan},
     one,
     report::{self, Row},
     systems::{Kind, Setup, System},
@@ -117,8 +117,8 @@ async fn measure(shared: &Shared, point: Point, seconds: u64) -> Result<Found> {
     let home = shared.home()?;
     let setup = Setup { nodes: point.nodes, stream: true, lease_reads: false };
     let system = System::meshstore(&setup, shared, home.path()).await?;
-    let value = load::value(point.value_bytes);
-    system.fill(point.records, &value).await?;
+    let value_bytes = point.value_bytes as usize;
+    system.fill(point.records, value_bytes).await?;
     let mut watchers = JoinSet::new();
     for number in 0..point.watchers {
         let mut events = system.client(number).await?.watch().await?;
@@ -130,7 +130,7 @@ async fn measure(shared: &Shared, point: Point, seconds: u64) -> Result<Found> {
             op,
             clients: point.clients,
             keys: point.records,
-            value: value.clone(),
+            value_bytes,
             seconds: Duration::from_secs(seconds),
             warm_up: Duration::from_secs(seconds) / 5,
             run: rows.len() as u64,

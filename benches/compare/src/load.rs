@@ -15,7 +15,11 @@ use anyhow::{Result, bail};
 use bytes::Bytes;
 use clap::ValueEnum;
 use hdrhistogram::Histogram;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{
+    Rng, RngCore, SeedableRng,
+    distr::{Alphanumeric, SampleString},
+    rngs::StdRng,
+};
 use serde::Serialize;
 use tokio::{task::JoinSet, time::Instant};
 
@@ -109,7 +113,7 @@ pub struct Plan {
     pub op: Op,
     pub clients: u32,
     pub keys: u64,
-    pub value: Bytes,
+    pub value_bytes: usize,
     pub seconds: Duration,
     pub warm_up: Duration,
     /// Number of the measurement, different for each one on the same system. It is part of new keys, so that they are unique.
@@ -120,7 +124,9 @@ pub struct Plan {
 pub struct Turn {
     pub rng: StdRng,
     pub keys: u64,
-    pub value: Bytes,
+    pub value_bytes: usize,
+    /// If set, it replaces the first eight bytes of the values.
+    pub stamp: Option<u64>,
     pub client: u32,
     pub run: u64,
     /// Calls so far.
@@ -131,9 +137,18 @@ pub struct Turn {
 
 impl Turn {
     /// The state before the first call of a client in a run.
-    pub fn new(keys: u64, value: Bytes, run: u64, client: u32) -> Self {
+    pub fn new(keys: u64, value_bytes: usize, run: u64, client: u32) -> Self {
         let rng = StdRng::seed_from_u64(run << 20 | u64::from(client));
-        Self { rng, keys, value, client, run, calls: 0, revision: None }
+        Self { rng, keys, value_bytes, stamp: None, client, run, calls: 0, revision: None }
+    }
+
+    /// A new random value.
+    pub fn value(&mut self) -> Bytes {
+        let mut value = random_bytes(&mut self.rng, self.value_bytes);
+        if let Some((stamp, front)) = self.stamp.zip(value.first_chunk_mut::<8>()) {
+            *front = stamp.to_le_bytes();
+        }
+        value.into()
     }
 
     /// A random existing key.
@@ -175,10 +190,11 @@ pub const GROUP: u64 = 1_000;
 /// Number of documents that a query returns.
 pub const FOUND: usize = 10;
 
-/// The document with this number, with `text` bytes of text.
+/// The document with this number, with `text` random letters and digits.
 pub fn document(number: u64, group: &str, text: usize) -> serde_json::Value {
+    let text = Alphanumeric.sample_string(&mut record_rng(number), text);
     serde_json::json!({
-        "number": number, "group": group, "n": number % GROUP, "tags": ["new", "gift"], "text": "x".repeat(text),
+        "number": number, "group": group, "n": number % GROUP, "tags": ["new", "gift"], "text": text,
     })
 }
 
@@ -198,10 +214,20 @@ pub fn parts(count: u64, bytes_of_each: usize) -> impl Iterator<Item = Range<u64
     (0..count).step_by(part as usize).map(move |first| first..count.min(first + part))
 }
 
-/// A random value, which cannot be compressed.
-pub fn value(bytes: u32) -> Bytes {
-    let mut rng = StdRng::seed_from_u64(1);
-    (0..bytes).map(|_| rng.random::<u8>()).collect::<Vec<_>>().into()
+/// The value with which the key of this number is filled. Values are random, so that neither one nor many can be compressed.
+pub fn value(number: u64, bytes: usize) -> Bytes {
+    random_bytes(&mut record_rng(number), bytes).into()
+}
+
+/// Its seeds count down from the top, so that no record repeats what a [`Turn`] writes.
+fn record_rng(number: u64) -> StdRng {
+    StdRng::seed_from_u64(!number)
+}
+
+fn random_bytes(rng: &mut StdRng, count: usize) -> Vec<u8> {
+    let mut bytes = vec![0; count];
+    rng.fill_bytes(&mut bytes);
+    bytes
 }
 
 pub struct Measured {
@@ -269,7 +295,7 @@ pub async fn run(system: &System, plan: &Plan) -> Result<Measured> {
 }
 
 fn turn(plan: &Plan, client: u32) -> Turn {
-    Turn::new(plan.keys, plan.value.clone(), plan.run, client)
+    Turn::new(plan.keys, plan.value_bytes, plan.run, client)
 }
 
 /// Runs `clients` watchers and a few writers. The latency is the time from the start of a write until a watcher receives the
@@ -298,11 +324,7 @@ async fn watch(system: &System, plan: &Plan) -> Result<Measured> {
         writers.spawn(async move {
             let mut calls = 0_u64;
             while Instant::now() < end {
-                let mut stamped = turn.value.to_vec();
-                if let Some(front) = stamped.first_chunk_mut::<8>() {
-                    *front = now_us().to_le_bytes();
-                }
-                turn.value = stamped.into();
+                turn.stamp = Some(now_us());
                 client.call(Op::Put, &mut turn).await?;
                 calls += 1;
             }

@@ -110,7 +110,7 @@ struct Speed {
     clients: Vec<u32>,
     /// Sizes of a value, in bytes
     #[arg(long, value_delimiter = ',', default_value = "256")]
-    value_bytes: Vec<u32>,
+    value_bytes: Vec<usize>,
     /// Number of keys
     #[arg(long, default_value_t = 100_000)]
     keys: u64,
@@ -189,7 +189,7 @@ async fn measure(shared: &Shared, mut speed: Speed) -> Result<()> {
 }
 
 /// Starts a system with empty data, fills it, runs all operations, and stops it.
-async fn system(shared: &Shared, speed: &Speed, kind: Kind, value_bytes: u32, round: u32) -> Result<Vec<Row>> {
+async fn system(shared: &Shared, speed: &Speed, kind: Kind, value_bytes: usize, round: u32) -> Result<Vec<Row>> {
     let ops: Vec<Op> = speed.ops.iter().copied().filter(|op| kind.does(*op)).collect();
     if ops.is_empty() {
         return Ok(Vec::new());
@@ -197,13 +197,14 @@ async fn system(shared: &Shared, speed: &Speed, kind: Kind, value_bytes: u32, ro
     let home = shared.home()?;
     eprintln!("round {}: {kind}, values of {value_bytes} bytes", round + 1);
     let system = System::start(kind, shared, home.path()).await.with_context(|| format!("cannot start {kind}"))?;
-    let value = load::value(value_bytes);
     if ops.iter().any(|op| Kind::Etcd.does(*op)) {
-        system.fill(speed.keys, &value).await.with_context(|| format!("cannot fill {kind}"))?;
+        system.fill(speed.keys, value_bytes).await.with_context(|| format!("cannot fill {kind}"))?;
     }
     if ops.iter().any(|op| op.is_of_documents()) {
-        let text = value_bytes as usize;
-        system.fill_documents(speed.keys, text).await.with_context(|| format!("cannot fill {kind} with documents"))?;
+        system
+            .fill_documents(speed.keys, value_bytes)
+            .await
+            .with_context(|| format!("cannot fill {kind} with documents"))?;
     }
     tokio::time::sleep(Duration::from_secs(speed.rest)).await;
     let mut rows = Vec::new();
@@ -213,7 +214,7 @@ async fn system(shared: &Shared, speed: &Speed, kind: Kind, value_bytes: u32, ro
                 op,
                 clients: *clients,
                 keys: speed.keys,
-                value: value.clone(),
+                value_bytes,
                 seconds: Duration::from_secs(speed.seconds),
                 warm_up: Duration::from_secs(speed.seconds) / 5,
                 run: u64::from(round) << 32 | rows.len() as u64,
@@ -243,7 +244,7 @@ fn row(kind: Kind, plan: &Plan, round: u32, measured: &Measured, used: &Usage) -
         system: kind,
         op: plan.op,
         clients: plan.clients,
-        value_bytes: plan.value.len(),
+        value_bytes: plan.value_bytes,
         round,
         per_second: measured.latency_us.len() as f64 * plan.op.items() as f64 / plan.seconds.as_secs_f64(),
         p50_us: us(0.5),

@@ -22,7 +22,7 @@ use tokio::{
 
 use crate::{
     Shared,
-    load::{self, Op, Turn},
+    load::{Op, Turn},
     report,
     systems::{Kind, System},
 };
@@ -49,7 +49,7 @@ pub struct Queue {
     batches: Vec<u32>,
     /// Size of a message, in bytes
     #[arg(long, default_value_t = 256)]
-    value_bytes: u32,
+    value_bytes: usize,
     /// Duration of each measurement in seconds, after a warm-up of a fifth of it
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
@@ -124,12 +124,12 @@ async fn throughput(system: &System, plan: &Queue, batch: u32) -> Result<f64> {
     }
     for number in 0..plan.producers {
         let producer = system.producer(number).await?;
-        let content = load::value(plan.value_bytes);
+        let mut turn = Turn::new(1, plan.value_bytes, 0, number);
         let room = Arc::clone(&room);
         loops.spawn(async move {
             loop {
                 room.acquire().await?.forget();
-                producer.send(content.clone()).await?;
+                producer.send(turn.value()).await?;
             }
         });
     }
@@ -147,18 +147,19 @@ async fn throughput(system: &System, plan: &Queue, batch: u32) -> Result<f64> {
 }
 
 async fn latencies(system: &System, plan: &Queue, kind: Kind) -> Result<Latencies> {
-    let content = load::value(plan.value_bytes);
+    let mut turn = Turn::new(1, plan.value_bytes, 0, 0);
     let producer = system.producer(0).await?;
     let mut consumer = system.consumer(1, 1).await?;
     let mut puts = Vec::new();
     let mut deliveries = Vec::new();
     let ms_since = |began: Instant| began.elapsed().as_secs_f64() * 1e3;
     for _ in 0..PINGS {
+        let content = turn.value();
         let send = async {
             // Lets the consumer begin to wait.
             sleep(Duration::from_millis(3)).await;
             let began = Instant::now();
-            producer.send(content.clone()).await.map(|()| began)
+            producer.send(content).await.map(|()| began)
         };
         let receive = async { consumer.receive().await.map(|_| Instant::now()) };
         let (sent_at, received_at) = tokio::try_join!(send, receive)?;
@@ -166,7 +167,6 @@ async fn latencies(system: &System, plan: &Queue, kind: Kind) -> Result<Latencie
         consumer.ack().await?;
         if kind.does(Op::Put) {
             let client = system.client(0).await?;
-            let mut turn = Turn::new(1, content.clone(), 0, 0);
             sleep(Duration::from_millis(3)).await;
             let began = Instant::now();
             client.call(Op::Put, &mut turn).await?;

@@ -22,7 +22,7 @@ use tokio::{
 use crate::{
     Shared,
     chart::{self, Line, Scale},
-    load::{self, Op, Turn, histogram},
+    load::{Op, Turn, histogram},
     report,
     systems::{Kind, System},
 };
@@ -44,7 +44,7 @@ pub struct Timeline {
     keys: u64,
     /// Size of a value, in bytes
     #[arg(long, default_value_t = 1_024)]
-    value_bytes: u32,
+    value_bytes: usize,
 }
 
 #[derive(Clone, Copy, Serialize)]
@@ -79,16 +79,15 @@ fn taken(histogram: &Mutex<Histogram<u64>>) -> Histogram<u64> {
 
 pub async fn run(shared: &Shared, plan: &Timeline) -> Result<()> {
     let home = shared.home()?;
-    let value = load::value(plan.value_bytes);
     let system = System::start(Kind::Stream, shared, home.path()).await?;
     eprintln!("writing {} records", plan.keys);
-    system.fill(plan.keys, &value).await?;
+    system.fill(plan.keys, plan.value_bytes).await?;
     let end = Instant::now() + Duration::from_secs(plan.minutes * 60);
     let mut loops = JoinSet::new();
     let mut all = Vec::new();
     for number in 0..plan.clients {
         let client = system.client(number).await?;
-        let mut turn = Turn::new(plan.keys, value.clone(), 1, number);
+        let mut turn = Turn::new(plan.keys, plan.value_bytes, 1, number);
         let latencies = Arc::new(Latencies { puts: Mutex::new(histogram()?), gets: Mutex::new(histogram()?) });
         all.push(latencies.clone());
         let is_writer = number % 4 == 0;

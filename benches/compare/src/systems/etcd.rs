@@ -9,7 +9,7 @@ use etcd_client::{Client as Etcd3, Compare, CompareOp, GetOptions, Txn, TxnOp, W
 
 use super::{CONNECTIONS, Client, Events};
 use crate::{
-    load::{BATCH, Op, RANGE, TRANSACTION, Turn, key, parts},
+    load::{BATCH, Op, RANGE, TRANSACTION, Turn, key, parts, value},
     processes::{Nodes, free_port, metric, page},
 };
 
@@ -80,10 +80,10 @@ impl Etcd {
         Ok(Session { leader: pick(&self.leader)?, any: pick(&self.any)? })
     }
 
-    pub async fn fill(&self, keys: u64, value: &Bytes) -> Result<()> {
+    pub async fn fill(&self, keys: u64, value_bytes: usize) -> Result<()> {
         let mut client = self.client(0)?.leader;
-        for part in parts(keys, value.len()) {
-            let puts: Vec<_> = part.map(|n| TxnOp::put(key(n), value.to_vec(), None)).collect();
+        for part in parts(keys, value_bytes) {
+            let puts: Vec<_> = part.map(|n| TxnOp::put(key(n), value(n, value_bytes), None)).collect();
             for puts in puts.chunks(meshstore::limits::ETCD_OPERATIONS) {
                 client.txn(Txn::new().and_then(puts)).await?;
             }
@@ -112,11 +112,10 @@ pub struct Session {
 impl Client for Session {
     async fn call(&self, op: Op, turn: &mut Turn) -> Result<()> {
         let mut leader = self.leader.clone();
-        let value = turn.value.to_vec();
         match op {
-            Op::Put => drop(leader.put(turn.key(), value, None).await?),
-            Op::New => drop(leader.put(turn.new_key(), value, None).await?),
-            Op::Mixed if turn.calls % 5 == 4 => drop(leader.put(turn.key(), value, None).await?),
+            Op::Put => drop(leader.put(turn.key(), turn.value(), None).await?),
+            Op::New => drop(leader.put(turn.new_key(), turn.value(), None).await?),
+            Op::Mixed if turn.calls % 5 == 4 => drop(leader.put(turn.key(), turn.value(), None).await?),
             Op::Get | Op::Mixed => found(leader.get(turn.key(), None).await?.kvs().len(), 1)?,
             Op::Stale => {
                 let options = Some(GetOptions::new().with_serializable());
@@ -125,7 +124,8 @@ impl Client for Session {
             Op::Cas => {
                 let own = turn.own();
                 let compare = Compare::mod_revision(own.clone(), CompareOp::Equal, turn.revision.unwrap_or(0) as i64);
-                let answer = leader.txn(Txn::new().when([compare]).and_then([TxnOp::put(own, value, None)])).await?;
+                let answer =
+                    leader.txn(Txn::new().when([compare]).and_then([TxnOp::put(own, turn.value(), None)])).await?;
                 if !answer.succeeded() {
                     bail!("another has written the key");
                 }
@@ -140,7 +140,7 @@ impl Client for Session {
                 found(leader.get(turn.range(), options).await?.kvs().len(), RANGE)?;
             }
             Op::Delete => {
-                leader.put(turn.own(), value, None).await?;
+                leader.put(turn.own(), turn.value(), None).await?;
                 found(leader.delete(turn.own(), None).await?.deleted() as usize, 1)?;
             }
             Op::Watch | Op::Message | Op::Insert | Op::Find => bail!("not a call of etcd"),
@@ -160,7 +160,7 @@ fn puts(turn: &mut Turn, count: usize) -> Vec<TxnOp> {
     let mut keys: Vec<String> = (0..count).map(|_| turn.key()).collect();
     keys.sort_unstable();
     keys.dedup();
-    keys.into_iter().map(|key| TxnOp::put(key, turn.value.to_vec(), None)).collect()
+    keys.into_iter().map(|key| TxnOp::put(key, turn.value(), None)).collect()
 }
 
 fn found(count: usize, wanted: usize) -> Result<()> {

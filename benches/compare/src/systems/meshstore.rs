@@ -18,7 +18,7 @@ use serde_json::json;
 
 use super::{CONNECTIONS, Client, Consumer, Events, Producer};
 use crate::{
-    load::{BATCH, FOUND, Op, RANGE, TRANSACTION, Turn, document, group, key, parts},
+    load::{BATCH, FOUND, Op, RANGE, TRANSACTION, Turn, document, group, key, parts, value},
     processes::{Nodes, free_port, metric, page},
 };
 
@@ -98,10 +98,10 @@ impl Meshstore {
         Ok(MailboxConsumer { mailbox: self.client(number)?.0.mailbox(MAILBOX), batch, received: Vec::new() })
     }
 
-    pub async fn fill(&self, keys: u64, value: &Bytes) -> Result<()> {
+    pub async fn fill(&self, keys: u64, value_bytes: usize) -> Result<()> {
         let client = self.client(0)?.0;
-        for part in parts(keys, value.len()) {
-            let put = |transaction: Transaction, n| transaction.put_state(key(n), value.clone());
+        for part in parts(keys, value_bytes) {
+            let put = |transaction: Transaction, n| transaction.put_state(key(n), value(n, value_bytes));
             done(client.commit(part.fold(Transaction::default(), put)).await?)?;
         }
         Ok(())
@@ -137,25 +137,24 @@ pub struct Session(Store);
 impl Client for Session {
     async fn call(&self, op: Op, turn: &mut Turn) -> Result<()> {
         let state = self.0.state();
-        let value = turn.value.clone();
         match op {
-            Op::Put => drop(state.put(&turn.key(), value).await?),
-            Op::New => drop(state.put(&turn.new_key(), value).await?),
-            Op::Mixed if turn.calls % 5 == 4 => drop(state.put(&turn.key(), value).await?),
+            Op::Put => drop(state.put(&turn.key(), turn.value()).await?),
+            Op::New => drop(state.put(&turn.new_key(), turn.value()).await?),
+            Op::Mixed if turn.calls % 5 == 4 => drop(state.put(&turn.key(), turn.value()).await?),
             Op::Get | Op::Mixed => drop(state.get(&turn.key()).await?),
             Op::Stale => drop(state.with_read(ReadMode::Stale(STALE)).get(&turn.key()).await?),
             Op::Cas => {
                 let own = turn.own();
                 let condition = Condition::ModRevision(turn.revision.unwrap_or(0));
                 let change = Transaction::default().require(RecordId::State(own.clone()), condition);
-                turn.revision = Some(done(self.0.commit(change.put_state(own, value)).await?)?);
+                turn.revision = Some(done(self.0.commit(change.put_state(own, turn.value())).await?)?);
             }
             Op::Txn8 | Op::Batch => {
                 let count = if op == Op::Txn8 { TRANSACTION } else { BATCH };
                 let mut keys: Vec<String> = (0..count).map(|_| turn.key()).collect();
                 keys.sort_unstable();
                 keys.dedup();
-                let put = |transaction: Transaction, key| transaction.put_state(key, value.clone());
+                let put = |transaction: Transaction, key| transaction.put_state(key, turn.value());
                 done(self.0.commit(keys.into_iter().fold(Transaction::default(), put)).await?)?;
             }
             Op::Range => {
@@ -166,7 +165,7 @@ impl Client for Session {
                 }
             }
             Op::Delete => {
-                state.put(&turn.own(), value).await?;
+                state.put(&turn.own(), turn.value()).await?;
                 state.delete(&turn.own()).await?;
             }
             Op::Message => {
@@ -174,14 +173,14 @@ impl Client for Session {
                     id: turn.new_key(),
                     from: format!("node-{}", turn.client % 100),
                     to: format!("node-{}", turn.calls % 100),
-                    content: value,
+                    content: turn.value(),
                     timestamp: turn.calls as i64,
                     large: None,
                 };
                 self.0.messages().store(message).await?;
             }
             Op::Insert => {
-                let new = document(turn.new_number(), "new", value.len());
+                let new = document(turn.new_number(), "new", turn.value_bytes);
                 documents(&self.0).insert(&new).await?;
             }
             Op::Find => {

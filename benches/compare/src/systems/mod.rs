@@ -217,11 +217,11 @@ impl System {
     }
 
     /// Writes `keys` keys, in batches.
-    pub async fn fill(&self, keys: u64, value: &Bytes) -> Result<()> {
+    pub async fn fill(&self, keys: u64, value_bytes: usize) -> Result<()> {
         match &self.target {
-            Target::Etcd(etcd) | Target::AsEtcd(etcd, _) => etcd.fill(keys, value).await,
-            Target::Meshstore(meshstore) => meshstore.fill(keys, value).await,
-            Target::Nats(nats) => nats.fill(keys, value).await,
+            Target::Etcd(etcd) | Target::AsEtcd(etcd, _) => etcd.fill(keys, value_bytes).await,
+            Target::Meshstore(meshstore) => meshstore.fill(keys, value_bytes).await,
+            Target::Nats(nats) => nats.fill(keys, value_bytes).await,
             Target::Postgres(_) | Target::JetStream(_) => Ok(()),
         }
     }

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use super::{CONNECTIONS, Client, Consumer, Events, Producer};
 use crate::{
-    load::{Op, Turn, key, parts},
+    load::{Op, Turn, key, parts, value},
     processes::{Nodes, free_port},
 };
 
@@ -104,12 +104,12 @@ impl Nats {
         self.buckets.get((number % CONNECTIONS) as usize).cloned().map(Session).context("no connection")
     }
 
-    pub async fn fill(&self, keys: u64, value: &Bytes) -> Result<()> {
-        for part in parts(keys, value.len()) {
+    pub async fn fill(&self, keys: u64, value_bytes: usize) -> Result<()> {
+        for part in parts(keys, value_bytes) {
             let mut puts = JoinSet::new();
             for number in part {
                 let Session(bucket) = self.client(0)?;
-                let value = value.clone();
+                let value = value(number, value_bytes);
                 puts.spawn(async move { bucket.put(key(number), value).await });
             }
             puts.join_all().await.into_iter().try_for_each(|put| put.map(drop))?;
@@ -124,7 +124,7 @@ pub struct Session(kv::Store);
 impl Client for Session {
     async fn call(&self, op: Op, turn: &mut Turn) -> Result<()> {
         match op {
-            Op::Put => drop(self.0.put(turn.key(), turn.value.clone()).await?),
+            Op::Put => drop(self.0.put(turn.key(), turn.value()).await?),
             Op::Stale => drop(self.0.get(turn.key()).await?),
             _ => bail!("not a call of NATS"),
         }

@@ -183,12 +183,12 @@ impl Client for Session {
             Op::Message => {
                 let from = format!("node-{}", turn.client % 100);
                 let to = format!("node-{}", turn.calls % 100);
-                let content: &[u8] = &turn.value;
+                let content: &[u8] = &turn.value();
                 let time = turn.calls as i64;
                 self.client.execute(&self.store, &[&turn.new_key(), &from, &to, &content, &time]).await?;
             }
             Op::Insert => {
-                let new = document(turn.new_number(), "new", turn.value.len()).to_string();
+                let new = document(turn.new_number(), "new", turn.value_bytes).to_string();
                 self.client.execute(&self.insert, &[&new]).await?;
             }
             Op::Find => {

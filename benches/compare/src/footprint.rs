@@ -18,6 +18,7 @@ use tokio::{task::JoinSet, time::sleep};
 use crate::{
     Shared,
     load::{Op, Turn},
+    processes::mib,
     report,
     systems::{Kind, System},
 };
@@ -130,10 +131,6 @@ async fn overwrite(system: &System, plan: &Footprint, look: u64, times: u64) -> 
         ended??;
     }
     Ok(())
-}
-
-fn mib(bytes: u64) -> f64 {
-    bytes as f64 / f64::from(1 << 20)
 }
 
 fn markdown(plan: &Footprint, found: &[Found]) -> String {

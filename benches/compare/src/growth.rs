@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 use crate::{
     Shared,
-    load::{Op, Plan},
+    load::{Op, Plan, Rate},
     one,
     report::{self, Row},
     systems::{Kind, Setup, System},
@@ -79,8 +79,8 @@ pub async fn run(shared: &Shared, plan: &Growth) -> Result<()> {
     for (thing, number, points) in things {
         let _ = write!(
             tables,
-            "\n| {thing} | puts a second | p50 ms | p99 ms | servers µs | gets a second | p50 ms | p99 ms | servers µs |\n{}\n",
-            "|---:".repeat(9) + "|"
+            "\n| {thing} | puts a second | p50 ms | p99 ms | servers µs | load µs | gets a second | p50 ms | p99 ms | servers µs | load µs |\n{}\n",
+            "|---:".repeat(11) + "|"
         );
         for point in points {
             let found = match all.iter().find(|found| found.point == point) {
@@ -99,14 +99,15 @@ pub async fn run(shared: &Shared, plan: &Growth) -> Result<()> {
     fs::write(shared.out.join("growth.json"), serde_json::to_string_pretty(&all)?)?;
     let text = format!(
         "# How the cost grows\n\n`{}`\n\n{}\n\nMeshstore alone, calls in a stream, gets linearizable. What does not grow is {} bytes, {} \
-         clients, {} nodes, {} records, and no watcher. Each line is a cluster of its own. Processor time is for one call, of all \
-         nodes together.\n{tables}",
+         clients, {} nodes, {} records, and no watcher. Each line is a cluster of its own. Processor time is for one call: *servers* \
+         of all nodes together, *load* of the clients and the watchers.\n\n{}\n{tables}",
         report::command(),
         report::machine(),
         USUAL.value_bytes,
         USUAL.clients,
         USUAL.nodes,
         USUAL.records,
+        report::METHOD,
     );
     fs::write(shared.out.join("growth.md"), text)?;
     eprintln!("written: {}", shared.out.join("growth.md").display());
@@ -115,8 +116,9 @@ pub async fn run(shared: &Shared, plan: &Growth) -> Result<()> {
 
 async fn measure(shared: &Shared, point: Point, seconds: u64) -> Result<Found> {
     let home = shared.home()?;
-    let setup = Setup { nodes: point.nodes, stream: true, lease_reads: false };
-    let system = System::meshstore(&setup, shared, home.path()).await?;
+    let seconds = Duration::from_secs(seconds);
+    let setup = Setup { nodes: point.nodes, ..Setup::for_window(seconds) };
+    let system = System::start_with(Kind::Stream, setup, shared, home.path()).await?;
     let value_bytes = point.value_bytes as usize;
     system.fill(point.records, value_bytes).await?;
     let mut watchers = JoinSet::new();
@@ -124,17 +126,11 @@ async fn measure(shared: &Shared, point: Point, seconds: u64) -> Result<Found> {
         let mut events = system.client(number).await?.watch().await?;
         watchers.spawn(async move { while let Ok(Some(_)) = events.next().await {} });
     }
+    system.settle().await?;
     let mut rows = Vec::new();
     for op in [Op::Put, Op::Get] {
-        let plan = Plan {
-            op,
-            clients: point.clients,
-            keys: point.records,
-            value_bytes,
-            seconds: Duration::from_secs(seconds),
-            warm_up: Duration::from_secs(seconds) / 5,
-            run: rows.len() as u64,
-        };
+        let plan =
+            Plan { op, clients: point.clients, keys: point.records, value_bytes, seconds, run: rows.len() as u64 };
         rows.push(one(&system, &plan, Kind::Stream, 0).await?);
     }
     drop(watchers);
@@ -145,5 +141,6 @@ async fn measure(shared: &Shared, point: Point, seconds: u64) -> Result<Found> {
 
 fn columns(row: &Row) -> String {
     let ms = |us: u64| us as f64 / 1_000.0;
-    format!("{:.0} | {:.2} | {:.2} | {:.0}", row.per_second, ms(row.p50_us), ms(row.p99_us), row.server_cpu_us)
+    let Rate { per_second, server_cpu_us, client_cpu_us, .. } = row.rate;
+    format!("{per_second:.0} | {:.2} | {:.2} | {server_cpu_us:.0} | {client_cpu_us:.0}", ms(row.p50_us), ms(row.p99_us))
 }

@@ -23,7 +23,10 @@ use rand::{
 use serde::Serialize;
 use tokio::{task::JoinSet, time::Instant};
 
-use crate::systems::System;
+use crate::{
+    processes::{Usage, processors},
+    systems::System,
+};
 
 /// Puts in one call of [`Op::Batch`].
 pub const BATCH: usize = 256;
@@ -115,9 +118,51 @@ pub struct Plan {
     pub keys: u64,
     pub value_bytes: usize,
     pub seconds: Duration,
-    pub warm_up: Duration,
     /// Number of the measurement, different for each one on the same system. It is part of new keys, so that they are unique.
     pub run: u64,
+}
+
+/// How long the load runs before a measurement of this length.
+pub fn warm_up(window: Duration) -> Duration {
+    window / 5
+}
+
+/// What a load has cost, with its warm-up.
+pub struct Cost {
+    pub elapsed: Duration,
+    /// Processor time of all nodes after the load, until they had settled: flushes, merges and compactions.
+    pub background_cpu: Duration,
+    /// Includes the background work.
+    pub used: Usage,
+}
+
+impl Cost {
+    /// The figures of a load of `calls` calls, in which the clients saw this rate.
+    pub fn rate(&self, unpaid_per_second: f64, calls: u64) -> Rate {
+        // Background work is throttled and waits for timers, so its duration says nothing. It is charged the least time in which
+        // this machine could do it.
+        let paid = self.elapsed + self.background_cpu.div_f64(processors() as f64);
+        let us_per_call = |cpu: Duration| cpu.as_secs_f64() * 1e6 / calls.max(1) as f64;
+        Rate {
+            per_second: unpaid_per_second * self.elapsed.div_duration_f64(paid),
+            unpaid_per_second,
+            server_cpu_us: us_per_call(self.used.server_cpu),
+            client_cpu_us: us_per_call(self.used.client_cpu),
+        }
+    }
+}
+
+/// How fast a load ran, and at what cost.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Rate {
+    /// Calls per second, with the time for the background work that they left behind; for batches, values per second.
+    pub per_second: f64,
+    /// The same without that time: what the clients saw.
+    pub unpaid_per_second: f64,
+    /// Processor time of all nodes per call, with the background work.
+    pub server_cpu_us: f64,
+    /// Processor time of the load generator per call, with its watchers.
+    pub client_cpu_us: f64,
 }
 
 /// The state of a client between its calls.
@@ -246,7 +291,7 @@ pub async fn run(system: &System, plan: &Plan) -> Result<Measured> {
     if plan.op == Op::Watch {
         return watch(system, plan).await;
     }
-    let from = Instant::now() + plan.warm_up;
+    let from = Instant::now() + warm_up(plan.seconds);
     let end = from + plan.seconds;
     let calls = Arc::new(AtomicU64::new(0));
     let mut loops = JoinSet::new();
@@ -301,7 +346,7 @@ fn turn(plan: &Plan, client: u32) -> Turn {
 /// Runs `clients` watchers and a few writers. The latency is the time from the start of a write until a watcher receives the
 /// change: the value begins with the time of its write.
 async fn watch(system: &System, plan: &Plan) -> Result<Measured> {
-    let from = Instant::now() + plan.warm_up;
+    let from = Instant::now() + warm_up(plan.seconds);
     let end = from + plan.seconds;
     let mut watchers = JoinSet::new();
     for number in 0..plan.clients {

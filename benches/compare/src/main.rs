@@ -24,11 +24,11 @@ use self::{
     engines::Engines,
     footprint::Footprint,
     growth::Growth,
-    load::{Measured, Op, Plan},
-    processes::Usage,
+    load::{Cost, Measured, Op, Plan},
+    processes::mib,
     queue::Queue,
     report::Row,
-    systems::{Kind, System},
+    systems::{Kind, Setup, System},
     timeline::Timeline,
 };
 
@@ -117,7 +117,7 @@ struct Speed {
     /// Duration of each measurement in seconds, after a warm-up of a fifth of it
     #[arg(long, default_value_t = 5)]
     seconds: u64,
-    /// Pause between filling a system and measuring it, in seconds. Without one it may still work on what it was filled with
+    /// Additional pause before the measurements, in seconds, after a system was filled and has settled
     #[arg(long, default_value_t = 0)]
     rest: u64,
     /// Number of rounds. Each round measures everything again, with newly started systems in another order
@@ -195,8 +195,10 @@ async fn system(shared: &Shared, speed: &Speed, kind: Kind, value_bytes: usize, 
         return Ok(Vec::new());
     }
     let home = shared.home()?;
-    eprintln!("round {}: {kind}, values of {value_bytes} bytes", round + 1);
-    let system = System::start(kind, shared, home.path()).await.with_context(|| format!("cannot start {kind}"))?;
+    let seconds = Duration::from_secs(speed.seconds);
+    eprintln!("starting {kind}");
+    let system = System::start_with(kind, Setup::for_window(seconds), shared, home.path()).await;
+    let system = system.with_context(|| format!("cannot start {kind}"))?;
     if ops.iter().any(|op| Kind::Etcd.does(*op)) {
         system.fill(speed.keys, value_bytes).await.with_context(|| format!("cannot fill {kind}"))?;
     }
@@ -206,7 +208,10 @@ async fn system(shared: &Shared, speed: &Speed, kind: Kind, value_bytes: usize, 
             .await
             .with_context(|| format!("cannot fill {kind} with documents"))?;
     }
+    system.settle().await?;
     tokio::time::sleep(Duration::from_secs(speed.rest)).await;
+    // `scripts/flame` takes this line for the beginning of the load.
+    eprintln!("round {}: {kind}, values of {value_bytes} bytes", round + 1);
     let mut rows = Vec::new();
     for op in ops {
         for clients in &speed.clients {
@@ -215,8 +220,7 @@ async fn system(shared: &Shared, speed: &Speed, kind: Kind, value_bytes: usize, 
                 clients: *clients,
                 keys: speed.keys,
                 value_bytes,
-                seconds: Duration::from_secs(speed.seconds),
-                warm_up: Duration::from_secs(speed.seconds) / 5,
+                seconds,
                 run: u64::from(round) << 32 | rows.len() as u64,
             };
             rows.push(one(&system, &plan, kind, round).await?);
@@ -226,35 +230,33 @@ async fn system(shared: &Shared, speed: &Speed, kind: Kind, value_bytes: usize, 
     Ok(rows)
 }
 
-/// Runs one measurement.
+/// Runs one measurement on a settled system, and leaves it settled.
 async fn one(system: &System, plan: &Plan, kind: Kind, round: u32) -> Result<Row> {
-    let before = system.usage().await?;
-    let measured = load::run(system, plan).await.with_context(|| format!("{kind}, {}", plan.op.name()))?;
-    let used = system.usage().await?.since(&before);
-    let row = row(kind, plan, round, &measured, &used);
+    let metered = system.meter(load::run(system, plan)).await;
+    let (measured, cost) = metered.with_context(|| format!("{kind}, {}", plan.op.name()))?;
+    let row = row(kind, plan, round, &measured, &cost);
     eprintln!("  {}", row.line());
     Ok(row)
 }
 
-fn row(kind: Kind, plan: &Plan, round: u32, measured: &Measured, used: &Usage) -> Row {
+fn row(kind: Kind, plan: &Plan, round: u32, measured: &Measured, cost: &Cost) -> Row {
     let us = |quantile| measured.latency_us.value_at_quantile(quantile);
-    // `used` includes the warm-up, so it is divided by all calls, not only by the measured ones.
-    let calls = measured.all_calls.max(1) as f64;
+    let per_second = measured.latency_us.len() as f64 * plan.op.items() as f64 / plan.seconds.as_secs_f64();
+    // The cost includes the warm-up, so it is divided by all calls, not only by the measured ones.
+    let calls = measured.all_calls.max(1);
     Row {
         system: kind,
         op: plan.op,
         clients: plan.clients,
         value_bytes: plan.value_bytes,
         round,
-        per_second: measured.latency_us.len() as f64 * plan.op.items() as f64 / plan.seconds.as_secs_f64(),
+        rate: cost.rate(per_second, calls),
         p50_us: us(0.5),
         p99_us: us(0.99),
         p999_us: us(0.999),
         errors: measured.errors,
-        server_cpu_us: used.server_cpu.as_secs_f64() * 1e6 / calls,
-        client_cpu_us: used.client_cpu.as_secs_f64() * 1e6 / calls,
-        syncs: used.syncs as f64 / calls,
-        peak_mib: used.peak_bytes as f64 / f64::from(1 << 20),
-        disk_mib: used.disk_bytes as f64 / f64::from(1 << 20),
+        syncs: cost.used.syncs as f64 / calls as f64,
+        peak_mib: mib(cost.used.peak_bytes),
+        disk_mib: mib(cost.used.disk_bytes),
     }
 }

@@ -49,6 +49,16 @@ impl Usage {
     }
 }
 
+/// Bytes in MiB.
+pub fn mib(bytes: u64) -> f64 {
+    bytes as f64 / f64::from(1 << 20)
+}
+
+/// Number of processors of this machine.
+pub fn processors() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
 /// Running processes, each the leader of its own process group. The groups are killed when this is dropped.
 pub struct Nodes {
     home: PathBuf,
@@ -223,10 +233,10 @@ fn stat(pid: &str) -> Result<Option<Vec<String>>> {
     Ok(Some(rest.split_whitespace().map(str::to_owned).collect()))
 }
 
-/// User and system time of a process. `/proc` gives them in ticks of 10 ms.
+/// User and system time of a process, and of its children that have ended. `/proc` gives them in ticks of 10 ms.
 fn cpu(pid: &str) -> Result<Option<Duration>> {
     let Some(fields) = stat(pid)? else { return Ok(None) };
-    let ticks = fields.iter().skip(11).take(2).filter_map(|field| field.parse::<u64>().ok()).sum::<u64>();
+    let ticks = fields.iter().skip(11).take(4).filter_map(|field| field.parse::<u64>().ok()).sum::<u64>();
     Ok(Some(Duration::from_millis(ticks * 10)))
 }
 

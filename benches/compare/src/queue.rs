@@ -6,6 +6,7 @@
 use std::{
     fmt::Write as _,
     fs,
+    ops::Range,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -22,9 +23,9 @@ use tokio::{
 
 use crate::{
     Shared,
-    load::{Op, Turn},
-    report,
-    systems::{Kind, System},
+    load::{Op, Rate, Turn, warm_up},
+    report::{self, median},
+    systems::{Kind, Setup, System},
 };
 
 /// The most messages that are sent and not yet acknowledged.
@@ -56,6 +57,16 @@ pub struct Queue {
     /// Number of rounds, each with newly started systems; the table has the medians
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
+}
+
+/// One measurement of the rate.
+pub struct Load {
+    pub producers: u32,
+    pub consumers: u32,
+    /// Most messages that a consumer takes at once.
+    pub batch: u32,
+    pub value_bytes: usize,
+    pub seconds: Duration,
 }
 
 /// The figures of one system in one round.
@@ -91,25 +102,40 @@ pub async fn run(shared: &Shared, plan: &Queue) -> Result<()> {
     Ok(())
 }
 
-/// Each measurement gets an empty system, since it leaves claimed messages behind.
 async fn measure(shared: &Shared, plan: &Queue, kind: Kind) -> Result<Round> {
     let mut per_second = Vec::new();
     for batch in &plan.batches {
-        let home = shared.home()?;
-        let system = System::start(kind, shared, home.path()).await?;
-        per_second.push(throughput(&system, plan, *batch).await?);
+        let load = Load {
+            producers: plan.producers,
+            consumers: plan.consumers,
+            batch: *batch,
+            value_bytes: plan.value_bytes,
+            seconds: Duration::from_secs(plan.seconds),
+        };
+        per_second.push(rate(shared, kind, &load).await?.per_second);
     }
     let home = shared.home()?;
     let system = System::start(kind, shared, home.path()).await?;
     Ok(Round { per_second, latencies: latencies(&system, plan, kind).await? })
 }
 
-async fn throughput(system: &System, plan: &Queue, batch: u32) -> Result<f64> {
+/// Measures acknowledged messages. Each measurement gets an empty system, since it leaves claimed messages behind.
+pub async fn rate(shared: &Shared, kind: Kind, load: &Load) -> Result<Rate> {
+    let home = shared.home()?;
+    let system = System::start_with(kind, Setup::for_window(load.seconds), shared, home.path()).await?;
+    system.settle().await?;
+    let (acknowledged, cost) = system.meter(throughput(&system, load)).await?;
+    let measured = acknowledged.end - acknowledged.start;
+    Ok(cost.rate(measured as f64 / load.seconds.as_secs_f64(), acknowledged.end))
+}
+
+/// Returns how many messages were acknowledged after the warm-up, and at the end.
+async fn throughput(system: &System, plan: &Load) -> Result<Range<u64>> {
     let room = Arc::new(Semaphore::new(BACKLOG));
     let acknowledged = Arc::new(AtomicU64::new(0));
     let mut loops: JoinSet<Result<()>> = JoinSet::new();
     for number in 0..plan.consumers {
-        let mut consumer = system.consumer(number, batch).await?;
+        let mut consumer = system.consumer(number, plan.batch).await?;
         let room = Arc::clone(&room);
         let acknowledged = Arc::clone(&acknowledged);
         loops.spawn(async move {
@@ -133,15 +159,14 @@ async fn throughput(system: &System, plan: &Queue, batch: u32) -> Result<f64> {
             }
         });
     }
-    let length = Duration::from_secs(plan.seconds);
     let count = async {
-        sleep(length / 5).await;
+        sleep(warm_up(plan.seconds)).await;
         let before = acknowledged.load(Relaxed);
-        sleep(length).await;
-        acknowledged.load(Relaxed) - before
+        sleep(plan.seconds).await;
+        before..acknowledged.load(Relaxed)
     };
     tokio::select! {
-        count = count => Ok(count as f64 / length.as_secs_f64()),
+        count = count => Ok(count),
         Some(ended) = loops.join_next() => bail!("a client has failed: {:?}", ended?),
     }
 }
@@ -176,21 +201,16 @@ async fn latencies(system: &System, plan: &Queue, kind: Kind) -> Result<Latencie
     Ok(Latencies { put_ms: median(puts), delivery_ms: median(deliveries).unwrap_or_default() })
 }
 
-fn median(figures: impl IntoIterator<Item = f64>) -> Option<f64> {
-    let mut figures: Vec<f64> = figures.into_iter().collect();
-    figures.sort_by(f64::total_cmp);
-    figures.get(figures.len() / 2).copied()
-}
-
 fn markdown(plan: &Queue, rounds: &[Vec<Round>]) -> String {
     let mut text = format!(
-        "# Work queue\n\n`{}`\n\n{}\n\n{} producers, {} consumers, messages of {} bytes. Medians of {} rounds.\n\n| | {} |\n|---|{}\n",
+        "# Work queue\n\n`{}`\n\n{}\n\n{} producers, {} consumers, messages of {} bytes. Medians of {} rounds.\n\n{}\n\n| | {} |\n|---|{}\n",
         report::command(),
         report::machine(),
         plan.producers,
         plan.consumers,
         plan.value_bytes,
         plan.rounds,
+        report::METHOD,
         plan.systems.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(" | "),
         "---:|".repeat(plan.systems.len())
     );

@@ -7,9 +7,16 @@ use serde::Serialize;
 
 use crate::{
     chart::{self, Line, Scale},
-    load::Op,
+    load::{Op, Rate},
+    processes::processors,
     systems::Kind,
 };
+
+/// How rates and processor times are measured.
+pub const METHOD: &str = "Each measurement begins once the nodes have settled: nothing is left to flush or merge, and they are idle. \
+    It lasts until they have settled again. The processor time of the servers includes that background work, and a rate is charged \
+    the time that it takes on all processors. meshstore's `flush_after_s` is lowered to just outlast a load of less than 30 s. \
+    PostgreSQL's next checkpoint is not waited for.";
 
 /// One measurement.
 #[derive(Clone, Serialize)]
@@ -19,16 +26,12 @@ pub struct Row {
     pub clients: u32,
     pub value_bytes: usize,
     pub round: u32,
-    /// Calls per second; for batches, values per second.
-    pub per_second: f64,
+    #[serde(flatten)]
+    pub rate: Rate,
     pub p50_us: u64,
     pub p99_us: u64,
     pub p999_us: u64,
     pub errors: u64,
-    /// Processor time of all nodes, per call.
-    pub server_cpu_us: f64,
-    /// Processor time of the load generator, per call.
-    pub client_cpu_us: f64,
     /// Log syncs of all nodes, per call.
     pub syncs: f64,
     pub peak_mib: f64,
@@ -41,11 +44,11 @@ impl Row {
             "{:<18} {:>5} clients {:>9.0}/s  p50 {:>7} us  p99 {:>7} us  servers {:>5.0} us  load {:>4.0} us  {:>5.3} syncs  {} errors",
             self.op.name(),
             self.clients,
-            self.per_second,
+            self.rate.per_second,
             self.p50_us,
             self.p99_us,
-            self.server_cpu_us,
-            self.client_cpu_us,
+            self.rate.server_cpu_us,
+            self.rate.client_cpu_us,
             self.syncs,
             self.errors
         )
@@ -71,22 +74,29 @@ struct Median {
     disk_mib: f64,
 }
 
-fn median(rows: &[&Row]) -> Median {
-    let of = |value: fn(&Row) -> f64| {
-        let mut values: Vec<f64> = rows.iter().map(|row| value(row)).collect();
-        values.sort_by(f64::total_cmp);
-        values.get(values.len() / 2).copied().unwrap_or_default()
-    };
-    let rates = rows.iter().map(|row| row.per_second);
+/// The median; `None` if there are no figures.
+pub fn median(figures: impl IntoIterator<Item = f64>) -> Option<f64> {
+    let mut figures: Vec<f64> = figures.into_iter().collect();
+    figures.sort_by(f64::total_cmp);
+    figures.get(figures.len() / 2).copied()
+}
+
+/// The least and the greatest.
+pub fn spread(figures: impl IntoIterator<Item = f64>) -> (f64, f64) {
+    figures.into_iter().fold((f64::INFINITY, 0.0), |(least, most), figure| (least.min(figure), most.max(figure)))
+}
+
+fn medians(rows: &[&Row]) -> Median {
+    let of = |value: fn(&Row) -> f64| median(rows.iter().map(|row| value(row))).unwrap_or_default();
     Median {
-        per_second: of(|row| row.per_second),
-        spread: (rates.clone().fold(f64::INFINITY, f64::min), rates.fold(0.0, f64::max)),
+        per_second: of(|row| row.rate.per_second),
+        spread: spread(rows.iter().map(|row| row.rate.per_second)),
         p50_us: of(|row| row.p50_us as f64),
         p99_us: of(|row| row.p99_us as f64),
         p999_us: of(|row| row.p999_us as f64),
         errors: rows.iter().map(|row| row.errors).sum(),
-        server_cpu_us: of(|row| row.server_cpu_us),
-        client_cpu_us: of(|row| row.client_cpu_us),
+        server_cpu_us: of(|row| row.rate.server_cpu_us),
+        client_cpu_us: of(|row| row.rate.client_cpu_us),
         syncs: of(|row| row.syncs),
         peak_mib: of(|row| row.peak_mib),
         disk_mib: of(|row| row.disk_mib),
@@ -102,7 +112,7 @@ pub fn write(out: &Path, rows: &[Row]) -> Result<()> {
     }
     let cases: BTreeMap<Case, BTreeMap<Kind, Median>> = cases
         .into_iter()
-        .map(|(case, systems)| (case, systems.into_iter().map(|(kind, rows)| (kind, median(&rows))).collect()))
+        .map(|(case, systems)| (case, systems.into_iter().map(|(kind, rows)| (kind, medians(&rows))).collect()))
         .collect();
     fs::write(out.join("results.json"), serde_json::to_string_pretty(rows)?)?;
     fs::write(out.join("results.md"), markdown(&cases))?;
@@ -138,7 +148,7 @@ fn markdown(cases: &BTreeMap<Case, BTreeMap<Kind, Median>>) -> String {
         "# meshstore beside others\n\n`{}`\n\n{}\n\nThree nodes of each as processes, the load beside them on the same \
          processors, the same disk, one system at a time. Medians of the rounds; in brackets the slowest and the fastest. \
          *Times* is against etcd, and PostgreSQL where etcd is not asked. Processor time and syncs are for one call, of all \
-         nodes together. Memory is the most that one node has held until then, disk that of all nodes.\n",
+         nodes together. Memory is the most that one node has held until then, disk that of all nodes.\n\n{METHOD}\n",
         command(),
         machine()
     );
@@ -189,7 +199,7 @@ pub fn machine() -> String {
     let cpu = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model =
         cpu.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": ")).map_or("", |(_, model)| model);
-    let processors = std::thread::available_parallelism().map_or(0, usize::from);
+    let processors = processors();
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     format!("{processors} processors ({model}), Linux {}", kernel.trim())
 }

@@ -176,12 +176,6 @@ fn begin_backup(shared: &Shared, system: &System, home: &Path) -> Result<Child> 
     Ok(command.stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true).spawn()?)
 }
 
-fn median(values: impl Iterator<Item = f64>) -> f64 {
-    let mut values: Vec<f64> = values.collect();
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied().unwrap_or_default()
-}
-
 fn plot(plan: &Timeline, looks: &[Sample]) -> String {
     let line = |name, value: fn(&Sample) -> f64| Line {
         name,
@@ -218,7 +212,7 @@ fn markdown(plan: &Timeline, looks: &[Sample]) -> String {
         ("while a backup is made", looks.iter().filter(|look| look.backup).collect()),
     ];
     for (name, part) in parts {
-        let of = |value: fn(&Sample) -> f64| median(part.iter().map(|look| value(look)));
+        let of = |value: fn(&Sample) -> f64| report::median(part.iter().map(|look| value(look))).unwrap_or_default();
         let _ = writeln!(
             text,
             "| {name} ({} looks) | {:.0} | {:.0} | {:.2} | {:.2} | {:.2} | {:.0} | {:.0} |",

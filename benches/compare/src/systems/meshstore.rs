@@ -5,6 +5,7 @@ use std::{collections::VecDeque, fs, path::Path, process::Command, time::Duratio
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use meshstore::{
     Client as Store,
     client::{Declaration, Delivery, Documents, IndexSpec, Mailbox, SortField, Transacted},
@@ -16,9 +17,9 @@ use meshstore::{
 };
 use serde_json::json;
 
-use super::{CONNECTIONS, Client, Consumer, Events, Producer};
+use super::{CONNECTIONS, Client, Consumer, Events, Kind, Producer};
 use crate::{
-    load::{BATCH, FOUND, Op, RANGE, TRANSACTION, Turn, document, group, key, parts, value},
+    load::{BATCH, FOUND, Op, RANGE, TRANSACTION, Turn, document, group, key, parts, value, warm_up},
     processes::{Nodes, free_port, metric, page},
 };
 
@@ -28,26 +29,45 @@ const STALE: Duration = Duration::from_secs(5);
 /// The receiver of the messages of a work queue.
 const MAILBOX: &str = "workers";
 
+/// The default of `flush_after_s`.
+const FLUSH_AFTER_S: u64 = 30;
+/// A memtable of at most this size counts as flushed: an idle cluster writes a little, too.
+const IDLE_MEMTABLE_BYTES: u64 = 32 << 10;
+
 pub struct Meshstore {
     clients: Vec<Store>,
     endpoints: Vec<String>,
     http: Vec<String>,
 }
 
-/// How a cluster is set up and called.
+/// How a cluster is set up.
+#[derive(Clone, Copy)]
 pub struct Setup {
     pub nodes: u32,
-    /// Whether each client sends all its calls in one stream per node, instead of a gRPC call for each.
-    pub stream: bool,
-    /// Whether the leader answers linearizable reads without asking a quorum.
-    pub lease_reads: bool,
+    /// The age at which a memtable is flushed.
+    pub flush_after_s: u64,
 }
 
-pub async fn start(binary: &Path, home: &Path, setup: &Setup) -> Result<(Nodes, Meshstore)> {
+impl Default for Setup {
+    fn default() -> Self {
+        Self { nodes: 3, flush_after_s: FLUSH_AFTER_S }
+    }
+}
+
+impl Setup {
+    /// For measurements of this length. Their writes are flushed just after they end, which saves idle waiting for the default age.
+    pub fn for_window(window: Duration) -> Self {
+        let load = window + warm_up(window);
+        Self { flush_after_s: FLUSH_AFTER_S.min(load.as_secs() + 1), ..Self::default() }
+    }
+}
+
+pub async fn start(binary: &Path, home: &Path, kind: Kind, setup: Setup) -> Result<(Nodes, Meshstore)> {
     let mut nodes = Nodes::new(home);
     let mut config = "[cluster]\nname = \"bench\"\n".to_owned();
+    config += &format!("[storage]\nflush_after_s = {}\n", setup.flush_after_s);
     // Older programs, which are measured for comparison, do not know the setting.
-    if setup.lease_reads {
+    if kind == Kind::Lease {
         config += "[raft]\nlease_reads = true\n";
     }
     let mut endpoints = Vec::new();
@@ -79,7 +99,7 @@ pub async fn start(binary: &Path, home: &Path, setup: &Setup) -> Result<(Nodes, 
     nodes.ready(ready).await?;
     let mut clients = Vec::new();
     for _ in 0..CONNECTIONS {
-        clients.push(Store::builder().endpoints(&endpoints).streaming(setup.stream).connect().await?);
+        clients.push(Store::builder().endpoints(&endpoints).streaming(kind != Kind::Unary).connect().await?);
     }
     Ok((nodes, Meshstore { clients, endpoints, http }))
 }
@@ -119,11 +139,21 @@ impl Meshstore {
     }
 
     pub async fn syncs(&self) -> Result<u64> {
-        let mut syncs = 0;
-        for address in &self.http {
-            syncs += metric(&page(address, "/metrics").await?, "meshstore_log_syncs_total");
-        }
-        Ok(syncs)
+        Ok(self.metrics().await?.iter().map(|page| metric(page, "meshstore_log_syncs_total")).sum())
+    }
+
+    /// Whether every node has applied, flushed and merged all that was written.
+    pub async fn is_flushed(&self) -> Result<bool> {
+        Ok(self.metrics().await?.iter().all(|page| {
+            metric(page, "meshstore_apply_lag_entries") == 0
+                && metric(page, "meshstore_frozen_tables") == 0
+                && metric(page, "meshstore_memtable_bytes") <= IDLE_MEMTABLE_BYTES
+        }))
+    }
+
+    /// The metrics page of each node.
+    async fn metrics(&self) -> Result<Vec<String>> {
+        try_join_all(self.http.iter().map(|address| page(address, "/metrics"))).await
     }
 }
 

@@ -17,12 +17,20 @@ use tokio::time::{Instant, sleep};
 pub use self::meshstore::Setup;
 use crate::{
     Shared,
-    load::{Op, Turn},
+    load::{Cost, Op, Turn},
     processes::{Nodes, PATIENCE, Usage},
 };
 
 /// Number of connections that the clients of meshstore, etcd and NATS share.
 const CONNECTIONS: u32 = 4;
+
+/// Nodes are idle if for this long they use little processor time, and their files keep their size.
+const IDLE_TIME: Duration = Duration::from_secs(1);
+/// More than heartbeats take in [`IDLE_TIME`], and less than a throttled compaction, which uses a quarter of a processor.
+const IDLE_CPU: Duration = Duration::from_millis(120);
+const IDLE_DISK_BYTES: u64 = 256 << 10;
+/// Timeout for the background work of a system.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(900);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -146,18 +154,22 @@ pub struct System {
 impl System {
     /// Starts three nodes of a system, and waits until they answer.
     pub async fn start(kind: Kind, options: &Shared, home: &Path) -> Result<Self> {
+        Self::start_with(kind, Setup::default(), options, home).await
+    }
+
+    /// Like [`start`](Self::start). Only meshstore follows the `setup`.
+    pub async fn start_with(kind: Kind, setup: Setup, options: &Shared, home: &Path) -> Result<Self> {
         let (nodes, target) = match kind {
             Kind::Etcd => {
                 let (nodes, etcd) = etcd::start(&options.etcd, home).await?;
                 (nodes, Target::Etcd(etcd))
             }
             Kind::Unary | Kind::Stream | Kind::Lease => {
-                let setup = Setup { nodes: 3, stream: kind != Kind::Unary, lease_reads: kind == Kind::Lease };
-                return Self::meshstore(&setup, options, home).await;
+                let (nodes, meshstore) = meshstore::start(&options.meshstore, home, kind, setup).await?;
+                (nodes, Target::Meshstore(meshstore))
             }
             Kind::AsEtcd => {
-                let setup = Setup { nodes: 3, stream: false, lease_reads: false };
-                let (nodes, meshstore) = meshstore::start(&options.meshstore, home, &setup).await?;
+                let (nodes, meshstore) = meshstore::start(&options.meshstore, home, kind, setup).await?;
                 (nodes, Target::AsEtcd(etcd::connect(meshstore.endpoints().to_vec()).await?, meshstore))
             }
             Kind::Nats => {
@@ -177,12 +189,6 @@ impl System {
             }
         };
         Ok(Self { nodes, target })
-    }
-
-    /// Starts a cluster of meshstore.
-    pub async fn meshstore(setup: &Setup, options: &Shared, home: &Path) -> Result<Self> {
-        let (nodes, meshstore) = meshstore::start(&options.meshstore, home, setup).await?;
-        Ok(Self { nodes, target: Target::Meshstore(meshstore) })
     }
 
     /// Creates the client with this number. Clients may share connections.
@@ -244,6 +250,47 @@ impl System {
             Target::Postgres(postgres) => postgres.syncs().await?,
         };
         self.nodes.usage(syncs)
+    }
+
+    /// Waits until all that was written is flushed and merged, and the nodes are idle.
+    pub async fn settle(&self) -> Result<()> {
+        let until = Instant::now() + SETTLE_TIMEOUT;
+        let mut before = self.nodes.usage(0)?;
+        let mut was_flushed = self.is_flushed().await?;
+        while Instant::now() < until {
+            sleep(IDLE_TIME).await;
+            let now = self.nodes.usage(0)?;
+            let is_idle = now.server_cpu.saturating_sub(before.server_cpu) <= IDLE_CPU
+                && now.disk_bytes.abs_diff(before.disk_bytes) <= IDLE_DISK_BYTES;
+            // No metric tells of a compaction. It follows a flush, so the idle time must begin after that.
+            let is_flushed = self.is_flushed().await?;
+            if was_flushed && is_flushed && is_idle {
+                return Ok(());
+            }
+            before = now;
+            was_flushed = is_flushed;
+        }
+        bail!("the nodes are still busy after {SETTLE_TIMEOUT:?} without load")
+    }
+
+    async fn is_flushed(&self) -> Result<bool> {
+        match &self.target {
+            Target::Meshstore(meshstore) | Target::AsEtcd(_, meshstore) => meshstore.is_flushed().await,
+            Target::Etcd(_) | Target::Nats(_) | Target::JetStream(_) | Target::Postgres(_) => Ok(true),
+        }
+    }
+
+    /// Runs a load on a settled system, and lets it settle again. Returns the result of the load, and what it has cost.
+    pub async fn meter<T>(&self, load: impl Future<Output = Result<T>>) -> Result<(T, Cost)> {
+        let before = self.usage().await?;
+        let began = Instant::now();
+        let result = load.await?;
+        let elapsed = began.elapsed();
+        let loaded = self.nodes.usage(0)?.since(&before);
+        self.settle().await?;
+        let settled = self.usage().await?.since(&before);
+        let background_cpu = settled.server_cpu.saturating_sub(loaded.server_cpu);
+        Ok((result, Cost { elapsed, background_cpu, used: Usage { client_cpu: loaded.client_cpu, ..settled } }))
     }
 
     /// Stops all nodes at the same time, with SIGTERM if `in_order` and otherwise with SIGKILL, and starts them again. Returns

@@ -161,7 +161,8 @@ impl Postgres {
             let insert = "INSERT INTO documents (document) SELECT text::jsonb FROM unnest($1::text[]) AS text";
             session.client.execute(insert, &[&texts]).await?;
         }
-        session.client.batch_execute("ANALYZE documents").await?;
+        // Otherwise autovacuum would do it during a measurement.
+        session.client.batch_execute("VACUUM ANALYZE documents").await?;
         Ok(())
     }
 }

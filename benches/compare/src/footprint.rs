@@ -66,6 +66,7 @@ struct Found {
 }
 
 pub async fn run(shared: &Shared, plan: &Footprint) -> Result<()> {
+    let environment = shared.environment(&plan.systems)?;
     let mut found = Vec::new();
     for kind in &plan.systems {
         let one = measure(shared, plan, *kind).await.with_context(|| format!("{kind}"))?;
@@ -74,7 +75,7 @@ pub async fn run(shared: &Shared, plan: &Footprint) -> Result<()> {
     }
     fs::create_dir_all(&shared.out)?;
     fs::write(shared.out.join("footprint.json"), serde_json::to_string_pretty(&found)?)?;
-    fs::write(shared.out.join("footprint.md"), markdown(plan, &found))?;
+    fs::write(shared.out.join("footprint.md"), markdown(plan, &environment, &found))?;
     eprintln!("written: {}", shared.out.join("footprint.md").display());
     Ok(())
 }
@@ -133,13 +134,13 @@ async fn overwrite(system: &System, plan: &Footprint, look: u64, times: u64) -> 
     Ok(())
 }
 
-fn markdown(plan: &Footprint, found: &[Found]) -> String {
+fn markdown(plan: &Footprint, environment: &str, found: &[Found]) -> String {
     let mut text = format!(
         "# What it occupies\n\n`{}`\n\n{}\n\nValues of {} bytes. Memory is that of the node which holds most, {} s after it was \
          filled with {} records; disk is that of three nodes together. Back: from the start of all three processes until a \
          linearizable read is answered.\n\n| | {} |\n|---|{}\n",
         report::command(),
-        report::machine(),
+        environment,
         plan.value_bytes,
         REST.as_secs(),
         plan.records,

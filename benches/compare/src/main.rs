@@ -1,5 +1,5 @@
 //! Benchmarks meshstore, etcd, NATS and PostgreSQL, one after another, each as three processes on this machine. They get the same
-//! load on the same disk. All but NATS have the same durability: a write is acknowledged after a quorum has synced it.
+//! load on the same disk. All have the same durability: a write is acknowledged after a quorum has synced it.
 //! `scripts/bench` installs what is missing, and runs this program.
 
 mod chart;
@@ -13,7 +13,7 @@ mod report;
 mod systems;
 mod timeline;
 
-use std::{path::PathBuf, process::ExitCode, time::Duration};
+use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::{Context, Result, anyhow, bail};
 use clap::{Args, Parser, Subcommand};
@@ -89,6 +89,13 @@ impl Shared {
     /// A new directory for one run of a system, deleted when the returned value is dropped.
     fn home(&self) -> Result<TempDir> {
         Ok(tempfile::Builder::new().prefix("meshstore-bench-").tempdir_in(&self.data)?)
+    }
+
+    /// The machine, and the versions of these systems as their programs tell them.
+    fn environment(&self, kinds: &[Kind]) -> Result<String> {
+        let programs: BTreeSet<PathBuf> = kinds.iter().map(|kind| kind.program(self)).collect();
+        let versions = programs.iter().map(|program| processes::version(program)).collect::<Result<Vec<_>>>()?;
+        Ok(format!("{}. {}", report::machine(), versions.join("; ")))
     }
 }
 
@@ -175,6 +182,8 @@ async fn measure(shared: &Shared, mut speed: Speed) -> Result<()> {
     if speed.rounds == 0 || speed.seconds == 0 || speed.clients.contains(&0) || speed.keys == 0 {
         bail!("rounds, seconds, clients and keys must be at least 1");
     }
+    let is_measured = |kind: &Kind| speed.ops.iter().any(|op| kind.does(*op));
+    let environment = shared.environment(&speed.systems.iter().copied().filter(is_measured).collect::<Vec<_>>())?;
     let mut rows = Vec::new();
     for round in 0..speed.rounds {
         let mut order = speed.systems.clone();
@@ -185,7 +194,7 @@ async fn measure(shared: &Shared, mut speed: Speed) -> Result<()> {
             }
         }
     }
-    report::write(&shared.out, &rows).context("cannot write the results")
+    report::write(&shared.out, &environment, &rows).context("cannot write the results")
 }
 
 /// Starts a system with empty data, fills it, runs all operations, and stops it.

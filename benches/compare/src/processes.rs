@@ -186,6 +186,14 @@ fn spawn(home: &Path, name: &str, command: &mut Command) -> Result<Child> {
     command.spawn().with_context(|| format!("cannot run {program}"))
 }
 
+/// The first line that a program prints for `--version`.
+pub fn version(program: &Path) -> Result<String> {
+    let output = Command::new(program).arg("--version").output();
+    let output = output.with_context(|| format!("cannot run {}", program.display()))?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    Ok(text.lines().next().with_context(|| format!("{} tells no version", program.display()))?.to_owned())
+}
+
 /// A port that is free at the moment, and that was not given out before: its process may not have bound it yet.
 pub async fn free_port() -> Result<u16> {
     static GIVEN: Mutex<BTreeSet<u16>> = Mutex::const_new(BTreeSet::new());

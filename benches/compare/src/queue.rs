@@ -87,6 +87,7 @@ struct Latencies {
 }
 
 pub async fn run(shared: &Shared, plan: &Queue) -> Result<()> {
+    let environment = shared.environment(&plan.systems)?;
     let mut rounds: Vec<Vec<Round>> = plan.systems.iter().map(|_| Vec::new()).collect();
     for _ in 0..plan.rounds {
         for (kind, rounds) in plan.systems.iter().zip(&mut rounds) {
@@ -97,7 +98,7 @@ pub async fn run(shared: &Shared, plan: &Queue) -> Result<()> {
     }
     fs::create_dir_all(&shared.out)?;
     let path = shared.out.join("queue.md");
-    fs::write(&path, markdown(plan, &rounds))?;
+    fs::write(&path, markdown(plan, &environment, &rounds))?;
     eprintln!("written: {}", path.display());
     Ok(())
 }
@@ -201,11 +202,11 @@ async fn latencies(system: &System, plan: &Queue, kind: Kind) -> Result<Latencie
     Ok(Latencies { put_ms: median(puts), delivery_ms: median(deliveries).unwrap_or_default() })
 }
 
-fn markdown(plan: &Queue, rounds: &[Vec<Round>]) -> String {
+fn markdown(plan: &Queue, environment: &str, rounds: &[Vec<Round>]) -> String {
     let mut text = format!(
         "# Work queue\n\n`{}`\n\n{}\n\n{} producers, {} consumers, messages of {} bytes. Medians of {} rounds.\n\n{}\n\n| | {} |\n|---|{}\n",
         report::command(),
-        report::machine(),
+        environment,
         plan.producers,
         plan.consumers,
         plan.value_bytes,

@@ -104,7 +104,7 @@ fn medians(rows: &[&Row]) -> Median {
 }
 
 /// Writes `results.md`, `results.json` and a plot for each operation.
-pub fn write(out: &Path, rows: &[Row]) -> Result<()> {
+pub fn write(out: &Path, environment: &str, rows: &[Row]) -> Result<()> {
     fs::create_dir_all(out)?;
     let mut cases: BTreeMap<Case, BTreeMap<Kind, Vec<&Row>>> = BTreeMap::new();
     for row in rows {
@@ -115,7 +115,7 @@ pub fn write(out: &Path, rows: &[Row]) -> Result<()> {
         .map(|(case, systems)| (case, systems.into_iter().map(|(kind, rows)| (kind, medians(&rows))).collect()))
         .collect();
     fs::write(out.join("results.json"), serde_json::to_string_pretty(rows)?)?;
-    fs::write(out.join("results.md"), markdown(&cases))?;
+    fs::write(out.join("results.md"), markdown(environment, &cases))?;
     let drawn: BTreeMap<(usize, Op), ()> = cases.keys().map(|(bytes, op, _)| ((*bytes, *op), ())).collect();
     for (bytes, op) in drawn.into_keys() {
         let name = format!("{}-{bytes}.svg", op.name().replace([' ', ','], "-").replace("--", "-"));
@@ -143,14 +143,14 @@ fn plot(cases: &BTreeMap<Case, BTreeMap<Kind, Median>>, bytes: usize, op: Op) ->
     chart::draw(&title, Scale::Logarithmic, &[("a second", lines(rates)), ("p99, ms", lines(tails))], "clients")
 }
 
-fn markdown(cases: &BTreeMap<Case, BTreeMap<Kind, Median>>) -> String {
+fn markdown(environment: &str, cases: &BTreeMap<Case, BTreeMap<Kind, Median>>) -> String {
     let mut text = format!(
         "# meshstore beside others\n\n`{}`\n\n{}\n\nThree nodes of each as processes, the load beside them on the same \
          processors, the same disk, one system at a time. Medians of the rounds; in brackets the slowest and the fastest. \
          *Times* is against etcd, and PostgreSQL where etcd is not asked. Processor time and syncs are for one call, of all \
          nodes together. Memory is the most that one node has held until then, disk that of all nodes.\n\n{METHOD}\n",
         command(),
-        machine()
+        environment
     );
     let mut before = None;
     for ((bytes, op, clients), systems) in cases {

@@ -5,7 +5,11 @@ mod meshstore;
 mod nats;
 mod postgres;
 
-use std::{fmt, path::Path, time::Duration};
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::{Result, bail};
 use async_trait::async_trait;
@@ -53,7 +57,7 @@ pub enum Kind {
     #[value(name = "postgres-indexed")]
     #[serde(rename = "postgres-indexed")]
     IndexedPostgres,
-    /// NATS JetStream with three replicas, for puts and stale gets. It does not sync before it acknowledges
+    /// NATS JetStream with three replicas, for puts and stale gets. It syncs each write, which needs NATS 2.10 or newer
     Nats,
     /// A JetStream work queue with three replicas that syncs each write. It needs NATS 2.10 or newer
     #[value(name = "jetstream")]
@@ -70,8 +74,18 @@ impl Kind {
             Self::AsEtcd => "meshstore, etcd's API",
             Self::Postgres => "PostgreSQL",
             Self::IndexedPostgres => "PostgreSQL, same indexes",
-            Self::Nats => "NATS, not synced",
+            Self::Nats => "NATS",
             Self::JetStream => "NATS JetStream",
+        }
+    }
+
+    /// The program of its servers.
+    pub fn program(self, options: &Shared) -> PathBuf {
+        match self {
+            Self::Etcd => options.etcd.clone(),
+            Self::Unary | Self::Stream | Self::Lease | Self::AsEtcd => options.meshstore.clone(),
+            Self::Postgres | Self::IndexedPostgres => options.postgres.join("postgres"),
+            Self::Nats | Self::JetStream => options.nats.clone(),
         }
     }
 

@@ -1,7 +1,6 @@
 //! NATS with JetStream, in files and with three replicas: a key-value bucket, and a work queue.
 //!
-//! The bucket promises less than the other systems. A write is acknowledged when a quorum has it in the page cache, and synced every
-//! two minutes. Any replica answers a get, so gets are compared with stale reads. The work queue syncs each write.
+//! Both sync each write. Any replica answers a get from the bucket, so gets are compared with stale reads.
 
 use std::{fs, path::Path, process::Command, time::Duration};
 
@@ -28,7 +27,7 @@ pub struct Nats {
 }
 
 pub async fn start(binary: &Path, home: &Path) -> Result<(Nodes, Nats)> {
-    // The stream of a bucket. `create_key_value` does not work with a server of version 2.9.
+    // The stream of a bucket.
     let config = stream::Config {
         name: format!("KV_{BUCKET}"),
         subjects: vec![format!("$KV.{BUCKET}.>")],
@@ -36,7 +35,7 @@ pub async fn start(binary: &Path, home: &Path) -> Result<(Nodes, Nats)> {
         allow_direct: true,
         ..stream::Config::default()
     };
-    let (nodes, leader) = start_servers(binary, home, "", config).await?;
+    let (nodes, leader) = start_servers(binary, home, config).await?;
     let mut buckets = Vec::new();
     for _ in 0..CONNECTIONS {
         buckets.push(connect(&leader).await?.get_key_value(BUCKET).await?);
@@ -51,7 +50,7 @@ pub async fn start_work_queue(binary: &Path, home: &Path) -> Result<(Nodes, Work
         retention: stream::RetentionPolicy::WorkQueue,
         ..stream::Config::default()
     };
-    let (nodes, leader) = start_servers(binary, home, "jetstream { sync_interval: always }", config).await?;
+    let (nodes, leader) = start_servers(binary, home, config).await?;
     let mut contexts = Vec::new();
     for _ in 0..CONNECTIONS {
         contexts.push(connect(&leader).await?);
@@ -59,11 +58,11 @@ pub async fn start_work_queue(binary: &Path, home: &Path) -> Result<(Nodes, Work
     Ok((nodes, WorkQueue { contexts }))
 }
 
-/// Starts three servers with these settings, and creates a stream. Returns the port of its leader, too.
-async fn start_servers(binary: &Path, home: &Path, settings: &str, stream: stream::Config) -> Result<(Nodes, String)> {
+/// Starts three servers, and creates a stream. Returns the port of its leader, too.
+async fn start_servers(binary: &Path, home: &Path, stream: stream::Config) -> Result<(Nodes, String)> {
     let mut nodes = Nodes::new(home);
     let settings_file = home.join("nats.conf");
-    fs::write(&settings_file, format!("max_payload: 1MB\n{settings}\n"))?;
+    fs::write(&settings_file, "max_payload: 1MB\njetstream { sync_interval: always }\n")?;
     let mut ports = Vec::new();
     let mut routes = Vec::new();
     for _ in 0..3 {

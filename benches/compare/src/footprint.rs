@@ -17,7 +17,7 @@ use tokio::{task::JoinSet, time::sleep};
 
 use crate::{
     Shared,
-    load::{Op, Turn},
+    load::{Data, Op, Turn},
     processes::mib,
     report,
     systems::{Kind, System},
@@ -84,7 +84,7 @@ async fn measure(shared: &Shared, plan: &Footprint, kind: Kind) -> Result<Found>
     let home = shared.home()?;
     eprintln!("{kind}: {} keys are overwritten {} times", plan.keys, plan.overwrites);
     let system = System::start(kind, shared, home.path()).await?;
-    system.fill(plan.keys, plan.value_bytes).await?;
+    system.fill(Data::Keys, plan.keys, plan.value_bytes).await?;
     let mut disk_mib = Vec::new();
     for look in 1..=LOOKS {
         overwrite(&system, plan, look, plan.overwrites / LOOKS).await?;
@@ -95,7 +95,7 @@ async fn measure(shared: &Shared, plan: &Footprint, kind: Kind) -> Result<Found>
     let home = shared.home()?;
     eprintln!("{kind}: {} records", plan.records);
     let mut system = System::start(kind, shared, home.path()).await?;
-    system.fill(plan.records, plan.value_bytes).await?;
+    system.fill(Data::Keys, plan.records, plan.value_bytes).await?;
     sleep(REST).await;
     let used = system.usage().await?;
     let mut turn = Turn::new(plan.records, plan.value_bytes, 0, 0);

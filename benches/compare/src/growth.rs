@@ -5,11 +5,10 @@ use std::{fmt::Write as _, fs, time::Duration};
 
 use anyhow::{Context, Result};
 use serde::Serialize;
-use tokio::task::JoinSet;
 
 use crate::{
     Shared,
-    load::{Op, Plan, Rate},
+    load::{self, Data, Op, Plan, Rate},
     one,
     report::{self, Row},
     systems::{Kind, Setup, System},
@@ -120,12 +119,12 @@ async fn measure(shared: &Shared, point: Point, seconds: u64) -> Result<Found> {
     let setup = Setup { nodes: point.nodes, ..Setup::for_window(seconds) };
     let system = System::start_with(Kind::Stream, setup, shared, home.path()).await?;
     let value_bytes = point.value_bytes as usize;
-    system.fill(point.records, value_bytes).await?;
-    let mut watchers = JoinSet::new();
+    system.fill(Data::Keys, point.records, value_bytes).await?;
+    let mut watches = Vec::new();
     for number in 0..point.watchers {
-        let mut events = system.client(number).await?.watch().await?;
-        watchers.spawn(async move { while let Ok(Some(_)) = events.next().await {} });
+        watches.push(system.client(number).await?.watch().await?);
     }
+    let watchers = load::drain(watches);
     system.settle().await?;
     let mut rows = Vec::new();
     for op in [Op::Put, Op::Get] {

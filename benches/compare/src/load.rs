@@ -25,7 +25,7 @@ use tokio::{task::JoinSet, time::Instant};
 
 use crate::{
     processes::{Usage, processors},
-    systems::System,
+    systems::{Events, System},
 };
 
 /// Puts in one call of [`Op::Batch`].
@@ -72,6 +72,27 @@ pub enum Op {
     Insert,
     /// Find the ten documents of a group with the greatest numbers below a limit, by an index on both fields
     Find,
+    /// Count a fifth of the documents, by an index
+    Count,
+    /// Overwrite one of the values of a namespace
+    Set,
+    /// Read one of the values of a namespace, linearizable
+    Lookup,
+    /// Find a thousandth of the JSON values of a namespace by a field, without an index
+    Scan,
+}
+
+/// The records that an operation needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Data {
+    /// Keys with random bytes: meshstore's state, etcd's keys, a bucket of NATS.
+    Keys,
+    /// The same in a namespace.
+    Namespace,
+    /// Documents as values of a namespace, or rows of a table, with no index but that of their keys.
+    Json,
+    /// Documents in a collection with indexes.
+    Documents,
 }
 
 impl Op {
@@ -91,12 +112,22 @@ impl Op {
             Self::Message => "store message",
             Self::Insert => "insert document",
             Self::Find => "find 10 documents",
+            Self::Count => "count documents",
+            Self::Set => "put in a namespace",
+            Self::Lookup => "get in a namespace",
+            Self::Scan => "scan values",
         }
     }
 
-    /// Whether the operation uses documents instead of keys.
-    pub fn is_of_documents(self) -> bool {
-        matches!(self, Self::Insert | Self::Find)
+    /// What a system is filled with for this operation.
+    pub fn data(self) -> Option<Data> {
+        match self {
+            Self::Message => None,
+            Self::Insert | Self::Find | Self::Count => Some(Data::Documents),
+            Self::Set | Self::Lookup => Some(Data::Namespace),
+            Self::Scan => Some(Data::Json),
+            _ => Some(Data::Keys),
+        }
     }
 
     /// How many operations one call counts as.
@@ -224,6 +255,12 @@ impl Turn {
         (group(number), (number % GROUP).max(FOUND as u64))
     }
 
+    /// A random value of the field `n`, and how many documents have it.
+    pub fn field_value(&mut self) -> (u64, usize) {
+        let n = self.rng.random_range(0..GROUP.min(self.keys));
+        (n, (self.keys - n).div_ceil(GROUP) as usize)
+    }
+
     /// A key that was never written.
     pub fn new_key(&self) -> String {
         format!("new/{:x}/{:06}/{:09}", self.run, self.client, self.calls)
@@ -299,13 +336,16 @@ pub async fn run(system: &System, plan: &Plan) -> Result<Measured> {
         let client = system.client(number).await?;
         let mut turn = turn(plan, number);
         let op = plan.op;
+        let is_alone = plan.clients == 1;
         let calls = calls.clone();
         loops.spawn(async move {
             let mut latency_us = histogram()?;
             let mut errors = BTreeMap::<String, u64>::new();
             loop {
                 let began = Instant::now();
-                if began >= end {
+                // A single call of a single client, such as a count, can outlast the warm-up and the measurement.
+                let has_no_sample = is_alone && latency_us.is_empty() && errors.is_empty();
+                if began >= end && !has_no_sample {
                     return anyhow::Ok((latency_us, errors));
                 }
                 let done = client.call(op, &mut turn).await;
@@ -337,6 +377,11 @@ pub async fn run(system: &System, plan: &Plan) -> Result<Measured> {
         bail!("no call succeeded");
     }
     Ok(all)
+}
+
+/// Receives the changes of these watches and discards them, until the result is dropped.
+pub fn drain(watches: Vec<Box<dyn Events>>) -> JoinSet<()> {
+    watches.into_iter().map(|mut events| async move { while let Ok(Some(_)) = events.next().await {} }).collect()
 }
 
 fn turn(plan: &Plan, client: u32) -> Turn {

@@ -208,14 +208,8 @@ async fn system(shared: &Shared, speed: &Speed, kind: Kind, value_bytes: usize, 
     eprintln!("starting {kind}");
     let system = System::start_with(kind, Setup::for_window(seconds), shared, home.path()).await;
     let system = system.with_context(|| format!("cannot start {kind}"))?;
-    if ops.iter().any(|op| Kind::Etcd.does(*op)) {
-        system.fill(speed.keys, value_bytes).await.with_context(|| format!("cannot fill {kind}"))?;
-    }
-    if ops.iter().any(|op| op.is_of_documents()) {
-        system
-            .fill_documents(speed.keys, value_bytes)
-            .await
-            .with_context(|| format!("cannot fill {kind} with documents"))?;
+    for data in ops.iter().filter_map(|op| op.data()).collect::<BTreeSet<_>>() {
+        system.fill(data, speed.keys, value_bytes).await.with_context(|| format!("cannot fill {kind}"))?;
     }
     system.settle().await?;
     tokio::time::sleep(Duration::from_secs(speed.rest)).await;

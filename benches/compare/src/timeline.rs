@@ -22,7 +22,7 @@ use tokio::{
 use crate::{
     Shared,
     chart::{self, Line, Scale},
-    load::{Op, Turn, histogram},
+    load::{Data, Op, Turn, histogram},
     report,
     systems::{Kind, System},
 };
@@ -81,7 +81,7 @@ pub async fn run(shared: &Shared, plan: &Timeline) -> Result<()> {
     let home = shared.home()?;
     let system = System::start(Kind::Stream, shared, home.path()).await?;
     eprintln!("writing {} records", plan.keys);
-    system.fill(plan.keys, plan.value_bytes).await?;
+    system.fill(Data::Keys, plan.keys, plan.value_bytes).await?;
     let end = Instant::now() + Duration::from_secs(plan.minutes * 60);
     let mut loops = JoinSet::new();
     let mut all = Vec::new();

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use etcd_client::{Client as Etcd3, Compare, CompareOp, GetOptions, Txn, TxnOp, WatchOptions, WatchStream};
 
-use super::{CONNECTIONS, Client, Events};
+use super::{CONNECTIONS, Client, Events, found};
 use crate::{
     load::{BATCH, Op, RANGE, TRANSACTION, Turn, key, parts, value},
     processes::{Nodes, free_port, metric, page},
@@ -143,7 +143,7 @@ impl Client for Session {
                 leader.put(turn.own(), turn.value(), None).await?;
                 found(leader.delete(turn.own(), None).await?.deleted() as usize, 1)?;
             }
-            Op::Watch | Op::Message | Op::Insert | Op::Find => bail!("not a call of etcd"),
+            _ => bail!("not a call of etcd"),
         }
         Ok(())
     }
@@ -161,13 +161,6 @@ fn puts(turn: &mut Turn, count: usize) -> Vec<TxnOp> {
     keys.sort_unstable();
     keys.dedup();
     keys.into_iter().map(|key| TxnOp::put(key, turn.value(), None)).collect()
-}
-
-fn found(count: usize, wanted: usize) -> Result<()> {
-    if count != wanted {
-        bail!("{count} keys instead of {wanted}");
-    }
-    Ok(())
 }
 
 struct WatchEvents {

@@ -1,14 +1,16 @@
 //! meshstore, through its own client.
 
-use std::{collections::VecDeque, fs, path::Path, process::Command, time::Duration};
+use std::{collections::VecDeque, fs, ops::Range, path::Path, process::Command, time::Duration};
 
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::future::try_join_all;
+use futures_util::{TryStreamExt, future::try_join_all, stream};
 use meshstore::{
     Client as Store,
-    client::{Declaration, Delivery, Documents, IndexSpec, Mailbox, SortField, Transacted},
+    client::{
+        Declaration, Delivery, Documents, Filter, IndexSpec, Mailbox, Operator, Set, SortField, Transacted, Value,
+    },
     model::{
         ReadMode,
         mesh::{Condition, Message, PageRequest, RecordId, Transaction},
@@ -17,10 +19,10 @@ use meshstore::{
 };
 use serde_json::json;
 
-use super::{CONNECTIONS, Client, Consumer, Events, Kind, Producer};
+use super::{CONNECTIONS, Client, Consumer, Events, Kind, Producer, found};
 use crate::{
-    load::{BATCH, FOUND, Op, RANGE, TRANSACTION, Turn, document, group, key, parts, value, warm_up},
-    processes::{Nodes, free_port, metric, page},
+    load::{BATCH, Data, FOUND, Op, RANGE, TRANSACTION, Turn, document, group, key, parts, value, warm_up},
+    processes::{Nodes, PATIENCE, free_port, metric, page},
 };
 
 /// Maximum staleness of the data that a stale read may return.
@@ -28,6 +30,12 @@ const STALE: Duration = Duration::from_secs(5);
 
 /// The receiver of the messages of a work queue.
 const MAILBOX: &str = "workers";
+
+/// The namespaces of [`Data::Namespace`] and of [`Data::Json`].
+const BYTES_NAMESPACE: &str = "bytes";
+const JSON_NAMESPACE: &str = "json";
+/// Calls in flight while a cluster is filled, so that it need not wait while the next batch is made.
+const FILL_CALLS: usize = 2;
 
 /// The default of `flush_after_s`.
 const FLUSH_AFTER_S: u64 = 30;
@@ -118,24 +126,15 @@ impl Meshstore {
         Ok(MailboxConsumer { mailbox: self.client(number)?.0.mailbox(MAILBOX), batch, received: Vec::new() })
     }
 
-    pub async fn fill(&self, keys: u64, value_bytes: usize) -> Result<()> {
-        let client = self.client(0)?.0;
-        for part in parts(keys, value_bytes) {
-            let put = |transaction: Transaction, n| transaction.put_state(key(n), value(n, value_bytes));
-            done(client.commit(part.fold(Transaction::default(), put)).await?)?;
+    pub async fn fill(&self, data: Data, count: u64, value_bytes: usize) -> Result<()> {
+        let client = self.client(0)?.0.with_deadline(PATIENCE);
+        if data == Data::Documents {
+            let both = [SortField::ascending("group"), SortField::ascending("n")];
+            let indexes = Declaration::new().index(IndexSpec::ascending("number").unique()).index(IndexSpec::of(both));
+            documents(&client).declare(indexes).await?;
         }
-        Ok(())
-    }
-
-    pub async fn fill_documents(&self, count: u64, text: usize) -> Result<()> {
-        let documents = documents(&self.client(0)?.0);
-        let both = [SortField::ascending("group"), SortField::ascending("n")];
-        let indexes = Declaration::new().index(IndexSpec::ascending("number").unique()).index(IndexSpec::of(both));
-        documents.declare(indexes).await?;
-        for numbers in parts(count, text) {
-            documents.insert_many(numbers.map(|number| document(number, &group(number), text))).await?;
-        }
-        Ok(())
+        let write = |numbers| write_records(&client, data, numbers, value_bytes);
+        stream::iter(parts(count, value_bytes).map(Ok)).try_for_each_concurrent(FILL_CALLS, write).await
     }
 
     pub async fn syncs(&self) -> Result<u64> {
@@ -155,6 +154,27 @@ impl Meshstore {
     async fn metrics(&self) -> Result<Vec<String>> {
         try_join_all(self.http.iter().map(|address| page(address, "/metrics"))).await
     }
+}
+
+/// Writes the records with these numbers in one call.
+async fn write_records(client: &Store, data: Data, numbers: Range<u64>, value_bytes: usize) -> Result<()> {
+    let json = |number| document(number, &group(number), value_bytes);
+    match data {
+        Data::Keys => {
+            let put = |transaction: Transaction, n| transaction.put_state(key(n), value(n, value_bytes));
+            done(client.commit(numbers.fold(Transaction::default(), put)).await?)?;
+        }
+        Data::Namespace => {
+            let sets = numbers.map(|n| Set::new(key(n), Value::Bytes(value(n, value_bytes))));
+            client.kv(BYTES_NAMESPACE).set_many(sets.collect()).await?;
+        }
+        Data::Json => {
+            let sets = numbers.map(|n| Set::new(key(n), Value::Json(json(n).to_string())));
+            client.kv(JSON_NAMESPACE).set_many(sets.collect()).await?;
+        }
+        Data::Documents => drop(documents(client).insert_many(numbers.map(json)).await?),
+    }
+    Ok(())
 }
 
 fn documents(client: &Store) -> Documents {
@@ -189,10 +209,7 @@ impl Client for Session {
             }
             Op::Range => {
                 let page = PageRequest { limit: RANGE as u32, ..PageRequest::default() };
-                let found = state.list(&turn.range(), page).await?.items.len();
-                if found != RANGE {
-                    bail!("{found} keys instead of {RANGE}");
-                }
+                found(state.list(&turn.range(), page).await?.items.len(), RANGE)?;
             }
             Op::Delete => {
                 state.put(&turn.own(), turn.value()).await?;
@@ -216,10 +233,19 @@ impl Client for Session {
             Op::Find => {
                 let (group, bound) = turn.place();
                 let find = documents(&self.0).find(&json!({"group": group, "n": {"$lt": bound}}))?;
-                let found = find.sort_by_descending("n").limit(FOUND as u32).page().await?.items.len();
-                if found != FOUND {
-                    bail!("{found} documents instead of {FOUND}");
-                }
+                found(find.sort_by_descending("n").limit(FOUND as u32).page().await?.items.len(), FOUND)?;
+            }
+            Op::Count => {
+                let bound = turn.keys / 5;
+                let documents = documents(&self.0.clone().with_deadline(PATIENCE));
+                found(documents.count(&json!({"number": {"$lt": bound}})).await? as usize, bound as usize)?;
+            }
+            Op::Set => drop(self.0.kv(BYTES_NAMESPACE).set(Set::new(turn.key(), Value::Bytes(turn.value()))).await?),
+            Op::Lookup => drop(self.0.kv(BYTES_NAMESPACE).get(&turn.key()).await?),
+            Op::Scan => {
+                let (n, wanted) = turn.field_value();
+                let query = self.0.kv(JSON_NAMESPACE).query(Filter::of("n", Operator::Eq, &n)?);
+                found(query.all().await?.len(), wanted)?;
             }
             Op::Watch => bail!("not a call"),
         }

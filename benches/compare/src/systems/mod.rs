@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 pub use self::meshstore::Setup;
 use crate::{
     Shared,
-    load::{Cost, Op, Turn},
+    load::{Cost, Data, Op, Turn},
     processes::{Nodes, PATIENCE, Usage},
 };
 
@@ -92,16 +92,24 @@ impl Kind {
     /// Whether this operation is measured with this system.
     pub fn does(self, op: Op) -> bool {
         match self {
-            Self::Etcd => op != Op::Message && !op.is_of_documents(),
+            Self::Etcd => op.data() == Some(Data::Keys),
             // A batch has more operations than etcd's API takes by default.
             Self::AsEtcd => Self::Etcd.does(op) && op != Op::Batch,
             Self::Unary | Self::Stream => true,
             Self::Lease => matches!(op, Op::Get | Op::Find),
             Self::Nats => matches!(op, Op::Put | Op::Stale),
             Self::JetStream | Self::IndexedPostgres => false,
-            Self::Postgres => op == Op::Message || op.is_of_documents(),
+            Self::Postgres => matches!(op, Op::Message | Op::Insert | Op::Find | Op::Scan),
         }
     }
+}
+
+/// Errors: a call has returned another number of records than it should.
+fn found(count: usize, wanted: usize) -> Result<()> {
+    if count != wanted {
+        bail!("{count} records instead of {wanted}");
+    }
+    Ok(())
 }
 
 impl fmt::Display for Kind {
@@ -236,22 +244,15 @@ impl System {
         })
     }
 
-    /// Writes `keys` keys, in batches.
-    pub async fn fill(&self, keys: u64, value_bytes: usize) -> Result<()> {
-        match &self.target {
-            Target::Etcd(etcd) | Target::AsEtcd(etcd, _) => etcd.fill(keys, value_bytes).await,
-            Target::Meshstore(meshstore) => meshstore.fill(keys, value_bytes).await,
-            Target::Nats(nats) => nats.fill(keys, value_bytes).await,
-            Target::Postgres(_) | Target::JetStream(_) => Ok(()),
-        }
-    }
-
-    /// Creates the indexes, and then inserts `count` documents in batches.
-    pub async fn fill_documents(&self, count: u64, text: usize) -> Result<()> {
-        match &self.target {
-            Target::Etcd(_) | Target::AsEtcd(..) | Target::Nats(_) | Target::JetStream(_) => Ok(()),
-            Target::Meshstore(meshstore) => meshstore.fill_documents(count, text).await,
-            Target::Postgres(postgres) => postgres.fill_documents(count, text).await,
+    /// Writes `count` records in batches. `value_bytes` is the size of a value, or of the text in a document.
+    pub async fn fill(&self, data: Data, count: u64, value_bytes: usize) -> Result<()> {
+        match (&self.target, data) {
+            (Target::Meshstore(meshstore), _) => meshstore.fill(data, count, value_bytes).await,
+            (Target::Etcd(etcd) | Target::AsEtcd(etcd, _), Data::Keys) => etcd.fill(count, value_bytes).await,
+            (Target::Nats(nats), Data::Keys) => nats.fill(count, value_bytes).await,
+            (Target::Postgres(postgres), Data::Documents) => postgres.fill("documents", count, value_bytes).await,
+            (Target::Postgres(postgres), Data::Json) => postgres.fill("unindexed", count, value_bytes).await,
+            _ => bail!("this system cannot be filled with {data:?}"),
         }
     }
 

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio_postgres::{NoTls, Statement};
 
-use super::{Client, Consumer, Events, Producer};
+use super::{Client, Consumer, Events, Producer, found};
 use crate::{
     load::{FOUND, Op, Turn, document, group, parts},
     processes::{Nodes, free_port},
@@ -26,6 +26,9 @@ const DOCUMENTS: &str = "
     CREATE TABLE documents (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), document jsonb NOT NULL);
     CREATE UNIQUE INDEX ON documents (((document->>'number')::bigint));
     CREATE INDEX ON documents ((document->>'group'), ((document->>'n')::bigint))";
+const UNINDEXED: &str =
+    "CREATE TABLE unindexed (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), document jsonb NOT NULL)";
+const SCAN: &str = "SELECT id::text, document::text FROM unindexed WHERE (document->>'n')::bigint = $1";
 const INSERT: &str = "INSERT INTO documents (document) VALUES (($1::text)::jsonb)";
 const FIND: &str = "
     SELECT document::text FROM documents WHERE document->>'group' = $1 AND (document->>'n')::bigint < $2
@@ -106,6 +109,7 @@ pub async fn start(bin: &Path, home: &Path) -> Result<(Nodes, Postgres)> {
     nodes.ready(streaming).await?;
     client.batch_execute(MESSAGES).await?;
     client.batch_execute(DOCUMENTS).await?;
+    client.batch_execute(UNINDEXED).await?;
     client.batch_execute(QUEUE).await?;
     let mut postgres = Postgres { config: config.clone(), clients: Vec::new() };
     for _ in 0..CONNECTIONS {
@@ -113,8 +117,9 @@ pub async fn start(bin: &Path, home: &Path) -> Result<(Nodes, Postgres)> {
         tokio::spawn(connection);
         let [store, insert, find] =
             [client.prepare(STORE).await?, client.prepare(INSERT).await?, client.prepare(FIND).await?];
+        let scan = client.prepare(SCAN).await?;
         let send = client.prepare(SEND).await?;
-        postgres.clients.push(Session { client: client.into(), store, insert, find, send });
+        postgres.clients.push(Session { client: client.into(), store, insert, find, scan, send });
     }
     Ok((nodes, postgres))
 }
@@ -154,15 +159,16 @@ impl Postgres {
         Ok(Worker { client: client.into(), receive, batch: batch.into() })
     }
 
-    pub async fn fill_documents(&self, count: u64, text: usize) -> Result<()> {
+    /// Inserts documents into a table.
+    pub async fn fill(&self, table: &str, count: u64, text: usize) -> Result<()> {
         let session = self.client(0).await?;
         for numbers in parts(count, text) {
             let texts: Vec<String> = numbers.map(|number| document(number, &group(number), text).to_string()).collect();
-            let insert = "INSERT INTO documents (document) SELECT text::jsonb FROM unnest($1::text[]) AS text";
-            session.client.execute(insert, &[&texts]).await?;
+            let insert = format!("INSERT INTO {table} (document) SELECT text::jsonb FROM unnest($1::text[]) AS text");
+            session.client.execute(&insert, &[&texts]).await?;
         }
         // Otherwise autovacuum would do it during a measurement.
-        session.client.batch_execute("VACUUM ANALYZE documents").await?;
+        session.client.batch_execute(&format!("VACUUM ANALYZE {table}")).await?;
         Ok(())
     }
 }
@@ -174,6 +180,7 @@ pub struct Session {
     store: Statement,
     insert: Statement,
     find: Statement,
+    scan: Statement,
     send: Statement,
 }
 
@@ -194,10 +201,11 @@ impl Client for Session {
             }
             Op::Find => {
                 let (group, bound) = turn.place();
-                let found = self.client.query(&self.find, &[&group, &(bound as i64)]).await?.len();
-                if found != FOUND {
-                    bail!("{found} documents instead of {FOUND}");
-                }
+                found(self.client.query(&self.find, &[&group, &(bound as i64)]).await?.len(), FOUND)?;
+            }
+            Op::Scan => {
+                let (n, wanted) = turn.field_value();
+                found(self.client.query(&self.scan, &[&(n as i64)]).await?.len(), wanted)?;
             }
             _ => bail!("not a call of PostgreSQL"),
         }

@@ -19,14 +19,13 @@ use meshstore::{
         topology::{JoinPolicy, MeshChange, NodeChange, NodeSpec, RouteChange, RouteSpec, Spec},
     },
 };
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::{
     task::JoinSet,
     time::{MissedTickBehavior, interval, sleep},
 };
 
 use crate::{
-    Shared, load, report,
+    Shared, load, processes, report,
     systems::{Kind, System},
 };
 
@@ -80,8 +79,7 @@ fn ring(size: u32) -> Spec {
 
 pub async fn run(shared: &Shared, plan: &Engines) -> Result<()> {
     // Each engine connects to every node.
-    let files = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
+    processes::allow_most_files()?;
     let home = shared.home()?;
     let mut system = System::start(Kind::Stream, shared, home.path()).await?;
     let admin = Client::builder().endpoints(system.endpoints()).deadline(Duration::from_secs(60)).connect().await?;

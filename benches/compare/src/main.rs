@@ -10,6 +10,7 @@ mod load;
 mod processes;
 mod queue;
 mod report;
+mod summary;
 mod systems;
 mod timeline;
 
@@ -28,6 +29,7 @@ use self::{
     processes::mib,
     queue::Queue,
     report::Row,
+    summary::Summary,
     systems::{Kind, Setup, System},
     timeline::Timeline,
 };
@@ -37,7 +39,7 @@ use self::{
 #[command(
     name = "scripts/bench",
     args_conflicts_with_subcommands = true,
-    after_help = "Examples:\n  scripts/bench --quick\n  scripts/bench --ops put,get --clients 256 --rounds 3\n  scripts/bench footprint\n  scripts/bench growth\n  scripts/bench timeline --minutes 30"
+    after_help = "Examples:\n  scripts/bench --quick\n  scripts/bench --ops put,get --clients 256 --rounds 3\n  scripts/bench summary --only put,find\n  scripts/bench footprint\n  scripts/bench growth\n  scripts/bench timeline --minutes 30"
 )]
 struct Options {
     #[command(subcommand)]
@@ -50,6 +52,8 @@ struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Other {
+    /// Measure the main figures for one table: calls beside etcd, NATS and PostgreSQL, bulk load, disk, memory and growth
+    Summary(Summary),
     /// Measure memory, disk space, and the time of a restart
     Footprint(Footprint),
     /// Measure how the cost of puts and gets grows with value size, clients, nodes, records and watchers
@@ -142,6 +146,7 @@ async fn main() -> ExitCode {
     let measured = async {
         match &other {
             None => measure(&shared, speed).await,
+            Some(Other::Summary(plan)) => summary::run(&shared, plan).await,
             Some(Other::Footprint(plan)) => footprint::run(&shared, plan).await,
             Some(Other::Growth(plan)) => growth::run(&shared, plan).await,
             Some(Other::Queue(plan)) => queue::run(&shared, plan).await,

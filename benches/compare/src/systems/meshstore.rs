@@ -1,9 +1,19 @@
 //! meshstore, through its own client.
 
-use std::{collections::VecDeque, fs, ops::Range, path::Path, process::Command, time::Duration};
+use std::{
+    collections::VecDeque,
+    fs,
+    io::{Cursor, Write},
+    ops::Range,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
 
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
+use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use futures_util::{TryStreamExt, future::try_join_all, stream};
 use meshstore::{
@@ -11,6 +21,11 @@ use meshstore::{
     client::{
         Declaration, Delivery, Documents, Filter, IndexSpec, Mailbox, Operator, Set, SortField, Transacted, Value,
     },
+    contract::{
+        Remote,
+        transfer::{self, IfExists},
+    },
+    limits::{WATCH_PROGRESS_MAX_MS, WATCHES_PER_CONNECTION},
     model::{
         ReadMode,
         mesh::{Condition, Message, PageRequest, RecordId, Transaction},
@@ -46,6 +61,7 @@ pub struct Meshstore {
     clients: Vec<Store>,
     endpoints: Vec<String>,
     http: Vec<String>,
+    directories: Vec<PathBuf>,
 }
 
 /// How a cluster is set up.
@@ -90,10 +106,13 @@ pub async fn start(binary: &Path, home: &Path, kind: Kind, setup: Setup) -> Resu
     }
     let file = home.join("cluster.toml");
     fs::write(&file, config)?;
+    let mut directories = Vec::new();
     for id in 1..=setup.nodes {
         let mut command = Command::new(binary);
         command.arg("serve").arg("--config").arg(&file).args(["--node", &id.to_string(), "--data"]);
-        command.arg(home.join(format!("node-{id}")));
+        let directory = home.join(format!("node-{id}"));
+        command.arg(&directory);
+        directories.push(directory);
         nodes.spawn(&format!("node-{id}"), command)?;
     }
     let ready = || async {
@@ -109,7 +128,7 @@ pub async fn start(binary: &Path, home: &Path, kind: Kind, setup: Setup) -> Resu
     for _ in 0..CONNECTIONS {
         clients.push(Store::builder().endpoints(&endpoints).streaming(kind != Kind::Unary).connect().await?);
     }
-    Ok((nodes, Meshstore { clients, endpoints, http }))
+    Ok((nodes, Meshstore { clients, endpoints, http, directories }))
 }
 
 impl Meshstore {
@@ -137,6 +156,40 @@ impl Meshstore {
         stream::iter(parts(count, value_bytes).map(Ok)).try_for_each_concurrent(FILL_CALLS, write).await
     }
 
+    /// Imports an [`export_file`], as the command line client does.
+    pub async fn import(&self, file: &[u8]) -> Result<()> {
+        let storage = Remote::new(self.client(0)?.0.with_deadline(PATIENCE));
+        transfer::import(&storage, BYTES_NAMESPACE, &mut Cursor::new(file), IfExists::Fail, &mut |_| {}).await?;
+        Ok(())
+    }
+
+    /// Starts `count` watches on connections of their own, each of one key of the state that nobody writes.
+    pub async fn watch_other_keys(&self, count: u64) -> Result<Vec<Box<dyn Events>>> {
+        let numbers: Vec<u64> = (0..count).collect();
+        let mut watches: Vec<Box<dyn Events>> = Vec::new();
+        for numbers in numbers.chunks(WATCHES_PER_CONNECTION) {
+            let client = Store::connect(&self.endpoints).await?;
+            for number in numbers {
+                let watch = client.watch(Target::State(Keys::One(format!("watched/{number:08}"))));
+                // Progress events cost by the second and not by the put, and would keep the nodes from ever being idle.
+                let watch = watch.progress(Duration::from_millis(WATCH_PROGRESS_MAX_MS));
+                watches.push(Box::new(WatchEvents(watch.start().await?, VecDeque::new())));
+            }
+        }
+        Ok(watches)
+    }
+
+    /// Number of watches that the nodes serve.
+    pub async fn watchers(&self) -> Result<u64> {
+        Ok(self.metrics().await?.iter().map(|page| metric(page, "meshstore_watchers")).sum())
+    }
+
+    /// Disk space that all nodes hold in reserve, in bytes.
+    pub fn reserve_bytes(&self) -> Result<u64> {
+        let size = |directory: &PathBuf| Ok(fs::metadata(directory.join("reserve"))?.blocks() * 512);
+        self.directories.iter().map(size).sum()
+    }
+
     pub async fn syncs(&self) -> Result<u64> {
         Ok(self.metrics().await?.iter().map(|page| metric(page, "meshstore_log_syncs_total")).sum())
     }
@@ -154,6 +207,17 @@ impl Meshstore {
     async fn metrics(&self) -> Result<Vec<String>> {
         try_join_all(self.http.iter().map(|address| page(address, "/metrics"))).await
     }
+}
+
+/// What an export of `count` records of [`Data::Namespace`] contains.
+pub fn export_file(count: u64, value_bytes: usize) -> Result<Vec<u8>> {
+    let mut file = Vec::new();
+    writeln!(file, r#"{{"meshstore_export":1,"namespace":"{BYTES_NAMESPACE}","revision":1}}"#)?;
+    for number in 0..count {
+        writeln!(file, r#"{{"key":"{}","bytes":"{}"}}"#, key(number), STANDARD.encode(value(number, value_bytes)))?;
+    }
+    writeln!(file, r#"{{"end":true,"values":{count}}}"#)?;
+    Ok(file)
 }
 
 /// Writes the records with these numbers in one call.

@@ -18,7 +18,7 @@ use clap::ValueEnum;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-pub use self::meshstore::Setup;
+pub use self::meshstore::{Setup, export_file};
 use crate::{
     Shared,
     load::{Cost, Data, Op, Turn},
@@ -253,6 +253,14 @@ impl System {
             (Target::Postgres(postgres), Data::Documents) => postgres.fill("documents", count, value_bytes).await,
             (Target::Postgres(postgres), Data::Json) => postgres.fill("unindexed", count, value_bytes).await,
             _ => bail!("this system cannot be filled with {data:?}"),
+        }
+    }
+
+    /// The cluster, for what only meshstore does.
+    pub fn meshstore(&self) -> Result<&meshstore::Meshstore> {
+        match &self.target {
+            Target::Meshstore(meshstore) => Ok(meshstore),
+            _ => bail!("this system is not meshstore"),
         }
     }
 

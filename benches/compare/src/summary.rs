@@ -1,0 +1,484 @@
+//! The main figures in one table: calls beside etcd, NATS and PostgreSQL, bulk load, disk, memory, and what makes a put cost more.
+//!
+//! Each row starts the systems that it compares, so it can be measured alone. They are filled once, and take turns round by round:
+//! the speed of a machine drifts, and filling takes longer than measuring. While one is measured the others are idle.
+
+use std::{fs, time::Duration};
+
+use anyhow::{Context, Result, bail, ensure};
+use clap::ValueEnum;
+use tempfile::TempDir;
+
+use crate::{
+    Shared,
+    load::{self, GROUP, Op, Plan, Rate},
+    one,
+    processes::{self, mib},
+    queue,
+    report::{self, Row, median, spread},
+    systems::{Kind, Setup, System, export_file},
+};
+
+const VALUE_BYTES: usize = 256;
+/// Text of the documents that are scanned and counted. With their other fields they have about 110 bytes.
+const SHORT_TEXT_BYTES: usize = 32;
+/// The usual number of records.
+const RECORDS: u64 = 100_000;
+const MILLION: u64 = 1_000_000;
+/// Number of clients where it does not vary.
+const CLIENTS: u32 = 64;
+const CONSUMERS: u32 = 8;
+const WATCHERS: u64 = 5_000;
+
+const HEAD: &str = "| row | case | meshstore | beside | ratio | notes |\n|---|---|---:|---:|---:|---|";
+
+/// Which rows, and how long.
+#[derive(Debug, clap::Args)]
+pub struct Summary {
+    /// Rows to measure [default: all]
+    #[arg(long, value_delimiter = ',', value_name = "ROW")]
+    only: Vec<Topic>,
+    /// Number of rounds; the table has the medians
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    rounds: u32,
+    /// Duration of each measurement of writes in seconds, after a warm-up of a fifth of it. Reads take half as long
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..))]
+    seconds: u64,
+    /// Percentage of the usual numbers of records and watchers, to try the rows quickly
+    #[arg(long, default_value_t = 100, value_name = "PERCENT", value_parser = clap::value_parser!(u64).range(1..=100))]
+    scale: u64,
+}
+
+/// A row of the table. It has a line for each of its cases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Topic {
+    /// Puts of 1, 64 and 256 clients, beside etcd
+    Put,
+    /// Puts of 64 and 256 clients by plain gRPC and by etcd's API, beside etcd
+    PutGrpc,
+    /// Linearizable gets of 1, 64 and 256 clients, beside etcd
+    Get,
+    /// Linearizable gets of 64 and 256 clients by plain gRPC and by etcd's API, beside etcd
+    GetGrpc,
+    /// 1 and 64 clients store messages, beside PostgreSQL
+    Message,
+    /// 1 and 64 clients insert documents, beside PostgreSQL
+    Insert,
+    /// 1 and 64 clients find 10 of 100,000 documents, also with lease reads, beside PostgreSQL
+    Find,
+    /// 64 clients send, and 8 receive and acknowledge, beside the better of NATS and PostgreSQL
+    Queue,
+    /// The time of a scan of 100,000 values, beside PostgreSQL
+    Scan,
+    /// The time of a count of 200,000 among a million documents by an index, on a single node
+    Count,
+    /// An import of a million values into a namespace
+    Bulk,
+    /// Disk space of a node after that import, without the reserve
+    Disk,
+    /// Memory of a single node with ten million values in a namespace, after random reads; one round
+    Memory,
+    /// Processor time of a put among a million values of a namespace, beside one among 100,000
+    RecordsNamespace,
+    /// The same in the state
+    RecordsState,
+    /// Processor time of a put beside 5,000 watchers of one other key each, and without them
+    Watchers,
+}
+
+impl Topic {
+    fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    /// The other systems that it runs.
+    fn peers(self) -> &'static [Kind] {
+        match self {
+            Self::Put | Self::PutGrpc | Self::Get | Self::GetGrpc => &[Kind::Etcd],
+            Self::Message | Self::Insert | Self::Find | Self::Scan => &[Kind::Postgres],
+            Self::Queue => &[Kind::JetStream, Kind::Postgres],
+            _ => &[],
+        }
+    }
+}
+
+pub async fn run(shared: &Shared, plan: &Summary) -> Result<()> {
+    let topics = if plan.only.is_empty() { Topic::value_variants() } else { &plan.only };
+    let kinds: Vec<Kind> = topics.iter().flat_map(|topic| topic.peers()).copied().chain([Kind::Stream]).collect();
+    let head = format!(
+        "# Summary\n\n`{}`\n\n{}\n\nThree nodes of each system unless a case says otherwise. Distinct random values of \
+         {VALUE_BYTES} bytes; a scan and a count read documents of about 110. Medians of {} rounds; in brackets the least and the \
+         most. The ratio is meshstore's figure divided by the one beside it. In the notes, *unpaid* is the rate without the \
+         background work, *servers* the processor time of all nodes for one call, and *load* that of the clients and \
+         watchers.\n\n{}\n\n{HEAD}",
+        report::command(),
+        shared.environment(&kinds)?,
+        plan.rounds,
+        report::METHOD,
+    );
+    processes::allow_most_files()?;
+    fs::create_dir_all(&shared.out)?;
+    let mut table = Table { shared, plan, text: String::new(), topic: Topic::Put, runs: 0, imports: Vec::new() };
+    table.print(&head)?;
+    let mut failed = Vec::new();
+    for topic in topics {
+        eprintln!("{}", topic.name());
+        // One failure must not cost the other rows of a long run.
+        if let Err(error) = table.measure(*topic).await {
+            eprintln!("{}: {error:#}", topic.name());
+            table.line(Line { case: "failed".into(), ..Line::default() })?;
+            failed.push(topic.name());
+        }
+    }
+    eprintln!("written: {}", shared.out.join("summary.md").display());
+    if !failed.is_empty() {
+        bail!("these rows have failed: {}", failed.join(", "));
+    }
+    Ok(())
+}
+
+/// The table while it is measured.
+struct Table<'a> {
+    shared: &'a Shared,
+    plan: &'a Summary,
+    text: String,
+    /// The row that is being measured.
+    topic: Topic,
+    /// Measurements so far; see [`Plan::run`].
+    runs: u64,
+    /// The imports so far, which two rows share.
+    imports: Vec<Import>,
+}
+
+/// A running system with its records.
+struct Cluster {
+    kind: Kind,
+    records: u64,
+    value_bytes: usize,
+    system: System,
+    /// After `system`, so that the nodes are killed before their files are deleted.
+    _home: TempDir,
+}
+
+struct Import {
+    rate: Rate,
+    /// Of one node, without its reserve.
+    disk_mib: f64,
+}
+
+impl Table<'_> {
+    async fn measure(&mut self, topic: Topic) -> Result<()> {
+        self.topic = topic;
+        let plain = [Kind::Unary, Kind::AsEtcd];
+        match topic {
+            Topic::Put => self.calls(Op::Put, &[Kind::Stream], &[1, 64, 256]).await,
+            Topic::PutGrpc => self.calls(Op::Put, &plain, &[64, 256]).await,
+            Topic::Get => self.calls(Op::Get, &[Kind::Stream], &[1, 64, 256]).await,
+            Topic::GetGrpc => self.calls(Op::Get, &plain, &[64, 256]).await,
+            Topic::Message => self.calls(Op::Message, &[Kind::Stream], &[1, 64]).await,
+            Topic::Insert => self.calls(Op::Insert, &[Kind::Stream], &[1, 64]).await,
+            Topic::Find => self.calls(Op::Find, &[Kind::Stream, Kind::Lease], &[1, 64]).await,
+            Topic::Queue => self.queue().await,
+            Topic::Scan => self.scan().await,
+            Topic::Count => self.count().await,
+            Topic::Bulk => self.bulk().await,
+            Topic::Disk => self.disk().await,
+            Topic::Memory => self.memory().await,
+            Topic::RecordsNamespace => self.records(Op::Set).await,
+            Topic::RecordsState => self.records(Op::Put).await,
+            Topic::Watchers => self.watchers().await,
+        }
+    }
+
+    /// The rates of several kinds of meshstore, beside the peer of the row.
+    async fn calls(&mut self, op: Op, kinds: &[Kind], clients: &[u32]) -> Result<()> {
+        let peer_kind = self.topic.peers().first().context("no peer")?;
+        let mut clusters = Vec::new();
+        for kind in kinds.iter().chain([peer_kind]) {
+            clusters.push(self.cluster(*kind, 3, op, RECORDS).await?);
+        }
+        for clients in clients {
+            let rows = self.rounds(&clusters, op, *clients).await?;
+            let (peer, ours) = rows.split_last().context("no peer")?;
+            for (kind, rows) in kinds.iter().zip(ours) {
+                let case = format!("{kind}, {clients} at once");
+                self.line(Line::of_rates(case, &rates(rows), *peer_kind, &rates(peer)))?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn queue(&mut self) -> Result<()> {
+        for batch in [1, 100] {
+            let seconds = Duration::from_secs(self.plan.seconds);
+            let load =
+                queue::Load { producers: CLIENTS, consumers: CONSUMERS, batch, value_bytes: VALUE_BYTES, seconds };
+            let mut all = [Kind::Stream, Kind::JetStream, Kind::Postgres].map(|kind| (kind, Vec::new()));
+            for _ in 0..self.plan.rounds {
+                for (kind, rates) in &mut all {
+                    let rate = queue::rate(self.shared, *kind, &load).await.with_context(|| format!("{kind}"))?;
+                    eprintln!("  {kind}: {rate:.0?}");
+                    rates.push(rate);
+                }
+            }
+            let [(_, ours), mut peers @ ..] = all;
+            peers.sort_by(|(_, a), (_, b)| per_second(a).median.total_cmp(&per_second(b).median));
+            let [(worse_kind, worse), (better_kind, better)] = peers;
+            let case = format!("{CLIENTS} senders, received up to {batch} at once");
+            let mut line = Line::of_rates(case, &ours, better_kind, &better);
+            line.notes += &format!("; {worse_kind} {}", per_second(&worse).text);
+            self.line(line)?;
+        }
+        Ok(())
+    }
+
+    async fn scan(&mut self) -> Result<()> {
+        let clusters = [
+            self.cluster(Kind::Stream, 3, Op::Scan, RECORDS).await?,
+            self.cluster(Kind::Postgres, 3, Op::Scan, RECORDS).await?,
+        ];
+        let [ours, peer] = pair(self.rounds(&clusters, Op::Scan, 1).await?)?;
+        self.line(Line {
+            case: format!("{} values", self.scaled(RECORDS)),
+            figure: Some(latency(&ours)),
+            beside: Some((Kind::Postgres.to_string(), latency(&peer))),
+            notes: format!("servers {} beside {}", servers(&rates(&ours)).text, servers(&rates(&peer)).text),
+        })
+    }
+
+    async fn count(&mut self) -> Result<()> {
+        let clusters = [self.cluster(Kind::Stream, 1, Op::Count, MILLION).await?];
+        let rows = self.rounds(&clusters, Op::Count, 1).await?.concat();
+        let documents = self.scaled(MILLION);
+        let case = format!("{} of {documents} documents, one node", documents / 5);
+        self.line(Line { case, figure: Some(latency(&rows)), ..Line::default() })
+    }
+
+    async fn bulk(&mut self) -> Result<()> {
+        self.import().await?;
+        let rates: Vec<Rate> = self.imports.iter().map(|import| import.rate).collect();
+        let case = format!("import of {} values", self.scaled(MILLION));
+        self.line(Line { case, figure: Some(per_second(&rates)), beside: None, notes: costs(&rates) })
+    }
+
+    async fn disk(&mut self) -> Result<()> {
+        self.import().await?;
+        let figure = Figure::of(self.imports.iter().map(|import| import.disk_mib), 0, "MiB");
+        let case = format!("a node with {} values, without the reserve", self.scaled(MILLION));
+        self.line(Line { case, figure: Some(figure), ..Line::default() })
+    }
+
+    /// Imports into a new cluster for each round, unless that was done before.
+    async fn import(&mut self) -> Result<()> {
+        let count = self.scaled(MILLION);
+        while self.imports.len() < self.plan.rounds as usize {
+            let file = export_file(count, VALUE_BYTES)?;
+            let home = self.shared.home()?;
+            let setup = self.setup();
+            let system = System::start_with(Kind::Stream, setup, self.shared, home.path()).await?;
+            system.settle().await?;
+            let meshstore = system.meshstore()?;
+            let ((), cost) = system.meter(meshstore.import(&file)).await?;
+            let rate = cost.rate(count as f64 / cost.elapsed.as_secs_f64(), count);
+            let disk_mib = mib(cost.used.disk_bytes - meshstore.reserve_bytes()?) / f64::from(setup.nodes);
+            eprintln!("  {rate:.0?}, {disk_mib:.0} MiB");
+            self.imports.push(Import { rate, disk_mib });
+        }
+        Ok(())
+    }
+
+    /// One node and one round, since filling three nodes even once would take a third of the whole run.
+    async fn memory(&mut self) -> Result<()> {
+        let cluster = self.cluster(Kind::Stream, 1, Op::Lookup, 10 * MILLION).await?;
+        let filled = cluster.system.usage().await?;
+        // The reads fill the caches.
+        self.once(&cluster, Op::Lookup, CLIENTS, 0).await?;
+        let read = cluster.system.usage().await?;
+        self.line(Line {
+            case: format!("{} values, one node", cluster.records),
+            figure: Some(Figure::of([mib(read.resident_bytes)], 0, "MiB")),
+            beside: None,
+            notes: format!(
+                "before the reads {:.0} MiB, peak {:.0} MiB",
+                mib(filled.resident_bytes),
+                mib(read.peak_bytes)
+            ),
+        })
+    }
+
+    async fn records(&mut self, op: Op) -> Result<()> {
+        let clusters =
+            [self.cluster(Kind::Stream, 3, op, MILLION).await?, self.cluster(Kind::Stream, 3, op, RECORDS).await?];
+        let [many, few] = pair(self.rounds(&clusters, op, CLIENTS).await?)?;
+        let case = format!("a put among {} records", self.scaled(MILLION));
+        self.line(Line::of_costs(case, &rates(&many), format!("among {}:", self.scaled(RECORDS)), &rates(&few)))
+    }
+
+    async fn watchers(&mut self) -> Result<()> {
+        let count = WATCHERS * self.plan.scale / 100;
+        let clusters = [
+            self.cluster(Kind::Stream, 3, Op::Put, RECORDS).await?,
+            self.cluster(Kind::Stream, 3, Op::Put, RECORDS).await?,
+        ];
+        let [Cluster { system, .. }, _] = &clusters;
+        let _watchers = load::drain(system.meshstore()?.watch_other_keys(count).await?);
+        system.settle().await?;
+        let [watched, alone] = pair(self.rounds(&clusters, Op::Put, CLIENTS).await?)?;
+        let served = system.meshstore()?.watchers().await?;
+        ensure!(served >= count, "only {served} of {count} watches have lasted");
+        let case = format!("a put beside {count} watchers of one other key each");
+        self.line(Line::of_costs(case, &rates(&watched), "without:".into(), &rates(&alone)))
+    }
+
+    /// Starts a system, fills it for an operation, and lets it settle.
+    async fn cluster(&self, kind: Kind, nodes: u32, op: Op, records: u64) -> Result<Cluster> {
+        let home = self.shared.home()?;
+        let records = self.scaled(records);
+        let value_bytes = if matches!(op, Op::Scan | Op::Count) { SHORT_TEXT_BYTES } else { VALUE_BYTES };
+        eprintln!("  starting {kind}");
+        let system = System::start_with(kind, Setup { nodes, ..self.setup() }, self.shared, home.path()).await;
+        let system = system.with_context(|| format!("cannot start {kind}"))?;
+        if let Some(data) = op.data() {
+            system.fill(data, records, value_bytes).await.with_context(|| format!("cannot fill {kind}"))?;
+        }
+        system.settle().await?;
+        Ok(Cluster { kind, records, value_bytes, system, _home: home })
+    }
+
+    fn setup(&self) -> Setup {
+        Setup::for_window(Duration::from_secs(self.plan.seconds))
+    }
+
+    /// Measures the clusters in turns. Returns the rounds of each.
+    async fn rounds(&mut self, clusters: &[Cluster], op: Op, clients: u32) -> Result<Vec<Vec<Row>>> {
+        let mut all = vec![Vec::new(); clusters.len()];
+        for round in 0..self.plan.rounds {
+            for (cluster, rows) in clusters.iter().zip(&mut all) {
+                rows.push(self.once(cluster, op, clients, round).await?);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Errors: also if a single call has failed, since the table has no column in which that would show.
+    async fn once(&mut self, cluster: &Cluster, op: Op, clients: u32, round: u32) -> Result<Row> {
+        let is_read = matches!(op, Op::Get | Op::Lookup | Op::Find | Op::Scan | Op::Count);
+        let seconds = Duration::from_secs(self.plan.seconds) / if is_read { 2 } else { 1 };
+        self.runs += 1;
+        let plan =
+            Plan { op, clients, keys: cluster.records, value_bytes: cluster.value_bytes, seconds, run: self.runs };
+        eprint!("  {:<22}", cluster.kind.name());
+        let row = one(&cluster.system, &plan, cluster.kind, round).await?;
+        ensure!(row.errors == 0, "{} calls of {} have failed", row.errors, cluster.kind);
+        Ok(row)
+    }
+
+    /// A number of records at the scale of this run, in whole groups.
+    fn scaled(&self, records: u64) -> u64 {
+        (records * self.plan.scale / 100).next_multiple_of(GROUP)
+    }
+
+    fn line(&mut self, line: Line) -> Result<()> {
+        let Line { case, figure, beside, notes } = line;
+        let ratio = figure.as_ref().zip(beside.as_ref()).map(|(ours, (_, other))| ours.median / other.median);
+        let ratio = ratio.map(|ratio| format!("{ratio:.2}")).unwrap_or_default();
+        let figure = figure.map(|figure| figure.text).unwrap_or_default();
+        let beside = beside.map(|(name, other)| format!("{name} {}", other.text)).unwrap_or_default();
+        self.print(&format!("| {} | {case} | {figure} | {beside} | {ratio} | {notes} |", self.topic.name()))
+    }
+
+    /// Prints at once, and keeps the file up to date, so that an interrupted run loses nothing.
+    fn print(&mut self, text: &str) -> Result<()> {
+        println!("{text}");
+        self.text += text;
+        self.text += "\n";
+        fs::write(self.shared.out.join("summary.md"), &self.text).context("cannot write the results")
+    }
+}
+
+/// A line of the table.
+#[derive(Default)]
+struct Line {
+    case: String,
+    figure: Option<Figure>,
+    /// What the figure is compared with, after its name.
+    beside: Option<(String, Figure)>,
+    notes: String,
+}
+
+impl Line {
+    /// Compares calls a second.
+    fn of_rates(case: String, ours: &[Rate], peer_kind: Kind, peer: &[Rate]) -> Self {
+        Self {
+            case,
+            figure: Some(per_second(ours)),
+            beside: Some((peer_kind.to_string(), per_second(peer))),
+            notes: format!("{}; {peer_kind}: {}", costs(ours), costs(peer)),
+        }
+    }
+
+    /// Compares the processor time of the servers.
+    fn of_costs(case: String, ours: &[Rate], other_name: String, other: &[Rate]) -> Self {
+        let note = |rates: &[Rate]| {
+            format!("{:.0}/s, load {:.0} µs", per_second(rates).median, middle(rates, |rate| rate.client_cpu_us))
+        };
+        Self {
+            case,
+            figure: Some(servers(ours)),
+            notes: format!("{}; {other_name} {}", note(ours), note(other)),
+            beside: Some((other_name, servers(other))),
+        }
+    }
+}
+
+/// The median of some rounds, and as text with its unit and their spread.
+struct Figure {
+    median: f64,
+    text: String,
+}
+
+impl Figure {
+    fn of(rounds: impl IntoIterator<Item = f64>, decimals: usize, unit: &str) -> Self {
+        let rounds: Vec<f64> = rounds.into_iter().collect();
+        let median = median(rounds.iter().copied()).unwrap_or_default();
+        let mut text = format!("{median:.decimals$} {unit}");
+        if rounds.len() > 1 {
+            let (least, most) = spread(rounds);
+            text += &format!(" ({least:.decimals$}..{most:.decimals$})");
+        }
+        Self { median, text }
+    }
+}
+
+fn per_second(rates: &[Rate]) -> Figure {
+    Figure::of(rates.iter().map(|rate| rate.per_second), 0, "a second")
+}
+
+fn servers(rates: &[Rate]) -> Figure {
+    Figure::of(rates.iter().map(|rate| rate.server_cpu_us), 0, "µs")
+}
+
+fn latency(rows: &[Row]) -> Figure {
+    Figure::of(rows.iter().map(|row| row.p50_us as f64 / 1_000.0), 1, "ms")
+}
+
+fn costs(rates: &[Rate]) -> String {
+    format!(
+        "unpaid {:.0}/s, servers {:.0} µs, load {:.0} µs",
+        middle(rates, |rate| rate.unpaid_per_second),
+        middle(rates, |rate| rate.server_cpu_us),
+        middle(rates, |rate| rate.client_cpu_us)
+    )
+}
+
+fn middle(rates: &[Rate], figure: fn(&Rate) -> f64) -> f64 {
+    median(rates.iter().map(figure)).unwrap_or_default()
+}
+
+fn rates(rows: &[Row]) -> Vec<Rate> {
+    rows.iter().map(|row| row.rate).collect()
+}
+
+fn pair(rounds: Vec<Vec<Row>>) -> Result<[Vec<Row>; 2]> {
+    rounds.try_into().ok().context("two clusters were measured")
+}

@@ -39,7 +39,7 @@ pub enum Kind {
     Meta = 5,
     /// Header of a run, base, snapshot or backup.
     FileHeader = 6,
-    /// A chunk of a run, base, snapshot or backup.
+    /// A block of a run, base, snapshot or backup.
     FileChunk = 7,
     /// Trailer of a run, base, snapshot or backup.
     FileTrailer = 8,
@@ -133,7 +133,7 @@ pub enum Kind {
     BackupLedger = 80,
     /// The claim of the node that is making a backup.
     BackupClaim = 81,
-    /// The map of the chunks of a run or base.
+    /// The map of the blocks of a run or base.
     FileMap = 82,
     /// A key against duplicates that a sender has used.
     DedupKey = 83,

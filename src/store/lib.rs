@@ -3,24 +3,24 @@
 //!
 //! The source of truth on disk is the Raft log (which lives elsewhere) and two kinds of checksummed, write-once files: *runs*,
 //! each the content of one flushed memtable, and one *base*, which holds everything up to a log position. A pointer file, the
-//! manifest, names them. sled serves as an index over these files for random reads; it can be deleted and rebuilt at any time, so
-//! nothing depends on its durability.
+//! manifest, names them. Reads use these files directly, through filters and a cache of their blocks. sled holds a copy of the
+//! mesh's own keyspaces for reads by key; it can be deleted and rebuilt at any time, so nothing depends on its durability.
 //!
 //! ```text
 //!  write ─► memtable ─freeze─► frozen tables ─flusher─► runs ─compactor─► base
-//!                                   └───────merger────► index (sled)
-//!  view(R) ◄─ memtables ≤ R, else the index, corrected by the undo of merges that R must not see
+//!                                                        └───────┬─────────┘
+//!  view(R) ◄─ memtables ≤ R, then the files ◄─ block cache ◄─────┴─merger─► index (sled)
 //! ```
 //!
-//! * The writer (apply) touches memory only. It freezes the memtable at a [`Checkpoint`] and continues with an empty one.
+//! * The writer (apply) only writes to memory. It freezes the memtable at a [`Checkpoint`] and continues with an empty one.
 //! * The [flusher](memtable::flush) writes a frozen table as a run once the log is durable up to the same position, so no run
-//!   ever holds what the log could still lose. After that the log may be purged up to there. The [merger](index::merger) writes
-//!   the table into the index, too. The [compactor](files::compact) joins files. All three are step functions, so that the
+//!   ever holds what the log could still lose. After that the log may be purged up to there. The [compactor](files::compact)
+//!   joins files, and the [merger](index::merger) brings the index up to date. All three are step functions, so that the
 //!   simulation can drive them.
 //! * A [`View`] shows one revision and blocks nobody; [`read`] explains why that is correct without locks.
 //! * A [`Snapshot`] is a list of files, merged while it streams. Run, base, snapshot and backup share [one format](mod@file).
-//! * Each [start](recovery::start) verifies or rebuilds the index. Damage in a data file is a fault that names file and offset;
-//!   damage in the index only costs the time of a rebuild, also when it is [found later](index::fallback).
+//! * After each [start](recovery::start) the files and the index are verified. Damage in a data file is a fault that names file
+//!   and offset; damage in the index only costs a rebuild in the background.
 //! * The first sync that fails stops the worker, and with it the node: after a failed sync, a later one that succeeds proves
 //!   nothing. A full disk is no such fault. Work that finds no room and has changed nothing is tried again later; a file whose
 //!   sync found no room is deleted and written anew, never synced again.

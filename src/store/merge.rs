@@ -49,19 +49,28 @@ impl Head for Next {
 /// Merges sorted sources, in each of which a key occurs once. Deletions are passed on, since only the caller knows whether older
 /// data lies below. Ends after an error.
 ///
-/// A source is not read ahead: behind the last pair that the caller wants, the index would read a whole page in vain.
+/// A source is not read ahead: behind the last pair that the caller wants, a file would read a whole block in vain.
 pub(crate) struct Merge<S, H = Pair> {
-    /// The sources that have not ended, newest first, each with what it has next if that was read. There are few, so the smallest
-    /// key is found by looking at all.
-    sources: Vec<(Option<H>, S)>,
+    /// Newest first.
+    sources: Vec<S>,
+    /// What the sources have next, in reverse order: the last one comes first.
+    heads: Vec<SourceHead<H>>,
+    /// The sources whose head was taken, by their position.
+    unread: Vec<usize>,
     /// Whether keys come in descending order.
     back: bool,
+}
+
+struct SourceHead<H> {
+    source: usize,
+    head: H,
 }
 
 impl<H: Head, S: Iterator<Item = Result<H, Fault>>> Merge<S, H> {
     /// Merges sources that are given newest first.
     pub(crate) fn new(sources: impl IntoIterator<Item = S>) -> Self {
-        Self { sources: sources.into_iter().map(|source| (None, source)).collect(), back: false }
+        let sources: Vec<S> = sources.into_iter().collect();
+        Self { heads: Vec::with_capacity(sources.len()), unread: (0..sources.len()).collect(), sources, back: false }
     }
 
     /// Like [`Merge::new`], for sources in descending order of keys.
@@ -69,22 +78,29 @@ impl<H: Head, S: Iterator<Item = Result<H, Fault>>> Merge<S, H> {
         Self { back: true, ..Self::new(sources) }
     }
 
+    /// Puts a head in its place. The search begins at the front, since the next key often comes from the same source again.
+    fn insert(&mut self, source: usize, head: H) {
+        let comes_later = |other: &SourceHead<H>| {
+            let by_key = other.head.key().cmp(head.key());
+            let by_key = if self.back { by_key.reverse() } else { by_key };
+            by_key.then(other.source.cmp(&source)).is_gt()
+        };
+        let place = self.heads.iter().rposition(comes_later).map_or(0, |later| later + 1);
+        self.heads.insert(place, SourceHead { source, head });
+    }
+
     fn next_pair(&mut self) -> Result<Option<Pair>, Fault> {
         loop {
-            for (head, source) in self.sources.iter_mut().filter(|(head, _)| head.is_none()) {
-                *head = source.next().transpose()?;
+            while let Some(source) = self.unread.pop() {
+                if let Some(head) = self.sources.get_mut(source).and_then(Iterator::next).transpose()? {
+                    self.insert(source, head);
+                }
             }
-            self.sources.retain(|(head, _)| head.is_some());
-            // `min_by` answers the first of equal keys, which is the newest.
-            let next = self.sources.iter_mut().map(|(head, _)| head).min_by(|a, b| {
-                let a = a.as_ref().map(Head::key);
-                let b = b.as_ref().map(Head::key);
-                if self.back { b.cmp(&a) } else { a.cmp(&b) }
-            });
-            let Some(head) = next.and_then(Option::take) else { return Ok(None) };
+            let Some(SourceHead { source, head }) = self.heads.pop() else { return Ok(None) };
+            self.unread.push(source);
             let Some(pair) = head.into_pair() else { continue };
-            for (head, _) in &mut self.sources {
-                head.take_if(|older| *older.key() == pair.0);
+            while let Some(older) = self.heads.pop_if(|older| *older.head.key() == pair.0) {
+                self.unread.push(older.source);
             }
             return Ok(Some(pair));
         }
@@ -97,7 +113,8 @@ impl<H: Head, S: Iterator<Item = Result<H, Fault>>> Iterator for Merge<S, H> {
     fn next(&mut self) -> Option<Self::Item> {
         let pair = self.next_pair();
         if pair.is_err() {
-            self.sources.clear();
+            self.heads.clear();
+            self.unread.clear();
         }
         pair.transpose()
     }

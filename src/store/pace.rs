@@ -7,10 +7,21 @@ use std::time::Duration;
 
 use meshstore_platform::{Clock, Step};
 
+use crate::index::engine::Pair;
+
+/// Bytes of pairs that a worker handles in one step, about.
+pub(crate) const STEP_BYTES: usize = 1 << 20;
+/// How soon to check again whether there is room. Nothing signals that space was freed.
+pub(crate) const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 /// Rest after a step, as a multiple of the time that the step took: the worker uses a quarter of a processor.
 const PAUSE_FACTOR: u32 = 3;
 /// The longest rest. A step that took very long was held up by a slow disk, or the machine was suspended.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
+
+/// The size of a pair as it stands in a block: two lengths, key and value.
+pub(crate) fn pair_bytes((key, value): &Pair) -> usize {
+    2 * size_of::<u32>() + key.len() + value.as_ref().map_or(0, |value| value.len())
+}
 
 /// Whether work that is done in steps needs another one.
 #[derive(Clone, Copy, PartialEq, Eq)]

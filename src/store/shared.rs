@@ -9,22 +9,15 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use meshstore_api::error::Fault;
 use meshstore_platform::{Environment, Signal};
 use tokio::sync::watch;
 
 use crate::{
-    EngineKind, Options,
-    checkpoint::Checkpoint,
-    files::{
-        Files,
-        format::{FileKind, Writer},
-        scrub::ScrubQueue,
-    },
-    index::reclaim::Reclaim,
+    Options,
+    files::Files,
     integrity::Auditor,
+    pace::Progress,
     read::{open_views::OpenViews, tables::Tables},
-    recovery::start::IndexLoader,
 };
 
 /// For this long after a start nothing is verified: replaying the log needs the processors and the disk.
@@ -35,32 +28,23 @@ pub(crate) struct Shared {
     pub(crate) environment: Environment,
     pub(crate) options: Options,
     pub(crate) auditor: Arc<dyn Auditor>,
-    pub(crate) files: Arc<Files>,
+    pub(crate) files: Files,
     /// The state that readers use. Only [`Shared::update`] replaces it.
     pub(crate) tables: ArcSwap<Tables>,
     update_lock: Mutex<()>,
     views: Mutex<OpenViews>,
-    /// The highest revision that is merged into the index completely.
-    pub(crate) merged_revision: AtomicU64,
-    /// Dropped scopes whose pairs are still in the index.
-    pub(crate) reclaim: Mutex<Reclaim>,
-    /// The revision of the newest scope drop that a compaction has carried out. Older views find that scope only in the index.
-    pub(crate) compacted_drop_revision: AtomicU64,
+    /// Tables that were replaced. They stay here until no reader has them, so that the flusher is the one who frees them.
+    retired: Mutex<Vec<Arc<Tables>>>,
     /// Whether a flush was requested.
     pub(crate) flush_requested: AtomicBool,
     /// When the active memtable became active, and when it was first written to, on the monotonic clock.
     pub(crate) ages: Mutex<Ages>,
-    /// Whether the disk is short of space, so that deletions are compacted at once.
+    /// Whether the disk is short of space, so that all space that can be freed is freed at once.
     pub(crate) short_of_space: AtomicBool,
-    /// Whether the runs may hold tombstones that no compaction has seen.
-    pub(crate) has_tombstones: AtomicBool,
-    /// Whether a scope was dropped since the memtable was last frozen.
-    pub(crate) scope_dropped: AtomicBool,
-    /// Whether an index is being verified or built beside the current one. Compaction pauses meanwhile.
-    pub(crate) rebuilding: AtomicBool,
-    /// Progress of the index verification or build, in per cent.
-    pub(crate) index_percent: AtomicU8,
-    pub(crate) scrub_queue: ScrubQueue,
+    /// Whether the index is being verified or built.
+    pub(crate) index_pending: AtomicBool,
+    /// How much of the files the scrub has read, in per cent.
+    pub(crate) scrubbed_percent: AtomicU8,
     /// When the store was opened, on the monotonic clock.
     opened_at: Duration,
     /// Bytes written so far by the compaction under way.
@@ -81,41 +65,28 @@ pub(crate) struct Ages {
 }
 
 impl Shared {
-    /// A store whose initial content is `tables` and `files`.
-    pub(crate) fn new(
-        environment: Environment,
-        options: Options,
-        auditor: Arc<dyn Auditor>,
-        files: Arc<Files>,
-        tables: Tables,
-        reclaim: Reclaim,
-        merger: Signal,
-    ) -> Self {
-        let revision = files.set().checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.revision);
+    /// A store whose initial content is that of the files.
+    pub(crate) fn new(environment: Environment, options: Options, auditor: Arc<dyn Auditor>, files: Files) -> Self {
+        let set = files.set();
         let active_since = environment.clock.monotonic();
         Self {
             environment,
             options,
             auditor,
             files,
-            tables: ArcSwap::from_pointee(tables),
+            views: Mutex::new(OpenViews::new(set.revision())),
+            tables: ArcSwap::from_pointee(Tables::new(set)),
             update_lock: Mutex::default(),
-            views: Mutex::new(OpenViews::new(revision)),
-            merged_revision: AtomicU64::new(revision),
-            reclaim: Mutex::new(reclaim),
-            compacted_drop_revision: AtomicU64::new(0),
+            retired: Mutex::default(),
             flush_requested: AtomicBool::new(false),
             ages: Mutex::new(Ages { active_since, written_since: None }),
             short_of_space: AtomicBool::new(false),
-            has_tombstones: AtomicBool::new(true),
-            scope_dropped: AtomicBool::new(false),
-            rebuilding: AtomicBool::new(false),
-            index_percent: AtomicU8::new(0),
-            scrub_queue: ScrubQueue::default(),
+            index_pending: AtomicBool::new(true),
+            scrubbed_percent: AtomicU8::new(100),
             opened_at: active_since,
             compacting_bytes: AtomicU64::new(0),
             flusher: Signal::default(),
-            merger,
+            merger: Signal::default(),
             compactor: Signal::default(),
             closing: AtomicBool::new(false),
             ended_workers: watch::Sender::new(0),
@@ -126,17 +97,8 @@ impl Shared {
         self.views.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What opens and builds indexes.
-    pub(crate) fn index_loader(&self) -> IndexLoader<'_> {
-        let Self { environment, options, auditor, files, merger, .. } = self;
-        IndexLoader { environment, options, auditor, files, merger }
-    }
-
-    /// Begins a data file. An index in memory is built at each start, so only one on disk has a use for maps.
-    pub(crate) fn create_file(&self, number: u64, kind: FileKind, checkpoint: &Checkpoint) -> Result<Writer, Fault> {
-        let files = &self.files;
-        let writer = Writer::create(&files.disk, &files.path(number, kind), kind, files.cluster, checkpoint)?;
-        Ok(if self.options.engine == EngineKind::Sled { writer.with_map() } else { writer })
+    fn retired(&self) -> MutexGuard<'_, Vec<Arc<Tables>>> {
+        self.retired.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// How long the verification still has to wait.
@@ -144,24 +106,24 @@ impl Shared {
         (self.opened_at + VERIFICATION_DELAY).checked_sub(self.environment.clock.monotonic())
     }
 
-    /// Notes that the index is verified or built up to this key.
-    pub(crate) fn note_index_progress(&self, key: &[u8]) {
-        if let Some(direct) = self.tables.load().index.standby.get() {
-            self.index_percent.store(direct.percent_before(key), Ordering::Relaxed);
-        }
-    }
-
     /// How much of the files and the index has been verified, in per cent.
     pub(crate) fn verified_percent(&self) -> u8 {
-        match self.tables.load().index.standby.get() {
-            Some(_) => self.index_percent.load(Ordering::Relaxed).min(99),
-            None if self.scrub_queue.is_empty() => 100,
-            None => 99,
-        }
+        let at_most = if self.index_pending.load(Ordering::Acquire) { 99 } else { 100 };
+        self.scrubbed_percent.load(Ordering::Acquire).min(at_most)
     }
 
     pub(crate) fn is_closing(&self) -> bool {
         self.closing.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn is_short_of_space(&self) -> bool {
+        self.short_of_space.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn wake_workers(&self) {
+        for signal in [&self.flusher, &self.merger, &self.compactor] {
+            signal.raise();
+        }
     }
 
     /// Replaces the readers' state by a changed copy. Concurrent changes are serialized.
@@ -169,66 +131,56 @@ impl Shared {
         let _one_at_a_time = self.update_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let mut tables = Tables::clone(&self.tables.load());
         change(&mut tables);
-        self.tables.store(Arc::new(tables));
+        let replaced = self.tables.swap(Arc::new(tables));
+        self.retired().push(replaced);
+        self.flusher.raise();
     }
 
-    /// Tells the index `index` that its files have changed, which matters if it reads them directly.
-    pub(crate) fn refresh_files(&self, index: u64) -> Result<(), Fault> {
-        let tables = self.tables.load();
-        if tables.index_number == index { tables.index.standby.refresh_files(&self.files, index) } else { Ok(()) }
-    }
-
-    /// Drops merged memtables and undo tables that no open view needs.
-    pub(crate) fn release_unused(&self) {
-        let tables = self.tables.load();
-        let views = self.views();
-        // A merged table is needed by views of revisions within it, since the index no longer has their versions. An undo table
-        // is needed by views older than its merge.
-        let unused_tables: Vec<_> = tables
-            .frozen
-            .iter()
-            .filter(|frozen| {
-                let from = frozen.table.lowest().unwrap_or(u64::MAX);
-                frozen.is_merged() && !views.any_within(from, frozen.checkpoint.revision)
-            })
-            .cloned()
-            .collect();
-        let unused_undo: Vec<_> = tables
-            .undo
-            .iter()
-            .filter(|undo| !undo.merging.load(Ordering::Acquire) && !views.any_within(0, undo.revision))
-            .cloned()
-            .collect();
-        drop(views);
-        if unused_tables.is_empty() && unused_undo.is_empty() {
-            return;
-        }
-        // No view can start to need them before the update: views of such old revisions can no longer be opened.
+    /// Gives readers the files of the last commit, in place of the memtables that those hold. Does nothing while a snapshot is
+    /// being installed.
+    pub(crate) fn publish_files(&self) {
         self.update(|tables| {
-            tables.frozen.retain(|frozen| !unused_tables.iter().any(|unused| Arc::ptr_eq(unused, frozen)));
-            tables.undo.retain(|undo| !unused_undo.iter().any(|unused| Arc::ptr_eq(unused, undo)));
+            let files = self.files.set();
+            if files.generation == tables.files.generation {
+                self.views().overtake(tables, files.revision());
+                tables.frozen.retain(|frozen| !files.has_reached(&frozen.checkpoint));
+                tables.files = files;
+            }
         });
     }
 
-    /// Enforces the bound on memory held for views, by ending the oldest ones.
-    pub(crate) fn enforce_undo_limit(&self) {
-        let bound = self.options.undo_bytes.saturating_add(self.options.flush_bytes);
-        loop {
-            let newest = {
-                let tables = self.tables.load();
-                if tables.held_for_views() <= bound {
-                    return;
-                }
-                let undo = tables.undo.iter().map(|undo| undo.revision);
-                let merged = tables.frozen.iter().filter(|frozen| frozen.is_merged());
-                undo.chain(merged.map(|frozen| frozen.checkpoint.revision)).max().unwrap_or(0)
-            };
-            if !self.views().end_oldest(newest) {
-                return;
-            }
-            tracing::warn!(bound, "old views kept too much data; ended the oldest one");
-            self.release_unused();
+    /// Frees the memtables, files and indexes that nobody needs any more. Unfinished if a reader still uses some of them.
+    pub(crate) fn release_unused(&self) -> Progress {
+        let mut retired = self.unpin();
+        retired.append(&mut self.retired());
+        // Nobody can come by a retired set any more, so a count of one stays one.
+        retired.retain(|tables| Arc::strong_count(tables) > 1);
+        if retired.is_empty() {
+            return Progress::Finished;
         }
+        self.retired().append(&mut retired);
+        Progress::Unfinished
+    }
+
+    /// Takes the pinned tables that no view needs, and those that cost too much, whose views are ended.
+    fn unpin(&self) -> Vec<Arc<Tables>> {
+        let mut views = self.views();
+        let mut unpinned = views.take_unused();
+        let bound = self.options.undo_bytes.saturating_add(self.options.flush_bytes);
+        while views.pinned_bytes() > bound
+            && let Some(tables) = views.end_oldest(|tables| tables.memtable_bytes() > 0)
+        {
+            tracing::warn!(bound, "old views kept too much data; ended the oldest ones");
+            unpinned.push(tables);
+        }
+        let keeps_garbage = |tables: &Tables| tables.files.newest_first().any(|file| file.guard.is_disposed());
+        while self.is_short_of_space()
+            && let Some(tables) = views.end_oldest(keeps_garbage)
+        {
+            tracing::warn!("old views kept files on a disk that is short of space; ended them");
+            unpinned.push(tables);
+        }
+        unpinned
     }
 }
 

@@ -16,8 +16,8 @@ use tokio::sync::watch;
 
 use crate::{
     checkpoint::Checkpoint,
-    files::{compact::Compactor, scrub},
-    index::{background_build::Rebuild, engine::Pair, merger::Merger},
+    files::compact::Compactor,
+    index::{engine::Pair, merger::Merger},
     integrity::Auditor,
     memtable::flush::Flusher,
     read::{
@@ -25,7 +25,7 @@ use crate::{
         tables::FrozenTable,
         view::{View, ViewError},
     },
-    recovery::start::{OpenedStore, start},
+    recovery::start::{OpenedFiles, is_small, start},
     shared::{Ages, Shared},
     snapshot::{
         Snapshot,
@@ -36,10 +36,10 @@ use crate::{
 /// An empty memtable is frozen this many times later than one that holds data. Nothing is saved by that flush; it only moves the
 /// checkpoint forward so that the log can be purged.
 const EMPTY_AGE_FACTOR: u32 = 10;
-/// The writer pauses when this many frozen tables wait to be merged, whatever their size.
+/// The writer pauses when this many frozen tables wait to be flushed, whatever their size.
 const MAX_FROZEN_TABLES: usize = 16;
 
-/// From this many unmerged tables on, no table is frozen because of its age alone: on a full disk, where none can be flushed,
+/// From this many frozen tables on, no table is frozen because of its age alone: on a full disk, where none can be flushed,
 /// their number would grow without end.
 const MAX_TABLES_FROZEN_BY_AGE: usize = 4;
 
@@ -49,7 +49,10 @@ const SUPERSEDED_DIVISOR: usize = 4;
 /// those writes are still in the log and would have to be replayed.
 const WRITTEN_FACTOR: usize = 4;
 
-/// Which index to use.
+/// The index gets this fraction (1/4) of the memory for caches, the blocks of the data files the rest.
+const INDEX_CACHE_DIVISOR: u64 = 4;
+
+/// Where the index is kept: the copy of messages, state, node state, routing, runtime configuration and topology for reads by key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EngineKind {
     /// sled, on disk.
@@ -67,7 +70,7 @@ pub struct Options {
     pub cluster: u128,
     /// Which index to use.
     pub engine: EngineKind,
-    /// Size of sled's cache, in bytes.
+    /// Memory for caches, in bytes: three quarters for blocks of the data files, one for sled.
     pub cache_bytes: u64,
     /// The memtable is frozen and flushed when it holds this many bytes.
     pub flush_bytes: usize,
@@ -75,7 +78,7 @@ pub struct Options {
     pub flush_after: Duration,
     /// How much may be kept in memory for open views, in bytes, beside one memtable.
     pub undo_bytes: usize,
-    /// Pairs that the merger writes to the index in one step. Smaller steps delay readers less.
+    /// Pairs that the merger writes to the index in one step. Smaller steps delay its readers less.
     pub merge_pairs: usize,
     /// Base and runs are joined once the runs together are larger than the base, and larger than this, in bytes.
     pub compact_bytes: u64,
@@ -92,7 +95,7 @@ impl Options {
             directory: directory.into(),
             cluster,
             engine: EngineKind::Sled,
-            cache_bytes: 16 << 20,
+            cache_bytes: 64 << 20,
             flush_bytes: 64 << 20,
             flush_after: Duration::from_secs(30),
             undo_bytes: 64 << 20,
@@ -101,6 +104,14 @@ impl Options {
             compact_runs: 8,
             floor_bytes: 0,
         }
+    }
+
+    pub(crate) fn index_cache_bytes(&self) -> u64 {
+        self.cache_bytes / INDEX_CACHE_DIVISOR
+    }
+
+    pub(crate) fn block_cache_bytes(&self) -> u64 {
+        self.cache_bytes - self.index_cache_bytes()
     }
 }
 
@@ -111,7 +122,7 @@ pub struct StoreStatus {
     pub engine: EngineKind,
     /// Size of the active memtable, in bytes.
     pub memtable_bytes: usize,
-    /// Memtables that wait to be flushed or merged.
+    /// Memtables that wait to be flushed.
     pub frozen_tables: usize,
     /// Size of these memtables, in bytes.
     pub frozen_bytes: usize,
@@ -131,13 +142,13 @@ pub struct StoreStatus {
     pub oldest_revision: u64,
     /// The log position of the newest file.
     pub flushed: Option<Position>,
-    /// How much of the files and the index is verified. Below 100, reads may use the data files, which is slower.
+    /// How much of the files and the index is verified. Reads do not wait for that.
     pub verified_percent: u8,
 }
 
 /// A store: bytes by key, versioned by revision. One writer, many readers. Cheap to clone.
 ///
-/// Functions that return `Result<_, Fault>` may read files, though what they need is nearly always in memory.
+/// Functions that return `Result<_, Fault>` may read a few blocks of files, if those are not cached.
 #[derive(Clone)]
 pub struct Store(Arc<Shared>);
 
@@ -154,25 +165,23 @@ impl Store {
         auditor: Arc<dyn Auditor>,
         durable: watch::Receiver<u64>,
     ) -> Result<(Self, Vec<NamedWorker>), Fault> {
-        let merger = Signal::default();
-        let OpenedStore { files, tables, reclaim, unverified } = start(environment, &options, &auditor, &merger)?;
-        let shared = Arc::new(Shared::new(environment.clone(), options, auditor, files, tables, reclaim, merger));
-        let rebuild = match unverified {
-            Some(set) => {
-                scrub::queue_all(&shared);
-                Rebuild::verifying(&shared, set)?
-            }
-            None => {
-                scrub::queue_unmapped(&shared);
-                Rebuild::default()
-            }
-        };
+        let OpenedFiles { files, is_scrubbed } = start(environment, &options, &*auditor)?;
+        let shared = Arc::new(Shared::new(environment.clone(), options, auditor, files));
+        let mut compactor = Compactor::new(shared.clone());
+        if !is_scrubbed {
+            compactor.begin_scrub()?;
+        }
+        let mut merger = Merger::new(shared.clone());
+        if is_small(shared.files.set().raw_bytes(), &shared.options) {
+            merger.prepare()?;
+        } else {
+            tracing::info!("reading directly from the files until the index is verified");
+        }
         let workers: Vec<NamedWorker> = vec![
             ("storage-flush", Box::new(Flusher::new(shared.clone(), durable)), shared.flusher.clone()),
-            ("storage-merge", Box::new(Merger::new(shared.clone(), rebuild)), shared.merger.clone()),
-            ("storage-compact", Box::new(Compactor::new(shared.clone())), shared.compactor.clone()),
+            ("storage-merge", Box::new(merger), shared.merger.clone()),
+            ("storage-compact", Box::new(compactor), shared.compactor.clone()),
         ];
-        shared.compactor.raise();
         Ok((Self(shared), workers))
     }
 
@@ -189,13 +198,13 @@ impl Store {
         StoreStatus {
             engine: self.0.options.engine,
             memtable_bytes: tables.active.bytes(),
-            frozen_tables: tables.unmerged().count(),
-            frozen_bytes: tables.unmerged().map(|frozen| frozen.table.bytes()).sum(),
+            frozen_tables: tables.frozen.len(),
+            frozen_bytes: tables.frozen_bytes(),
             runs: set.runs.len(),
             run_bytes: set.runs.iter().map(|run| run.bytes).sum(),
             base_bytes: set.base.as_ref().map_or(0, |base| base.bytes),
             compacting_bytes: self.0.compacting_bytes.load(Ordering::Acquire),
-            undo_bytes: tables.held_for_views(),
+            undo_bytes: views.pinned_bytes(),
             open_views: views.count(),
             oldest_revision: views.oldest(),
             flushed: set.checkpoint.as_ref().map(|checkpoint| checkpoint.position),
@@ -203,14 +212,12 @@ impl Store {
         }
     }
 
-    /// Stops the workers and closes the index; an index closed cleanly is marked as such for the next start. Memtables are not
+    /// Stops the workers and closes the index. Memtables are not
     /// flushed, since the log has their content. Later reads fail. Returns when the workers have ended, or were torn down with
     /// their runtime.
     pub async fn close(&self) {
         self.0.closing.store(true, Ordering::Release);
-        for signal in [&self.0.flusher, &self.0.merger, &self.0.compactor] {
-            signal.raise();
-        }
+        self.0.wake_workers();
         // Cannot fail: the sender lives in `self`.
         let _ = self.0.ended_workers.subscribe().wait_for(|ended_workers| *ended_workers >= 3).await;
     }
@@ -249,13 +256,13 @@ impl Store {
 
     /// The latest value of a key.
     pub fn get_latest(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        read::get(&self.0.tables, key, read::LATEST)
+        read::get(&self.0.tables.load(), key, read::LATEST)
     }
 
     /// Up to `limit` pairs with `start <= key < end` (`None`: to the last key), in order, with their latest values. Fewer only if
     /// there are no more.
     pub fn range_latest(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>, Fault> {
-        read::range(&self.0.tables, start, end, limit, read::LATEST, false)
+        read::range(&self.0.tables.load(), start, end, limit, read::LATEST, false)
     }
 
     /// Whether the writer should call [`Store::freeze`]: the memtable is large or old, or a flush was requested.
@@ -269,7 +276,7 @@ impl Store {
         if self.0.flush_requested.load(Ordering::Acquire) || is_large || log_is_long {
             return true;
         }
-        if tables.unmerged().count() >= MAX_TABLES_FROZEN_BY_AGE {
+        if tables.frozen.len() >= MAX_TABLES_FROZEN_BY_AGE {
             return false;
         }
         let Ages { active_since, written_since } = *ages.lock().unwrap_or_else(PoisonError::into_inner);
@@ -295,39 +302,36 @@ impl Store {
             // Nothing has happened since.
             return;
         }
-        let has_dropped_scope = self.0.scope_dropped.swap(false, Ordering::AcqRel);
         self.0.update(|tables| {
-            let table = std::mem::take(&mut tables.active);
-            tables.frozen.insert(0, Arc::new(FrozenTable::new(table, checkpoint, has_dropped_scope)));
+            let base_revision = tables.files.base.as_ref().map_or(0, |base| base.revision);
+            let next = Arc::new(tables.active.successor(checkpoint.revision, base_revision));
+            let table = std::mem::replace(&mut tables.active, next);
+            tables.frozen.insert(0, Arc::new(FrozenTable { table, checkpoint }));
         });
-        self.0.flusher.raise();
     }
 
-    /// Backpressure: whether the writer is so far ahead of the index that it should pause. Each step of the merger lets the
-    /// writer continue by as much, so a writer that is too fast is slowed down evenly instead of stalling for a whole merge.
+    /// Backpressure: whether the writer is so far ahead of the flusher that it should pause.
     pub fn is_backed_up(&self) -> bool {
         let tables = self.0.tables.load();
         let flush_bytes = self.0.options.flush_bytes;
-        tables.unmerged().count() >= MAX_FROZEN_TABLES
-            || tables.ahead_bytes() >= flush_bytes.saturating_add(flush_bytes / 2)
+        let unflushed_bytes = tables.memtable_bytes().saturating_sub(tables.active.superseded_bytes());
+        // With nothing frozen, the flusher has nothing to do and the writer need not wait for it.
+        let is_too_large = !tables.frozen.is_empty() && unflushed_bytes >= flush_bytes.saturating_add(flush_bytes / 2);
+        is_too_large || tables.frozen.len() >= MAX_FROZEN_TABLES
     }
 
-    /// Notes that a scope was dropped at this revision: later revisions do not read it, and nothing is written to it any more.
-    /// Its pairs (all keys with this prefix) are removed from the index gradually, once no open view is older.
-    pub fn forget_scope(&self, prefix: [u8; PREFIX_BYTES], dropped_at: u64) {
-        self.0.reclaim.lock().unwrap_or_else(PoisonError::into_inner).add(prefix, dropped_at);
-        self.0.scope_dropped.store(true, Ordering::Release);
-        self.0.merger.raise();
-    }
+    /// Does nothing. The store learns from the checkpoints which scopes are dropped, and compaction removes their pairs.
+    #[deprecated = "the store needs no notice of a dropped scope; remove the call"]
+    pub fn forget_scope(&self, _prefix: [u8; PREFIX_BYTES], _dropped_at: u64) {}
 
-    /// Makes a received snapshot the newest data on disk and builds its index, which takes minutes if there is much data: do not
+    /// Makes a received snapshot the newest data on disk. Syncs files: do not
     /// call this from an async task. Reads go on as before. Nothing may be written between this call and [`Store::install`].
     pub fn build(&self, received: Received) -> Result<Built, Fault> {
         received.build(&self.0)
     }
 
     /// Replaces the whole content by the snapshot, atomically. When it returns, all reads show the snapshot, and views that were
-    /// open have ended. Drop `Replaced` where nobody waits: that removes the old index.
+    /// open have ended. The old files stay until `Replaced` is dropped.
     pub fn install(&self, built: Built) -> (Checkpoint, Replaced) {
         built.install(&self.0)
     }
@@ -336,7 +340,7 @@ impl Store {
 /// For readers, snapshots and whoever requests flushes.
 impl Store {
     /// Opens a view at a revision that was written, or the checkpoint's. Errors: `TooOld` if versions of that revision may be
-    /// gone: a later merge into the index has begun, or superseded versions were dropped, and no view of it is open.
+    /// gone: a later revision was flushed, or superseded versions were dropped, and no view of it is open.
     pub fn view(&self, revision: u64) -> Result<View, ViewError> {
         View::open(self.0.clone(), revision)
     }
@@ -356,11 +360,11 @@ impl Store {
         self.0.flush_requested.store(true, Ordering::Release);
     }
 
-    /// Tells the store whether the disk is short of space. While it is, files with deletions are compacted at once, which frees
-    /// space, and not only when the runs have outgrown the base.
+    /// Tells the store whether the disk is short of space. While it is, the store frees what it can: it compacts files with
+    /// deletions at once, does without its index on disk, and ends views that keep old files.
     pub fn set_short_of_space(&self, short: bool) {
         if self.0.short_of_space.swap(short, Ordering::AcqRel) != short {
-            self.0.compactor.raise();
+            self.0.wake_workers();
         }
     }
 

@@ -60,6 +60,7 @@ struct Inner {
     operations: u64,
     syncs: u64,
     written: u64,
+    reads: u64,
     trace: Vec<String>,
 }
 
@@ -123,6 +124,7 @@ impl SimDisk {
             operations: 0,
             syncs: 0,
             written: 0,
+            reads: 0,
             trace: Vec::new(),
         })))
     }
@@ -191,6 +193,11 @@ impl SimDisk {
     /// Number of successful syncs of files so far.
     pub fn syncs(&self) -> u64 {
         self.inner().syncs
+    }
+
+    /// Number of reads so far.
+    pub fn reads(&self) -> u64 {
+        self.inner().reads
     }
 
     /// Number of bytes written so far.
@@ -615,6 +622,7 @@ impl SimFile {
 impl File for SimFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut inner = self.alive()?;
+        inner.reads += 1;
         let rest = inner.file(self.ino)?.live.get(offset as usize..).unwrap_or_default();
         let read = rest.len().min(buffer.len());
         buffer[..read].copy_from_slice(&rest[..read]);

@@ -1,6 +1,6 @@
 //! Pagination: pins the revisions for which somebody may ask for the next page soon.
 //!
-//! A page cursor holds nothing open, since whoever has it may never come back. But under load a revision is merged away
+//! A page cursor holds nothing open, since whoever has it may never come back. But under load a flush overtakes a revision
 //! within seconds, and a list of many pages would never come to its end. So after each page that has a next one, a node keeps
 //! a view of its revision open for a short time. Storage limits what that may cost.
 
@@ -74,8 +74,8 @@ mod tests {
         store
     }
 
-    /// Writes a revision and has it merged, so that no older one can be opened any more.
-    async fn merge(store: &Store, revision: u64) {
+    /// Writes a revision and has it flushed, so that no older one can be opened any more.
+    async fn flush(store: &Store, revision: u64) {
         store.write(revision, vec![(Bytes::from_static(b"key"), Some(revision.to_string().into()))]);
         let meta = Meta::default();
         store.freeze(Checkpoint {
@@ -86,7 +86,7 @@ mod tests {
             state_hash: meta.state_hash(),
             apply_version: meta.apply_version,
         });
-        // The workers are threads of their own, and tell nobody that a merge has begun.
+        // The workers are threads of their own, and tell nobody that readers have the new file.
         while store.status().oldest_revision < revision {
             std::thread::yield_now();
         }
@@ -98,11 +98,11 @@ mod tests {
         let store = open(home.path());
         let pages = PagedViews::default();
         let keep = |revision| pages.keep(revision, store.view(revision).unwrap());
-        merge(&store, 1).await;
+        flush(&store, 1).await;
         let page = store.view(1).unwrap();
         keep(page.revision());
         drop(page);
-        merge(&store, 2).await;
+        flush(&store, 2).await;
         tokio::time::advance(RETENTION / 2).await;
         pages.expire();
         let next = store.view(1).unwrap();
@@ -129,7 +129,7 @@ mod tests {
             keep(revision);
             tokio::time::advance(Duration::from_millis(1)).await;
         }
-        merge(&store, last + 1).await;
+        flush(&store, last + 1).await;
         assert!(store.view(1).is_err(), "the one that was kept first made room");
         assert!((2..=last).all(|revision| store.view(revision).is_ok()));
         pages.clear();

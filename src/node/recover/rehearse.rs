@@ -1,5 +1,4 @@
-//! A trial restore: makes a store from a backup, and reads all of it as a node would, by its index. (The base was verified
-//! when it was written; the index is what a restored node adds.)
+//! A trial restore: makes a store from a backup, and reads all of it as a node would, through the map of its base.
 
 use std::path::Path;
 
@@ -52,7 +51,7 @@ async fn restore(environment: &Environment, backup: BackupFile, storage: &Path) 
     Ok((contents, verified_pairs?))
 }
 
-/// Reads everything through the index, and compares it with the recorded counts and hashes. Returns the number of pairs.
+/// Reads everything through a view, and compares it with the recorded counts and hashes. Returns the number of pairs.
 fn verify(store: &Store, revision: u64, meta: &[u8]) -> Result<u64, Fault> {
     let to_fault = |error: meshstore_store::ViewError| Fault::new(error.to_string());
     let view = store.view(revision).map_err(to_fault)?;

@@ -91,7 +91,7 @@ pub struct Cluster {
 pub struct Storage {
     /// The engine of the index.
     pub engine: Engine,
-    /// Memory for the engine's cache, in bytes.
+    /// Memory for the caches of data files and index together, in bytes.
     pub cache_bytes: u64,
     /// The memtable is flushed when it holds this many bytes.
     pub flush_bytes: u64,
@@ -101,7 +101,7 @@ pub struct Storage {
     pub reserve_bytes: u64,
 }
 
-/// The index over the runs on disk.
+/// Where the index is kept: the copy of the mesh's keyspaces for reads by key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Engine {
     /// sled, on disk.

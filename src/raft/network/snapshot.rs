@@ -48,7 +48,7 @@ pub trait SnapshotReader: Send {
 const READ_AHEAD_CHUNKS: usize = 4;
 /// A receiver that takes nothing for so long is given up.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// After the last byte the receiver verifies, syncs, installs and indexes the snapshot. For this it has the time of one
+/// After the last byte the receiver verifies, syncs and installs the snapshot. For this it has the time of one
 /// chunk, and as long as the snapshot takes at this speed, in bytes per millisecond: that of small, compressed records on a
 /// busy disk. (A machine that is gone is noticed much sooner, by the connection's keep-alive.)
 const INSTALL_BYTES_PER_MS: u64 = 1 << 10;

@@ -197,6 +197,12 @@ impl Machine {
         self.inner.publisher.progress()
     }
 
+    /// A watch that changes only for some entries, after [`Machine::progress`] shows them: the first of a term, one that
+    /// brings the next expiry forward, and one at which the state's hash is checked. For jobs that most entries do not concern.
+    pub fn milestones(&self) -> watch::Receiver<()> {
+        self.inner.publisher.milestones()
+    }
+
     /// A watch on the revision at which locks or their queues changed last.
     pub fn locks(&self) -> watch::Receiver<u64> {
         self.inner.publisher.locks()
@@ -292,7 +298,6 @@ impl Machine {
                 let applied = apply(&mut core.state, &mut base, batch, log_id.index);
                 // After a fault the memtable may hold a part of this entry, so it must never be frozen.
                 let applied = applied.inspect_err(|_| core.last_frozen = core.applied)?;
-                self.forget_dropped(&applied.commits);
                 self.inner.checks.committed(&applied.commits);
                 if let Some(observer) = &self.inner.observer {
                     observer.committed(position_of(log_id), &applied.commits);
@@ -310,7 +315,7 @@ impl Machine {
             self.inner.checks.note(log_id.index, core.state.meta().state_hash());
         }
         let next_expiry_ms = core.state.next_expiry_ms(&base)?;
-        self.inner.publisher.publish(core.progress(next_expiry_ms), core.state.meta());
+        self.inner.publisher.publish(core.progress(next_expiry_ms), core.state.meta(), &self.inner.checks);
         if let Some(observer) = &self.inner.observer {
             observer.applied(core.state.meta().revision, commits);
         }
@@ -337,19 +342,6 @@ impl Machine {
         // Polls, because a flush has many steps and nothing signals the end of the last one.
         while (self.inner.store.is_backed_up() || is_held_up()) && !self.core().stopped {
             tokio::time::sleep(BACKED_UP_CHECK).await;
-        }
-    }
-
-    fn forget_dropped(&self, commits: &[Commit]) {
-        for commit in commits {
-            for change in &commit.changes {
-                if let meshstore_core::Change::ScopeDropped { scope } = change {
-                    self.inner.store.forget_scope(scope.prefix(), commit.revision);
-                    for derived in scope.derived() {
-                        self.inner.store.forget_scope(derived.prefix(), commit.revision);
-                    }
-                }
-            }
         }
     }
 
@@ -391,7 +383,7 @@ impl Machine {
         core.membership = StoredMembership::new(Some(applied), membership);
         core.applied = Some(applied);
         self.freeze(&mut core);
-        self.inner.publisher.publish(core.progress(None), core.state.meta());
+        self.inner.publisher.publish(core.progress(None), core.state.meta(), &self.inner.checks);
         Ok(())
     }
 
@@ -400,8 +392,7 @@ impl Machine {
         if self.core().stopped {
             return Err(Fault::new("the node has stopped"));
         }
-        // The index is built without the core's lock. That takes minutes for large data, and tasks that wait for the core
-        // would block all of Raft's threads, until the leader gave up the connection and sent everything again. openraft
+        // Without the core's lock: on a slow disk, tasks that wait for the core would block all of Raft's threads. openraft
         // applies nothing until this is done.
         let built = self.inner.store.build(received)?;
         let mut core = self.core();
@@ -413,7 +404,7 @@ impl Machine {
             features::check_known(reached)?;
         }
         let next_expiry_ms = core.state.next_expiry_ms(&base)?;
-        self.inner.publisher.publish(core.progress(next_expiry_ms), core.state.meta());
+        self.inner.publisher.publish(core.progress(next_expiry_ms), core.state.meta(), &self.inner.checks);
         if let Some(observer) = &self.inner.observer {
             observer.skipped(core.state.meta());
         }

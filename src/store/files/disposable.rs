@@ -40,6 +40,11 @@ impl Disposable {
         self.disposed.store(true, Ordering::Release);
     }
 
+    /// Whether it is marked to be removed.
+    pub(crate) fn is_disposed(&self) -> bool {
+        self.disposed.load(Ordering::Acquire)
+    }
+
     /// Takes back [`Disposable::dispose`].
     pub fn keep(&self) {
         self.disposed.store(false, Ordering::Release);
@@ -48,7 +53,7 @@ impl Disposable {
 
 impl Drop for Disposable {
     fn drop(&mut self) {
-        if !self.disposed.load(Ordering::Acquire) {
+        if !self.is_disposed() {
             return;
         }
         let removed =

@@ -25,7 +25,7 @@ pub(crate) struct Manifest {
     pub(crate) runs: Vec<ManifestEntry>,
     /// The number of the index.
     pub(crate) index: u64,
-    /// Whether the index was closed cleanly and not opened since.
+    /// Whether the store was closed cleanly and not opened since.
     pub(crate) clean: bool,
 }
 
@@ -37,8 +37,15 @@ pub(crate) struct ManifestEntry {
     pub(crate) number: u64,
     /// Its length in bytes.
     pub(crate) bytes: u64,
-    /// Whether the index holds all of its content, synced.
+    /// Whether the index holds all pairs of the file, of every keyspace. This program keeps no such index: it writes false, and
+    /// removes the index of a manifest that says true.
     pub(crate) indexed: bool,
+}
+
+impl ManifestEntry {
+    pub(crate) fn new(number: u64, bytes: u64) -> Self {
+        Self { number, bytes, indexed: false }
+    }
 }
 
 impl Manifest {

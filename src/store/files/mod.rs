@@ -1,20 +1,19 @@
-//! The set of files in the data directory: one base, the runs on top of it, and the number of the index built from them.
+//! The data files of a store, and the commits that change which of them count.
 //!
-//! All changes go through [`Files::commit`], one at a time: first the manifest is replaced, then the set that readers see. A file
-//! that was dropped from the set is removed when its last reader is done. A commit names the index that it was made for. If an
-//! install has replaced that index meanwhile, the commit is refused and its work thrown away.
+//! Commits happen one at a time: first the manifest is replaced, then the [`FileSet`] in memory. A commit names the generation
+//! that it was made for. If a snapshot has replaced all files meanwhile, the commit is refused and its work thrown away.
 
 pub(crate) mod compact;
 pub(crate) mod disposable;
 pub mod format;
 pub(crate) mod manifest;
 pub(crate) mod scrub;
+mod set;
 
 use std::{
-    collections::BTreeSet,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -24,103 +23,61 @@ use meshstore_api::{error::Fault, model::Position};
 use meshstore_platform::{Disk, Environment};
 use tokio::sync::watch;
 
+pub(crate) use self::set::{FileSet, StoredFile};
 use self::{
     disposable::Disposable,
-    format::{FileKind, MAPPED_BYTES, Map, Reader},
+    format::{BlockCache, FileKind, Map, MappedFile, Reader, SortedFile, Writer},
     manifest::{Manifest, ManifestEntry},
 };
 use crate::checkpoint::Checkpoint;
 
-/// A file of the set.
-pub(crate) struct StoredFile {
-    pub(crate) number: u64,
-    pub(crate) bytes: u64,
-    /// Whether the index holds all of its content, synced.
-    pub(crate) indexed: bool,
-    /// Shared by all copies of this entry. Removes the file when it was dropped from the set and nobody uses it.
-    pub(crate) guard: Arc<Disposable>,
-}
-
-impl StoredFile {
-    /// Whether it is large enough to have a saved [`Map`].
-    pub(crate) fn is_mapped(&self) -> bool {
-        self.bytes >= MAPPED_BYTES
-    }
-
-    /// To be called when the commit that was to add this file failed. If there was no room, no manifest names the file and it can
-    /// go; otherwise a manifest may name it, so it stays.
-    pub(crate) fn dispose_if_full(&self, fault: &Fault) {
-        if fault.is_full() {
-            self.guard.dispose();
-        }
-    }
-}
-
-/// The files as of one commit.
-#[derive(Default)]
-pub(crate) struct FileSet {
-    pub(crate) base: Option<Arc<StoredFile>>,
-    /// Oldest first.
-    pub(crate) runs: Vec<Arc<StoredFile>>,
-    /// The checkpoint of the newest file.
-    pub(crate) checkpoint: Option<Arc<Checkpoint>>,
-}
-
-impl Clone for FileSet {
-    fn clone(&self) -> Self {
-        Self { base: self.base.clone(), runs: self.runs.clone(), checkpoint: self.checkpoint.clone() }
-    }
-}
-
-impl FileSet {
-    /// All files, newest first, as [`crate::merge::Merge`] expects them.
-    pub(crate) fn newest_first(&self) -> impl Iterator<Item = &Arc<StoredFile>> {
-        self.runs.iter().rev().chain(&self.base)
-    }
-
-    /// Marks files as held by the index.
-    pub(crate) fn mark_indexed(&mut self, selects: impl Fn(u64) -> bool) {
-        for file in self.runs.iter_mut().chain(&mut self.base) {
-            if selects(file.number) && !file.indexed {
-                *file = Arc::new(StoredFile {
-                    number: file.number,
-                    bytes: file.bytes,
-                    indexed: true,
-                    guard: file.guard.clone(),
-                });
-            }
-        }
-    }
-
-    fn contains(&self, number: u64) -> bool {
-        self.newest_first().any(|file| file.number == number)
-    }
-}
-
-/// The last commit: number of the index, whether it was closed cleanly, and the files.
+/// What the manifest says.
 #[derive(Clone)]
 struct Committed {
+    set: FileSet,
+    /// The number of the index.
     index: u64,
+    /// Whether the store is closed cleanly.
     clean: bool,
-    set: Arc<FileSet>,
-    /// The files that the index on disk holds, while readers bypass it ([`Files::set_index_aside`]).
-    indexed_on_disk: Option<BTreeSet<u64>>,
     /// Set after a failed sync, when the state on disk is unknown. A later sync that succeeds would prove nothing.
     failed: Option<Fault>,
 }
 
-/// The data files of a store, and the manifest commits that change them.
+/// The data files of a store.
 pub(crate) struct Files {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) directory: PathBuf,
     pub(crate) cluster: u128,
+    cache: Arc<BlockCache>,
     next_number: AtomicU64,
+    /// Locked for the whole of a commit.
     committed: Mutex<Committed>,
+    /// The committed set, for those who must not wait for a commit.
     published: ArcSwap<FileSet>,
     flushed: watch::Sender<Option<Position>>,
 }
 
 impl Files {
+    /// The files of a manifest, which were opened with this cache.
+    pub(crate) fn new(
+        disk: Arc<dyn Disk>,
+        directory: PathBuf,
+        manifest: &Manifest,
+        set: FileSet,
+        cache: Arc<BlockCache>,
+    ) -> Self {
+        Self {
+            disk,
+            directory,
+            cluster: manifest.cluster,
+            cache,
+            next_number: AtomicU64::new(manifest.next_number),
+            flushed: watch::Sender::new(set.checkpoint.as_ref().map(|checkpoint| checkpoint.position)),
+            published: ArcSwap::from_pointee(set.clone()),
+            committed: Mutex::new(Committed { set, index: manifest.index, clean: manifest.clean, failed: None }),
+        }
+    }
+
     /// Free bytes on the file system of the directory.
     pub(crate) fn free_bytes(&self) -> Result<u64, Fault> {
         let free = self.disk.available_bytes(&self.directory);
@@ -131,38 +88,6 @@ impl Files {
     pub(crate) fn unreserved_bytes(&self) -> Result<u64, Fault> {
         let free = self.disk.unreserved_bytes(&self.directory);
         free.map_err(|error| Fault::io("measuring the free space of", &self.directory, &error))
-    }
-
-    /// Runs an operation of an index. An index opens its files itself and so cannot draw on the disk's reserve. If it finds no
-    /// room, some of the reserve is released and the operation repeated, until the reserve has nothing more to give.
-    pub(crate) fn retry_with_reserve<T>(&self, attempt: impl Fn() -> Result<T, Fault>) -> Result<T, Fault> {
-        loop {
-            match attempt() {
-                Err(fault) if fault.is_full() && self.disk.give_way(&self.directory) => {}
-                done => return done,
-            }
-        }
-    }
-
-    /// The set of files that a manifest lists.
-    pub(crate) fn new(disk: Arc<dyn Disk>, directory: PathBuf, manifest: &Manifest, set: FileSet) -> Self {
-        let set = Arc::new(set);
-        let flushed = watch::Sender::new(set.checkpoint.as_ref().map(|checkpoint| checkpoint.position));
-        Self {
-            disk,
-            directory,
-            cluster: manifest.cluster,
-            next_number: AtomicU64::new(manifest.next_number),
-            published: ArcSwap::new(set.clone()),
-            committed: Mutex::new(Committed {
-                index: manifest.index,
-                clean: manifest.clean,
-                set,
-                indexed_on_disk: None,
-                failed: None,
-            }),
-            flushed,
-        }
     }
 
     /// The files as of the last commit.
@@ -185,136 +110,134 @@ impl Files {
         self.directory.join(file_name(number, kind))
     }
 
-    /// Opens a file of the set for reading.
+    /// The path of the index that the manifest names, whether or not it exists.
+    pub(crate) fn index_path(&self) -> PathBuf {
+        self.directory.join(index_name(self.committed().index))
+    }
+
+    /// Begins a data file.
+    pub(crate) fn create(&self, number: u64, kind: FileKind, checkpoint: &Checkpoint) -> Result<Writer, Fault> {
+        Writer::create(&self.disk, &self.path(number, kind), kind, self.cluster, checkpoint)
+    }
+
+    /// Saves the map of a complete file, and opens the file. It is removed when it is dropped, unless a commit has added it.
+    pub(crate) fn open_new(&self, number: u64, revision: u64, file: MappedFile) -> Result<Arc<StoredFile>, Fault> {
+        let opened = open_stored(&self.disk, &self.cache, number, revision, file)?;
+        opened.map().save(&*self.disk, opened.guard.path())?;
+        Ok(opened)
+    }
+
+    /// Opens a file of the set to be read front to back.
     pub(crate) fn read(&self, file: &StoredFile) -> Result<Reader, Fault> {
         open_listed(&self.disk, file.guard.path(), self.cluster, file.bytes)
-    }
-
-    /// The number of the current index.
-    pub(crate) fn index(&self) -> u64 {
-        self.committed.lock().unwrap_or_else(PoisonError::into_inner).index
-    }
-
-    /// Changes the set durably, if the index is still `index`; otherwise nothing happens and the answer is false. If [there was
-    /// no room](Fault::is_full), nothing was changed. After any other fault the state on disk is unknown, and the node must stop.
-    pub(crate) fn commit(&self, index: u64, change: impl FnOnce(&mut FileSet)) -> Result<bool, Fault> {
-        self.commit_manifest(Some(index), |committed, set| {
-            change(set);
-            committed.clean = false;
-        })
-    }
-
-    /// Changes the set and declares a new index, whose number is returned.
-    pub(crate) fn commit_new_index(&self, change: impl FnOnce(&mut FileSet)) -> Result<u64, Fault> {
-        let index = self.new_number();
-        self.commit_manifest(None, |committed, set| {
-            change(set);
-            committed.index = index;
-            committed.clean = false;
-            committed.indexed_on_disk = None;
-        })?;
-        Ok(index)
-    }
-
-    /// The files as of the last commit, if the index still is `index`.
-    pub(crate) fn set_if_current(&self, index: u64) -> Option<Arc<FileSet>> {
-        let committed = self.committed.lock().unwrap_or_else(PoisonError::into_inner);
-        (committed.index == index).then(|| committed.set.clone())
-    }
-
-    /// Replaces the index `index` durably by the index `new`, which has the same content. False if `index` is no longer current.
-    pub(crate) fn commit_index(&self, index: u64, new: u64) -> Result<bool, Fault> {
-        self.commit_manifest(Some(index), |committed, _| {
-            committed.index = new;
-            committed.clean = false;
-            committed.indexed_on_disk = None;
-        })
-    }
-
-    /// Marks all files as indexed, because readers use them directly. Until an index is committed, the manifest goes on saying what
-    /// the index on disk holds, so that the next start knows what that one lacks.
-    pub(crate) fn set_index_aside(&self) {
-        let mut committed = self.committed.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut set = FileSet::clone(&committed.set);
-        committed.indexed_on_disk =
-            Some(set.newest_first().filter(|file| file.indexed).map(|file| file.number).collect());
-        set.mark_indexed(|_| true);
-        committed.set = Arc::new(set);
-        self.published.store(committed.set.clone());
     }
 
     /// Like [`Map::invalidate`], for damage in any of the files: the next start verifies all of them, whichever map it misses.
     pub(crate) fn invalidate_maps(&self, fault: Fault) -> Fault {
         let mut reported = fault.clone();
-        for file in self.set().newest_first().filter(|file| file.is_mapped()) {
+        for file in self.set().newest_first() {
             reported = Map::invalidate(&*self.disk, file.guard.path(), fault.clone());
         }
         reported
     }
 
-    /// Whether a commit has failed, so that the state on disk is unknown.
-    pub(crate) fn has_failed(&self) -> bool {
-        self.committed.lock().unwrap_or_else(PoisonError::into_inner).failed.is_some()
+    fn committed(&self) -> MutexGuard<'_, Committed> {
+        self.committed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The fault of files whose content differs from the totals in their checkpoint.
-    pub(crate) fn mismatch(&self, difference: &str) -> Fault {
-        let directory = self.directory.display();
-        Fault::damage(format!("the files in {directory} do not match their recorded counts and hashes: {difference}"))
-    }
-
-    /// Records durably whether the index is closed cleanly.
-    pub(crate) fn commit_clean(&self, clean: bool) -> Result<(), Fault> {
-        self.commit_manifest(None, |committed, _| committed.clean = clean).map(drop)
-    }
-
-    /// Writes a changed manifest, then publishes its set of files. False, with nothing changed, if `index` is given and is no
-    /// longer the current index.
-    fn commit_manifest(
-        &self,
-        index: Option<u64>,
-        change: impl FnOnce(&mut Committed, &mut FileSet),
-    ) -> Result<bool, Fault> {
-        let mut committed = self.committed.lock().unwrap_or_else(PoisonError::into_inner);
-        if index.is_some_and(|index| index != committed.index) {
-            return Ok(false);
+    /// Changes the set durably, if it is still of this generation; otherwise nothing happens. If [there was no
+    /// room](Fault::is_full), nothing was changed. After any other fault the state on disk is unknown, and the node must stop.
+    pub(crate) fn commit(&self, generation: u64, change: impl FnOnce(&mut FileSet)) -> Result<(), Fault> {
+        let committed = self.committed();
+        if committed.set.generation != generation {
+            return Ok(());
         }
+        self.replace_manifest(committed, |next| change(&mut next.set))
+    }
+
+    /// Replaces all files durably by this base, which begins a new generation.
+    pub(crate) fn commit_generation(&self, base: Arc<StoredFile>, checkpoint: Checkpoint) -> Result<(), Fault> {
+        self.replace_manifest(self.committed(), |next| {
+            next.set = FileSet {
+                generation: next.set.generation + 1,
+                base: Some(base),
+                runs: Vec::new(),
+                checkpoint: Some(Arc::new(checkpoint)),
+            };
+        })
+    }
+
+    /// Gives the index a new path, at which there is nothing yet.
+    pub(crate) fn commit_new_index(&self) -> Result<(), Fault> {
+        let index = self.new_number();
+        self.replace_manifest(self.committed(), |next| next.index = index)
+    }
+
+    /// Records durably that the store is closed cleanly. Any later commit takes that back.
+    pub(crate) fn commit_clean(&self) -> Result<(), Fault> {
+        self.replace_manifest(self.committed(), |next| next.clean = true)
+    }
+
+    /// Writes a changed manifest, then publishes its set of files.
+    fn replace_manifest(
+        &self,
+        mut committed: MutexGuard<'_, Committed>,
+        change: impl FnOnce(&mut Committed),
+    ) -> Result<(), Fault> {
         if let Some(fault) = &committed.failed {
             return Err(fault.clone());
         }
-        let before = committed.set.clone();
-        let mut set = FileSet::clone(&before);
-        let mut next = committed.clone();
-        change(&mut next, &mut set);
-        let listed = |file: &Arc<StoredFile>| {
-            let indexed = next.indexed_on_disk.as_ref().map_or(file.indexed, |on_disk| on_disk.contains(&file.number));
-            ManifestEntry { number: file.number, bytes: file.bytes, indexed }
-        };
+        let mut next = Committed { clean: false, ..committed.clone() };
+        change(&mut next);
+        let listed = |file: &Arc<StoredFile>| ManifestEntry::new(file.number, file.bytes);
         let manifest = Manifest {
             cluster: self.cluster,
             next_number: self.next_number.load(Ordering::Relaxed),
-            base: set.base.as_ref().map(listed),
-            runs: set.runs.iter().map(listed).collect(),
+            base: next.set.base.as_ref().map(listed),
+            runs: next.set.runs.iter().map(listed).collect(),
             index: next.index,
             clean: next.clean,
         };
-        if let Err(fault) = manifest.write(&self.disk, &self.directory) {
-            committed.failed = Some(fault.clone()).filter(|fault| !fault.is_full());
-            return Err(fault);
+        let written = manifest.write(&self.disk, &self.directory);
+        if written.as_ref().is_err_and(Fault::is_full) {
+            return written;
         }
-        for file in before.newest_first().filter(|file| !set.contains(file.number)) {
+        // Also after a failure, since the manifest on disk may be the new one.
+        next.set.newest_first().for_each(|file| file.guard.keep());
+        written.inspect_err(|fault| committed.failed = Some(fault.clone()))?;
+        for file in committed.set.newest_first().filter(|file| !next.set.contains(file.number)) {
             file.guard.dispose();
-            if file.is_mapped() {
-                Disposable::file(self.disk.clone(), Map::path(file.guard.path())).dispose();
-            }
         }
-        next.set = Arc::new(set);
-        self.published.store(next.set.clone());
+        self.published.store(Arc::new(next.set.clone()));
         let position = next.set.checkpoint.as_ref().map(|checkpoint| checkpoint.position);
         self.flushed.send_if_modified(|flushed| std::mem::replace(flushed, position) != position);
         *committed = next;
-        Ok(true)
+        Ok(())
     }
+}
+
+/// Opens a file for random reads.
+pub(crate) fn open_stored(
+    disk: &Arc<dyn Disk>,
+    cache: &Arc<BlockCache>,
+    number: u64,
+    revision: u64,
+    file: MappedFile,
+) -> Result<Arc<StoredFile>, Fault> {
+    let MappedFile { bytes, guard, map } = file;
+    let sorted = Arc::new(SortedFile::with_map(disk, guard.path(), map, number, Arc::clone(cache))?);
+    let map_guard = Disposable::file(Arc::clone(disk), Map::path(guard.path()));
+    Ok(Arc::new(StoredFile { number, bytes, revision, sorted, map_guard, guard }))
+}
+
+/// The name of the directory of the index with this number.
+pub(crate) fn index_name(number: u64) -> String {
+    format!("index-{number}")
+}
+
+/// Whether a file of this name is a run or a base.
+pub(crate) fn is_data(name: &str) -> bool {
+    name.ends_with(".run") || name.ends_with(".base")
 }
 
 /// The name of the file with this number.
@@ -343,5 +266,5 @@ pub fn holds_data(environment: &Environment, directory: &Path) -> Result<bool, F
         return Ok(false);
     }
     let names = environment.disk.list(directory).map_err(failed)?;
-    Ok(names.iter().any(|name| name.ends_with(".run") || name.ends_with(".base")))
+    Ok(names.iter().any(|name| is_data(name)))
 }

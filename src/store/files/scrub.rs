@@ -1,98 +1,61 @@
-//! Scrubbing: reads data files in the background, which verifies every checksum and count, and saves the maps that are missing.
+//! Scrubbing: reads all data files once after each start. That verifies every checksum and count, and compares key count, bytes
+//! and hash of each scope with the newest checkpoint.
 //!
-//! The compactor does this before any compaction. It reads all files after a start that did not, and files without a map: those
-//! of a snapshot, a backup, or a program that saves none.
+//! It happens after a clean shutdown, too, since a bit on the disk may flip while the node is down. A small store is scrubbed
+//! [before it serves](crate::recovery::start), a large one by the compactor while it serves.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::path::Path;
 
 use meshstore_api::error::Fault;
-use meshstore_platform::Step;
 
-use super::{
-    Files, StoredFile,
-    format::{Map, MapBuilder, Reader},
+use crate::{
+    checkpoint::Checkpoint,
+    index::engine::Pair,
+    integrity::{Audit, Auditor},
+    merge::Merge,
+    pace::{Progress, STEP_BYTES, pair_bytes},
 };
-use crate::{EngineKind, pace::Pace, shared::Shared};
 
-/// Chunks that one step reads.
-const STEP_CHUNKS: usize = 16;
+/// A scrub of some files, whose readers are of the type `R`.
+pub(crate) struct Scrub<R> {
+    pairs: Merge<R>,
+    integrity_check: Box<dyn Audit>,
+    /// The size of the pairs that were checked so far.
+    pub(crate) checked_bytes: u64,
+}
 
-/// The files that are still to be read.
-#[derive(Default)]
-pub(crate) struct ScrubQueue(Mutex<Vec<Arc<StoredFile>>>);
-
-impl ScrubQueue {
-    fn files(&self) -> MutexGuard<'_, Vec<Arc<StoredFile>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+impl<R: Iterator<Item = Result<Pair, Fault>>> Scrub<R> {
+    /// Begins to scrub the files of a store, given newest first, with the checkpoint of the newest.
+    pub(crate) fn begin(
+        readers: impl IntoIterator<Item = R>,
+        checkpoint: &Checkpoint,
+        auditor: &dyn Auditor,
+    ) -> Result<Self, Fault> {
+        Ok(Self { pairs: Merge::new(readers), integrity_check: auditor.begin(&checkpoint.meta)?, checked_bytes: 0 })
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.files().is_empty()
-    }
-}
-
-/// Queues all files for verification. Small ones are left out, since every start reads them.
-pub(crate) fn queue_all(shared: &Shared) {
-    *shared.scrub_queue.files() = shared.files.set().newest_first().filter(|file| file.is_mapped()).cloned().collect();
-}
-
-/// Queues the files that lack their map.
-pub(crate) fn queue_unmapped(shared: &Shared) {
-    if shared.options.engine == EngineKind::Sled {
-        let set = shared.files.set();
-        *shared.scrub_queue.files() =
-            set.newest_first().filter(|file| lacks_map(&shared.files, file)).cloned().collect();
-    }
-}
-
-fn lacks_map(files: &Files, file: &StoredFile) -> bool {
-    file.is_mapped() && Map::load(&*files.disk, file.guard.path()).is_none()
-}
-
-/// Verifies the queued files, a few chunks in each step.
-#[derive(Default)]
-pub(crate) struct Scrub(Option<FileScan>);
-
-struct FileScan {
-    number: u64,
-    reader: Reader,
-    mapper: MapBuilder,
-}
-
-impl Scrub {
-    /// Reads some chunks, and says when to go on; `None` if there are none to read. Errors: damage, with file and offset.
-    pub(crate) fn step(&mut self, shared: &Shared) -> Result<Option<Step>, Fault> {
-        let in_progress = self.0.take();
-        let next = shared.scrub_queue.files().first().cloned();
-        let Some(file) = next else { return Ok(None) };
-        if let Some(delay) = shared.verification_delay() {
-            return Ok(Some(Step::WaitFor(delay)));
+    /// Checks some pairs. Errors: damage, with file and offset.
+    pub(crate) fn step(&mut self) -> Result<Progress, Fault> {
+        let step_end = self.checked_bytes + STEP_BYTES as u64;
+        while self.checked_bytes < step_end {
+            let Some(pair) = self.pairs.next().transpose()? else { return Ok(Progress::Finished) };
+            self.checked_bytes += pair_bytes(&pair) as u64;
+            if let (key, Some(value)) = pair
+                && self.integrity_check.is_live(&key)
+            {
+                self.integrity_check.count(&key, &value)?;
+            }
         }
-        let clock = &*shared.environment.clock;
-        let pace = Pace::begin(clock);
-        let read = read(&shared.files, &file, in_progress.filter(|scan| scan.number == file.number));
-        self.0 = read.map_err(|fault| Map::invalidate(&*shared.files.disk, file.guard.path(), fault))?;
-        if self.0.is_none() {
-            shared.scrub_queue.files().retain(|queued| queued.number != file.number);
-        }
-        Ok(Some(pace.next(clock, false)))
+        Ok(Progress::Unfinished)
     }
-}
 
-/// Begins or continues to read a file; `None` at its end.
-fn read(files: &Files, file: &StoredFile, in_progress: Option<FileScan>) -> Result<Option<FileScan>, Fault> {
-    let mut scan = match in_progress {
-        Some(scan) => scan,
-        None => FileScan { number: file.number, reader: files.read(file)?, mapper: MapBuilder::default() },
-    };
-    let last_chunk = scan.mapper.chunks() + STEP_CHUNKS;
-    while scan.mapper.read(&mut scan.reader)? {
-        if scan.mapper.chunks() > last_chunk {
-            return Ok(Some(scan));
-        }
+    /// Compares the totals, after the last step. Errors: they differ, which is damage of the files in this directory.
+    pub(crate) fn finish(self, directory: &Path) -> Result<(), Fault> {
+        self.integrity_check.finish().map_err(|difference| {
+            let directory = directory.display();
+            Fault::damage(format!(
+                "the files in {directory} do not match their recorded counts and hashes: {difference}"
+            ))
+        })
     }
-    if lacks_map(files, file) {
-        scan.mapper.finish().save(&*files.disk, file.guard.path())?;
-    }
-    Ok(None)
 }

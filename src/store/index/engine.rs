@@ -1,7 +1,7 @@
-//! The interface of the index over the data files: an ordered map of bytes for random reads.
+//! The interface of the index: an ordered map of bytes.
 //!
-//! An index can be deleted and rebuilt from base and runs at any time. Implementations: [`sled`](super::sled) on disk,
-//! [`memory`](super::memory), and [`fallback`](super::fallback), which reads the data files themselves.
+//! An index can be deleted and rebuilt from base and runs at any time. Implementations: [`sled`](super::sled) on disk, and
+//! [`memory`](super::memory).
 
 use bytes::Bytes;
 use meshstore_api::error::Fault;
@@ -77,39 +77,4 @@ pub trait Engine: Send + Sync + 'static {
     }
     /// Gives up a broken engine without waiting for its threads, which may have died.
     fn abandon(self: Box<Self>) {}
-}
-
-/// Takes the place of an engine after the store was closed. Every call answers that it is closed.
-pub(crate) struct Closed;
-
-impl Closed {
-    fn fault<T>() -> Result<T, Fault> {
-        Err(Fault::closed("storage"))
-    }
-}
-
-impl Engine for Closed {
-    fn get(&self, _key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        Self::fault()
-    }
-
-    fn range(&self, _start: &[u8], _end: Option<&[u8]>, _limit: usize) -> Result<Page, Fault> {
-        Self::fault()
-    }
-
-    fn range_back(&self, _start: &[u8], _end: Option<&[u8]>, _limit: usize) -> Result<Page, Fault> {
-        Self::fault()
-    }
-
-    fn write(&self, _pairs: &[Pair]) -> Result<(), Fault> {
-        Self::fault()
-    }
-
-    fn sync(&self) -> Result<(), Fault> {
-        Self::fault()
-    }
-
-    fn close(self: Box<Self>) -> Result<(), Fault> {
-        Self::fault()
-    }
 }

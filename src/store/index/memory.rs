@@ -50,7 +50,7 @@ impl Engine for Memory {
     fn write(&self, pairs: &[Pair]) -> Result<(), Fault> {
         let mut map = self.0.write().unwrap_or_else(PoisonError::into_inner);
         for (key, value) in pairs {
-            // Copied, because a slice of a file's chunk would keep the whole chunk in memory.
+            // Copied, because a slice of a block would keep the whole block in memory.
             match value {
                 Some(value) => map.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)),
                 None => map.remove(key),

@@ -1,247 +1,253 @@
-//! The merger: writes flushed memtables into the index, in small steps beside the readers.
+//! The merger: keeps the index up to date with the data files, in small steps beside the readers.
 //!
-//! It merges one frozen table at a time, oldest first, once its run is on disk: plain writes of a few hundred pairs a step, with
-//! pauses while the writer is not far ahead, then one sync, then the manifest says that the index holds the run. If a view older
-//! than the table is open, the index's old value of each key is saved in an undo table first. When there is nothing to merge, it
-//! drops memory that no view needs any more and removes the pairs of dropped scopes. At shutdown it closes the index.
-//!
-//! On a full disk the merge waits where it is, and readers go on using the memtable. While readers use the data files instead of
-//! an index, the merger [gets one ready](super::background_build).
+//! Readers get an index only after a [pass](super::pass) has compared it with the files. One that a start has found usually lacks
+//! the newest runs; what differs is written, and a second pass must then find no difference. An index is thrown away if it breaks,
+//! if a snapshot has replaced the files, or if the disk is short of space. A new one is built when there is room for it.
 
 use std::{
-    ops::Bound,
-    sync::{Arc, PoisonError, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
-use bytes::Bytes;
-use meshstore_api::{error::Fault, model::key};
+use meshstore_api::error::Fault;
 use meshstore_platform::{Step, Worker};
 
-use super::{
-    background_build::Rebuild,
-    engine::{Closed, Pair},
-    reclaim::DroppedScope,
-};
+use super::{Index, engine::ROOM_BYTES, is_resident, pass::Pass};
 use crate::{
-    memtable::flush::DISK_FULL_RETRY,
+    EngineKind,
+    files::{FileSet, disposable::Disposable},
     pace::{Pace, Progress},
-    read::{
-        tables::{FrozenTable, Index, Tables},
-        undo::Undo,
-    },
+    read::tables::ReadyIndex,
     shared::{Shared, WorkerExitGuard},
 };
 
-/// Bytes of pairs that one step writes, about.
-const STEP_BYTES: usize = 1 << 20;
 /// How soon to check again whether the last reader has released an index that is to be closed.
 const CLOSE_POLL: Duration = Duration::from_millis(1);
+/// How soon to try again to build an index.
+const BUILD_RETRY: Duration = Duration::from_secs(5);
+/// How much larger an index may be than the pairs in it.
+const INDEX_GROWTH_FACTOR: u64 = 3;
 
-/// The worker that writes frozen memtables into the index.
+/// The worker that keeps the index.
 pub(crate) struct Merger {
     shared: Arc<Shared>,
-    merging: Option<TableMerge>,
-    closing: Option<Arc<Index>>,
-    rebuild: Rebuild,
-    /// Whether the last attempt found no room.
-    disk_full: bool,
+    // Fields are dropped in this order: the index is closed before the worker counts as ended.
+    current: Option<Current>,
+    /// Whether the index that the start may have found on disk was tried already.
+    has_tried_existing: bool,
+    /// Free space that an index must leave. It rises to what was free when the disk ran short of space, so that the next index does
+    /// not bring that about again.
+    floor_bytes: u64,
     _exit: WorkerExitGuard,
 }
 
-struct TableMerge {
-    frozen: Arc<FrozenTable>,
-    undo: Arc<Undo>,
-    tables: Arc<Tables>,
-    last_key: Option<Bytes>,
+/// The index that the merger works on.
+struct Current {
+    index: Arc<Index>,
+    /// The generation of the files that it copies.
+    generation: u64,
+    stage: Stage,
+    pass: Option<Pass>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// It was empty.
+    Building,
+    /// It was found on disk.
+    Verifying,
+    /// It was found on disk, and differed from the files.
+    VerifyingAgain,
+    /// Readers use it, and it has the content of this revision.
+    Serving(u64),
 }
 
 impl Merger {
-    pub(crate) fn new(shared: Arc<Shared>, rebuild: Rebuild) -> Self {
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
         let _exit = WorkerExitGuard(shared.clone());
-        Self { shared, merging: None, closing: None, rebuild, disk_full: false, _exit }
+        let floor_bytes = shared.options.floor_bytes;
+        Self { shared, current: None, has_tried_existing: false, floor_bytes, _exit }
     }
 
-    fn begin(&mut self) -> Result<Step, Fault> {
-        let tables = self.shared.tables.load_full();
-        if self.shared.files.index() != tables.index_number {
-            // A snapshot is being installed; the install wakes this worker when it is done.
-            return Ok(Step::Wait);
-        }
-        self.rebuild.cancel_if_replaced(&self.shared, tables.index_number);
-        if self.rebuild.blocks_merges() {
-            return self.rebuild.step(&self.shared).map(|_| Step::Again);
-        }
-        let Some(frozen) = tables.unmerged().next().filter(|frozen| frozen.run.get().is_some()) else {
-            let reads_files = tables.index.standby.get().is_some();
-            return if reads_files { self.rebuild.step(&self.shared) } else { self.reclaim(&tables) };
-        };
-        // From here on no view older than this table can be opened, so only the views that are open now can need the undo table.
-        self.shared.views().raise_oldest(frozen.checkpoint.revision);
-        frozen.merged_keys.store(0, Ordering::Relaxed);
-        let undo = Arc::new(Undo::new(frozen.checkpoint.revision));
-        let mut is_current = false;
-        self.shared.update(|latest| {
-            is_current = latest.index_number == tables.index_number;
-            if is_current {
-                latest.undo.push(undo.clone());
-            }
-        });
-        if is_current {
-            self.merging = Some(TableMerge { frozen: frozen.clone(), undo, tables, last_key: None });
-        }
-        Ok(Step::Again)
-    }
-
-    /// Continues a merge, and commits it after the last pair.
-    fn merge(&self, merging: &mut TableMerge) -> Result<Progress, Fault> {
-        if self.write_next_pairs(merging)? == Progress::Unfinished {
-            return Ok(Progress::Unfinished);
-        }
-        self.finish(merging).map(|()| Progress::Finished)
-    }
-
-    /// Tries again later if there was no room. Errors: any other fault.
-    fn wait_for_room(&mut self, fault: Fault) -> Result<Step, Fault> {
-        if !fault.is_full() {
-            return Err(fault);
-        }
-        if !std::mem::replace(&mut self.disk_full, true) {
-            tracing::warn!(%fault, "the index is not updated until there is room on the disk");
-        }
-        Ok(Step::WaitFor(DISK_FULL_RETRY))
-    }
-
-    fn write_next_pairs(&self, merging: &mut TableMerge) -> Result<Progress, Fault> {
-        let start = merging.last_key.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let limit = self.shared.options.merge_pairs.max(1);
-        let mut pairs: Vec<Pair> = Vec::with_capacity(limit);
-        let mut bytes = 0;
-        for (key, value) in merging.frozen.table.scan(start, None, u64::MAX) {
-            bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
-            pairs.push((key, value));
-            if pairs.len() >= limit || bytes >= STEP_BYTES {
-                break;
-            }
-        }
-        let Some((last_key, _)) = pairs.last() else { return Ok(Progress::Finished) };
-        let last_key = last_key.clone();
-        let engine = &merging.tables.index.engine;
-        if self.shared.views().any_within(0, merging.undo.revision) {
-            for (key, _) in &pairs {
-                merging.undo.save(key.clone(), engine.get(key)?);
-            }
-            self.shared.enforce_undo_limit();
-        }
-        self.shared.files.retry_with_reserve(|| engine.write(&pairs))?;
-        merging.last_key = Some(last_key);
-        merging.frozen.merged_keys.fetch_add(pairs.len(), Ordering::Relaxed);
-        Ok(Progress::Unfinished)
-    }
-
-    fn finish(&self, merging: &TableMerge) -> Result<(), Fault> {
-        let TableMerge { frozen, undo, tables, .. } = merging;
-        self.shared.files.retry_with_reserve(|| tables.index.engine.sync())?;
-        let run = frozen.run.get().copied();
-        if !self.shared.files.commit(tables.index_number, |set| set.mark_indexed(|number| Some(number) == run))? {
-            // A snapshot was installed, which has replaced this index.
-            return Ok(());
-        }
-        self.shared.refresh_files(tables.index_number)?;
-        // In this order: the index must be complete before readers may skip the table.
-        frozen.merged.store(true, Ordering::Release);
-        undo.merging.store(false, Ordering::Release);
-        self.shared.merged_revision.fetch_max(frozen.checkpoint.revision, Ordering::AcqRel);
-        self.shared.release_unused();
-        self.shared.compactor.raise();
+    /// Gets the index ready without a pause, unless there is no room for it.
+    pub(crate) fn prepare(&mut self) -> Result<(), Fault> {
+        while self.advance()? == Step::Again {}
         Ok(())
     }
 
-    /// Removes some pairs of a dropped scope, once the index has reached the drop and no older view is open.
-    fn reclaim(&self, tables: &Tables) -> Result<Step, Fault> {
-        let merged_revision = self.shared.merged_revision.load(Ordering::Acquire);
-        let queue = || self.shared.reclaim.lock().unwrap_or_else(PoisonError::into_inner);
-        let ready = |dropped_at| dropped_at <= merged_revision && !self.shared.views().any_within(0, dropped_at);
-        let Some(DroppedScope { prefix, .. }) = queue().next_ready(ready) else { return Ok(Step::Wait) };
-        let end = key::prefix_end(&prefix);
-        let page = tables.index.engine.range(&prefix, end.as_deref(), self.shared.options.merge_pairs.max(1))?;
-        if page.pairs.is_empty() {
-            queue().remove(prefix);
-            if queue().is_empty() {
-                // The engine removes files that hold only garbage when it is synced.
-                tables.index.engine.sync()?;
-            }
-        } else {
-            let removals: Vec<Pair> = page.pairs.into_iter().map(|(key, _)| (key, None)).collect();
-            tables.index.engine.write(&removals)?;
-        }
-        Ok(Step::Again)
+    fn is_on_disk(&self) -> bool {
+        self.shared.options.engine == EngineKind::Sled
     }
 
-    /// Closes the index, and marks it as closed cleanly for the next start.
+    /// Whether the index can grow by so much without taking the room that a running node needs.
+    fn has_room(&self, bytes: u64) -> Result<bool, Fault> {
+        let needed = bytes.saturating_add(self.floor_bytes).saturating_add(2 * ROOM_BYTES);
+        Ok(!self.is_on_disk() || (!self.shared.is_short_of_space() && self.shared.files.unreserved_bytes()? >= needed))
+    }
+
+    /// Opens the index that the start has found, or else creates one. `None` if there is no room.
+    fn open(&mut self, set: &FileSet) -> Result<Option<Current>, Fault> {
+        let files = &self.shared.files;
+        let current = |stage| {
+            let index = Arc::new(Index::open(&self.shared));
+            Some(Current { index, generation: set.generation, stage, pass: None })
+        };
+        let path = files.index_path();
+        if !std::mem::replace(&mut self.has_tried_existing, true)
+            && files.disk.exists(&path).map_err(|error| Fault::io("looking for", &path, &error))?
+        {
+            if self.is_on_disk() && set.generation == 0 && self.has_room(0)? {
+                return Ok(current(Stage::Verifying));
+            }
+            Disposable::directory(files.disk.clone(), path).dispose();
+        }
+        if !self.has_room(resident_bytes(set).saturating_mul(INDEX_GROWTH_FACTOR))? {
+            return Ok(None);
+        }
+        match files.commit_new_index() {
+            Err(fault) if fault.is_full() => Ok(None),
+            committed => committed.map(|()| current(Stage::Building)),
+        }
+    }
+
+    /// Takes the index from the readers, and has it removed.
+    fn discard(&self, current: Current) {
+        current.index.discard();
+        self.shared.index_pending.store(true, Ordering::Release);
+        self.shared.update(|tables| tables.index = None);
+    }
+
+    /// Does the next piece of work. [`Step::Again`] if there is more.
+    fn advance(&mut self) -> Result<Step, Fault> {
+        let set = Arc::clone(&self.shared.tables.load().files);
+        let Some(mut current) = self.current.take() else {
+            self.current = self.open(&set)?;
+            let was_pending = self.shared.index_pending.swap(self.current.is_some(), Ordering::AcqRel);
+            if self.current.is_none() && was_pending {
+                tracing::warn!("no room for the index: reading directly from the files until there is room");
+            }
+            return Ok(if self.current.is_some() { Step::Again } else { Step::WaitFor(BUILD_RETRY) });
+        };
+        let takes_needed_room = self.is_on_disk() && self.shared.is_short_of_space();
+        if takes_needed_room {
+            self.floor_bytes = self.floor_bytes.max(self.shared.files.unreserved_bytes()?);
+        }
+        if takes_needed_room || current.index.is_broken() || current.generation != set.generation {
+            // If even a new index breaks, so may the next one.
+            let is_hopeless = current.stage == Stage::Building && current.index.is_broken();
+            self.discard(current);
+            return Ok(if is_hopeless { Step::WaitFor(BUILD_RETRY) } else { Step::Again });
+        }
+        let next = current.advance(&self.shared, set);
+        self.current = Some(current);
+        next
+    }
+
+    /// Closes the index, and marks the store as closed cleanly for the next start.
     fn close(&mut self) -> Result<Step, Fault> {
         // This worker ends last, because any commit by the other two would clear that mark.
         if *self.shared.ended_workers.borrow() < 2 {
             return Ok(Step::WaitFor(CLOSE_POLL));
         }
-        let index = match self.closing.take() {
-            Some(index) => index,
-            None => {
-                let index = self.shared.tables.load().index.clone();
-                let closed = Arc::new(Index { engine: Box::new(Closed), guard: None, standby: Arc::default() });
-                self.shared.update(|tables| tables.index = closed);
-                index
-            }
-        };
-        match Arc::try_unwrap(index) {
-            Err(index) => {
-                // A reader still uses it, but only for the duration of one read.
-                self.closing = Some(index);
-                Ok(Step::WaitFor(CLOSE_POLL))
-            }
-            Ok(index) => {
-                match index.engine.close().and_then(|()| self.shared.files.commit_clean(true)) {
-                    // The next start then sees an unclean shutdown, but no data is lost.
-                    Err(fault) if fault.is_full() => tracing::warn!(%fault, "the index is not closed in order"),
-                    closed => closed?,
-                }
-                Ok(Step::Done)
-            }
+        if !self.shared.tables.load().is_closed {
+            self.shared.update(|tables| {
+                tables.index = None;
+                tables.is_closed = true;
+            });
         }
+        self.shared.release_unused();
+        // A reader may still use the index, but only for the duration of one read.
+        if self.current.as_ref().is_some_and(|current| Arc::strong_count(&current.index) > 1) {
+            return Ok(Step::WaitFor(CLOSE_POLL));
+        }
+        let index = self.current.take().and_then(|current| Arc::into_inner(current.index));
+        match index.map_or(Ok(()), Index::close).and_then(|()| self.shared.files.commit_clean()) {
+            // The next start then sees an unclean shutdown, but no data is lost.
+            Err(fault) if fault.is_full() => tracing::warn!(%fault, "the store is not marked as closed"),
+            closed => closed?,
+        }
+        Ok(Step::Done)
     }
+}
+
+impl Current {
+    /// Begins a pass to the revision of these files if the index is behind, or goes on with the one under way.
+    fn advance(&mut self, shared: &Shared, set: Arc<FileSet>) -> Result<Step, Fault> {
+        let Some(mut pass) = self.pass.take() else {
+            let indexed_revision = match self.stage {
+                Stage::Serving(revision) if revision == set.revision() => return Ok(Step::Wait),
+                Stage::Serving(revision) => Some(revision),
+                Stage::Building | Stage::Verifying | Stage::VerifyingAgain => None,
+            };
+            self.pass = Some(Pass::begin(&self.index, indexed_revision, set, &*shared.auditor)?);
+            return Ok(Step::Again);
+        };
+        match pass.step(&self.index, shared.options.merge_pairs.max(1))? {
+            Progress::Unfinished => self.pass = Some(pass),
+            Progress::Finished => self.finish(shared, pass)?,
+        }
+        Ok(Step::Again)
+    }
+
+    fn finish(&mut self, shared: &Shared, pass: Pass) -> Result<(), Fault> {
+        let Pass { files, scanned, written, .. } = pass;
+        if written > 0 {
+            // Nothing depends on that, but it saves the next start work, and the engine frees space then.
+            self.index.sync()?;
+        }
+        match self.stage {
+            _ if self.index.is_broken() => {}
+            Stage::Verifying if written > 0 => {
+                tracing::info!(pairs = written, "brought the index up to date");
+                self.stage = Stage::VerifyingAgain;
+                self.pass = Some(Pass::begin(&self.index, None, files, &*shared.auditor)?);
+            }
+            Stage::VerifyingAgain if written > 0 => {
+                self.index.give_up(&Fault::new(format!("it has not kept {written} pairs that were written into it")));
+            }
+            Stage::Verifying | Stage::VerifyingAgain => {
+                tracing::info!(scanned, "scanned the index");
+                self.serve(shared, files.revision());
+            }
+            Stage::Building => {
+                tracing::info!(pairs = written, "built the index");
+                self.serve(shared, files.revision());
+            }
+            Stage::Serving(_) => self.serve(shared, files.revision()),
+        }
+        Ok(())
+    }
+
+    /// Tells readers that the index has reached a revision.
+    fn serve(&mut self, shared: &Shared, revision: u64) {
+        self.stage = Stage::Serving(revision);
+        shared.update(|tables| {
+            if tables.files.generation == self.generation {
+                tables.index = Some(ReadyIndex { index: Arc::clone(&self.index), revision });
+                shared.index_pending.store(false, Ordering::Release);
+            }
+        });
+    }
+}
+
+/// An estimate of the size of the pairs that belong into the index, before compression.
+fn resident_bytes(set: &FileSet) -> u64 {
+    let ratio = |raw: u64, compressed: u64| raw.div_ceil(compressed.max(1));
+    set.newest_first().map(|file| file.map().bytes_of(is_resident) * ratio(file.map().raw_bytes, file.bytes)).sum()
 }
 
 impl Worker for Merger {
     fn step(&mut self) -> Result<Step, Fault> {
-        let clock = &*self.shared.environment.clock;
-        let pace = Pace::begin(clock);
-        self.shared.release_unused();
-        let Some(mut merging) = self.merging.take() else {
-            return if self.shared.is_closing() {
-                self.close()
-            } else {
-                self.begin().or_else(|fault| self.wait_for_room(fault))
-            };
-        };
-        let tables = self.shared.tables.load();
-        if tables.index_number != merging.tables.index_number {
-            // A snapshot was installed, which has replaced this index.
-            return Ok(Step::Again);
+        if self.shared.is_closing() {
+            return self.close();
         }
-        match self.merge(&mut merging) {
-            Ok(Progress::Unfinished) => self.merging = Some(merging),
-            Ok(Progress::Finished) => self.disk_full = false,
-            // The next start merges the rest.
-            Err(fault) if fault.is_full() && self.shared.is_closing() => {}
-            Err(fault) => {
-                self.merging = Some(merging);
-                return self.wait_for_room(fault);
-            }
+        if let Some(delay) = self.shared.verification_delay().filter(|_| !self.has_tried_existing) {
+            return Ok(Step::WaitFor(delay));
         }
-        if !self.shared.is_closing() {
-            self.rebuild.step_beside_merge(&self.shared)?;
+        let pace = Pace::begin(&*self.shared.environment.clock);
+        match self.advance()? {
+            Step::Again => Ok(pace.next(&*self.shared.environment.clock, false)),
+            wait => Ok(wait),
         }
-        let is_behind = tables.ahead_bytes() > self.shared.options.flush_bytes;
-        Ok(pace.next(clock, self.shared.is_closing() || is_behind || tables.unmerged().nth(1).is_some()))
     }
 }

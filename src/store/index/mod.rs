@@ -1,14 +1,171 @@
-//! The index over the data files, for random reads. It holds nothing that the files do not, so it can be rebuilt at any time.
+//! The index: a copy of the mesh's own keyspaces in sled, for reads by key.
 //!
-//! [`engine`] is its interface, implemented by [`sled`], [`memory`] and [`fallback`]. The [`merger`] keeps it up to
-//! date, and [`build`] makes a new one from the files.
+//! It holds nothing that the data files do not, and nobody waits for it. While it lags behind, is being verified, is damaged or has
+//! no room, readers use the files, as they do for all other keyspaces and for ranges. The [`merger`] keeps it up to date, one
+//! [`pass`] over the files at a time. [`engine`] is its interface, implemented by [`sled`] and [`memory`].
 
-pub(crate) mod background_build;
-pub(crate) mod background_verify;
-pub(crate) mod build;
 pub mod engine;
-pub(crate) mod fallback;
-pub(crate) mod memory;
+mod memory;
 pub(crate) mod merger;
-pub(crate) mod reclaim;
-pub(crate) mod sled;
+mod pass;
+mod sled;
+
+use std::{
+    ops::RangeInclusive,
+    panic::{self, AssertUnwindSafe},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
+};
+
+use bytes::Bytes;
+use meshstore_api::{
+    error::Fault,
+    model::keyspace::{self, Keyspace},
+};
+use meshstore_platform::Signal;
+
+use self::{engine::Engine, memory::Memory, sled::Sled};
+use crate::{EngineKind, files::disposable::Disposable, shared::Shared};
+
+/// The keyspaces that the index holds: messages, state, node state, routing, runtime configuration and topology.
+const RESIDENT_KEYSPACES: RangeInclusive<Keyspace> = keyspace::MESSAGES..=keyspace::TOPOLOGY;
+
+/// Whether a key belongs into the index.
+pub(crate) fn is_resident(key: &[u8]) -> bool {
+    key.first().is_some_and(|keyspace| RESIDENT_KEYSPACES.contains(keyspace))
+}
+
+/// An open engine with its directory. An engine that fails or panics is marked as broken, and from then on answers nothing.
+pub(crate) struct Index {
+    /// `None` once it is closed.
+    engine: Option<Box<dyn Engine>>,
+    /// The revision of the newest files from which anything was written into it.
+    horizon: AtomicU64,
+    is_broken: AtomicBool,
+    /// Wakes the merger, which replaces a broken index.
+    merger: Signal,
+    directory: Option<Disposable>,
+}
+
+impl Index {
+    /// Opens the index that the manifest names, or creates it. One that cannot be opened is broken from the beginning.
+    fn open(shared: &Shared) -> Self {
+        let Shared { options, files, merger, .. } = shared;
+        let mut index = Self {
+            engine: None,
+            horizon: AtomicU64::new(0),
+            is_broken: AtomicBool::new(false),
+            merger: merger.clone(),
+            directory: None,
+        };
+        match options.engine {
+            EngineKind::Memory => index.engine = Some(Box::new(Memory::default())),
+            EngineKind::Sled => {
+                let path = files.index_path();
+                let opened = index.guarded(|| Sled::open(&path, options.index_cache_bytes()));
+                index.engine = opened.map(|sled| Box::new(sled) as Box<dyn Engine>);
+                index.directory = Some(Disposable::directory(files.disk.clone(), path));
+            }
+        }
+        index
+    }
+
+    /// The value of a key, for a reader whose files have this revision. `None` if the index cannot tell: it has no such key, is
+    /// broken, or may already hold a newer value.
+    pub(crate) fn get(&self, key: &[u8], files_revision: u64) -> Option<Bytes> {
+        let value = self.call(|engine| engine.get(key))??;
+        // Loaded after the read: the merger raises it before it writes.
+        (self.horizon.load(Ordering::SeqCst) <= files_revision).then_some(value)
+    }
+
+    fn is_broken(&self) -> bool {
+        self.is_broken.load(Ordering::Acquire)
+    }
+
+    /// Uses the engine; `None` if it is broken, or breaks now.
+    fn call<T>(&self, operation: impl FnOnce(&dyn Engine) -> Result<T, Fault>) -> Option<T> {
+        let engine = self.engine.as_deref().filter(|_| !self.is_broken())?;
+        self.guarded(|| operation(engine))
+    }
+
+    /// Runs an operation of sled, which may panic on damaged files. If it fails, the index is broken.
+    fn guarded<T>(&self, operation: impl FnOnce() -> Result<T, Fault>) -> Option<T> {
+        let result = panic::catch_unwind(AssertUnwindSafe(operation)).unwrap_or_else(|panicked| {
+            let text = panicked.downcast_ref::<String>().map(String::as_str);
+            let text = text.or_else(|| panicked.downcast_ref::<&str>().copied());
+            Err(Fault::new(format!("it panicked: {}", text.unwrap_or("without a reason"))))
+        });
+        result.inspect_err(|fault| self.give_up(fault)).ok()
+    }
+
+    /// Marks the index as broken.
+    fn give_up(&self, fault: &Fault) {
+        if self.is_broken.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        if fault.is_full() || self.engine.as_ref().is_some_and(|engine| engine.ran_out()) {
+            tracing::warn!(%fault, "no room for the index: reading directly from the files until there is room");
+        } else {
+            tracing::warn!(%fault, "the index is damaged: reading directly from the files while it is rebuilt");
+        }
+        self.merger.raise();
+    }
+
+    /// Makes the index durable. Errors: the sync itself has failed, so the disk cannot be trusted with anything.
+    fn sync(&self) -> Result<(), Fault> {
+        let synced = self.call(|engine| match engine.sync() {
+            Err(fault) if fault.is_full() || engine.ran_out() || engine.is_damaged() => Err(fault),
+            synced => Ok(synced),
+        });
+        synced.unwrap_or(Ok(()))
+    }
+
+    /// Has its directory removed when the last reader has let go of it.
+    fn discard(&self) {
+        self.directory.iter().for_each(Disposable::dispose);
+    }
+
+    /// Syncs the index and closes its files. Errors: as of [`Index::sync`].
+    fn close(mut self) -> Result<(), Fault> {
+        // Finds damage that would make closing fail.
+        self.sync()?;
+        if self.is_broken() {
+            self.discard();
+            return Ok(());
+        }
+        self.engine.take().map_or(Ok(()), Engine::close)
+    }
+}
+
+impl Drop for Index {
+    fn drop(&mut self) {
+        // sled writes when it is dropped. This finds out first whether it can.
+        if self.directory.as_ref().is_some_and(Disposable::is_disposed) {
+            self.call(|engine| engine.sync());
+        }
+        let is_broken = self.is_broken();
+        // Closing a broken engine in order could wait for threads that have died.
+        if let Some(engine) = self.engine.take_if(|engine| is_broken || engine.ran_out() || engine.is_damaged()) {
+            engine.abandon();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reader_whose_files_the_merger_has_overtaken_gets_no_answer() {
+        let engine = Memory::default();
+        engine.write(&[(Bytes::from("key"), Some(Bytes::from("of revision 9")))]).unwrap();
+        let index = Index {
+            engine: Some(Box::new(engine)),
+            horizon: AtomicU64::new(9),
+            is_broken: AtomicBool::new(false),
+            merger: Signal::default(),
+            directory: None,
+        };
+        assert_eq!(index.get(b"key", 9), Some(Bytes::from("of revision 9")));
+        assert_eq!(index.get(b"key", 8), None);
+    }
+}

@@ -1,20 +1,27 @@
 //! Ranges of keys that are known to hold only tombstones, so that scans can jump over them.
 //!
-//! A queue is read at its head, where all that was consumed lies as tombstones until the memtable is merged. Without this each
-//! read would walk over all of them.
+//! A queue is read at its head, where all that was consumed lies as tombstones until a compaction removes them. Without this
+//! each read would walk over all of them.
 //!
 //! A reader that has passed many tombstones in a row reports their range, with its revision. The range is kept if the active
 //! memtable has nothing in it that is newer, and from then on it is empty for all readers of that revision or a later one. The
 //! writer keeps it so: it cuts every key that it brings to life out of the ranges, before that revision can be read. Either the
 //! reader's check sees such a key, or the writer sees the range, since the writer inserts first and both take the lock.
 //!
-//! The ranges belong to the active memtable, and end with it.
+//! The ranges belong to the active memtable. When that is frozen, the next one inherits them.
 
-use std::{collections::BTreeMap, ops::Bound};
+use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
+    ops::{Bound, Range},
+};
 
 use bytes::Bytes;
 use meshstore_api::model::key::successor;
 use meshstore_platform::sabotage::{self, Sabotage};
+
+/// Most ranges that a new memtable inherits. Each write looks its key up among them.
+const INHERITED_RANGES: usize = 4_096;
 
 /// Disjoint ranges without live keys, by their first key.
 #[derive(Default)]
@@ -34,9 +41,18 @@ impl DeadRanges {
         before.filter(|(_, range)| key < &range.end[..])
     }
 
-    /// The end of the range that contains a key, if that is empty at the revision.
-    pub(super) fn end_of(&self, key: &[u8], revision: u64) -> Option<Bytes> {
-        self.around(key).filter(|(_, range)| range.since <= revision).map(|(_, range)| range.end.clone())
+    /// The range that contains a key, if that is empty at the revision.
+    pub(super) fn containing(&self, key: &[u8], revision: u64) -> Option<Range<Bytes>> {
+        let (start, range) = self.around(key).filter(|(_, range)| range.since <= revision)?;
+        Some(start.clone()..range.end.clone())
+    }
+
+    /// The newest ranges, without those whose tombstones a base of this revision has removed.
+    pub(super) fn newer_than(&self, base_revision: u64) -> Self {
+        let mut ranges: Vec<_> = self.0.iter().filter(|(_, range)| range.since > base_revision).collect();
+        ranges.sort_by_key(|(_, range)| Reverse(range.since));
+        ranges.truncate(INHERITED_RANGES);
+        Self(ranges.into_iter().map(|(start, range)| (start.clone(), range.clone())).collect())
     }
 
     /// Adds a range, and joins it with those that it touches.

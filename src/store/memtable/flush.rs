@@ -3,14 +3,14 @@
 //! A run is written only once the log is durable up to the same position, so no run ever holds what the log could still lose. The
 //! run and its directory entry are synced, then the manifest names it, and only then is the flush announced.
 //!
+//! A tombstone is left out if no file has its key: a key that is written and deleted between two flushes never reaches the disk.
+//!
+//! The flusher also frees the memtables and files that readers no longer use, so that no reader and no writer waits for that.
+//!
 //! On a full disk the flush waits: the table stays in memory and in the log, and its run is written from the start when there is
 //! room.
 
-use std::{
-    ops::Bound,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{ops::Bound, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use meshstore_api::error::Fault;
@@ -19,20 +19,19 @@ use tokio::sync::watch;
 
 use crate::{
     files::{
-        StoredFile,
+        FileSet,
         format::{FileKind, Writer},
     },
+    pace::{DISK_FULL_RETRY, Progress, STEP_BYTES, pair_bytes},
     read::tables::FrozenTable,
     shared::{Shared, WorkerExitGuard},
 };
 
-/// Bytes of pairs that one step writes, about.
-const STEP_BYTES: usize = 1 << 20;
 /// How soon to check again whether the log is durable far enough. It nearly always is: entries are applied after a quorum has
 /// synced them.
 const DURABLE_POLL: Duration = Duration::from_millis(5);
-/// How soon to check again whether there is room. Nothing signals that space was freed.
-pub(crate) const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
+/// How soon to check again whether the last reader has let go of what is to be freed.
+const RELEASE_POLL: Duration = Duration::from_millis(100);
 /// A run that took longer than this to write is logged.
 const SLOW_FLUSH: Duration = Duration::from_secs(10);
 
@@ -48,14 +47,12 @@ pub(crate) struct Flusher {
 
 struct Flush {
     frozen: Arc<FrozenTable>,
-    /// The number of the index when the flush began.
-    index: u64,
+    /// The files below the run.
+    older: Arc<FileSet>,
     /// The number of the run file.
     number: u64,
     writer: Writer,
     last_key: Option<Bytes>,
-    /// Whether the run deletes keys or drops a scope, so that a compaction would free space.
-    has_tombstones: bool,
     began: Duration,
 }
 
@@ -67,46 +64,36 @@ impl Flusher {
 
     fn begin(&mut self) -> Result<Step, Fault> {
         let tables = self.shared.tables.load();
-        let Some(frozen) = tables.next_to_flush() else { return Ok(Step::Wait) };
-        // If the numbers differ, an install is replacing this table.
-        if self.shared.files.index() != tables.index_number || *self.durable.borrow() < frozen.checkpoint.position.index
+        let files = &self.shared.files;
+        let Some(frozen) = tables.frozen.last() else { return Ok(Step::Wait) };
+        // If the generations differ, an install is replacing this table.
+        if files.set().generation != tables.files.generation
+            || *self.durable.borrow() < frozen.checkpoint.position.index
         {
             return Ok(Step::WaitFor(DURABLE_POLL));
         }
-        let number = self.shared.files.new_number();
-        let writer = self.shared.create_file(number, FileKind::Run, &frozen.checkpoint)?;
+        let number = files.new_number();
         self.flush = Some(Flush {
-            frozen: frozen.clone(),
-            index: tables.index_number,
+            frozen: Arc::clone(frozen),
+            older: Arc::clone(&tables.files),
             number,
-            writer,
+            writer: files.create(number, FileKind::Run, &frozen.checkpoint)?,
             last_key: None,
-            has_tombstones: frozen.has_dropped_scope,
             began: self.shared.environment.clock.monotonic(),
         });
         Ok(Step::Again)
     }
 
     fn finish(&mut self, flush: Flush) -> Result<(), Fault> {
-        let Flush { frozen, index, number, writer, began, has_tombstones, .. } = flush;
-        let (bytes, guard) = writer.finish()?;
-        let file = StoredFile { number, bytes, indexed: false, guard: Arc::new(guard) };
-        let file = Arc::new(file);
-        let committed = self.shared.files.commit(index, |set| {
-            file.guard.keep();
-            set.runs.push(file.clone());
+        let Flush { frozen, older, number, writer, began, .. } = flush;
+        let files = &self.shared.files;
+        let run = files.open_new(number, frozen.checkpoint.revision, writer.finish_with_map()?)?;
+        let bytes = run.bytes;
+        files.commit(older.generation, |set| {
+            set.runs.push(run);
             set.checkpoint = Some(Arc::new(frozen.checkpoint.clone()));
-        });
-        let committed = committed.inspect_err(|fault| file.dispose_if_full(fault))?;
-        if !committed {
-            return Ok(());
-        }
-        if has_tombstones {
-            self.shared.has_tombstones.store(true, Ordering::Release);
-        }
-        if frozen.run.set(number).is_err() {
-            return Err(Fault::bug("a memtable was flushed twice"));
-        }
+        })?;
+        self.shared.publish_files();
         let took = self.shared.environment.clock.monotonic().saturating_sub(began);
         if took > SLOW_FLUSH {
             tracing::warn!(bytes, took_ms = took.as_millis(), position = %frozen.checkpoint.position, "slow flush");
@@ -118,37 +105,46 @@ impl Flusher {
 
     fn write(&mut self) -> Result<Step, Fault> {
         let Some(mut flush) = self.flush.take() else { return self.begin() };
-        let mut bytes = 0;
-        let start = flush.last_key.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let mut last_key = None;
-        for (key, value) in flush.frozen.table.scan(start, None, u64::MAX) {
-            flush.writer.push(&key, value.as_deref())?;
-            flush.has_tombstones |= value.is_none();
-            bytes += key.len() + value.map_or(0, |value| value.len());
-            last_key = Some(key);
-            if bytes >= STEP_BYTES {
-                break;
+        match flush.write_next_pairs()? {
+            Progress::Unfinished => self.flush = Some(flush),
+            Progress::Finished => {
+                self.finish(flush)?;
+                self.disk_full = false;
             }
-        }
-        if bytes >= STEP_BYTES {
-            flush.last_key = last_key;
-            self.flush = Some(flush);
-        } else {
-            self.finish(flush)?;
-            self.disk_full = false;
         }
         Ok(Step::Again)
     }
 }
 
+impl Flush {
+    fn write_next_pairs(&mut self) -> Result<Progress, Fault> {
+        let mut bytes = 0;
+        let start = self.last_key.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        for pair in self.frozen.table.scan(start, None, u64::MAX) {
+            bytes += pair_bytes(&pair);
+            let (key, value) = pair;
+            if value.is_some() || self.older.may_have(&key) {
+                self.writer.push(&key, value.as_deref())?;
+            }
+            if bytes >= STEP_BYTES {
+                self.last_key = Some(key);
+                return Ok(Progress::Unfinished);
+            }
+        }
+        Ok(Progress::Finished)
+    }
+}
+
 impl Worker for Flusher {
     fn step(&mut self) -> Result<Step, Fault> {
-        if self.shared.closing.load(Ordering::Acquire) {
+        if self.shared.is_closing() {
             // Nothing is lost: the log holds all of it.
             self.flush = None;
             return Ok(Step::Done);
         }
+        let release = self.shared.release_unused();
         match self.write() {
+            Ok(Step::Wait) if release == Progress::Unfinished => Ok(Step::WaitFor(RELEASE_POLL)),
             Err(fault) if fault.is_full() => {
                 if !std::mem::replace(&mut self.disk_full, true) {
                     tracing::warn!(%fault, "a flush is waiting for room on the disk");

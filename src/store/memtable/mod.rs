@@ -7,8 +7,7 @@
 //!
 //! A superseded version is kept only for readers of older revisions. The memtable does not know which revisions can still be
 //! read; the store tells it up to which one superseded versions may go ([`Memtable::retire`]). So a key that is overwritten again
-//! and again takes little memory. It also costs the index only one write for each flush (about 20 µs in sled), and not one for
-//! each overwrite.
+//! and again takes little memory. It also costs the disk only one write for each flush, and not one for each overwrite.
 
 mod dead_ranges;
 pub(crate) mod flush;
@@ -19,7 +18,7 @@ use std::{
     cmp,
     collections::VecDeque,
     mem,
-    ops::Bound,
+    ops::{Bound, Range},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError, RwLock,
         atomic::{AtomicU64, AtomicUsize, Ordering},
@@ -204,10 +203,19 @@ pub struct Memtable {
     lowest: AtomicU64,
     /// The highest revision in the table.
     highest: AtomicU64,
+    /// The revision at which the table before it was frozen. All newer versions are in this table.
+    begins_after: u64,
     dead_ranges: Mutex<DeadRanges>,
 }
 
 impl Memtable {
+    /// The table that follows this one, which was frozen at `revision`. It knows the dead ranges that a base of `base_revision`
+    /// has not made needless.
+    pub(crate) fn successor(&self, revision: u64, base_revision: u64) -> Self {
+        let dead_ranges = Mutex::new(self.dead_ranges().newer_than(base_revision));
+        Self { begins_after: revision, highest: AtomicU64::new(revision), dead_ranges, ..Self::default() }
+    }
+
     /// Adds a version: a value, or `None` for a deletion (a tombstone). Only one thread may write.
     pub fn insert(&self, revision: u64, key: Bytes, value: Option<Bytes>) {
         let hash = xxh3_64(&key);
@@ -238,16 +246,16 @@ impl Memtable {
         self.dead_ranges.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Where a scan at `revision` that has come to `key` may go on, if the key is in a [dead range](dead_ranges).
-    pub(crate) fn end_of_dead_range(&self, key: &[u8], revision: u64) -> Option<Bytes> {
-        self.dead_ranges().end_of(key, revision)
+    /// The [dead range](dead_ranges) around a key, which a scan at `revision` may jump over.
+    pub(crate) fn dead_range(&self, key: &[u8], revision: u64) -> Option<Range<Bytes>> {
+        self.dead_ranges().containing(key, revision)
     }
 
-    /// Notes that the whole store has no live key in `start..end` at a revision, unless this table has newer versions there. All
-    /// versions that are newer than `revision` must be in this table.
-    pub(crate) fn add_dead_range(&self, start: Bytes, end: Bytes, revision: u64) {
+    /// Notes that the whole store has no live key in a range at a revision, unless it may have newer versions there.
+    pub(crate) fn add_dead_range(&self, Range { start, end }: Range<Bytes>, revision: u64) {
         let mut dead_ranges = self.dead_ranges();
-        if dead_ranges.end_of(&start, revision).is_some_and(|known_end| known_end >= end) {
+        let is_known = dead_ranges.containing(&start, revision).is_some_and(|known| known.end >= end);
+        if is_known || revision < self.begins_after {
             return;
         }
         let stays_dead = |slot: &Slot| {
@@ -260,7 +268,7 @@ impl Memtable {
         }
     }
 
-    /// The highest revision in the table; 0 while it is empty.
+    /// The highest revision in the table; while it is empty, that of the table before it.
     pub(crate) fn highest(&self) -> u64 {
         self.highest.load(Ordering::Acquire)
     }

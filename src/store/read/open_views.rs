@@ -1,5 +1,5 @@
-//! Keeps track of the open views. Views never block the flusher: old versions are kept for them, up to a bound, beyond which the
-//! oldest views are ended.
+//! Keeps track of the open views. Views never block the flusher: a view that a flush overtakes goes on reading the memtable and
+//! the files from before that flush. These are *pinned* for it, up to a bound, beyond which the oldest views are ended.
 
 use std::{
     collections::BTreeMap,
@@ -8,6 +8,8 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
 };
+
+use super::tables::Tables;
 
 /// Tells the views of one revision whether they have been ended. Shared by all of them.
 #[derive(Default)]
@@ -28,12 +30,14 @@ pub(crate) struct OpenViews {
     open: BTreeMap<u64, (usize, Arc<Token>)>,
     /// The oldest revision at which a view can be opened.
     oldest: u64,
+    /// The tables from before a flush, by the revision of that flush. They serve the views from their files' revision up to it.
+    pinned: BTreeMap<u64, Arc<Tables>>,
 }
 
 impl OpenViews {
     /// No views are open, and none can be opened before `oldest`.
     pub(crate) fn new(oldest: u64) -> Self {
-        Self { open: BTreeMap::new(), oldest }
+        Self { open: BTreeMap::new(), oldest, pinned: BTreeMap::new() }
     }
 
     /// The oldest revision at which a view can be opened.
@@ -73,7 +77,7 @@ impl OpenViews {
     }
 
     /// Forbids opening views before `revision`.
-    pub(crate) fn raise_oldest(&mut self, revision: u64) {
+    fn raise_oldest(&mut self, revision: u64) {
         self.oldest = self.oldest.max(revision);
     }
 
@@ -85,17 +89,55 @@ impl OpenViews {
     }
 
     /// Whether a view is open at a revision in `from..before`.
-    pub(crate) fn any_within(&self, from: u64, before: u64) -> bool {
+    fn any_within(&self, from: u64, before: u64) -> bool {
         from < before && self.open.range(from..before).next().is_some()
     }
 
-    /// Ends the views of the oldest open revision, if it is below `before`. Returns whether there were any.
-    pub(crate) fn end_oldest(&mut self, before: u64) -> bool {
-        let Some((&revision, _)) = self.open.range(..before).next() else { return false };
-        if let Some((_, token)) = self.open.remove(&revision) {
+    /// To be called before readers are given files of a later revision than those of `tables`. From then on no older view can be
+    /// opened; for those that are open, the files and the memtables that they need are pinned.
+    pub(crate) fn overtake(&mut self, tables: &Tables, revision: u64) {
+        self.raise_oldest(revision);
+        if !self.any_within(tables.files.revision(), revision) {
+            return;
+        }
+        let mut pinned = Tables::new(Arc::clone(&tables.files));
+        let mut needed = tables
+            .frozen
+            .iter()
+            .filter(|frozen| frozen.table.lowest().is_some_and(|lowest| self.any_within(lowest, revision)));
+        if let Some(newest) = needed.next() {
+            pinned.active = Arc::clone(&newest.table);
+            pinned.frozen = needed.cloned().collect();
+        }
+        self.pinned.insert(revision, Arc::new(pinned));
+    }
+
+    /// The tables for a view that was overtaken; `None` if it has been ended.
+    pub(crate) fn pinned_for(&self, revision: u64) -> Option<Arc<Tables>> {
+        let (_, tables) = self.pinned.range(revision.saturating_add(1)..).next()?;
+        (tables.files.revision() <= revision).then(|| Arc::clone(tables))
+    }
+
+    /// Size of the pinned memtables, in bytes.
+    pub(crate) fn pinned_bytes(&self) -> usize {
+        self.pinned.values().map(|tables| tables.memtable_bytes()).sum()
+    }
+
+    /// Gives up the pinned tables that no open view needs.
+    pub(crate) fn take_unused(&mut self) -> Vec<Arc<Tables>> {
+        let open = &self.open;
+        let is_unused =
+            |before: &u64, tables: &mut Arc<Tables>| open.range(tables.files.revision()..*before).next().is_none();
+        self.pinned.extract_if(.., is_unused).map(|(_, tables)| tables).collect()
+    }
+
+    /// Ends the views of the oldest pinned tables that `selects`, and gives those up. `None` if there are none.
+    pub(crate) fn end_oldest(&mut self, selects: impl Fn(&Tables) -> bool) -> Option<Arc<Tables>> {
+        let (before, tables) = self.pinned.extract_if(.., |_, tables| selects(tables)).next()?;
+        for (_, (_, token)) in self.open.extract_if(tables.files.revision()..before, |_, _| true) {
             token.end();
         }
-        true
+        Some(tables)
     }
 
     /// Ends all views. From then on the oldest revision that can be opened is `oldest`.

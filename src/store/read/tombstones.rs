@@ -4,52 +4,53 @@
 use bytes::Bytes;
 use meshstore_api::model::key::successor;
 
-use super::{LATEST, tables::Tables};
+use super::LATEST;
+use crate::memtable::Memtable;
 
 /// After so many tombstones in a row a scan looks for a dead range, and reports what it has passed since it last looked.
 const STRIDE: usize = 16;
 
-/// Follows the runs of tombstones of one scan.
+/// Follows the runs of tombstones of one scan. A *boundary* is a place between keys, named by the first key behind it.
 pub(super) struct Tombstones<'a> {
-    tables: &'a Tables,
+    active: &'a Memtable,
     revision: u64,
-    /// The revision for which ranges are reported; `None` if newer versions may be outside of the active memtable.
-    reported_revision: Option<u64>,
+    /// The revision for which ranges are reported.
+    reported_revision: u64,
+    /// Whether the scan goes backwards.
+    back: bool,
     /// Tombstones since the last live key or the last look.
     passed: usize,
-    /// Where the unreported part of the run begins. `None` in its first stride, since short runs are not worth a report.
-    unreported: Option<Bytes>,
+    /// The boundary up to which the run is reported. `None` in its first stride, since short runs are not worth a report.
+    reported: Option<Bytes>,
 }
 
 impl<'a> Tombstones<'a> {
-    pub(super) fn new(tables: &'a Tables, revision: u64) -> Self {
-        let shown = if revision == LATEST { tables.active.highest() } else { revision };
-        let reported_revision = tables.active.lowest().is_some_and(|lowest| lowest <= shown).then_some(shown);
-        Self { tables, revision, reported_revision, passed: 0, unreported: None }
+    pub(super) fn new(active: &'a Memtable, revision: u64, back: bool) -> Self {
+        let reported_revision = if revision == LATEST { active.highest() } else { revision };
+        Self { active, revision, reported_revision, back, passed: 0, reported: None }
     }
 
     /// The scan has met a live key.
     pub(super) fn end_run(&mut self) {
         self.passed = 0;
-        self.unreported = None;
+        self.reported = None;
     }
 
-    /// The scan has met a tombstone. Returns the key at which it should go on, if it can jump.
-    pub(super) fn pass(&mut self, key: &Bytes) -> Option<Bytes> {
+    /// The scan has met a tombstone. Returns the boundary at which it should go on, if it can jump.
+    pub(super) fn pass(&mut self, key: &[u8]) -> Option<Bytes> {
         self.passed += 1;
         if self.passed < STRIDE {
             return None;
         }
         self.passed = 0;
-        let active = &self.tables.active;
-        let next = Bytes::from(successor(key));
-        let jump = active.end_of_dead_range(key, self.revision);
-        if let Some(start) = self.unreported.take()
-            && let Some(revision) = self.reported_revision
-        {
-            active.add_dead_range(start, next.clone(), revision);
+        // A copy, since the key may be a slice of a block.
+        let reached = if self.back { Bytes::copy_from_slice(key) } else { successor(key).into() };
+        let jump = self.active.dead_range(key, self.revision).map(|dead| if self.back { dead.start } else { dead.end });
+        if let Some(reported) = self.reported.take() {
+            let passed = if self.back { reached.clone()..reported } else { reported..reached.clone() };
+            self.active.add_dead_range(passed, self.reported_revision);
         }
-        self.unreported = Some(jump.clone().unwrap_or(next));
+        self.reported = Some(jump.clone().unwrap_or(reached));
         jump
     }
 }

@@ -5,10 +5,10 @@ use std::{path::Path, sync::Arc};
 use meshstore_api::error::Fault;
 use meshstore_platform::Disk;
 
-use super::start::{is_data, open_set};
+use super::start::{ListedFile, list_files, read_manifest};
 use crate::{
     checkpoint::Checkpoint,
-    files::{FileSet, format::Reader, manifest::Manifest, open_listed},
+    files::format::Reader,
     index::engine::Pair,
     integrity::{Audit, Auditor},
     merge::Merge,
@@ -18,8 +18,9 @@ use crate::{
 pub struct Archive {
     disk: Arc<dyn Disk>,
     cluster: u128,
-    set: FileSet,
-    checkpoint: Arc<Checkpoint>,
+    /// Newest first.
+    files: Vec<ListedFile>,
+    checkpoint: Checkpoint,
 }
 
 impl Archive {
@@ -31,16 +32,10 @@ impl Archive {
         if !disk.exists(directory).map_err(failed)? {
             return Ok(None);
         }
-        let Some(manifest) = Manifest::read(disk, directory)? else {
-            let names = disk.list(directory).map_err(failed)?;
-            return match names.iter().find(|name| is_data(name)) {
-                Some(name) => Err(Manifest::missing(directory, &directory.join(name))),
-                None => Ok(None),
-            };
-        };
-        let set = open_set(disk, directory, &manifest)?;
-        let Some(checkpoint) = set.checkpoint.clone() else { return Ok(None) };
-        Ok(Some(Self { disk: Arc::clone(disk), cluster: manifest.cluster, set, checkpoint }))
+        let Some(manifest) = read_manifest(disk, directory)? else { return Ok(None) };
+        let files = list_files(disk, directory, &manifest)?;
+        let Some(checkpoint) = files.first().map(|newest| newest.checkpoint.clone()) else { return Ok(None) };
+        Ok(Some(Self { disk: Arc::clone(disk), cluster: manifest.cluster, files, checkpoint }))
     }
 
     /// The checkpoint of the newest file.
@@ -70,9 +65,7 @@ impl Archive {
 
     /// All pairs in order, without deletions and without pairs of dropped scopes.
     pub fn pairs(&self, auditor: &dyn Auditor) -> Result<Pairs, Fault> {
-        let open =
-            |file: &Arc<crate::files::StoredFile>| open_listed(&self.disk, file.guard.path(), self.cluster, file.bytes);
-        let readers = self.set.newest_first().map(open).collect::<Result<Vec<_>, _>>()?;
+        let readers = self.files.iter().map(|file| file.read(&self.disk)).collect::<Result<Vec<_>, _>>()?;
         Ok(Pairs { merged: Merge::new(readers), integrity_check: auditor.begin(&self.checkpoint.meta)? })
     }
 }

@@ -119,14 +119,13 @@ impl Replacement {
 
     fn complete(self) -> Result<Prepared, ReceiveError> {
         let Self { ref disk, ref auditor, cluster, length, .. } = self;
-        let verified = verify(disk, &self.base(), cluster, &**auditor);
-        let verified = verified.map_err(|fault| ReceiveError::Refused(fault.to_string()))?;
-        let (checkpoint, pairs) = verified.map_err(ReceiveError::Refused)?;
-        let base = Some(ManifestEntry { number: BASE_NUMBER, bytes: length, indexed: false });
+        let (checkpoint, map) = verify(disk, &self.base(), cluster, &**auditor)?;
+        map.save(&**disk, &self.base())?;
+        let base = Some(ManifestEntry::new(BASE_NUMBER, length));
         // Writing the manifest also syncs the directory, and with it the name of the base.
         Manifest { cluster, next_number: BASE_NUMBER + 1, base, ..Manifest::default() }.write(disk, &self.new)?;
         let Self { disk, directory, new, .. } = self;
-        Ok(Prepared { disk, directory, new, checkpoint, pairs })
+        Ok(Prepared { disk, directory, new, checkpoint, pairs: map.pairs })
     }
 }
 

@@ -12,7 +12,7 @@ use meshstore_api::{error::Fault, limits};
 use crate::{
     checkpoint::Checkpoint,
     files::{
-        FileSet, Files,
+        FileSet,
         format::{Encoder, FileKind, Reader},
     },
     integrity::Audit,
@@ -59,7 +59,7 @@ impl Snapshot {
         let mut buffer = Vec::with_capacity(PIECE_BYTES * 2);
         let encoder = Encoder::new(FileKind::Base, files.cluster, &self.checkpoint, &mut buffer)?;
         Ok(SnapshotReader {
-            files: Arc::clone(files),
+            shared: Arc::clone(&self.shared),
             _set: self.set.clone(),
             pairs: Merge::new(readers),
             integrity_check: self.shared.auditor.begin(&self.checkpoint.meta)?,
@@ -72,7 +72,7 @@ impl Snapshot {
 
 /// An iterator over the bytes of a [`Snapshot`], encoded as one base file.
 pub struct SnapshotReader {
-    files: Arc<Files>,
+    shared: Arc<Shared>,
     /// Keeps the files until the last byte is read.
     _set: Arc<FileSet>,
     pairs: Merge<Reader>,
@@ -118,7 +118,7 @@ impl Iterator for SnapshotReader {
             self.encoder = None;
             self.buffer = Vec::new();
             // Otherwise the node might lead and meet the damage again after each start, before it has verified this file.
-            self.files.invalidate_maps(fault.clone());
+            self.shared.files.invalidate_maps(fault.clone());
             return Some(Err(fault));
         }
         if self.ready.is_empty() {

@@ -1,12 +1,10 @@
 //! Receives a snapshot and installs it in place of everything.
 //!
-//! The snapshot is received as a new base, verified completely and synced. Then the manifest switches to it, atomically, and the
-//! index is built. A crash before the switch leaves the old state; one after it leaves the received state, and the next start
-//! builds the index.
+//! The snapshot is received as a new base, verified completely and synced. Then the manifest switches to it, atomically. A crash
+//! before the switch leaves the old state; one after it leaves the received state.
 //!
-//! The new index is built beside the old one, without the lock of the core, and then takes its place at once. Building takes
-//! minutes. Tasks that need the core would otherwise wait all that time and occupy Raft's threads, until the leader gives the
-//! connection up and sends the whole snapshot again.
+//! All that touches the disk happens without the lock of the core; the install itself only exchanges pointers. Afterwards the
+//! compactor rewrites the base with small blocks, and the merger builds a new index.
 
 use std::{
     path::Path,
@@ -20,13 +18,11 @@ use super::backup::verify_base;
 use crate::{
     checkpoint::Checkpoint,
     files::{
-        FileSet, StoredFile,
         disposable::Disposable,
-        format::{FileKind, Reader},
-        scrub,
+        format::{FileKind, Map, MappedFile, Reader},
     },
     integrity::Auditor,
-    read::tables::{Index, Tables},
+    read::tables::Tables,
     shared::{Ages, Shared},
 };
 
@@ -55,11 +51,9 @@ pub struct Incoming {
 
 /// A snapshot that was received, verified and synced. If dropped before it is installed, it leaves no file behind.
 pub struct Received {
-    guard: Disposable,
+    file: Box<MappedFile>,
     number: u64,
-    length: u64,
     checkpoint: Checkpoint,
-    pairs: u64,
 }
 
 impl Incoming {
@@ -108,21 +102,22 @@ impl Incoming {
         file.sync().map_err(failed)?;
         shared.files.disk.sync_dir(&shared.files.directory).map_err(failed)?;
         drop(file);
-        let verified = verify(&shared.files.disk, guard.path(), shared.files.cluster, &*shared.auditor);
-        let verified = verified.map_err(|fault| ReceiveError::Refused(fault.to_string()))?;
-        let (checkpoint, pairs) = verified.map_err(ReceiveError::Refused)?;
-        Ok(Received { guard, number, length, checkpoint, pairs })
+        let (checkpoint, map) = verify(&shared.files.disk, guard.path(), shared.files.cluster, &*shared.auditor)?;
+        Ok(Received { file: Box::new(MappedFile { bytes: length, guard, map }), number, checkpoint })
     }
 }
 
-/// Verifies a received file. Returns its checkpoint and number of pairs, or how it differs from its recorded totals.
+/// Verifies a received base. Returns its checkpoint and its map.
 pub(crate) fn verify(
     disk: &Arc<dyn Disk>,
     path: &Path,
     cluster: u128,
     auditor: &dyn Auditor,
-) -> Result<Result<(Checkpoint, u64), String>, Fault> {
-    verify_base(&mut Reader::open(disk, path, cluster)?, auditor)
+) -> Result<(Checkpoint, Map), ReceiveError> {
+    let refused = |fault: Fault| ReceiveError::Refused(fault.to_string());
+    let mut reader = Reader::open(disk, path, cluster).map_err(refused)?.mapping();
+    let (checkpoint, _) = verify_base(&mut reader, auditor).map_err(refused)?.map_err(ReceiveError::Refused)?;
+    Ok((checkpoint, reader.into_map()?))
 }
 
 impl Received {
@@ -133,54 +128,40 @@ impl Received {
 
     /// How many pairs it holds.
     pub fn pairs(&self) -> u64 {
-        self.pairs
+        self.file.map.pairs
     }
 
-    /// Switches the manifest to the received base, and builds an index for it.
+    /// Switches the manifest to the received base.
     pub(crate) fn build(self, shared: &Shared) -> Result<Built, Fault> {
-        let Self { guard, number, length, checkpoint, .. } = self;
-        let file = StoredFile { number, bytes: length, indexed: false, guard: Arc::new(guard) };
-        let index_number = shared.files.commit_new_index(|set| {
-            file.guard.keep();
-            let checkpoint = Some(Arc::new(checkpoint.clone()));
-            *set = FileSet { base: Some(Arc::new(file)), runs: Vec::new(), checkpoint };
-        })?;
-        let index = shared.index_loader().build(index_number)?;
-        shared.files.commit(index_number, |set| set.mark_indexed(|_| true))?;
-        scrub::queue_unmapped(shared);
-        Ok(Built { index_number, index, checkpoint })
+        let Self { file, number, checkpoint } = self;
+        let base = shared.files.open_new(number, checkpoint.revision, *file)?;
+        shared.files.commit_generation(base, checkpoint.clone())?;
+        Ok(Built { checkpoint })
     }
 }
 
-/// A snapshot with its index, ready to be installed.
+/// A snapshot that the manifest names, ready to be installed.
 pub struct Built {
-    index_number: u64,
-    index: Index,
     checkpoint: Checkpoint,
 }
 
 impl Built {
-    /// Ends all views and switches readers to the new index.
+    /// Ends all views and switches readers to the new files.
     pub(crate) fn install(self, shared: &Shared) -> (Checkpoint, Replaced) {
-        let Self { index_number, index, checkpoint } = self;
-        if let Some(guard) = &shared.tables.load().index.guard {
-            guard.dispose();
-        }
-        // Ended before the tables change, so that a view that is still read notices.
-        shared.views().end_all(checkpoint.revision);
-        shared.reclaim.lock().unwrap_or_else(PoisonError::into_inner).clear();
-        shared.merged_revision.store(checkpoint.revision, Ordering::Release);
-        let fresh = Tables::new(index_number, Arc::new(index));
+        let Self { checkpoint } = self;
         let replaced = Replaced(shared.tables.load_full());
-        shared.update(|tables| *tables = fresh);
+        shared.update(|tables| {
+            // Ended before the tables change, so that a view that is still read notices.
+            shared.views().end_all(checkpoint.revision);
+            shared.index_pending.store(true, Ordering::Release);
+            *tables = Tables::new(shared.files.set());
+        });
         let active_since = shared.environment.clock.monotonic();
         *shared.ages.lock().unwrap_or_else(PoisonError::into_inner) = Ages { active_since, written_since: None };
-        shared.flusher.raise();
-        shared.merger.raise();
-        shared.compactor.raise();
+        shared.wake_workers();
         (checkpoint, replaced)
     }
 }
 
-/// The state that a snapshot has replaced. Dropping it closes the old index and removes its files, which takes a while.
+/// The state that a snapshot has replaced. Its files are removed once it is dropped.
 pub struct Replaced(#[expect(dead_code, reason = "it is kept, and not looked at")] Arc<Tables>);

@@ -35,7 +35,7 @@ fn action() -> impl Strategy<Value = Action> {
     prop_oneof![
         8 => (0..KEYS).prop_map(Action::Put),
         5 => (0..KEYS, 1..KEYS).prop_map(|(start, length)| Action::DeleteRun(start, length)),
-        1 => Just(Action::Freeze),
+        2 => Just(Action::Freeze),
         3 => (0..3usize, 1..6u8).prop_map(|(worker, steps)| Action::Step(worker, steps)),
         6 => Just(Action::Open),
         12 => (0..4usize, 0..KEYS / 2, 1..4usize).prop_map(|(view, start, limit)| Action::Read(view, start, limit)),
@@ -47,12 +47,16 @@ fn open() -> Bench {
     Bench::open(Arc::new(SimDisk::new(1)), options, Model::default()).unwrap()
 }
 
-fn check_read(bench: &Bench, view: Option<&View>, start: u32, limit: usize) {
-    let start = key(start);
+fn check_read(bench: &Bench, view: Option<&View>, start_number: u32, limit: usize) {
+    let start = key(start_number);
     let expected = |revision| -> Vec<_> {
         bench.model.at(revision).into_iter().filter(|(key, _)| *key >= start).take(limit).collect()
     };
     if let Some(view) = view {
+        let end = key(KEYS - start_number);
+        let last: Vec<_> =
+            bench.model.at(view.revision()).into_iter().rev().filter(|(key, _)| *key < end).take(limit).collect();
+        assert_eq!(view.range_back(b"", Some(&end), limit).unwrap(), last, "backwards at {}", view.revision());
         assert_eq!(view.range(&start, None, limit).unwrap(), expected(view.revision()), "revision {}", view.revision());
     }
     assert_eq!(bench.store.range_latest(&start, None, limit).unwrap(), expected(bench.model.revision));
@@ -64,6 +68,9 @@ proptest! {
     #[test]
     fn scans_over_runs_of_tombstones_are_what_the_model_says(actions in vec(action(), 1..80)) {
         let mut bench = open();
+        // A flush keeps only tombstones of keys that are in a file.
+        bench.write((0..KEYS).map(|number| (key(number), Some(value("first")))));
+        bench.flush().unwrap();
         let mut views = Vec::new();
         for action in actions {
             match action {

@@ -5,20 +5,22 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::SeqCst},
+        atomic::{AtomicU64, Ordering::SeqCst},
     },
 };
 
 use meshstore_platform::disk::{Disk, File, OpenMode, RealDisk};
-use meshstore_store::EngineKind;
 
-use super::harness::{Bench, Content, Model, key, options, value};
+use super::{
+    harness::{Bench, Model, key, value},
+    index::StoreDirectory,
+};
 
-/// The real disk. While it is "full", no index can be created, since files occupy all names that one may take.
-#[derive(Clone, Default)]
-struct Crowded(Arc<AtomicBool>);
+/// The real disk, which reports so many bytes as free.
+#[derive(Clone)]
+struct WithFreeBytes(Arc<AtomicU64>);
 
-impl Disk for Crowded {
+impl Disk for WithFreeBytes {
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         RealDisk.create_dir_all(path)
     }
@@ -44,28 +46,15 @@ impl Disk for Crowded {
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        if path.is_file() { fs::remove_file(path) } else { RealDisk.remove_dir_all(path) }
+        RealDisk.remove_dir_all(path)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         RealDisk.sync_dir(path)
     }
 
-    fn available_bytes(&self, path: &Path) -> io::Result<u64> {
-        if self.0.load(SeqCst) { Ok(0) } else { RealDisk.available_bytes(path) }
-    }
-
-    /// The store calls this before it creates an index.
-    fn unreserved_bytes(&self, path: &Path) -> io::Result<u64> {
-        let full = self.0.load(SeqCst);
-        for name in (0..100).map(|number| path.join(format!("index-{number}"))) {
-            match full {
-                true if !name.exists() => fs::write(&name, "")?,
-                false if name.is_file() => fs::remove_file(&name)?,
-                _ => {}
-            }
-        }
-        self.available_bytes(path)
+    fn available_bytes(&self, _: &Path) -> io::Result<u64> {
+        Ok(self.0.load(SeqCst))
     }
 }
 
@@ -82,39 +71,33 @@ fn fill(bench: &mut Bench, round: u32) {
 }
 
 #[test]
-fn the_files_are_read_themselves_until_there_is_room() {
-    let directory = tempfile::tempdir().unwrap();
-    let store = directory.path().join("store");
-    let disk = Crowded::default();
-    let open = |model| Bench::open(Arc::new(disk.clone()), options(&store, EngineKind::Sled), model).unwrap();
-    let mut bench = open(Model::default());
-    (0..4).for_each(|round| fill(&mut bench, round));
+fn a_start_without_room_does_without_the_index() {
+    let mut place = StoreDirectory::new();
+    let mut bench = place.open(Model::default());
+    fill(&mut bench, 0);
     let model = bench.close().unwrap();
-    fs::remove_dir_all(&indexes(&store)[0]).unwrap();
-    disk.0.store(true, SeqCst);
+    place.options.floor_bytes = u64::MAX / 2;
+    let mut bench = place.open(model);
+    fill(&mut bench, 1);
+    assert!(indexes(&place.options.directory).is_empty());
+    assert_eq!(bench.store.status().verified_percent, 100);
+}
 
-    let mut bench = open(model);
-    assert!(indexes(&store).is_empty());
-    bench.check_latest();
-    let before = bench.model.revision;
-    let view = bench.store.view(bench.model.revision).unwrap();
-    (4..8).for_each(|round| fill(&mut bench, round));
-    assert_eq!(bench.store.status().frozen_tables, 0, "they are merged as ever");
-    let content: Content = view.range(b"", None, usize::MAX).unwrap().into_iter().collect();
-    assert_eq!(content, bench.model.at(before));
-    let mut back = view.range_back(b"", None, usize::MAX).unwrap();
-    back.reverse();
-    assert!(back.into_iter().eq(content));
-    drop(view);
-
-    // The new index must also contain what is written while it is built.
-    disk.0.store(false, SeqCst);
-    (8..10).for_each(|round| fill(&mut bench, round));
-    bench.settle().unwrap();
-    let built = indexes(&store);
-    assert_eq!(built.len(), 1);
-    fill(&mut bench, 10);
-    let bench = open(bench.close().unwrap());
-    bench.check_latest();
-    assert_eq!(indexes(&store), built, "it was whole");
+#[test]
+fn the_index_gives_up_its_room_until_there_is_enough() {
+    let place = StoreDirectory::new();
+    let store = &place.options.directory;
+    let free = Arc::new(AtomicU64::new(100 << 20));
+    let disk = Arc::new(WithFreeBytes(free.clone()));
+    let mut bench = Bench::open(disk, place.options.clone(), Model::default()).unwrap();
+    fill(&mut bench, 0);
+    bench.store.set_short_of_space(true);
+    fill(&mut bench, 1);
+    assert!(indexes(store).is_empty());
+    bench.store.set_short_of_space(false);
+    fill(&mut bench, 2);
+    assert!(indexes(store).is_empty(), "it would make the disk short again");
+    free.store(200 << 20, SeqCst);
+    fill(&mut bench, 3);
+    place.check_index(&bench.close().unwrap());
 }

@@ -103,9 +103,18 @@ pub fn options(directory: impl AsRef<Path>, engine: EngineKind) -> Options {
     Options { engine, cache_bytes: 8 << 20, merge_pairs: 4, ..Options::new(directory.as_ref(), CLUSTER) }
 }
 
-/// A key in scope 1.
+/// A key in scope 1 of a keyspace that the index holds.
 pub fn key(number: u32) -> Bytes {
     key_of(1, number)
+}
+
+/// Like [`key`] below `first_outside`; from there on a key of a keyspace that the index does not hold.
+pub fn mixed_key(number: u32, first_outside: u32) -> Bytes {
+    if number < first_outside { key(number) } else { unindexed_key(number) }
+}
+
+pub fn unindexed_key(number: u32) -> Bytes {
+    ScopeId::new(0x41, 1).key(format!("key {number:05}").as_bytes()).as_bytes().clone()
 }
 
 pub fn key_of(scope: u32, number: u32) -> Bytes {
@@ -206,7 +215,6 @@ impl Bench {
         self.model.revision += 1;
         self.model.index += 1;
         self.model.dropped.push((self.model.revision, prefix));
-        self.store.forget_scope(prefix, self.model.revision);
     }
 
     pub fn freeze(&mut self) {
@@ -215,6 +223,11 @@ impl Bench {
 
     pub fn step(&mut self, worker: usize) -> Result<Step, Fault> {
         self.workers[worker].1.step()
+    }
+
+    /// Steps one worker until it has nothing to do.
+    pub fn run(&mut self, worker: usize) {
+        while self.step(worker).unwrap() == Step::Again {}
     }
 
     /// Steps all workers in turn until none has anything to do.

@@ -1,4 +1,4 @@
-//! The index on disk: it is reused if it is complete, rebuilt if it is not, and always verified first.
+//! The index on disk: it is always verified first, and mended or rebuilt if it differs from the files.
 
 use std::{
     fs,
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use meshstore_platform::disk::RealDisk;
 use meshstore_store::{EngineKind, Options};
 
-use super::harness::{Bench, FLUSHER, MERGER, Model, key, latest, options, value};
+use super::harness::{Bench, COMPACTOR, FLUSHER, MERGER, Model, key, latest, options, unindexed_key, value};
 
 pub struct StoreDirectory {
     _directory: tempfile::TempDir,
@@ -37,7 +37,7 @@ impl StoreDirectory {
         let mut bench = self.open(Model::default());
         for round in 0..4 {
             bench.write((0..300).map(|number| (key(number + round * 50), Some(value(format!("{round} {number}"))))));
-            bench.write([(key(round), None)]);
+            bench.write([(key(round), None), (unindexed_key(round), Some(value("only in the files")))]);
             bench.flush().unwrap();
         }
         bench
@@ -68,6 +68,12 @@ impl StoreDirectory {
             files.filter(|path| path.extension().is_some_and(|kind| kind == "run" || kind == "base")).collect();
         files.sort();
         files
+    }
+
+    /// Whether the index of a stopped store holds exactly the keys of the model.
+    pub fn check_index(&self, model: &Model) {
+        let expected: Vec<_> = model.at(model.revision).into_keys().filter(|key| key[0] == 0x11).collect();
+        self.tamper(|pairs| assert!(pairs.iter().keys().map(Result::unwrap).eq(expected.iter().map(|key| &key[..]))));
     }
 
     pub fn tamper(&self, change: impl Fn(&sled::Tree)) {
@@ -114,6 +120,7 @@ fn closed_in_order_it_is_counted_and_reused() {
     let bench = place.open(model);
     assert_eq!(place.index(), before);
     bench.check_latest();
+    place.check_index(&bench.close().unwrap());
 }
 
 #[test]
@@ -127,24 +134,39 @@ fn after_a_kill_it_is_counted_and_reused() {
 }
 
 #[test]
-fn however_many_count_it_nothing_is_left_out() {
+fn what_a_base_no_longer_mentions_is_removed_from_it() {
     let mut place = StoreDirectory::new();
-    place.options.merge_pairs = 4_096;
+    place.options.compact_bytes = 1;
+    let mut bench = place.filled();
+    bench.write((0..400).map(|number| (key(number), None)));
+    flush_only(&mut bench);
+    bench.run(COMPACTOR);
+    assert_eq!(bench.store.status().runs, 0);
+    bench.settle().unwrap();
+    place.check_index(&bench.close().unwrap());
+}
+
+#[test]
+fn it_learns_of_deletions_from_runs_that_were_joined() {
+    let mut place = StoreDirectory::new();
+    place.options.compact_runs = 2;
     let mut bench = place.open(Model::default());
-    // So many that several threads share the verification.
-    bench.write((0..50_000).map(|number| (key(number), Some(value("some")))));
-    bench.flush().unwrap();
-    let mut model = bench.close().unwrap();
-    let mut before = place.index();
-    for missing in [None, Some(0), Some(16_383), Some(16_384), Some(30_000), Some(49_999)] {
-        if let Some(missing) = missing {
-            place.tamper(|pairs| assert!(pairs.remove(key(missing)).unwrap().is_some()));
-        }
-        let bench = place.open(model);
-        assert_eq!(place.index() == before, missing.is_none(), "{missing:?}");
-        bench.check_latest();
-        (model, before) = (bench.close().unwrap(), place.index());
+    bench.write((0..3_000).map(|number| (unindexed_key(number), Some(value(number.to_string())))));
+    for number in 0..3 {
+        bench.put(number, "first");
+        bench.flush().unwrap();
     }
+    for number in 3..5 {
+        bench.put(number, "in a run");
+        bench.flush().unwrap();
+    }
+    bench.write([(key(4), None)]);
+    flush_only(&mut bench);
+    bench.run(COMPACTOR);
+    let status = bench.store.status();
+    assert!(status.runs == 1 && status.base_bytes > 0, "{status:?}");
+    bench.settle().unwrap();
+    place.check_index(&bench.close().unwrap());
 }
 
 #[test]
@@ -168,7 +190,7 @@ fn after_a_kill_runs_that_it_lacks_are_merged_again() {
 }
 
 #[test]
-fn whatever_is_wrong_with_it_it_is_rebuilt() {
+fn whatever_is_wrong_with_it_is_put_right() {
     type Tampering<'a> = (&'a str, &'a dyn Fn(&sled::Tree));
     let tampering: [Tampering<'_>; 6] = [
         ("a pair lost", &|pairs| drop(pairs.remove(key(100)).unwrap())),
@@ -184,11 +206,12 @@ fn whatever_is_wrong_with_it_it_is_rebuilt() {
     // unnoticed.
     for ((what, change), clean) in tampering.into_iter().flat_map(|case| [(case, false), (case, true)]) {
         let (place, model) = StoreDirectory::stopped(clean);
-        let before = place.index();
+        println!("{what}");
         place.tamper(change);
-        let bench = place.open(model);
-        assert_ne!(place.index(), before, "{what}");
+        let mut bench = place.open(model);
         bench.check_latest();
+        bench.settle().unwrap();
+        place.check_index(&bench.close().unwrap());
     }
 }
 

@@ -2,10 +2,8 @@
 
 use std::{fs, path::Path};
 
-use meshstore_store::ViewError;
-
 use super::{
-    harness::{Bench, MERGER, Model, key, key_of, value},
+    harness::{Bench, MERGER, Model, key, value},
     index::{StoreDirectory, flush_only},
 };
 
@@ -113,26 +111,4 @@ fn a_stop_before_the_rebuild_is_no_fault_and_loses_nothing() {
             place.open(bench.close().unwrap()).check_latest();
         }
     }
-}
-
-/// Compaction removes a dropped scope from the files, although the index keeps it for older views.
-#[test]
-fn a_view_that_needs_what_only_the_index_had_is_ended() {
-    let mut place = StoreDirectory::new();
-    place.options.compact_bytes = 1;
-    let mut bench = place.open(Model::default());
-    let key = key_of(2, 1);
-    let long = value("x".repeat(200));
-    bench.write([(key.clone(), Some(long.clone()))]);
-    bench.flush().unwrap();
-    let view = bench.store.view(bench.model.revision).unwrap();
-    bench.drop_scope(*key.first_chunk().unwrap());
-    write(&mut bench, 100);
-    bench.flush().unwrap();
-    assert_eq!((bench.store.status().runs, view.get(&key).unwrap()), (0, Some(long)));
-    let index = place.index();
-    overwrite(&index.join("values/0"));
-    assert!(matches!(view.get(&key), Err(ViewError::TooOld { .. })));
-    check_rebuilt(&place, &mut bench, &index);
-    assert!(matches!(view.get(&key), Err(ViewError::TooOld { .. })));
 }

@@ -1,13 +1,13 @@
 //! When the store flushes, what open views cost, and when space is freed.
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use meshstore_api::model::key::ScopeId;
-use meshstore_platform::{Disk, Step, disk::RealDisk};
+use meshstore_platform::{Disk, Step};
 use meshstore_store::{EngineKind, Options, ViewError};
 use meshstore_test_support::sim_disk::SimDisk;
 
-use super::harness::{Bench, FLUSHER, MERGER, Model, key, key_of, latest, options, value};
+use super::harness::{Bench, FLUSHER, Model, key, key_of, latest, options, value};
 
 fn open(disk: &SimDisk, options: Options) -> Bench {
     Bench::open(Arc::new(disk.clone()), options, Model::default()).unwrap()
@@ -69,33 +69,15 @@ fn the_writer_is_told_when_too_much_waits() {
 }
 
 #[test]
-fn a_writer_that_is_too_fast_goes_on_with_each_step_of_the_merger() {
-    let mut bench = open(&SimDisk::new(1), Options { flush_bytes: 100_000, merge_pairs: 10, ..memory() });
-    let write = |bench: &mut Bench, numbers: Range<u32>| {
-        bench.write(numbers.map(|number| (key(number), Some(value("x".repeat(1_000))))));
-    };
-    write(&mut bench, 0..100);
-    bench.freeze();
-    while bench.step(FLUSHER).unwrap() == Step::Again {}
-    let mut written = 100;
-    while !bench.store.is_backed_up() {
-        write(&mut bench, written..written + 1);
-        written += 1;
+fn the_writer_never_waits_for_the_index() {
+    let mut bench = open(&SimDisk::new(1), Options { flush_bytes: 5_000, ..memory() });
+    for number in 0..40 {
+        bench.put(number % 7, format!("{number:>5000}"));
+        bench.freeze();
+        bench.run(FLUSHER);
+        assert!(!bench.store.is_backed_up());
+        bench.check_latest();
     }
-    assert!((120..170).contains(&written), "it may be half a table ahead, and has written {written} values");
-    // The first step only begins the merge.
-    bench.step(MERGER).unwrap();
-    for _ in 0..8 {
-        assert!(bench.store.is_backed_up());
-        bench.step(MERGER).unwrap();
-        let before = written;
-        while !bench.store.is_backed_up() {
-            write(&mut bench, written..written + 1);
-            written += 1;
-        }
-        assert!((5..15).contains(&(written - before)), "ten were merged, and {} could be written", written - before);
-    }
-    bench.check_latest();
 }
 
 #[test]
@@ -114,25 +96,40 @@ fn a_checkpoint_without_writes_is_flushed_too() {
 #[test]
 fn what_is_kept_for_views_is_bounded_and_the_oldest_are_ended_first() {
     let mut bench = open(&SimDisk::new(1), Options { undo_bytes: 30_000, flush_bytes: 30_000, ..memory() });
-    let rewrite = |bench: &mut Bench| {
+    // Opens a view in the middle of a memtable, and flushes that.
+    let overtaken_view = |bench: &mut Bench| {
         bench.write((0..20).map(|number| (key(number), Some(value("x".repeat(1_000))))));
+        let view = bench.store.view(bench.model.revision).unwrap();
+        bench.put(20, "later");
         bench.flush().unwrap();
+        view
     };
-    rewrite(&mut bench);
-    let oldest = bench.store.view(1).unwrap();
-    rewrite(&mut bench);
-    let later = bench.store.view(2).unwrap();
-    assert!(bench.store.status().undo_bytes > 20_000);
-    for _ in 0..2 {
-        assert_eq!(oldest.range(b"", None, 100).unwrap().len(), 20);
-        rewrite(&mut bench);
-    }
-    assert!(matches!(oldest.get(&key(1)), Err(ViewError::TooOld { revision: 1, oldest: 4 })));
-    assert_eq!(later.range(b"", None, 100).unwrap().len(), 20);
+    let oldest = overtaken_view(&mut bench);
+    let later = overtaken_view(&mut bench);
+    assert!(bench.store.status().undo_bytes > 40_000);
+    assert_eq!(oldest.range(b"", None, 100).unwrap().len(), 20);
+    let newest = overtaken_view(&mut bench);
+    assert!(matches!(oldest.get(&key(1)), Err(ViewError::TooOld { revision: 1, oldest: 6 })));
+    assert_eq!(later.range(b"", None, 100).unwrap().len(), 21);
     assert!(bench.store.status().undo_bytes <= 60_000);
-    drop((oldest, later));
+    drop((oldest, later, newest));
     bench.settle().unwrap();
     assert_eq!(bench.store.status().undo_bytes, 0);
+}
+
+#[test]
+fn a_view_keeps_replaced_files_until_the_disk_is_short() {
+    let disk = SimDisk::new(1);
+    let (mut bench, _) = filled(&disk);
+    let view = bench.store.view(bench.model.revision).unwrap();
+    bench.write((0..200).map(|number| (key(number), None)));
+    bench.flush().unwrap();
+    let bases = || disk.list("/data/store".as_ref()).unwrap().iter().filter(|name| name.ends_with(".base")).count();
+    assert_eq!((bases(), view.range(b"", None, 1_000).unwrap().len()), (2, 200));
+    bench.store.set_short_of_space(true);
+    bench.settle().unwrap();
+    assert!(matches!(view.get(&key(1)), Err(ViewError::TooOld { .. })));
+    assert_eq!(bases(), 1);
 }
 
 #[test]
@@ -171,64 +168,29 @@ fn a_view_inside_a_frozen_table_keeps_it() {
     bench.check_latest();
 }
 
-fn dropped_scopes_vanish(disk: Arc<dyn Disk>, options: Options) {
-    let mut bench = Bench::open(disk.clone(), options.clone(), Model::default()).unwrap();
-    for number in 0..30 {
-        bench.write([(key_of(2_000, number), Some(value("goes"))), (key_of(2_001, number), Some(value("stays")))]);
-    }
+#[test]
+fn a_dropped_scope_is_compacted_away_but_stays_for_older_views() {
+    let disk = SimDisk::new(1);
+    let options = Options { compact_bytes: 1, merge_pairs: 256, ..memory() };
+    let mut bench = open(&disk, options.clone());
+    bench.write((0..3_000).map(|number| (key_of(2_000, number), Some(value(format!("goes {number}"))))));
+    bench.write((0..30).map(|number| (key_of(2_001, number), Some(value("stays")))));
     bench.flush().unwrap();
-    bench.write([(key_of(2_000, 99), Some(value("goes, not yet merged")))]);
+    bench.write([(key_of(2_000, 5_000), Some(value("goes, not yet flushed")))]);
     let view = bench.store.view(bench.model.revision).unwrap();
     bench.drop_scope(ScopeId::new(0x11, 2_000).prefix());
-    bench.settle().unwrap();
-    assert_eq!(latest(&bench.store).len(), 61, "the drop is not on disk yet");
-    bench.flush().unwrap();
-    assert_eq!(view.range(b"", None, 100).unwrap().len(), 61, "an older view still reads it");
-    drop(view);
-    bench.settle().unwrap();
-    bench.check_latest();
-    assert_eq!(latest(&bench.store).len(), 30);
-    // Dropped data appears neither in a snapshot nor after a restart.
-    let bytes = super::snapshot::bytes_of(&bench.store.snapshot().unwrap());
-    assert_eq!(super::snapshot::receive(&bench.store, &bytes).unwrap().pairs(), 30);
-    drop(bench.store);
-    drop(bench.workers);
-    let mut again = Bench::open(disk, options, bench.model).unwrap();
-    again.settle().unwrap();
-    again.check_latest();
-}
-
-#[test]
-fn dropped_scopes_vanish_from_memory() {
-    dropped_scopes_vanish(Arc::new(SimDisk::new(1)), memory());
-}
-
-#[test]
-fn dropped_scopes_vanish_from_sled() {
-    let directory = tempfile::tempdir().unwrap();
-    dropped_scopes_vanish(Arc::new(RealDisk), options(directory.path().join("store"), EngineKind::Sled));
-}
-
-#[test]
-fn garbage_that_a_crash_left_is_found_and_removed() {
-    let directory = tempfile::tempdir().unwrap();
-    let options = options(directory.path().join("store"), EngineKind::Sled);
-    let mut bench = Bench::open(Arc::new(RealDisk), options.clone(), Model::default()).unwrap();
-    for number in 0..30 {
-        bench.write([(key_of(2_000, number), Some(value("goes")))]);
-    }
-    bench.flush().unwrap();
-    bench.drop_scope(ScopeId::new(0x11, 2_000).prefix());
     bench.freeze();
-    while bench.store.flushed().borrow().is_none_or(|position| position.index < bench.model.index) {
-        bench.step(FLUSHER).unwrap();
+    bench.run(FLUSHER);
+    let bytes = super::snapshot::bytes_of(&bench.store.snapshot().unwrap());
+    assert_eq!(super::snapshot::receive(&bench.store, &bytes).unwrap().pairs(), 30, "no snapshot has it");
+    // The next start finds the garbage, too.
+    let mut again = Bench::open(Arc::new(disk.fork()), options, bench.model.clone()).unwrap();
+    for bench in [&mut bench, &mut again] {
+        bench.settle().unwrap();
+        assert_eq!(latest(&bench.store).len(), 30);
     }
-    // A clean stop with data left to reclaim: the next start must find it.
-    let model = bench.close().unwrap();
-    let mut again = Bench::open(Arc::new(RealDisk), options, model).unwrap();
-    assert_eq!(latest(&again.store).len(), 30);
-    while again.step(MERGER).unwrap() == Step::Again {}
-    again.check_latest();
+    assert_eq!(view.range(b"", None, usize::MAX).unwrap().len(), 3_031);
+    assert_eq!(view.get(&key_of(2_000, 7)).unwrap(), Some(value("goes 7")));
 }
 
 #[test]
@@ -282,14 +244,14 @@ fn filled(disk: &SimDisk) -> (Bench, u64) {
 fn deletions_give_their_room_back_while_the_disk_is_short() {
     let disk = SimDisk::new(1);
     let (mut bench, base) = filled(&disk);
-    bench.write((0..190).map(|number| (key(number), None)));
+    bench.write((0..40).map(|number| (key(number), None)));
     bench.flush().unwrap();
     let status = bench.store.status();
-    assert_eq!((status.base_bytes, status.runs), (base, 1), "the run has not outgrown the base");
+    assert_eq!((status.base_bytes, status.runs), (base, 1), "most of the base is still needed");
     bench.store.set_short_of_space(true);
     bench.settle().unwrap();
     let status = bench.store.status();
-    assert!(status.base_bytes < base / 2 && status.runs == 0, "{status:?}");
+    assert!(status.base_bytes < base && status.runs == 0, "{status:?}");
     bench.check_latest();
     // A run without deletions frees no space, so it causes no further compaction.
     bench.put(7, "again");
@@ -306,12 +268,10 @@ fn deletions_that_come_while_the_disk_is_short_give_their_room_back() {
     bench.flush().unwrap();
     assert_eq!(bench.store.status().runs, 1);
     bench.store.set_short_of_space(true);
-    bench.write((0..190).map(|number| (key(number), None)));
-    // A compaction may begin with the previous run while this one is not merged into the index yet.
+    bench.write((0..40).map(|number| (key(number), None)));
     bench.flush().unwrap();
-    bench.settle().unwrap();
     let status = bench.store.status();
-    assert!(status.base_bytes < base / 2 && status.runs == 0, "{status:?}");
+    assert!(status.base_bytes < base && status.runs == 0, "{status:?}");
     bench.check_latest();
 }
 

@@ -22,5 +22,6 @@ mod lifecycle;
 mod model;
 mod quick_start;
 mod race;
+mod read_cost;
 mod replace;
 mod snapshot;

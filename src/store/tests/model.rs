@@ -2,12 +2,13 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
+use bytes::Bytes;
 use meshstore_platform::{Disk, disk::RealDisk};
 use meshstore_store::{EngineKind, Options, View};
 use meshstore_test_support::sim_disk::SimDisk;
 use proptest::{collection::vec, prelude::*};
 
-use super::harness::{Bench, Model, key, latest, options, value};
+use super::harness::{Bench, Model, latest, mixed_key, options, value};
 
 #[derive(Clone, Debug)]
 enum Action {
@@ -25,6 +26,10 @@ enum Action {
 }
 
 const KEYS: u32 = 40;
+
+fn key(number: u32) -> Bytes {
+    mixed_key(number, KEYS / 2)
+}
 
 fn action() -> impl Strategy<Value = Action> {
     prop_oneof![
@@ -55,7 +60,8 @@ impl Run {
     fn act(mut self, action: &Action) -> Self {
         match action {
             Action::Write(pairs) => {
-                let text = format!("value of revision {}", self.bench.model.revision + 1);
+                // Long enough that files have several blocks.
+                let text = format!("value of revision {:>500}", self.bench.model.revision + 1);
                 self.bench.write(pairs.iter().map(|(number, put)| (key(*number), put.then(|| value(&text)))));
             }
             Action::Freeze => self.bench.freeze(),
@@ -85,7 +91,9 @@ impl Run {
     fn read(&self, view: usize, from: u32, to: u32, limit: usize) {
         let Some(view) = self.views.get(view) else { return };
         let content = self.bench.model.at(view.revision());
-        assert_eq!(view.get(&key(from)).unwrap(), content.get(&key(from)).cloned(), "revision {}", view.revision());
+        for key in (0..KEYS).map(key) {
+            assert_eq!(view.get(&key).unwrap(), content.get(&key).cloned(), "{key:?} at {}", view.revision());
+        }
         let start = key(from);
         let end = key(to);
         let expected: Vec<_> = content
@@ -138,7 +146,7 @@ impl Run {
 }
 
 fn small(options: Options) -> Options {
-    Options { compact_bytes: 3_000, compact_runs: 3, ..options }
+    Options { compact_bytes: 2_000, compact_runs: 3, ..options }
 }
 
 proptest! {

@@ -59,7 +59,7 @@ fn every_step_of_the_verification_shows_the_same_data() {
     let mut percents = Vec::new();
     let all: Vec<_> = bench.model.at(bench.model.revision).into_iter().collect();
     let view = bench.store.view(bench.model.revision).unwrap();
-    while verified(&bench) < 99 {
+    while verified(&bench) < 100 {
         percents.push(verified(&bench));
         bench.check_latest();
         assert_eq!(view.get(&key(2_003)).unwrap(), None);
@@ -67,24 +67,14 @@ fn every_step_of_the_verification_shows_the_same_data() {
         let end = Some(&all[3_000].0[..]);
         assert!(view.range(start, end, usize::MAX).unwrap() == all[1_500..3_000]);
         assert!(view.range_back(start, end, usize::MAX).unwrap().iter().rev().eq(&all[1_500..3_000]));
-        bench.step(MERGER).unwrap();
+        bench.step(COMPACTOR).unwrap();
+        for _ in 0..5 {
+            bench.step(MERGER).unwrap();
+        }
     }
     assert!(percents[0] == 0 && percents.is_sorted() && percents.last() > Some(&50), "{percents:?}");
     finish(&mut bench);
     assert_eq!(place.index(), index);
-}
-
-#[test]
-fn a_file_with_more_chunks_than_are_cached_shows_the_same_data() {
-    let mut place = StoreDirectory::new();
-    place.options.flush_bytes = 1 << 20;
-    let mut bench = place.open(Model::default());
-    // About 70 chunks in one file.
-    write(&mut bench, 0..24_000);
-    bench.flush().unwrap();
-    let bench = place.open(kill(bench));
-    assert_eq!(verified(&bench), 0, "the files are read, not the index");
-    bench.check_latest();
 }
 
 #[test]
@@ -95,16 +85,13 @@ fn writes_that_never_pause_neither_get_lost_nor_hold_up_the_index() {
     let old = latest(&bench.store);
     let view = bench.store.view(bench.model.revision).unwrap();
     for round in 0..60 {
-        if bench.store.status().frozen_tables < 2 {
-            write(&mut bench, round * 100..round * 100 + 600);
-            flush_only(&mut bench);
+        write(&mut bench, round * 100..round * 100 + 100);
+        flush_only(&mut bench);
+        for worker in [MERGER, COMPACTOR] {
+            bench.step(worker).unwrap();
         }
-        bench.step(MERGER).unwrap();
     }
     assert!(view.range(b"", None, usize::MAX).unwrap().into_iter().eq(old));
-    for _ in 0..20 {
-        bench.step(COMPACTOR).unwrap();
-    }
     assert_eq!(verified(&bench), 100);
     finish(&mut bench);
     assert_eq!(place.index(), index);
@@ -154,7 +141,6 @@ fn what_the_index_has_lost_is_never_missed() {
     ];
     for lose in losses {
         let (place, model) = killed();
-        let index = place.index();
         lose(&place);
         let mut bench = place.open(model);
         assert_eq!(verified(&bench), 0);
@@ -163,7 +149,7 @@ fn what_the_index_has_lost_is_never_missed() {
             bench.step(MERGER).unwrap();
         }
         finish(&mut bench);
-        assert_ne!(place.index(), index);
+        place.check_index(&bench.close().unwrap());
     }
 }
 
@@ -195,7 +181,7 @@ fn a_map_that_is_missing_damaged_or_foreign_is_made_again() {
         let whole = fs::read(map(&place)).unwrap();
         mishap(&place);
         let mut bench = place.open(model);
-        assert_eq!(verified(&bench), 99, "the index was verified first");
+        assert_eq!(verified(&bench), 99, "the files were verified first");
         finish(&mut bench);
         assert!(fs::read(map(&place)).unwrap() == whole);
     }

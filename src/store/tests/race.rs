@@ -14,9 +14,13 @@ use meshstore_api::model::{Position, key::ScopeId};
 use meshstore_platform::{Step, disk::RealDisk};
 use meshstore_store::{EngineKind, Options, Store, ViewError};
 
-use super::harness::{Bench, Model, key, options, value};
+use super::harness::{Bench, Model, mixed_key, options, value};
 
 const KEYS: u32 = 60;
+
+fn key(number: u32) -> Bytes {
+    mixed_key(number, 40)
+}
 
 /// Even keys are rewritten at every revision; odd key `n` exists only at multiples of `n`.
 fn pairs(revision: u64) -> Vec<(Bytes, Option<Bytes>)> {
@@ -44,7 +48,7 @@ fn check(store: &Store, revision: u64) -> Result<(), ViewError> {
             assert_eq!(view.get(&key)?, value, "{key:?} at {revision}");
         }
     }
-    let end = ScopeId::new(0x12, 0).prefix();
+    let end = ScopeId::new(0x42, 0).prefix();
     assert_eq!(
         view.range(&key(30), Some(&end), 3)?,
         expected.iter().filter(|(at, _)| *at >= key(30)).take(3).cloned().collect::<Vec<_>>()

@@ -84,7 +84,7 @@ async fn after_a_stop_in_order_and_after_a_kill_the_index_is_counted_and_kept() 
         node.verified().await;
         let log = node.log();
         assert!(
-            log.contains(SCANNED) && log.contains(KILLED) && !log.contains("may be damaged"),
+            log.contains(SCANNED) && log.contains(KILLED) && !log.contains("is damaged"),
             "node {}: {log}",
             node.id
         );

@@ -1,10 +1,11 @@
-//! The map of a data file, its sparse index: where each chunk begins, its first key, and a Bloom filter of its keys.
+//! The map of a data file, its sparse index: where each block begins, its first key, and Bloom filters of all keys.
 //!
-//! With its map a file can be [read at random](super::chunks) without being read through first. The map of `7.run` is kept in
-//! `7.map`. It can be made again from the file, so one that is missing, damaged or of another file only costs time.
+//! With its map a file can be [read at random](super::SortedFile) without being read through first. The map of `7.run` is kept
+//! in `7.map`. It can be made again from the file, so one that is missing, damaged, of another file or of another version only
+//! costs time.
 
 use std::{
-    io,
+    io, mem,
     path::{Path, PathBuf},
 };
 
@@ -12,39 +13,128 @@ use bytes::Bytes;
 use meshstore_api::error::Fault;
 use meshstore_platform::{Disk, disk::OpenMode};
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64;
 
-use super::Reader;
+use super::{
+    BLOCK_BYTES, Reader,
+    block::RawPair,
+    filter::{Filter, KeyHash},
+};
 use crate::codec::{self, Kind};
 
 /// Files of at least this many bytes have a saved map. Smaller ones are read through in a moment.
 pub(crate) const MAPPED_BYTES: u64 = 64 << 10;
+/// The version of the saved form.
+const VERSION: u8 = 2;
 /// A map repeats this many of the last bytes of its file. They hold the hash of the whole content.
 const END_BYTES: usize = 32;
-/// The size of a filter, and the bits that a key sets in it. About one absent key in a hundred passes.
-const BITS_PER_KEY: usize = 10;
-const PROBES: u64 = 6;
+/// Blocks that share a filter and their allocations.
+const SECTION_BLOCKS: usize = 128;
+/// A block of several pairs is too large for random reads from this size on.
+const COARSE_BLOCK_BYTES: usize = 4 * BLOCK_BYTES;
 
-/// The chunks of a file, in order.
+/// The blocks of a file, in order. Frozen: version 2 of the map.
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Map(Vec<Entry>);
-
-/// A chunk in the map. Frozen: version 1 of the format.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Entry {
-    pub(super) first_key: Bytes,
-    /// Where its envelope begins.
-    pub(super) offset: u64,
-    filter: Bytes,
+pub(crate) struct Map {
+    /// All but the last have [`SECTION_BLOCKS`] blocks.
+    sections: Vec<Section>,
+    last_key: Bytes,
+    /// Pairs with a value.
+    pub(crate) pairs: u64,
+    pub(crate) deletions: u64,
+    /// Size of all pairs before compression.
+    pub(crate) raw_bytes: u64,
+    /// Whether the file has blocks that are too large for random reads, as snapshots and backups do.
+    pub(crate) is_coarse: bool,
 }
 
-/// Identifies the data file that a map belongs to. Frozen: version 1 of the format.
+/// Consecutive blocks. Frozen: version 2 of the map.
+#[derive(Serialize, Deserialize)]
+struct Section {
+    /// The first key of each block, one after the other.
+    first_keys: Bytes,
+    blocks: Vec<Entry>,
+    filter: Filter,
+}
+
+/// A block in the map. Frozen: version 2 of the map.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Entry {
+    /// Where its envelope begins, and how long that is.
+    pub(super) offset: u64,
+    pub(super) bytes: u32,
+    /// Where its first key begins and ends in [`Section::first_keys`].
+    key_start: u32,
+    key_end: u32,
+    /// Whether its first key is its only one. Such a block may be very large, and is not read for other keys.
+    is_single: bool,
+}
+
+/// Identifies the data file that a map belongs to. Frozen: version 2 of the map.
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 struct Fingerprint {
     bytes: u64,
     end: [u8; END_BYTES],
 }
 
+impl Section {
+    fn first_key_of(&self, block: &Entry) -> &[u8] {
+        self.first_keys.get(block.key_start as usize..block.key_end as usize).unwrap_or_default()
+    }
+
+    fn first_key(&self) -> &[u8] {
+        self.blocks.first().map_or(&[], |block| self.first_key_of(block))
+    }
+}
+
+/// Finding blocks.
+impl Map {
+    /// The block with this number, and its first key.
+    pub(super) fn block(&self, number: usize) -> Option<(Entry, &[u8])> {
+        let section = self.sections.get(number / SECTION_BLOCKS)?;
+        let block = section.blocks.get(number % SECTION_BLOCKS)?;
+        Some((*block, section.first_key_of(block)))
+    }
+
+    /// The number of the only block that can have a key; `None` if the file certainly does not have it.
+    pub(super) fn block_of(&self, key: &[u8], hash: KeyHash) -> Option<usize> {
+        if *key > *self.last_key {
+            return None;
+        }
+        let number = self.sections.partition_point(|section| section.first_key() <= key).checked_sub(1)?;
+        let section = self.sections.get(number).filter(|section| section.filter.may_have(hash))?;
+        let within = section.blocks.partition_point(|block| section.first_key_of(block) <= key).checked_sub(1)?;
+        let block = section.blocks.get(within)?;
+        (!block.is_single || section.first_key_of(block) == key).then_some(number * SECTION_BLOCKS + within)
+    }
+
+    /// The numbers of the blocks that can have keys in `start..end`.
+    pub(super) fn blocks_within(&self, start: &[u8], end: Option<&[u8]>) -> std::ops::Range<usize> {
+        if *start > *self.last_key {
+            return 0..0;
+        }
+        let mut first = self.blocks_before(|key| key <= start).saturating_sub(1);
+        if self.block(first).is_some_and(|(block, key)| block.is_single && key < start) {
+            first += 1;
+        }
+        first..self.blocks_before(|key| end.is_none_or(|end| key < end)).max(first)
+    }
+
+    /// The number of blocks whose first key is before some place.
+    fn blocks_before(&self, is_before: impl Fn(&[u8]) -> bool) -> usize {
+        let number = self.sections.partition_point(|section| is_before(section.first_key())).saturating_sub(1);
+        let Some(section) = self.sections.get(number) else { return 0 };
+        number * SECTION_BLOCKS + section.blocks.partition_point(|block| is_before(section.first_key_of(block)))
+    }
+
+    /// An estimate of the space that some keys take in the file: the size of the blocks that begin with one of them.
+    pub(crate) fn bytes_of(&self, selects: impl Fn(&[u8]) -> bool) -> u64 {
+        let blocks = self.sections.iter().flat_map(|section| section.blocks.iter().map(move |block| (section, block)));
+        let selected = blocks.filter(|(section, block)| selects(section.first_key_of(block)));
+        selected.map(|(_, block)| u64::from(block.bytes)).sum()
+    }
+}
+
+/// Making, saving and loading.
 impl Map {
     /// Where the map of a data file is kept.
     pub(crate) fn path(file: &Path) -> PathBuf {
@@ -52,10 +142,10 @@ impl Map {
     }
 
     /// Makes the map of a file by reading and verifying all of it.
-    pub(crate) fn read_through(mut reader: Reader) -> Result<Self, Fault> {
-        let mut mapper = MapBuilder::default();
-        while mapper.read(&mut reader)? {}
-        Ok(mapper.finish())
+    pub(crate) fn read_through(reader: Reader) -> Result<Self, Fault> {
+        let mut reader = reader.mapping();
+        reader.try_for_each(|pair| pair.map(drop))?;
+        reader.into_map()
     }
 
     /// The saved map of a data file, if there is one that is intact and belongs to this file.
@@ -63,7 +153,8 @@ impl Map {
         let saved = disk.open(&Self::path(file), OpenMode::Read).ok()?;
         let mut sealed = vec![0; usize::try_from(saved.len().ok()?).ok()?];
         saved.read_at(&mut sealed, 0).ok()?;
-        let (fingerprint, map): (Fingerprint, Self) = codec::decode(Kind::FileMap, &sealed).ok()?;
+        let envelope = codec::open(&sealed, Kind::FileMap, VERSION).ok().filter(|opened| opened.version == VERSION)?;
+        let (fingerprint, map): (Fingerprint, Self) = codec::decode_payload(envelope.payload).ok()?;
         (fingerprint == Fingerprint::read(disk, file).ok()?).then_some(map)
     }
 
@@ -75,16 +166,17 @@ impl Map {
             if fingerprint.bytes < MAPPED_BYTES {
                 return Ok(());
             }
+            let payload = codec::encode_payload(&(fingerprint, self));
             let saved = disk.open(&path, OpenMode::Create)?;
-            saved.write_all_at(&codec::encode(Kind::FileMap, &(fingerprint, self)), 0)?;
+            saved.write_all_at(&codec::seal(Kind::FileMap, VERSION, 0, &payload), 0)?;
             saved.sync()
         };
         let saved = save().map_err(|error| Fault::io("writing", &path, &error));
         saved.or_else(|fault| if fault.is_full() { Ok(()) } else { Err(fault) })
     }
 
-    /// To be called with a fault of a data file that the start has not verified. If it is damage, the map is removed and the fault
-    /// asks for a restart: a start that misses a map verifies everything before it serves, and so has the damage repaired.
+    /// To be called with a fault of a data file of a running store. If it is damage, the map is removed and the fault asks for a
+    /// restart: a start that misses a map verifies everything before it serves, and so has the damage repaired.
     pub(crate) fn invalidate(disk: &dyn Disk, file: &Path, fault: Fault) -> Fault {
         if !fault.is_damage() || fault.asks_for_rebuild() {
             return fault;
@@ -95,27 +187,6 @@ impl Map {
             _ => Fault::rebuild(format!("{fault}; the node restarts to repair it")),
         }
     }
-
-    pub(super) fn chunks(&self) -> &[Entry] {
-        &self.0
-    }
-}
-
-impl Entry {
-    /// False if the chunk certainly does not have the key.
-    pub(super) fn may_have(&self, key: &[u8]) -> bool {
-        let is_set = |(at, bit): (usize, u8)| self.filter.get(at).is_none_or(|byte| byte & bit != 0);
-        bits(xxh3_64(key), self.filter.len()).all(is_set)
-    }
-}
-
-/// The bits of a key in a filter of this length: for each its byte and its mask.
-fn bits(hash: u64, filter_bytes: usize) -> impl Iterator<Item = (usize, u8)> {
-    (0..PROBES).map(move |probe| {
-        let point = hash.wrapping_add(probe.wrapping_mul(hash.rotate_left(32))) >> 32;
-        let bit = point.wrapping_mul(filter_bytes as u64 * 8) >> 32;
-        ((bit / 8) as usize, 1 << (bit % 8))
-    })
 }
 
 impl Fingerprint {
@@ -130,49 +201,55 @@ impl Fingerprint {
 
 /// Makes a map while a file is written or read.
 #[derive(Default)]
-pub(crate) struct MapBuilder {
-    chunks: Vec<Entry>,
-    /// The hashes of the keys of the last chunk.
-    hashes: Vec<u64>,
+pub(super) struct MapBuilder {
+    map: Map,
+    /// The parts of the section that is still open.
+    first_keys: Vec<u8>,
+    blocks: Vec<Entry>,
+    hashes: Vec<KeyHash>,
 }
 
 impl MapBuilder {
-    /// Adds the next key, which is in the chunk at `offset`.
-    pub(super) fn push(&mut self, key: &[u8], offset: u64) {
-        if self.chunks.last().is_none_or(|last| last.offset != offset) {
-            self.close_chunk();
-            self.chunks.push(Entry { first_key: Bytes::copy_from_slice(key), offset, filter: Bytes::new() });
-        }
-        self.hashes.push(xxh3_64(key));
-    }
-
-    /// Adds the next key of a file; false at its end.
-    pub(crate) fn read(&mut self, reader: &mut Reader) -> Result<bool, Fault> {
-        let Some((key, _)) = reader.next().transpose()? else { return Ok(false) };
-        self.push(&key, reader.chunk_offset());
-        Ok(true)
-    }
-
-    /// The number of chunks so far.
-    pub(crate) fn chunks(&self) -> usize {
-        self.chunks.len()
-    }
-
-    pub(crate) fn finish(mut self) -> Map {
-        self.close_chunk();
-        Map(self.chunks)
-    }
-
-    fn close_chunk(&mut self) {
-        let Some(last) = self.chunks.last_mut() else { return };
-        let bytes = (self.hashes.len() * BITS_PER_KEY).div_ceil(8);
-        let mut filter = vec![0; bytes];
-        for (at, bit) in self.hashes.drain(..).flat_map(|hash| bits(hash, bytes)) {
-            if let Some(byte) = filter.get_mut(at) {
-                *byte |= bit;
+    /// Adds the next block: where its envelope begins, how long that is, and its decompressed pairs.
+    pub(super) fn add_block(&mut self, offset: u64, bytes: usize, pairs: &[u8]) {
+        let Some(first) = RawPair::first_of(pairs) else { return };
+        let is_single = first.bytes == pairs.len();
+        let key_start = self.first_keys.len() as u32;
+        self.first_keys.extend_from_slice(first.key);
+        let key_end = self.first_keys.len() as u32;
+        self.blocks.push(Entry { offset, bytes: bytes as u32, key_start, key_end, is_single });
+        let mut last_key = first.key;
+        for pair in RawPair::all_of(pairs) {
+            self.hashes.push(KeyHash::of(pair.key));
+            match pair.value {
+                Some(_) => self.map.pairs += 1,
+                None => self.map.deletions += 1,
             }
+            last_key = pair.key;
         }
-        last.filter = filter.into();
+        self.map.last_key = Bytes::copy_from_slice(last_key);
+        self.map.raw_bytes += pairs.len() as u64;
+        self.map.is_coarse |= !is_single && pairs.len() >= COARSE_BLOCK_BYTES;
+        if self.blocks.len() == SECTION_BLOCKS {
+            self.close_section();
+        }
+    }
+
+    pub(super) fn finish(mut self) -> Map {
+        if !self.blocks.is_empty() {
+            self.close_section();
+        }
+        self.map
+    }
+
+    fn close_section(&mut self) {
+        self.map.sections.push(Section {
+            first_keys: Bytes::copy_from_slice(&self.first_keys),
+            blocks: mem::take(&mut self.blocks),
+            filter: Filter::of(&self.hashes),
+        });
+        self.first_keys.clear();
+        self.hashes.clear();
     }
 }
 
@@ -180,21 +257,18 @@ impl MapBuilder {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_filter_passes_its_keys_and_few_others() {
-        let mut mapper = MapBuilder::default();
-        (0..200_u32).for_each(|key| mapper.push(&key.to_be_bytes(), 40));
-        let map = mapper.finish();
-        let passed = |keys: std::ops::Range<u32>| keys.filter(|key| map.0[0].may_have(&key.to_be_bytes())).count();
-        assert_eq!(passed(0..200), 200);
-        assert!(passed(200..10_200) < 200);
-    }
-
     /// A saved filter whose bits were looked up elsewhere would hide keys.
     #[test]
     fn a_map_has_exactly_these_bytes() {
-        let mut mapper = MapBuilder::default();
-        [(b"a", 40), (b"b", 40), (b"c", 90)].into_iter().for_each(|(key, offset)| mapper.push(key, offset));
-        assert_eq!(codec::encode_payload(&mapper.finish()), [2, 1, 97, 40, 3, 73, 79, 33, 1, 99, 90, 2, 66, 101]);
+        let mut builder = MapBuilder::default();
+        builder.add_block(40, 50, b"\x01\0\0\0\x02\0\0\0a1\x01\0\0\0\0\0\0\0b");
+        builder.add_block(90, 30, b"\x01\0\0\0\x01\0\0\0c");
+        let payload = codec::encode_payload(&builder.finish());
+        let (front, rest) = payload.split_at(16);
+        let (filter, back) = rest.split_at(64);
+        assert_eq!(front, [1, 2, b'a', b'c', 2, 40, 50, 0, 1, 0, 90, 30, 1, 2, 1, 64]);
+        let set_bits: Vec<usize> = (0..512).filter(|bit| filter[bit / 8] & (1 << (bit % 8)) != 0).collect();
+        assert_eq!(set_bits, [1, 27, 32, 48, 63, 91, 105, 184, 196, 205, 282, 283, 351, 407, 452, 455, 471, 498]);
+        assert_eq!(back, [1, b'c', 2, 1, 28, 0]);
     }
 }

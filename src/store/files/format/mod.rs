@@ -2,44 +2,56 @@
 //!
 //! ```text
 //! header envelope    kind, cluster, position, revision, apply version, state hash, membership, meta (zstd)
-//! chunk envelope ..  raw length u32 | zstd of pairs, sorted by key, about 64 KiB of them
+//! block envelope ..  raw length u32 | zstd of pairs, sorted by key: up to 4 KiB of them, 64 KiB in snapshots and backups
 //! trailer envelope   pairs, deletions, bytes, hash of header and pairs
 //! ```
 //!
 //! A pair is `key length u32 | 1 + value length u32, 0 for a deletion | key | value` (little-endian). Nothing follows the
-//! trailer. Files are written once, front to back, and read the same way; neither writer nor reader holds more than a chunk in
+//! trailer. Files are written once, front to back, and read the same way; neither writer nor reader holds more than a block in
 //! memory. Each envelope has its own checksum, and the trailer has one of the whole content, which reveals lost or repeated
-//! chunks. Every error names file and offset.
+//! blocks. With its [map] a file can also be [read at random](SortedFile). Every error names file and offset.
 
-mod chunks;
+mod block;
+mod filter;
 mod map;
 mod read;
+mod sorted_file;
 mod write;
 
+use std::cell::RefCell;
+
+pub(crate) use block::BlockCache;
 use bytes::Bytes;
-pub use chunks::Chunks;
-pub(crate) use map::{MAPPED_BYTES, Map, MapBuilder};
+pub(crate) use filter::KeyHash;
+pub(crate) use map::{MAPPED_BYTES, Map};
 use meshstore_api::{error::Fault, model::Position};
 pub use read::Reader;
 use serde::{Deserialize, Serialize};
+pub(crate) use sorted_file::{Caching, Range};
+pub use sorted_file::{SortedFile, SortedFile as Chunks};
+pub(crate) use write::MappedFile;
 pub use write::{Encoder, Writer};
+use zstd::bulk::Decompressor;
 
 use crate::{
     checkpoint::Checkpoint,
     codec::{self, DecodeError, Kind},
 };
 
-/// A chunk is closed when its pairs have this many bytes.
+/// Most bytes of pairs in a block of a run or base, unless it holds a single pair. A read decompresses a whole block.
+const BLOCK_BYTES: usize = 4 << 10;
+/// The same for snapshots and backups, which are read front to back: large blocks compress better.
 pub const CHUNK_BYTES: usize = 64 << 10;
-/// Most bytes of pairs in one chunk. A chunk may hold a single large pair, so this exceeds the largest pair that a transaction
-/// can write.
-const CHUNK_BYTES_MAX: usize = 64 << 20;
+/// Most bytes in a block with a single pair. It exceeds the largest pair that a transaction can write.
+const BLOCK_BYTES_MAX: usize = 64 << 20;
 /// Most bytes of uncompressed meta.
 const META_BYTES_MAX: usize = 1 << 30;
 /// The format version that this program writes, and the newest that it reads.
 const FORMAT: u8 = 1;
-/// zstd's fastest level, which still halves ordinary data.
+/// zstd's fastest ordinary level, which still halves most data.
 const ZSTD_LEVEL: i32 = 1;
+/// The level for small blocks. It leaves out the Huffman coding, whose tables cost more than all the rest of reading a block.
+const BLOCK_ZSTD_LEVEL: i32 = -1;
 /// The highest compression ratio of zstd: a block of at least 4 bytes decompresses to at most 128 KiB.
 const ZSTD_RATIO_MAX: usize = (128 << 10) / 4;
 
@@ -139,7 +151,14 @@ fn decompress(compressed: &[u8], bytes: usize) -> Result<Vec<u8>, String> {
     if bytes / ZSTD_RATIO_MAX > compressed.len() {
         return Err(format!("{bytes} bytes, of {} compressed", compressed.len()));
     }
-    let raw = zstd::bulk::decompress(compressed, bytes).map_err(|error| error.to_string())?;
+    thread_local! {
+        /// Making one takes longer than decompressing a block.
+        static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
+    }
+    let mut raw = Vec::with_capacity(bytes);
+    DECOMPRESSOR
+        .with_borrow_mut(|decompressor| decompressor.decompress_to_buffer(compressed, &mut raw))
+        .map_err(|error| error.to_string())?;
     if raw.len() == bytes { Ok(raw) } else { Err("not as long as it should be".into()) }
 }
 

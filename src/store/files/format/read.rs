@@ -13,7 +13,13 @@ use meshstore_platform::{
 };
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{CHUNK_BYTES_MAX, FileKind, Header, StoredTrailer, decode_header, decompress, open_envelope};
+use super::{
+    FileKind, Header, Map, StoredTrailer,
+    block::{RawPair, open_block},
+    decode_header,
+    map::MapBuilder,
+    open_envelope,
+};
 use crate::{
     codec::{
         DecodeError, Kind, {self},
@@ -30,10 +36,10 @@ pub struct Reader {
     /// The offset of the next envelope.
     offset: u64,
     header: Header,
-    /// The rest of the current chunk.
-    chunk: Bytes,
-    /// The offset of the current chunk.
-    chunk_offset: u64,
+    /// The rest of the current block.
+    block: Bytes,
+    /// Makes the map of the file on the way, if that is wanted.
+    map: Option<MapBuilder>,
     last_key: Option<Bytes>,
     hash: Xxh3,
     /// The totals of what was read so far, which the trailer must match.
@@ -80,8 +86,8 @@ impl Reader {
             length,
             offset: sealed.len() as u64,
             header,
-            chunk: Bytes::new(),
-            chunk_offset: 0,
+            block: Bytes::new(),
+            map: None,
             last_key: None,
             hash,
             totals: StoredTrailer::default(),
@@ -109,9 +115,15 @@ impl Reader {
         self.length
     }
 
-    /// The offset of the chunk that holds the last pair.
-    pub(super) fn chunk_offset(&self) -> u64 {
-        self.chunk_offset
+    /// Also makes the map of the file. To be called before the first pair is read.
+    pub(crate) fn mapping(self) -> Self {
+        Self { map: Some(MapBuilder::default()), ..self }
+    }
+
+    /// The map that a [mapping](Reader::mapping) reader has made, once it has ended without an error.
+    pub(crate) fn into_map(self) -> Result<Map, Fault> {
+        let complete = self.map.filter(|_| self.offset == self.length);
+        complete.map(MapBuilder::finish).ok_or_else(|| Fault::bug("the map of a file that was not read to its end"))
     }
 
     fn damaged(&self, what: impl std::fmt::Display) -> Fault {
@@ -119,13 +131,13 @@ impl Reader {
     }
 
     fn next_pair(&mut self) -> Result<Option<Pair>, Fault> {
-        while self.chunk.is_empty() {
-            if !self.load_next_chunk()? {
+        while self.block.is_empty() {
+            if !self.load_next_block()? {
                 return Ok(None);
             }
         }
-        let first = RawPair::first_of(&self.chunk).ok_or_else(|| self.damaged("a pair is cut short"))?;
-        let pair = first.share(&self.chunk);
+        let first = RawPair::first_of(&self.block).ok_or_else(|| self.damaged("a pair is cut short"))?;
+        let pair = first.share(&self.block);
         let bytes = first.bytes;
         if self.last_key.as_ref().is_some_and(|last| *last >= pair.0) {
             return Err(self.damaged("keys are out of order"));
@@ -136,22 +148,24 @@ impl Reader {
             None => self.totals.deletions += 1,
         }
         self.last_key = Some(pair.0.clone());
-        self.chunk.advance(bytes);
+        self.block.advance(bytes);
         Ok(Some(pair))
     }
 
     /// Reads the next envelope; false if it was the trailer.
-    fn load_next_chunk(&mut self) -> Result<bool, Fault> {
+    fn load_next_block(&mut self) -> Result<bool, Fault> {
         let sealed = read_envelope(&*self.file, &self.path, self.offset, self.length)?;
         let (envelope, _) = codec::open_any(&sealed).map_err(|error| self.damaged(error))?;
         let more = if envelope.kind == Kind::FileTrailer as u8 {
             self.check_trailer(&sealed)?;
             false
         } else {
-            self.chunk = open_chunk(&sealed).map_err(|error| self.damaged(error))?;
-            self.chunk_offset = self.offset;
-            self.hash.update(&self.chunk);
-            self.totals.bytes += self.chunk.len() as u64;
+            self.block = open_block(&sealed).map_err(|error| self.damaged(error))?;
+            if let Some(map) = &mut self.map {
+                map.add_block(self.offset, sealed.len(), &self.block);
+            }
+            self.hash.update(&self.block);
+            self.totals.bytes += self.block.len() as u64;
             true
         };
         self.offset += sealed.len() as u64;
@@ -187,31 +201,12 @@ impl Iterator for Reader {
     }
 }
 
-/// The decompressed pairs of a chunk.
-pub(super) fn open_chunk(sealed: &[u8]) -> Result<Bytes, DecodeError> {
-    let payload = open_envelope(sealed, Kind::FileChunk)?;
-    let malformed = |what: &dyn std::fmt::Display| DecodeError::Payload(format!("chunk: {what}"));
-    let (raw_len, compressed) = payload.split_first_chunk::<4>().ok_or(DecodeError::Short)?;
-    let raw_len = u32::from_le_bytes(*raw_len) as usize;
-    if raw_len == 0 || raw_len > CHUNK_BYTES_MAX {
-        return Err(malformed(&format!("{raw_len} bytes of pairs")));
-    }
-    decompress(compressed, raw_len).map(Bytes::from).map_err(|why| malformed(&why))
-}
-
 /// Reads the envelope at an offset. A length that reaches beyond the end of the file is refused before memory is allocated. No
 /// byte is read twice, because the file may be a stream that can be read only once.
-pub(super) fn read_envelope(file: &dyn File, path: &Path, offset: u64, length: u64) -> Result<Vec<u8>, Fault> {
+fn read_envelope(file: &dyn File, path: &Path, offset: u64, length: u64) -> Result<Vec<u8>, Fault> {
     let damaged = |what: DecodeError| Fault::damaged(path, offset, what);
-    let read = |part: &mut [u8], offset| match file.read_at(part, offset) {
-        Ok(read) if read == part.len() => Ok(()),
-        Ok(_) => Err(damaged(DecodeError::Short)),
-        // The file is read through another format, such as encryption, which reports damage. A disk never answers this error.
-        Err(error) if is_corruption(&error) => Err(damaged(DecodeError::Payload(error.to_string()))),
-        Err(error) => Err(Fault::io("reading", path, &error)),
-    };
     let mut front = [0; codec::HEADER_BYTES];
-    read(&mut front, offset)?;
+    read_exactly(file, path, &mut front, offset, offset)?;
     let Some(sealed_len) = codec::sealed_len(&front) else {
         return Err(damaged(DecodeError::Payload("no envelope begins here".into())));
     };
@@ -221,32 +216,25 @@ pub(super) fn read_envelope(file: &dyn File, path: &Path, offset: u64, length: u
     let mut sealed = vec![0; sealed_len];
     if let Some((begin, rest)) = sealed.split_first_chunk_mut() {
         *begin = front;
-        read(rest, offset + codec::HEADER_BYTES as u64)?;
+        read_exactly(file, path, rest, offset + codec::HEADER_BYTES as u64, offset)?;
     }
     Ok(sealed)
 }
 
-/// A pair as it stands in a chunk.
-pub(super) struct RawPair<'c> {
-    pub(super) key: &'c [u8],
-    value: Option<&'c [u8]>,
-    /// Its length in the chunk.
-    pub(super) bytes: usize,
-}
-
-impl<'c> RawPair<'c> {
-    /// The first of these pairs; `None` if it is cut short.
-    pub(super) fn first_of(pairs: &'c [u8]) -> Option<Self> {
-        let (key_len, rest) = pairs.split_first_chunk::<4>()?;
-        let (value_field, rest) = rest.split_first_chunk::<4>()?;
-        let value_field = u32::from_le_bytes(*value_field) as usize;
-        let (key, rest) = rest.split_at_checked(u32::from_le_bytes(*key_len) as usize)?;
-        let (value, rest) = rest.split_at_checked(value_field.saturating_sub(1))?;
-        Some(Self { key, value: (value_field > 0).then_some(value), bytes: pairs.len() - rest.len() })
-    }
-
-    /// Key and value as slices of their chunk.
-    pub(super) fn share(&self, chunk: &Bytes) -> Pair {
-        (chunk.slice_ref(self.key), self.value.map(|value| chunk.slice_ref(value)))
+/// Fills a buffer with the bytes at `offset`, which are a part of the envelope at `envelope_offset`.
+pub(super) fn read_exactly(
+    file: &dyn File,
+    path: &Path,
+    buffer: &mut [u8],
+    offset: u64,
+    envelope_offset: u64,
+) -> Result<(), Fault> {
+    let damaged = |what: DecodeError| Fault::damaged(path, envelope_offset, what);
+    match file.read_at(buffer, offset) {
+        Ok(read) if read == buffer.len() => Ok(()),
+        Ok(_) => Err(damaged(DecodeError::Short)),
+        // The file is read through another format, such as encryption, which reports damage. A disk never answers this error.
+        Err(error) if is_corruption(&error) => Err(damaged(DecodeError::Payload(error.to_string()))),
+        Err(error) => Err(Fault::io("reading", path, &error)),
     }
 }

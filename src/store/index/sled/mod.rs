@@ -12,8 +12,7 @@
 //! * A leaf holds up to 17 values whatever their size, and is copied as a whole whenever one of them changes. A page over 128 KiB
 //!   becomes a file of its own that is never synced. So values of [`EXTERNAL_VALUE_BYTES`] or more are kept in files beside sled
 //!   ([`values`]), and sled stores only where they are.
-//! * It may panic on damaged files, in `open` and later. Panics are caught, and the index is rebuilt ([`crate::recovery::start`],
-//!   [`super::fallback`]).
+//! * It may panic on damaged files, in `open` and later. Panics are caught, and the index is [rebuilt](super::merger).
 //! * To step back to the page before another, its iterators guess a key: the one before the page's first key, followed by four
 //!   bytes 0xFF. If there are keys beyond that guess, they loop or panic. So no stored key has four such bytes in a row
 //!   ([`keys`]).

@@ -1,0 +1,166 @@
+//! A block: some pairs of a file, compressed and checksummed together. And the cache of decompressed blocks.
+
+use std::{iter, sync::Arc};
+
+use bytes::Bytes;
+use meshstore_api::error::Fault;
+use quick_cache::{
+    OptionsBuilder, Weighter,
+    sync::{Cache, DefaultLifecycle},
+};
+use xxhash_rust::xxh3::Xxh3DefaultBuilder;
+
+use super::{BLOCK_BYTES, BLOCK_BYTES_MAX, decompress, open_envelope};
+use crate::{
+    codec::{DecodeError, Kind},
+    index::engine::Pair,
+};
+
+/// Memory for a cached block beyond its pairs and their offsets, in bytes.
+const CACHED_BLOCK_OVERHEAD: usize = 160;
+/// Parts of the cache, each with its own lock. A fixed number, so that what is evicted does not depend on the machine.
+const CACHE_SHARDS: usize = 8;
+
+/// The decompressed pairs of a block.
+pub(super) fn open_block(sealed: &[u8]) -> Result<Bytes, DecodeError> {
+    let payload = open_envelope(sealed, Kind::FileChunk)?;
+    let malformed = |what: &dyn std::fmt::Display| DecodeError::Payload(format!("block: {what}"));
+    let (raw_len, compressed) = payload.split_first_chunk::<4>().ok_or(DecodeError::Short)?;
+    let raw_len = u32::from_le_bytes(*raw_len) as usize;
+    if raw_len == 0 || raw_len > BLOCK_BYTES_MAX {
+        return Err(malformed(&format!("{raw_len} bytes of pairs")));
+    }
+    decompress(compressed, raw_len).map(Bytes::from).map_err(|why| malformed(&why))
+}
+
+/// A pair as it stands in a block.
+pub(super) struct RawPair<'b> {
+    pub(super) key: &'b [u8],
+    pub(super) value: Option<&'b [u8]>,
+    /// Its length in the block.
+    pub(super) bytes: usize,
+}
+
+impl<'b> RawPair<'b> {
+    /// The first of these pairs; `None` if it is cut short.
+    pub(super) fn first_of(pairs: &'b [u8]) -> Option<Self> {
+        let (key_len, rest) = pairs.split_first_chunk::<4>()?;
+        let (value_field, rest) = rest.split_first_chunk::<4>()?;
+        let value_field = u32::from_le_bytes(*value_field) as usize;
+        let (key, rest) = rest.split_at_checked(u32::from_le_bytes(*key_len) as usize)?;
+        let (value, rest) = rest.split_at_checked(value_field.saturating_sub(1))?;
+        Some(Self { key, value: (value_field > 0).then_some(value), bytes: pairs.len() - rest.len() })
+    }
+
+    /// These pairs, up to one that is cut short.
+    pub(super) fn all_of(mut pairs: &'b [u8]) -> impl Iterator<Item = Self> {
+        iter::from_fn(move || {
+            let pair = Self::first_of(pairs)?;
+            pairs = pairs.get(pair.bytes..)?;
+            Some(pair)
+        })
+    }
+
+    /// Key and value as slices of their block.
+    pub(super) fn share(&self, block: &Bytes) -> Pair {
+        (block.slice_ref(self.key), self.value.map(|value| block.slice_ref(value)))
+    }
+}
+
+/// A decompressed block, ready to be searched.
+pub(super) struct Block {
+    pairs: Bytes,
+    /// Where each pair begins.
+    starts: Vec<u32>,
+}
+
+impl Block {
+    /// Verifies and decompresses the envelope of a block.
+    pub(super) fn open(sealed: &[u8]) -> Result<Self, DecodeError> {
+        let pairs = open_block(sealed)?;
+        let mut starts = Vec::with_capacity(16);
+        let mut end = 0;
+        for pair in RawPair::all_of(&pairs) {
+            starts.push(end as u32);
+            end += pair.bytes;
+        }
+        if end != pairs.len() {
+            return Err(DecodeError::Payload("a pair is cut short".into()));
+        }
+        Ok(Self { pairs, starts })
+    }
+
+    /// The number of pairs.
+    pub(super) fn len(&self) -> usize {
+        self.starts.len()
+    }
+
+    fn pair_at(&self, start: u32) -> Option<RawPair<'_>> {
+        RawPair::first_of(self.pairs.get(start as usize..)?)
+    }
+
+    pub(super) fn first_key(&self) -> Option<&[u8]> {
+        self.pair_at(0).map(|pair| pair.key)
+    }
+
+    /// The pair with this number, as slices of the block.
+    pub(super) fn pair(&self, number: usize) -> Option<Pair> {
+        Some(self.pair_at(*self.starts.get(number)?)?.share(&self.pairs))
+    }
+
+    /// The number of pairs whose key is less than `key`.
+    pub(super) fn pairs_before(&self, key: &[u8]) -> usize {
+        self.starts.partition_point(|start| self.pair_at(*start).is_some_and(|pair| pair.key < key))
+    }
+
+    /// The value of a key (`Some(None)`: deleted). A small one is copied, so that it does not keep the block in memory.
+    pub(super) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        let pair = self.pair_at(*self.starts.get(self.pairs_before(key))?).filter(|pair| pair.key == key)?;
+        Some(pair.value.map(|value| match value.len() < self.pairs.len() / 2 {
+            true => Bytes::copy_from_slice(value),
+            false => self.pairs.slice_ref(value),
+        }))
+    }
+}
+
+/// Names a block among all files of a store.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct BlockId {
+    pub(super) file: u64,
+    pub(super) offset: u64,
+}
+
+#[derive(Clone)]
+struct ByMemory;
+
+impl Weighter<BlockId, Arc<Block>> for ByMemory {
+    fn weight(&self, _: &BlockId, block: &Arc<Block>) -> u64 {
+        (block.pairs.len() + block.starts.capacity() * size_of::<u32>() + CACHED_BLOCK_OVERHEAD) as u64
+    }
+}
+
+/// Decompressed blocks of all files of a store, up to a total size. A block that is read once, as by a scan, does not displace
+/// those that are read again and again.
+pub(crate) struct BlockCache(Cache<BlockId, Arc<Block>, ByMemory, Xxh3DefaultBuilder>);
+
+impl BlockCache {
+    /// An empty cache that takes up to so much memory.
+    pub(crate) fn new(bytes: u64) -> Result<Arc<Self>, Fault> {
+        let options = OptionsBuilder::new()
+            .shards(CACHE_SHARDS)
+            .weight_capacity(bytes)
+            .estimated_items_capacity(usize::try_from(bytes).unwrap_or(usize::MAX) / BLOCK_BYTES)
+            .build()
+            .map_err(|error| Fault::bug(format!("a block cache of {bytes} bytes: {error}")))?;
+        let cache = Cache::with_options(options, ByMemory, Xxh3DefaultBuilder, DefaultLifecycle::default());
+        Ok(Arc::new(Self(cache)))
+    }
+
+    pub(super) fn get(&self, id: BlockId) -> Option<Arc<Block>> {
+        self.0.get(&id)
+    }
+
+    pub(super) fn insert(&self, id: BlockId, block: Arc<Block>) {
+        self.0.insert(id, block);
+    }
+}

@@ -1,0 +1,121 @@
+//! A pass over data files that brings the index to their revision, a few hundred pairs at a time and in the order of the keys.
+//!
+//! * If the index has caught up with the base, the runs that it lacks are *merged* into it, all at once: a key that is
+//!   overwritten or deleted in a later one of them is written once or not at all.
+//! * Otherwise it is *compared* with all files, side by side, and each difference is written. That builds an empty index. It also
+//!   verifies one that a start has found: no checksum would reveal a key that it has lost.
+
+use std::{
+    collections::BTreeMap,
+    iter::Peekable,
+    sync::{Arc, atomic::Ordering},
+};
+
+use bytes::Bytes;
+use meshstore_api::{error::Fault, model::key::successor};
+
+use super::{Index, RESIDENT_KEYSPACES, engine::Pair};
+use crate::{
+    files::{
+        FileSet,
+        format::{Caching, Range},
+    },
+    integrity::{Audit, Auditor},
+    merge::Merge,
+    pace::{Progress, STEP_BYTES, pair_bytes},
+};
+
+/// A pass that is under way.
+pub(super) struct Pass {
+    pairs: Peekable<Merge<Range>>,
+    pub(super) files: Arc<FileSet>,
+    /// Tells which scopes are dropped; `None` if there are no files.
+    integrity_check: Option<Box<dyn Audit>>,
+    /// The key at which the comparison goes on; `None` for a merge.
+    compare_from: Option<Bytes>,
+    /// Pairs that were read from the index.
+    pub(super) scanned: u64,
+    /// Pairs that were written into the index or removed from it.
+    pub(super) written: u64,
+}
+
+impl Pass {
+    /// Begins a pass for an index that has the content of `indexed_revision`, if that is known.
+    pub(super) fn begin(
+        index: &Index,
+        indexed_revision: Option<u64>,
+        files: Arc<FileSet>,
+        auditor: &dyn Auditor,
+    ) -> Result<Self, Fault> {
+        // A base has no tombstones, so a newer one does not tell what was deleted.
+        let merged_up_to =
+            indexed_revision.filter(|indexed| files.base.as_ref().is_none_or(|base| base.revision <= *indexed));
+        let start = Bytes::from(vec![*RESIDENT_KEYSPACES.start()]);
+        let end = Bytes::from(vec![RESIDENT_KEYSPACES.end() + 1]);
+        let lacking = files.newest_first().filter(|file| merged_up_to.is_none_or(|merged| file.revision > merged));
+        let pairs = Merge::new(lacking.map(|file| file.sorted.range_of(&start, Some(&end), false, Caching::Bypass)));
+        let integrity_check =
+            files.checkpoint.as_ref().map(|checkpoint| auditor.begin(&checkpoint.meta)).transpose()?;
+        index.horizon.store(files.revision(), Ordering::SeqCst);
+        let compare_from = merged_up_to.is_none().then(Bytes::new);
+        Ok(Self { pairs: pairs.peekable(), files, integrity_check, compare_from, scanned: 0, written: 0 })
+    }
+
+    /// Handles up to `limit` pairs. If the index breaks, the pass is unfinished. Errors: damage in a data file.
+    pub(super) fn step(&mut self, index: &Index, limit: usize) -> Result<Progress, Fault> {
+        let Some(from) = self.compare_from.clone() else {
+            let changes = self.next_pairs(None, limit)?;
+            self.write(index, &changes);
+            return Ok(if changes.is_empty() { Progress::Finished } else { Progress::Unfinished });
+        };
+        let Some(page) = index.call(|engine| engine.range(&from, None, limit)) else { return Ok(Progress::Unfinished) };
+        let page_end = page.pairs.last().filter(|_| !page.complete).map(|(last, _)| last.clone());
+        let expected = self.next_pairs(page_end.as_ref(), limit)?;
+        // Both sides are complete up to here; `None` if both have ended.
+        let last_key = match self.has_pair_up_to(page_end.as_ref()) {
+            true => expected.last().map(|(last, _)| last.clone()),
+            false => page_end,
+        };
+        let is_compared = |(key, _): &(Bytes, Bytes)| last_key.as_ref().is_none_or(|last| key <= last);
+        let mut found: BTreeMap<Bytes, Bytes> = page.pairs.into_iter().filter(is_compared).collect();
+        self.scanned += found.len() as u64;
+        let mut changes: Vec<Pair> = expected.into_iter().filter(|(key, value)| found.remove(key) != *value).collect();
+        changes.extend(found.into_keys().map(|surplus| (surplus, None)));
+        self.write(index, &changes);
+        let Some(last_key) = last_key else { return Ok(Progress::Finished) };
+        self.compare_from = Some(successor(&last_key).into());
+        Ok(Progress::Unfinished)
+    }
+
+    /// Whether the files have another pair, or a fault, up to this key (`None`: at all).
+    fn has_pair_up_to(&mut self, last_key: Option<&Bytes>) -> bool {
+        match self.pairs.peek() {
+            Some(Ok((key, _))) => last_key.is_none_or(|last| key <= last),
+            next => next.is_some(),
+        }
+    }
+
+    /// The next pairs of the files up to a key, as many as belong into a step. Pairs of dropped scopes count as deleted.
+    fn next_pairs(&mut self, last_key: Option<&Bytes>, limit: usize) -> Result<Vec<Pair>, Fault> {
+        let mut pairs = Vec::new();
+        let mut bytes = 0;
+        while pairs.len() < limit
+            && bytes < STEP_BYTES
+            && self.has_pair_up_to(last_key)
+            && let Some(pair) = self.pairs.next().transpose()?
+        {
+            bytes += pair_bytes(&pair);
+            let (key, value) = pair;
+            let is_live = self.integrity_check.as_ref().is_some_and(|check| check.is_live(&key));
+            pairs.push((key, value.filter(|_| is_live)));
+        }
+        Ok(pairs)
+    }
+
+    fn write(&mut self, index: &Index, changes: &[Pair]) {
+        if !changes.is_empty() {
+            index.call(|engine| engine.write(changes));
+            self.written += changes.len() as u64;
+        }
+    }
+}

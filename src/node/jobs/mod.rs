@@ -2,6 +2,7 @@
 //! the supervision of Raft and the workers.
 
 pub(crate) mod leader;
+pub(crate) mod wakeups;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -9,6 +10,7 @@ use meshstore_api::{error::Fault, model::proposal::Action};
 use meshstore_platform::sabotage::{self, Sabotage};
 use meshstore_raft::{consensus::Leadership, state_machine::Observer, types::NodeId};
 
+use self::wakeups::Wakeups;
 use crate::{
     Shared,
     identity::{self, Address},
@@ -96,7 +98,8 @@ pub(crate) async fn advance_snapshot(shared: Arc<Shared>) {
 /// Starts the log clock when this node has become the leader and has applied its first own entry. Keeps it running while a
 /// quorum answers.
 pub(crate) async fn run_log_clock(shared: Arc<Shared>) {
-    let mut progress = shared.machine.progress();
+    let progress = shared.machine.progress();
+    let mut wakeups = Wakeups::new(&shared);
     loop {
         let leadership = shared.consensus.leadership();
         let leads = if let Leadership::Me { term } = leadership {
@@ -104,21 +107,18 @@ pub(crate) async fn run_log_clock(shared: Arc<Shared>) {
             // is slow, never fast.
             let now = shared.environment.clock.monotonic();
             let age = shared.consensus.quorum_age_ms();
-            shared.log_clock.start(term, &progress.borrow_and_update(), now);
+            shared.log_clock.start(term, &progress.borrow(), now);
             if let Some(acked_at) = age.and_then(|age| now.checked_sub(Duration::from_millis(age))) {
                 shared.log_clock.record_quorum_ack(term, acked_at);
             }
             true
         } else {
-            progress.borrow_and_update();
             false
         };
         let stopped = if leads {
-            tokio::time::sleep(shared.log_clock.tick_interval()).await;
-            progress.has_changed().is_err()
+            matches!(tokio::time::timeout(shared.log_clock.tick_interval(), wakeups.next()).await, Ok(Err(_)))
         } else {
-            // It may learn that it leads only after it has applied its first entry.
-            matches!(tokio::time::timeout(EXPIRY_CHECK, progress.changed()).await, Ok(Err(_)))
+            wakeups.next().await.is_err()
         };
         if stopped {
             return;
@@ -128,9 +128,10 @@ pub(crate) async fn run_log_clock(shared: Arc<Shared>) {
 
 /// On the leader: proposes a tick when a record is due, so that it expires even if nobody writes.
 pub(crate) async fn expire_records(shared: Arc<Shared>) {
-    let mut progress = shared.machine.progress();
+    let progress = shared.machine.progress();
+    let mut wakeups = Wakeups::new(&shared);
     loop {
-        let due = progress.borrow_and_update().next_expiry_ms;
+        let due = progress.borrow().next_expiry_ms;
         let wait = match (due, shared.consensus.leadership()) {
             (Some(due), Leadership::Me { term }) => {
                 let now = shared.log_clock.now_ms(term, shared.environment.clock.monotonic());
@@ -146,7 +147,7 @@ pub(crate) async fn expire_records(shared: Arc<Shared>) {
             _ => EXPIRY_CHECK,
         };
         // A change in the meantime may have an earlier expiry.
-        if let Ok(Err(_)) = tokio::time::timeout(wait, progress.changed()).await {
+        if let Ok(Err(_)) = tokio::time::timeout(wait, wakeups.next()).await {
             return;
         }
     }
@@ -167,7 +168,7 @@ pub(crate) async fn stop_if_wrong_cluster(shared: Arc<Shared>, nodes: BTreeMap<N
 
 /// Logs who leads, when that changes.
 pub(crate) async fn log_leader_changes(shared: Arc<Shared>) {
-    let mut watch = shared.consensus.watch();
+    let mut watch = shared.consensus.watch_leadership();
     let mut before = Leadership::Unknown;
     loop {
         let leadership = shared.consensus.leadership();
@@ -182,7 +183,7 @@ pub(crate) async fn log_leader_changes(shared: Arc<Shared>) {
             }
             before = leadership;
         }
-        if shared.consensus.changed(&mut watch).await.is_err() {
+        if shared.consensus.leadership_changed(&mut watch).await.is_err() {
             return;
         }
     }
@@ -190,14 +191,10 @@ pub(crate) async fn log_leader_changes(shared: Arc<Shared>) {
 
 /// Reports a fault if Raft has stopped by itself.
 pub(crate) async fn watch_raft(shared: Arc<Shared>) {
-    let mut watch = shared.consensus.watch();
-    loop {
-        if let Err(fault) = shared.consensus.check_running() {
-            return shared.faults.report(fault);
-        }
-        if shared.consensus.changed(&mut watch).await.is_err() {
-            return;
-        }
+    let mut watch = shared.consensus.watch_leadership();
+    while shared.consensus.leadership_changed(&mut watch).await.is_ok() {}
+    if let Err(fault) = shared.consensus.check_running() {
+        shared.faults.report(fault);
     }
 }
 

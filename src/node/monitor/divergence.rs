@@ -28,7 +28,7 @@ use meshstore_raft::{
     types::{Member, NodeId},
 };
 
-use crate::{INTERNAL_TIMEOUT, Shared};
+use crate::{INTERNAL_TIMEOUT, Shared, jobs::wakeups::Wakeups};
 
 /// How often voters are polled that have not applied the index yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -66,10 +66,11 @@ fn write_mark(disk: &dyn Disk, storage: &Path, why: &str) -> std::result::Result
 
 /// On the leader: finds the majority's hash, index by index.
 pub(crate) async fn compare(shared: Arc<Shared>) {
-    let mut progress = shared.machine.progress();
+    let progress = shared.machine.progress();
+    let mut wakeups = Wakeups::new(&shared);
     let mut compared_index = 0;
     loop {
-        let applied = progress.borrow_and_update().position.index;
+        let applied = progress.borrow().position.index;
         let due = shared.machine.checks().last_due(applied).filter(|due| *due > compared_index);
         match (due, shared.consensus.leadership()) {
             (Some(index), Leadership::Me { .. }) => {
@@ -81,7 +82,7 @@ pub(crate) async fn compare(shared: Arc<Shared>) {
             (Some(index), _) => compared_index = index,
             (None, _) => {}
         }
-        if progress.changed().await.is_err() {
+        if wakeups.next().await.is_err() {
             return;
         }
     }

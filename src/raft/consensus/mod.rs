@@ -317,6 +317,21 @@ impl Consensus {
         MetricsWatch(self.raft.metrics())
     }
 
+    /// Resolves when [`Consensus::leadership`] may have changed, which an entry alone never causes; an error when Raft has stopped.
+    pub async fn leadership_changed(&self, watch: &mut LeadershipWatch) -> Result<(), Fault> {
+        watch.role.changed().await.map_err(|_| Fault::new("Raft has stopped"))?;
+        // openraft updates the metrics from which the leadership is read a moment later.
+        while !watch.is_caught_up() {
+            self.changed(&mut watch.all).await?;
+        }
+        Ok(())
+    }
+
+    /// A watch for [`Consensus::leadership_changed`].
+    pub fn watch_leadership(&self) -> LeadershipWatch {
+        LeadershipWatch { role: self.raft.server_metrics(), all: self.watch() }
+    }
+
     /// Errors: Raft has stopped, and why.
     pub fn check_running(&self) -> Result<(), Fault> {
         let running = self.raft.metrics().borrow_watched().running_state.clone();
@@ -424,6 +439,20 @@ fn matched(replication: &BTreeMap<NodeId, Option<LogId>>) -> BTreeMap<NodeId, u6
 
 /// A subscription to changes of Raft's state, for [`Consensus::changed`].
 pub struct MetricsWatch(openraft::type_config::alias::WatchReceiverOf<TypeConfig, openraft::RaftMetrics<TypeConfig>>);
+
+/// A subscription to changes of the vote, the role and the members, for [`Consensus::leadership_changed`].
+pub struct LeadershipWatch {
+    role: openraft::type_config::alias::WatchReceiverOf<TypeConfig, openraft::metrics::RaftServerMetrics<TypeConfig>>,
+    all: MetricsWatch,
+}
+
+impl LeadershipWatch {
+    fn is_caught_up(&self) -> bool {
+        let role = self.role.borrow_watched().clone();
+        let all = self.all.0.borrow_watched();
+        all.vote == role.vote && all.state == role.state && all.membership_config == role.membership_config
+    }
+}
 
 pub(crate) fn not_leading(forward: Option<&ForwardToLeader<TypeConfig>>) -> Error {
     let leader = forward.and_then(|forward| forward.leader_node.as_ref()).map(|member| member.client_address.clone());

@@ -4,6 +4,8 @@ use meshstore_api::model::{Position, ScopeId, keyspace};
 use meshstore_core::Meta;
 use tokio::sync::watch;
 
+use crate::monitor::divergence::Checks;
+
 /// How far the state is. Published after every entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
@@ -25,11 +27,16 @@ pub(crate) struct ProgressPublisher {
     /// The revision at which locks and their queues changed last. A watch of its own, so that those who wait for a lock are
     /// woken only by changes of locks, however busy the store is.
     locks: watch::Sender<u64>,
+    milestones: watch::Sender<()>,
 }
 
 impl ProgressPublisher {
     pub(crate) fn new(progress: Progress) -> Self {
-        Self { progress: watch::Sender::new(progress), locks: watch::Sender::new(0) }
+        Self {
+            progress: watch::Sender::new(progress),
+            locks: watch::Sender::new(0),
+            milestones: watch::Sender::new(()),
+        }
     }
 
     pub(crate) fn progress(&self) -> watch::Receiver<Progress> {
@@ -40,9 +47,20 @@ impl ProgressPublisher {
         self.locks.subscribe()
     }
 
-    /// Publishes new progress, and the revision of the locks if that has changed.
-    pub(crate) fn publish(&self, progress: Progress, meta: &Meta) {
-        self.progress.send_replace(progress);
+    pub(crate) fn milestones(&self) -> watch::Receiver<()> {
+        self.milestones.subscribe()
+    }
+
+    /// Publishes new progress, and tells those who wait only for locks or for milestones if it concerns them.
+    pub(crate) fn publish(&self, progress: Progress, meta: &Meta, checks: &Checks) {
+        let before = self.progress.send_replace(progress);
+        let expiry = |progress: &Progress| progress.next_expiry_ms.unwrap_or(u64::MAX);
+        if progress.position.term != before.position.term
+            || expiry(&progress) < expiry(&before)
+            || checks.last_due(progress.position.index) != checks.last_due(before.position.index)
+        {
+            self.milestones.send_replace(());
+        }
         let scope = meta.scopes.get(&ScopeId::new(keyspace::LOCKS, keyspace::NO_SCOPE));
         let revision = scope.map_or(0, |scope| scope.account.last_revision);
         self.locks.send_if_modified(|last| std::mem::replace(last, revision) != revision);

@@ -1,0 +1,30 @@
+//! What wakes a job that most log entries do not concern. Waking it for each would cost every write a switch of threads.
+
+use meshstore_raft::consensus::LeadershipWatch;
+use tokio::sync::watch;
+
+use crate::Shared;
+
+/// Changes of the leadership, and the [milestones](meshstore_raft::state_machine::Machine::milestones) of apply.
+pub(crate) struct Wakeups<'s> {
+    shared: &'s Shared,
+    leadership: LeadershipWatch,
+    milestones: watch::Receiver<()>,
+}
+
+/// The node is stopping.
+pub(crate) struct Stopped;
+
+impl<'s> Wakeups<'s> {
+    pub(crate) fn new(shared: &'s Shared) -> Self {
+        Self { shared, leadership: shared.consensus.watch_leadership(), milestones: shared.machine.milestones() }
+    }
+
+    /// Waits for one that has happened since the last call.
+    pub(crate) async fn next(&mut self) -> Result<(), Stopped> {
+        tokio::select! {
+            changed = self.milestones.changed() => changed.map_err(|_| Stopped),
+            changed = self.shared.consensus.leadership_changed(&mut self.leadership) => changed.map_err(|_| Stopped),
+        }
+    }
+}

@@ -40,6 +40,8 @@ fn flushes(disk: &SimDisk, promise: &mut Promise) -> Result<(), Fault> {
         promise.flushed = *bench.store.flushed().borrow();
         settled?;
     }
+    // The kill may have hit the removal of a file, which fails no worker.
+    bench.store.range_latest(b"", None, usize::MAX)?;
     bench.check_latest();
     bench.close().map(drop)
 }

@@ -162,9 +162,9 @@ fn it_learns_of_deletions_from_runs_that_were_joined() {
     }
     bench.write([(key(4), None)]);
     flush_only(&mut bench);
+    assert_eq!(bench.store.status().runs, 3);
     bench.run(COMPACTOR);
-    let status = bench.store.status();
-    assert!(status.runs == 1 && status.base_bytes > 0, "{status:?}");
+    assert_eq!(bench.store.status().runs, 2, "the value of key 4 and its deletion were joined");
     bench.settle().unwrap();
     place.check_index(&bench.close().unwrap());
 }

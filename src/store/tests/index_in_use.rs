@@ -76,7 +76,7 @@ fn a_merge_that_finds_damage_goes_on_and_open_views_stay_right() {
         let index = place.index();
         let revision = bench.model.revision;
         let view = bench.store.view(revision).unwrap();
-        write(&mut bench, 5);
+        write(&mut bench, 3);
         flush_only(&mut bench);
         for _ in 0..3 {
             bench.step(MERGER).unwrap();
@@ -85,6 +85,8 @@ fn a_merge_that_finds_damage_goes_on_and_open_views_stay_right() {
         bench.settle().unwrap();
         bench.check_view(revision);
         drop(view);
+        // Damage that the merge has not touched is found by a reader.
+        bench.check_latest();
         check_rebuilt(&place, &mut bench, &index);
     }
 }

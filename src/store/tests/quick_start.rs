@@ -110,8 +110,10 @@ fn a_view_keeps_a_scope_that_is_dropped_meanwhile() {
     bench.settle().unwrap();
     assert_eq!((verified(&bench), view.get(&key).unwrap()), (100, Some(value("kept"))));
     drop(view);
+    // Its pairs go with the next base.
+    bench.store.set_short_of_space(true);
     bench.settle().unwrap();
-    finish(&mut bench);
+    bench.check_latest();
 }
 
 #[test]

@@ -228,6 +228,7 @@ async fn a_real_sync_that_fails_ends_the_process_and_the_others_go_on() {
         let id = cluster.follower().await;
         let node = cluster.node(id);
         until("an index", async || node.metric("flushed_index").await.filter(|flushed| *flushed > 0)).await;
+        node.verified().await;
         let (path, call) = if index {
             let directory = fs::read_dir(node.data.join("storage")).unwrap().map(|entry| entry.unwrap().path());
             let mut found: Vec<_> = directory.filter(|path| path.is_dir()).collect();

@@ -53,7 +53,10 @@ pub(crate) fn referrers_scope(target: ScopeId) -> ScopeId {
 pub(crate) const EXPIRY: ScopeId = ScopeId::new(keyspace::EXPIRY, keyspace::NO_SCOPE);
 
 fn joined(scope: ScopeId, first: &[u8], second: &[u8]) -> Bytes {
-    let mut bytes = Vec::with_capacity(PREFIX_BYTES + first.len() + second.len() + 4);
+    // With exactly this capacity the buffer neither grows nor needs a second allocation to become `Bytes`. Escaping doubles each
+    // zero, and adds an end marker of two bytes.
+    let zeros = first.iter().filter(|byte| **byte == 0).count();
+    let mut bytes = Vec::with_capacity(PREFIX_BYTES + first.len() + zeros + 2 + second.len());
     bytes.extend_from_slice(&scope.prefix());
     key::escape(&mut bytes, first);
     bytes.extend_from_slice(second);

@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use meshstore_api::{
     error::Fault,
-    model::{Key, ReferenceMode, Refusal, key},
+    model::{Key, Record, ReferenceMode, Refusal, key},
 };
 
 use super::overlay::{Abort, Overlay};
@@ -106,14 +106,15 @@ impl<B: Base> Overlay<'_, B> {
         if self.changed_records.get(root).is_some_and(|change| change.new.is_some()) {
             return Err(Refusal::KeyWrittenTwice(root.clone()).into());
         }
-        if !self.exists(root)? {
-            return Ok(0);
-        }
+        let Some(old) = self.record(root)? else { return Ok(0) };
         let delete_set = self.delete_set(root)?;
         if delete_set.too_many {
             return Err(Refusal::TooManyReferrers(root.clone()).into());
         }
-        for record_key in &delete_set.keys {
+        self.has_met_restriction |= !delete_set.restricting.is_empty();
+        self.remove(root, Some(old))?;
+        self.check_replaced_bytes()?;
+        for record_key in delete_set.keys.iter().skip(1) {
             self.delete_one(record_key)?;
             self.check_replaced_bytes()?;
         }
@@ -123,6 +124,10 @@ impl<B: Base> Overlay<'_, B> {
     /// Deletes a single record, without cascading.
     pub(crate) fn delete_one(&mut self, record_key: &Key) -> Result<(), Abort> {
         let old = self.record(record_key)?;
+        self.remove(record_key, old)
+    }
+
+    fn remove(&mut self, record_key: &Key, old: Option<Record>) -> Result<(), Abort> {
         self.replace(record_key, old, None, true)?;
         self.deleted_records += 1;
         Ok(())

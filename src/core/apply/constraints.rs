@@ -15,10 +15,15 @@ impl<B: Base> Overlay<'_, B> {
                 return Err(Refusal::UniqueTaken { scope: index, entry: entry_key, owner }.into());
             }
         }
+        // A deletion has read all referrers of what it deleted, and deleted those that cascade. So a referrer can be left only if it
+        // restricts, or was written since.
+        let mut written = self.changed_records.values().filter_map(|change| change.new.as_ref());
+        let may_dangle = self.has_met_restriction || written.any(|record| !record.references.is_empty());
         for (record_key, change) in &self.changed_records {
             match &change.new {
                 Some(record) => self.check_references(record_key, record)?,
-                None => self.check_referrers(record_key)?,
+                None if may_dangle => self.check_referrers(record_key)?,
+                None => {}
             }
         }
         self.check_scopes().map_err(Abort::Refused)

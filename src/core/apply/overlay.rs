@@ -83,6 +83,8 @@ pub(crate) struct Overlay<'a, B> {
     pub(crate) last_scope: u32,
     pub(crate) displaced: Vec<DisplacedEntry>,
     pub(crate) deleted_records: usize,
+    /// Whether a `restrict` reference to a deleted record was seen. Its owner must be deleted, too, before the transaction ends.
+    pub(crate) has_met_restriction: bool,
     /// Bytes of replaced and deleted records.
     pub(crate) replaced_bytes: usize,
     /// Bytes of results returned.
@@ -106,6 +108,7 @@ impl<'a, B: Base> Overlay<'a, B> {
             last_scope: meta.last_scope,
             displaced: Vec::new(),
             deleted_records: 0,
+            has_met_restriction: false,
             replaced_bytes: 0,
             result_bytes: 0,
             stamped_keys: 0,

@@ -1,6 +1,17 @@
 //! References are checked after the last operation. A deletion also deletes the records that reference its target by cascade.
 
-use meshstore_api::model::{OperationResult, Refusal, keyspace, transaction::ScopeSettings};
+use std::cell::Cell;
+
+use bytes::Bytes;
+use meshstore_api::{
+    error::Fault,
+    model::{
+        OperationResult, Refusal, keyspace,
+        proposal::{Action, Batch},
+        transaction::{ScopeSettings, Transaction},
+    },
+};
+use meshstore_core::Base;
 use meshstore_test_support::state_machine::*;
 
 #[test]
@@ -170,4 +181,38 @@ fn two_references_to_one_record_are_one_the_later_wins() {
     store.done(vec![put(&target, ""), put_references(&referrer, vec![restrict(&target), cascade(&target)])]);
     assert_eq!(store.done_one(referrers(&target, 9)), OperationResult::Keys(vec![referrer]));
     assert_eq!(store.done_one(delete(&target)), OperationResult::Deleted(2));
+}
+
+/// Counts the reads of apply.
+struct Counting<'p> {
+    pairs: &'p mut Pairs,
+    gets: Cell<usize>,
+    ranges: Cell<usize>,
+}
+
+impl Base for Counting<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        self.gets.set(self.gets.get() + 1);
+        self.pairs.get(key)
+    }
+
+    fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>, Fault> {
+        self.ranges.set(self.ranges.get() + 1);
+        self.pairs.range(start, end, limit)
+    }
+
+    fn write(&mut self, revision: u64, pairs: Vec<(Bytes, Option<Bytes>)>) -> Result<(), Fault> {
+        self.pairs.write(revision, pairs)
+    }
+}
+
+#[test]
+fn a_deletion_reads_its_record_and_its_referrers_once() {
+    let mut store = Store::new();
+    store.done(vec![put(&key("a"), "")]);
+    let proposals = vec![store.proposal(Action::Transact(Transaction::blind(vec![delete(&key("a"))])))];
+    let mut base = Counting { pairs: &mut store.pairs, gets: Cell::new(0), ranges: Cell::new(0) };
+    store.state.apply(&mut base, &Batch { log_time_ms: 0, wall_ms: 0, proposals }).unwrap();
+    assert_eq!((base.gets.get(), base.ranges.get()), (1, 1));
+    assert_eq!(store.pairs.get(key("a").as_bytes()).unwrap(), None);
 }

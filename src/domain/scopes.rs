@@ -2,6 +2,7 @@
 //!
 //! The core accepts a new scope only if its number is greater than all earlier ones. So all layers take their numbers from one
 //! record. Everybody who creates or drops scopes is guarded on it, so concurrent creations are decided one after the other.
+//! The leader lets such writes take turns ([`Write::changes_scopes`]), since of those that race all but one lose.
 
 use meshstore_api::{
     Error, Result,
@@ -15,6 +16,10 @@ use meshstore_api::{
 use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
+
+use crate::Write;
+
+const SCOPE: ScopeId = ScopeId::new(keyspace::SCOPE_NUMBERS, keyspace::NO_SCOPE);
 
 /// The state of the numbering. Frozen (kind `ScopeNumbers`, version 1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,6 +81,15 @@ impl Scopes {
     }
 }
 
+impl Write {
+    /// Whether it creates or drops scopes, and so conflicts with every other write that does.
+    pub fn changes_scopes(&self) -> bool {
+        let is_numbering =
+            |operation: &Operation| matches!(operation, Operation::Put { key, .. } if key.scope() == SCOPE);
+        self.transaction.then.iter().any(is_numbering)
+    }
+}
+
 fn key() -> Key {
-    ScopeId::new(keyspace::SCOPE_NUMBERS, keyspace::NO_SCOPE).key(b"last")
+    SCOPE.key(b"last")
 }

@@ -118,6 +118,7 @@ struct Shared {
     divergence: monitor::divergence::Divergence,
     membership: members::Membership,
     ids: write::ids::IdGenerator,
+    scope_turn: sync::Mutex<()>,
     /// On the leader: why writes are refused because of the other nodes' disks.
     write_refusal: ArcSwapOption<String>,
     elections: Elections,

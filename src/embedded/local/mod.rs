@@ -118,6 +118,7 @@ pub struct Local {
     pages: PagedViews<View>,
     open_snapshots: Arc<OpenSnapshots>,
     first_fault: Arc<OnceLock<Fault>>,
+    scope_turn: tokio::sync::Mutex<()>,
 }
 
 /// The open snapshots by revision. While one is open, further views of its revision can share it, although it is no longer the
@@ -368,6 +369,10 @@ impl Core for Local {
     /// wrote is refused when it is opened.
     async fn require(&self, _level: u32, _deadline: Instant) -> Result<()> {
         Ok(())
+    }
+
+    fn scope_turn(&self) -> Option<&tokio::sync::Mutex<()>> {
+        Some(&self.scope_turn)
     }
 
     fn keep_for_pages(&self, view: &View) {

@@ -87,6 +87,7 @@ pub fn start(
         pages: Default::default(),
         open_snapshots: Default::default(),
         first_fault: Arc::new(OnceLock::new()),
+        scope_turn: Default::default(),
     });
     let shared = Arc::clone(&local);
     let body = move || {

@@ -143,6 +143,7 @@ pub async fn start(parts: Parts, config: Config) -> Result<Running, Fault> {
         divergence: Default::default(),
         membership: Default::default(),
         ids: Default::default(),
+        scope_turn: Default::default(),
         write_refusal: Default::default(),
         elections: Elections { min: config.cluster.raft.election_min, max: config.cluster.raft.election_max },
         doctor_config: doctor::DoctorConfig::new(&config),

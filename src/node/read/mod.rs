@@ -117,6 +117,11 @@ impl Node {
             .with_state(|_, meta| (meta.last_scope, ids.iter().map(|scope| meta.scopes.get(scope).copied()).collect()))
     }
 
+    /// The lock by which calls that create or drop scopes take turns. It saves races; safety rests on their guards.
+    pub fn scope_turn(&self) -> &tokio::sync::Mutex<()> {
+        &self.shared.scope_turn
+    }
+
     /// An upper bound of the staleness of the local data, in milliseconds; `u64::MAX` if this node has not heard from a leader.
     pub fn age_ms(&self) -> u64 {
         let freshness = self.shared.network.freshness();

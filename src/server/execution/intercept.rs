@@ -94,6 +94,10 @@ impl<C: Core, I: Interceptor> Core for Intercepted<C, I> {
         self.core.keep_for_pages(view);
     }
 
+    fn scope_turn(&self) -> Option<&tokio::sync::Mutex<()>> {
+        self.core.scope_turn()
+    }
+
     fn counts_reads(&self) {
         self.core.counts_reads();
     }

@@ -12,6 +12,9 @@
 //! * Any leader first applies what it has told its followers is committed, and proposes the change only in that same term. Writes
 //!   that depend only on their guards skip this ([`DependsOn`]).
 //!
+//! All writes that create or drop scopes are guarded by one record, so of those that are under way together only one can succeed.
+//! They take turns instead ([`Core::scope_turn`]), and each is proposed once.
+//!
 //! This module knows neither gRPC nor Raft: it uses a store through [`Core`], which a node implements, and so does each backend
 //! that needs no cluster.
 
@@ -43,7 +46,8 @@ use meshstore_domain::{
 use meshstore_node::{Node, Request};
 use tokio::{
     runtime::{Handle, RuntimeFlavor},
-    time::Instant,
+    sync::{Mutex, MutexGuard},
+    time::{Instant, timeout_at},
 };
 
 use self::{audit::PendingEntry, permissions::Permit};
@@ -107,6 +111,10 @@ pub trait Core: Send + Sync {
     /// Announces a change that is decided by a filter. It also depends on records that did not match or do not exist, which its
     /// guards do not mention. So inside a serializable transaction everything that it looks at counts as read.
     fn counts_reads(&self) {}
+    /// The lock that a change holds while it creates or drops scopes; `None` if such changes do not race with each other.
+    fn scope_turn(&self) -> Option<&Mutex<()>> {
+        None
+    }
     /// Reports that a change was applied, and its entry in the audit trail with it.
     fn written_down(&self, audit_entry: &PendingEntry) {
         audit_entry.mark_written();
@@ -160,6 +168,10 @@ impl Core for Node {
 
     fn keep_for_pages(&self, view: &View) {
         Self::keep_for_pages(self, view);
+    }
+
+    fn scope_turn(&self) -> Option<&Mutex<()>> {
+        Some(Self::scope_turn(self))
     }
 }
 
@@ -310,6 +322,7 @@ pub(crate) async fn change_depending<C: Core, T>(
         DependsOn::View => core.catch_up(deadline).await?,
     };
     let mut needs_newest = !core.is_current();
+    let mut awaited_turn = None;
     loop {
         let view = match needs_newest {
             true => core.read(ReadMode::Linearizable, None, deadline).await?.0,
@@ -318,6 +331,20 @@ pub(crate) async fn change_depending<C: Core, T>(
         let current_revision = view.revision();
         let decision = caller.decide(&view, &decide);
         drop(view);
+        let changes_scopes = matches!(&decision, Ok(Decision { write: Some(write), .. }) if write.changes_scopes());
+        let turn = awaited_turn.take().filter(|_| changes_scopes);
+        let _turn = match core.scope_turn().filter(|_| changes_scopes && turn.is_none()) {
+            None => turn,
+            Some(lock) => match lock.try_lock() {
+                Ok(turn) => Some(turn),
+                // Whoever has the turn is about to make this decision obsolete.
+                Err(_) => {
+                    drop(decision);
+                    awaited_turn = Some(wait_for_scope_turn(lock, deadline).await?);
+                    continue;
+                }
+            },
+        };
         let (found, outcome, meaning) = match decision {
             Ok(Decision { write: Some(write), found }) => {
                 let Write { transaction, guards: compares, meaning, .. } = write;
@@ -361,6 +388,16 @@ pub(crate) async fn change_depending<C: Core, T>(
         let WriteResult { revision, .. } = meaning.translate(outcome.clone(), session)?;
         return Ok(Done { revision, outcome: Some(outcome), found });
     }
+}
+
+/// Errors: `DeadlineExceeded`.
+async fn wait_for_scope_turn(lock: &Mutex<()>, deadline: Instant) -> Result<MutexGuard<'_, ()>> {
+    let budget = deadline.saturating_duration_since(Instant::now());
+    timeout_at(deadline, lock.lock()).await.map_err(|_| Error::DeadlineExceeded {
+        deadline_ms: u64::try_from(budget.as_millis()).unwrap_or(u64::MAX),
+        waiting_for: "other calls to create or delete their namespaces, collections or indexes".into(),
+        may_have_applied: false,
+    })
 }
 
 /// Checks a fence on the newest state, to tell why a write has lost a race. Errors: `Fenced`; those of a read.

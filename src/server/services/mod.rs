@@ -20,6 +20,8 @@ mod policy;
 mod presence;
 pub mod registry;
 mod session;
+#[cfg(test)]
+mod testing;
 mod topology;
 pub mod watch;
 

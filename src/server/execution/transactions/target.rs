@@ -121,6 +121,13 @@ impl<H: Home> Core for Target<'_, H> {
         }
     }
 
+    fn scope_turn(&self) -> Option<&tokio::sync::Mutex<()>> {
+        match self {
+            Self::Store(store) => store.scope_turn(),
+            Self::Inside(inside) => inside.scope_turn(),
+        }
+    }
+
     fn counts_reads(&self) {
         match self {
             Self::Store(store) => store.counts_reads(),

@@ -7,6 +7,8 @@ mod audited;
 pub(crate) mod compat;
 mod handler;
 pub mod operations;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 

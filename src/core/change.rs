@@ -1,5 +1,6 @@
 //! The changes of applied transactions, as a change stream that feeds watches, caches and metrics.
 
+use bytes::Bytes;
 use meshstore_api::model::{Key, Record, ScopeId};
 
 /// All changes of one revision.
@@ -29,4 +30,37 @@ pub enum Change {
         /// The scope.
         scope: ScopeId,
     },
+}
+
+/// Records whose changes a watcher wants to hear of.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Interest {
+    /// The record with this key.
+    Key(Key),
+    /// The records whose keys begin with this one.
+    Prefix(Key),
+    /// The records that have, before or after the change, an index entry whose key begins with `prefix`.
+    Entries {
+        /// The scope of the records.
+        records: ScopeId,
+        /// The index: that of messages by sender, or by receiver. Changes are kept without other entries.
+        index: u32,
+        /// The beginning of the entry's key.
+        prefix: Bytes,
+    },
+}
+
+impl Interest {
+    /// All records of a scope.
+    pub fn all_of(scope: ScopeId) -> Self {
+        Self::Prefix(scope.key(&[]))
+    }
+
+    /// The scope of the records.
+    pub fn scope(&self) -> ScopeId {
+        match self {
+            Self::Key(key) | Self::Prefix(key) => key.scope(),
+            Self::Entries { records, .. } => *records,
+        }
+    }
 }

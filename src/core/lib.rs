@@ -38,7 +38,7 @@ pub mod view;
 
 pub use apply::{Applied, State};
 pub use base::Base;
-pub use change::{Change, Commit};
+pub use change::{Change, Commit, Interest};
 pub use meta::Meta;
 pub use pending::Pending;
 pub use view::View;

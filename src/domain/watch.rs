@@ -17,7 +17,7 @@ use meshstore_api::{
     },
 };
 
-use meshstore_core::{Commit, View};
+use meshstore_core::{Commit, Interest, View};
 
 #[doc(hidden)] // Released name.
 pub use self::{Subscription as Lens, TopologyReplay as Past};
@@ -50,6 +50,15 @@ impl Filter {
             Keys::All => true,
             Keys::One(one) => key == one.as_bytes(),
             Keys::Prefix(prefix) => key.starts_with(prefix.as_bytes()),
+        }
+    }
+
+    /// The watched records of a scope.
+    pub(super) fn interest(&self, scope: ScopeId) -> Interest {
+        match &self.0 {
+            Keys::All => Interest::all_of(scope),
+            Keys::One(key) => Interest::Key(scope.key(key.as_bytes())),
+            Keys::Prefix(prefix) => Interest::Prefix(scope.key(prefix.as_bytes())),
         }
     }
 
@@ -179,6 +188,17 @@ impl Subscription {
             Source::Mailbox(_) => vec![mesh::MESSAGES.scope()],
             Source::History => vec![history::scope()],
             Source::Graph(_) => WatchedGraph::scopes(),
+        }
+    }
+
+    /// The records that it reads now. A change of any other record neither makes an event nor moves the target.
+    pub fn interests(&self) -> Vec<Interest> {
+        match &self.source {
+            Source::Values(values) => values.interests(&self.filter),
+            Source::Documents(documents) => documents.interests(),
+            Source::Table(table) => vec![self.filter.interest(table.scope())],
+            Source::Mailbox(mailbox) => vec![mailbox.interest()],
+            Source::History | Source::Graph(_) => self.scopes().into_iter().map(Interest::all_of).collect(),
         }
     }
 

@@ -17,7 +17,7 @@ use meshstore_api::{
         transaction::Compare,
     },
 };
-use meshstore_core::{View, constants::UNCHANGED_KEYS};
+use meshstore_core::{Interest, View, constants::UNCHANGED_KEYS};
 use meshstore_domain::kv::raw;
 
 use crate::{NAMESPACE, wire::KeyValue};
@@ -60,6 +60,18 @@ impl Span {
         match self {
             Self::One(one) => one == key,
             Self::Many { start, end } => start.as_ref() <= key && end.as_ref().is_none_or(|end| key < end.as_ref()),
+        }
+    }
+
+    /// Records of a scope that include all its keys. For a range that is no prefix they are more.
+    pub(crate) fn interest(&self, values: ScopeId) -> Interest {
+        match self {
+            Self::One(key) => Interest::Key(values.key(key)),
+            Self::Many { start, end } if prefix_end(start) == *end => Interest::Prefix(values.key(start)),
+            Self::Many { start, end } => {
+                let common = start.iter().zip(end.iter().flatten()).take_while(|(one, other)| one == other).count();
+                Interest::Prefix(values.key(&start.slice(..common)))
+            }
         }
     }
 

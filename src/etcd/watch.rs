@@ -8,10 +8,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use meshstore_api::{Result, limits, model::ScopeId};
-use meshstore_core::{Commit, View};
+use meshstore_core::{Commit, Interest, View};
+use meshstore_domain::kv::raw;
 use prost::Message as _;
 
 use crate::{
+    NAMESPACE,
     history::{self, KeyChange},
     keys::{self, Span},
     wire::{
@@ -67,10 +69,21 @@ fn truncate_bound(bound: &[u8]) -> Bytes {
     Bytes::copy_from_slice(bound.get(..=limits::KEY_BYTES).unwrap_or(bound))
 }
 
+/// The keys that a request asks to watch.
+fn span_of(request: &WatchCreateRequest) -> Span {
+    // An empty key stands for the smallest one.
+    let key: &[u8] = if request.key.is_empty() { &[0] } else { &request.key };
+    Span::new(&truncate_bound(key), &truncate_bound(&request.range_end))
+}
+
+/// The records that a new watch has to hear of, if the keys are in `values`.
+pub fn interest_of(request: &WatchCreateRequest, values: ScopeId) -> Interest {
+    span_of(request).interest(values)
+}
+
 impl Watches {
     /// Adds a watch, or refuses it in a message. `now`: the present revision, which `view` may not have reached.
     pub fn create(&mut self, view: &View, now: u64, request: &WatchCreateRequest) -> Result<()> {
-        // An empty key stands for the smallest one.
         let key = if request.key.is_empty() { vec![0].into() } else { request.key.clone() };
         let refusals = [
             (Span::new(&key, &request.range_end).is_empty(), "mvcc: watcher range is empty"),
@@ -88,7 +101,7 @@ impl Watches {
         self.outbox.push_back(WatchResponse { created: true, ..message(id, now) });
         let start = u64::try_from(request.start_revision).ok().filter(|start| *start > 0).unwrap_or(now + 1);
         let watch = Watch {
-            span: Span::new(&truncate_bound(&key), &truncate_bound(&request.range_end)),
+            span: span_of(request),
             wants_puts: !request.filters.contains(&FilterType::Noput.into()),
             wants_deletions: !request.filters.contains(&FilterType::Nodelete.into()),
             wants_previous: request.prev_kv,
@@ -135,6 +148,22 @@ impl Watches {
         if self.by_id.remove(&id).is_some() || was_compacted {
             self.outbox.push_back(WatchResponse { canceled: true, ..message(id, now) });
         }
+    }
+
+    /// How many watches there are.
+    pub fn count(&self) -> usize {
+        self.by_id.len()
+    }
+
+    /// The records that the watches have to hear of, if the keys are in `values`: the namespace's, and one interest for each watch.
+    pub fn interests(&self, values: Option<ScopeId>) -> Vec<Interest> {
+        let of_keys = self.by_id.values().filter_map(|watch| Some(watch.span.interest(values?)));
+        of_keys.chain([Interest::Key(raw::record_key(NAMESPACE))]).collect()
+    }
+
+    /// Whether a watch holds events back until it has reached the revision of its creation.
+    pub fn is_catching_up(&self) -> bool {
+        self.by_id.values().any(|watch| !watch.unsent.is_empty())
     }
 
     /// The revision up to which all watches have seen everything; `None` if there is none.

@@ -248,6 +248,44 @@ async fn a_past_that_is_not_kept_is_compacted() {
     nodes.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quiet_watch_outlives_what_is_kept_of_other_keys() {
+    let nodes = Nodes::start_with(1, "memory", "[limits]\nwatch_mib = 1\n").await;
+    let etcd = Etcd::of(&nodes).await;
+    let (requests, mut queued) = tokio::sync::mpsc::unbounded_channel();
+    let create = |key: &'static str, range_end: &'static str| {
+        let create = wire::WatchCreateRequest { key: key.into(), range_end: range_end.into(), ..Default::default() };
+        let request_union = Some(wire::watch_request::RequestUnion::CreateRequest(create));
+        requests.send(wire::WatchRequest { request_union }).unwrap();
+    };
+    create("key", "");
+    let stream = Request::new(stream::poll_fn(move |context| queued.poll_recv(context)));
+    let opened = etcd.grpc().await.streaming(stream, path::WATCH.parse().unwrap(), ProstCodec::default()).await;
+    let mut messages: Streaming<wire::WatchResponse> = opened.unwrap().into_inner();
+    assert!(next(&mut messages).await.created);
+    let flood = async || {
+        for _ in 0..20 {
+            etcd.put(put("other", vec![1; 100_000])).await.unwrap();
+        }
+    };
+    // The first of these writes creates the namespace.
+    for (key, range_end) in [("prefix/", "prefix0"), ("range/b", "range/d"), ("x", "\0")] {
+        flood().await;
+        create(key, range_end);
+        let created = next(&mut messages).await;
+        assert!(created.created && !created.canceled, "{created:?}");
+    }
+    for (watch_id, key) in (0..).zip(["key", "prefix/a", "range/c", "z"]) {
+        flood().await;
+        etcd.put(put(key, "v")).await.unwrap();
+        let message = next(&mut messages).await;
+        let keys: Vec<_> = message.events.iter().map(|event| event.kv.clone().unwrap().key).collect();
+        assert_eq!((message.watch_id, keys), (watch_id, vec![key.into()]), "{message:?}");
+    }
+    drop(messages);
+    nodes.stop().await;
+}
+
 /// A follower may pass on the leader's answer to a compaction before it has applied the compaction itself.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_knows_the_compaction_that_its_node_has_just_acknowledged() {

@@ -17,7 +17,7 @@ use meshstore_api::{
         watch::Change,
     },
 };
-use meshstore_core::{Commit, View};
+use meshstore_core::{Commit, Interest, View};
 
 use super::{
     access::{self, Actor, row_level},
@@ -85,6 +85,12 @@ impl DocumentWatch {
         scopes.extend(self.grant.as_ref().map(Key::scope));
         scopes.extend(self.documents());
         scopes
+    }
+
+    /// The records whose changes concern this watch.
+    pub(crate) fn interests(&self) -> Vec<Interest> {
+        let records = [&self.record].into_iter().chain(&self.grant).cloned().map(Interest::Key);
+        records.chain(self.documents().map(Interest::all_of)).collect()
     }
 
     /// The scope of the documents.

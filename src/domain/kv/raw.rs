@@ -72,6 +72,11 @@ pub fn scope(view: &View, name: &str) -> Result<Option<ScopeId>> {
     Ok(Namespace::find(view, name)?.map(|namespace| namespace.values()))
 }
 
+/// The key of a namespace's own record.
+pub fn record_key(name: &str) -> Key {
+    namespace::record_key(name)
+}
+
 /// Whether a key is that of a namespace's own record.
 pub fn is_record_of(name: &str, key: &Key) -> bool {
     key.scope().keyspace == keyspace::NAMESPACES && key.user_bytes() == name

@@ -13,7 +13,7 @@ use meshstore_api::{
     },
 };
 
-use meshstore_core::{Commit, View};
+use meshstore_core::{Commit, Interest, View};
 
 use super::{
     check_key, decode,
@@ -57,6 +57,12 @@ impl WatchedNamespace {
         scopes.extend(self.current.as_ref().map(Namespace::values));
         scopes.extend(self.current.as_ref().filter(|_| self.include_attributes).map(Namespace::attributes));
         scopes
+    }
+
+    /// The namespace's record, and the watched keys in its scopes.
+    pub(crate) fn interests(&self, filter: &Filter) -> Vec<Interest> {
+        let of_content = self.scopes().into_iter().filter(|scope| *scope != NAMESPACES);
+        of_content.map(|scope| filter.interest(scope)).chain([Interest::Key(self.record_key.clone())]).collect()
     }
 
     /// Takes the namespace's state from a view.

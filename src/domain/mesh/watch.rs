@@ -6,11 +6,12 @@ use meshstore_api::{
     Error, Result, limits,
     model::{
         Key, Record, ScopeId,
+        keyspace::{INDEX_MESSAGE_FROM, INDEX_MESSAGE_TO},
         mesh::{MessageFilter, Stored},
         watch::{Change, Changed, Keys},
     },
 };
-use meshstore_core::View;
+use meshstore_core::{Interest, View};
 
 use super::{
     config,
@@ -88,6 +89,17 @@ impl WatchedMailbox {
         let filter = MessageFilter { to, from, ..MessageFilter::default() };
         message::check_filter(&filter)?;
         Ok(Self(filter))
+    }
+
+    /// The messages to its receiver, or else those from its sender.
+    pub(crate) fn interest(&self) -> Interest {
+        let records = MESSAGES.scope();
+        let (index, name) = match &self.0 {
+            MessageFilter { to: Some(to), .. } => (INDEX_MESSAGE_TO, to),
+            MessageFilter { from: Some(from), .. } => (INDEX_MESSAGE_FROM, from),
+            _ => return Interest::all_of(records),
+        };
+        Interest::Entries { records, index, prefix: message::names_key(&[name]).into() }
     }
 
     fn selects(&self, record: &Record) -> bool {

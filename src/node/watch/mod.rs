@@ -1,16 +1,17 @@
 //! Watches (change streams): the changes that this node has applied recently, and their fan-out to watchers.
 //!
 //! The [`Hub`] is the observer of the state machine, which calls it under the apply lock. There it only puts the commits into a
-//! [`ring`], and notes which scopes were touched. A task of its own wakes those who watch a touched scope, once for all that
-//! has come meanwhile ([`throttle`]). So applying costs the same however many watch. Readers can see a revision before it is in
-//! the ring, so a watcher can read what it is told of.
+//! [`ring`], and looks up which of the watched keys and prefixes they touch ([`key_index`]). A task of its own wakes those who
+//! watch them, once for all that has come meanwhile ([`throttle`]). So applying costs the same however many watch, and a write that
+//! nobody watches wakes nothing. Readers can see a revision before it is in the ring, so a watcher can read what it is told of.
 //!
 //! A [`Watcher`] reads the ring from its own position, one group at a time, and buffers nothing. There is no backpressure: one
-//! that falls behind the ring gets `NoLongerCovered`.
+//! that has not read a change of its own when the ring drops it gets `NoLongerCovered`.
 //!
 //! Watchers with identical requests share the encoded messages ([`message_cache`]). After a start the ring is filled again, as
 //! the unflushed log is replayed; an installed snapshot empties it.
 
+mod key_index;
 mod message_cache;
 mod queues;
 mod ring;
@@ -32,11 +33,16 @@ use meshstore_api::{
     limits,
     model::{Position, ScopeId},
 };
-use meshstore_core::{Commit, Meta, View};
+use meshstore_core::{Commit, Interest, Meta, View};
 use meshstore_raft::state_machine::Observer;
 use tokio::sync::Notify;
 
-use self::{message_cache::MessageCache, ring::Ring, throttle::Throttle};
+use self::{
+    key_index::{KeyIndex, SlotId},
+    message_cache::MessageCache,
+    ring::Ring,
+    throttle::Throttle,
+};
 pub use self::{
     message_cache::Piece,
     queues::{Consumers, Queue, Queues},
@@ -47,12 +53,12 @@ use crate::{Node, read::EmptySource};
 /// The retry delay that is suggested to a caller when the limit of watches is reached.
 const RETRY_AFTER_MS: u64 = 1_000;
 
-/// Keeps the recent changes of a node and wakes the watchers whose scopes they touch.
+/// Keeps the recent changes of a node and wakes the watchers whom they concern.
 pub struct Hub {
     history: Mutex<History>,
     message_cache: Mutex<MessageCache>,
-    /// The watchers to wake, by scope and watcher.
-    waiting: Mutex<BTreeMap<(ScopeId, u64), Arc<Notify>>>,
+    /// The watchers to wake, by slot and watcher.
+    waiting: Mutex<BTreeMap<(SlotId, u64), Arc<Notify>>>,
     queues: Queues,
     /// Signals that watchers may have to be woken.
     touched: Notify,
@@ -67,8 +73,9 @@ pub struct Hub {
 
 struct History {
     ring: Ring,
-    /// The scopes whose watchers have to be woken.
-    touched: BTreeSet<ScopeId>,
+    index: KeyIndex,
+    /// The slots whose watchers have to be woken.
+    touched: BTreeSet<SlotId>,
 }
 
 /// The counters at one moment.
@@ -95,7 +102,11 @@ impl Hub {
     /// An empty hub, which keeps this many bytes of changes.
     pub(crate) fn new(bytes: usize, next_observer: Option<Arc<dyn Observer>>) -> Arc<Self> {
         Arc::new(Self {
-            history: Mutex::new(History { ring: Ring::new(bytes), touched: BTreeSet::new() }),
+            history: Mutex::new(History {
+                ring: Ring::new(bytes),
+                index: KeyIndex::default(),
+                touched: BTreeSet::new(),
+            }),
             message_cache: Mutex::default(),
             waiting: Mutex::default(),
             queues: Queues::default(),
@@ -119,8 +130,8 @@ impl Hub {
             }
             let touched = std::mem::take(&mut lock(&self.history).touched);
             let waiting = lock(&self.waiting);
-            throttle.wake(touched, |scope| {
-                waiting.range((scope, 0)..=(scope, u64::MAX)).inspect(|(_, wake)| wake.notify_one()).count()
+            throttle.wake(touched, |slot| {
+                waiting.range((slot, 0)..=(slot, u64::MAX)).inspect(|(_, wake)| wake.notify_one()).count()
             });
         }
     }
@@ -141,7 +152,14 @@ impl Hub {
         let active = self.watchers.fetch_add(1, SeqCst);
         // The watcher is created before the checks, so that dropping it decrements the count on every error path.
         let id = self.next_id.fetch_add(1, Relaxed);
-        let watcher = Watcher { hub: Arc::clone(self), id, scopes: Vec::new(), topic: None, wake: Arc::default() };
+        let watcher = Watcher {
+            hub: Arc::clone(self),
+            id,
+            slots: BTreeMap::new(),
+            scopes: Vec::new(),
+            topic: None,
+            wake: Arc::default(),
+        };
         if active >= limits::WATCHES {
             let reason = format!("this node serves {} watches, which is the limit", limits::WATCHES);
             return Err(Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS });
@@ -184,18 +202,25 @@ impl Observer for Hub {
     fn applied(&self, revision: u64, commits: Vec<Commit>) {
         self.queues.committed(&commits);
         let group = Group::from_commits(commits);
-        let mut history = lock(&self.history);
-        // A watcher is counted before it reads the ring, so one that read too early for this group is still woken.
-        if let Some(group) = group.as_ref().filter(|_| self.watchers.load(SeqCst) > 0) {
-            history.touched.extend(group.scopes());
+        let History { ring, index, touched } = &mut *lock(&self.history);
+        if let Some(group) = &group {
+            index.add(group.commits(), touched);
+        }
+        ring.push(revision, group);
+        index.evict(ring.oldest_of_all());
+        if !touched.is_empty() {
             self.touched.notify_one();
         }
-        history.ring.push(revision, group);
     }
 
     fn skipped(&self, meta: &Meta) {
         let changed = meta.scopes.iter().map(|(id, scope)| (*id, scope.account.last_revision));
-        lock(&self.history).ring.reset(meta.revision, changed);
+        {
+            let History { ring, index, .. } = &mut *lock(&self.history);
+            let seen = ring.newest();
+            ring.reset(meta.revision, changed);
+            index.reset(meta.revision, |scope| ring.oldest(&[scope]) > seen);
+        }
         lock(&self.message_cache).clear();
         for wake in lock(&self.waiting).values() {
             wake.notify_one();
@@ -221,6 +246,8 @@ impl Observer for Hub {
 pub struct Watcher {
     hub: Arc<Hub>,
     id: u64,
+    slots: BTreeMap<Interest, SlotId>,
+    /// The scopes of its interests.
     scopes: Vec<ScopeId>,
     /// Its topic in the message cache.
     topic: Option<Arc<str>>,
@@ -230,26 +257,49 @@ pub struct Watcher {
 impl Watcher {
     /// Sets the scopes whose changes it sees from now on.
     pub fn follow(&mut self, scopes: Vec<ScopeId>) {
-        if self.scopes == scopes {
-            return;
-        }
-        let mut waiting = lock(&self.hub.waiting);
-        for scope in &self.scopes {
-            waiting.remove(&(*scope, self.id));
-        }
-        for scope in &scopes {
-            waiting.insert((*scope, self.id), Arc::clone(&self.wake));
-        }
-        drop(waiting);
-        self.scopes = scopes;
+        self.follow_only(scopes.into_iter().map(Interest::all_of));
     }
 
-    /// What has changed after a revision.
+    /// Sets the records whose changes it sees from now on. It must look for changes before it waits again.
+    pub fn follow_only(&mut self, interests: impl IntoIterator<Item = Interest>) {
+        let interests: BTreeSet<Interest> = interests.into_iter().collect();
+        for (_, slot) in self.slots.extract_if(.., |interest, _| !interests.contains(interest)) {
+            lock(&self.hub.waiting).remove(&(slot, self.id));
+            lock(&self.hub.history).index.release(slot);
+        }
+        self.scopes.clear();
+        interests.into_iter().for_each(|interest| self.follow_also(interest));
+    }
+
+    /// Adds to the records whose changes it sees. It must look for changes before it waits again.
+    pub fn follow_also(&mut self, interest: Interest) {
+        if !self.scopes.contains(&interest.scope()) {
+            self.scopes.push(interest.scope());
+        }
+        if self.slots.contains_key(&interest) {
+            return;
+        }
+        let slot = {
+            let History { ring, index, .. } = &mut *lock(&self.hub.history);
+            index.acquire(&interest, ring.newest())
+        };
+        lock(&self.hub.waiting).insert((slot, self.id), Arc::clone(&self.wake));
+        self.slots.insert(interest, slot);
+    }
+
+    /// How many different interests it follows.
+    pub fn interest_count(&self) -> usize {
+        self.slots.len()
+    }
+
+    /// What has changed after a revision. A group may also hold changes that the watcher does not follow.
     ///
     /// Errors: `NoLongerCovered` if not all of it is kept.
     pub fn changes_after(&self, after: u64) -> Result<NextChanges> {
         let history = lock(&self.hub.history);
-        history.ring.changes_after(after, &self.scopes).ok_or_else(|| {
+        let hit = history.index.next_hit(after, self.slots.values().copied());
+        let by_scope = || history.ring.changes_after(after, &self.scopes);
+        history.ring.changes_at(after, &hit).or_else(by_scope).ok_or_else(|| {
             self.hub.overtaken.fetch_add(1, Relaxed);
             Error::NoLongerCovered { revision: after, oldest: history.ring.oldest(&self.scopes) }
         })
@@ -341,7 +391,8 @@ impl Node {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use meshstore_api::model::{Record, keyspace};
+    use futures_util::FutureExt as _;
+    use meshstore_api::model::{Key, Record, keyspace};
     use meshstore_core::{
         Change,
         scope::{Account, Scope},
@@ -354,6 +405,10 @@ mod tests {
     const OTHER: ScopeId = ScopeId::new(keyspace::VALUES, 1_024);
 
     fn commit(revision: u64, scope: ScopeId) -> Vec<Commit> {
+        put(revision, scope.key(b"k"))
+    }
+
+    fn put(revision: u64, key: Key) -> Vec<Commit> {
         let record = Record {
             value: Bytes::new(),
             create_revision: revision,
@@ -365,7 +420,7 @@ mod tests {
             entries: vec![],
             references: vec![],
         };
-        vec![Commit { revision, changes: vec![Change::Record { key: scope.key(b"k"), old: None, new: Some(record) }] }]
+        vec![Commit { revision, changes: vec![Change::Record { key, old: None, new: Some(record) }] }]
     }
 
     async fn is_woken(watcher: &Watcher) -> bool {
@@ -391,7 +446,7 @@ mod tests {
         assert_eq!(hub.counts().watchers, 2);
         drop((one, other));
         assert_eq!(hub.counts().watchers, 0);
-        assert!(lock(&hub.waiting).is_empty());
+        assert!(lock(&hub.waiting).is_empty() && lock(&hub.history).index.is_empty());
         running.abort();
     }
 
@@ -420,5 +475,82 @@ mod tests {
         assert!(matches!(hub.watcher(), Err(Error::ResourceExhausted { .. })));
         watchers.pop();
         assert!(hub.watcher().is_ok());
+    }
+
+    fn following(hub: &Arc<Hub>, interest: Interest) -> Watcher {
+        let mut watcher = hub.watcher().unwrap();
+        watcher.follow_only([interest]);
+        watcher
+    }
+
+    /// The revisions of the groups that a watcher has to look at.
+    fn groups(watcher: &Watcher, mut after: u64) -> Result<Vec<u64>> {
+        let mut found = Vec::new();
+        loop {
+            let next = watcher.changes_after(after)?;
+            after = next.group.as_ref().map_or(next.until, |group| group.commits()[0].revision);
+            found.extend(next.group.map(|_| after));
+            if next.newest {
+                return Ok(found);
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_wakes_only_the_watchers_of_its_key_and_its_prefixes() {
+        let hub = Hub::new(1 << 20, None);
+        let key = |n: usize| SCOPE.key(format!("key/{n}").as_bytes());
+        let mut watchers: Vec<_> = (0..5_000).map(|n| following(&hub, Interest::Key(key(n)))).collect();
+        watchers.extend([4, 42, 420, 5].map(|n| following(&hub, Interest::Prefix(key(n)))));
+        for revision in 1..=100 {
+            hub.applied(revision, commit(revision, SCOPE));
+        }
+        assert!(hub.touched.notified().now_or_never().is_none(), "not even the hub's task is woken");
+        let running = tokio::spawn(Arc::clone(&hub).run());
+        hub.applied(101, put(101, key(42)));
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let woken = (0..watchers.len())
+            .filter(|n| Box::pin(tokio::task::unconstrained(watchers[*n].woken())).now_or_never().is_some());
+        assert_eq!(woken.collect::<Vec<_>>(), [42, 5_000, 5_001]);
+        for (n, watcher) in watchers.iter().enumerate() {
+            let expected = if [42, 5_000, 5_001].contains(&n) { vec![101] } else { vec![] };
+            assert_eq!(groups(watcher, 0).unwrap(), expected);
+        }
+        assert_eq!(watchers[0].changes_after(0).unwrap().until, 101, "progress goes on");
+        running.abort();
+    }
+
+    #[test]
+    fn a_watcher_is_overtaken_only_by_changes_of_its_own() {
+        let hub = Hub::new(8_000, None);
+        let watcher = following(&hub, Interest::Key(SCOPE.key(b"mine")));
+        let others = |revisions: std::ops::Range<u64>| revisions.for_each(|at| hub.applied(at, commit(at, SCOPE)));
+        others(1..100);
+        hub.applied(100, put(100, SCOPE.key(b"mine")));
+        others(101..103);
+        hub.applied(103, put(103, SCOPE.key(b"mine")));
+        assert!(hub.counts().oldest_revision > 50);
+        assert_eq!(groups(&watcher, 0).unwrap(), [100, 103]);
+        // Of the time before anybody watched a key only its scope is known.
+        let late = following(&hub, Interest::Key(SCOPE.key(b"late")));
+        assert_eq!(groups(&late, 100).unwrap(), [101, 102, 103]);
+        assert!(matches!(groups(&late, 0), Err(Error::NoLongerCovered { .. })));
+        others(104..200);
+        assert!(matches!(groups(&watcher, 100), Err(Error::NoLongerCovered { .. })));
+        assert_eq!(groups(&watcher, 103).unwrap(), [0; 0]);
+    }
+
+    #[test]
+    fn a_snapshot_ends_the_watchers_of_the_scopes_that_it_changes() {
+        let hub = Hub::new(1 << 20, None);
+        let [changed, unchanged] = [SCOPE, OTHER].map(|scope| following(&hub, Interest::Key(scope.key(b"mine"))));
+        let behind = following(&hub, Interest::Key(OTHER.key(b"k")));
+        hub.applied(1, commit(1, SCOPE));
+        hub.applied(2, commit(2, OTHER));
+        let scope =
+            |last_revision| Scope { account: Account { last_revision, ..Account::default() }, ..Scope::default() };
+        hub.skipped(&Meta { revision: 9, scopes: [(SCOPE, scope(5)), (OTHER, scope(2))].into(), ..Meta::default() });
+        assert!(changed.changes_after(2).is_err() && behind.changes_after(1).is_err());
+        assert_eq!(unchanged.changes_after(0).unwrap().until, 9);
     }
 }

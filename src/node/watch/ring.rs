@@ -20,6 +20,8 @@ use meshstore_api::model::{
 };
 use meshstore_core::{Change, Commit};
 
+use super::key_index::NextHit;
+
 /// The keyspaces whose changes are kept.
 const WATCHABLE: [Keyspace; 15] = [
     MESSAGES,
@@ -102,11 +104,6 @@ impl Group {
         (!commits.is_empty()).then(|| Self { commits, scopes: scopes.into_iter().collect(), bytes })
     }
 
-    /// The scopes that it touches.
-    pub(super) fn scopes(&self) -> &[ScopeId] {
-        &self.scopes
-    }
-
     /// Its commits, in order of revision.
     pub fn commits(&self) -> &[Commit] {
         &self.commits
@@ -138,9 +135,9 @@ fn strip_record(record: &mut Option<Record>) -> usize {
 /// The result of searching the ring for changes after a revision.
 #[derive(Debug)]
 pub struct NextChanges {
-    /// The next group that touches its scopes.
+    /// The next group that may concern the watcher.
     pub group: Option<Arc<Group>>,
-    /// Up to this revision, and before that group, nothing touches its scopes.
+    /// Up to this revision, and before that group, nothing concerns it.
     pub until: u64,
     /// Whether the search reached the newest revision, so that the watcher has caught up.
     pub newest: bool,
@@ -222,6 +219,28 @@ impl Ring {
     /// The oldest revision since which all changes are kept.
     pub(super) fn oldest_of_all(&self) -> u64 {
         self.complete_after.max(self.evicted)
+    }
+
+    /// The revision of the state.
+    pub(super) fn newest(&self) -> u64 {
+        self.newest
+    }
+
+    /// What follows a revision for a watcher whose next hit is known; `None` if it is not, or the revision is of another epoch.
+    pub(super) fn changes_at(&self, after: u64, hit: &NextHit) -> Option<NextChanges> {
+        if self.newest.saturating_sub(after) >= MAX_REVISION_GAP {
+            return None;
+        }
+        match hit {
+            NextHit::Unknown => None,
+            NextHit::None => Some(NextChanges { group: None, until: after.max(self.newest), newest: true }),
+            NextHit::At(revision) => {
+                let at = self.groups.binary_search_by_key(revision, |group| group.last_revision()).ok()?;
+                let group = self.groups.get(at)?;
+                let until = after.max(group.commits.first()?.revision.saturating_sub(1));
+                Some(NextChanges { group: Some(Arc::clone(group)), until, newest: false })
+            }
+        }
     }
 
     /// The next group after a revision that touches these scopes; `None` if changes in between were dropped.

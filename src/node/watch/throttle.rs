@@ -1,7 +1,7 @@
-//! Limits how often the watchers of a scope are woken, if there are many of them.
+//! Limits how often the watchers of a key or prefix (a *slot*) are woken, if there are many of them.
 //!
-//! Waking a watcher and sending to it costs about the same for one change as for a hundred. So when many watchers of a scope
-//! were woken, further changes of that scope gather for a time that grows with their number. A change after a quiet time is
+//! Waking a watcher and sending to it costs about the same for one change as for a hundred. So when many watchers of a slot
+//! were woken, further changes of that slot gather for a time that grows with their number. A change after a quiet time is
 //! delivered at once.
 
 use std::{
@@ -9,41 +9,42 @@ use std::{
     time::Duration,
 };
 
-use meshstore_api::model::ScopeId;
 use tokio::time::Instant;
 
-/// Scopes with fewer watchers are not throttled.
+use super::key_index::SlotId;
+
+/// Slots with fewer watchers are not throttled.
 const MIN_WATCHERS: u32 = 32;
-/// How much each woken watcher delays the next wake-up of its scope.
+/// How much each woken watcher delays the next wake-up of its slot.
 const DELAY_PER_WATCHER: Duration = Duration::from_micros(100);
 const MAX_DELAY: Duration = Duration::from_millis(100);
 
-/// The throttled scopes, each with the earliest time of its next wake-up.
+/// The throttled slots, each with the earliest time of its next wake-up.
 #[derive(Default)]
 pub(super) struct Throttle {
-    until: BTreeMap<ScopeId, Instant>,
-    /// The scopes that have changed while throttled.
-    changed: BTreeSet<ScopeId>,
+    until: BTreeMap<SlotId, Instant>,
+    /// The slots that have changed while throttled.
+    changed: BTreeSet<SlotId>,
 }
 
 impl Throttle {
     /// When the next delayed wake-up is due.
     pub(super) fn next_due(&self) -> Option<Instant> {
-        self.changed.iter().filter_map(|scope| self.until.get(scope)).min().copied()
+        self.changed.iter().filter_map(|slot| self.until.get(slot)).min().copied()
     }
 
-    /// Adds scopes that have changed, and calls `wake` for all that are due. It returns how many watchers it has woken.
-    pub(super) fn wake(&mut self, changed: BTreeSet<ScopeId>, mut wake: impl FnMut(ScopeId) -> usize) {
+    /// Adds slots that have changed, and calls `wake` for all that are due. It returns how many watchers it has woken.
+    pub(super) fn wake(&mut self, changed: BTreeSet<SlotId>, mut wake: impl FnMut(SlotId) -> usize) {
         let now = Instant::now();
         self.until.retain(|_, until| *until > now);
         self.changed.extend(changed);
-        self.changed.retain(|scope| {
-            if self.until.contains_key(scope) {
+        self.changed.retain(|slot| {
+            if self.until.contains_key(slot) {
                 return true;
             }
-            let woken = u32::try_from(wake(*scope)).unwrap_or(u32::MAX);
+            let woken = u32::try_from(wake(*slot)).unwrap_or(u32::MAX);
             if woken >= MIN_WATCHERS {
-                self.until.insert(*scope, now + (DELAY_PER_WATCHER * woken).min(MAX_DELAY));
+                self.until.insert(*slot, now + (DELAY_PER_WATCHER * woken).min(MAX_DELAY));
             }
             false
         });
@@ -56,14 +57,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_crowd_rests_and_misses_nothing_while_others_are_woken_at_once() {
-        let crowd = ScopeId::new(1, 1);
-        let few = ScopeId::new(1, 2);
+        let crowd = 1;
+        let few = 2;
         let mut throttle = Throttle::default();
-        let woken = |throttle: &mut Throttle, changed: &[ScopeId]| {
+        let woken = |throttle: &mut Throttle, changed: &[SlotId]| {
             let mut woken = Vec::new();
-            throttle.wake(changed.iter().copied().collect(), |scope| {
-                woken.push(scope);
-                if scope == crowd { 5_000 } else { 3 }
+            throttle.wake(changed.iter().copied().collect(), |slot| {
+                woken.push(slot);
+                if slot == crowd { 5_000 } else { 3 }
             });
             woken
         };

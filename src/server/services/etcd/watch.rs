@@ -2,6 +2,9 @@
 //!
 //! The next commit is looked at only when all messages for the last one were taken. So a slow reader costs no memory: once the
 //! node has dropped what a watch has not seen, the watch ends as "compacted". The caller's permission is checked before each message.
+//!
+//! A stream is woken only by changes of the keys that it watches, so its position may be far behind what the node keeps. The node
+//! vouches for that time only for these keys. So the watches are moved forward before the stream follows any other.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,7 +19,7 @@ use meshstore_core::View;
 use meshstore_domain::kv::raw;
 use meshstore_etcd::{
     FIRST_REVISION, NAMESPACE, errors, history,
-    watch::{WATCH_BYTES, Watches},
+    watch::{WATCH_BYTES, Watches, interest_of},
     wire::{ResponseHeader, WatchRequest, WatchResponse, watch_request::RequestUnion},
 };
 use meshstore_node::{Group, NextChanges, Node, Watcher};
@@ -35,7 +38,7 @@ use crate::{
 
 /// How often an idle watch that has asked for it gets a progress notification.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-/// How often a stream with a pending progress request checks whether the node has reached its revision.
+/// How often a stream checks whether the node has reached the revision of a progress request, or of the creation of a watch.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Etcd {
@@ -46,15 +49,19 @@ impl Etcd {
         let principal = principal_of(request.extensions());
         let credentials = request.extensions().get().cloned();
         let (call, requests) = Call::open(request).await?;
+        let watches = Watches::default();
+        let mut watcher = self.node.watches().watcher()?;
+        watcher.follow_only(watches.interests(None));
         let watch_stream = WatchStream {
-            watcher: self.node.watches().watcher()?,
+            watcher,
+            followed_scope: None,
             node: Arc::clone(&self.node),
             state: self.state.clone(),
             empty_view: self.node.empty_view(),
             reader: Reader { principal, credentials, permit: call.permit },
             // Watches go on when the client has no more requests.
             requests: requests.chain(stream::pending()).boxed(),
-            watches: Watches::default(),
+            watches,
             memory: call.memory,
             reserved_bytes: 0,
             cursor: None,
@@ -81,7 +88,9 @@ struct Cursor {
 struct WatchStream {
     node: Arc<Node>,
     state: EtcdState,
+    /// Follows at least the keys of all watches, in `followed_scope`.
     watcher: Watcher,
+    followed_scope: Option<ScopeId>,
     /// A view without records, to which faults are reported.
     empty_view: View,
     reader: Reader,
@@ -114,7 +123,7 @@ impl WatchStream {
             // Requests go first, so that a busy watch can be cancelled.
             let mut request = self.requests.next().now_or_never().flatten();
             if request.is_none() && !self.measured_step().map_err(to_status)? && self.watches.outbox.is_empty() {
-                let until = if self.progress_requested_at.is_some() {
+                let until = if self.progress_requested_at.is_some() || self.watches.is_catching_up() {
                     Instant::now() + POLL_INTERVAL
                 } else {
                     self.next_progress
@@ -144,15 +153,35 @@ impl WatchStream {
                     return Ok(());
                 }
                 self.reserved_bytes += WATCH_BYTES;
+                self.skip_unwatched();
                 // The new watch may begin earlier.
                 self.cursor = None;
                 self.is_scope_checked = false;
                 self.watches.create(&self.node.local_view()?, revision, &create)?;
+                if let Some(scope) = self.followed_scope {
+                    self.watcher.follow_also(interest_of(&create, scope));
+                }
             }
             RequestUnion::CancelRequest(cancel) => self.watches.cancel(cancel.watch_id, revision),
             RequestUnion::ProgressRequest(_) => self.progress_requested_at = Some(revision),
         }
+        // Dropping the keys of watches that have ended takes a pass over all watches, so a long stream lets some gather.
+        let count = self.watches.count();
+        if self.watcher.interest_count() > 1 + count + count / 8 {
+            self.watcher.follow_only(self.watches.interests(self.followed_scope));
+        }
         Ok(())
+    }
+
+    /// Moves the watches past the revisions that have changed none of their keys.
+    fn skip_unwatched(&mut self) {
+        // The next step meets an error again, and reports it.
+        if self.is_scope_checked
+            && let Some(position) = self.watches.position()
+            && let Ok(batch) = self.watcher.changes_after(position)
+        {
+            self.watches.advance(batch.until);
+        }
     }
 
     /// Makes a step, and counts what the stream holds after it. The stream is polled only while there is room for that. Returns
@@ -175,6 +204,12 @@ impl WatchStream {
         self.cursor = None;
         self.watcher.check_open()?;
         let view = self.node.local_view()?;
+        let scope = raw::scope(&view, NAMESPACE)?;
+        if scope != self.followed_scope {
+            self.skip_unwatched();
+            self.watcher.follow_only(self.watches.interests(scope));
+            self.followed_scope = scope;
+        }
         let position = self.watches.position().unwrap_or(view.revision());
         let batch = match self.changes_after(&view, position) {
             Err(Error::NoLongerCovered { oldest, .. }) => {
@@ -199,8 +234,7 @@ impl WatchStream {
     /// The changes after `position` in the scope that holds the keys now. Errors: `NoLongerCovered`, also if the keys have moved
     /// to another scope since.
     fn changes_after(&mut self, view: &View, position: u64) -> Result<NextChanges> {
-        let scope = raw::scope(view, NAMESPACE)?;
-        self.watcher.follow(history::scopes(scope));
+        let scope = self.followed_scope;
         let batch = self.watcher.changes_after(position);
         if !self.is_scope_checked || scope != self.scope {
             let retained_after =

@@ -186,7 +186,7 @@ impl Watch {
             }
         };
         subscription.check(|| node.local_view())?;
-        watcher.follow(subscription.scopes());
+        watcher.follow_only(subscription.interests());
         watcher.share(subscription.name());
         if matches!(phase, Phase::Changes) {
             // If the ring does not cover the position, the call fails here, before its stream begins.
@@ -375,7 +375,7 @@ impl Watch {
                 // Messages are not shared across a move: each watcher must find the target's new scope itself.
                 self.last_change_revision = self.position;
                 self.subscription.check(|| self.node.local_view())?;
-                self.watcher.follow(self.subscription.scopes());
+                self.watcher.follow_only(self.subscription.interests());
             }
             // After a message with `more`, the watcher waits for the rest of the commit, even if that is empty.
             if !changes.is_empty() || is_continuation {

@@ -1,139 +1,26 @@
 //! Watches through HTTP/2, on a node that is alone and has no network.
 
-use std::{collections::HashSet, io, path::Path, time::Duration};
+use std::{collections::HashSet, time::Duration};
 
-use futures_util::future::{self, BoxFuture};
-use hyper_util::rt::TokioIo;
+use futures_util::future;
 use meshstore_api::{
-    model::watch::{Keys, Start, Target, WatchRequest},
+    model::{
+        mesh::Message,
+        watch::{Keys, Start, Target, WatchRequest},
+    },
     proto::v1::{
         StorageSetRequest, StorageValue, policy_client::PolicyClient, storage_client::StorageClient, storage_value,
         watch_client::WatchClient, watch_request, watch_response,
     },
 };
-use meshstore_node::{Faults, Parts, Running};
-use meshstore_platform::{
-    Environment, Net,
-    config::{Config, Flags},
-    net::{Io, Listener},
-};
-use tempfile::TempDir;
 use tokio::time::Instant;
-use tonic::{
-    Code, Streaming,
-    codegen::http::Uri,
-    service::Routes,
-    transport::{Channel, Endpoint, Server},
-};
-use tower::{service_fn, util::MapRequestLayer};
+use tonic::{Code, Streaming, transport::Channel};
 
 use super::*;
 use crate::{
-    backup::Backups,
-    door::authorise::Authorise,
-    execution::{audit::Trail, permissions::Authority, searches::Searches, transactions::Transactions},
     protocol::{FRAME_BYTES, encoded::framed},
-    services::{self, documents::query_stats::QueryStats, insight},
+    services::testing::SingleNode,
 };
-
-const CLUSTER: &str = r#"
-[cluster]
-name = "alone"
-[storage]
-reserve_mib = 64
-[raft]
-heartbeat_ms = 50
-election_min_ms = 110
-election_max_ms = 150
-[[node]]
-id = 1
-client = "127.0.0.1:7401"
-peer = "127.0.0.1:7501"
-http = "127.0.0.1:7601"
-"#;
-
-/// A network that reaches no other node and accepts no connections.
-struct NoNetwork;
-
-fn nowhere() -> io::Error {
-    io::Error::from(io::ErrorKind::NetworkUnreachable)
-}
-
-impl Net for NoNetwork {
-    fn listen<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
-        Box::pin(future::ready(Ok(Box::new(Self) as _)))
-    }
-
-    fn connect<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Io>> {
-        Box::pin(future::ready(Err(nowhere())))
-    }
-}
-
-impl Listener for NoNetwork {
-    fn accept(&mut self) -> BoxFuture<'_, io::Result<Io>> {
-        Box::pin(future::pending())
-    }
-
-    fn local_address(&self) -> io::Result<std::net::SocketAddr> {
-        Err(nowhere())
-    }
-}
-
-/// A node, and the handlers of its calls.
-struct SingleNode {
-    running: Running,
-    handlers: handlers::Handlers,
-    _directory: TempDir,
-}
-
-impl SingleNode {
-    async fn start() -> Self {
-        let directory = TempDir::new().unwrap();
-        let flags = Flags { data_dir: Some(directory.path().into()), ..Flags::default() };
-        let config = Config::parse(CLUSTER, Path::new("(test)"), &flags).unwrap();
-        let environment = Environment { net: Arc::new(NoNetwork), ..Environment::real() };
-        let state = services::ServiceState {
-            console_url: None,
-            etcd: services::etcd::EtcdState::default(),
-            transactions: Transactions::default(),
-            trail: Trail::new(config.cluster.audit),
-            insight: insight::InsightState { queries: QueryStats::new(0, Duration::MAX), archives: None },
-            backups: Backups::default(),
-            searches: Searches::default(),
-        };
-        let parts =
-            Parts { environment, observer: None, faults: Faults::default(), calls: Box::new(|_| Routes::default()) };
-        let running = meshstore_node::start(parts, config).await.unwrap();
-        running.node.can_be_read().await.unwrap();
-        let handlers = services::handlers(&Arc::new(running.node.clone()), state);
-        Self { running, handlers, _directory: directory }
-    }
-
-    /// A new connection of somebody who may do everything.
-    async fn connect(&self) -> Channel {
-        self.serve(self.handlers.clone().routes()).await
-    }
-
-    /// A new connection of somebody who needs permissions.
-    async fn connect_as(&self, principal: Principal) -> Channel {
-        let authority = Arc::new(Authority::new(self.running.node.clone()));
-        let named = MapRequestLayer::new(move |mut request: http::Request<axum::body::Body>| {
-            request.extensions_mut().insert(principal.clone());
-            request
-        });
-        let routes = self.handlers.clone().routes().into_axum_router();
-        self.serve(Routes::from(routes.layer(Authorise::new(Some(authority))).layer(named))).await
-    }
-
-    async fn serve(&self, routes: Routes) -> Channel {
-        let (ours, theirs) = tokio::io::duplex(1 << 16);
-        let server = Server::builder().add_routes(routes);
-        tokio::spawn(server.serve_with_incoming(tokio_stream::iter([Ok::<_, io::Error>(theirs)])));
-        let mut ours = Some(ours);
-        let connector = service_fn(move |_: Uri| future::ready(ours.take().map(TokioIo::new).ok_or_else(nowhere)));
-        Endpoint::from_static("http://node").connect_with_connector(connector).await.unwrap()
-    }
-}
 
 fn values(namespace: &str) -> v1::WatchRequest {
     let values = v1::WatchValues { namespace: namespace.into(), ..v1::WatchValues::default() };
@@ -401,5 +288,61 @@ async fn a_revoked_watcher_gets_nothing_that_others_share() {
         }
     };
     assert_eq!(ended.code(), Code::PermissionDenied);
+    single.running.stop().await.unwrap();
+}
+
+/// Waits for the next message of a watch. Returns how often the watch was polled for it, and the message.
+async fn polls_for_next(watch: &mut operations::Watch) -> (usize, v1::WatchResponse) {
+    let mut next = std::pin::pin!(watch.next(|message| framed(&v1::WatchResponse::from(message))));
+    let mut polls = 0;
+    let counted = future::poll_fn(|context| {
+        polls += 1;
+        next.as_mut().poll(context)
+    });
+    let bytes = counted.await.unwrap();
+    (polls, prost::Message::decode(&bytes[FRAME_BYTES..]).unwrap())
+}
+
+#[tokio::test]
+async fn a_watch_sleeps_through_the_writes_of_others() {
+    let single = SingleNode::start().await;
+    let channel = single.connect().await;
+    let node = &single.running.node;
+    set(&channel, "shop", "a", "0").await;
+    let values = |keys| Target::Values { namespace: "shop".into(), keys, attributes: true };
+    let mailbox =
+        |to: Option<&str>, from: Option<&str>| Target::Mailbox { to: to.map(Into::into), from: from.map(Into::into) };
+    let targets = [
+        values(Keys::One("mine".into())),
+        values(Keys::Prefix("mi".into())),
+        mailbox(Some("mine"), None),
+        mailbox(None, Some("mine")),
+    ];
+    let mut waiting = Vec::new();
+    for target in targets {
+        let request =
+            WatchRequest { target, progress_ms: limits::WATCH_PROGRESS_MAX_MS, ..often("").try_into().unwrap() };
+        let mut watch = open(node, request).await;
+        polls_for_next(&mut watch).await;
+        waiting.push(tokio::spawn(async move { polls_for_next(&mut watch).await }));
+    }
+    let send = async |name: &str| {
+        let message = Message { id: name.into(), from: name.into(), to: name.into(), ..Message::default() };
+        let store = meshstore_domain::mesh::message::store(message).unwrap();
+        let request = meshstore_node::Request::own(vec![], store.transaction);
+        node.propose(request, Instant::now() + Duration::from_secs(60)).await.unwrap();
+    };
+    for n in 0..20 {
+        set(&channel, "shop", &format!("m{n}"), "0").await;
+        set(&channel, &format!("other{n}"), "mine", "0").await;
+        send(&format!("mine{n}")).await;
+    }
+    set(&channel, "shop", "mine", "0").await;
+    send("mine").await;
+    for waiting in waiting {
+        let (polls, message) = waiting.await.unwrap();
+        assert!(matches!(message.told, Some(watch_response::Told::Changes(_))), "{message:?}");
+        assert!(polls <= 3, "{polls}");
+    }
     single.running.stop().await.unwrap();
 }

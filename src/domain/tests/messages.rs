@@ -318,6 +318,85 @@ fn a_full_mailbox_is_not_read_again_for_each_new_message() {
     assert_eq!(reads.load(Relaxed), 1);
 }
 
+/// Counts the records and index entries that are read, without the rules.
+struct CountingMessages(Frozen, Arc<AtomicUsize>);
+
+impl Source for CountingMessages {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        self.1.fetch_add(1, Relaxed);
+        self.0.get(key)
+    }
+
+    fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
+        let pairs = self.0.range(start, end, limit)?;
+        self.1.fetch_add(pairs.iter().filter(|(key, _)| key[0] != keyspace::RETENTION).count(), Relaxed);
+        Ok(pairs)
+    }
+
+    fn fault(&self, fault: Fault) -> Error {
+        self.0.fault(fault)
+    }
+}
+
+/// How much the sweep reads until it rests, if it has nothing to delete.
+fn reads_of_idle_sweep(store: &Store, trim: &mut Trim) -> usize {
+    let reads = Arc::new(AtomicUsize::new(0));
+    let counting = || Box::new(CountingMessages(Frozen(store.pairs.clone()), Arc::clone(&reads)));
+    let view = || Ok(View::new(store.state.meta().revision, counting()));
+    let context = SweepContext { view: &view, wall_ms: store.wall_ms, account: &|scope| store.account(scope) };
+    loop {
+        match trim.step(&context).unwrap() {
+            Step::Next => {}
+            Step::Rest(_) => return reads.load(Relaxed),
+            Step::Propose(..) => panic!("nothing is to be deleted"),
+        }
+    }
+}
+
+#[test]
+fn messages_are_not_read_for_their_age_before_one_can_be_too_old() {
+    let mut store = Store::new();
+    let mut trim = Trim::default();
+    store.wall_ms = 1_000_000;
+    rule(&mut store, "", Some(60_000), None);
+    fill(&mut store, "t", 0..300);
+    assert!(reads_of_idle_sweep(&store, &mut trim) >= 600);
+    store.wall_ms += 10_000;
+    fill(&mut store, "t", [300]);
+    fill(&mut store, "new", [0]);
+    assert_eq!(reads_of_idle_sweep(&store, &mut trim), 0);
+    // A limit on the count of one mailbox needs a pass after each change, which only finds the names of the others.
+    rule(&mut store, "counted", None, Some(5));
+    assert_eq!(reads_of_idle_sweep(&store, &mut trim), 4, "two names, and the new message with its entry");
+    fill(&mut store, "t", [301]);
+    assert_eq!(reads_of_idle_sweep(&store, &mut trim), 2);
+    store.wall_ms += 50_000;
+    sweep(&mut store, &mut trim);
+    assert_eq!((timestamps(&store, "t"), timestamps(&store, "new")), (vec![300, 301], vec![0]));
+    rule(&mut store, "t", Some(50_000), None);
+    sweep(&mut store, &mut trim);
+    assert_eq!((timestamps(&store, "t"), timestamps(&store, "new")), (vec![], vec![0]));
+}
+
+#[test]
+fn a_message_that_no_pass_has_seen_goes_in_time_even_if_the_clock_was_set_back() {
+    let mut store = Store::new();
+    let mut trim = Trim::default();
+    store.wall_ms = 1_000_000;
+    rule(&mut store, "t", Some(60_000), None);
+    sweep(&mut store, &mut trim);
+    for (timestamp, set_back_ms) in [(1, 0), (2, 500_000)] {
+        store.wall_ms -= set_back_ms;
+        fill(&mut store, "t", [timestamp]);
+        assert_eq!(sweep(&mut store, &mut trim), 0);
+        store.wall_ms += 30_000;
+        fill(&mut store, "t", [10]);
+        store.wall_ms += 30_000;
+        sweep(&mut store, &mut trim);
+        assert_eq!(timestamps(&store, "t"), [10]);
+    }
+}
+
 /// `sweep` fails if a proposal loses a race.
 #[test]
 fn a_receiver_that_takes_the_oldest_does_not_hold_up_the_trimming() {

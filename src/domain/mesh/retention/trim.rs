@@ -9,6 +9,10 @@
 //! A pass begins only if messages or rules have changed since the previous one, or if a message has become too old. After a pass
 //! there is a pause, which is longer the more entries were read. So idle stores cause no work, and large ones use a small part of
 //! one processor.
+//!
+//! A message that is stored later becomes too old later. So a mailbox's records are not read again for their age until the oldest
+//! that was seen is due, and if no rule limits a count, new messages start no pass before they can be due. What is remembered for
+//! that can only delay a deletion. It is forgotten when the clock is set back.
 
 use std::{collections::BTreeMap, mem};
 
@@ -48,6 +52,10 @@ const RECORDS_PER_STEP: usize = 100;
 /// Limits for one transaction: messages, and their size in bytes. The last message may exceed it.
 const MAX_BATCH_MESSAGES: usize = 500;
 const MAX_BATCH_BYTES: usize = 8 << 20;
+/// How long a write may take from getting its time to being applied, in milliseconds. A slower one may be deleted late.
+const IN_FLIGHT_MS: u64 = 5_000;
+/// For how many mailboxes the time of the oldest message is remembered.
+const MAX_REMEMBERED: usize = 200_000;
 /// How many rules are read at once.
 const RULES_BATCH: usize = 500;
 
@@ -59,8 +67,14 @@ pub struct Trim {
     last_changes: Option<LastChanges>,
     /// When the next of the remaining messages becomes too old, by wall time.
     due_ms: Option<u64>,
+    /// Until when no message that the last pass has not seen needs to be deleted, by wall time.
+    unseen_due_ms: u64,
+    /// The wall time of the last step.
+    wall_ms: u64,
     /// What the last pass has left of the queues, by mailbox.
     queues: BTreeMap<String, Queue>,
+    /// By mailbox: a wall time before which none of its messages was stored.
+    oldest_ms: BTreeMap<String, u64>,
 }
 
 /// The revisions of the last change to any message and to any rule.
@@ -89,6 +103,9 @@ struct Pass {
     /// The queues for the next pass, and their total length.
     queues: BTreeMap<String, Queue>,
     queued: usize,
+    /// Likewise the times of the oldest messages: from the last pass, and for the next.
+    earlier_oldest_ms: BTreeMap<String, u64>,
+    oldest_ms: BTreeMap<String, u64>,
 }
 
 /// A mailbox that is being examined.
@@ -103,6 +120,10 @@ struct Mailbox {
     range: Range,
     /// How many messages were counted that are not too old.
     unexpired: u64,
+    /// Whether messages may be too old, so that the records must be read.
+    checks_age: bool,
+    /// When the oldest message that is not too old was stored, or an earlier time.
+    oldest_ms: Option<u64>,
     /// `Some` after counting: how many of the oldest messages must still be deleted.
     excess: Option<u64>,
     queue: Queue,
@@ -129,6 +150,10 @@ struct MailboxStep {
 
 impl Sweep for Trim {
     fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
+        if context.wall_ms < self.wall_ms {
+            self.begin_anew();
+        }
+        self.wall_ms = context.wall_ms;
         if let Some(pass) = &mut self.pass {
             if let Some(step) = pass.step(context)? {
                 return Ok(step);
@@ -136,6 +161,7 @@ impl Sweep for Trim {
             let pause_ms = PAUSE_MS + pass.examined / ENTRIES_PER_PAUSE_MS;
             self.due_ms = pass.due_ms;
             self.queues = mem::take(&mut pass.queues);
+            self.oldest_ms = mem::take(&mut pass.oldest_ms);
             self.pass = None;
             return Ok(Step::Rest(pause_ms));
         }
@@ -148,10 +174,16 @@ impl Sweep for Trim {
         let last_change = |scope| (context.account)(scope).last_revision.min(view.revision());
         let last_changes =
             LastChanges { messages: last_change(message::TABLE.scope()), rules: last_change(TABLE.scope()) };
-        if self.last_changes == Some(last_changes) && self.due_ms.is_none_or(|due_ms| due_ms > context.wall_ms) {
+        let are_changes_harmless = self.last_changes.is_some_and(|seen| {
+            seen.rules == last_changes.rules
+                && (seen.messages == last_changes.messages || self.unseen_due_ms > context.wall_ms)
+        });
+        if are_changes_harmless && self.due_ms.is_none_or(|due_ms| due_ms > context.wall_ms) {
             return Ok(Step::Rest(PAUSE_MS));
         }
-        self.pass = Some(Pass::begin(&view, mem::take(&mut self.queues))?);
+        let pass = Pass::begin(&view, mem::take(&mut self.queues), mem::take(&mut self.oldest_ms))?;
+        self.unseen_due_ms = context.wall_ms.saturating_add(pass.shortest_stay_ms()).saturating_sub(IN_FLIGHT_MS);
+        self.pass = Some(pass);
         self.last_changes = Some(last_changes);
         Ok(Step::Next)
     }
@@ -162,7 +194,11 @@ impl Sweep for Trim {
 }
 
 impl Pass {
-    fn begin(view: &View, earlier_queues: BTreeMap<String, Queue>) -> Result<Self> {
+    fn begin(
+        view: &View,
+        earlier_queues: BTreeMap<String, Queue>,
+        earlier_oldest_ms: BTreeMap<String, u64>,
+    ) -> Result<Self> {
         let mut rules = BTreeMap::new();
         let mut start = Vec::new();
         loop {
@@ -187,9 +223,20 @@ impl Pass {
                     earlier_queues,
                     queues: BTreeMap::new(),
                     queued: 0,
+                    earlier_oldest_ms,
+                    oldest_ms: BTreeMap::new(),
                 });
             }
         }
+    }
+
+    /// For how long every rule keeps a new message at least, in milliseconds. A limit on the count may drop one at once.
+    fn shortest_stay_ms(&self) -> u64 {
+        let stay_ms = |Rule { retention, .. }: &Rule| match retention.max_count {
+            Some(_) => 0,
+            None => retention.max_age_ms.unwrap_or(u64::MAX),
+        };
+        self.rules.values().map(stay_ms).min().unwrap_or(u64::MAX)
     }
 
     /// The next step; `None` if the pass is complete.
@@ -198,15 +245,24 @@ impl Pass {
             self.mailbox = self.next_mailbox((context.view)()?, context.wall_ms)?;
             let Some(mailbox) = &mut self.mailbox else { return Ok(None) };
             mailbox.queue = self.earlier_queues.remove(&mailbox.name).unwrap_or_default();
+            if let Some(oldest_ms) = self.earlier_oldest_ms.remove(&mailbox.name) {
+                mailbox.recall_oldest(oldest_ms);
+            }
             return Ok(Some(Step::Next));
         };
         let MailboxStep { deletions, is_done } = match mailbox.excess {
-            None => mailbox.count_and_expire(&mut self.examined, &mut self.due_ms)?,
+            None => mailbox.count_and_expire(&mut self.examined)?,
             Some(excess) => mailbox.trim(excess, &(context.view)()?, &mut self.examined)?,
         };
         let step = deletions.into_step(mailbox);
-        if let Some(Mailbox { name, queue, .. }) = self.mailbox.take_if(|_| is_done) {
+        if let Some(mailbox) = self.mailbox.take_if(|_| is_done) {
+            let due_ms = mailbox.oldest_ms.and_then(|oldest_ms| mailbox.expiry_ms(oldest_ms));
+            self.due_ms = self.due_ms.into_iter().chain(due_ms).min();
+            let Mailbox { name, queue, oldest_ms, .. } = mailbox;
             self.from = format!("{name}\0");
+            if let Some(oldest_ms) = oldest_ms.filter(|_| self.oldest_ms.len() < MAX_REMEMBERED) {
+                self.oldest_ms.insert(name.clone(), oldest_ms);
+            }
             self.save_queue(name, queue);
         }
         Ok(Some(step))
@@ -257,6 +313,8 @@ impl Mailbox {
             retention: rule.retention,
             range,
             unexpired: 0,
+            checks_age: rule.retention.max_age_ms.is_some(),
+            oldest_ms: None,
             excess: None,
             queue: Queue::new(),
             last_dequeued: None,
@@ -267,6 +325,14 @@ impl Mailbox {
     /// When a message that was stored at `stored_ms` becomes too old; `None` if never.
     fn expiry_ms(&self, stored_ms: u64) -> Option<u64> {
         self.retention.max_age_ms.map(|age_ms| stored_ms.saturating_add(age_ms))
+    }
+
+    /// Takes over what an earlier pass knew: no message was stored before `oldest_ms`. If that is recent enough, none is too old.
+    fn recall_oldest(&mut self, oldest_ms: u64) {
+        if self.expiry_ms(oldest_ms).is_some_and(|expiry_ms| expiry_ms > self.wall_ms) {
+            self.checks_age = false;
+            self.oldest_ms = Some(oldest_ms);
+        }
     }
 
     /// Whether a message is too old. Then it was deleted while the mailbox was counted, although the view still shows it.
@@ -282,32 +348,29 @@ impl Mailbox {
     }
 
     /// Counts some messages and finds those that are too old.
-    fn count_and_expire(&mut self, examined: &mut u64, due_ms: &mut Option<u64>) -> Result<MailboxStep> {
+    fn count_and_expire(&mut self, examined: &mut u64) -> Result<MailboxStep> {
         let mut batch = Batch::default();
-        if self.retention == Retention::default() {
+        if !self.checks_age && self.retention.max_count.is_none() {
             return Ok(MailboxStep { deletions: batch, is_done: true });
         }
-        let page_size = if self.retention.max_age_ms.is_some() { RECORDS_PER_STEP } else { ENTRIES_PER_STEP };
+        let page_size = if self.checks_age { RECORDS_PER_STEP } else { ENTRIES_PER_STEP };
         let (page, is_last_page) = self.page(page_size)?;
         for entry in page {
             *examined += 1;
             self.range.start = successor(&entry.position);
-            if self.retention.max_age_ms.is_none() {
+            if !self.checks_age {
                 self.unexpired += 1;
                 continue;
             }
-            let Some(record) = self.view.record(&entry.record_key)? else { continue };
-            match self.expiry_ms(record.updated_at_ms).filter(|expiry_ms| *expiry_ms > self.wall_ms) {
-                Some(expiry_ms) => {
-                    *due_ms = Some(due_ms.map_or(expiry_ms, |due_ms| due_ms.min(expiry_ms)));
-                    self.unexpired += 1;
-                }
-                None => {
-                    batch.add(entry.record_key, &record);
-                    if batch.is_full() {
-                        return Ok(MailboxStep { deletions: batch, is_done: false });
-                    }
-                }
+            let Some(record) = self.view.record_without_entries(&entry.record_key)? else { continue };
+            if !self.has_expired(&record) {
+                self.oldest_ms = self.oldest_ms.into_iter().chain([record.updated_at_ms]).min();
+                self.unexpired += 1;
+                continue;
+            }
+            batch.add(entry.record_key, &record);
+            if batch.is_full() {
+                return Ok(MailboxStep { deletions: batch, is_done: false });
             }
         }
         let excess = self.retention.max_count.map_or(0, |count| self.unexpired.saturating_sub(count));

@@ -2,7 +2,7 @@
 //!
 //! Each audited call carries a [`PendingEntry`]. If the call changes something, its entry is written by the same transaction
 //! (`super::change`). Everything else (reads, calls without effect, refusals) is gathered here by the node that answered the
-//! call, and proposed to the leader in batches. Auditing a read this way costs a hundredth of a write. A batch has a number for
+//! call, and proposed to the leader in batches. Auditing a read this way costs a small part of a write. A batch has a number for
 //! deduplication: its transaction does nothing if a batch with that number was applied already. So it can be proposed again until
 //! an answer arrives.
 //!
@@ -304,60 +304,88 @@ impl Trail {
 
     /// Adds an entry to the queue. Returns its number; `None` if the queue is full.
     fn enqueue(&self, entry: Entry) -> Option<u64> {
-        let number = {
+        let (number, queued) = {
             let mut queue = lock(&self.0.queue);
-            if queue.entries.len() < MAX_QUEUED {
+            let has_room = queue.entries.len() < MAX_QUEUED;
+            if has_room {
                 queue.push(entry);
-                Some(queue.count)
             } else {
                 queue.lost += 1;
-                None
             }
+            (has_room.then_some(queue.count), queue.entries.len())
         };
-        self.0.not_empty.notify_one();
-        if number.is_none_or(|number| number % BATCH_ENTRIES as u64 == 0) {
+        if queued == 1 {
+            self.0.not_empty.notify_one();
+        }
+        if queued == BATCH_ENTRIES {
             self.0.batch_full.notify_one();
         }
         number
     }
 
+    fn queued(&self) -> usize {
+        lock(&self.0.queue).entries.len()
+    }
+
     /// Writes gathered entries to the trail for as long as the node runs.
     pub async fn run(self, node: Node) {
         loop {
-            // The timeout makes sure that counted refusals are written even if no more calls arrive.
-            let _ = timeout(WINDOW, self.0.not_empty.notified()).await;
-            if self.0.rules.reads != Reads::Sync {
-                let _ = timeout(BATCH_DELAY, self.0.batch_full.notified()).await;
-            }
-            self.flush(&node, false).await;
+            self.gather().await;
+            let mut numbering = self.0.numbering.lock().await;
+            lock(&self.0.queue).add_summaries(node.id(), node.wall_ms(), false);
+            self.write_batch(&node, &mut numbering).await;
         }
+    }
+
+    /// Waits until a batch is due. What has arrived while the last one was proposed waits, too: a busy node always has some.
+    async fn gather(&self) {
+        // The timeout makes sure that counted refusals are written even if no more calls arrive.
+        self.wait_for_entries(1, &self.0.not_empty, WINDOW).await;
+        if self.0.rules.reads != Reads::Sync {
+            self.wait_for_entries(BATCH_ENTRIES, &self.0.batch_full, BATCH_DELAY).await;
+        }
+    }
+
+    /// Waits until so many entries are queued, which `signal` announces, but no longer than `patience`.
+    async fn wait_for_entries(&self, count: usize, signal: &Notify, patience: Duration) {
+        let until = Instant::now() + patience;
+        while self.queued() < count && timeout_at(until, signal.notified()).await.is_ok() {}
     }
 
     /// Writes the remaining entries when the node stops.
     pub async fn finish(&self, node: &Node) {
-        if timeout(SHUTDOWN_TIMEOUT, self.flush(node, true)).await.is_err() {
-            let left = lock(&self.0.queue).entries.len();
+        if timeout(SHUTDOWN_TIMEOUT, self.flush(node)).await.is_err() {
+            let left = self.queued();
             tracing::warn!(left, "the last operations could not be recorded in the audit trail");
         }
     }
 
-    /// Writes all gathered entries. `is_final`: also the counts of refusals whose window is not over.
-    async fn flush(&self, node: &Node, is_final: bool) {
+    /// Writes all gathered entries, and the counts of refusals even if their window is not over.
+    async fn flush(&self, node: &Node) {
         let mut numbering = self.0.numbering.lock().await;
-        lock(&self.0.queue).add_summaries(node.id(), node.wall_ms(), is_final);
-        loop {
-            let batch: Vec<Entry> = {
-                let queue = lock(&self.0.queue);
-                queue.entries.iter().take(BATCH_ENTRIES).cloned().collect()
-            };
-            if batch.is_empty() {
-                return;
-            }
-            self.propose(node, &mut numbering, &batch).await;
-            let mut queue = lock(&self.0.queue);
-            queue.entries.drain(..batch.len());
-            self.0.written_count.send_replace(queue.count - queue.entries.len() as u64);
+        lock(&self.0.queue).add_summaries(node.id(), node.wall_ms(), true);
+        while self.queued() > 0 {
+            self.write_batch(node, &mut numbering).await;
         }
+    }
+
+    /// Writes the oldest entries, if there are any.
+    async fn write_batch(&self, node: &Node, numbering: &mut Option<BatchNumber>) {
+        let batch = self.next_batch();
+        if !batch.is_empty() {
+            self.propose(node, numbering, &batch).await;
+            self.remove_written(batch.len());
+        }
+    }
+
+    fn next_batch(&self) -> Vec<Entry> {
+        lock(&self.0.queue).entries.iter().take(BATCH_ENTRIES).cloned().collect()
+    }
+
+    fn remove_written(&self, count: usize) {
+        let mut queue = lock(&self.0.queue);
+        queue.entries.drain(..count);
+        self.0.written_count.send_replace(queue.count - queue.entries.len() as u64);
     }
 
     /// Proposes a batch until it is in the trail.
@@ -435,5 +463,34 @@ mod tests {
         let counts: Vec<u64> = queue.entries.iter().map(|entry| entry.count).collect();
         assert_eq!(counts, [MAX_CALLERS as u64 - u64::from(MAX_REFUSALS), 3]);
         assert_eq!((queue.entries[1].principal.as_str(), queue.count), ("node/7", 2));
+    }
+
+    /// The sizes of the batches for so many reads, ten in a millisecond, if a proposal takes five.
+    async fn batches(reads: Reads, count: usize) -> Vec<usize> {
+        let trail = Trail::new(Rules { on: true, reads, keep_ms: 0, keep_bytes: 0 });
+        let reading = async {
+            for _ in 0..count / 10 {
+                assert!((0..10).all(|_| trail.enqueue(Entry::default()).is_some()));
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        let writing = async {
+            let mut sizes = Vec::new();
+            while sizes.iter().sum::<usize>() < count {
+                trail.gather().await;
+                let size = trail.next_batch().len();
+                tokio::time::sleep(Duration::from_millis(5)).await;
+                trail.remove_written(size);
+                sizes.push(size);
+            }
+            sizes
+        };
+        tokio::join!(reading, writing).1
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_busy_node_writes_full_batches_unless_reads_wait_for_them() {
+        assert_eq!(batches(Reads::Batched, 3_500).await, [1_000, 1_000, 1_000, 500]);
+        assert!(batches(Reads::Sync, 3_500).await.iter().all(|size| (1..=100).contains(size)));
     }
 }

@@ -1,6 +1,8 @@
 //! The encoding of records in storage.
 
-use bytes::Bytes;
+use std::ops::Range;
+
+use bytes::{Buf as _, Bytes};
 use meshstore_api::{error::Fault, model::Record};
 use meshstore_store::codec::{self, DecodeError, Kind};
 
@@ -24,6 +26,78 @@ pub fn decode(key: &[u8], stored: &Bytes) -> Result<Record, Fault> {
     codec::decode_shared(Kind::Record, stored).map_err(|error| damaged(key, error))
 }
 
+/// Like [`decode`], but leaves out the index entries, which searches do not need. The value takes over the memory of `stored`, so
+/// nothing is allocated.
+pub(crate) fn decode_without_entries(key: &[u8], mut stored: Bytes) -> Result<Record, Fault> {
+    let payload = codec::open(&stored, Kind::Record, 1).map_err(|error| damaged(key, error))?.payload;
+    let Some((value, record)) = Fields(payload).record_without_references() else {
+        return decode(key, &stored).map(|record| Record { entries: Vec::new(), ..record });
+    };
+    stored.advance(codec::HEADER_BYTES + value.start);
+    stored.truncate(value.len());
+    Ok(Record { value: stored, ..record })
+}
+
+/// The unread rest of an encoded record. The layout is frozen, and a test compares this reader with the codec.
+struct Fields<'p>(&'p [u8]);
+
+impl Fields<'_> {
+    /// Where the value is in the payload, and the record without value and entries. `None` if it has references, or is malformed.
+    fn record_without_references(mut self) -> Option<(Range<usize>, Record)> {
+        let payload_bytes = self.0.len();
+        let value_bytes = self.skip_bytes()?;
+        let value_end = payload_bytes - self.0.len();
+        let record = Record {
+            value: Bytes::new(),
+            create_revision: self.number()?,
+            mod_revision: self.number()?,
+            version: self.number()?,
+            created_at_ms: self.number()?,
+            updated_at_ms: self.number()?,
+            expires_at_ms: if self.flag()? { Some(self.number()?) } else { None },
+            entries: Vec::new(),
+            references: Vec::new(),
+        };
+        // Each entry is its index, key and payload, and whether it is unique.
+        for _ in 0..self.number()? {
+            self.number()?;
+            self.skip_bytes()?;
+            self.skip_bytes()?;
+            self.flag()?;
+        }
+        (self.0 == [0]).then_some((value_end - value_bytes..value_end, record))
+    }
+
+    fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
+        let (taken, rest) = self.0.split_first_chunk()?;
+        self.0 = rest;
+        Some(*taken)
+    }
+
+    fn flag(&mut self) -> Option<bool> {
+        let [byte] = self.take()?;
+        (byte <= 1).then_some(byte == 1)
+    }
+
+    /// A variable-length integer: its first byte is the number, or says how wide it is.
+    fn number(&mut self) -> Option<u64> {
+        match self.take()? {
+            [small @ 0..=250] => Some(small.into()),
+            [251] => self.take().map(u16::from_le_bytes).map(u64::from),
+            [252] => self.take().map(u32::from_le_bytes).map(u64::from),
+            [253] => self.take().map(u64::from_le_bytes),
+            _ => None,
+        }
+    }
+
+    /// Skips a byte string, and returns its length.
+    fn skip_bytes(&mut self) -> Option<usize> {
+        let length = usize::try_from(self.number()?).ok()?;
+        self.0 = self.0.get(length..)?;
+        Some(length)
+    }
+}
+
 /// Like [`decode`], but copies the byte strings.
 pub fn decode_copied(key: &[u8], stored: &[u8]) -> Result<Record, Fault> {
     codec::decode(Kind::Record, stored).map_err(|error| damaged(key, error))
@@ -35,6 +109,8 @@ fn damaged(key: &[u8], error: DecodeError) -> Fault {
 
 #[cfg(test)]
 mod tests {
+    use meshstore_api::model::{Entry, Reference, ReferenceMode, ScopeId};
+
     use super::*;
 
     #[test]
@@ -56,6 +132,35 @@ mod tests {
             assert!(same == record && decoded == record);
             let within = |value: &Bytes| value.is_empty() || stored.as_ptr_range().contains(&value.as_ptr());
             assert!(within(&same.value) && within(&decoded.value));
+        }
+    }
+
+    #[test]
+    fn a_record_without_entries_is_otherwise_what_the_codec_reads() {
+        let numbers = [0, 250, 251, 65_535, 65_536, u64::from(u32::MAX), 1 << 32, u64::MAX];
+        for (at, length) in [0, 1, 250, 251, 70_000].into_iter().cycle().take(120).enumerate() {
+            let number = |step: usize| numbers[(at + step) % numbers.len()];
+            let entry =
+                Entry { scope: 1 << (at % 32), key: vec![0; at * 3].into(), payload: "p".into(), unique: at % 2 == 0 };
+            let reference = Reference { key: ScopeId::new(1, 0).key(b"k"), mode: ReferenceMode::Cascade };
+            let record = Record {
+                value: (0..=u8::MAX).cycle().take(length).collect(),
+                create_revision: number(0),
+                mod_revision: number(1),
+                version: number(2),
+                created_at_ms: number(3),
+                updated_at_ms: number(4),
+                expires_at_ms: (at % 3 == 0).then(|| number(5)),
+                entries: vec![entry; at % 4],
+                references: vec![reference; usize::from(at % 7 == 0)],
+            };
+            let stored = encode(&record);
+            let is_short_cut = Fields(&stored[codec::HEADER_BYTES..]).record_without_references().is_some();
+            assert_eq!(is_short_cut, record.references.is_empty());
+            let mut damaged = stored.to_vec();
+            damaged[stored.len() / 2] ^= 1;
+            assert!(decode_without_entries(b"key", damaged.into()).is_err());
+            assert!(decode_without_entries(b"key", stored).unwrap() == Record { entries: vec![], ..record });
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use meshstore_api::{
     error::{Fault, Result},
     model::{
@@ -188,6 +188,12 @@ impl View {
         stored::decode(key.as_bytes(), &stored).map(Some).map_err(|fault| self.source.fault(fault))
     }
 
+    /// Like [`View::record`], but cheaper: the record's index entries are left out.
+    pub fn record_without_entries(&self, key: &Key) -> Result<Option<Record>> {
+        let Some(stored) = self.source.get(key.as_bytes())? else { return Ok(None) };
+        stored::decode_without_entries(key.as_bytes(), stored).map(Some).map_err(|fault| self.source.fault(fault))
+    }
+
     /// Up to `limit` records of a scope whose keys, without the scope's prefix, are in `start..end` (`None`: to the scope's end).
     pub fn records(
         &self,
@@ -196,7 +202,18 @@ impl View {
         end: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<(Key, Record)>> {
-        self.decoded(self.pairs(scope, start, end, limit)?)
+        self.decoded(self.pairs(scope, start, end, limit)?, |key, stored| stored::decode(key, &stored))
+    }
+
+    /// Like [`View::records`], but cheaper: the records' index entries are left out.
+    pub fn records_without_entries(
+        &self,
+        scope: ScopeId,
+        start: &[u8],
+        end: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<(Key, Record)>> {
+        self.decoded(self.pairs(scope, start, end, limit)?, stored::decode_without_entries)
     }
 
     /// Like [`View::records`], but the last records, in reverse order.
@@ -207,19 +224,25 @@ impl View {
         end: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<(Key, Record)>> {
-        self.decoded(match bounds(scope, start, end, limit) {
+        let pairs = match bounds(scope, start, end, limit) {
             Some((start, end)) => self.source.range_back(start.as_bytes(), end.as_deref(), limit)?,
             None => Vec::new(),
-        })
+        };
+        self.decoded(pairs, |key, stored| stored::decode(key, &stored))
     }
 
-    fn decoded(&self, pairs: Vec<(Bytes, Bytes)>) -> Result<Vec<(Key, Record)>> {
-        let decode = |(key, stored): (Bytes, Bytes)| {
-            let record = stored::decode(&key, &stored).map_err(|fault| self.source.fault(fault))?;
+    fn decoded(
+        &self,
+        pairs: Vec<(Bytes, Bytes)>,
+        decode: impl Fn(&[u8], Bytes) -> Result<Record, Fault>,
+    ) -> Result<Vec<(Key, Record)>> {
+        let mut records = Vec::with_capacity(pairs.len());
+        for (key, stored) in pairs {
+            let record = decode(&key, stored).map_err(|fault| self.source.fault(fault))?;
             let key = Key::from_bytes(key).ok_or_else(|| self.source.fault(Fault::bug("a key without a scope")))?;
-            Ok((key, record))
-        };
-        pairs.into_iter().map(decode).collect()
+            records.push((key, record));
+        }
+        Ok(records)
     }
 
     /// Up to `limit` entries of an index whose positions are in `start..end` (`None`: to its end). A position is the escaped
@@ -240,11 +263,11 @@ impl View {
     fn index_entries(&self, index: u32, pairs: Vec<(Bytes, Bytes)>) -> Result<Vec<IndexEntry>> {
         let malformed = || self.source.fault(Fault::new(format!("index {index} holds a malformed entry")));
         let mut entries = Vec::with_capacity(pairs.len());
-        for (key, payload) in pairs {
-            let position = key.slice(PREFIX_BYTES.min(key.len())..);
+        for (mut position, payload) in pairs {
+            position.advance(PREFIX_BYTES.min(position.len()));
             let (entry_key, record_key) = key::unescape(&position).ok_or_else(malformed)?;
             let record_key = Key::from_bytes(position.slice_ref(record_key)).ok_or_else(malformed)?;
-            entries.push(IndexEntry { entry_key, record_key, position: position.clone(), payload });
+            entries.push(IndexEntry { entry_key, record_key, position, payload });
         }
         Ok(entries)
     }

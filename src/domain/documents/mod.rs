@@ -48,7 +48,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meshstore_api::{
     error::Fault,
-    model::{Key, Record, document},
+    model::{Key, Record, document, zero_copy},
 };
 use meshstore_store::codec::{self, DecodeError, Kind};
 use serde::{Deserialize, Serialize};
@@ -122,7 +122,8 @@ fn decode_document(key: &Key, record: &Record) -> std::result::Result<DecodedDoc
             _ => codec::decode_payload(envelope.payload),
         }
     };
-    let ShapedDocument { document, shape, updated_at_ms } = read().map_err(|error: DecodeError| corrupt(&error))?;
+    let shaped = zero_copy::within(&record.value, read);
+    let ShapedDocument { document, shape, updated_at_ms } = shaped.map_err(|error: DecodeError| corrupt(&error))?;
     let StoredDocument { owner, json } = document;
     let id = String::from_utf8(key.user_bytes().into()).map_err(|error| corrupt(&error))?;
     std::str::from_utf8(&json).map_err(|error| corrupt(&error))?;

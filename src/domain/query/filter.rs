@@ -12,6 +12,9 @@ use serde_json::value::RawValue;
 use super::{Document, Field, value::Value};
 use crate::json;
 
+/// Comparing with so many operands of a list costs about as much as reading a small value.
+pub(crate) const OPERANDS_PER_COST: usize = 32;
+
 /// A validated filter, ready to be evaluated on documents.
 #[derive(Clone, Debug)]
 pub struct Matcher {
@@ -87,6 +90,11 @@ impl Matcher {
         tests
     }
 
+    /// About how many times a value is read to evaluate it.
+    pub(crate) fn cost(&self) -> usize {
+        self.root.cost()
+    }
+
     /// Whether any condition concerns attributes.
     pub fn asks_for_attributes(&self) -> bool {
         self.fields().iter().any(|field| matches!(field, Field::Attributes(_)))
@@ -100,6 +108,15 @@ impl Node {
             Self::Any(nodes) => nodes.iter().any(|node| node.holds(is_true)),
             Self::Not(node) => !node.holds(is_true),
             Self::Test(test) => is_true(test),
+        }
+    }
+
+    fn cost(&self) -> usize {
+        match self {
+            Self::All(nodes) | Self::Any(nodes) => nodes.iter().map(Self::cost).sum(),
+            Self::Not(node) => node.cost(),
+            Self::Test(Test { check: Check::In(list) | Check::NotIn(list), .. }) => 1 + list.len() / OPERANDS_PER_COST,
+            Self::Test(_) => 1,
         }
     }
 

@@ -97,6 +97,16 @@ pub fn decode_entry(entry: &[u8], by: &[By]) -> Option<Vec<IndexedValue>> {
     by.iter().map(|by| decoder.next(by.descending)).collect()
 }
 
+/// Like [`decode_entry`] for the first fields of an entry, whose values replace those in `values`. Returns their encoding.
+pub(crate) fn decode_fields<'e>(entry: &'e [u8], by: &[By], values: &mut Vec<IndexedValue>) -> Option<&'e [u8]> {
+    let mut decoder = Decoder { rest: entry.iter(), inverted: false };
+    values.clear();
+    for by in by {
+        values.push(decoder.next(by.descending)?);
+    }
+    entry.get(..entry.len() - decoder.rest.len())
+}
+
 /// Decodes the fields of an index entry, one after the other.
 struct Decoder<'e> {
     rest: std::slice::Iter<'e, u8>,
@@ -134,7 +144,7 @@ impl Decoder<'_> {
     }
 
     fn text(&mut self) -> Option<Vec<u8>> {
-        let mut text = Vec::new();
+        let mut text = Vec::with_capacity(self.rest.len());
         loop {
             let byte = self.byte()?;
             // The byte after a zero tells an escaped zero from the terminator.

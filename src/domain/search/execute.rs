@@ -9,10 +9,11 @@ use meshstore_api::{
     limits,
     model::{Key, Record, query::Explanation},
 };
-use meshstore_core::View;
+use meshstore_core::{View, view::IndexEntry};
 
 use super::{
-    Paging, ResultPage, Searchable,
+    Paging, ResultPage, SearchIndex, Searchable,
+    entry_filter::EntryFilter,
     plan::{Candidates, Plan, Span},
 };
 use crate::list::{Cursor, successor};
@@ -24,6 +25,11 @@ const READ_BATCH: usize = 32;
 const MAX_READ_BATCH: usize = 128;
 /// A batch grows beyond [`READ_BATCH`] only if it stays within this size, estimated from the largest record of the previous batch.
 const READ_BATCH_BYTES: usize = 1 << 20;
+/// The view is checked whenever the filter has gone through so many bytes. A check reads the clock, which costs a good part of what
+/// a small record does.
+const BYTES_PER_CHECK: usize = 8 << 10;
+/// What a record or an entry counts for that besides its bytes.
+const EXAMINE_OVERHEAD_BYTES: usize = 128;
 /// Length of the hash of the sort fields in a cursor.
 const CHECKSUM_BYTES: usize = 4;
 /// Memory for a key that is kept for sorting, beyond its bytes.
@@ -36,8 +42,10 @@ struct Page<T> {
     to_skip: usize,
     /// Whether there are more records than fit.
     has_more: bool,
-    /// The key of the last record, and its encoded sort fields.
-    last: Option<(Bytes, Vec<u8>)>,
+    /// The last record.
+    last: Option<(Key, Record)>,
+    /// Where the next page begins, once the page is filled and if there is one.
+    next_position: Option<Bytes>,
 }
 
 /// The last record of the previous page of a sorted search.
@@ -55,17 +63,37 @@ pub(crate) struct Executor<'r, S: Searchable> {
     pub(super) paging: &'r Paging,
     page: Page<S::Item>,
     pub(super) explanation: Explanation,
+    /// Whether records are read with their index entries.
+    reads_entries: bool,
+    filter_cost: usize,
+    /// What the filter has gone through since the view was checked.
+    unchecked_bytes: usize,
 }
 
 impl<'r, S: Searchable> Executor<'r, S> {
     pub(crate) fn new(source: &'r S, view: &'r View, paging: &'r Paging, explanation: Explanation) -> Self {
-        let page = Page { items: vec![], bytes: 0, to_skip: paging.offset, has_more: false, last: None };
-        Self { source, view, paging, page, explanation }
+        let page =
+            Page { items: vec![], bytes: 0, to_skip: paging.offset, has_more: false, last: None, next_position: None };
+        let filter_cost = source.filter_cost().max(1);
+        Self { source, view, paging, page, explanation, reads_entries: false, filter_cost, unchecked_bytes: 0 }
     }
 
     /// Fills the page. Errors: `InvalidArgument` for a cursor that this store did not make; `Refused` if sorting would take too
     /// much memory.
     pub(crate) fn fill(&mut self, plan: &Plan<'_>) -> Result<()> {
+        self.fill_items(plan)?;
+        let Some((key, record)) = self.page.last.take().filter(|_| self.page.has_more) else { return Ok(()) };
+        let name = key.user_bytes();
+        self.page.next_position = Some(match self.paging.sorted {
+            false => name,
+            true => {
+                [name.as_ref(), &sort_key_checksum(&self.source.sort_key(self.view, &key, &record)?)].concat().into()
+            }
+        });
+        Ok(())
+    }
+
+    fn fill_items(&mut self, plan: &Plan<'_>) -> Result<()> {
         let after = self.paging.after.as_ref().map(|cursor| cursor.position.clone());
         if self.paging.sorted {
             let after = after.map(|position| self.resolve_cursor(&position)).transpose()?;
@@ -79,28 +107,36 @@ impl<'r, S: Searchable> Executor<'r, S> {
                 // All records in its ranges have the same entry, so they are in key order.
                 let key = after.map(|name| self.source.records().key(&name));
                 let from = key.and_then(|key| path.position(&key)).map(|position| successor(&position));
-                self.scan_index(path, from, |executor, key| {
-                    let record = executor.record(&key)?;
-                    executor.offer(&key, &record)
-                })
+                let mut filter = self.entry_filter(path.index);
+                self.scan_index(path, from, |executor, entry| executor.offer_entry(filter.as_mut(), entry))
             }
             (Plan::Candidates(Candidates { keys, ranked: true, .. }), after) => self.fill_ranked(keys, after),
             (plan, after) => {
                 let from = after.map(|name| successor(&name));
-                self.for_each_candidate(plan, from, |executor, key, record| executor.offer(&key, &record))
+                self.for_each_candidate(plan, from, Self::offer)
             }
         }
     }
 
     /// Calls `visit` for each matching record, in any order, until it returns false.
     pub(crate) fn visit(&mut self, plan: &Plan<'_>, mut visit: impl FnMut(Key, Record) -> Result<bool>) -> Result<()> {
-        self.for_each_candidate(plan, None, |executor, key, record| match executor.examine(&key, &record)? {
-            Some(_) => {
-                executor.explanation.returned += 1;
-                visit(key, record)
+        self.reads_entries = true;
+        self.for_each_candidate(plan, None, |executor, key, record| {
+            if !executor.examine(&key, &record)? {
+                return Ok(true);
             }
-            None => Ok(true),
+            executor.explanation.returned += 1;
+            visit(key, record)
         })
+    }
+
+    /// Counts the matching records by reading them.
+    pub(crate) fn count(&mut self, plan: &Plan<'_>) -> Result<u64> {
+        self.for_each_candidate(plan, None, |executor, key, record| {
+            executor.explanation.returned += u64::from(executor.examine(&key, &record)?);
+            Ok(true)
+        })?;
+        Ok(self.explanation.returned)
     }
 
     /// How the search was executed so far.
@@ -110,15 +146,9 @@ impl<'r, S: Searchable> Executor<'r, S> {
 
     /// The finished page.
     pub(crate) fn into_page(self) -> ResultPage<S::Item> {
-        let Page { items, has_more, last, .. } = self.page;
-        let cursor = last.filter(|_| has_more).map(|(key, sort_key)| Cursor {
-            revision: self.view.revision(),
-            fingerprint: self.paging.fingerprint,
-            position: match self.paging.sorted {
-                false => key,
-                true => [key.as_ref(), &sort_key_checksum(&sort_key)].concat().into(),
-            },
-        });
+        let Page { items, next_position, .. } = self.page;
+        let revision = self.view.revision();
+        let cursor = next_position.map(|position| Cursor { revision, fingerprint: self.paging.fingerprint, position });
         let next_cursor = cursor.map(|cursor| cursor.encode()).unwrap_or_default();
         ResultPage { next_cursor, items, explanation: self.explanation }
     }
@@ -144,35 +174,84 @@ impl<'r, S: Searchable> Executor<'r, S> {
 
     /// Reads a record that an index refers to.
     pub(super) fn record(&self, key: &Key) -> Result<Record> {
-        read_indexed(self.view, key)
+        let found = if self.reads_entries { self.view.record(key) } else { self.view.record_without_entries(key) };
+        found?
+            .ok_or_else(|| self.view.fault(Fault::bug(format!("an index names the record {key}, which is not there"))))
     }
 
-    /// The encoded sort fields of a record if it matches the filter.
-    fn examine(&mut self, key: &Key, record: &Record) -> Result<Option<Vec<u8>>> {
+    /// The filter for the entries of an index, if that covers it. A transaction reads the records, so that it depends on them.
+    pub(super) fn entry_filter<'f>(&self, index: &'f SearchIndex) -> Option<EntryFilter<'f, S>>
+    where
+        'r: 'f,
+    {
+        if self.view.is_uncommitted() { None } else { EntryFilter::new(self.source, self.view, index) }
+    }
+
+    /// Accounts for evaluating the filter on so many bytes, before that is done: a large record and a long filter take time.
+    fn charge(&mut self, bytes: usize) -> Result<()> {
+        self.unchecked_bytes += (bytes + EXAMINE_OVERHEAD_BYTES) * self.filter_cost;
+        while self.unchecked_bytes >= BYTES_PER_CHECK {
+            self.unchecked_bytes -= BYTES_PER_CHECK;
+            self.view.check()?;
+        }
+        Ok(())
+    }
+
+    fn begin_examining(&mut self, record: &Record) -> Result<()> {
         self.explanation.values_examined += 1;
-        // Check for cancellation at every record, since a large record and a long filter take time.
-        self.view.check()?;
-        self.source.sort_key_if_match(self.view, key, record)
+        self.charge(record.value.len())
+    }
+
+    /// Whether a record matches the filter.
+    pub(super) fn examine(&mut self, key: &Key, record: &Record) -> Result<bool> {
+        self.begin_examining(record)?;
+        self.source.matches(self.view, key, record)
+    }
+
+    /// Whether the record of an entry matches the filter; `None` if the entry does not tell.
+    pub(super) fn examine_entry(
+        &mut self,
+        filter: &mut EntryFilter<'_, S>,
+        entry: &IndexEntry,
+    ) -> Result<Option<bool>> {
+        self.charge(entry.entry_key.len())?;
+        Ok(filter.matches(entry))
     }
 
     /// Puts a record on the page if it matches. Returns whether to continue.
-    pub(super) fn offer(&mut self, key: &Key, record: &Record) -> Result<bool> {
-        let Some(sort_key) = self.examine(key, record)? else { return Ok(true) };
+    fn offer(&mut self, key: Key, record: Record) -> Result<bool> {
+        if self.examine(&key, &record)? { self.accept(key, Some(record)) } else { Ok(true) }
+    }
+
+    /// Like [`offer`](Self::offer), for the record of an index entry. If the entry tells whether it matches, the record is read only
+    /// to be returned. It counts as examined either way.
+    pub(super) fn offer_entry(&mut self, filter: Option<&mut EntryFilter<'_, S>>, entry: &IndexEntry) -> Result<bool> {
+        let key = &entry.record_key;
+        let Some(matches) = filter.map_or(Ok(None), |filter| self.examine_entry(filter, entry))? else {
+            return self.offer(key.clone(), self.record(key)?);
+        };
+        self.explanation.values_examined += 1;
+        if matches { self.accept(key.clone(), None) } else { Ok(true) }
+    }
+
+    /// Skips a matching record, or puts it on the page. Returns whether to continue.
+    fn accept(&mut self, key: Key, record: Option<Record>) -> Result<bool> {
         if self.page.to_skip > 0 {
             self.page.to_skip -= 1;
             return Ok(true);
         }
-        self.push(key, record, sort_key)
+        self.push(key, record)
     }
 
-    /// Puts a matching record on the page. Returns whether to continue.
-    fn push(&mut self, key: &Key, record: &Record, sort_key: Vec<u8>) -> Result<bool> {
+    /// Puts a matching record on the page, and reads it unless it is given. Returns whether to continue.
+    fn push(&mut self, key: Key, record: Option<Record>) -> Result<bool> {
         if self.page.items.len() >= self.paging.limit {
             self.page.has_more = true;
             return Ok(false);
         }
+        let record = record.map_or_else(|| self.record(&key), Ok)?;
         let is_first = self.page.items.is_empty();
-        let (item, bytes) = match self.source.item(self.view, key, record) {
+        let (item, bytes) = match self.source.item(self.view, &key, &record) {
             // The item fits on no page. The items before it are returned first; the next page reports the error.
             Err(Error::Refused(_)) if !is_first => {
                 self.page.has_more = true;
@@ -187,7 +266,7 @@ impl<'r, S: Searchable> Executor<'r, S> {
         self.page.bytes += bytes;
         self.page.items.push(item);
         self.explanation.returned += 1;
-        self.page.last = Some((key.user_bytes(), sort_key));
+        self.page.last = Some((key, record));
         Ok(true)
     }
 
@@ -204,7 +283,8 @@ impl<'r, S: Searchable> Executor<'r, S> {
                 let mut start = from.unwrap_or_default().max(start.clone());
                 let mut batch_size = READ_BATCH;
                 loop {
-                    let page = self.view.records(self.source.records(), &start, end.as_deref(), batch_size)?;
+                    let read_records = if self.reads_entries { View::records } else { View::records_without_entries };
+                    let page = read_records(self.view, self.source.records(), &start, end.as_deref(), batch_size)?;
                     let is_last_batch = page.len() < batch_size;
                     let read = page.len();
                     let largest = page.iter().map(|(_, record)| record.value.len()).max().unwrap_or_default();
@@ -235,9 +315,9 @@ impl<'r, S: Searchable> Executor<'r, S> {
                 }
                 Ok(())
             }
-            Plan::Ordered(path) => self.scan_index(path, None, |executor, key| {
-                let record = executor.record(&key)?;
-                visit(executor, key, record)
+            Plan::Ordered(path) => self.scan_index(path, None, |executor, entry| {
+                let record = executor.record(&entry.record_key)?;
+                visit(executor, entry.record_key.clone(), record)
             }),
         }
     }
@@ -270,7 +350,7 @@ impl<'r, S: Searchable> Executor<'r, S> {
         for key in keys.iter().skip(from) {
             let key = self.source.records().key(key);
             let record = self.record(&key)?;
-            if !self.offer(&key, &record)? {
+            if !self.offer(key, record)? {
                 break;
             }
         }
@@ -286,7 +366,10 @@ impl<'r, S: Searchable> Executor<'r, S> {
         let mut bytes = 0usize;
         let size_of_entry = |(sort_key, key): &(Vec<u8>, Bytes)| sort_key.len() + key.len() + SORT_ENTRY_OVERHEAD_BYTES;
         self.for_each_candidate(plan, None, |executor, key, record| {
-            let Some(sort_key) = executor.examine(&key, &record)? else { return Ok(true) };
+            executor.begin_examining(&record)?;
+            let Some(sort_key) = executor.source.sort_key_if_match(executor.view, &key, &record)? else {
+                return Ok(true);
+            };
             // Most records sort after the page. Reject them before their keys are copied.
             let sorts_after = |(last, name): &(Vec<u8>, Bytes)| match sort_key.cmp(last) {
                 Ordering::Equal => key.user_bytes() > *name,
@@ -307,21 +390,14 @@ impl<'r, S: Searchable> Executor<'r, S> {
             if bytes > limits::SORT_BYTES { Err(sort_limit_exceeded()) } else { Ok(true) }
         })?;
         let entries = heap.into_sorted_vec();
-        for (sort_key, name) in entries.into_iter().skip(self.paging.offset) {
+        for (_, name) in entries.into_iter().skip(self.paging.offset) {
             let key = self.source.records().key(&name);
-            let record = self.record(&key)?;
-            if !self.push(&key, &record, sort_key)? {
+            if !self.push(key, None)? {
                 break;
             }
         }
         Ok(())
     }
-}
-
-/// Reads a record that an index refers to.
-pub(super) fn read_indexed(view: &View, key: &Key) -> Result<Record> {
-    let missing = || view.fault(Fault::bug(format!("an index names the record {key}, which is not there")));
-    view.record(key)?.ok_or_else(missing)
 }
 
 fn cursor_record_changed() -> Error {

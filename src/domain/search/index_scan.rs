@@ -17,7 +17,7 @@ impl<S: Searchable> Executor<'_, S> {
         &mut self,
         path: &IndexPath<'_>,
         from: Option<Vec<u8>>,
-        mut visit: impl FnMut(&mut Self, Key) -> Result<bool>,
+        mut visit: impl FnMut(&mut Self, &IndexEntry) -> Result<bool>,
     ) -> Result<()> {
         let from = from.unwrap_or_default();
         for Span { start, end } in &path.spans {
@@ -34,22 +34,20 @@ impl<S: Searchable> Executor<'_, S> {
         &mut self,
         path: &IndexPath<'_>,
         Span { mut start, end }: Span,
-        visit: &mut impl FnMut(&mut Self, Key) -> Result<bool>,
+        visit: &mut impl FnMut(&mut Self, &IndexEntry) -> Result<bool>,
     ) -> Result<bool> {
         let mut batch_size = self.first_batch_size();
         loop {
             let page = self.view.entries(path.index.scope, &start, end.as_deref(), batch_size)?;
             let is_last_batch = page.len() < batch_size;
-            for entry in page {
+            for entry in &page {
                 self.explanation.keys_examined += 1;
-                start = successor(&entry.position);
-                if !visit(self, entry.record_key)? {
+                if !visit(self, entry)? {
                     return Ok(false);
                 }
             }
-            if is_last_batch {
-                return Ok(true);
-            }
+            let Some(last) = page.last().filter(|_| !is_last_batch) else { return Ok(true) };
+            start = successor(&last.position);
             batch_size = (batch_size * 2).min(ENTRIES);
         }
     }
@@ -66,7 +64,7 @@ impl<S: Searchable> Executor<'_, S> {
         &mut self,
         path: &IndexPath<'_>,
         after: Option<(Vec<u8>, Key)>,
-        mut visit: impl FnMut(&mut Self, Key) -> Result<bool>,
+        mut visit: impl FnMut(&mut Self, &IndexEntry) -> Result<bool>,
     ) -> Result<()> {
         let missing_entry = path.missing_entry.as_ref().map(|entry| Span::exactly(entry));
         // Everything from this position on has been visited, or is visited at the end.
@@ -79,8 +77,8 @@ impl<S: Searchable> Executor<'_, S> {
             }
             visited_from = Some(Bytes::from(start));
         }
-        // One more, since the lowest group is read again.
-        let mut batch_size = self.first_batch_size() + 1;
+        // One more since the lowest group is read again, and one since the range includes a bound that the filter may exclude.
+        let mut batch_size = self.first_batch_size() + 2;
         for Span { start, end } in path.spans.iter().rev() {
             let mut end = [visited_from.as_ref(), end.as_ref()].into_iter().flatten().min().cloned();
             loop {
@@ -113,11 +111,11 @@ impl<S: Searchable> Executor<'_, S> {
     fn visit_groups(
         &mut self,
         page: &[IndexEntry],
-        visit: &mut impl FnMut(&mut Self, Key) -> Result<bool>,
+        visit: &mut impl FnMut(&mut Self, &IndexEntry) -> Result<bool>,
     ) -> Result<bool> {
         for entry in page.chunk_by(|one, next| one.entry_key == next.entry_key).flat_map(|group| group.iter().rev()) {
             self.explanation.keys_examined += 1;
-            if !visit(self, entry.record_key.clone())? {
+            if !visit(self, entry)? {
                 return Ok(false);
             }
         }
@@ -133,10 +131,8 @@ impl<S: Searchable> Executor<'_, S> {
                 Some((self.source.entry(self.view, path.index, &key, &record)?, key))
             }
         };
-        let offer = |executor: &mut Self, key: Key| {
-            let record = executor.record(&key)?;
-            executor.offer(&key, &record)
-        };
+        let mut filter = self.entry_filter(path.index);
+        let offer = |executor: &mut Self, entry: &IndexEntry| executor.offer_entry(filter.as_mut(), entry);
         if path.backward {
             return self.scan_index_backward(path, last, offer);
         }

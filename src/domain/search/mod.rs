@@ -3,7 +3,8 @@
 //! A search finds the matching records, in the requested order, page by page, with the help of indexes.
 //!
 //! A [`Searchable`] describes what is searched: the values of a namespace, or the documents of a collection. [`mod@plan`] chooses what
-//! to read, [`execute`] reads it and makes the page. [`mod@count`] counts without reading records, where an index allows that.
+//! to read, [`execute`] reads it and makes the page. Where an index has all fields of the filter, that is evaluated on its
+//! entries ([`entry_filter`]): then only the records of the page are read, and none for a [`mod@count`].
 //!
 //! * **Order**: by the sort fields, then by key; without sort fields by key. An index could often answer faster in its own order.
 //!   But answers must not depend on which indexes exist, nor on the backend.
@@ -14,8 +15,8 @@
 //! * **Memory**: a page that must be sorted keeps only the keys and sort fields of records that may appear on it, and of those
 //!   that its offset skips. So the hundredth page of a hundred takes as much memory as the first. Above
 //!   [`limits::SORT_BYTES`] the search is refused with advice.
-//! * **Time**: before each record the search checks whether the caller still waits, so an abandoned search ends at the next
-//!   record.
+//! * **Time**: for every few kilobytes that its filter goes through, the search checks whether the caller still waits. So an
+//!   abandoned search ends soon, and a view can tell from the number of checks how much work was done.
 //!
 //! Invariants of an index: each record that it covers has at least one entry in it. The entries depend on the record alone, and are
 //! encoded by [`order`](super::query::order), so they have the order of the fields. Special entries, the *marks* ([`MARK_PREFIX`]),
@@ -23,6 +24,7 @@
 
 pub(super) mod backfill;
 mod count;
+mod entry_filter;
 mod execute;
 mod index_scan;
 mod plan;
@@ -35,12 +37,13 @@ use meshstore_core::View;
 
 pub(super) use self::{
     count::count,
+    entry_filter::IndexedFields,
     execute::Executor,
     plan::{Candidates, ENTRIES, Plan, Span, plan, plan_count},
 };
 use super::{
     list::{Cursor, page_limit},
-    query::order::By,
+    query::{Field, order::By},
 };
 
 /// The prefix of marks. They sort before all other entries, which begin at [`FIRST_ENTRY`]. A transaction that reads marks does not
@@ -52,6 +55,11 @@ pub(super) const TRUNCATED_MARK: &[u8] = &[keyspace::INDEX_MARK];
 /// The lowest possible entry that is not a mark.
 pub(super) const FIRST_ENTRY: &[u8] = &[keyspace::INDEX_MARK + 1];
 
+/// Whether an index has marks.
+pub(super) fn has_marks(view: &View, index: u32) -> Result<bool> {
+    Ok(!view.entries(index, MARK_PREFIX, Some(FIRST_ENTRY), 1)?.is_empty())
+}
+
 /// An index that a search may use.
 pub(super) struct SearchIndex {
     /// Its name.
@@ -62,15 +70,31 @@ pub(super) struct SearchIndex {
     pub(super) by: Vec<By>,
     /// Whether a record may have several entries in it, not counting marks.
     pub(super) multikey: bool,
+    /// Whether it has marks; `None` if nobody has looked.
+    pub(super) has_marks: Option<bool>,
 }
 
-/// A set of records that can be searched.
+impl SearchIndex {
+    fn is_unmarked(&self, view: &View) -> Result<bool> {
+        Ok(!self.has_marks.map_or_else(|| has_marks(view, self.scope), Ok)?)
+    }
+}
+
+/// A set of records that can be searched. The records that it is given may lack their index entries.
 pub(super) trait Searchable {
     /// What a page contains for each record.
     type Item;
 
     /// The scope of its records.
     fn records(&self) -> ScopeId;
+    /// About how many times the filter reads a record.
+    fn filter_cost(&self) -> usize;
+    /// The fields of an index on which the filter can be evaluated, and [`Field::Key`] if it needs the key; `None` if it needs more.
+    fn fields_for_filter<'i>(&'i self, view: &View, index: &'i SearchIndex) -> Option<Vec<&'i Field>>;
+    /// Whether the record with these fields matches the filter; `None` if they do not tell.
+    fn matches_fields(&self, fields: &IndexedFields<'_>) -> Option<bool>;
+    /// Whether a record matches the filter.
+    fn matches(&self, view: &View, key: &Key, record: &Record) -> Result<bool>;
     /// The encoded sort fields of a record if it matches the filter; `None` if it does not.
     fn sort_key_if_match(&self, view: &View, key: &Key, record: &Record) -> Result<Option<Vec<u8>>>;
     /// The encoded sort fields of a record that is known to match.

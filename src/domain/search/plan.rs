@@ -1,7 +1,7 @@
 //! The query planner. By fixed rules it chooses the access path of a search: a range of keys, or ranges of an index.
 //!
-//! A plan only narrows the search; every record found is checked against the whole filter. So an index may be less exact than the
-//! filter (its texts are truncated, and its bounds inclusive), and a bad choice costs time but never a wrong answer.
+//! A plan only narrows the search; every record found, or its entry, is checked against the whole filter. So an index may be less
+//! exact than the filter (its texts are truncated, and its bounds inclusive), and a bad choice costs time but never a wrong answer.
 //!
 //! An index is used by a prefix of its fields: those that must equal a value or one of a list, and after them one field with a lower and
 //! an upper bound. If a record may have several entries in the index, only one of the two bounds is used, since the entry that
@@ -27,7 +27,7 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 
-use super::{FIRST_ENTRY, MARK_PREFIX, SearchIndex};
+use super::{FIRST_ENTRY, SearchIndex};
 use crate::{
     list::successor,
     query::{
@@ -129,7 +129,7 @@ pub(crate) fn plan<'a>(
             // A transaction records its range reads from the beginning of the range, which does not fit reading backwards.
             && !(path.backward && view.is_uncommitted())
             // A mark says that some entry is truncated or otherwise out of order.
-            && view.entries(index.scope, MARK_PREFIX, Some(FIRST_ENTRY), 1)?.is_empty();
+            && index.is_unmarked(view)?;
         paths.push(path);
     }
     // The sort is stable: of equally good indexes the first one is taken.
@@ -176,17 +176,11 @@ pub(crate) fn plan_count<'a>(view: &View, indexes: &'a [SearchIndex], tests: &[&
 impl Plan<'_> {
     /// The plan as an explanation for the caller.
     pub(crate) fn access(&self) -> Access {
-        let index_access = |path: &IndexPath<'_>, ordered| Access::Index {
-            name: path.index.name.clone(),
-            fields: u32::try_from(path.constrained_fields).unwrap_or(u32::MAX),
-            ranges: u32::try_from(path.spans.len()).unwrap_or(u32::MAX),
-            ordered,
-        };
         match self {
             Self::Keys(span) if span.is_all() => Access::Scan,
             Self::Keys(_) => Access::Keys,
-            Self::IndexLookup(path, _) => index_access(path, false),
-            Self::Ordered(path) => index_access(path, path.ordered),
+            Self::IndexLookup(path, _) => path.access(false),
+            Self::Ordered(path) => path.access(path.ordered),
             Self::Candidates(candidates) => Access::Index {
                 name: candidates.index.clone(),
                 fields: 1,
@@ -256,6 +250,16 @@ impl<'a> IndexPath<'a> {
         }
     }
 
+    /// The path as an explanation for the caller. `ordered`: whether it gives the order of the result.
+    pub(super) fn access(&self, ordered: bool) -> Access {
+        Access::Index {
+            name: self.index.name.clone(),
+            fields: u32::try_from(self.constrained_fields).unwrap_or(u32::MAX),
+            ranges: u32::try_from(self.spans.len()).unwrap_or(u32::MAX),
+            ordered,
+        }
+    }
+
     /// A rank for comparing indexes, not a fraction: the greater, the more the index narrows the search.
     pub(super) fn selectivity(&self) -> (usize, usize) {
         (self.constrained_fields, self.equality_fields)
@@ -270,10 +274,10 @@ impl<'a> IndexPath<'a> {
                 let page = view.entries(self.index.scope, &start, end.as_deref(), ENTRIES)?;
                 *examined += page.len() as u64;
                 let is_last_batch = page.len() < ENTRIES;
-                for entry in page {
-                    start = successor(&entry.position);
-                    keys.push(entry.record_key.user_bytes());
+                if let Some(last) = page.last() {
+                    start = successor(&last.position);
                 }
+                keys.extend(page.iter().map(|entry| entry.record_key.user_bytes()));
                 if keys.len() > limits::INDEX_PICKED {
                     return Ok(None);
                 }

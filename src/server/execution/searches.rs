@@ -13,8 +13,9 @@
 //! of this.
 //!
 //! A thread of its own costs more than a short search, but a long search blocks other calls on its thread. So each search begins
-//! on the thread of its call, with a small [`Allowance`]. When that is used up, the search starts again on a thread of its own,
-//! when it is its turn.
+//! on the thread of its call, with a small [`Allowance`] of work. When that is used up, the search starts again on a thread of its
+//! own, when it is its turn. It keeps nothing meanwhile, so that waiting searches take no memory; what is done twice is at most the
+//! allowance.
 
 use std::{
     sync::{
@@ -229,9 +230,12 @@ impl Source for TimeSlicedView {
     }
 }
 
-/// How much a search may read and examine before it gets a thread of its own: about as much as a page of a list. It may not take
-/// longer than [`SHORT`] either.
+/// How much a search may read and examine before it gets a thread of its own: about as much as a page of a list. Each record
+/// and entry that is read counts, and each check of the view, which a search makes in proportion to the work of its filter.
 const ALLOWANCE: usize = 512;
+/// A search that takes this long within its allowance is waiting for a slow disk, and leaves the thread of its call too. It is much
+/// longer than a thread of a busy machine waits for a processor, since starting again would only add to the load.
+const STALLED: Duration = Duration::from_millis(100);
 /// The most memory that a search takes within its allowance.
 pub(crate) const INLINE_SEARCH_BYTES: usize = ALLOWANCE << 10;
 
@@ -257,7 +261,7 @@ impl Searches {
 /// Runs a search if it is short; `None` if it is not, and needs a turn.
 pub(crate) fn try_inline<T>(view: &View, search: impl Fn(&View) -> Result<T>) -> Option<Result<T>> {
     let left = Arc::new(AtomicUsize::new(ALLOWANCE));
-    let allowance = Allowance { view: view.clone(), left: Arc::clone(&left), until: Instant::now() + SHORT };
+    let allowance = Allowance { view: view.clone(), left: Arc::clone(&left), until: Instant::now() + STALLED };
     let found = search(&View::new(view.revision(), Box::new(allowance)));
     (left.load(Ordering::Relaxed) > 0).then_some(found)
 }
@@ -441,5 +445,22 @@ mod tests {
             drop(guard);
             assert!(reading.join().unwrap().is_err());
         });
+    }
+
+    #[test]
+    fn a_search_leaves_its_thread_for_its_work_and_not_for_waiting_on_a_processor() {
+        let clock = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+        let _entered = clock.enter();
+        let stays = |reads: usize, checks: usize, held_up: Duration| {
+            let search = |view: &View| {
+                clock.block_on(tokio::time::advance(held_up));
+                (0..reads).try_for_each(|_| Source::get(view, b"key").map(drop))?;
+                (0..checks).try_for_each(|_| view.check())
+            };
+            try_inline(&View::new(1, Box::new(Endless)), search).is_some()
+        };
+        assert!(stays(100, 100, 10 * SHORT));
+        assert!(!stays(ALLOWANCE, 0, Duration::ZERO) && !stays(1, ALLOWANCE, Duration::ZERO));
+        assert!(!stays(1, 0, STALLED));
     }
 }

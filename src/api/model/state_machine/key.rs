@@ -133,7 +133,7 @@ pub fn escape(into: &mut Vec<u8>, part: &[u8]) {
 
 /// Splits the first escaped part off a composite key. Returns the part and the rest; `None` if it is malformed.
 pub fn unescape(mut bytes: &[u8]) -> Option<(Vec<u8>, &[u8])> {
-    let mut part = Vec::new();
+    let mut part = Vec::with_capacity(bytes.len());
     loop {
         match bytes {
             [0, 1, rest @ ..] => return Some((part, rest)),

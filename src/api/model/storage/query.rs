@@ -60,7 +60,7 @@ pub struct Explanation {
     pub sorted: bool,
     /// How many keys were scanned, of values or in an index.
     pub keys_examined: u64,
-    /// How many values were read and compared with the filter.
+    /// How many values were compared with the filter, by their content or by their entry in an index.
     pub values_examined: u64,
     /// How many values are on the page.
     pub returned: u64,

@@ -4,6 +4,7 @@
 //! Dropping the scope drops all documents at once, however many there are, and the core enforces the scope's limits. Whoever
 //! writes a document reads the collection's record first and is guarded by it, so no write relies on an outdated definition.
 
+mod cache;
 mod declare;
 pub mod growth;
 pub(super) mod migrating;
@@ -121,10 +122,19 @@ pub(super) fn record_key(name: &str) -> Key {
     SCOPE.key(name.as_bytes())
 }
 
+fn missing(name: &str) -> Error {
+    Error::NotFound { kind: kind::COLLECTION, name: name.into() }
+}
+
 impl Collection {
     /// The collection with this full name. Errors: `NotFound`.
     pub(super) fn existing(view: &View, name: &str) -> Result<Self> {
-        Self::find(view, name)?.ok_or_else(|| Error::NotFound { kind: kind::COLLECTION, name: name.into() })
+        Self::find(view, name)?.ok_or_else(|| missing(name))
+    }
+
+    /// Like [`existing`](Self::existing), for calls that do not change the collection: it is not decoded again for each.
+    pub(super) fn shared(view: &View, name: &str) -> Result<Arc<Self>> {
+        cache::open(view, name, &view.record(&record_key(name))?.ok_or_else(|| missing(name))?)
     }
 
     /// The collection with this full name, if there is one.

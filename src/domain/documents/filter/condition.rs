@@ -13,7 +13,11 @@ use crate::{
         path::{Document, FoundValue, Metadata, elements},
         tree::write_name,
     },
-    query::{decimal::Decimal, filter::Check, value::Value},
+    query::{
+        decimal::Decimal,
+        filter::{Check, OPERANDS_PER_COST},
+        value::Value,
+    },
 };
 
 /// A condition on the values that were found under a path.
@@ -103,6 +107,8 @@ pub(super) enum ValueType {
     Object,
 }
 
+/// A regular expression takes about as long as reading its text so many times.
+const REGEX_COST: usize = 8;
 /// Maximum number of digits that a double keeps.
 const DOUBLE_DIGITS: usize = 17;
 
@@ -178,6 +184,21 @@ impl Condition {
                 any_unexpanded(&|value| elements(value).iter().any(|value| element.matches(value, is_datetime)))
             }
             Self::Not(conditions) => !conditions.iter().all(|condition| condition.matches(found, is_datetime)),
+        }
+    }
+
+    /// About how many times a value is read to evaluate it.
+    pub(super) fn cost(&self) -> usize {
+        match self {
+            Self::In(operands) => 1 + operands.len() / OPERANDS_PER_COST,
+            Self::Matches(_) => REGEX_COST,
+            Self::Not(conditions)
+            | Self::All(conditions)
+            | Self::Element(ElementMatcher { kind: ElementTest::Value(conditions), .. }) => {
+                conditions.iter().map(Self::cost).sum()
+            }
+            Self::Element(ElementMatcher { kind: ElementTest::Members(matcher), .. }) => 1 + matcher.cost(),
+            _ => 1,
         }
     }
 

@@ -16,6 +16,7 @@
 //! * **Regular expressions** run in linear time. Look-around and back-references, which cannot, are refused.
 
 mod condition;
+mod covered;
 mod dates;
 mod index_conditions;
 mod parse;
@@ -106,6 +107,16 @@ impl Matcher {
     /// Whether a document matches, apart from `$text`.
     pub(super) fn matches(&self, document: &Document<'_>) -> bool {
         self.root.matches(document)
+    }
+
+    /// About how many times a document is read to evaluate it.
+    pub(super) fn cost(&self) -> usize {
+        let mut cost = 0;
+        self.root.any_field(&mut |_, conditions| {
+            cost += conditions.iter().map(Condition::cost).sum::<usize>();
+            false
+        });
+        cost
     }
 
     /// The fields that the filter requires to be equal to a value, with these values. An upsert builds the new document from

@@ -69,11 +69,12 @@ use super::{
 use crate::{
     query::{
         Field,
+        filter::Test,
         order::{self, By},
         value::Segment,
     },
     scopes::Scopes,
-    search::{SearchIndex, TRUNCATED_MARK},
+    search::{self, SearchIndex, TRUNCATED_MARK},
 };
 
 const PROGRESS: ScopeId = ScopeId::new(keyspace::COLLECTION_INDEXES, NO_SCOPE);
@@ -373,16 +374,21 @@ impl Index {
         self.filter.as_ref().is_none_or(|filter| is_reliable(filter) && matcher.implies(filter))
     }
 
-    /// The index as the query planner sees it.
-    fn for_planner(&self, view: &View) -> Result<SearchIndex> {
+    /// The index as the query planner sees it; `None` if its first field is of no use to the search, and so no other is.
+    fn for_planner(&self, view: &View, is_useful: impl Fn(&Field) -> bool) -> Result<Option<SearchIndex>> {
         let by = |SortPath { path, descending }: &SortPath| {
             Some(By { field: path.index_field(&self.datetimes)?, descending: *descending })
         };
-        let by = self.fields.iter().filter_map(by);
+        let by: Vec<By> = self.fields.iter().filter_map(by).collect();
+        if by.first().is_some_and(|first| !is_useful(&first.field)) {
+            return Ok(None);
+        }
         let name = self.definition.name.clone();
         let scope = self.definition.scope;
-        let multikey = !view.entries(scope, MULTIKEY_MARK, prefix_end(MULTIKEY_MARK).as_deref(), 1)?.is_empty();
-        Ok(SearchIndex { name, scope, by: by.collect(), multikey })
+        let has_marks = search::has_marks(view, scope)?;
+        let multikey =
+            has_marks && !view.entries(scope, MULTIKEY_MARK, prefix_end(MULTIKEY_MARK).as_deref(), 1)?.is_empty();
+        Ok(Some(SearchIndex { name, scope, by, multikey, has_marks: Some(has_marks) }))
     }
 }
 
@@ -438,14 +444,23 @@ pub(super) struct UsableIndexes {
     pub(super) building: Vec<String>,
 }
 
-/// Finds the indexes that can serve a filter.
-pub(super) fn usable_indexes(view: &View, collection: &Collection, matcher: &Matcher) -> Result<UsableIndexes> {
+/// Finds the indexes that can serve a filter: narrow it by one of its `conjuncts`, or give the order `sort`.
+pub(super) fn usable_indexes(
+    view: &View,
+    collection: &Collection,
+    matcher: &Matcher,
+    conjuncts: &[&Test],
+    sort: &[By],
+) -> Result<UsableIndexes> {
+    let is_useful = |field: &Field| {
+        conjuncts.iter().any(|test| test.field == *field) || sort.first().is_some_and(|by| by.field == *field)
+    };
     let mut ready = Vec::new();
     let mut building = Vec::new();
     for index in collection.indexes.iter().filter(|index| !index.definition.failed && index.text.is_none()) {
         match index.progress(view)?.behind {
             Some(_) => building.push(index.definition.name.clone()),
-            None if index.serves(matcher, collection.datetimes()) => ready.push(index.for_planner(view)?),
+            None if index.serves(matcher, collection.datetimes()) => ready.extend(index.for_planner(view, is_useful)?),
             None => {}
         }
     }

@@ -238,8 +238,17 @@ impl Tree {
 
 /// Writes the name of a member, and the colon after it.
 pub(crate) fn write_name(name: &str, into: &mut String) {
-    into.push_str(&serde_json::Value::from(name).to_string());
+    write_string(name, into);
     into.push(':');
+}
+
+/// Writes a text as a JSON string.
+pub(crate) fn write_string(text: &str, into: &mut String) {
+    if text.bytes().any(|byte| matches!(byte, ..b' ' | b'"' | b'\\')) {
+        into.push_str(&serde_json::Value::from(text).to_string());
+    } else {
+        into.extend(["\"", text, "\""]);
+    }
 }
 
 #[cfg(test)]

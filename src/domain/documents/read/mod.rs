@@ -10,7 +10,7 @@ pub mod query_shape;
 pub mod related;
 mod text_search;
 
-use std::{borrow::Cow, collections::BTreeMap};
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 use meshstore_api::{
     Error, Result, limits,
@@ -42,8 +42,8 @@ use super::{
 use crate::{
     check,
     list::{fingerprint, successor},
-    query::{filter::Test, order::By, value::Segment},
-    search::{Executor, Paging, Plan, ResultPage, SearchIndex, Searchable, plan, plan_count},
+    query::{Field, order::By, value::Segment},
+    search::{self, Executor, IndexedFields, Paging, Plan, ResultPage, SearchIndex, Searchable, plan, plan_count},
 };
 
 /// Limits on the result of [`distinct_values`]: the number of values, and their bytes.
@@ -172,8 +172,9 @@ impl Search {
 }
 
 /// A collection that the actor may read. Errors: `NotFound`; `PermissionDenied`.
-fn open_readable(view: &View, actor: &Actor, name: &str) -> Result<Collection> {
-    access::open_for(view, actor, name, Permission::Read).map(|(collection, _)| collection)
+fn open_readable(view: &View, actor: &Actor, name: &str) -> Result<Arc<Collection>> {
+    access::check(view, actor, name, Permission::Read)?;
+    Collection::shared(view, name)
 }
 
 /// The documents of a collection, as a query sees them.
@@ -212,6 +213,14 @@ impl<'s> Documents<'s> {
         }
     }
 
+    /// Whether a document matches the filter, including the phrases of its `$text`.
+    fn is_match(&self, document: &Document<'_>) -> bool {
+        let has_phrases = |(text_query, index): (&TextQuery, Option<&Index>)| {
+            index.is_some_and(|index| index.has_phrases(document, text_query))
+        };
+        self.matcher.matches(document) && self.text.is_none_or(has_phrases)
+    }
+
     /// Whether the caller sees the document with this id.
     fn sees(&self, view: &View, id: &[u8]) -> Result<bool> {
         let Some(row_filter) = self.row_filter else { return Ok(true) };
@@ -229,9 +238,15 @@ impl<'s> Documents<'s> {
         let datetimes = self.collection.datetimes();
         let conjuncts = self.matcher.conjuncts(datetimes);
         let conjuncts: Vec<_> = conjuncts.iter().collect();
-        let index::UsableIndexes { ready: indexes, building } =
-            index::usable_indexes(view, self.collection, self.matcher)?;
-        let (plan, keys_examined) = plan(view, &indexes, &conjuncts, self.order.index_order(datetimes).as_deref())?;
+        let sort = self.order.index_order(datetimes);
+        let index::UsableIndexes { ready: indexes, building } = index::usable_indexes(
+            view,
+            self.collection,
+            self.matcher,
+            &conjuncts,
+            sort.as_deref().unwrap_or_default(),
+        )?;
+        let (plan, keys_examined) = plan(view, &indexes, &conjuncts, sort.as_deref())?;
         let explanation = Explanation { access: plan.access(), keys_examined, building, ..Explanation::default() };
         self.run(view, paging, explanation, &plan)
     }
@@ -255,43 +270,54 @@ impl<'s> Documents<'s> {
     }
 
     /// Calls `visit` with each document that matches, in any order, until it returns false.
-    pub(super) fn visit(&self, view: &View, visit: impl FnMut(Key, Record) -> Result<bool>) -> Result<()> {
-        self.visit_by(view, |indexes, conjuncts| plan(view, indexes, conjuncts, Some(&[])), visit)
-    }
-
-    /// The number of documents that match.
-    fn count(&self, view: &View) -> Result<u64> {
-        let mut count = 0;
-        let visit = |_, _| {
-            count += 1;
-            Ok(true)
-        };
-        self.visit_by(view, |indexes, conjuncts| plan_count(view, indexes, conjuncts), visit)?;
-        Ok(count)
-    }
-
-    /// Like [`visit`](Self::visit), with `plan` as the query planner.
-    fn visit_by(
-        &self,
-        view: &View,
-        plan: impl for<'i> FnOnce(&'i [SearchIndex], &[&Test]) -> Result<(Plan<'i>, u64)>,
-        mut visit: impl FnMut(Key, Record) -> Result<bool>,
-    ) -> Result<()> {
+    pub(super) fn visit(&self, view: &View, mut visit: impl FnMut(Key, Record) -> Result<bool>) -> Result<()> {
         self.matcher.check_dates(|path| self.collection.holds_dates(path))?;
         if self.visit_by_text(view, &mut visit)? {
             return Ok(());
         }
         let conjuncts = self.matcher.conjuncts(self.collection.datetimes());
         let conjuncts: Vec<_> = conjuncts.iter().collect();
-        let indexes = index::usable_indexes(view, self.collection, self.matcher)?.ready;
-        let (plan, keys_examined) = plan(&indexes, &conjuncts)?;
+        let indexes = index::usable_indexes(view, self.collection, self.matcher, &conjuncts, &[])?.ready;
+        let (plan, keys_examined) = plan(view, &indexes, &conjuncts, Some(&[]))?;
+        self.run_unpaged(view, &plan, keys_examined, |executor| executor.visit(&plan, visit))
+    }
+
+    /// The number of documents that match.
+    fn count(&self, view: &View) -> Result<u64> {
+        self.matcher.check_dates(|path| self.collection.holds_dates(path))?;
+        let mut count = 0;
+        let mut add = |_, _| {
+            count += 1;
+            Ok(true)
+        };
+        if self.visit_by_text(view, &mut add)? {
+            return Ok(count);
+        }
+        let conjuncts = self.matcher.conjuncts(self.collection.datetimes());
+        let conjuncts: Vec<_> = conjuncts.iter().collect();
+        let indexes = index::usable_indexes(view, self.collection, self.matcher, &conjuncts, &[])?.ready;
+        let report = |explanation: &Explanation| view.searched(self.collection.name(), explanation);
+        if let Some(count) = search::count(self, view, &indexes, &conjuncts, report)? {
+            return Ok(count);
+        }
+        let (plan, keys_examined) = plan_count(view, &indexes, &conjuncts)?;
+        self.run_unpaged(view, &plan, keys_examined, |executor| executor.count(&plan))
+    }
+
+    /// Executes a plan to its end, and reports its statistics to the view. `keys_examined`: by the planner.
+    fn run_unpaged<T>(
+        &self,
+        view: &View,
+        plan: &Plan<'_>,
+        keys_examined: u64,
+        run: impl FnOnce(&mut Executor<'_, Self>) -> Result<T>,
+    ) -> Result<T> {
         let paging = Paging::all();
-        let access = plan.access();
-        let mut executor =
-            Executor::new(self, view, &paging, Explanation { access, keys_examined, ..Explanation::default() });
-        let visited = executor.visit(&plan, visit);
+        let explanation = Explanation { access: plan.access(), keys_examined, ..Explanation::default() };
+        let mut executor = Executor::new(self, view, &paging, explanation);
+        let result = run(&mut executor);
         view.searched(self.collection.name(), executor.explanation());
-        visited
+        result
     }
 }
 
@@ -302,14 +328,27 @@ impl Searchable for Documents<'_> {
         self.collection.documents()
     }
 
+    fn filter_cost(&self) -> usize {
+        self.matcher.cost()
+    }
+
+    fn fields_for_filter<'i>(&'i self, view: &View, index: &'i SearchIndex) -> Option<Vec<&'i Field>> {
+        // That no document has a list in the index is known from its marks, on which a transaction must not depend.
+        if view.is_uncommitted() { None } else { self.matcher.fields_in(index) }
+    }
+
+    fn matches_fields(&self, fields: &IndexedFields<'_>) -> Option<bool> {
+        self.matcher.matches_fields(fields, self.collection.datetimes())
+    }
+
+    fn matches(&self, view: &View, key: &Key, record: &Record) -> Result<bool> {
+        Ok(self.is_match(&self.collection.decode(view, key, record)?.document(record)))
+    }
+
     fn sort_key_if_match(&self, view: &View, key: &Key, record: &Record) -> Result<Option<Vec<u8>>> {
         let decoded = self.collection.decode(view, key, record)?;
         let document = decoded.document(record);
-        let has_phrases = |(text_query, index): (&TextQuery, Option<&Index>)| {
-            index.is_some_and(|index| index.has_phrases(&document, text_query))
-        };
-        let matches = self.matcher.matches(&document) && self.text.is_none_or(has_phrases);
-        Ok(matches.then(|| self.order.sort_key(&document)))
+        Ok(self.is_match(&document).then(|| self.order.sort_key(&document)))
     }
 
     fn sort_key(&self, view: &View, key: &Key, record: &Record) -> Result<Vec<u8>> {

@@ -1,12 +1,14 @@
 //! Projections: which fields of a document are included in a response.
 
+use std::borrow::Cow;
+
 use meshstore_api::{Error, Result, limits};
 
 use crate::{
     check,
     documents::json::{
         path::{self, ID, Path},
-        tree::{Tree, write_name},
+        tree::{Tree, write_name, write_string},
     },
     query::value::Segment,
 };
@@ -56,13 +58,13 @@ impl Projection {
         output.push('{');
         if !self.without_id {
             write_name(ID, &mut output);
-            output.push_str(&serde_json::Value::from(id).to_string());
+            write_string(id, &mut output);
         }
         let inner = if self.paths.is_empty() && !self.include {
-            text.to_owned()
+            Cow::Borrowed(text)
         } else {
             let paths: Vec<&[Segment]> = self.paths.iter().map(Vec::as_slice).collect();
-            self.project_object(text, &paths)
+            Cow::Owned(self.project_object(text, &paths))
         };
         let inner = inner.trim().strip_prefix('{').and_then(|inner| inner.strip_suffix('}')).unwrap_or_default();
         if !inner.trim().is_empty() {

@@ -63,6 +63,8 @@ fn check(store: &Store, ordered: bool) {
         (json!({ "$ne": "2025-11-22T00:00:00Z" }), "fbadc"),
     ] {
         assert_eq!(found(store, json!({ "at": bounds }), &up), ids, "{bounds}");
+        let filter = json!({ "kind": "x", "at": bounds }).to_string();
+        assert_eq!(read::count_documents(&store.0.view(9), &shop(), COLLECTION, &filter), Ok(ids.len() as u64));
         assert_eq!(found(store, json!({ "kind": "x", "at": bounds }), &up), ids, "{bounds}");
     }
     let explanation = explain(store, &json!({}), &["at"]);

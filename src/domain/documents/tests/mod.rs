@@ -151,6 +151,10 @@ fn value() -> impl Strategy<Value = Json> {
     ]
 }
 
+fn member_without_lists() -> impl Strategy<Value = Option<Json>> {
+    prop::option::weighted(0.8, prop_oneof![4 => scalar(), 1 => scalar().prop_map(|c| json!({ "c": c }))])
+}
+
 fn document() -> impl Strategy<Value = Json> {
     let member = |strategy: BoxedStrategy<Json>| prop::option::weighted(0.8, strategy);
     let items = prop::collection::vec(prop::option::of(scalar()), 0..3).prop_map(|items| {
@@ -277,6 +281,34 @@ proptest! {
             let counted = read::count_documents(&store.0.view(9), &shop(), COLLECTION, &query.filter).unwrap();
             prop_assert_eq!(counted, expected.len() as u64);
             prop_assert!(explanation.building.is_empty());
+        }
+    }
+
+    /// Without lists the index has no marks, and the filter is evaluated on its entries.
+    #[test]
+    fn index_entries_decide_as_their_documents_would(
+        members in prop::collection::vec((member_without_lists(), member_without_lists()), 0..24),
+        descending in any::<[bool; 3]>(),
+        filters in prop::collection::vec(filter(), 8),
+    ) {
+        let by = |(field, descending): (&str, bool)| SortField { field: field.into(), descending };
+        let fields = [("k", false)].into_iter().chain(["a", "b", "a.c"].into_iter().zip(descending));
+        let fields: Vec<SortField> = fields.map(by).collect();
+        let mut store = Store::new(&[IndexSpec::of(fields.clone())]);
+        let mut documents = Vec::new();
+        for (at, (a, b)) in members.into_iter().enumerate() {
+            let members = [("k", Some(json!(1))), ("a", a), ("b", b)].into_iter();
+            let document = Json::Object(members.filter_map(|(name, value)| Some((name.into(), value?))).collect());
+            store.insert(&format!("d{at:02}"), &document);
+            documents.push((format!("d{at:02}"), document));
+        }
+        for filter in filters {
+            let filter = json!({ "$and": [{ "k": 1 }, filter] });
+            let expected = naive::found(&documents, &filter, &fields);
+            let query = DocumentQuery { filter: filter.to_string(), sort: fields.clone(), limit: Some(3), ..DocumentQuery::default() };
+            prop_assert_eq!(&store.pages(&query).0, &expected, "{}", filter);
+            let counted = read::count_documents(&store.0.view(9), &shop(), COLLECTION, &query.filter).unwrap();
+            prop_assert_eq!(counted, expected.len() as u64, "{}", filter);
         }
     }
 }

@@ -1,6 +1,9 @@
 //! A collection that a call writes to, with the guards and operations that are collected for its transaction.
 
-use std::collections::{HashMap, HashSet};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -50,7 +53,7 @@ struct PreparedDocument {
 
 /// A collection that is open for writing, and the transaction built so far.
 pub(super) struct Target {
-    pub(super) collection: Collection,
+    pub(super) collection: Arc<Collection>,
     /// Who is recorded as the owner of new documents.
     owner: String,
     /// Row filter of the caller; `None` if all rows are visible.
@@ -68,7 +71,9 @@ pub(super) struct Target {
 impl Target {
     /// Opens a collection for writing. Errors: `InvalidArgument`; `NotFound` for the collection; `PermissionDenied`.
     pub(super) fn open(view: &View, actor: &Actor, name: &str) -> Result<Self> {
-        let (collection, grant_guard) = access::open_for(view, actor, &actor.full_name(name)?, Permission::Write)?;
+        let name = actor.full_name(name)?;
+        let grant_guard = access::check(view, actor, &name, Permission::Write)?;
+        let collection = Collection::shared(view, &name)?;
         let mut guards = vec![collection.guard()];
         guards.extend(grant_guard);
         let owner = actor.name().to_owned();
@@ -94,7 +99,7 @@ impl Target {
     pub(super) fn without_access_check(collection: Collection, owner: &str) -> Self {
         let guards = vec![collection.guard()];
         Self {
-            collection,
+            collection: Arc::new(collection),
             owner: owner.into(),
             row_filter: None,
             guards,

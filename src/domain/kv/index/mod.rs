@@ -184,7 +184,7 @@ pub(super) fn for_search(view: &View, namespace: &Namespace) -> Result<SearchInd
             None => {
                 let name = index.name.clone();
                 let by = index.by();
-                ready.push(SearchIndex { name, scope: index.scope, by, multikey: false });
+                ready.push(SearchIndex { name, scope: index.scope, by, multikey: false, has_marks: None });
             }
             Some(_) => building.push(index.name.clone()),
         }

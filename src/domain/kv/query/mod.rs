@@ -7,7 +7,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::fmt;
+use std::{borrow::Cow, cell::Cell, fmt};
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -24,7 +24,7 @@ use meshstore_api::{
     },
 };
 use meshstore_core::View;
-use meshstore_store::codec::{self, Kind};
+use meshstore_store::codec;
 use serde::{Deserialize, Deserializer, de::Visitor};
 
 use super::{
@@ -37,10 +37,11 @@ use crate::{
     list::fingerprint,
     query::{
         Document, Field,
-        filter::Matcher,
-        order::{self, By},
+        filter::{Matcher, Test},
+        order::{self, By, IndexedValue},
+        value::Value,
     },
-    search::{self, Executor, Paging, SearchIndex, Searchable, plan},
+    search::{self, Executor, IndexedFields, Paging, SearchIndex, Searchable, plan},
 };
 
 /// A request for a page of a query.
@@ -126,16 +127,12 @@ pub fn count(view: &View, namespace: &str, filter: &Filter) -> Result<u64> {
     let Some(namespace) = Namespace::existing(view, namespace)? else { return Ok(0) };
     let indexes = index::for_search(view, &namespace)?.ready;
     let values = Values::new(&search, &namespace);
-    let mut count = 0;
-    if let Some(count) = search::count(&values, view, &indexes, &search.matcher)? {
+    let conjuncts = search.matcher.conjuncts();
+    if let Some(count) = search::count(&values, view, &indexes, &conjuncts, |_| ())? {
         return Ok(count);
     }
-    let (plan, _) = plan(view, &indexes, &search.matcher.conjuncts(), Some(&[]))?;
-    Executor::new(&values, view, &search.paging, Explanation::default()).visit(&plan, |_, _| {
-        count += 1;
-        Ok(true)
-    })?;
-    Ok(count)
+    let (plan, _) = plan(view, &indexes, &conjuncts, Some(&[]))?;
+    Executor::new(&values, view, &search.paging, Explanation::default()).count(&plan)
 }
 
 fn empty_page(explanation: Explanation) -> Found {
@@ -176,7 +173,9 @@ impl Visitor<'_> for LengthVisitor {
 /// The JSON text of a stored value; `None` if the value is bytes.
 fn text<'r>(view: &View, record: &'r Record) -> Result<Option<&'r str>> {
     let corrupt = |error| view.fault(Fault::bug(format!("a stored value is broken: {error}")));
-    let ValueLayout { format, data, .. } = codec::decode(Kind::StoredValue, &record.value).map_err(corrupt)?;
+    // The record's checksum, which was just verified, covers the value. Its own is verified if it is returned.
+    let payload = record.value.get(codec::HEADER_BYTES..).unwrap_or_default();
+    let ValueLayout { format, data, .. } = codec::decode_payload(payload).map_err(corrupt)?;
     // The data is the last field.
     let data = record.value.len().checked_sub(data.0).and_then(|begin| record.value.get(begin..));
     Ok(data.filter(|_| matches!(format, Format::Json)).and_then(as_utf8))
@@ -227,6 +226,37 @@ impl Searchable for Values<'_> {
 
     fn records(&self) -> ScopeId {
         self.namespace.values()
+    }
+
+    fn filter_cost(&self) -> usize {
+        self.search.matcher.cost()
+    }
+
+    fn fields_for_filter<'i>(&'i self, _: &View, index: &'i SearchIndex) -> Option<Vec<&'i Field>> {
+        let fields = self.search.matcher.fields();
+        let is_covered = |field: &&Field| **field == Field::Key || index.by.iter().any(|by| by.field == **field);
+        fields.iter().all(is_covered).then_some(fields)
+    }
+
+    fn matches_fields(&self, fields: &IndexedFields<'_>) -> Option<bool> {
+        let is_decided = Cell::new(true);
+        let matches = self.search.matcher.holds(&|Test { field, check }| match (
+            field,
+            fields.iter().find(|(indexed, _)| *indexed == field),
+        ) {
+            (Field::Key, _) => check.holds(&Value::Text(Cow::Borrowed(fields.key))),
+            (_, Some((_, IndexedValue::Whole(value)))) => check.holds(value),
+            (_, Some((_, IndexedValue::Missing))) => false,
+            (_, Some((_, IndexedValue::InPart)) | None) => {
+                is_decided.set(false);
+                false
+            }
+        });
+        is_decided.get().then_some(matches)
+    }
+
+    fn matches(&self, view: &View, key: &Key, record: &Record) -> Result<bool> {
+        self.with_document(view, key, record, |document| self.search.matcher.matches(document))
     }
 
     fn sort_key_if_match(&self, view: &View, key: &Key, record: &Record) -> Result<Option<Vec<u8>>> {

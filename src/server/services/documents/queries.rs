@@ -167,7 +167,10 @@ impl<'b> QueryCall<'b> {
     ) -> Result<(v1::ReadHeader, View)> {
         let node = self.broker.node.as_ref();
         let (view, stamp) = self.call.view(target, options, revision).await?;
-        operations::may_read(node, &self.actor, &view, collection, related)?;
+        // The search checks the permissions in its own view, which is enough if that shows the newest committed state.
+        if view.is_uncommitted() || view.revision() != node.revision() {
+            operations::may_read(node, &self.actor, &view, collection, related)?;
+        }
         Ok((read_header(stamp, node.id()), self.recorder.plan_sink().wrap_view(view)))
     }
 

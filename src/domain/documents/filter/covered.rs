@@ -1,0 +1,114 @@
+//! Evaluates a filter on the fields that an index entry holds, without the document.
+//!
+//! This is for indexes without lists on their paths, where a path leads to exactly one value. The conditions are the same code as
+//! for documents. An entry loses three things, and a condition that depends on one of them stays undecided:
+//!
+//! * the rest of a long text or number, and the content of an object;
+//! * the difference between null and a missing value;
+//! * the spelling of a datetime, in an index that orders by time.
+
+use std::borrow::Cow;
+
+use super::{Matcher, Node, condition::Condition};
+use crate::{
+    documents::json::path::{self, FoundValue, Path},
+    query::{
+        Field,
+        order::IndexedValue,
+        value::{Segment, Value},
+    },
+    search::{IndexedFields, SearchIndex},
+};
+
+impl Matcher {
+    /// The fields of an index that hold all that the filter looks at; `None` if the index lacks one.
+    pub(in crate::documents) fn fields_in<'i>(&self, index: &'i SearchIndex) -> Option<Vec<&'i Field>> {
+        let mut fields = Vec::new();
+        let lacks_one = self.root.any_field(&mut |path, _| {
+            let field = match path {
+                Path::Id => Some(&Field::Key),
+                Path::Builtin(_) => None,
+                Path::Member(path) => index.by.iter().map(|by| &by.field).find(|field| is_field_of(field, path)),
+            };
+            fields.extend(field);
+            field.is_none()
+        });
+        (!lacks_one && self.text.is_none()).then_some(fields)
+    }
+
+    /// Whether the document with these fields matches; `None` if they do not tell. `datetimes`: the fields that the schema declares
+    /// as such.
+    pub(in crate::documents) fn matches_fields(
+        &self,
+        fields: &IndexedFields<'_>,
+        datetimes: &[Vec<Segment>],
+    ) -> Option<bool> {
+        self.root.matches_fields(fields, datetimes)
+    }
+}
+
+/// Whether a field of an index holds the values under a path, in whichever order.
+fn is_field_of(field: &Field, path: &[Segment]) -> bool {
+    matches!(field, Field::Value(indexed) if path::strip_datetime_prefix(indexed).unwrap_or(indexed) == path)
+}
+
+impl Node {
+    fn matches_fields(&self, fields: &IndexedFields<'_>, datetimes: &[Vec<Segment>]) -> Option<bool> {
+        let verdict = |node: &Self| node.matches_fields(fields, datetimes);
+        match self {
+            Self::All(nodes) => combine(nodes.iter().map(verdict), false),
+            Self::Any(nodes) => combine(nodes.iter().map(verdict), true),
+            Self::Not(node) => verdict(node).map(|matches| !matches),
+            Self::Field(Path::Builtin(_), _) => None,
+            Self::Field(Path::Id, conditions) => {
+                Some(hold(conditions, Some(Value::Text(Cow::Borrowed(fields.key))), false))
+            }
+            Self::Field(Path::Member(path), conditions) => {
+                let (field, IndexedValue::Whole(value)) = fields.iter().find(|(field, _)| is_field_of(field, path))?
+                else {
+                    return None;
+                };
+                let is_datetime = datetimes.contains(path);
+                let is_normalized = !matches!(field, Field::Value(indexed) if indexed == path);
+                if is_normalized && !(is_datetime && conditions.iter().all(is_comparison)) {
+                    return None;
+                }
+                let borrowed = match value {
+                    Value::Text(text) => Value::Text(Cow::Borrowed(text.as_ref())),
+                    value => value.clone(),
+                };
+                let matches = hold(conditions, Some(borrowed), is_datetime);
+                let may_be_missing = matches!(value, Value::Null);
+                (!may_be_missing || hold(conditions, None, is_datetime) == matches).then_some(matches)
+            }
+        }
+    }
+}
+
+/// Three-valued logic: one verdict that is `decisive` decides; otherwise all must be known.
+fn combine(verdicts: impl Iterator<Item = Option<bool>>, decisive: bool) -> Option<bool> {
+    let mut combined = Some(!decisive);
+    for verdict in verdicts {
+        match verdict {
+            Some(verdict) if verdict == decisive => return Some(decisive),
+            Some(_) => {}
+            None => combined = None,
+        }
+    }
+    combined
+}
+
+/// Whether all conditions hold for a value that is no list; `None`: it is missing.
+fn hold(conditions: &[Condition], value: Option<Value<'_>>, is_datetime: bool) -> bool {
+    let found = [FoundValue { value, expands_lists: true }];
+    conditions.iter().all(|condition| condition.matches(&found, is_datetime))
+}
+
+/// Whether a condition treats all spellings of a datetime alike.
+fn is_comparison(condition: &Condition) -> bool {
+    match condition {
+        Condition::Equal(_) | Condition::In(_) | Condition::Relates(..) | Condition::Exists(_) => true,
+        Condition::Not(conditions) | Condition::All(conditions) => conditions.iter().all(is_comparison),
+        _ => false,
+    }
+}

@@ -11,7 +11,10 @@
 
 use std::time::Duration;
 
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout_at},
+};
 
 use crate::log::Log;
 
@@ -24,6 +27,8 @@ const BURST_ENTRIES: u32 = 8;
 pub(super) struct Pacing {
     /// The last index of the leader's log.
     appended: watch::Receiver<u64>,
+    /// Whether the follower's last answer has helped to commit its entries.
+    is_needed: watch::Receiver<bool>,
     /// The last index that was sent, and when.
     sent: u64,
     sent_at: Instant,
@@ -32,8 +37,8 @@ pub(super) struct Pacing {
 }
 
 impl Pacing {
-    pub(super) fn new(appended: watch::Receiver<u64>) -> Self {
-        Self { appended, sent: 0, sent_at: Instant::now(), streak: 0 }
+    pub(super) fn new(appended: watch::Receiver<u64>, is_needed: watch::Receiver<bool>) -> Self {
+        Self { appended, is_needed, sent: 0, sent_at: Instant::now(), streak: 0 }
     }
 
     /// Notes an append with entries up to `index`.
@@ -47,17 +52,18 @@ impl Pacing {
     }
 
     /// Waits until the next append is due.
-    pub(super) async fn due(&mut self, is_needed: bool) {
+    pub(super) async fn due(&mut self) {
         if self.streak < BURST_ENTRIES {
             return;
         }
         let sent = self.sent;
         let until = self.sent_at + MAX_DELAY;
         // Entries that are there already never wait, so a follower catches up at full speed.
-        let has_saved = if is_needed || *self.appended.borrow() > sent {
-            tokio::time::timeout_at(until, self.appended.wait_for(|last| *last > sent)).await.is_ok()
+        let is_behind = *self.appended.borrow() > sent;
+        // The answer to the last append comes during this wait. If that were missed, all followers could be waiting at once.
+        let has_saved = if is_behind || timeout_at(until, self.is_needed.wait_for(|needed| *needed)).await.is_ok() {
+            timeout_at(until, self.appended.wait_for(|last| *last > sent)).await.is_ok()
         } else {
-            tokio::time::sleep_until(until).await;
             *self.appended.borrow() > sent + 1
         };
         if !has_saved {
@@ -77,50 +83,64 @@ mod tests {
 
     use super::*;
 
-    /// Pacing after so many entries that came `apart`, and the end of the log.
-    async fn after(entries: u32, apart: Duration) -> (Pacing, watch::Sender<u64>) {
-        let log = watch::Sender::new(0);
-        let mut pacing = Pacing::new(log.subscribe());
-        for index in 1..=entries.into() {
-            tokio::time::advance(apart).await;
-            log.send_replace(index);
-            pacing.sent(index);
-        }
-        (pacing, log)
+    struct Leader {
+        pacing: Pacing,
+        log: watch::Sender<u64>,
+        is_needed: watch::Sender<bool>,
     }
 
-    /// How much simulated time passes until the next append is due, if so many entries come while it waits.
-    async fn wait(pacing: &mut Pacing, log: &watch::Sender<u64>, entries: u64, is_needed: bool) -> Duration {
-        let began = Instant::now();
-        tokio::join!(pacing.due(is_needed), async { log.send_modify(|last| *last += entries) });
-        pacing.sent(*log.borrow());
-        began.elapsed()
+    impl Leader {
+        /// After so many entries that came `apart`. The follower is not needed.
+        async fn after(entries: u32, apart: Duration) -> Self {
+            let log = watch::Sender::new(0);
+            let is_needed = watch::Sender::new(false);
+            let mut pacing = Pacing::new(log.subscribe(), is_needed.subscribe());
+            for index in 1..=entries.into() {
+                tokio::time::advance(apart).await;
+                log.send_replace(index);
+                pacing.sent(index);
+            }
+            Self { pacing, log, is_needed }
+        }
+
+        /// How much simulated time passes until the next append is due, if an answer and so many entries come while it waits.
+        async fn wait(&mut self, entries: u64, is_needed: bool) -> Duration {
+            let began = Instant::now();
+            self.is_needed.send_replace(false);
+            let meanwhile = async {
+                self.is_needed.send_replace(is_needed);
+                self.log.send_modify(|last| *last += entries);
+            };
+            tokio::join!(self.pacing.due(), meanwhile);
+            self.pacing.sent(*self.log.borrow());
+            began.elapsed()
+        }
     }
 
     #[tokio::test(start_paused = true)]
     async fn nothing_waits_outside_of_a_burst() {
         for (entries, apart) in [(BURST_ENTRIES - 1, Duration::ZERO), (100, MAX_DELAY * 2)] {
-            let (mut pacing, _log) = after(entries, apart).await;
-            assert!(pacing.due(false).now_or_never().is_some());
+            let mut leader = Leader::after(entries, apart).await;
+            assert!(leader.pacing.due().now_or_never().is_some());
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn only_entries_that_no_quorum_needs_wait() {
-        let (mut pacing, log) = after(BURST_ENTRIES, MAX_DELAY).await;
-        assert_eq!(wait(&mut pacing, &log, 2, false).await, MAX_DELAY);
-        assert_eq!(wait(&mut pacing, &log, 1, true).await, Duration::ZERO);
-        assert_eq!(wait(&mut pacing, &log, 2, false).await, MAX_DELAY);
-        log.send_modify(|last| *last += 1_000);
-        assert!(pacing.due(false).now_or_never().is_some(), "it is catching up");
+        let mut leader = Leader::after(BURST_ENTRIES, MAX_DELAY).await;
+        assert_eq!(leader.wait(2, false).await, MAX_DELAY);
+        assert_eq!(leader.wait(1, true).await, Duration::ZERO);
+        assert_eq!(leader.wait(2, false).await, MAX_DELAY);
+        leader.log.send_modify(|last| *last += 1_000);
+        assert!(leader.pacing.due().now_or_never().is_some(), "it is catching up");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_wait_that_saves_nothing_ends_the_burst() {
         for (entries, is_needed) in [(0, true), (1, false)] {
-            let (mut pacing, log) = after(BURST_ENTRIES, MAX_DELAY).await;
-            assert_eq!(wait(&mut pacing, &log, entries, is_needed).await, MAX_DELAY);
-            assert_eq!(wait(&mut pacing, &log, entries, is_needed).await, Duration::ZERO);
+            let mut leader = Leader::after(BURST_ENTRIES, MAX_DELAY).await;
+            assert_eq!(leader.wait(entries, is_needed).await, MAX_DELAY);
+            assert_eq!(leader.wait(entries, is_needed).await, Duration::ZERO);
         }
     }
 }

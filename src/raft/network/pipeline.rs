@@ -26,7 +26,7 @@ use futures_util::{
 use meshstore_api::proto::v1::{AppendRequest, AppendResponse};
 use openraft::{RPCTypes, entry::RaftEntry, network::RPCOption, raft::StreamAppendResult};
 use tokio::{
-    sync::{Semaphore, oneshot},
+    sync::{Semaphore, oneshot, watch},
     time::Instant,
 };
 use tonic::{Code, Response, Streaming};
@@ -79,6 +79,8 @@ struct Pipeline {
     append_state: Arc<AppendState>,
     window: Semaphore,
     in_flight: Mutex<InFlight>,
+    /// Whether the follower's last answer has helped to commit its entries.
+    is_needed: watch::Sender<bool>,
 }
 
 #[derive(Default)]
@@ -87,8 +89,6 @@ struct InFlight {
     sent: VecDeque<SentAppend>,
     /// Whether openraft has an answer that it may not have processed yet. Until it has, no append is made.
     answer_unprocessed: bool,
-    /// Whether the last entries that the follower acknowledged were committed without it.
-    committed_without_it: bool,
     /// The task that waits to make the next append.
     waker: Option<Waker>,
 }
@@ -106,8 +106,7 @@ impl Pipeline {
         pacing: &mut Option<Pacing>,
     ) -> Option<AppendRequest> {
         if let Some(pacing) = pacing {
-            let is_needed = !self.in_flight().committed_without_it;
-            pacing.due(is_needed).await;
+            pacing.due().await;
         }
         let is_learner = self.peers.members().is_learner(self.node);
         let needed_permits = if is_learner { WINDOW } else { 1 };
@@ -220,9 +219,10 @@ async fn open<D>(
         append_state: connection.append_state.clone(),
         window: Semaphore::new(WINDOW as usize),
         in_flight: Mutex::default(),
+        is_needed: watch::Sender::new(true),
     });
     let (open, ended) = oneshot::channel();
-    let pacing = connection.log.as_ref().map(|log| Pacing::new(log.appended_index()));
+    let pacing = connection.log.as_ref().map(|log| Pacing::new(log.appended_index(), pipeline.is_needed.subscribe()));
     let outgoing = stream::unfold((input, pacing, pipeline.clone()), |(mut input, mut pacing, pipeline)| async move {
         let request = pipeline.next(&mut input, &mut pacing).await?;
         Some((request, (input, pacing, pipeline)))
@@ -313,7 +313,10 @@ impl<D> Incoming<'_, D> {
         if let Some(log) = &self.connection.log
             && let Some(last) = last.filter(|_| sent.bytes > 0)
         {
-            self.pipeline.in_flight().committed_without_it = !pacing::is_needed(log, last.index);
+            let is_needed = pacing::is_needed(log, last.index);
+            self.pipeline
+                .is_needed
+                .send_if_modified(|was_needed| std::mem::replace(was_needed, is_needed) != is_needed);
         }
         let fully_accepted = last == sent.last;
         let delivered = !fully_accepted || self.pipeline.try_deliver(last);

@@ -1,7 +1,7 @@
 //! The memtable: recent versions of keys (MVCC), in memory.
 //!
-//! One writer, any number of readers. Each key has a [`Slot`] with its versions. A hash table finds the slot of a key, and a skip
-//! list keeps the slots in key order. Reading or overwriting a key needs only the hash table; the skip list changes only when a
+//! One writer, any number of readers. Each key has a [`Slot`] with its versions. A hash table finds the slot of a key, and a
+//! [B-tree](order) keeps the slots in key order. Reading or overwriting a key needs only the hash table; the tree changes only when a
 //! new key is added. A version is never changed once written, so a reader of revision R always sees the same: of each key the
 //! newest version that is not newer than R.
 //!
@@ -11,11 +11,10 @@
 
 mod dead_ranges;
 pub(crate) mod flush;
+mod order;
 mod scan;
 
 use std::{
-    borrow::Borrow,
-    cmp,
     collections::VecDeque,
     mem,
     ops::{Bound, Range},
@@ -26,14 +25,17 @@ use std::{
 };
 
 use bytes::Bytes;
-use crossbeam_skiplist::SkipMap;
 use hashbrown::HashTable;
 use xxhash_rust::xxh3::xxh3_64;
 
-use self::dead_ranges::DeadRanges;
 pub use self::scan::{Scan, ScanBack};
+use self::{
+    dead_ranges::DeadRanges,
+    order::{KeyOrder, OrderedSlot},
+    scan::Direction,
+};
 
-/// Memory for a key beyond the bytes of the key and its newest value: slot, skip list node, hash table entry and the value's
+/// Memory for a key beyond the bytes of the key and its newest value: slot, entries in tree and hash table, and the value's
 /// `Bytes`.
 const SLOT_OVERHEAD: usize = 232;
 /// Memory for an older version beyond its value, in bytes.
@@ -44,7 +46,6 @@ const INLINE_KEY_BYTES: usize = 38;
 const SHARDS_LOG2: u32 = 6;
 
 /// A key, inline if it is short.
-#[derive(Clone)]
 enum SlotKey {
     Short { len: u8, bytes: [u8; INLINE_KEY_BYTES] },
     Long(Bytes),
@@ -78,32 +79,6 @@ impl SlotKey {
     }
 }
 
-impl Borrow<[u8]> for SlotKey {
-    fn borrow(&self) -> &[u8] {
-        self.as_slice()
-    }
-}
-
-impl Ord for SlotKey {
-    fn cmp(&self, other: &Self) -> cmp::Ordering {
-        self.as_slice().cmp(other.as_slice())
-    }
-}
-
-impl PartialOrd for SlotKey {
-    fn partial_cmp(&self, other: &Self) -> Option<cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl PartialEq for SlotKey {
-    fn eq(&self, other: &Self) -> bool {
-        self.as_slice() == other.as_slice()
-    }
-}
-
-impl Eq for SlotKey {}
-
 struct Version {
     revision: u64,
     value: Option<Bytes>,
@@ -133,13 +108,17 @@ impl Versions {
     }
 }
 
-/// The entry of a key, shared by hash table and skip list.
+/// The entry of a key, shared by hash table and tree.
 struct Slot {
     key: SlotKey,
     versions: Mutex<Versions>,
 }
 
 impl Slot {
+    fn new(key: &[u8], newest: Version) -> Self {
+        Self { key: SlotKey::new(key), versions: Mutex::new(Versions { newest, older: VecDeque::new() }) }
+    }
+
     fn versions(&self) -> MutexGuard<'_, Versions> {
         // A poisoned lock is safe to use: nothing panics while the versions are half changed.
         self.versions.lock().unwrap_or_else(PoisonError::into_inner)
@@ -151,7 +130,13 @@ impl Slot {
 }
 
 /// The hash table from keys to slots, in shards.
-struct SlotTable(Box<[RwLock<HashTable<Arc<Slot>>>]>);
+struct SlotTable(Box<[RwLock<HashTable<HashedSlot>>]>);
+
+/// A slot with the hash of its key, so that a table can grow without looking at its slots.
+struct HashedSlot {
+    hash: u64,
+    slot: Arc<Slot>,
+}
 
 impl Default for SlotTable {
     fn default() -> Self {
@@ -160,7 +145,7 @@ impl Default for SlotTable {
 }
 
 impl SlotTable {
-    fn shard(&self, hash: u64) -> Option<&RwLock<HashTable<Arc<Slot>>>> {
+    fn shard(&self, hash: u64) -> Option<&RwLock<HashTable<HashedSlot>>> {
         // The upper half of the hash chooses the shard; the table inside it uses the other bits.
         self.0.get(usize::try_from(hash >> (u64::BITS / 2)).ok()? % self.0.len())
     }
@@ -168,13 +153,13 @@ impl SlotTable {
     /// Calls `read` with the slot of a key, if there is one.
     fn with_slot<T>(&self, hash: u64, key: &[u8], read: impl FnOnce(&Arc<Slot>) -> T) -> Option<T> {
         let shard = self.shard(hash)?.read().unwrap_or_else(PoisonError::into_inner);
-        shard.find(hash, |slot| slot.key.as_slice() == key).map(read)
+        shard.find(hash, |found| found.hash == hash && found.slot.key.as_slice() == key).map(|found| read(&found.slot))
     }
 
     fn add(&self, hash: u64, slot: Arc<Slot>) {
         if let Some(shard) = self.shard(hash) {
             let mut shard = shard.write().unwrap_or_else(PoisonError::into_inner);
-            shard.insert_unique(hash, slot, |slot| xxh3_64(slot.key.as_slice()));
+            shard.insert_unique(hash, HashedSlot { hash, slot }, |hashed| hashed.hash);
         }
     }
 }
@@ -191,7 +176,7 @@ struct Superseded {
 /// Recent versions of keys.
 #[derive(Default)]
 pub struct Memtable {
-    order: SkipMap<SlotKey, Arc<Slot>>,
+    order: KeyOrder,
     slots: SlotTable,
     /// Ordered by the revisions of the newer versions.
     superseded: Mutex<VecDeque<Superseded>>,
@@ -226,10 +211,8 @@ impl Memtable {
         if let Some(slot) = self.slots.with_slot(hash, &key, Arc::clone) {
             self.supersede(slot, version);
         } else {
-            let slot_key = SlotKey::new(&key);
-            let versions = Versions { newest: version, older: VecDeque::new() };
-            let slot = Arc::new(Slot { key: slot_key.clone(), versions: versions.into() });
-            self.order.insert(slot_key, slot.clone());
+            let slot = Arc::new(Slot::new(&key, version));
+            self.order.add(Arc::clone(&slot));
             self.slots.add(hash, slot);
             self.bytes.fetch_add(key.len() + bytes + SLOT_OVERHEAD, Ordering::Relaxed);
         }
@@ -262,9 +245,10 @@ impl Memtable {
             let newest = &slot.versions().newest;
             newest.value.is_none() && newest.revision <= revision
         };
-        let mut slots = self.order.range::<[u8], _>((Bound::Included(&start[..]), Bound::Excluded(&end[..])));
-        if slots.all(|entry| stays_dead(entry.value())) {
-            dead_ranges.add(start.clone(), end.clone(), revision);
+        let order = self.order.read();
+        let mut slots = order.range(OrderedSlot::probe(&start)..).take_while(|ordered| ordered.key() < &end[..]);
+        if slots.all(|ordered| stays_dead(&ordered.slot)) {
+            dead_ranges.add(start, end.clone(), revision);
         }
     }
 
@@ -332,20 +316,13 @@ impl Memtable {
 
     /// For each key in `start..end` (`None`: to the last key) its newest version up to a revision, in key order, with deletions.
     pub fn scan(&self, start: Bound<&[u8]>, end: Option<&[u8]>, revision: u64) -> Scan<'_> {
-        let next = match start {
-            Bound::Unbounded => self.order.front(),
-            start => self.order.lower_bound::<[u8]>(start),
-        };
-        Scan::new(next, end, revision)
+        Scan::new(&self.order, start, Direction::Ascending { end: end.map(Bytes::copy_from_slice) }, revision)
     }
 
     /// Like [`Memtable::scan`], but in reverse order, from the greatest key on.
     pub fn scan_back(&self, start: &[u8], end: Option<&[u8]>, revision: u64) -> ScanBack<'_> {
-        let next = match end {
-            Some(end) => self.order.upper_bound::<[u8]>(Bound::Excluded(end)),
-            None => self.order.back(),
-        };
-        ScanBack::new(next, start, revision)
+        let from = end.map_or(Bound::Unbounded, Bound::Excluded);
+        Scan::new(&self.order, from, Direction::Descending { start: Bytes::copy_from_slice(start) }, revision)
     }
 
     /// Approximate memory use, in bytes.
@@ -365,12 +342,12 @@ impl Memtable {
 
     /// The number of keys.
     pub fn keys(&self) -> usize {
-        self.order.len()
+        self.order.read().len()
     }
 
     /// Whether nothing was written yet.
     pub fn is_empty(&self) -> bool {
-        self.order.is_empty()
+        self.lowest().is_none()
     }
 
     /// The lowest revision in the table; `None` while it is empty.
@@ -469,7 +446,8 @@ mod tests {
 
     #[test]
     fn short_and_long_keys_stand_in_one_order() {
-        let keys: Vec<String> = (30..48).map(|len| "k".repeat(len)).collect();
+        let keys: Vec<String> =
+            (30..48).flat_map(|len| ["", "\0", "\0\0", "\u{1}"].map(|end| "k".repeat(len) + end)).collect();
         let table = Memtable::default();
         for (revision, key) in (1..).zip(keys.iter().rev()) {
             table.insert(revision, bytes(key), Some(bytes(key)));

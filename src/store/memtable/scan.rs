@@ -1,48 +1,80 @@
 //! Scans of a memtable at one revision, in both directions.
+//!
+//! A scan reads a batch of keys at a time, and holds no lock in between. Keys that are added meanwhile are newer than its revision.
 
-use std::sync::Arc;
+use std::{collections::VecDeque, ops::Bound};
 
 use bytes::Bytes;
-use crossbeam_skiplist::map::Entry;
 
-use super::{Slot, SlotKey};
+use super::order::{KeyOrder, OrderedSlot};
 use crate::{index::engine::Pair, merge::Next};
 
-/// A scan yields a gap after skipping this many keys that have no version at its revision.
-const MAX_SKIPPED_KEYS: usize = 256;
+/// Batches begin small, since many scans want one pair, and grow up to a size that does not hold up the writer.
+const FIRST_BATCH_KEYS: usize = 2;
+const MAX_BATCH_KEYS: usize = 128;
 
-/// An iterator over a key range of a memtable at one revision, in ascending order.
+/// An iterator over a key range of a memtable at one revision.
 pub struct Scan<'a> {
-    next: Option<Entry<'a, SlotKey, Arc<Slot>>>,
-    end: Option<Bytes>,
+    order: &'a KeyOrder,
+    /// Where the next batch begins; `None` after the last one.
+    from: Option<Bound<OrderedSlot>>,
+    direction: Direction,
     revision: u64,
+    batch: VecDeque<Next>,
+    batch_keys: usize,
+}
+
+/// A [`Scan`] in descending order.
+pub type ScanBack<'a> = Scan<'a>;
+
+/// Which way a scan goes, and how far.
+pub(super) enum Direction {
+    /// Up to this key, without it; `None`: to the last key.
+    Ascending { end: Option<Bytes> },
+    /// Down to this key, with it.
+    Descending { start: Bytes },
 }
 
 impl<'a> Scan<'a> {
-    pub(super) fn new(next: Option<Entry<'a, SlotKey, Arc<Slot>>>, end: Option<&[u8]>, revision: u64) -> Self {
-        Self { next, end: end.map(Bytes::copy_from_slice), revision }
+    pub(super) fn new(order: &'a KeyOrder, from: Bound<&[u8]>, direction: Direction, revision: u64) -> Self {
+        let from = Some(from.map(OrderedSlot::probe));
+        Self { order, from, direction, revision, batch: VecDeque::new(), batch_keys: FIRST_BATCH_KEYS }
     }
 
-    /// The next pair, or a gap after so many keys without one.
-    fn advance(&mut self, max_skipped: usize) -> Option<Next> {
-        for skipped in 1.. {
-            let entry = self.next.take()?;
-            let key = entry.key();
-            if self.end.as_ref().is_some_and(|end| key.as_slice() >= &end[..]) {
-                return None;
+    /// The pairs, and a gap for each batch of keys that have no version at the revision.
+    pub(crate) fn with_gaps(mut self) -> impl Iterator<Item = Next> {
+        std::iter::from_fn(move || self.advance())
+    }
+
+    fn advance(&mut self) -> Option<Next> {
+        if self.batch.is_empty() {
+            self.read_batch();
+        }
+        self.batch.pop_front()
+    }
+
+    fn read_batch(&mut self) {
+        let Some(from) = self.from.take() else { return };
+        let order = self.order.read();
+        let slots: &mut dyn Iterator<Item = &OrderedSlot> = match &self.direction {
+            Direction::Ascending { end } => &mut order
+                .range((from, Bound::Unbounded))
+                .take_while(move |slot| end.as_ref().is_none_or(|end| slot.key() < &end[..])),
+            Direction::Descending { start } => {
+                &mut order.range((Bound::Unbounded, from)).rev().take_while(move |slot| slot.key() >= &start[..])
             }
-            let next = next_of(&entry, self.revision, skipped >= max_skipped);
-            self.next = entry.next();
-            if next.is_some() {
-                return next;
+        };
+        for (count, ordered) in (1..=self.batch_keys).zip(slots) {
+            let slot = &ordered.slot;
+            self.batch.extend(slot.at(self.revision).map(|value| Next::Pair((slot.key.to_bytes(), value))));
+            if count == self.batch_keys {
+                self.from = Some(Bound::Excluded(ordered.clone()));
+                if self.batch.is_empty() {
+                    self.batch.push_back(Next::Gap(slot.key.to_bytes()));
+                }
             }
         }
-        None
-    }
-
-    /// The pairs, and a gap wherever many keys have none.
-    pub(crate) fn with_gaps(mut self) -> impl Iterator<Item = Next> {
-        std::iter::from_fn(move || self.advance(MAX_SKIPPED_KEYS))
+        self.batch_keys = (2 * self.batch_keys).min(MAX_BATCH_KEYS);
     }
 }
 
@@ -50,59 +82,10 @@ impl Iterator for Scan<'_> {
     type Item = Pair;
 
     fn next(&mut self) -> Option<Pair> {
-        match self.advance(usize::MAX)? {
-            Next::Pair(pair) => Some(pair),
-            Next::Gap(_) => None,
-        }
-    }
-}
-
-/// The pair of an entry at a revision. If it has none: a gap, if one is wanted.
-fn next_of(entry: &Entry<'_, SlotKey, Arc<Slot>>, revision: u64, gap: bool) -> Option<Next> {
-    match entry.value().at(revision) {
-        Some(value) => Some(Next::Pair((entry.key().to_bytes(), value))),
-        None => gap.then(|| Next::Gap(entry.key().to_bytes())),
-    }
-}
-
-/// An iterator over a key range of a memtable at one revision, in descending order.
-pub struct ScanBack<'a> {
-    next: Option<Entry<'a, SlotKey, Arc<Slot>>>,
-    start: Bytes,
-    revision: u64,
-}
-
-impl<'a> ScanBack<'a> {
-    pub(super) fn new(next: Option<Entry<'a, SlotKey, Arc<Slot>>>, start: &[u8], revision: u64) -> Self {
-        Self { next, start: Bytes::copy_from_slice(start), revision }
-    }
-
-    /// The next pair, or a gap after so many keys without one.
-    fn advance(&mut self, max_skipped: usize) -> Option<Next> {
-        for skipped in 1.. {
-            let entry = self.next.take().filter(|entry| entry.key().as_slice() >= &self.start[..])?;
-            let next = next_of(&entry, self.revision, skipped >= max_skipped);
-            self.next = entry.prev();
-            if next.is_some() {
-                return next;
+        loop {
+            if let Next::Pair(pair) = self.advance()? {
+                return Some(pair);
             }
-        }
-        None
-    }
-
-    /// The pairs, and a gap wherever many keys have none.
-    pub(crate) fn with_gaps(mut self) -> impl Iterator<Item = Next> {
-        std::iter::from_fn(move || self.advance(MAX_SKIPPED_KEYS))
-    }
-}
-
-impl Iterator for ScanBack<'_> {
-    type Item = Pair;
-
-    fn next(&mut self) -> Option<Pair> {
-        match self.advance(usize::MAX)? {
-            Next::Pair(pair) => Some(pair),
-            Next::Gap(_) => None,
         }
     }
 }

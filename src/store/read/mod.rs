@@ -1,11 +1,12 @@
 //! Snapshot reads (MVCC): reads at one revision.
 //!
-//! A reader takes one set of [`Tables`] and needs no lock. It looks at the memtables, where it skips versions that are newer than
+//! A reader takes one set of [`Tables`], which nothing changes under it. It looks at the memtables, where it skips versions that are newer than
 //! its revision, and then at the files, which never change and are no newer than its revision. The first that has the key
 //! decides. Ranges are merged from all of them.
 //!
 //! Filters tell which is the newest file that may have a key. If the [index](crate::index) holds that key's keyspace and has caught
-//! up with that file, it is asked instead of the files.
+//! up with that file, a view asks it instead of the files. The writer never does: what it decides on every node depends on the files
+//! alone, and their blocks are quicker to read.
 
 pub(crate) mod open_views;
 pub(crate) mod tables;
@@ -38,7 +39,9 @@ pub(crate) fn get(tables: &Tables, key: &[u8], revision: u64) -> Result<Option<B
     let hash = KeyHash::of(key);
     for file in open_files(tables)?.newest_first() {
         let Some(block) = file.sorted.block_of(key, hash) else { continue };
-        if let Some(value) = tables.index_value(key, file) {
+        if revision != LATEST
+            && let Some(value) = tables.index_value(key, file)
+        {
             return Ok(Some(value));
         }
         if let Some(version) = file.sorted.get_from(block, key)? {

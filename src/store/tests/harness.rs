@@ -269,7 +269,13 @@ impl Bench {
 
     /// Checks that the latest content equals the model.
     pub fn check_latest(&self) {
-        assert_eq!(latest(&self.store), self.model.at(self.model.revision));
+        let expected = self.model.at(self.model.revision);
+        assert!(latest(&self.store) == expected, "the content differs from the model");
+        // Only views ask the index.
+        let view = self.store.view(self.model.revision).unwrap();
+        for (key, value) in &expected {
+            assert_eq!(view.get(key).unwrap().as_ref(), Some(value));
+        }
     }
 
     /// Checks that a view of this revision equals the model.

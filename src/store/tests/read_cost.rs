@@ -33,8 +33,9 @@ fn fill(bench: &mut Bench, key: fn(u32) -> Bytes) {
 }
 
 fn get_all(bench: &Bench, key: fn(u32) -> Bytes, first: u32) {
+    let view = bench.store.view(bench.model.revision).unwrap();
     for number in (first..KEYS).step_by(2) {
-        assert_eq!(bench.store.get_latest(&key(number)).unwrap().is_some(), number % 2 == 0, "{number}");
+        assert_eq!(view.get(&key(number)).unwrap().is_some(), number % 2 == 0, "{number}");
     }
 }
 
@@ -70,10 +71,14 @@ fn the_index_answers_for_its_keyspaces_once_it_has_caught_up() {
     bench.put(4, "newer");
     bench.freeze();
     bench.run(FLUSHER);
-    let get = |bench: &Bench| assert_eq!(bench.store.get_latest(&key(4)).unwrap(), Some(value("newer")));
+    let get = |bench: &Bench| {
+        let view = bench.store.view(bench.model.revision).unwrap();
+        assert_eq!(view.get(&key(4)).unwrap(), Some(value("newer")));
+    };
     assert_eq!(reads_of(&disk, || get(&bench)), 1);
     bench.run(MERGER);
     assert_eq!(reads_of(&disk, || get(&bench)), 0);
+    assert_eq!(reads_of(&disk, || assert!(bench.store.get_latest(&key(4)).unwrap().is_some())), 1, "not the writer");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use meshstore_api::{
         transaction::{ScopeSettings, Transaction},
     },
 };
-use meshstore_core::Base;
+use meshstore_core::{Base, State};
 use meshstore_test_support::state_machine::*;
 
 #[test]
@@ -211,8 +211,10 @@ fn a_deletion_reads_its_record_and_its_referrers_once() {
     let mut store = Store::new();
     store.done(vec![put(&key("a"), "")]);
     let proposals = vec![store.proposal(Action::Transact(Transaction::blind(vec![delete(&key("a"))])))];
-    let mut base = Counting { pairs: &mut store.pairs, gets: Cell::new(0), ranges: Cell::new(0) };
-    store.state.apply(&mut base, &Batch { log_time_ms: 0, wall_ms: 0, proposals }).unwrap();
+    let mut pairs = store.pairs.clone();
+    let mut base = Counting { pairs: &mut pairs, gets: Cell::new(0), ranges: Cell::new(0) };
+    let mut state = State::from_meta(store.state.meta().clone());
+    state.apply(&mut base, &Batch { log_time_ms: 0, wall_ms: 0, proposals }).unwrap();
     assert_eq!((base.gets.get(), base.ranges.get()), (1, 1));
-    assert_eq!(store.pairs.get(key("a").as_bytes()).unwrap(), None);
+    assert_eq!(pairs.get(key("a").as_bytes()).unwrap(), None);
 }

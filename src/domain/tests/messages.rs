@@ -379,6 +379,18 @@ fn messages_are_not_read_for_their_age_before_one_can_be_too_old() {
 }
 
 #[test]
+fn many_small_mailboxes_take_few_steps() {
+    let mut store = Store::new();
+    rule(&mut store, "", None, Some(5));
+    (0..1_000).for_each(|mailbox| fill(&mut store, &mailbox.to_string(), [0]));
+    let view = || Ok(View::new(store.state.meta().revision, Box::new(Frozen(store.pairs.clone()))));
+    let context = SweepContext { view: &view, wall_ms: store.wall_ms, account: &|scope| store.account(scope) };
+    let mut trim = Trim::default();
+    let steps = std::iter::repeat_with(|| trim.step(&context).unwrap()).take_while(|step| matches!(step, Step::Next));
+    assert!((2..10).contains(&steps.count()));
+}
+
+#[test]
 fn a_message_that_no_pass_has_seen_goes_in_time_even_if_the_clock_was_set_back() {
     let mut store = Store::new();
     let mut trim = Trim::default();

@@ -45,6 +45,8 @@ use crate::{
 const PAUSE_MS: u64 = 1_000;
 /// The pause is a millisecond longer for each so many entries that were read.
 const ENTRIES_PER_PAUSE_MS: u64 = 20;
+/// Finding and opening a mailbox costs about as much as reading so many entries.
+const ENTRIES_PER_MAILBOX: u64 = 4;
 /// How many index entries a step reads if it does not need the records.
 const ENTRIES_PER_STEP: usize = 1_000;
 /// How many index entries a step reads if it also reads their records.
@@ -239,11 +241,25 @@ impl Pass {
         self.rules.values().map(stay_ms).min().unwrap_or(u64::MAX)
     }
 
-    /// The next step; `None` if the pass is complete.
+    /// The next step; `None` if the pass is complete. A step gets a thread of its own, so it takes many small mailboxes at once.
     fn step(&mut self, context: &SweepContext<'_>) -> Result<Option<Step>> {
+        let enough = self.examined + ENTRIES_PER_STEP as u64;
+        loop {
+            let step = self.advance(context)?;
+            let goes_on = matches!(step, Some(Step::Next)) && self.examined < enough;
+            // Trimming takes its own steps, each in a new view.
+            if !goes_on || self.mailbox.as_ref().is_some_and(|mailbox| mailbox.excess.is_some()) {
+                return Ok(step);
+            }
+        }
+    }
+
+    /// Opens the next mailbox, or examines a part of the open one.
+    fn advance(&mut self, context: &SweepContext<'_>) -> Result<Option<Step>> {
         let Some(mailbox) = &mut self.mailbox else {
             self.mailbox = self.next_mailbox((context.view)()?, context.wall_ms)?;
             let Some(mailbox) = &mut self.mailbox else { return Ok(None) };
+            self.examined += ENTRIES_PER_MAILBOX;
             mailbox.queue = self.earlier_queues.remove(&mailbox.name).unwrap_or_default();
             if let Some(oldest_ms) = self.earlier_oldest_ms.remove(&mailbox.name) {
                 mailbox.recall_oldest(oldest_ms);

@@ -55,6 +55,7 @@ impl Etcd {
         let watch_stream = WatchStream {
             watcher,
             followed_scope: None,
+            searched_until: 0,
             node: Arc::clone(&self.node),
             state: self.state.clone(),
             empty_view: self.node.empty_view(),
@@ -91,6 +92,8 @@ struct WatchStream {
     /// Follows at least the keys of all watches, in `followed_scope`.
     watcher: Watcher,
     followed_scope: Option<ScopeId>,
+    /// Where the last search for changes has ended. Up to there the keys are in `followed_scope`.
+    searched_until: u64,
     /// A view without records, to which faults are reported.
     empty_view: View,
     reader: Reader,
@@ -178,7 +181,7 @@ impl WatchStream {
         // The next step meets an error again, and reports it.
         if self.is_scope_checked
             && let Some(position) = self.watches.position()
-            && let Ok(batch) = self.watcher.changes_after(position)
+            && let Ok(batch) = self.watcher.changes_after(position.min(self.searched_until))
         {
             self.watches.advance(batch.until);
         }
@@ -210,7 +213,8 @@ impl WatchStream {
             self.watcher.follow_only(self.watches.interests(scope));
             self.followed_scope = scope;
         }
-        let position = self.watches.position().unwrap_or(view.revision());
+        // A watch may begin after the view. A search from there could miss that the keys move to another scope in between.
+        let position = self.watches.position().unwrap_or(u64::MAX).min(view.revision());
         let batch = match self.changes_after(&view, position) {
             Err(Error::NoLongerCovered { oldest, .. }) => {
                 // A position from before a restored backup is older than all that is kept, whatever its number.
@@ -220,6 +224,7 @@ impl WatchStream {
             }
             batch => batch?,
         };
+        self.searched_until = batch.until;
         self.watches.advance(batch.until);
         if let Some(group) = batch.group {
             let commit = group.commits().partition_point(|commit| commit.revision <= batch.until);

@@ -319,17 +319,21 @@ impl Consensus {
 
     /// Resolves when [`Consensus::leadership`] may have changed, which an entry alone never causes; an error when Raft has stopped.
     pub async fn leadership_changed(&self, watch: &mut LeadershipWatch) -> Result<(), Fault> {
-        watch.role.changed().await.map_err(|_| Fault::new("Raft has stopped"))?;
+        if !watch.has_change {
+            watch.role.changed().await.map_err(|_| Fault::new("Raft has stopped"))?;
+            watch.has_change = true;
+        }
         // openraft updates the metrics from which the leadership is read a moment later.
         while !watch.is_caught_up() {
             self.changed(&mut watch.all).await?;
         }
+        watch.has_change = false;
         Ok(())
     }
 
     /// A watch for [`Consensus::leadership_changed`].
     pub fn watch_leadership(&self) -> LeadershipWatch {
-        LeadershipWatch { role: self.raft.server_metrics(), all: self.watch() }
+        LeadershipWatch { role: self.raft.server_metrics(), all: self.watch(), has_change: false }
     }
 
     /// Errors: Raft has stopped, and why.
@@ -444,6 +448,8 @@ pub struct MetricsWatch(openraft::type_config::alias::WatchReceiverOf<TypeConfig
 pub struct LeadershipWatch {
     role: openraft::type_config::alias::WatchReceiverOf<TypeConfig, openraft::metrics::RaftServerMetrics<TypeConfig>>,
     all: MetricsWatch,
+    /// Whether a change was seen but not reported yet, so that a wait that is cancelled does not lose it.
+    has_change: bool,
 }
 
 impl LeadershipWatch {

@@ -166,7 +166,7 @@ impl Shared {
     fn unpin(&self) -> Vec<Arc<Tables>> {
         let mut views = self.views();
         let mut unpinned = views.take_unused();
-        let bound = self.options.undo_bytes.saturating_add(self.options.flush_bytes);
+        let bound = self.options.undo_bytes.saturating_add(self.options.full_memtable_bytes());
         while views.pinned_bytes() > bound
             && let Some(tables) = views.end_oldest(|tables| tables.memtable_bytes() > 0)
         {

@@ -106,6 +106,11 @@ impl Options {
         }
     }
 
+    /// Size of a memtable that is due to be frozen, with its superseded versions.
+    pub(crate) fn full_memtable_bytes(&self) -> usize {
+        self.flush_bytes.saturating_add(self.flush_bytes / SUPERSEDED_DIVISOR)
+    }
+
     pub(crate) fn index_cache_bytes(&self) -> u64 {
         self.cache_bytes / INDEX_CACHE_DIVISOR
     }

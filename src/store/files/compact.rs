@@ -6,7 +6,8 @@
 //! together. So a store that is flushed often but changes little does not rewrite its base again and again. Such a join may
 //! interrupt the long work on a base, during which runs would pile up otherwise.
 //!
-//! Files with large blocks, as snapshots and backups have them, are rewritten at once.
+//! Files with large blocks, as snapshots and backups have them, are rewritten at once. They grow then, since small blocks compress
+//! less.
 //!
 //! A compaction begins only if its result fits on the disk. If that room is taken by others meanwhile, it is given up and starts
 //! again when there is room.
@@ -31,6 +32,8 @@ use crate::{
 
 /// A byte of garbage counts as this many bytes of runs: a base is rewritten when half of it is garbage.
 const GARBAGE_WEIGHT: u64 = 2;
+/// A file with large blocks is first assumed to grow by this factor when it is rewritten.
+const COARSE_GROWTH: u64 = 2;
 
 /// Whether everything should become a new base, given the sizes of the base, of the runs, and of the garbage in all of them.
 fn base_is_due(base: u64, runs: &[u64], garbage: u64, min_bytes: u64, max_runs: usize) -> bool {
@@ -55,12 +58,16 @@ fn runs_to_join(runs: &[u64], max_runs: usize) -> usize {
     runs.len()
 }
 
-/// An estimate of the space that a new base would free: pairs of dropped scopes, and an average pair for each tombstone.
+/// An estimate of the space that a new base would free: the pairs of dropped scopes, and for each tombstone an average pair of its
+/// scope.
 fn garbage_bytes(set: &FileSet, integrity_check: &dyn Audit) -> u64 {
-    let total = |of: &dyn Fn(&StoredFile) -> u64| set.newest_first().map(|file| of(file)).sum::<u64>();
-    let pair_bytes = total(&|file| file.bytes) / total(&|file| file.map().pairs).max(1);
-    let dropped = total(&|file| file.map().bytes_of(|key| !integrity_check.is_live(key)));
-    dropped + total(&|file| file.map().deletions) * pair_bytes
+    let raw_garbage = set.scopes().map(|scope| match integrity_check.is_live(&scope.prefix) {
+        true => scope.raw_bytes / scope.pairs.max(1) * scope.deletions.min(scope.pairs),
+        false => scope.raw_bytes,
+    });
+    let file_bytes: u64 = set.newest_first().map(|file| file.bytes).sum();
+    let compressed = u128::from(raw_garbage.sum::<u64>()) * u128::from(file_bytes) / u128::from(set.raw_bytes().max(1));
+    u64::try_from(compressed).unwrap_or(u64::MAX)
 }
 
 /// The worker that compacts data files. It also runs the [`Scrub`] of a store that serves already.
@@ -69,6 +76,8 @@ pub(crate) struct Compactor {
     scrub: Option<BackgroundScrub>,
     /// The last one is worked on. One before it is a base that it has interrupted.
     compactions: Vec<Compaction>,
+    /// Doubles whenever a rewrite runs out of room, so that it does not fill the disk again and again.
+    coarse_growth: u64,
     _exit: WorkerExitGuard,
 }
 
@@ -96,7 +105,7 @@ struct Compaction {
 impl Compactor {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
         let _exit = WorkerExitGuard(shared.clone());
-        Self { shared, scrub: None, compactions: Vec::new(), _exit }
+        Self { shared, scrub: None, compactions: Vec::new(), coarse_growth: COARSE_GROWTH, _exit }
     }
 
     /// Has all files scrubbed in the background.
@@ -170,7 +179,11 @@ impl Compactor {
     /// Begins to join files, which are given newest first. False if the disk has no room for a copy of them.
     fn begin(&mut self, kind: FileKind, inputs: Vec<Arc<StoredFile>>, older: FileSet) -> Result<bool, Fault> {
         let Shared { files, options, auditor, .. } = &*self.shared;
-        let bytes: u64 = inputs.iter().map(|file| file.bytes).sum();
+        let rewritten_bytes = |file: &Arc<StoredFile>| match file.map().is_coarse {
+            true => file.bytes.saturating_mul(self.coarse_growth).min(file.map().raw_bytes).max(file.bytes),
+            false => file.bytes,
+        };
+        let bytes: u64 = inputs.iter().map(rewritten_bytes).sum();
         if files.free_bytes()? < bytes.saturating_add(options.floor_bytes) {
             return Ok(false);
         }
@@ -243,6 +256,7 @@ impl Compactor {
             Err(fault) if fault.is_full() => {
                 tracing::info!(%fault, "a compaction was abandoned");
                 self.compactions.clear();
+                self.coarse_growth = self.coarse_growth.saturating_mul(2);
                 Step::WaitFor(DISK_FULL_RETRY)
             }
             next => next?,

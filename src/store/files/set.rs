@@ -1,10 +1,10 @@
 //! The data files of a store at one moment: one base, and the runs on top of it.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
     disposable::Disposable,
-    format::{KeyHash, MAPPED_BYTES, Map, SortedFile},
+    format::{KeyHash, MAPPED_BYTES, Map, ScopeSize, SortedFile},
 };
 use crate::checkpoint::Checkpoint;
 
@@ -72,6 +72,19 @@ impl FileSet {
     pub(crate) fn may_have(&self, key: &[u8]) -> bool {
         let hash = KeyHash::of(key);
         self.newest_first().any(|file| file.sorted.block_of(key, hash).is_some())
+    }
+
+    /// What each scope has in all files together.
+    pub(crate) fn scopes(&self) -> impl Iterator<Item = ScopeSize> {
+        let mut totals = BTreeMap::new();
+        for scope in self.newest_first().flat_map(|file| &file.map().scopes) {
+            let empty = || ScopeSize { prefix: scope.prefix.clone(), ..ScopeSize::default() };
+            let total = totals.entry(&scope.prefix).or_insert_with(empty);
+            total.pairs += scope.pairs;
+            total.raw_bytes += scope.raw_bytes;
+            total.deletions += scope.deletions;
+        }
+        totals.into_values()
     }
 
     /// Size of all pairs before compression.

@@ -230,10 +230,9 @@ impl Current {
     }
 }
 
-/// An estimate of the size of the pairs that belong into the index, before compression.
+/// Size of the pairs that belong into the index, before compression.
 fn resident_bytes(set: &FileSet) -> u64 {
-    let ratio = |raw: u64, compressed: u64| raw.div_ceil(compressed.max(1));
-    set.newest_first().map(|file| file.map().bytes_of(is_resident) * ratio(file.map().raw_bytes, file.bytes)).sum()
+    set.scopes().filter(|scope| is_resident(&scope.prefix)).map(|scope| scope.raw_bytes).sum()
 }
 
 impl Worker for Merger {

@@ -125,7 +125,7 @@ impl Replacement {
         // Writing the manifest also syncs the directory, and with it the name of the base.
         Manifest { cluster, next_number: BASE_NUMBER + 1, base, ..Manifest::default() }.write(disk, &self.new)?;
         let Self { disk, directory, new, .. } = self;
-        Ok(Prepared { disk, directory, new, checkpoint, pairs: map.pairs })
+        Ok(Prepared { disk, directory, new, checkpoint, pairs: map.pairs() })
     }
 }
 

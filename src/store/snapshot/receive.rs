@@ -128,7 +128,7 @@ impl Received {
 
     /// How many pairs it holds.
     pub fn pairs(&self) -> u64 {
-        self.file.map.pairs
+        self.file.map.pairs()
     }
 
     /// Switches the manifest to the received base.

@@ -1,4 +1,4 @@
-//! A store whose disk has no space for an index.
+//! A store whose disk has no space for an index, or for a rewrite of its files.
 
 use std::{
     fs, io,
@@ -9,11 +9,15 @@ use std::{
     },
 };
 
-use meshstore_platform::disk::{Disk, File, OpenMode, RealDisk};
+use meshstore_platform::{
+    Step,
+    disk::{Disk, File, OpenMode, RealDisk},
+};
 
 use super::{
-    harness::{Bench, Model, key, value},
+    harness::{Bench, COMPACTOR, Model, key, value},
     index::StoreDirectory,
+    snapshot::{bytes_of, receive},
 };
 
 /// The real disk, which reports so many bytes as free.
@@ -100,4 +104,23 @@ fn the_index_gives_up_its_room_until_there_is_enough() {
     free.store(200 << 20, SeqCst);
     fill(&mut bench, 3);
     place.check_index(&bench.close().unwrap());
+}
+
+#[test]
+fn a_rewrite_that_has_run_out_of_room_waits_for_more() {
+    let mut place = StoreDirectory::new();
+    place.options.floor_bytes = 1 << 20;
+    let free = Arc::new(AtomicU64::new(100 << 20));
+    let mut bench =
+        Bench::open(Arc::new(WithFreeBytes(free.clone())), place.options.clone(), Model::default()).unwrap();
+    bench.write((0..20_000).map(|number| (key(number), Some(value("x".repeat(500))))));
+    bench.flush().unwrap();
+    let received = receive(&bench.store, &bytes_of(&bench.store.snapshot().unwrap())).unwrap();
+    bench.store.install(bench.store.build(received).unwrap());
+    let coarse_bytes = bench.store.status().base_bytes;
+    let mut goes_on_with = |copies: u64| {
+        free.store(place.options.floor_bytes + copies * coarse_bytes - 1, SeqCst);
+        bench.step(COMPACTOR).unwrap() == Step::Again
+    };
+    assert_eq!([2, 3, 0, 3, 5].map(&mut goes_on_with), [false, true, false, false, true]);
 }

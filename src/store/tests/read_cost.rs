@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meshstore_store::{EngineKind, Options};
 use meshstore_test_support::sim_disk::SimDisk;
+use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::{
     harness::{Bench, COMPACTOR, FLUSHER, MERGER, Model, key, options, unindexed_key, value},
@@ -154,4 +155,22 @@ fn runs_are_joined_while_a_base_is_written() {
     bench.settle().unwrap();
     assert!(bench.store.status().base_bytes > 0);
     bench.check_latest();
+}
+
+#[test]
+fn deletions_count_as_garbage_by_the_size_of_their_own_scope() {
+    let options = Options { compact_bytes: 1, ..options("/data/store", EngineKind::Memory) };
+    let mut bench = Bench::open(Arc::new(SimDisk::new(1)), options, Model::default()).unwrap();
+    let mut rng = StdRng::seed_from_u64(1);
+    let mut large = || Bytes::copy_from_slice(&rng.random::<[u8; 20_000]>());
+    bench.write((0..100).map(|number| (unindexed_key(number), Some(large()))));
+    bench.flush().unwrap();
+    for small in [Some(value("small")), None] {
+        bench.write((0..1_000).map(|number| (key(number), small.clone())));
+        bench.flush().unwrap();
+    }
+    assert_eq!(bench.store.status().runs, 2, "a new base would free little");
+    bench.write((0..60).map(|number| (unindexed_key(number), None)));
+    bench.flush().unwrap();
+    assert_eq!(bench.store.status().runs, 0);
 }

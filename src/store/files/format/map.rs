@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use meshstore_api::error::Fault;
+use meshstore_api::{error::Fault, model::key::PREFIX_BYTES};
 use meshstore_platform::{Disk, disk::OpenMode};
 use serde::{Deserialize, Serialize};
 
@@ -38,13 +38,23 @@ pub(crate) struct Map {
     /// All but the last have [`SECTION_BLOCKS`] blocks.
     sections: Vec<Section>,
     last_key: Bytes,
-    /// Pairs with a value.
-    pub(crate) pairs: u64,
-    pub(crate) deletions: u64,
+    /// What each scope has in the file, in order.
+    pub(crate) scopes: Vec<ScopeSize>,
     /// Size of all pairs before compression.
     pub(crate) raw_bytes: u64,
     /// Whether the file has blocks that are too large for random reads, as snapshots and backups do.
     pub(crate) is_coarse: bool,
+}
+
+/// The pairs of one scope in a file. Frozen: version 2 of the map.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct ScopeSize {
+    /// The beginning of its keys.
+    pub(crate) prefix: Bytes,
+    /// Pairs with a value, and their size before compression.
+    pub(crate) pairs: u64,
+    pub(crate) raw_bytes: u64,
+    pub(crate) deletions: u64,
 }
 
 /// Consecutive blocks. Frozen: version 2 of the map.
@@ -126,11 +136,9 @@ impl Map {
         number * SECTION_BLOCKS + section.blocks.partition_point(|block| is_before(section.first_key_of(block)))
     }
 
-    /// An estimate of the space that some keys take in the file: the size of the blocks that begin with one of them.
-    pub(crate) fn bytes_of(&self, selects: impl Fn(&[u8]) -> bool) -> u64 {
-        let blocks = self.sections.iter().flat_map(|section| section.blocks.iter().map(move |block| (section, block)));
-        let selected = blocks.filter(|(section, block)| selects(section.first_key_of(block)));
-        selected.map(|(_, block)| u64::from(block.bytes)).sum()
+    /// The number of pairs with a value.
+    pub(crate) fn pairs(&self) -> u64 {
+        self.scopes.iter().map(|scope| scope.pairs).sum()
     }
 }
 
@@ -221,10 +229,7 @@ impl MapBuilder {
         let mut last_key = first.key;
         for pair in RawPair::all_of(pairs) {
             self.hashes.push(KeyHash::of(pair.key));
-            match pair.value {
-                Some(_) => self.map.pairs += 1,
-                None => self.map.deletions += 1,
-            }
+            self.count(&pair);
             last_key = pair.key;
         }
         self.map.last_key = Bytes::copy_from_slice(last_key);
@@ -232,6 +237,21 @@ impl MapBuilder {
         self.map.is_coarse |= !is_single && pairs.len() >= COARSE_BLOCK_BYTES;
         if self.blocks.len() == SECTION_BLOCKS {
             self.close_section();
+        }
+    }
+
+    fn count(&mut self, pair: &RawPair<'_>) {
+        let prefix = pair.key.get(..PREFIX_BYTES).unwrap_or_default();
+        let scopes = &mut self.map.scopes;
+        if scopes.last().is_none_or(|scope| scope.prefix != prefix) {
+            scopes.push(ScopeSize { prefix: Bytes::copy_from_slice(prefix), ..ScopeSize::default() });
+        }
+        let Some(scope) = scopes.last_mut() else { return };
+        if pair.value.is_some() {
+            scope.pairs += 1;
+            scope.raw_bytes += pair.bytes as u64;
+        } else {
+            scope.deletions += 1;
         }
     }
 
@@ -269,6 +289,6 @@ mod tests {
         assert_eq!(front, [1, 2, b'a', b'c', 2, 40, 50, 0, 1, 0, 90, 30, 1, 2, 1, 64]);
         let set_bits: Vec<usize> = (0..512).filter(|bit| filter[bit / 8] & (1 << (bit % 8)) != 0).collect();
         assert_eq!(set_bits, [1, 27, 32, 48, 63, 91, 105, 184, 196, 205, 282, 283, 351, 407, 452, 455, 471, 498]);
-        assert_eq!(back, [1, b'c', 2, 1, 28, 0]);
+        assert_eq!(back, [1, b'c', 1, 0, 2, 19, 1, 28, 0]);
     }
 }

@@ -23,7 +23,7 @@ use std::cell::RefCell;
 pub(crate) use block::BlockCache;
 use bytes::Bytes;
 pub(crate) use filter::KeyHash;
-pub(crate) use map::{MAPPED_BYTES, Map};
+pub(crate) use map::{MAPPED_BYTES, Map, ScopeSize};
 use meshstore_api::{error::Fault, model::Position};
 pub use read::Reader;
 use serde::{Deserialize, Serialize};

@@ -416,8 +416,8 @@ fn a_receiver_that_takes_the_oldest_does_not_hold_up_the_trimming() {
     let mut trim = Trim::default();
     fill(&mut store, "t", 0..20);
     rule(&mut store, "t", None, Some(10));
-    // The pass begins, opens the mailbox, and counts its messages.
-    for _ in 0..3 {
+    // The pass begins, and counts the messages.
+    for _ in 0..2 {
         let sight = SweepContext { view: &|| Ok(view(&store)), wall_ms: 0, account: &|scope| store.account(scope) };
         assert_eq!(trim.step(&sight).unwrap(), Step::Next);
     }
@@ -437,8 +437,8 @@ fn no_more_go_than_were_too_many() {
         let account = |scope| store.account(scope);
         trim.step(&SweepContext { view: &|| Ok(view(store)), wall_ms: 0, account: &account }).unwrap()
     };
-    // The pass begins, opens the mailbox, and counts its messages.
-    for _ in 0..3 {
+    // The pass begins, and counts the messages.
+    for _ in 0..2 {
         assert_eq!(step(&store, &mut trim), Step::Next);
     }
     for timestamp in 10..19 {

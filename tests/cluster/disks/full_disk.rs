@@ -65,10 +65,11 @@ impl Mount {
     /// Fills the disk until only `mib` MiB are free.
     pub fn leave(&self, mib: u64) {
         let file = File::options().create(true).append(true).open(self.ballast()).unwrap();
-        let length = file.metadata().unwrap().len();
-        let more = self.free_mib().checked_sub(mib).expect("so much is free");
-        fallocate(&file, FallocateFlags::empty(), length, more << 20).unwrap();
-        assert!(self.free_mib() <= mib + 1, "{} MiB are free", self.free_mib());
+        assert!(self.free_mib() >= mib, "only {} MiB are free", self.free_mib());
+        // A node that runs short removes its index at once, which frees some more.
+        while let more @ 1.. = self.free_mib().saturating_sub(mib) {
+            fallocate(&file, FallocateFlags::empty(), file.metadata().unwrap().len(), more << 20).unwrap();
+        }
     }
 
     /// Fills the disk completely.

@@ -7,7 +7,7 @@ use std::{
     os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use meshstore::{Client, client::Status};
@@ -18,6 +18,9 @@ use meshstore_test_support::{
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{tools::must, volume::Volume};
+
+/// How long strace may take to detach.
+const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node, whether it runs or not.
 pub struct Node {
@@ -216,6 +219,12 @@ impl Node {
         if let Some(mut tracer) = self.tracer.take() {
             // On SIGTERM, strace detaches from the process cleanly.
             let _ = kill_process(Pid::from_child(&tracer), Signal::TERM);
+            let until = Instant::now() + DETACH_TIMEOUT;
+            while tracer.try_wait().unwrap().is_none() && Instant::now() < until {
+                std::thread::sleep(Duration::from_millis(5));
+            }
+            // If the process is just dying, strace 6.1 waits for ever for its main thread, and nobody can reap it meanwhile.
+            let _ = tracer.kill();
             tracer.wait().unwrap();
         }
     }

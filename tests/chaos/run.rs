@@ -187,6 +187,10 @@ async fn torment(plan: &Plan, world: &mut World, begin_ns: u64) -> Vec<Fault> {
             world.watch();
             let from_ns = now_ns();
             let what = nemesis.inject(world).await;
+            // A run that hangs writes no report.
+            if plan.injects_all {
+                println!("{what}");
+            }
             faults.push(Fault { name: nemesis.name(), what, from_ns, until_ns: from_ns });
         }
         tokio::time::sleep(Duration::from_millis(world.rng.random_range(hold.clone()))).await;

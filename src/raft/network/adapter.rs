@@ -28,7 +28,7 @@ use tonic::{Response, Status};
 
 use super::{
     heartbeat,
-    peers::{Client, InstallGuard, Lane, Peers, status_text, suggests_broken_connection},
+    peers::{Client, InstallGuard, Lane, Peers, status_text},
     pipeline::{self, Answers, SentAppend},
     snapshot::{Outgoing, STALL_TIMEOUT, SnapshotSource},
 };
@@ -117,6 +117,7 @@ pub struct PeerConnection<D> {
     pub(super) append_lane: Lane,
     /// This node's log, if appends are [paced](super::pacing) by it.
     pub(super) log: Option<Log>,
+    /// Clients on the pool's connections. After a failed call the pool is asked again, since it may have replaced one.
     clients: BTreeMap<Lane, Client>,
     /// The number of the last snapshot transfer.
     transfer: u64,
@@ -180,7 +181,7 @@ impl<D> PeerConnection<D> {
         Ok(client)
     }
 
-    pub(super) fn timeout(&self, action: RPCTypes, timeout: Duration) -> Timeout<TypeConfig> {
+    fn timeout(&self, action: RPCTypes, timeout: Duration) -> Timeout<TypeConfig> {
         Timeout { action, id: self.peers.identity().node(), target: self.node, timeout }
     }
 
@@ -195,17 +196,23 @@ impl<D> PeerConnection<D> {
         match tokio::time::timeout(limit, call).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
             Ok(Err(status)) => Err(self.on_error_status(lane, &status)),
-            Err(_) => Err(self.timeout(action, limit).into()),
+            Err(_) => Err(self.on_timeout(lane, action, limit)),
         }
+    }
+
+    /// Handles a call that was not answered within `limit`.
+    pub(super) fn on_timeout(&mut self, lane: Lane, action: RPCTypes, limit: Duration) -> RPCError<TypeConfig> {
+        self.peers.note_failure(self.node, lane);
+        self.clients.remove(&lane);
+        self.timeout(action, limit).into()
     }
 
     /// Handles an error status: notes why the node refused, and gives up the connection if a healthy one would not bring such
     /// a status.
     pub(super) fn on_error_status(&mut self, lane: Lane, status: &Status) -> RPCError<TypeConfig> {
         self.peers.log_refusal(self.node, &self.member, status);
-        if suggests_broken_connection(status) {
-            self.discard_connection(lane);
-        }
+        self.peers.note_status(self.node, lane, status);
+        self.clients.remove(&lane);
         unreachable(status_text(status))
     }
 
@@ -218,6 +225,7 @@ impl<D> PeerConnection<D> {
         answer: &A,
         decode: fn(&A) -> Result<T, DecodeError>,
     ) -> Result<T> {
+        self.peers.note_answer(self.node, lane);
         let opened = wire::answers(call, answered).and_then(|()| decode(answer));
         opened.map_err(|error| {
             self.discard_connection(lane);
@@ -355,8 +363,7 @@ impl<D: SnapshotSource> RaftNetworkV2<TypeConfig> for PeerConnection<D> {
         let sent = outgoing.send(client, snapshot.snapshot, executor, cancel, attempts).await;
         match &sent {
             Ok(_) => self.install = Some(install),
-            Err(StreamingError::Unreachable(_)) => self.discard_connection(Lane::Snapshot),
-            Err(_) => {}
+            Err(_) => self.discard_connection(Lane::Snapshot),
         }
         sent
     }

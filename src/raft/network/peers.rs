@@ -7,7 +7,7 @@ use std::{
     collections::BTreeMap,
     io,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
@@ -16,6 +16,7 @@ use std::{
 use arc_swap::ArcSwap;
 use meshstore_api::{limits, proto::v1::peer_client::PeerClient};
 use meshstore_platform::net::{self, ChannelOptions, Net};
+use tokio::time::Instant;
 use tonic::{Code, Status, service::interceptor::InterceptedService, transport::Channel};
 
 use super::{
@@ -31,6 +32,10 @@ use crate::{
 
 #[doc(hidden)] // Released name.
 pub use self::status_text as said;
+
+/// A connection is replaced when so many calls in a row have failed on it, over at least this time.
+const MAX_FAILED_CALLS: u32 = 3;
+const MAX_FAILING_TIME: Duration = Duration::from_secs(5);
 
 /// A client of another node's `Peer` service that says who is calling.
 pub type Client = PeerClient<InterceptedService<Channel, Introduction>>;
@@ -55,8 +60,7 @@ pub struct Peers {
     freshness: Arc<Freshness>,
     followers: Arc<Followers>,
     space: Arc<Space>,
-    /// Each connection with the address that it was opened to.
-    channels: Mutex<BTreeMap<(NodeId, Lane), (String, Channel)>>,
+    connections: Mutex<BTreeMap<(NodeId, Lane), Connection>>,
     /// The members as last given to [`Peers::set_members`], with the addresses that the address book had then.
     members: ArcSwap<Members>,
     /// Why a node last refused this one.
@@ -68,6 +72,20 @@ pub struct Peers {
     /// How many [`InstallGuard`]s there are.
     snapshot_installs: AtomicUsize,
     pub(super) address_book: AddressBook,
+}
+
+/// A connection in the pool.
+struct Connection {
+    /// The address that it was opened to.
+    address: String,
+    channel: Channel,
+    failures: Option<Failures>,
+}
+
+/// The calls that have failed on a connection since it last brought an answer.
+struct Failures {
+    count: u32,
+    since: Instant,
 }
 
 /// Exists from when a member is sent a snapshot until it is sent the entries that follow it.
@@ -96,7 +114,7 @@ impl Peers {
             freshness,
             followers,
             space,
-            channels: Mutex::default(),
+            connections: Mutex::default(),
             members: ArcSwap::default(),
             refusals: Mutex::default(),
             snapshots: Attempts::default(),
@@ -124,8 +142,7 @@ impl Peers {
             return;
         }
         if !members.all.is_empty() {
-            let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
-            channels.retain(|(node, _), _| members.all.contains_key(node));
+            self.connections().retain(|(node, _), _| members.all.contains_key(node));
         }
         self.members.store(Arc::new(members));
     }
@@ -175,17 +192,47 @@ impl Peers {
     ///
     /// Errors: its address is not `host:port`.
     pub fn channel(&self, node: NodeId, member: &Member, lane: Lane) -> io::Result<Channel> {
-        let current_address = self.address_book.resolve(node, member).peer_address;
-        // A panic cannot leave a map of channels half changed.
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((address, channel)) = channels.get(&(node, lane))
-            && *address == current_address
+        let address = self.address_book.resolve(node, member).peer_address;
+        let mut connections = self.connections();
+        if let Some(connection) = connections.get(&(node, lane))
+            && connection.address == address
         {
-            return Ok(channel.clone());
+            return Ok(connection.channel.clone());
         }
-        let channel = net::channel(&self.net, &current_address, &options(lane))?;
-        channels.insert((node, lane), (current_address, channel.clone()));
+        let channel = net::channel(&self.net, &address, &options(lane))?;
+        connections.insert((node, lane), Connection { address, channel: channel.clone(), failures: None });
         Ok(channel)
+    }
+
+    /// Notes that a call has timed out or failed, and gives up the connection if it has long brought nothing else.
+    ///
+    /// Keep-alives do not find every useless connection: one whose flow control was damaged answers pings, and carries no data.
+    pub fn note_failure(&self, node: NodeId, lane: Lane) {
+        let mut connections = self.connections();
+        let Some(connection) = connections.get_mut(&(node, lane)) else { return };
+        let failures = connection.failures.get_or_insert_with(|| Failures { count: 0, since: Instant::now() });
+        failures.count += 1;
+        if failures.count >= MAX_FAILED_CALLS && failures.since.elapsed() >= MAX_FAILING_TIME {
+            tracing::debug!(node, ?lane, "replacing a connection on which all calls fail");
+            connections.remove(&(node, lane));
+        }
+    }
+
+    /// Notes that a call was answered, so that earlier failures no longer count against its connection.
+    pub fn note_answer(&self, node: NodeId, lane: Lane) {
+        if let Some(connection) = self.connections().get_mut(&(node, lane)) {
+            connection.failures = None;
+        }
+    }
+
+    /// Notes a call that has ended with an error status. One that a healthy connection does not bring ends the connection.
+    pub(super) fn note_status(&self, node: NodeId, lane: Lane, status: &Status) {
+        match status.code() {
+            Code::Unavailable | Code::ResourceExhausted | Code::DeadlineExceeded | Code::Cancelled => {
+                self.note_failure(node, lane);
+            }
+            _ => self.discard_connection(node, lane),
+        }
     }
 
     /// Gives up a connection that brought an answer which a healthy one does not bring: the next call opens another.
@@ -193,7 +240,12 @@ impl Peers {
     /// Both ends of an HTTP/2 connection keep a table of headers. If a damaged packet gets past TCP's checksum the tables may
     /// differ from then on, and all later calls on that connection would arrive with wrong headers, and be refused.
     pub fn discard_connection(&self, node: NodeId, lane: Lane) {
-        self.channels.lock().unwrap_or_else(PoisonError::into_inner).remove(&(node, lane));
+        self.connections().remove(&(node, lane));
+    }
+
+    fn connections(&self) -> MutexGuard<'_, BTreeMap<(NodeId, Lane), Connection>> {
+        // A panic cannot leave the map half changed.
+        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A client of a node's `Peer` service.
@@ -225,11 +277,6 @@ impl Peers {
             refusals.insert(node, status.message().into());
         }
     }
-}
-
-/// Whether a status is one that does not occur on a healthy connection between peers.
-pub(super) fn suggests_broken_connection(status: &Status) -> bool {
-    !matches!(status.code(), Code::Unavailable | Code::ResourceExhausted | Code::DeadlineExceeded | Code::Cancelled)
 }
 
 fn options(lane: Lane) -> ChannelOptions {

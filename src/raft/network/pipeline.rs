@@ -172,6 +172,25 @@ fn until_purged(mut input: impl Stream<Item = Append> + Unpin) -> impl Stream<It
     })
 }
 
+/// Owns openraft's stream of appends, which may hold a lock that the next such stream needs. HTTP/2 must not own it: it keeps the body
+/// of an abandoned request for as long as it waits for the flow control.
+struct Input(Arc<Mutex<BoxStream<'static, Append>>>);
+
+impl Input {
+    fn new(appends: impl Stream<Item = Append> + Send + 'static) -> Self {
+        Self(Arc::new(Mutex::new(appends.boxed())))
+    }
+
+    /// The appends, until this is dropped.
+    fn lend(&self) -> impl Stream<Item = Append> + Send + Unpin + use<> {
+        let appends = Arc::downgrade(&self.0);
+        stream::poll_fn(move |cx| match appends.upgrade() {
+            Some(appends) => appends.lock().unwrap_or_else(PoisonError::into_inner).poll_next_unpin(cx),
+            None => Poll::Ready(None),
+        })
+    }
+}
+
 /// Sends the appends of `input`, and returns their answers. The stream is opened only when there is an append to send, since
 /// openraft delays the next one after a failure.
 pub(super) fn answers<'s, D: 'static>(
@@ -185,7 +204,7 @@ pub(super) fn answers<'s, D: 'static>(
             Stage::Opening(connection, mut input, option) => {
                 let first = input.next().await?;
                 connection.install = None;
-                match open(connection, stream::iter([first]).chain(input), option).await {
+                match open(connection, Input::new(stream::iter([first]).chain(input)), option).await {
                     Ok(incoming) => Box::new(incoming),
                     Err(error) => return Some((Err(error), None)),
                 }
@@ -206,11 +225,7 @@ enum Stage<'s, D, S> {
 /// Opens the stream.
 ///
 /// Errors: the node is not reached, or its program is too old for streams, which the connection remembers.
-async fn open<D>(
-    connection: &mut PeerConnection<D>,
-    input: impl Stream<Item = Append> + Send + Unpin + 'static,
-    option: RPCOption,
-) -> Result<Incoming<'_, D>> {
+async fn open<D>(connection: &mut PeerConnection<D>, input: Input, option: RPCOption) -> Result<Incoming<'_, D>> {
     let lane = connection.append_lane;
     let mut client = connection.client(lane).map_err(unreachable)?;
     let pipeline = Arc::new(Pipeline {
@@ -223,10 +238,11 @@ async fn open<D>(
     });
     let (open, ended) = oneshot::channel();
     let pacing = connection.log.as_ref().map(|log| Pacing::new(log.appended_index(), pipeline.is_needed.subscribe()));
-    let outgoing = stream::unfold((input, pacing, pipeline.clone()), |(mut input, mut pacing, pipeline)| async move {
-        let request = pipeline.next(&mut input, &mut pacing).await?;
-        Some((request, (input, pacing, pipeline)))
-    });
+    let outgoing =
+        stream::unfold((input.lend(), pacing, pipeline.clone()), |(mut input, mut pacing, pipeline)| async move {
+            let request = pipeline.next(&mut input, &mut pacing).await?;
+            Some((request, (input, pacing, pipeline)))
+        });
     let outgoing = outgoing.take_until(ended);
     let opening = async {
         match client.replicate(outgoing).await {
@@ -248,6 +264,7 @@ async fn open<D>(
         last_response_at: Instant::now(),
         ttl: option.soft_ttl(),
         _open: open,
+        _input: input,
     })
 }
 
@@ -261,6 +278,7 @@ struct Incoming<'s, D> {
     ttl: Duration,
     /// When this is dropped nothing more is sent.
     _open: oneshot::Sender<Infallible>,
+    _input: Input,
 }
 
 impl<D> Incoming<'_, D> {
@@ -285,7 +303,7 @@ impl<D> Incoming<'_, D> {
                 }
                 Ok(Err(status)) => return Some((Err(self.connection.on_error_status(lane, &status)), false)),
                 Err(_) if oldest.is_some() => {
-                    return Some((Err(self.connection.timeout(RPCTypes::AppendEntries, limit).into()), false));
+                    return Some((Err(self.connection.on_timeout(lane, RPCTypes::AppendEntries, limit)), false));
                 }
                 // No append was waiting for an answer.
                 Err(_) => {}

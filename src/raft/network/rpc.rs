@@ -10,7 +10,7 @@ use meshstore_api::{
     proto::v1::{FollowsRequest, Frame, ReadIndexRequest, StateHashRequest},
 };
 
-use super::peers::{Lane, Peers, status_text, suggests_broken_connection};
+use super::peers::{Lane, Peers, status_text};
 use crate::{
     types::{Member, NodeId},
     wire,
@@ -39,7 +39,11 @@ impl Peers {
         let envelope = wire::write(transaction.clone());
         let call = self.next_call();
         let answer = tokio::time::timeout(timeout, client.write(Frame { envelope, call })).await;
-        // An error status keeps the connection: the leader's own errors arrive that way, so none is a sign of damage.
+        // An error status is no sign of damage: the leader's own errors arrive that way.
+        match &answer {
+            Ok(Ok(_)) => self.note_answer(leader, Lane::Forward),
+            _ => self.note_failure(leader, Lane::Forward),
+        }
         let Frame { envelope, call: answered } =
             answer.map_err(|_| unanswered(&format_args!("no answer within {timeout:?}")))??.into_inner();
         let decoded = wire::answers(call, answered).and_then(|()| wire::open_written(&envelope));
@@ -79,14 +83,14 @@ impl Peers {
         let mut client = self.client(leader, member, Lane::Liveness).map_err(|error| unavailable(&error))?;
         let call = self.next_call();
         let answer = tokio::time::timeout(timeout, client.read_index(ReadIndexRequest { call })).await;
+        // A follower sends no heartbeats that would notice a broken connection, so this call has to.
+        match &answer {
+            Ok(Ok(_)) => self.note_answer(leader, Lane::Liveness),
+            Ok(Err(status)) => self.note_status(leader, Lane::Liveness, status),
+            Err(_) => self.note_failure(leader, Lane::Liveness),
+        }
         let answer = answer.map_err(|_| unavailable(&format_args!("no answer within {timeout:?}")))?;
-        let answer = answer.map_err(|status| {
-            // A follower sends no heartbeats that would notice a broken connection, so this call has to.
-            if suggests_broken_connection(&status) {
-                self.discard_connection(leader, Lane::Liveness);
-            }
-            unavailable(&status_text(&status))
-        })?;
+        let answer = answer.map_err(|status| unavailable(&status_text(&status)))?;
         wire::open_read_index(call, answer.into_inner()).map_err(|error| {
             self.discard_connection(leader, Lane::Liveness);
             unavailable(&error)

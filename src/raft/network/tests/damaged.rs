@@ -1,9 +1,10 @@
 //! A connection that damages what it carries.
 
+use futures_util::{StreamExt, stream};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional},
     net::{TcpListener, TcpStream},
-    sync::watch,
+    sync::{oneshot, watch},
     task::JoinSet,
 };
 
@@ -12,57 +13,90 @@ use super::*;
 const PREFACE_BYTES: usize = 24;
 const FRAME_HEAD_BYTES: usize = 9;
 const HEADERS: u8 = 1;
+const INITIAL_WINDOW_SIZE: u8 = 4;
 /// How many calls may fail before one has to succeed: the damaged one, and one that meets the end of its connection.
 const MAX_FAILED_CALLS: usize = 2;
 
-/// Connections to a node, of which the first flips one bit in its first block of headers.
+/// How many calls of a second each may time out before one has to succeed.
+const MAX_TIMEOUTS: usize = 30;
+
+/// What happens to a connection.
+enum Damage {
+    /// One bit of this byte is flipped in the first block of headers, whose length is then reported.
+    Header { at: usize, length: watch::Sender<usize> },
+    /// The node seems to grant each stream a window of no bytes. Its real one is a power of two, so a flipped bit does that.
+    NoWindow,
+}
+
+/// Connections to a node, of which the first is damaged.
 struct CorruptingProxy {
-    address: String,
-    /// Bytes of that block, once it was sent.
-    length: watch::Receiver<usize>,
+    member: Member,
     _connections: JoinSet<()>,
 }
 
 impl CorruptingProxy {
-    /// `at`: in which byte the bit is.
-    async fn new(node: &FakeNode, at: usize) -> Self {
+    async fn new(node: &FakeNode, damage: Damage) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        let (sent, length) = watch::channel(0);
+        let member = Member { peer_address: listener.local_addr().unwrap().to_string(), ..node.member() };
         let to = node.address.clone();
+        let mut damage = Some(damage);
         let mut connections = JoinSet::new();
         connections.spawn(async move {
             let mut carried = JoinSet::new();
-            for number in 0.. {
+            loop {
                 let (near, _) = listener.accept().await.unwrap();
                 let far = TcpStream::connect(&to).await.unwrap();
-                carried.spawn(carry(near, far, (number == 0).then_some((at, sent.clone()))));
+                carried.spawn(carry(near, far, damage.take()));
             }
         });
-        Self { address, length, _connections: connections }
+        Self { member, _connections: connections }
     }
 }
 
-async fn carry(mut near: TcpStream, mut far: TcpStream, damage: Option<(usize, watch::Sender<usize>)>) {
-    if let Some((at, sent)) = damage {
-        let mut preface = [0; PREFACE_BYTES];
-        near.read_exact(&mut preface).await.unwrap();
-        far.write_all(&preface).await.unwrap();
-        loop {
-            let mut head = [0; FRAME_HEAD_BYTES];
-            near.read_exact(&mut head).await.unwrap();
-            let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
-            near.read_exact(&mut payload).await.unwrap();
-            let is_headers = head[3] == HEADERS;
-            if is_headers && let Some(byte) = payload.get_mut(at) {
+/// A frame of HTTP/2.
+struct Frame {
+    head: [u8; FRAME_HEAD_BYTES],
+    payload: Vec<u8>,
+}
+
+impl Frame {
+    async fn read(from: &mut TcpStream) -> Self {
+        let mut head = [0; FRAME_HEAD_BYTES];
+        from.read_exact(&mut head).await.unwrap();
+        let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
+        from.read_exact(&mut payload).await.unwrap();
+        Self { head, payload }
+    }
+
+    async fn write(&self, to: &mut TcpStream) {
+        let length = (self.payload.len() as u32).to_be_bytes();
+        to.write_all(&[&length[1..], &self.head[3..], &self.payload].concat()).await.unwrap();
+    }
+}
+
+async fn carry(mut near: TcpStream, mut far: TcpStream, damage: Option<Damage>) {
+    let mut preface = [0; PREFACE_BYTES];
+    near.read_exact(&mut preface).await.unwrap();
+    far.write_all(&preface).await.unwrap();
+    match damage {
+        Some(Damage::Header { at, length }) => {
+            let mut frame = Frame::read(&mut near).await;
+            while frame.head[3] != HEADERS {
+                frame.write(&mut far).await;
+                frame = Frame::read(&mut near).await;
+            }
+            if let Some(byte) = frame.payload.get_mut(at) {
                 *byte ^= 1 << (at % 8);
             }
-            far.write_all(&[&head[..], &payload].concat()).await.unwrap();
-            if is_headers {
-                sent.send_replace(payload.len());
-                break;
-            }
+            frame.write(&mut far).await;
+            length.send_replace(frame.payload.len());
         }
+        Some(Damage::NoWindow) => {
+            let mut settings = Frame::read(&mut far).await;
+            settings.payload.extend([0, INITIAL_WINDOW_SIZE, 0, 0, 0, 0]);
+            settings.write(&mut near).await;
+        }
+        None => {}
     }
     // Either end may break it off.
     let _ = copy_bidirectional(&mut near, &mut far).await;
@@ -77,8 +111,9 @@ async fn a_connection_whose_tables_of_headers_were_damaged_is_let_go() {
     let mut at = 0;
     let mut spoiled = 0;
     loop {
-        let proxy = CorruptingProxy::new(&node, at).await;
-        let member = Member { peer_address: proxy.address.clone(), ..node.member() };
+        let length = watch::Sender::new(0);
+        let proxy = CorruptingProxy::new(&node, Damage::Header { at, length: length.clone() }).await;
+        let member = proxy.member.clone();
         let peers = peers(first());
         let mut peer = PeerNetwork::<Scripted>::new(&Environment::real(), peers.clone()).new_client(2, &member).await;
         let mut failed = Vec::new();
@@ -89,9 +124,45 @@ async fn a_connection_whose_tables_of_headers_were_damaged_is_let_go() {
         assert_eq!(peers.read_index(2, &member, Duration::from_secs(20)).await, Ok(42), "byte {at}");
         spoiled += usize::from(!failed.is_empty());
         at += 1;
-        if at >= *proxy.length.borrow() {
+        if at >= *length.borrow() {
             break;
         }
     }
     assert!(at > 100 && spoiled > at / 2, "{spoiled} of {at} damages were felt");
+}
+
+/// Repeats a call until it has failed, and then until it succeeds. The first may be sent before the damage has arrived.
+async fn assert_recovers(mut succeeds: impl AsyncFnMut() -> bool) {
+    assert!(!succeeds().await || !succeeds().await, "the damage is not felt");
+    for _ in 0..MAX_TIMEOUTS {
+        if succeeds().await {
+            return;
+        }
+    }
+    panic!("the damaged connection is still in use");
+}
+
+#[tokio::test]
+async fn appends_leave_a_connection_that_answers_pings_and_carries_no_data() {
+    let node = FakeNode::second().await;
+    let proxy = CorruptingProxy::new(&node, Damage::NoWindow).await;
+    let mut peer = factory(first()).new_client(2, &proxy.member).await;
+    assert_recovers(async || {
+        let (held, mut released) = oneshot::channel::<()>();
+        let input = stream::iter([append_of(vec![entry(3)])]).chain(stream::pending());
+        let input = input.inspect(move |_| assert!(!held.is_closed()));
+        let answer = peer.stream_append(input, RPCOption::new(Duration::from_secs(1))).await.unwrap().next().await;
+        assert_eq!(released.try_recv(), Err(oneshot::error::TryRecvError::Closed), "the input outlives its stream");
+        answer.unwrap().is_ok()
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn reads_leave_a_connection_that_answers_pings_and_carries_no_data() {
+    let node = FakeNode::second().await;
+    node.standing.index.store(42, Ordering::SeqCst);
+    let proxy = CorruptingProxy::new(&node, Damage::NoWindow).await;
+    let peers = peers(first());
+    assert_recovers(async || peers.read_index(2, &proxy.member, Duration::from_secs(1)).await == Ok(42)).await;
 }

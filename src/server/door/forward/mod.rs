@@ -205,6 +205,10 @@ impl Forward {
         if sent.exceeded_limit() {
             return Ok(too_large(max).into_http());
         }
+        match &answer {
+            Ok(Ok(_)) => self.peers.note_answer(id, Lane::Forward),
+            _ => self.peers.note_failure(id, Lane::Forward),
+        }
         let error = match answer {
             Ok(Ok(mut response)) => {
                 let lost = Error::Unknown(format!("the answer of the leader, node {id}, was interrupted or damaged"));

@@ -222,7 +222,7 @@ fn the_rule_of_all_holds_for_those_without_one() {
     rule(&mut store, "a\0", None, Some(4));
     rule(&mut store, "b", Some(1_000), None);
     rule(&mut store, "nobody", None, Some(1));
-    assert_eq!(sweep(&mut store, &mut trim), 4);
+    assert_eq!(sweep(&mut store, &mut trim), 1);
     for (mailbox, expected) in [("a", 3..5), ("a\0", 1..5), ("a\0b", 3..5), ("b", 0..5), ("\u{10ffff}", 3..5)] {
         assert_eq!(timestamps(&store, mailbox), expected.collect::<Vec<i64>>(), "{mailbox:?}");
     }
@@ -391,6 +391,19 @@ fn many_small_mailboxes_take_few_steps() {
 }
 
 #[test]
+fn many_small_mailboxes_share_transactions() {
+    let mut store = Store::new();
+    let mut trim = Trim::default();
+    rule(&mut store, "", Some(60_000), Some(1));
+    (0..300).for_each(|mailbox| fill(&mut store, &format!("{mailbox:03}"), [0, 1]));
+    for left in [300, 0] {
+        assert!((2..=3).contains(&sweep(&mut store, &mut trim)));
+        assert_eq!(store.account(ScopeId::new(keyspace::MESSAGES, 0)).count, left);
+        store.wall_ms += 60_000;
+    }
+}
+
+#[test]
 fn a_message_that_no_pass_has_seen_goes_in_time_even_if_the_clock_was_set_back() {
     let mut store = Store::new();
     let mut trim = Trim::default();
@@ -409,13 +422,16 @@ fn a_message_that_no_pass_has_seen_goes_in_time_even_if_the_clock_was_set_back()
     }
 }
 
+/// Counting so many messages takes one whole step.
+const ONE_STEP: i64 = 998;
+
 /// `sweep` fails if a proposal loses a race.
 #[test]
 fn a_receiver_that_takes_the_oldest_does_not_hold_up_the_trimming() {
     let mut store = Store::new();
     let mut trim = Trim::default();
-    fill(&mut store, "t", 0..20);
-    rule(&mut store, "t", None, Some(10));
+    fill(&mut store, "t", 0..ONE_STEP);
+    rule(&mut store, "t", None, Some(ONE_STEP as u64 - 10));
     // The pass begins, and counts the messages.
     for _ in 0..2 {
         let sight = SweepContext { view: &|| Ok(view(&store)), wall_ms: 0, account: &|scope| store.account(scope) };
@@ -423,7 +439,7 @@ fn a_receiver_that_takes_the_oldest_does_not_hold_up_the_trimming() {
     }
     write(&mut store, message::delete("t0").unwrap()).unwrap();
     sweep(&mut store, &mut trim);
-    assert_eq!(timestamps(&store, "t"), (10..20).collect::<Vec<i64>>());
+    assert_eq!(timestamps(&store, "t"), (10..ONE_STEP).collect::<Vec<i64>>());
 }
 
 /// If the receiver removes messages during a pass over the mailbox, the pass must not delete more messages because of that.
@@ -431,8 +447,8 @@ fn a_receiver_that_takes_the_oldest_does_not_hold_up_the_trimming() {
 fn no_more_go_than_were_too_many() {
     let mut store = Store::new();
     let mut trim = Trim::default();
-    fill(&mut store, "t", 0..20);
-    rule(&mut store, "t", None, Some(10));
+    fill(&mut store, "t", 0..ONE_STEP);
+    rule(&mut store, "t", None, Some(ONE_STEP as u64 - 10));
     let step = |store: &Store, trim: &mut Trim| {
         let account = |scope| store.account(scope);
         trim.step(&SweepContext { view: &|| Ok(view(store)), wall_ms: 0, account: &account }).unwrap()
@@ -447,16 +463,16 @@ fn no_more_go_than_were_too_many() {
     let Step::Propose(compares, transaction) = step(&store, &mut trim) else { panic!("ten are too many") };
     let outcome = propose(&mut store, Guards { compares, ..Guards::default() }, transaction);
     assert!(matches!(outcome, Outcome::Applied { .. }));
-    assert_eq!(timestamps(&store, "t"), [19]);
+    assert_eq!(timestamps(&store, "t"), (19..ONE_STEP).collect::<Vec<i64>>());
     // Nothing is deleted if the rule was removed in the meantime.
-    fill(&mut store, "t", 100..120);
+    fill(&mut store, "t", 1_000..1_020);
     for _ in 0..10 {
         match step(&store, &mut trim) {
             Step::Propose(compares, transaction) => {
                 write(&mut store, retention::delete("t").unwrap()).unwrap();
                 let outcome = propose(&mut store, Guards { compares, ..Guards::default() }, transaction);
                 assert_eq!(outcome, Outcome::Raced);
-                assert_eq!(timestamps(&store, "t").len(), 21);
+                assert_eq!(timestamps(&store, "t").len() as i64, ONE_STEP + 1);
                 return;
             }
             _ => continue,

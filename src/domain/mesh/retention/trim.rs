@@ -47,10 +47,10 @@ const PAUSE_MS: u64 = 1_000;
 const ENTRIES_PER_PAUSE_MS: u64 = 20;
 /// Finding and opening a mailbox costs about as much as reading so many entries.
 const ENTRIES_PER_MAILBOX: u64 = 4;
-/// How many index entries a step reads if it does not need the records.
+/// A step ends when it has read so many index entries.
 const ENTRIES_PER_STEP: usize = 1_000;
-/// How many index entries a step reads if it also reads their records.
-const RECORDS_PER_STEP: usize = 100;
+/// How many index entries are read at once if their records are needed, too.
+const RECORDS_PER_READ: usize = 100;
 /// Limits for one transaction: messages, and their size in bytes. The last message may exceed it.
 const MAX_BATCH_MESSAGES: usize = 500;
 const MAX_BATCH_BYTES: usize = 8 << 20;
@@ -141,13 +141,6 @@ struct Batch {
     compares: Vec<Compare>,
     operations: Vec<Operation>,
     bytes: usize,
-}
-
-/// The result of one step in a mailbox.
-struct MailboxStep {
-    deletions: Batch,
-    /// Whether the mailbox needs no further step in this pass.
-    is_done: bool,
 }
 
 impl Sweep for Trim {
@@ -241,36 +234,44 @@ impl Pass {
         self.rules.values().map(stay_ms).min().unwrap_or(u64::MAX)
     }
 
-    /// The next step; `None` if the pass is complete. A step gets a thread of its own, so it takes many small mailboxes at once.
+    /// The next step; `None` if the pass is complete. A step costs a thread and a log entry, so small mailboxes share one.
     fn step(&mut self, context: &SweepContext<'_>) -> Result<Option<Step>> {
         let enough = self.examined + ENTRIES_PER_STEP as u64;
-        loop {
-            let step = self.advance(context)?;
-            let goes_on = matches!(step, Some(Step::Next)) && self.examined < enough;
-            // Trimming takes its own steps, each in a new view.
-            if !goes_on || self.mailbox.as_ref().is_some_and(|mailbox| mailbox.excess.is_some()) {
-                return Ok(step);
+        let mut batch = Batch::default();
+        while self.examined < enough && !batch.is_full() {
+            if self.mailbox.is_none() && !self.open_next(context)? {
+                return Ok(batch.into_proposal());
             }
+            self.advance(context, &mut batch)?;
         }
+        Ok(batch.into_proposal().or(Some(Step::Next)))
     }
 
-    /// Opens the next mailbox, or examines a part of the open one.
-    fn advance(&mut self, context: &SweepContext<'_>) -> Result<Option<Step>> {
-        let Some(mailbox) = &mut self.mailbox else {
-            self.mailbox = self.next_mailbox((context.view)()?, context.wall_ms)?;
-            let Some(mailbox) = &mut self.mailbox else { return Ok(None) };
-            self.examined += ENTRIES_PER_MAILBOX;
-            mailbox.queue = self.earlier_queues.remove(&mailbox.name).unwrap_or_default();
-            if let Some(oldest_ms) = self.earlier_oldest_ms.remove(&mailbox.name) {
-                mailbox.recall_oldest(oldest_ms);
-            }
-            return Ok(Some(Step::Next));
+    /// Opens the next mailbox. Returns whether there is one.
+    fn open_next(&mut self, context: &SweepContext<'_>) -> Result<bool> {
+        self.mailbox = self.next_mailbox((context.view)()?, context.wall_ms)?;
+        let Some(mailbox) = &mut self.mailbox else { return Ok(false) };
+        self.examined += ENTRIES_PER_MAILBOX;
+        mailbox.queue = self.earlier_queues.remove(&mailbox.name).unwrap_or_default();
+        if let Some(oldest_ms) = self.earlier_oldest_ms.remove(&mailbox.name) {
+            mailbox.recall_oldest(oldest_ms);
+        }
+        Ok(true)
+    }
+
+    /// Examines a part of the open mailbox, and closes it if that was the last.
+    fn advance(&mut self, context: &SweepContext<'_>, batch: &mut Batch) -> Result<()> {
+        let Some(mailbox) = &mut self.mailbox else { return Ok(()) };
+        let before = batch.operations.len();
+        let is_done = match mailbox.excess {
+            None => mailbox.count_and_expire(batch, &mut self.examined)?,
+            Some(excess) => mailbox.trim(excess, &(context.view)()?, batch, &mut self.examined)?,
         };
-        let MailboxStep { deletions, is_done } = match mailbox.excess {
-            None => mailbox.count_and_expire(&mut self.examined)?,
-            Some(excess) => mailbox.trim(excess, &(context.view)()?, &mut self.examined)?,
-        };
-        let step = deletions.into_step(mailbox);
+        let messages = batch.operations.len() - before;
+        if messages > 0 {
+            tracing::debug!(mailbox = mailbox.name, messages, "messages that are no longer kept");
+            batch.compares.extend_from_slice(&mailbox.guards);
+        }
         if let Some(mailbox) = self.mailbox.take_if(|_| is_done) {
             let due_ms = mailbox.oldest_ms.and_then(|oldest_ms| mailbox.expiry_ms(oldest_ms));
             self.due_ms = self.due_ms.into_iter().chain(due_ms).min();
@@ -281,7 +282,7 @@ impl Pass {
             }
             self.save_queue(name, queue);
         }
-        Ok(Some(step))
+        Ok(())
     }
 
     /// Keeps as much of a queue for the next pass as there is room for.
@@ -363,13 +364,12 @@ impl Mailbox {
         Ok((page, is_last_page))
     }
 
-    /// Counts some messages and finds those that are too old.
-    fn count_and_expire(&mut self, examined: &mut u64) -> Result<MailboxStep> {
-        let mut batch = Batch::default();
+    /// Counts some messages and finds those that are too old. Returns whether the mailbox is done with for this pass.
+    fn count_and_expire(&mut self, batch: &mut Batch, examined: &mut u64) -> Result<bool> {
         if !self.checks_age && self.retention.max_count.is_none() {
-            return Ok(MailboxStep { deletions: batch, is_done: true });
+            return Ok(true);
         }
-        let page_size = if self.checks_age { RECORDS_PER_STEP } else { ENTRIES_PER_STEP };
+        let page_size = if self.checks_age { RECORDS_PER_READ } else { ENTRIES_PER_STEP };
         let (page, is_last_page) = self.page(page_size)?;
         for entry in page {
             *examined += 1;
@@ -386,24 +386,24 @@ impl Mailbox {
             }
             batch.add(entry.record_key, &record);
             if batch.is_full() {
-                return Ok(MailboxStep { deletions: batch, is_done: false });
+                return Ok(false);
             }
         }
         let excess = self.retention.max_count.map_or(0, |count| self.unexpired.saturating_sub(count));
         if is_last_page && excess > 0 {
             self.excess = Some(excess);
         }
-        Ok(MailboxStep { deletions: batch, is_done: is_last_page && excess == 0 })
+        Ok(is_last_page && excess == 0)
     }
 
     /// Finds some of the oldest messages above the limit. Those that have changed in the view `newest` are left alone.
-    fn trim(&mut self, mut excess: u64, newest: &View, examined: &mut u64) -> Result<MailboxStep> {
-        let mut batch = Batch::default();
+    /// Returns whether the mailbox is done with for this pass.
+    fn trim(&mut self, mut excess: u64, newest: &View, batch: &mut Batch, examined: &mut u64) -> Result<bool> {
         if self.queue.is_empty() && !self.refill(examined)? {
-            return Ok(MailboxStep { deletions: batch, is_done: false });
+            return Ok(false);
         }
         let is_exhausted = self.queue.is_empty();
-        for _ in 0..RECORDS_PER_STEP {
+        for _ in 0..RECORDS_PER_READ {
             let Some(arrival) = self.queue.pop_front() else { break };
             *examined += 1;
             self.last_dequeued = Some(arrival.clone());
@@ -422,7 +422,7 @@ impl Mailbox {
             }
         }
         self.excess = Some(excess);
-        Ok(MailboxStep { deletions: batch, is_done: excess == 0 || is_exhausted })
+        Ok(excess == 0 || is_exhausted)
     }
 
     /// Reads some records in search of the next arrivals. Returns true once the search is complete and has refilled the queue.
@@ -431,7 +431,7 @@ impl Mailbox {
             self.range = message::mailbox(&self.name);
             Search::new(self.last_dequeued.clone(), MAX_QUEUED)
         });
-        let (page, is_last_page) = self.page(RECORDS_PER_STEP)?;
+        let (page, is_last_page) = self.page(RECORDS_PER_READ)?;
         for entry in page {
             *examined += 1;
             self.range.start = successor(&entry.position);
@@ -460,12 +460,7 @@ impl Batch {
         self.operations.len() >= MAX_BATCH_MESSAGES || self.bytes >= MAX_BATCH_BYTES
     }
 
-    fn into_step(self, mailbox: &Mailbox) -> Step {
-        if self.operations.is_empty() {
-            return Step::Next;
-        }
-        tracing::debug!(mailbox = mailbox.name, messages = self.operations.len(), "messages that are no longer kept");
-        let guards = mailbox.guards.iter().cloned().chain(self.compares).collect();
-        Step::Propose(guards, Transaction::blind(self.operations))
+    fn into_proposal(self) -> Option<Step> {
+        (!self.operations.is_empty()).then(|| Step::Propose(self.compares, Transaction::blind(self.operations)))
     }
 }

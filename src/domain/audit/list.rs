@@ -1,7 +1,7 @@
 //! Lists the audit trail page by page, in the order in which it was written.
 //!
-//! There are no indexes, since each would slow down every change. Sealed ranges from other times are skipped, and everything else
-//! is read. If few entries match, a page ends early, so that the work of a call is limited.
+//! There are no indexes, since each would slow down every change. Sealed ranges that are deleted or from other times are skipped, and
+//! everything else is read. If few entries match, a page ends early, so that the work of a call is limited.
 
 use meshstore_api::{
     Error, Result, limits,
@@ -13,7 +13,10 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 
-use super::{POSITION_BYTES, RECORDS, SEALS, decode_position, encode_position, entries, seal::StoredSeal};
+use super::{
+    POSITION_BYTES, RECORDS, SEALS, decode_position, encode_position, entries,
+    seal::{StoredSeal, first_kept},
+};
 #[allow(deprecated, reason = "keeps the released paths")]
 #[doc(hidden)] // Released name.
 pub use crate::compat::audit_list as list;
@@ -85,7 +88,7 @@ impl List {
             return self.read_backward(view, self.after.is_some().then_some(after));
         }
         // A position consists of the record's key and the number of the entry in the record.
-        let mut start = after.get(..POSITION_BYTES).unwrap_or_default().to_vec();
+        let mut start = after.get(..POSITION_BYTES).unwrap_or_default().to_vec().max(first_kept(view)?);
         let mut items = Vec::new();
         let mut bytes = 0;
         let mut examined = 0;
@@ -126,8 +129,10 @@ impl List {
         let mut items = Vec::new();
         let mut bytes = 0;
         let mut examined = 0;
+        let start = first_kept(view)?;
         loop {
-            let records = view.records_back(RECORDS, &[], end.as_deref(), READ_BATCH)?;
+            end = end.map(|end| self.skip_sealed_ranges_backward(view, &start, end)).transpose()?;
+            let records = view.records_back(RECORDS, &start, end.as_deref(), READ_BATCH)?;
             let ended = records.len() < READ_BATCH;
             for (key, record) in records {
                 // An entry is never later than its record, apart from differences between clocks.
@@ -188,6 +193,25 @@ impl List {
             }
             batch_size = READ_BATCH;
         }
+    }
+
+    /// The same from `end` back to `start`. Returns before which position to continue.
+    fn skip_sealed_ranges_backward(&self, view: &View, start: &[u8], mut end: Vec<u8>) -> Result<Vec<u8>> {
+        let mut covering = None;
+        if self.filter.until_ms.is_some() {
+            covering = view.records(SEALS, &end, None, 1)?.pop().and_then(|(_, record)| StoredSeal::decode(&record));
+        }
+        while let Some(seal) = covering.filter(|_| end.as_slice() > start) {
+            let (first_ms, last_ms) = seal.times();
+            let range_start = successor(&seal.previous);
+            // A forged seal may point forward.
+            if self.filter.overlaps(first_ms, last_ms) || range_start >= end {
+                break;
+            }
+            end = range_start;
+            covering = StoredSeal::read(view, &seal.previous)?;
+        }
+        Ok(end.max(start.to_vec()))
     }
 
     fn page(&self, view: &View, items: Vec<Audited>, last: Option<Vec<u8>>) -> Page<Audited> {

@@ -40,6 +40,8 @@ const MAX_RECORD_BYTES: usize = 4 << 20;
 const READ_BATCH: usize = 100;
 /// How long new records are gathered before they are sealed, and how often old ones are looked for, in milliseconds.
 const PAUSE_MS: u64 = 1_000;
+/// How many old ranges are deleted at most before new records are sealed again.
+const DELETIONS_PER_SEAL: u32 = 100;
 
 /// The marks of the last seal and of the last deleted range. Each contains the key of a seal.
 pub(super) const SEALED: &[u8] = b"sealed";
@@ -118,6 +120,11 @@ impl StoredSeal {
         codec::decode(Kind::AuditSeal, &record.value).ok()
     }
 
+    /// The seal at a position; `None` if it is missing or damaged.
+    pub(super) fn read(view: &View, position: &[u8]) -> Result<Option<Self>> {
+        Ok(view.record(&SEALS.key(position))?.as_ref().and_then(Self::decode))
+    }
+
     /// The times of the earliest and the latest entry.
     pub(super) fn times(&self) -> (u64, u64) {
         (self.from_ms, self.until_ms)
@@ -152,6 +159,13 @@ pub(super) fn last(view: &View) -> Result<Bytes> {
     Ok(read_mark(view, SEALED)?.0)
 }
 
+/// The position before which the retention has deleted all records. The mark alone must not hide any, so its seal has to agree.
+pub(super) fn first_kept(view: &View) -> Result<Vec<u8>> {
+    let (dropped, _) = read_mark(view, DROPPED)?;
+    let is_confirmed = StoredSeal::read(view, &dropped)?.is_some_and(|seal| seal.dropped);
+    Ok(if is_confirmed { successor(&dropped) } else { Vec::new() })
+}
+
 /// The operation that moves a mark.
 fn put_mark(name: &[u8], to: &[u8]) -> Operation {
     Operation::Put { key: MARKS.key(name), put: Put::value(to.to_vec()) }
@@ -164,6 +178,8 @@ pub struct Seals {
     sealed_revision: Option<u64>,
     /// Whether to wait for more records before the next seal.
     pause_next: bool,
+    /// How many deletions still go before the next seal. A busy cluster always has something to seal.
+    deletions_first: u32,
 }
 
 /// The write of a new seal.
@@ -177,13 +193,13 @@ struct SealWrite {
 impl Seals {
     /// Makes the sweep with the configured rules.
     pub fn new(rules: Rules) -> Self {
-        Self { rules, sealed_revision: None, pause_next: false }
+        Self { rules, sealed_revision: None, pause_next: false, deletions_first: 0 }
     }
 
     /// Seals the next records, if there are any.
     fn seal(view: &View) -> Result<Option<SealWrite>> {
         let (previous, guard) = read_mark(view, SEALED)?;
-        let previous_seal = view.record(&SEALS.key(&previous))?.as_ref().and_then(StoredSeal::decode);
+        let previous_seal = StoredSeal::read(view, &previous)?;
         // If the previous seal is missing, verification will report that. New records are sealed all the same.
         let previous_hash = previous_seal.map(|seal| seal.hash).unwrap_or_default();
         let mut content = ContentHasher::new();
@@ -255,17 +271,24 @@ impl Seals {
 
 impl Sweep for Seals {
     fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
-        if std::mem::take(&mut self.pause_next) {
-            return Ok(Step::Rest(PAUSE_MS));
-        }
         let account = (context.account)(RECORDS);
         if account.count == 0 {
             return Ok(Step::Rest(PAUSE_MS));
         }
         let view = (context.view)()?;
+        if self.deletions_first > 0
+            && let Some(deletion) = self.drop_oldest(&view, context.wall_ms, account.bytes)?
+        {
+            self.deletions_first -= 1;
+            return Ok(deletion);
+        }
+        if std::mem::take(&mut self.pause_next) {
+            return Ok(Step::Rest(PAUSE_MS));
+        }
         if self.sealed_revision.is_none_or(|sealed| account.last_revision > sealed) {
             if let Some(SealWrite { guards, transaction, is_full }) = Self::seal(&view)? {
                 self.pause_next = !is_full;
+                self.deletions_first = DELETIONS_PER_SEAL;
                 return Ok(Step::Propose(guards, transaction));
             }
             self.sealed_revision = Some(view.revision());
@@ -275,7 +298,6 @@ impl Sweep for Seals {
     }
 
     fn begin_anew(&mut self) {
-        self.sealed_revision = None;
-        self.pause_next = false;
+        *self = Self::new(self.rules);
     }
 }

@@ -17,6 +17,7 @@ use super::{list::request, seal::Seals, *};
 use crate::{Write, testing::Pairs};
 
 const DAY_MS: u64 = 86_400_000;
+const RULES: Rules = Rules { on: true, reads: Reads::Batched, keep_ms: DAY_MS, keep_bytes: 1_000 };
 
 #[derive(Default)]
 struct Store {
@@ -44,25 +45,21 @@ impl Store {
         self.pairs.view(self.revision)
     }
 
+    /// Takes one step of the sweep. Returns whether it has proposed something.
+    fn step(&mut self, seals: &mut Seals, wall_ms: u64) -> bool {
+        let view = || Ok(self.view());
+        let account = |_| Account { count: 1, last_revision: self.revision, bytes: self.bytes, ..Account::default() };
+        let step = seals.step(&SweepContext { view: &view, wall_ms, account: &account }).unwrap();
+        let Step::Propose(guards, transaction) = step else { return false };
+        assert!(!guards.is_empty());
+        self.apply(transaction.then);
+        true
+    }
+
     /// Runs the sweep until it has nothing left to do.
     fn run_sweep(&mut self, wall_ms: u64) {
-        let rules = Rules { on: true, reads: Reads::Batched, keep_ms: DAY_MS, keep_bytes: 1_000 };
-        let mut seals = Seals::new(rules);
-        let mut rests = 0;
-        while rests < 3 {
-            let view = || Ok(self.view());
-            let account =
-                |_| Account { count: 1, last_revision: self.revision, bytes: self.bytes, ..Account::default() };
-            match seals.step(&SweepContext { view: &view, wall_ms, account: &account }).unwrap() {
-                Step::Propose(guards, transaction) => {
-                    assert!(!guards.is_empty());
-                    self.apply(transaction.then);
-                    rests = 0;
-                }
-                Step::Rest(_) => rests += 1,
-                Step::Next => {}
-            }
-        }
+        let mut seals = Seals::new(RULES);
+        while (0..3).any(|_| self.step(&mut seals, wall_ms)) {}
     }
 
     fn verify(&self) -> AuditVerification {
@@ -278,4 +275,42 @@ fn what_is_too_old_or_too_much_goes_and_the_rest_can_be_verified() {
     store.run_sweep(0);
     let found = store.verify();
     assert_eq!((found.operations, found.dropped, found.flaws.len()), (0, 155, 0), "{found:?}");
+}
+
+#[test]
+fn old_records_go_although_new_ones_never_stop() {
+    let mut store = Store { bytes: 1_001, ..trail() };
+    let mut seals = Seals::new(RULES);
+    for n in 201..221 {
+        store.apply(vec![record(vec![entry(n)])]);
+        store.step(&mut seals, 0);
+    }
+    let found = store.verify();
+    assert!(found.dropped > 160 && found.flaws.is_empty(), "{found:?}");
+}
+
+#[test]
+fn one_page_reaches_any_time_from_either_end() {
+    let mut store = Store::default();
+    for first in (1..120_000).step_by(10_000) {
+        store.apply(record_batch(2, 1, &(first..first + 10_000).map(entry).collect::<Vec<_>>()).otherwise);
+        store.run_sweep(0);
+    }
+    // Their records have the time 10, so a list from the end cannot be given a later beginning.
+    let early = AuditFilter { until_ms: Some(10_003_000), ..AuditFilter::default() };
+    let late = AuditFilter { since_ms: Some(109_999_000), ..AuditFilter::default() };
+    let first_page = |filter, newest_first| {
+        let list = request(filter, &PageRequest { limit: 3, cursor: String::new() }, newest_first).unwrap();
+        list.read(&store.view()).unwrap().items.iter().map(|one| one.entry.count).collect::<Vec<_>>()
+    };
+    assert_eq!(first_page(early, true), [10_002, 10_001, 10_000]);
+    assert_eq!(first_page(late, false), [109_999, 110_000, 110_001]);
+}
+
+#[test]
+fn a_forged_mark_of_the_retention_hides_nothing() {
+    let mut store = trail();
+    let put = Put::value(seal::last(&store.view()).unwrap());
+    store.apply(vec![Operation::Put { key: MARKS.key(b"dropped"), put }]);
+    assert_eq!(store.list(AuditFilter::default()).len(), 154);
 }

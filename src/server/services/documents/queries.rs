@@ -90,7 +90,7 @@ impl<'b> QueryCall<'b> {
         let target = self.call.enter(node.as_ref()).await?;
         let reads_newest = options.is_none_or(|options| options.revision.is_none());
         // The totals do not include what a transaction has written, so in one the documents are counted one by one.
-        if filter.trim().is_empty() && reads_newest && target.accounts_are_shown() {
+        if matches!(filter.trim(), "" | "{}") && reads_newest && target.accounts_are_shown() {
             let mode = ReadMode::from(options);
             let total =
                 operations::count_all(node.as_ref(), &self.actor, &collection, mode, None, self.call.deadline).await?;

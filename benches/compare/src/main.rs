@@ -6,6 +6,7 @@ mod chart;
 mod engines;
 mod footprint;
 mod growth;
+mod large;
 mod load;
 mod processes;
 mod queue;
@@ -25,6 +26,7 @@ use self::{
     engines::Engines,
     footprint::Footprint,
     growth::Growth,
+    large::Large,
     load::{Cost, Measured, Op, Plan},
     processes::mib,
     queue::Queue,
@@ -58,6 +60,8 @@ enum Other {
     Footprint(Footprint),
     /// Measure how the cost of puts and gets grows with value size, clients, nodes, records and watchers
     Growth(Growth),
+    /// Time calls among a million documents, ten million audit records and 100,000 mailboxes, and among a tenth of them
+    Large(Large),
     /// Send, receive and acknowledge messages, beside a JetStream work queue and PostgreSQL with SKIP LOCKED
     Queue(Queue),
     /// Keep thousands of engines present, with link reports and messages, and kill the leader meanwhile
@@ -149,6 +153,7 @@ async fn main() -> ExitCode {
             Some(Other::Summary(plan)) => summary::run(&shared, plan).await,
             Some(Other::Footprint(plan)) => footprint::run(&shared, plan).await,
             Some(Other::Growth(plan)) => growth::run(&shared, plan).await,
+            Some(Other::Large(plan)) => large::run(&shared, plan).await,
             Some(Other::Queue(plan)) => queue::run(&shared, plan).await,
             Some(Other::Engines(plan)) => engines::run(&shared, plan).await,
             Some(Other::Timeline(plan)) => timeline::run(&shared, plan).await,

@@ -278,9 +278,10 @@ impl System {
     /// Waits until all that was written is flushed and merged, and the nodes are idle.
     pub async fn settle(&self) -> Result<()> {
         let until = Instant::now() + SETTLE_TIMEOUT;
-        let mut before = self.nodes.usage(0)?;
         let mut was_flushed = self.is_flushed().await?;
         while Instant::now() < until {
+            // Asking for the metrics is work for a node, so it stays outside of this time.
+            let before = self.nodes.usage(0)?;
             sleep(IDLE_TIME).await;
             let now = self.nodes.usage(0)?;
             let is_idle = now.server_cpu.saturating_sub(before.server_cpu) <= IDLE_CPU
@@ -290,7 +291,6 @@ impl System {
             if was_flushed && is_flushed && is_idle {
                 return Ok(());
             }
-            before = now;
             was_flushed = is_flushed;
         }
         bail!("the nodes are still busy after {SETTLE_TIMEOUT:?} without load")

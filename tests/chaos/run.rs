@@ -187,7 +187,7 @@ async fn torment(plan: &Plan, world: &mut World, begin_ns: u64) -> Vec<Fault> {
             world.watch();
             let from_ns = now_ns();
             let what = nemesis.inject(world).await;
-            // A run that hangs writes no report.
+            // The short runs print each fault, since one that hangs is killed before it writes its report.
             if plan.injects_all {
                 println!("{what}");
             }

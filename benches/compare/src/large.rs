@@ -8,7 +8,7 @@ use clap::ValueEnum;
 use futures_util::{TryStreamExt, stream};
 use meshstore::{
     Client,
-    client::{AuditFilter, Declaration, Documents, IndexSpec, PageRequest, Retention, SortField},
+    client::{AuditFilter, Declaration, IndexSpec, PageRequest, Retention, SortField},
 };
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -18,7 +18,7 @@ use crate::{
     load::{FOUND, GROUP, document, group, parts, value},
     processes::PATIENCE,
     report::{self, median},
-    systems::{Kind, Setup, System},
+    systems::{Kind, Setup, System, collection},
 };
 
 /// How often a short call is repeated; the table has the median.
@@ -58,7 +58,7 @@ impl Subject {
 
 pub async fn run(shared: &Shared, plan: &Large) -> Result<()> {
     let mut text = format!(
-        "# Ten times the size\n\n`{}`\n\n{}\n\nOne node, one caller, in milliseconds. What concerns all records is done once; the \
+        "# Ten times the size\n\n`{}`\n\n{}\n\nOne node, one caller, in milliseconds. Steps that touch all records are timed once; the \
          others are medians of {REPEATS} calls.\n",
         report::command(),
         shared.environment(&[Kind::Stream])?,
@@ -115,10 +115,6 @@ async fn time(
 /// Numbers that are spread evenly below `size`.
 fn samples(size: u64) -> impl Iterator<Item = u64> {
     (0..REPEATS).map(move |sample| sample * size / REPEATS)
-}
-
-fn collection(client: &Client) -> Documents {
-    client.broker("bench").collection("documents")
 }
 
 async fn documents(system: &System, client: &Client, size: u64) -> Result<Vec<Timing>> {

@@ -195,7 +195,7 @@ impl List {
         }
     }
 
-    /// The same from `end` back to `start`. Returns before which position to continue.
+    /// Moves `end` back over sealed ranges that cannot match because of their time, but not beyond `start`.
     fn skip_sealed_ranges_backward(&self, view: &View, start: &[u8], mut end: Vec<u8>) -> Result<Vec<u8>> {
         let mut covering = None;
         if self.filter.until_ms.is_some() {

@@ -159,7 +159,8 @@ pub(super) fn last(view: &View) -> Result<Bytes> {
     Ok(read_mark(view, SEALED)?.0)
 }
 
-/// The position before which the retention has deleted all records. The mark alone must not hide any, so its seal has to agree.
+/// The position before which the retention has deleted all records. A forged mark could hide records, so it counts only if
+/// the seal that it names is marked as deleted.
 pub(super) fn first_kept(view: &View) -> Result<Vec<u8>> {
     let (dropped, _) = read_mark(view, DROPPED)?;
     let is_confirmed = StoredSeal::read(view, &dropped)?.is_some_and(|seal| seal.dropped);
@@ -178,7 +179,7 @@ pub struct Seals {
     sealed_revision: Option<u64>,
     /// Whether to wait for more records before the next seal.
     pause_next: bool,
-    /// How many deletions still go before the next seal. A busy cluster always has something to seal.
+    /// How many more deletions take priority over sealing. Otherwise a busy cluster would always seal, and never delete.
     deletions_first: u32,
 }
 
@@ -282,6 +283,7 @@ impl Sweep for Seals {
             self.deletions_first -= 1;
             return Ok(deletion);
         }
+        self.deletions_first = 0;
         if std::mem::take(&mut self.pause_next) {
             return Ok(Step::Rest(PAUSE_MS));
         }

@@ -296,7 +296,7 @@ fn one_page_reaches_any_time_from_either_end() {
         store.apply(record_batch(2, 1, &(first..first + 10_000).map(entry).collect::<Vec<_>>()).otherwise);
         store.run_sweep(0);
     }
-    // Their records have the time 10, so a list from the end cannot be given a later beginning.
+    // `late` is only listed forwards: a backward list stops at records older than `since_ms`, and here all have the time 10.
     let early = AuditFilter { until_ms: Some(10_003_000), ..AuditFilter::default() };
     let late = AuditFilter { since_ms: Some(109_999_000), ..AuditFilter::default() };
     let first_page = |filter, newest_first| {

@@ -91,7 +91,7 @@ impl Part {
         if let Some(cursor) = &self.after {
             cursor.check_revision(view)?;
             previous.position = cursor.position.to_vec();
-            previous.seal = view.record(&SEALS.key(&previous.position))?.as_ref().and_then(StoredSeal::decode);
+            previous.seal = StoredSeal::read(view, &previous.position)?;
         }
         let mut report = Report(AuditVerification { revision: view.revision(), ..AuditVerification::default() });
         loop {

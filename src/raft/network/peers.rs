@@ -204,7 +204,7 @@ impl Peers {
         Ok(channel)
     }
 
-    /// Notes that a call has timed out or failed, and gives up the connection if it has long brought nothing else.
+    /// Notes that a call has timed out or failed, and gives up the connection if all calls have failed for some time.
     ///
     /// Keep-alives do not find every useless connection: one whose flow control was damaged answers pings, and carries no data.
     pub fn note_failure(&self, node: NodeId, lane: Lane) {
@@ -225,7 +225,7 @@ impl Peers {
         }
     }
 
-    /// Notes a call that has ended with an error status. One that a healthy connection does not bring ends the connection.
+    /// Notes a call that has ended with an error status. If the status suggests damage, the connection is given up at once.
     pub(super) fn note_status(&self, node: NodeId, lane: Lane, status: &Status) {
         match status.code() {
             Code::Unavailable | Code::ResourceExhausted | Code::DeadlineExceeded | Code::Cancelled => {

@@ -172,8 +172,8 @@ fn until_purged(mut input: impl Stream<Item = Append> + Unpin) -> impl Stream<It
     })
 }
 
-/// Owns openraft's stream of appends, which may hold a lock that the next such stream needs. HTTP/2 must not own it: it keeps the body
-/// of an abandoned request for as long as it waits for the flow control.
+/// Owns openraft's stream of appends, which may hold a lock that the next such stream needs. The request body only borrows it, since
+/// HTTP/2 keeps an abandoned body alive while flow control blocks it.
 struct Input(Arc<Mutex<BoxStream<'static, Append>>>);
 
 impl Input {

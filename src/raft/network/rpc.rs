@@ -39,7 +39,7 @@ impl Peers {
         let envelope = wire::write(transaction.clone());
         let call = self.next_call();
         let answer = tokio::time::timeout(timeout, client.write(Frame { envelope, call })).await;
-        // An error status is no sign of damage: the leader's own errors arrive that way.
+        // A single error status does not end the connection, since the leader's own errors arrive that way.
         match &answer {
             Ok(Ok(_)) => self.note_answer(leader, Lane::Forward),
             _ => self.note_failure(leader, Lane::Forward),

@@ -150,7 +150,7 @@ impl Meshstore {
         if data == Data::Documents {
             let both = [SortField::ascending("group"), SortField::ascending("n")];
             let indexes = Declaration::new().index(IndexSpec::ascending("number").unique()).index(IndexSpec::of(both));
-            documents(&client).declare(indexes).await?;
+            collection(&client).declare(indexes).await?;
         }
         let write = |numbers| write_records(&client, data, numbers, value_bytes);
         stream::iter(parts(count, value_bytes).map(Ok)).try_for_each_concurrent(FILL_CALLS, write).await
@@ -236,12 +236,13 @@ async fn write_records(client: &Store, data: Data, numbers: Range<u64>, value_by
             let sets = numbers.map(|n| Set::new(key(n), Value::Json(json(n).to_string())));
             client.kv(JSON_NAMESPACE).set_many(sets.collect()).await?;
         }
-        Data::Documents => drop(documents(client).insert_many(numbers.map(json)).await?),
+        Data::Documents => drop(collection(client).insert_many(numbers.map(json)).await?),
     }
     Ok(())
 }
 
-fn documents(client: &Store) -> Documents {
+/// The collection of the benchmarks' documents.
+pub fn collection(client: &Store) -> Documents {
     client.broker("bench").collection("documents")
 }
 
@@ -292,16 +293,16 @@ impl Client for Session {
             }
             Op::Insert => {
                 let new = document(turn.new_number(), "new", turn.value_bytes);
-                documents(&self.0).insert(&new).await?;
+                collection(&self.0).insert(&new).await?;
             }
             Op::Find => {
                 let (group, bound) = turn.place();
-                let find = documents(&self.0).find(&json!({"group": group, "n": {"$lt": bound}}))?;
+                let find = collection(&self.0).find(&json!({"group": group, "n": {"$lt": bound}}))?;
                 found(find.sort_by_descending("n").limit(FOUND as u32).page().await?.items.len(), FOUND)?;
             }
             Op::Count => {
                 let bound = turn.keys / 5;
-                let documents = documents(&self.0.clone().with_deadline(PATIENCE));
+                let documents = collection(&self.0.clone().with_deadline(PATIENCE));
                 found(documents.count(&json!({"number": {"$lt": bound}})).await? as usize, bound as usize)?;
             }
             Op::Set => drop(self.0.kv(BYTES_NAMESPACE).set(Set::new(turn.key(), Value::Bytes(turn.value()))).await?),

@@ -18,7 +18,7 @@ use clap::ValueEnum;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-pub use self::meshstore::{Setup, export_file};
+pub use self::meshstore::{Setup, collection, export_file};
 use crate::{
     Shared,
     load::{Cost, Data, Op, Turn},

@@ -79,7 +79,7 @@ pub(crate) async fn open_or_repair(
 /// installed snapshot has replaced.
 fn align_log(log: &Log, store: &Store) -> Result<(), Fault> {
     if let Some(checkpoint) = store.checkpoint() {
-        repair::truncate_if_conflicting(log, &checkpoint)?;
+        log.truncate_if_conflicting(checkpoint.position)?;
         log.set_purge_floor(checkpoint.position);
     }
     Ok(())

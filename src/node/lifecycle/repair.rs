@@ -98,15 +98,6 @@ pub(crate) fn lost_state_fault(log: &Log, storage: &Path) -> Fault {
     Fault::damage(format!("the state in {} is lost: it ends before {purged}, where the log begins", storage.display()))
 }
 
-/// Drops the log's entries if, at the position of a checkpoint, they differ from the committed history in it.
-pub(crate) fn truncate_if_conflicting(log: &Log, checkpoint: &Checkpoint) -> Result<(), Fault> {
-    let position = checkpoint.position;
-    let Some(found) = log.position_at(position.index).filter(|found| *found != position) else { return Ok(()) };
-    tracing::warn!(%position, %found, "the log differs from the committed state at an entry: that entry and all later \
-                                       ones were never committed");
-    log.truncate_after(log.purged())
-}
-
 impl Repair<'_> {
     /// Fetches a snapshot that reaches up to the log, and replaces the storage with it. Waits for peers that do not answer.
     ///

@@ -293,6 +293,15 @@ impl Log {
         })
     }
 
+    /// Removes all entries if the log has another entry at the index of `stored`, the position up to which storage has the state.
+    /// A crash leaves that behind if it comes after a snapshot is installed, and before the truncation for it is durable.
+    pub fn truncate_if_conflicting(&self, stored: Position) -> Result<(), Fault> {
+        let Some(found) = self.position_at(stored.index).filter(|found| *found != stored) else { return Ok(()) };
+        tracing::warn!(position = %stored, %found, "the log differs from the committed state at an entry: that entry and all \
+                                                    later ones were never committed");
+        self.truncate_after(self.purged())
+    }
+
     /// Purges entries up to `upto`, as far as the purge floor allows, and the rest when the floor rises. If `upto` is beyond
     /// the last entry (a snapshot was installed) it becomes the log's end. That cannot be done in part, so this waits until
     /// the floor reaches it.

@@ -48,6 +48,15 @@ proptest! {
     }
 }
 
+#[test]
+fn entries_that_a_snapshot_has_replaced_do_not_come_back_after_a_crash() {
+    use Action::*;
+    let mut run = Run::new(0);
+    let replaced = [Append(vec![0; 5]), Vote, Truncate(5), Snapshot(0)];
+    let restarted = [Crash(Loss::Everything), Purge(0), Append(vec![10]), Settle, Crash(Loss::Everything)];
+    replaced.iter().chain(&restarted).for_each(|action| run.act(action));
+}
+
 /// Some of every kind of action, over several segments.
 fn scenario() -> Vec<Action> {
     use Action::*;

@@ -64,6 +64,13 @@ impl Model {
         }
     }
 
+    fn conflicts_with(&self, stored: Position) -> bool {
+        self.entries
+            .iter()
+            .map(LogEntry::log_id_parts)
+            .any(|(term, index)| index == stored.index && **term != stored.term)
+    }
+
     fn of(log: &Stepped) -> Self {
         let (purged, last) = log.log.bounds();
         Self { vote: log.log.vote(), purged, last, entries: log.all() }
@@ -299,6 +306,11 @@ impl Run {
         self.told.clear();
         self.wanted = None;
         if let Some(floor) = self.floor {
+            log.log.truncate_if_conflicting(floor)?;
+            let model = self.now();
+            if model.conflicts_with(floor) {
+                self.history.push(Model { last: model.purged, entries: Vec::new(), ..model });
+            }
             log.log.set_purge_floor(floor);
             // Storage holds a snapshot that the log does not know of. Then openraft begins with a purge.
             if self.now().last.is_none_or(|last| last.index < floor.index) {

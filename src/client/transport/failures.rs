@@ -34,6 +34,8 @@ struct AddressFailures {
     last: Error,
     /// The last error that a node answered. Kept beside `last`, since a timeout gives no reason.
     rejection: Option<Error>,
+    /// The last error of the connection. The deadline may leave the last attempt too little time to fail in the same way.
+    disconnection: Option<Error>,
 }
 
 impl FailedAttempts {
@@ -41,17 +43,20 @@ impl FailedAttempts {
     pub(crate) fn record(&mut self, address: &str, error: &Error, kind: FailureKind) {
         self.timeouts += u32::from(kind == FailureKind::TimedOut || matches!(error, Error::DeadlineExceeded { .. }));
         let rejection = (kind == FailureKind::Rejected).then(|| error.clone());
+        let disconnection = (kind == FailureKind::Disconnected).then(|| error.clone());
         match self.addresses.iter_mut().find(|failures| failures.address == address) {
             Some(failures) => {
                 failures.count += 1;
                 failures.last = error.clone();
                 failures.rejection = rejection.or(failures.rejection.take());
+                failures.disconnection = disconnection.or(failures.disconnection.take());
             }
             None => self.addresses.push(AddressFailures {
                 address: address.to_owned(),
                 count: 1,
                 last: error.clone(),
                 rejection,
+                disconnection,
             }),
         }
     }
@@ -81,11 +86,12 @@ impl FailedAttempts {
 
 impl fmt::Display for FailedAttempts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (number, AddressFailures { address, count, last, rejection }) in self.addresses.iter().enumerate() {
+        for (number, failures) in self.addresses.iter().enumerate() {
+            let AddressFailures { address, count, last, rejection, disconnection } = failures;
             let separator = if number == 0 { "" } else { "; " };
             write!(f, "{separator}{address}: {}", reason(last))?;
-            if let Some(rejection) = rejection.as_ref().filter(|rejection| *rejection != last) {
-                write!(f, ", before that: {}", reason(rejection))?;
+            if let Some(earlier) = rejection.as_ref().or(disconnection.as_ref()).filter(|earlier| *earlier != last) {
+                write!(f, ", before that: {}", reason(earlier))?;
             }
             if *count > 1 {
                 write!(f, " ({count} times)")?;
@@ -124,5 +130,14 @@ mod tests {
             "a:1: it did not answer within 500 ms, before that: no leader is known (2 times); b:1: it did not answer \
              within 500 ms"
         );
+    }
+
+    #[test]
+    fn a_last_attempt_without_time_does_not_hide_why_the_connection_fails() {
+        let mut failed = FailedAttempts::default();
+        failed.record("a:1", &Error::Unknown("connection refused".into()), FailureKind::Disconnected);
+        assert_eq!(failed.to_string(), "a:1: connection refused");
+        failed.record("a:1", &Error::Unknown("it did not answer within 4 ms".into()), FailureKind::TimedOut);
+        assert_eq!(failed.to_string(), "a:1: it did not answer within 4 ms, before that: connection refused (2 times)");
     }
 }

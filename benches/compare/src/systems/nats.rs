@@ -5,7 +5,11 @@
 use std::{fs, path::Path, process::Command, time::Duration};
 
 use anyhow::{Context, Result, bail};
-use async_nats::jetstream::{self, consumer::pull, kv, stream};
+use async_nats::jetstream::{
+    self,
+    consumer::{PullConsumer, pull},
+    kv, stream,
+};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt, future::try_join_all, stream::ReadyChunks};
@@ -152,9 +156,14 @@ impl WorkQueue {
         let config =
             pull::Config { durable_name: Some(QUEUE.into()), max_ack_pending: 10_000, ..pull::Config::default() };
         let consumer = context.get_stream(QUEUE).await?.get_or_create_consumer(QUEUE, config).await?;
-        let messages = consumer.stream().max_messages_per_batch(batch as usize).messages().await?;
-        Ok(Puller { messages: messages.ready_chunks(batch as usize), received: Vec::new() })
+        let messages = pull_from(&consumer, batch).await?;
+        Ok(Puller { consumer, batch, messages, received: Vec::new() })
     }
+}
+
+async fn pull_from(consumer: &PullConsumer, batch: u32) -> Result<ReadyChunks<pull::Stream>> {
+    let messages = consumer.stream().max_messages_per_batch(batch as usize).messages().await?;
+    Ok(messages.ready_chunks(batch as usize))
 }
 
 pub struct Publisher(jetstream::Context);
@@ -168,6 +177,8 @@ impl Producer for Publisher {
 }
 
 pub struct Puller {
+    consumer: PullConsumer,
+    batch: u32,
     messages: ReadyChunks<pull::Stream>,
     received: Vec<jetstream::Message>,
 }
@@ -175,8 +186,19 @@ pub struct Puller {
 #[async_trait]
 impl Consumer for Puller {
     async fn receive(&mut self) -> Result<Vec<Bytes>> {
-        let chunk = self.messages.next().await.context("the stream of messages has ended")?;
-        self.received = chunk.into_iter().collect::<Result<_, _>>()?;
+        self.received.clear();
+        while self.received.is_empty() {
+            for message in self.messages.next().await.context("the stream of messages has ended")? {
+                match message {
+                    Ok(message) => self.received.push(message),
+                    // The consumer has no leader at the moment, and the client would go on waiting for the lost pull.
+                    Err(error) if error.kind() == pull::MessagesErrorKind::NoResponders => {
+                        self.messages = pull_from(&self.consumer, self.batch).await?;
+                    }
+                    Err(error) => return Err(error.into()),
+                }
+            }
+        }
         Ok(self.received.iter().map(|message| message.payload.clone()).collect())
     }
 

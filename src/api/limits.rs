@@ -83,6 +83,10 @@ pub const TRANSACTION_BYTES: usize = 4 << 20;
 pub const CHANGES: usize = 1_024;
 /// Most operations in one branch of a transaction that a layer makes.
 pub const LAYER_OPERATIONS: usize = 20_000;
+/// Most records that the deletion of a range of etcd's keys or of a group's log removes, or the end of a lease.
+pub const LARGE_DELETION_RECORDS: u32 = 500_000;
+/// Most bytes of these records.
+pub const LARGE_DELETION_BYTES: u32 = 256 << 20;
 /// Most compares in one transaction.
 pub const COMPARES: usize = 4_096;
 /// Most proposals in one log entry.
@@ -115,7 +119,7 @@ pub const HTTP_MESSAGE_BYTES: usize = 12 << 20;
 /// Largest piece of a snapshot on the wire, in bytes.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 /// Most concurrent streams (calls) on one client connection.
-pub const STREAMS_PER_CONNECTION: u32 = 100;
+pub const STREAMS_PER_CONNECTION: u32 = 16_384;
 /// Most calls of one multiplexed stream that a node processes at once. More wait for their turn.
 pub const MULTIPLEXED_CALLS: usize = 4_096;
 /// Largest request that the client sends through a multiplexed stream, in bytes. A larger one would delay the others.
@@ -160,6 +164,8 @@ pub const ANSWER_BYTES: usize = 4 << 20;
 pub const LIST_BYTES: usize = ANSWER_BYTES - (512 << 10);
 /// Most bytes of the values that one call reads by their keys.
 pub const MANY_BYTES: usize = 3 << 20;
+/// Most revisions that a node keeps readable for the next pages of lists.
+pub const PAGED_REVISIONS: usize = 65_536;
 /// Longest page cursor, in bytes.
 pub const CURSOR_BYTES: usize = 8_192;
 /// Longest deadline of a call, in milliseconds.
@@ -190,16 +196,20 @@ pub const LINK_REPORTS: usize = 1_000;
 pub const FAILURE_BYTES: usize = 1_024;
 /// The most changes of the topology that wait for a confirmation at the same time.
 pub const PENDING_CHANGES: usize = 64;
-/// Most bytes of a request to etcd's API, as in etcd.
+/// Most bytes of a request to etcd's API by default, as in etcd.
 pub const ETCD_REQUEST_BYTES: usize = 1_536 << 10;
+/// The highest limit that can be set for them. A value must fit into a transaction, and on a page of our own API.
+pub const ETCD_REQUEST_MAX_BYTES: usize = 3 << 20;
 /// Most operations or compares of an etcd transaction, as in etcd.
 pub const ETCD_OPERATIONS: usize = 128;
-/// Most bytes of the keys and values that an etcd range request returns.
+/// Most bytes of the keys and values in an answer of etcd's API that is built whole: of a transaction, a sorted range, or in JSON.
 pub const ETCD_RANGE_BYTES: usize = 128 << 20;
 /// Most keys that etcd's API attaches to one lease.
-pub const ETCD_LEASE_KEYS: usize = 2_000;
+pub const ETCD_LEASE_KEYS: usize = 60_000;
 /// A key counts against [`ETCD_LEASE_KEYS`] once per this many bytes of key and value.
-pub const ETCD_LEASE_UNIT_BYTES: usize = 16 << 10;
+pub const ETCD_LEASE_UNIT_BYTES: usize = 2 << 10;
+/// Longest time to live of a lease of etcd's API, in seconds, as in etcd.
+pub const ETCD_LEASE_TTL_MAX_S: u64 = 9_000_000_000;
 
 const _: () = assert!(VALUE_BYTES < TRANSACTION_BYTES);
 const _: () = assert!(MANY_BYTES + KEYS * KEY_BYTES <= CLIENT_DECODE_BYTES);

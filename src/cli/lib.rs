@@ -25,9 +25,9 @@ use opentelemetry::trace::FutureExt;
 
 use self::{
     commands::{
-        audit, backup, bench, broker, completions, config, data, doc, doctor, election, etcd, follow, init, kv, lease,
-        lock, log, mailbox, manual, member, mesh, message, node_state, policy, recover, registry, route, security,
-        serve, state, status, studio, txn, verify, watch,
+        audit, backup, bench, broker, completions, config, data, doc, doctor, election, etcd, follow, history, init,
+        kv, lease, lock, log, mailbox, manual, member, mesh, message, node_state, policy, recover, registry, route,
+        security, serve, state, status, studio, txn, verify, watch,
     },
     failure::Failure,
     input::{
@@ -132,6 +132,9 @@ enum Command {
     /// Watch changes as they happen, from now or an earlier revision
     #[command(subcommand)]
     Watch(watch::Command),
+    /// Keep changes on disk, and see who changed what
+    #[command(subcommand)]
+    History(history::Command),
     /// Measure the throughput and latency of the cluster
     Bench(bench::Bench),
     /// Create, check, restore and prune backups of the whole cluster
@@ -287,6 +290,7 @@ async fn run_with_session(command: Command, session: &Session) -> Result<(), Fai
         Command::Log(group) => group.command.run(session).await,
         Command::Txn(txn) => txn.run(session).await,
         Command::Watch(command) => command.run(session).await,
+        Command::History(command) => command.run(session).await,
         Command::Bench(bench) => bench.run(session).await,
     }
 }

@@ -5,7 +5,10 @@ use std::{
     time::Duration,
 };
 
-use meshstore_api::{Error, Result, limits, model::ReadMode};
+use meshstore_api::{
+    Error, Result, limits,
+    model::{ReadMode, principal::LOGIN_TOKEN_PREFIX},
+};
 use tokio::{
     task::JoinSet,
     time::{Instant, timeout_at},
@@ -134,7 +137,8 @@ impl Builder {
         self
     }
 
-    /// Authenticates the client by this token, which is sent with every call. Needs [`tls`](Self::tls).
+    /// Authenticates the client by this token, which is sent with every call. Needs [`tls`](Self::tls), unless it is from
+    /// `meshstore etcd login`.
     pub fn token(mut self, token: impl Into<String>) -> Self {
         self.token = Some(token.into());
         self
@@ -208,7 +212,7 @@ impl Builder {
         }
         if let Some(tls) = &self.tls {
             tls.check()?;
-        } else if self.token.is_some() {
+        } else if self.token.as_ref().is_some_and(|token| !token.starts_with(LOGIN_TOKEN_PREFIX)) {
             return Err(Error::invalid("token", "", "needs TLS, because it would be sent in plain text otherwise"));
         }
         let shared = Shared {

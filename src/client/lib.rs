@@ -68,6 +68,7 @@ mod builder;
 mod compat;
 mod coordination;
 mod documents;
+mod history;
 mod json;
 mod kv;
 mod mesh;
@@ -84,6 +85,7 @@ use std::{
     time::Duration,
 };
 
+pub use history::History;
 use meshstore_api::{Result, limits, proto::v1};
 pub use meshstore_api::{
     model::{
@@ -98,6 +100,7 @@ pub use meshstore_api::{
             Inserted, Modification, Modified, Permission, RequestState, RequestedAccess, TextIndex,
         },
         filter::{Comparison, Filter, Operator},
+        history::{HistoryLimits, HistoryStatus, HistoryTarget, PastChange},
         insight::{
             Archive, CollectionSize, DocumentRetention, IndexUse, PastSize, Queries, RetentionStatus, Shape, ShapeUse,
             Times,
@@ -205,6 +208,8 @@ use self::{
 pub struct Client {
     shared: Arc<Shared>,
     mode: ReadMode,
+    /// The revision that reads show, if not the newest.
+    revision: Option<u64>,
     deadline: Duration,
     /// The only endpoint to call, if the client is pinned.
     pin: Option<Arc<Endpoint>>,
@@ -260,7 +265,7 @@ impl Client {
     fn new(shared: Arc<Shared>) -> Self {
         let mode = shared.mode;
         let deadline = shared.deadline;
-        Self { shared, mode, deadline, pin: None, lease: 0, fence: None, transaction: None }
+        Self { shared, mode, revision: None, deadline, pin: None, lease: 0, fence: None, transaction: None }
     }
 
     /// Applies changes of any kind atomically: all at one revision if all preconditions hold, otherwise none. Together with
@@ -288,6 +293,20 @@ impl Client {
         let v1::TransactResponse { revision, leader_id, succeeded } =
             self.execute(v1::TransactRequest::from(transaction)).await?;
         Ok(Transacted { revision, leader_id, succeeded })
+    }
+
+    /// Returns this client with gets, lists and finds that show an earlier revision. They fail with `ViewTooOld` if what they read
+    /// has changed since, unless its [`history`](Self::history) reaches back that far. Writes, watches and transactions are not
+    /// affected.
+    #[must_use]
+    pub fn at_revision(mut self, revision: u64) -> Self {
+        self.revision = Some(revision);
+        self
+    }
+
+    /// The changes that a namespace, a collection or a table of the mesh keeps.
+    pub fn history(&self, target: &HistoryTarget) -> History {
+        History::new(Self { revision: None, ..self.clone() }, target)
     }
 
     /// Returns this client with another read mode.

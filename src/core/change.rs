@@ -56,6 +56,15 @@ impl Interest {
         Self::Prefix(scope.key(&[]))
     }
 
+    /// Whether a record may be among them, as far as its key tells.
+    pub fn may_include(&self, key: &Key) -> bool {
+        match self {
+            Self::Key(one) => one == key,
+            Self::Prefix(prefix) => key.as_bytes().starts_with(prefix.as_bytes()),
+            Self::Entries { records, .. } => key.scope() == *records,
+        }
+    }
+
     /// The scope of the records.
     pub fn scope(&self) -> ScopeId {
         match self {

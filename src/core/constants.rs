@@ -8,6 +8,14 @@ pub const APPLY_VERSION: u32 = 1;
 pub const DELETES: usize = 4_096;
 /// Most expired records that one expiry transaction deletes, without cascades.
 pub const EXPIRIES: usize = 1_024;
+/// From feature level 19 on, an expiry that exceeds [`DELETES`] or [`REPLACED_BYTES`] may delete so many records.
+pub const LARGE_EXPIRY_RECORDS: usize = 1 << 18;
+/// And so many bytes.
+pub const LARGE_EXPIRY_BYTES: usize = 256 << 20;
+/// `DropChanges` drops no further change after this many bytes.
+pub const DROPPED_CHANGES_BYTES: usize = 4 << 20;
+/// The highest revision to which `RaiseRevision` goes. It leaves as many more that are exact in JSON.
+pub const RAISED_REVISION: u64 = 1 << 52;
 /// When an expiry must be split, the records to delete first are searched at most this many levels down.
 pub const PART_HOPS: usize = 64;
 /// When an expiry is split, at most this many records are examined.

@@ -6,7 +6,7 @@ use bytes::{Buf as _, Bytes};
 use meshstore_api::{
     error::{Fault, Result},
     model::{
-        Key, Record, ScopeId,
+        Key, Record, ScopeId, features,
         key::{self, PREFIX_BYTES},
         keyspace,
         query::Explanation,
@@ -45,6 +45,10 @@ pub trait Source: Send + Sync {
         None
     }
 
+    /// The present state, if this source shows an earlier one.
+    fn present(&self) -> Option<&View> {
+        None
+    }
     /// Receives the explanation of a search in a collection. Most sources ignore it.
     fn searched(&self, _collection: &str, _explanation: &Explanation) {}
 
@@ -136,6 +140,10 @@ impl Source for View {
         self.source.committed()
     }
 
+    fn present(&self) -> Option<&View> {
+        self.source.present()
+    }
+
     fn searched(&self, collection: &str, explanation: &Explanation) {
         self.source.searched(collection, explanation);
     }
@@ -162,6 +170,22 @@ impl View {
         match self.source.committed() {
             Some(source) => Self { revision: self.revision, source },
             None => self.clone(),
+        }
+    }
+
+    /// The view by which permissions are decided: the present for one of the past, otherwise this one.
+    pub fn for_permissions(&self) -> &Self {
+        self.source.present().unwrap_or(self)
+    }
+
+    /// Whether an index can be read. Indexes keep no history, so in the [past](crate::history::Past) only an unchanged one can.
+    pub fn has_index(&self, index: u32) -> Result<bool> {
+        if self.source.present().is_none() {
+            return Ok(true);
+        }
+        match self.entries(index, &[], None, 1) {
+            Err(meshstore_api::Error::ViewTooOld { .. }) => Ok(false),
+            read => read.map(|_| true),
         }
     }
 
@@ -270,6 +294,11 @@ impl View {
             entries.push(IndexEntry { entry_key, record_key, position, payload });
         }
         Ok(entries)
+    }
+
+    /// Whether the cluster has reached a feature level.
+    pub fn has_reached(&self, level: u32) -> Result<bool> {
+        Ok(!self.pairs(features::SCOPE, &level.to_be_bytes(), None, 1)?.is_empty())
     }
 
     /// How many entries a queue has.

@@ -3,6 +3,7 @@
 //! Inside a node such an error is an [`Error::Refused`] with its text, which survives forwarding. [`status`] makes the answer.
 
 use meshstore_api::{Error, model::kind};
+use meshstore_domain::policy::users::LOGIN_REQUIRED;
 use tonic::{Code, Status};
 
 /// An error of etcd.
@@ -39,10 +40,22 @@ known! {
     BAD_MEMBER_URLS InvalidArgument "etcdserver: given member URLs are invalid"
     PEER_URLS_EXIST FailedPrecondition "etcdserver: Peer URLs already exists"
     NOT_A_LEARNER FailedPrecondition "etcdserver: can only promote a learner member"
+    LEARNER_NOT_READY FailedPrecondition "etcdserver: can only promote a learner member which is in sync with leader"
     BAD_TRANSFEREE FailedPrecondition "etcdserver: bad leader transferee"
     AUTH_NOT_ENABLED FailedPrecondition "etcdserver: authentication is not enabled"
     AUTH_FAILED InvalidArgument "etcdserver: authentication failed, invalid user ID or password"
     USER_EMPTY InvalidArgument "etcdserver: user name is empty"
+    USER_EXISTS FailedPrecondition "etcdserver: user name already exists"
+    USER_NOT_FOUND FailedPrecondition "etcdserver: user name not found"
+    NO_ROOT_USER FailedPrecondition "etcdserver: root user does not exist"
+    NO_ROOT_ROLE FailedPrecondition "etcdserver: root user does not have root role"
+    ROLE_EMPTY InvalidArgument "etcdserver: role name is empty"
+    ROLE_EXISTS FailedPrecondition "etcdserver: role name already exists"
+    ROLE_NOT_FOUND FailedPrecondition "etcdserver: role name not found"
+    ROLE_NOT_GRANTED FailedPrecondition "etcdserver: role is not granted to the user"
+    PERMISSION_NOT_GIVEN InvalidArgument "etcdserver: permission not given"
+    PERMISSION_NOT_GRANTED FailedPrecondition "etcdserver: permission is not granted to the role"
+    INVALID_AUTH_MANAGEMENT InvalidArgument "etcdserver: invalid auth management"
     INVALID_TOKEN Unauthenticated "etcdserver: invalid auth token"
     PERMISSION_DENIED PermissionDenied "etcdserver: permission denied"
     NO_LEADER Unavailable "etcdserver: no leader"
@@ -86,9 +99,12 @@ pub fn status(error: &Error) -> Status {
         Error::ViewTooOld { .. } | Error::NoLongerCovered { .. } => COMPACTED,
         Error::ResourceExhausted { .. } if error.is_full() => NO_SPACE,
         Error::ResourceExhausted { .. } | Error::Conflict(_) => TOO_MANY_REQUESTS,
+        // Clients end their watches and locks on "no leader", but on this they try another member.
+        Error::Unavailable { reason, .. } if reason.contains("stopping") => STOPPED,
         Error::Unavailable { .. } | Error::TooStale { .. } => NO_LEADER,
         // The only answer by which etcd says that a write may have been applied.
         Error::Unknown(_) | Error::DeadlineExceeded { .. } => TIMED_OUT,
+        Error::PermissionDenied(why) if why == LOGIN_REQUIRED => USER_EMPTY,
         Error::PermissionDenied(_) => PERMISSION_DENIED,
         Error::Unauthenticated(_) => INVALID_TOKEN,
         other => return Status::new(Status::from(other.clone()).code(), other.to_string()),

@@ -1,20 +1,26 @@
-//! Reads at earlier revisions (MVCC) and compaction. An earlier state is the present one with the later changes undone.
+//! Reads at earlier revisions (MVCC) and compaction, on the [history](meshstore_core::history) of the namespace.
 //!
-//! A revision is "compacted" if the node no longer keeps these changes, if the namespace was cleared or replaced since, or if a
-//! client has asked for it. That request frees nothing, since a node drops old changes by itself; but it is stored, because
-//! clients expect reads before it to fail.
+//! The first write begins that history. A revision is "compacted" if a client has asked for it, if the history's limits have dropped
+//! it, or if the namespace was cleared, replaced or imported since. Until all members of the cluster know histories, the past comes
+//! from the changes that a node keeps in memory ([`History`]).
 
 use meshstore_api::{
     Result,
     error::Fault,
     model::{
-        Key, Record, ScopeId,
+        Key, Record, ScopeId, features,
         keyspace::{self, NO_SCOPE},
         transaction::{Compare, Operation, Put},
     },
 };
-use meshstore_core::{Change, Commit, View};
-use meshstore_domain::{Write, kv::raw};
+use meshstore_core::{
+    Change, Commit, View,
+    history::{History as DiskHistory, Past, Start},
+};
+use meshstore_domain::{
+    Write, history,
+    kv::raw::{self, Raw},
+};
 
 use crate::{
     FIRST_REVISION, NAMESPACE,
@@ -46,7 +52,7 @@ pub fn scopes(values: Option<ScopeId>) -> Vec<ScopeId> {
     [ScopeId::new(keyspace::NAMESPACES, NO_SCOPE)].into_iter().chain(values).collect()
 }
 
-/// The keys that a commit changes; `None` if it clears or replaces the namespace. `values` is the scope of the keys, and is
+/// The keys that a commit changes; `None` if it clears, replaces or imports into the namespace. `values` is the scope of the keys, and is
 /// updated if the commit creates or replaces the namespace.
 pub(crate) fn changes<'c>(
     view: &View,
@@ -60,6 +66,9 @@ pub(crate) fn changes<'c>(
         let old = old.as_ref();
         let new = new.as_ref();
         if Some(key.scope()) == *values {
+            if new.is_some_and(|new| new.mod_revision != commit.revision) {
+                return Ok(None);
+            }
             changed.push(KeyChange { key, old, new });
         } else if raw::is_record_of(NAMESPACE, key) {
             let scope = |record: Option<&Record>| record.map(|record| raw::scope_in(view, NAMESPACE, record));
@@ -73,15 +82,75 @@ pub(crate) fn changes<'c>(
     Ok(Some(changed))
 }
 
-/// The keys of a span at an earlier revision. Errors: [`FUTURE_REVISION`], [`COMPACTED`], `NoLongerCovered`.
-pub fn keys_at<'v>(view: &'v View, history: &dyn History, revision: i64, span: &Span) -> Result<Keys<'v>> {
-    let mut keys = Keys::new(view)?;
+/// Makes a write begin the history of the keys, unless they have one or a member does not know histories.
+pub(crate) fn keep_in(write: &mut Write, view: &View, namespace: &Raw) -> Result<()> {
+    if DiskHistory::of(view, namespace.scope())?.is_some() || !view.has_reached(features::HISTORY)? {
+        return Ok(());
+    }
+    let has_always_been_empty = namespace.is_new() && view.record(&begun_key())?.is_none();
+    begin_in(write, view, namespace, has_always_been_empty.then(Start::default))
+}
+
+/// Makes a write begin the history of the keys anew.
+pub(crate) fn begin_in(write: &mut Write, view: &View, namespace: &Raw, start: Option<Start>) -> Result<()> {
+    let limits = DiskHistory::of(view, namespace.scope())?.map(|kept| kept.limits).unwrap_or_default();
+    write.transaction.then.push(Operation::Put { key: begun_key(), put: Put::default() });
+    history::begin_in(write, view, &namespace.scopes(), limits, start)
+}
+
+fn begun_key() -> Key {
+    ScopeId::new(keyspace::ETCD, NO_SCOPE).key(b"history")
+}
+
+/// The history of the keys, since they have been in their present scope.
+pub fn on_disk(view: &View) -> Result<Option<DiskHistory>> {
+    let Some(values) = raw::scope(view, NAMESPACE)? else { return Ok(None) };
+    let Some(kept) = DiskHistory::of(view, values)? else { return Ok(None) };
+    let namespace = raw::record_key(NAMESPACE);
+    let Some(definitions) = DiskHistory::of(view, namespace.scope())? else { return Ok(Some(kept)) };
+    let mut until = view.revision();
+    while let Some(change) = definitions.last_change_of(view, &namespace, until)?
+        && let Some(old) = change.old.filter(|_| change.revision > kept.start.revision)
+    {
+        if raw::scope_in(view, NAMESPACE, &old)? != values {
+            return kept.compacted(view, change.revision).map(Some);
+        }
+        until = change.revision - 1;
+    }
+    Ok(Some(kept))
+}
+
+/// The oldest revision from which a watch can start, as far as the state tells.
+pub(crate) fn oldest_event(view: &View) -> Result<u64> {
+    Ok(compacted(view)?.max(on_disk(view)?.map_or(0, |kept| kept.start.revision + 1)))
+}
+
+/// Checks that clients may read a revision. Errors: [`FUTURE_REVISION`], [`COMPACTED`].
+pub fn check_revision(view: &View, revision: i64) -> Result<u64> {
     let revision = revision.cast_unsigned();
     if revision > view.revision().max(FIRST_REVISION) {
         return Err(FUTURE_REVISION.into());
     }
-    if revision < compacted(view)? {
-        return Err(COMPACTED.into());
+    if revision < compacted(view)? { Err(COMPACTED.into()) } else { Ok(revision) }
+}
+
+/// A view in which the present scope of the keys is as it was at a revision. Errors: [`COMPACTED`], `ViewTooOld`.
+pub(crate) fn view_at(view: &View, revision: u64) -> Result<View> {
+    if revision >= view.revision() {
+        return Ok(view.clone());
+    }
+    on_disk(view)?.filter(|kept| kept.start.revision <= revision).ok_or(COMPACTED)?;
+    Past::view(view.clone(), revision, |_| None)
+}
+
+/// The keys of a span at an earlier revision. Errors: [`FUTURE_REVISION`], [`COMPACTED`], `ViewTooOld`, `NoLongerCovered`.
+pub fn keys_at<'v>(view: &'v View, history: &dyn History, revision: i64, span: &Span) -> Result<Keys<'v>> {
+    let mut keys = Keys::new(view)?;
+    let revision = check_revision(view, revision)?;
+    if let Some(values) = keys.scope
+        && DiskHistory::of(view, values)?.is_some()
+    {
+        return Ok(Keys { past: Some(view_at(view, revision)?), ..keys });
     }
     let mut values = keys.scope;
     history.replay(revision, view, scopes(values), &mut |commit| {
@@ -120,7 +189,7 @@ pub fn compacted(view: &View) -> Result<u64> {
     bytes.map(u64::from_be_bytes).map_err(|_| view.fault(Fault::bug(format!("{} is not a revision", compaction_key()))))
 }
 
-/// Forbids reads before a revision. Errors: [`FUTURE_REVISION`], [`COMPACTED`].
+/// Gives up the states before a revision. Errors: [`FUTURE_REVISION`], [`COMPACTED`].
 pub fn compact(view: &View, revision: i64) -> Result<Write> {
     let before = view.record(&compaction_key())?.map(|record| record.mod_revision);
     let revision = u64::try_from(revision).map_err(|_| COMPACTED)?;
@@ -131,5 +200,16 @@ pub fn compact(view: &View, revision: i64) -> Result<Write> {
         return Err(FUTURE_REVISION.into());
     }
     let put = Operation::Put { key: compaction_key(), put: Put::value(revision.to_be_bytes().to_vec()) };
-    Ok(Write::guarded(vec![Compare::written_at(compaction_key(), before.unwrap_or(0))], vec![put]))
+    let mut write = Write::guarded(vec![Compare::written_at(compaction_key(), before.unwrap_or(0))], vec![put]);
+    if on_disk(view)?.is_some() {
+        // A watch can still start with the events of that revision.
+        history::compact_in(&mut write, view, &Raw::open(view, NAMESPACE)?.scopes(), revision.saturating_sub(1))?;
+    }
+    Ok(write)
+}
+
+/// Whether changes before a revision are still stored.
+pub fn stores_changes_before(view: &View, revision: u64) -> Result<bool> {
+    let Some(kept) = on_disk(view)? else { return Ok(false) };
+    Ok(kept.first_change_from(view, 0)?.is_some_and(|first| first.revision < revision))
 }

@@ -1,5 +1,5 @@
 //! etcd's keys as of one revision: a view with an overlay. The overlay holds the writes of a transaction so far, or, for a read at
-//! an earlier revision, the old state of the keys that have changed since.
+//! an earlier revision without a history on disk, the old state of the keys that have changed since.
 //!
 //! Every read adds guards, the read set. If they hold when a write is applied, the read would have found the same then.
 
@@ -17,7 +17,7 @@ use meshstore_api::{
         transaction::Compare,
     },
 };
-use meshstore_core::{Interest, View, constants::UNCHANGED_KEYS};
+use meshstore_core::{Interest, View, constants::UNCHANGED_KEYS, scope::answer_bytes};
 use meshstore_domain::kv::raw;
 
 use crate::{NAMESPACE, wire::KeyValue};
@@ -27,7 +27,7 @@ const READ_BATCH: usize = 100;
 /// Most records that are guarded one by one: as many as may be deleted at once, and some more.
 const MAX_GUARDED_RECORDS: u64 = 5_000;
 /// The `range_end` that means "to the last key".
-const OPEN_END: &[u8] = &[0];
+pub(crate) const OPEN_END: &[u8] = &[0];
 
 // Range guards are split at exactly `UNCHANGED_KEYS` keys, since a larger one would fail at any write to the namespace.
 const _: () = assert!(UNCHANGED_KEYS.is_multiple_of(READ_BATCH as u64));
@@ -75,6 +75,14 @@ impl Span {
         }
     }
 
+    /// The bytes of its bounds.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::One(key) => key.len(),
+            Self::Many { start, end } => start.len() + end.as_ref().map_or(0, Bytes::len),
+        }
+    }
+
     /// Whether it ends where it starts, or before.
     pub fn is_empty(&self) -> bool {
         matches!(self, Self::Many { start, end: Some(end) } if end <= start)
@@ -95,6 +103,14 @@ impl KeyRef<'_> {
         match self {
             Self::Stored(_, key, _) => key.user_bytes(),
             Self::Changed(changed) => changed.key.clone(),
+        }
+    }
+
+    /// What deleting it counts against the limit of a transaction, in bytes.
+    pub(crate) fn stored_bytes(&self) -> usize {
+        match self {
+            Self::Stored(_, key, record) => answer_bytes(key.as_bytes(), record),
+            Self::Changed(_) => 0,
         }
     }
 
@@ -122,6 +138,8 @@ pub fn decode(view: &View, key: &Key, record: &Record) -> Result<KeyValue> {
 /// Reads etcd's keys from a view and an overlay of changes, and collects a guard for each read.
 pub struct Keys<'v> {
     pub(crate) view: &'v View,
+    /// The view of an earlier revision, from which the keys are read instead.
+    pub(crate) past: Option<View>,
     /// `None` if the namespace does not exist.
     pub(crate) scope: Option<ScopeId>,
     /// Keys that differ from the view; `None`: the key does not exist.
@@ -136,7 +154,7 @@ impl<'v> Keys<'v> {
     }
 
     pub(crate) fn in_scope(view: &'v View, scope: Option<ScopeId>) -> Self {
-        Self { view, scope, overlay: BTreeMap::new(), guards: Vec::new() }
+        Self { view, past: None, scope, overlay: BTreeMap::new(), guards: Vec::new() }
     }
 
     /// The guards of all reads. Apply looks at each guarded record, and holds up all writes meanwhile; so if they are many, the
@@ -164,7 +182,7 @@ impl<'v> Keys<'v> {
             Span::One(key) => (Included(key), Included(key)),
             Span::Many { start, end } => (Included(start), end.as_ref().map_or(Unbounded, Excluded)),
         };
-        let view = self.view;
+        let view = self.past.as_ref().unwrap_or(self.view);
         let mut overlay = self.overlay.range::<Bytes, _>(bounds).peekable();
         let merge = |key: &Key, record: &Record| {
             let name = key.user_bytes();
@@ -180,6 +198,11 @@ impl<'v> Keys<'v> {
         }
         overlay.filter_map(|(_, now)| now.as_ref()).try_for_each(|now| visit(KeyRef::Changed(now)))
     }
+}
+
+/// The end of a range as the core names it.
+pub(crate) fn stored_end(scope: ScopeId, end: Option<&[u8]>) -> Bytes {
+    end.map(|end| scope.key(end).as_bytes().clone()).or_else(|| prefix_end(&scope.prefix())).unwrap_or_default()
 }
 
 /// Visits the records of a span, in order. Returns the guards that none was added, changed or deleted.
@@ -198,9 +221,11 @@ fn scan_stored(
             return Ok(vec![Compare::written_at(key, record.map_or(0, |record| record.mod_revision))]);
         }
     };
-    let unchanged = |start: &[u8], end: Option<&[u8]>, count| {
-        let end = end.map(|end| scope.key(end).as_bytes().clone()).or_else(|| prefix_end(&scope.prefix()));
-        Compare::Unchanged { start: scope.key(start), end: end.unwrap_or_default(), count, since: view.revision() }
+    let unchanged = |start: &[u8], end: Option<&[u8]>, count| Compare::Unchanged {
+        start: scope.key(start),
+        end: stored_end(scope, end),
+        count,
+        since: view.revision(),
     };
     let mut guards = Vec::new();
     let mut guard_start = start.to_vec();

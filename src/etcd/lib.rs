@@ -7,13 +7,16 @@
 //! Revisions are those of the whole store: they grow as etcd's do, but with gaps.
 //!
 //! A transaction is evaluated on a view ([`txn`], [`range`]), and proposed as plain writes that are guarded by all that it read
-//! ([`keys`]). Earlier revisions and [`watch`]es come from the changes that a node keeps in memory ([`history`]). What is no longer
-//! kept there is "compacted", which every client of etcd must handle anyway.
+//! ([`keys`]). Earlier revisions and [`watch`]es come from the namespace's [`history`].
 //!
 //! Like the other layers this one is pure. The server's etcd edge serves it.
 
+pub mod auth;
+pub mod chunks;
+pub mod counts;
 pub mod errors;
 pub mod history;
+pub mod import;
 pub mod keys;
 pub mod range;
 pub mod txn;
@@ -21,7 +24,7 @@ pub mod watch;
 pub mod wire;
 
 /// The namespace that holds etcd's keys.
-pub const NAMESPACE: &str = "etcd";
+pub const NAMESPACE: &str = meshstore_api::model::policy::ETCD_NAMESPACE;
 
 /// The revision of an empty store. It is not 0, which etcd's clients read as "no revision".
 /// Our revision 1 has no keys either: it records a feature level.
@@ -29,3 +32,5 @@ pub const FIRST_REVISION: u64 = 1;
 
 /// The version of etcd that a node claims to be. Clients choose by it which calls they use.
 pub const VERSION: &str = "3.5.13";
+/// The same, as etcd names the version of a cluster and of its storage.
+pub const CLUSTER_VERSION: &str = "3.5.0";

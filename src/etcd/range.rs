@@ -125,7 +125,7 @@ fn select(
     Ok(response)
 }
 
-fn matches_revision_filters(request: &RangeRequest, found: &KeyValue) -> bool {
+pub(crate) fn matches_revision_filters(request: &RangeRequest, found: &KeyValue) -> bool {
     let within = |revision, min, max| revision >= min && (max == 0 || revision <= max);
     within(found.mod_revision, request.min_mod_revision, request.max_mod_revision)
         && within(found.create_revision, request.min_create_revision, request.max_create_revision)

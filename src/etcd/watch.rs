@@ -7,13 +7,16 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use meshstore_api::{Result, limits, model::ScopeId};
+use meshstore_api::{
+    Result, limits,
+    model::{ScopeId, policy::Rule},
+};
 use meshstore_core::{Commit, Interest, View};
 use meshstore_domain::kv::raw;
 use prost::Message as _;
 
 use crate::{
-    NAMESPACE,
+    NAMESPACE, auth,
     history::{self, KeyChange},
     keys::{self, Span},
     wire::{
@@ -26,14 +29,15 @@ use crate::{
 const NO_WATCH: i64 = -1;
 /// Backpressure: once this many bytes of events are queued, they must be sent before more are produced.
 const QUEUED_BYTES: usize = 1 << 20;
-/// Upper bound on the memory of an idle watch, in bytes.
+/// The memory of an idle watch of short keys, in bytes.
 pub const WATCH_BYTES: usize = 2 * (size_of::<Watch>() + limits::KEY_BYTES);
 
 struct Watch {
     span: Span,
     wants_puts: bool,
     wants_deletions: bool,
-    wants_previous: bool,
+    /// Events after this revision have the previous value. As in etcd, those of the compacted revision have none.
+    previous_after: u64,
     wants_progress: bool,
     /// A message is split after so many bytes.
     fragment_bytes: usize,
@@ -64,16 +68,21 @@ fn message(watch_id: i64, revision: u64) -> WatchResponse {
     WatchResponse { header: Some(header), watch_id, ..WatchResponse::default() }
 }
 
-/// A bound that selects the same keys, and holds no more memory than a key.
-fn truncate_bound(bound: &[u8]) -> Bytes {
-    Bytes::copy_from_slice(bound.get(..=limits::KEY_BYTES).unwrap_or(bound))
+/// The memory that the watch of a request takes while it is idle, in bytes.
+pub fn bytes_of(request: &WatchCreateRequest) -> usize {
+    idle_bytes(&Span::new(&request.key, &request.range_end))
+}
+
+/// The node's index of watched keys has copies of the bounds.
+fn idle_bytes(span: &Span) -> usize {
+    WATCH_BYTES.max(4 * span.bytes())
 }
 
 /// The keys that a request asks to watch.
 fn span_of(request: &WatchCreateRequest) -> Span {
     // An empty key stands for the smallest one.
     let key: &[u8] = if request.key.is_empty() { &[0] } else { &request.key };
-    Span::new(&truncate_bound(key), &truncate_bound(&request.range_end))
+    Span::new(&Bytes::copy_from_slice(key), &Bytes::copy_from_slice(&request.range_end))
 }
 
 /// The records that a new watch has to hear of, if the keys are in `values`.
@@ -104,7 +113,7 @@ impl Watches {
             span: span_of(request),
             wants_puts: !request.filters.contains(&FilterType::Noput.into()),
             wants_deletions: !request.filters.contains(&FilterType::Nodelete.into()),
-            wants_previous: request.prev_kv,
+            previous_after: if request.prev_kv { history::compacted(view)? } else { u64::MAX },
             wants_progress: request.progress_notify,
             fragment_bytes: if request.fragment { limits::VALUE_BYTES } else { usize::MAX },
             create_revision: now,
@@ -112,7 +121,7 @@ impl Watches {
             unsent: Vec::new(),
             had_events: false,
         };
-        match history::compacted(view)? {
+        match history::oldest_event(view)? {
             oldest if start < oldest => self.cancel_as_compacted(id, oldest),
             _ => drop(self.by_id.insert(id, watch)),
         }
@@ -128,7 +137,7 @@ impl Watches {
     /// About how much memory the watches and their messages take.
     pub fn bytes(&self) -> usize {
         let events = self.outbox.iter().flat_map(|message| &message.events);
-        self.by_id.len() * WATCH_BYTES
+        self.by_id.values().map(|watch| idle_bytes(&watch.span)).sum::<usize>()
             + self.compacted_ids.len() * 2 * size_of::<i64>()
             + self.outbox.len() * size_of::<WatchResponse>()
             + events.chain(self.by_id.values().flat_map(|watch| &watch.unsent)).map(event_bytes).sum::<usize>()
@@ -148,6 +157,14 @@ impl Watches {
         if self.by_id.remove(&id).is_some() || was_compacted {
             self.outbox.push_back(WatchResponse { canceled: true, ..message(id, now) });
         }
+    }
+
+    /// The rules that the caller needs for its watches.
+    pub fn rules(&self) -> impl Iterator<Item = Rule> {
+        self.by_id.values().map(|watch| match &watch.span {
+            Span::One(key) => auth::read_rule(key, &[]),
+            Span::Many { start, end } => auth::read_rule(start, end.as_deref().unwrap_or(keys::OPEN_END)),
+        })
     }
 
     /// How many watches there are.
@@ -211,7 +228,8 @@ impl Watches {
                     None => event(view, changed, commit.revision)?,
                 };
                 *decoded = Some(full_event.clone());
-                let outgoing = Event { prev_kv: full_event.prev_kv.filter(|_| watch.wants_previous), ..full_event };
+                let prev_kv = full_event.prev_kv.filter(|_| commit.revision > watch.previous_after);
+                let outgoing = Event { prev_kv, ..full_event };
                 self.queued_bytes += event_bytes(&outgoing);
                 watch.unsent.push(outgoing);
             }

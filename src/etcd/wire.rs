@@ -1,12 +1,15 @@
 //! etcd's messages, generated from `proto/`, and the paths of its calls.
 
-pub use self::generated::{etcdserverpb::*, mvccpb::*, v3electionpb::*, v3lockpb::*};
+pub use self::generated::{authpb::*, etcdserverpb::*, mvccpb::*, v3electionpb::*, v3lockpb::*};
 
 /// The protos as an encoded `FileDescriptorSet`, for the JSON gateway.
 pub const FILE_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::allow_attributes_without_reason, reason = "generated")]
 mod generated {
+    pub mod authpb {
+        tonic::include_proto!("authpb");
+    }
     pub mod etcdserverpb {
         tonic::include_proto!("etcdserverpb");
     }
@@ -35,6 +38,8 @@ macro_rules! paths {
 
 paths! {
     RANGE "/etcdserverpb.KV/Range" "kv/range"
+    RANGE_STREAM "/etcdserverpb.KV/RangeStream" "kv/rangestream"
+    IMPORT "/etcdserverpb.Meshstore/Import" "meshstore/import"
     PUT "/etcdserverpb.KV/Put" "kv/put"
     DELETE_RANGE "/etcdserverpb.KV/DeleteRange" "kv/deleterange"
     TXN "/etcdserverpb.KV/Txn" "kv/txn"
@@ -60,6 +65,20 @@ paths! {
     AUTH_STATUS "/etcdserverpb.Auth/AuthStatus" "auth/status"
     AUTH_DISABLE "/etcdserverpb.Auth/AuthDisable" "auth/disable"
     AUTHENTICATE "/etcdserverpb.Auth/Authenticate" "auth/authenticate"
+    AUTH_ENABLE "/etcdserverpb.Auth/AuthEnable" "auth/enable"
+    USER_ADD "/etcdserverpb.Auth/UserAdd" "auth/user/add"
+    USER_GET "/etcdserverpb.Auth/UserGet" "auth/user/get"
+    USER_LIST "/etcdserverpb.Auth/UserList" "auth/user/list"
+    USER_DELETE "/etcdserverpb.Auth/UserDelete" "auth/user/delete"
+    USER_CHANGE_PASSWORD "/etcdserverpb.Auth/UserChangePassword" "auth/user/changepw"
+    USER_GRANT_ROLE "/etcdserverpb.Auth/UserGrantRole" "auth/user/grant"
+    USER_REVOKE_ROLE "/etcdserverpb.Auth/UserRevokeRole" "auth/user/revoke"
+    ROLE_ADD "/etcdserverpb.Auth/RoleAdd" "auth/role/add"
+    ROLE_GET "/etcdserverpb.Auth/RoleGet" "auth/role/get"
+    ROLE_LIST "/etcdserverpb.Auth/RoleList" "auth/role/list"
+    ROLE_DELETE "/etcdserverpb.Auth/RoleDelete" "auth/role/delete"
+    ROLE_GRANT_PERMISSION "/etcdserverpb.Auth/RoleGrantPermission" "auth/role/grant"
+    ROLE_REVOKE_PERMISSION "/etcdserverpb.Auth/RoleRevokePermission" "auth/role/revoke"
     LOCK "/v3lockpb.Lock/Lock" "lock/lock"
     UNLOCK "/v3lockpb.Lock/Unlock" "lock/unlock"
     CAMPAIGN "/v3electionpb.Election/Campaign" "election/campaign"

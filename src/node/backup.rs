@@ -18,7 +18,10 @@ use meshstore_raft::{
     state_machine::snapshot::Pieces,
     types::{NodeId, StoredMembershipAt},
 };
-use meshstore_store::{Checkpoint, codec};
+use meshstore_store::{
+    Checkpoint,
+    codec::{self, Kind},
+};
 use tokio::time::Instant;
 
 use crate::{Node, monitor::status, peers};
@@ -140,4 +143,10 @@ impl BackupFile {
         let found = meshstore_store::Backup::inspect(self.file, &self.path, &Accounts)?;
         Ok((Contents::from_checkpoint(found.cluster, &found.checkpoint)?, found.pairs, found.bytes))
     }
+}
+
+/// What may follow a backup of `bytes` bytes, so that its length leaves `remainder` when it is divided by `unit`.
+pub fn padding(bytes: usize, unit: usize, remainder: usize) -> Bytes {
+    let zeros = (unit + remainder - (bytes + codec::HEADER_BYTES) % unit) % unit;
+    codec::seal(Kind::Padding, 1, 0, &vec![0; zeros])
 }

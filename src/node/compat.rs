@@ -14,6 +14,12 @@ use crate::{
 };
 
 impl Node {
+    /// Forwards to `keep_for_pages`.
+    #[deprecated(note = "use `keep_for_pages`")]
+    pub fn keep_for_message_pages(&self, view: &View) {
+        self.keep_for_pages(view);
+    }
+
     /// Forwards to [`Self::local_view`].
     #[deprecated(note = "use `local_view`")]
     pub fn view_at_hand(&self) -> Result<View> {

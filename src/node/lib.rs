@@ -30,8 +30,10 @@ use std::{
 
 use arc_swap::ArcSwapOption;
 pub use jobs::leader::Decide;
-pub use lifecycle::fault::Faults;
-pub use lifecycle::start::{Parts, Running, start};
+pub use lifecycle::{
+    fault::Faults,
+    start::{Parts, Running, start},
+};
 pub use members::{ChangeContext, ListedMember, MemberList, NewAddresses, RemovedMember};
 use meshstore_api::{
     error::{Error, Result},
@@ -52,16 +54,20 @@ use meshstore_raft::{
     state_machine::Machine,
 };
 use meshstore_store::StoreStatus;
-pub use monitor::health::{Leader, Vitals};
-pub use monitor::metrics::{Counts, Measures};
-pub use monitor::status::{MemberStatus, Status};
+pub use monitor::{
+    health::{Leader, Vitals},
+    metrics::{Counts, Measures},
+    status::{MemberStatus, Status},
+};
 pub use read::pages::PagedViews;
 use tokio::{sync, task::JoinHandle, time::Instant};
 pub use watch::{
     Consumers, Group, Hub, NextChanges, Piece, Queue, Queues, WatchCounts, Watcher, is_from_earlier_epoch,
 };
-pub use write::proposer::check_encoded;
-pub use write::request::{Permit, Request};
+pub use write::{
+    proposer::check_encoded,
+    request::{Permit, Request},
+};
 
 use self::{
     monitor::elections::Elections,
@@ -106,8 +112,6 @@ struct Shared {
     proposer: Mutex<Option<Proposer>>,
     read_index: ReadIndex,
     pages: PagedViews<meshstore_store::View>,
-    /// Those of lists of messages. Receivers that poll ask for first pages all the time, and must not push out other lists.
-    message_pages: PagedViews<meshstore_store::View>,
     cache: Cache,
     watches: Arc<Hub>,
     network: Arc<Peers>,

@@ -30,11 +30,13 @@ pub enum Sabotage {
     ClaimNotChecked,
     /// A process that joins under the name of another leaves that one's lease alive.
     ReplacedLeaseKept,
+    /// A read of the past takes every scope for unchanged since.
+    PastNotUndone,
 }
 
 impl Sabotage {
     /// All of them.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::StaleRead,
         Self::NoReadIndex,
         Self::LongLease,
@@ -47,6 +49,7 @@ impl Sabotage {
         Self::DeadRangeKept,
         Self::ClaimNotChecked,
         Self::ReplacedLeaseKept,
+        Self::PastNotUndone,
     ];
 
     /// Its name in `MESHSTORE_SABOTAGE`.
@@ -64,6 +67,7 @@ impl Sabotage {
             Self::DeadRangeKept => "dead-range-kept",
             Self::ClaimNotChecked => "claim-not-checked",
             Self::ReplacedLeaseKept => "replaced-lease-kept",
+            Self::PastNotUndone => "past-not-undone",
         }
     }
 }

@@ -23,6 +23,7 @@ pub mod services;
 mod supervisor;
 
 use std::{
+    collections::BTreeMap,
     future::Future,
     sync::{Arc, OnceLock},
     time::Duration,
@@ -38,7 +39,11 @@ use meshstore_platform::{
     net,
     security::{Callers, Security},
 };
-use meshstore_raft::{consensus::Leadership, state_machine::Observer};
+use meshstore_raft::{
+    consensus::Leadership,
+    state_machine::Observer,
+    types::{Member, NodeId},
+};
 use tokio::{
     runtime::Handle,
     sync::watch,
@@ -56,6 +61,7 @@ use crate::{
         call_metrics::{CallMetrics, MetricsLayer},
         forward::{self, Forward, ForwardLayer, LeaderView},
         load_limits::{LimitLayer, LoadLimits},
+        logins::Logins,
         trace::Trace,
         transaction::TransactionLayer,
     },
@@ -215,7 +221,12 @@ fn forwarded_calls(
     load_limits: Arc<LoadLimits>,
 ) -> impl Fn(&Node) -> Routes {
     move |node| {
-        grpc::limited_forwarded_routes(&Arc::new(node.clone()), state.clone(), networks.authority(node), &load_limits)
+        grpc::limited_forwarded_routes(
+            &Arc::new(node.clone()),
+            state.clone(),
+            Some(networks.authority(node)),
+            &load_limits,
+        )
     }
 }
 
@@ -232,6 +243,7 @@ pub fn start_leader_jobs(node: &Node, audited: Rules) {
     node.spawn_sweep("building of indexes", kv::index::build::Build::default());
     node.spawn_sweep("building of indexes of documents", documents::index::Build::default());
     node.spawn_sweep("migrations of collections", documents::migration::Migrate::default());
+    node.spawn_sweep("trimming of histories", meshstore_domain::history::Trim::default());
     node.spawn_sweep("seals of the audit trail", audit::seal::Seals::new(audited));
 }
 
@@ -287,10 +299,9 @@ impl Networks {
         })
     }
 
-    /// `None` if callers are not authenticated; then everybody may do everything.
-    fn authority(&self, node: &Node) -> Option<Arc<Authority>> {
-        self.security.as_ref()?;
-        Some(Arc::clone(self.authority.get_or_init(|| Arc::new(Authority::new(node.clone())))))
+    fn authority(&self, node: &Node) -> Arc<Authority> {
+        let new = if self.security.is_some() { Authority::new } else { Authority::without_tls };
+        Arc::clone(self.authority.get_or_init(|| Arc::new(new(node.clone()))))
     }
 }
 
@@ -310,20 +321,22 @@ async fn serve_clients(
     let table = services::handlers(&Arc::new(node.clone()), state.clone());
     let routes = table.clone().routes();
     let metrics = MetricsLayer::new(Arc::clone(calls), Arc::clone(&networks.clients.clock));
+    let forwarding = forwarding(node);
     // The layers for every call, whether separate or multiplexed.
     let per_call_layers = ServiceBuilder::new()
-        .layer(Authorise::new(networks.authority(node)))
+        .layer(Authorise::new(Some(networks.authority(node))))
         .layer(LimitLayer(Arc::clone(calls.load_limits())))
         .layer(Trace)
         .layer(TransactionLayer::new(state.transactions))
-        .layer(forwarding(node))
+        .layer(forwarding.for_pages())
+        .layer(forwarding)
         .into_inner();
-    let authenticate = Authenticate::new(networks.security.clone());
+    let logins = Logins::new(node.clone(), config.etcd.token_ttl_ms);
+    let authenticate = Authenticate::new(networks.security.clone()).with_logins(logins);
     let direct_service = per_call_layers.layer(Direct::new(table, routes.clone()));
     let handlers = metrics.layer(direct_service.clone());
     let door = BoxCloneSyncService::new(metrics.layer(authenticate.layer(direct_service)));
-    let etcd =
-        edges::etcd::Edge::new(node, state.etcd, door, networks.security.clone(), calls.load_limits(), drain.clone());
+    let etcd = edges::etcd::Edge::new(node, state.etcd, door, authenticate.clone(), calls.load_limits(), drain.clone());
     let routes = multiplex::with_multiplexed(routes, BoxCloneSyncService::new(handlers), drain.clone());
     let routes = routes.add_service(health);
     let routes = routes.add_service(grpc::reflection::service()?).add_service(grpc::reflection::v1alpha_service()?);
@@ -331,7 +344,7 @@ async fn serve_clients(
     let checks =
         ServiceBuilder::new().layer(web).layer(metrics).layer(authenticate).layer(per_call_layers).into_inner();
     let api = Api::new(checks.layer(routes.prepare()));
-    // Without TLS nobody authenticates.
+    // Without TLS nobody has to authenticate.
     let max_strangers = if networks.security.is_some() { limits::STRANGERS } else { usize::MAX };
     let stop = async move {
         // A dropped sender means that the node has ended, too.
@@ -361,6 +374,10 @@ fn forwarding(node: &Node) -> ForwardLayer {
 struct NodeLeadership(Node);
 
 impl forward::Leadership for NodeLeadership {
+    fn others(&self) -> BTreeMap<NodeId, Member> {
+        self.0.other_members()
+    }
+
     fn leader(&self) -> LeaderView {
         match self.0.leadership() {
             Leadership::Me { .. } => LeaderView::Me,

@@ -145,6 +145,14 @@ pub enum Kind {
     PendingChanges = 92,
     /// A revision of the topology that a node could not apply.
     ApplyFailure = 93,
+    /// How far back the history of a scope reaches, and its limits.
+    History = 94,
+    /// A change in a history.
+    Change = 95,
+    /// Zeros after the trailer of a backup.
+    Padding = 96,
+    /// A user with a password.
+    User = 97,
 }
 
 /// Why bytes cannot be decoded.

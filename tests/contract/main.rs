@@ -20,6 +20,7 @@ mod cases;
 mod conflict_privacy;
 mod etcd;
 mod harness;
+mod history;
 mod mailboxes;
 mod patterns;
 mod policy;

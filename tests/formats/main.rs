@@ -21,7 +21,7 @@ use meshstore::{
             Cause, ItemKind, JoinPolicy, KeepExisting, MeshChange, NodeChange, NodeSpec, Note, RegionChange,
             RouteChange, RouteSpec, Spec, Status,
         },
-        transaction::{Compare, NumberField, Operation, Put, Relation, ScopeField, ScopeSettings, Transaction},
+        transaction::{Compare, NumberField, Operation, Origin, Put, Relation, ScopeField, ScopeSettings, Transaction},
     },
     raft::monitor::divergence::{Check, Checks},
     state::{Meta, View, scope, session, stored, view},
@@ -162,6 +162,15 @@ fn operations() -> Vec<Operation> {
         Operation::Get { key: k(b"") },
         Operation::Range { start: k(b"a"), end, limit: 100 },
         Operation::Referrers { key: k(b"a"), limit: u32::MAX },
+        Operation::KeepChanges { scope: ScopeId::new(0x41, 1_024), keep: true },
+        Operation::DropChanges { scope: ScopeId::new(0x41, 1_024), from: 3, until: 70_000 },
+        Operation::RaiseLimits { deleted_records: 500_000, replaced_bytes: 1 << 28 },
+        Operation::RaiseRevision { to: 70_000 },
+        Operation::Import {
+            key: k(b"a"),
+            put: Put::value("v"),
+            origin: Origin { create_revision: 2, mod_revision: 300, version: 5 },
+        },
     ]
 }
 
@@ -178,6 +187,11 @@ fn operation_name(operation: &Operation) -> &'static str {
         Operation::Get { .. } => "get",
         Operation::Range { .. } => "range",
         Operation::Referrers { .. } => "referrers",
+        Operation::KeepChanges { .. } => "keep_changes",
+        Operation::DropChanges { .. } => "drop_changes",
+        Operation::RaiseLimits { .. } => "raise_limits",
+        Operation::RaiseRevision { .. } => "raise_revision",
+        Operation::Import { .. } => "import",
     }
 }
 
@@ -185,7 +199,7 @@ fn operation_name(operation: &Operation) -> &'static str {
 fn operations_in_a_log_entry() {
     let mut golden = Golden::open("operations");
     let samples = operations();
-    all_named(&samples, operation_name, 11);
+    all_named(&samples, operation_name, 16);
     for operation in samples {
         let name = operation_name(&operation);
         golden.pin_sealed(Kind::Batch, name, &transact(Transaction::blind(vec![operation])));

@@ -28,6 +28,7 @@ pub struct Nodes {
     pub access: Option<Access>,
     running: Vec<(oneshot::Sender<()>, JoinHandle<()>)>,
     directory: TempDir,
+    configuration: String,
 }
 
 /// The authority's certificate, the token of an administrator, and the tokens of other principals by name.
@@ -100,7 +101,8 @@ impl Nodes {
 
     async fn start_at(directory: TempDir, text: String, access: Option<Access>, data: impl Fn(u64) -> PathBuf) -> Self {
         let count = text.matches("[[node]]").count();
-        let mut nodes = Self { endpoints: Vec::new(), access, running: Vec::new(), directory };
+        let mut nodes =
+            Self { endpoints: Vec::new(), access, running: Vec::new(), directory, configuration: text.clone() };
         for id in 1..=count as u64 {
             let flags = Flags { node: Some(id), data_dir: Some(data(id)), ..Flags::default() };
             let config = Config::parse(&text, &nodes.directory.path().join("test.toml"), &flags).unwrap();
@@ -117,6 +119,22 @@ impl Nodes {
             nodes.running.push((stop, node));
         }
         nodes
+    }
+
+    /// Stops all nodes gracefully, and starts them again with nothing of the past in memory.
+    pub async fn restart(self, admin: Client) -> Self {
+        // A backup flushes. Otherwise the start would replay the log.
+        for endpoint in &self.endpoints {
+            admin.clone().pin(endpoint).unwrap().cluster().backup().await.unwrap();
+        }
+        // An HTTP listener ends only with its runtime.
+        let with_new_port = |line: &str| match line.starts_with("http = \"") {
+            true => format!("http = \"{}\"\n", addresses()[0]),
+            false => format!("{line}\n"),
+        };
+        let configuration = self.configuration.lines().map(with_new_port).collect();
+        let access = self.access.clone();
+        Self::start_in(self.stop_and_keep().await, configuration, access).await
     }
 
     /// Stops all nodes gracefully.

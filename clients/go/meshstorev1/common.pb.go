@@ -184,7 +184,8 @@ type ReadOptions struct {
 	//	*ReadOptions_StaleMaxAgeMs
 	Mode isReadOptions_Mode `protobuf_oneof:"mode"`
 	// The read shows exactly this revision, so that several reads fit together; 0 is the empty store. A node that has not reached
-	// the revision waits for it. OUT_OF_RANGE with the reason VIEW_TOO_OLD if the node no longer keeps it.
+	// the revision waits for it. OUT_OF_RANGE with the reason VIEW_TOO_OLD if the node no longer keeps it, and the
+	// data has changed since and has no history that reaches back to it.
 	Revision *uint64 `protobuf:"varint,4,opt,name=revision,proto3,oneof" json:"revision,omitempty"`
 	// The node that answers keeps the revision of the answer readable for a minute, so that you can read it again with `revision`.
 	// It may drop it earlier: a node keeps at most 64 revisions, and a limited amount of old data.

@@ -22,7 +22,7 @@ mod state_machine;
 mod storage;
 
 pub use call::{isolation, kind, read, session, trace};
-pub use coordination::{lease, watch};
+pub use coordination::{history, lease, watch};
 pub use documents::{declaration, document, insight, migration, schema};
 pub use formats::{file_kind, json, lookalike, stored_json, text, text_file};
 pub use meshes::{consensus_log, mailbox, mesh, paths, presence, topology};

@@ -15,6 +15,7 @@ pub(crate) mod doctor;
 pub(crate) mod election;
 pub(crate) mod etcd;
 pub(crate) mod follow;
+pub(crate) mod history;
 pub(crate) mod init;
 pub(crate) mod kv;
 pub(crate) mod lease;

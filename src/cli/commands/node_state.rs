@@ -1,11 +1,13 @@
 //! `meshstore node-state`: the runtime state of mesh nodes, as JSON by node id.
 
 use clap::Subcommand;
+use meshstore_client::HistoryTarget;
 
 use crate::{
     failure::Failure,
     input::{
         self,
+        at::At,
         options::LeaseArgs,
         paging::{Listing, Paging},
     },
@@ -38,12 +40,16 @@ pub(crate) enum Command {
         /// Print only the JSON text, exactly as it was stored
         #[arg(long, conflicts_with = "json")]
         raw: bool,
+        #[command(flatten)]
+        at: At,
     },
     /// List the states of nodes, ordered by node id
     #[command(after_help = "Examples:\n  meshstore node-state list\n  meshstore node-state list --all --json")]
     List {
         #[command(flatten)]
         paging: Paging,
+        #[command(flatten)]
+        at: At,
     },
     /// Delete the state of a node
     #[command(after_help = "Example:\n  meshstore node-state delete node-1")]
@@ -61,16 +67,16 @@ impl Command {
                 let value = input::json(&input::or_stdin(value)?)?;
                 out.written(attachment.writer(session)?.node_state().save_json(&node_id, &value).await?)
             }
-            Self::Get { node_id, raw } => {
-                let stored = session.reader()?.node_state().get(&node_id).await?;
+            Self::Get { node_id, raw, at } => {
+                let stored = at.reader(session, HistoryTarget::NodeStates).await?.node_state().get(&node_id).await?;
                 if raw {
                     return out.raw(stored.value.raw().as_bytes());
                 }
                 let (json, text) = output::stored_json("node_id", &node_id, "state", &stored);
                 out.answer(&json, || text)
             }
-            Self::List { paging } => {
-                let states = session.reader()?.node_state();
+            Self::List { paging, at } => {
+                let states = at.reader(session, HistoryTarget::NodeStates).await?.node_state();
                 let Listing { items: found, next_cursor, revision } =
                     paging.fetch(states.list_all(), states.list(paging.request())).await?;
                 let object = |(key, stored): &(String, _)| output::stored_json("node_id", key, "state", stored).0;

@@ -1,11 +1,13 @@
 //! `meshstore route`: the routing table, as JSON by destination.
 
 use clap::Subcommand;
+use meshstore_client::HistoryTarget;
 
 use crate::{
     failure::Failure,
     input::{
         self,
+        at::At,
         options::LeaseArgs,
         paging::{Listing, Paging},
     },
@@ -38,6 +40,8 @@ pub(crate) enum Command {
         /// Print only the JSON text, exactly as it was stored
         #[arg(long, conflicts_with = "json")]
         raw: bool,
+        #[command(flatten)]
+        at: At,
     },
     /// List routes, ordered by destination
     #[command(
@@ -49,6 +53,8 @@ pub(crate) enum Command {
         prefix: String,
         #[command(flatten)]
         paging: Paging,
+        #[command(flatten)]
+        at: At,
     },
     /// Delete the route to a destination
     #[command(after_help = "Example:\n  meshstore route delete 10.0.0.0/8")]
@@ -66,16 +72,16 @@ impl Command {
                 let value = input::json(&input::or_stdin(value)?)?;
                 out.written(attachment.writer(session)?.routes().save_json(&destination, &value).await?)
             }
-            Self::Get { destination, raw } => {
-                let stored = session.reader()?.routes().get(&destination).await?;
+            Self::Get { destination, raw, at } => {
+                let stored = at.reader(session, HistoryTarget::Routes).await?.routes().get(&destination).await?;
                 if raw {
                     return out.raw(stored.value.raw().as_bytes());
                 }
                 let (json, text) = output::stored_json("destination", &destination, "route", &stored);
                 out.answer(&json, || text)
             }
-            Self::List { prefix, paging } => {
-                let routes = session.reader()?.routes();
+            Self::List { prefix, paging, at } => {
+                let routes = at.reader(session, HistoryTarget::Routes).await?.routes();
                 let Listing { items: found, next_cursor, revision } =
                     paging.fetch(routes.list_all(&prefix), routes.list(&prefix, paging.request())).await?;
                 let object = |(key, stored): &(String, _)| output::stored_json("destination", key, "route", stored).0;

@@ -1,13 +1,14 @@
 //! `meshstore state`: shared state, as bytes by key.
 
 use clap::Subcommand;
-use meshstore_client::Stored;
+use meshstore_client::{HistoryTarget, Stored};
 use serde_json::{Map, Value};
 
 use crate::{
     failure::Failure,
     input::{
         self,
+        at::At,
         keys::{DeleteArgs, KeySelector, KeysOnly, print_deleted},
         options::LeaseArgs,
         paging::{Listing, Paging},
@@ -41,6 +42,8 @@ pub(crate) enum Command {
         /// Print only the value, exactly as it was stored
         #[arg(long, conflicts_with = "json")]
         raw: bool,
+        #[command(flatten)]
+        at: At,
     },
     /// List keys and values, ordered by key
     #[command(
@@ -54,6 +57,8 @@ pub(crate) enum Command {
         paging: Paging,
         #[command(flatten)]
         keys_only: KeysOnly,
+        #[command(flatten)]
+        at: At,
     },
     /// Delete a value, or all values whose keys match
     #[command(
@@ -73,8 +78,8 @@ impl Command {
                 let value = input::bytes(&input::or_stdin(value)?)?;
                 out.written(attachment.writer(session)?.state().put(&key, value).await?)
             }
-            Self::Get { key, raw } => {
-                let stored = session.reader()?.state().get(&key).await?;
+            Self::Get { key, raw, at } => {
+                let stored = at.reader(session, HistoryTarget::State).await?.state().get(&key).await?;
                 if raw {
                     return out.raw(&stored.value);
                 }
@@ -85,8 +90,8 @@ impl Command {
                     output::fields(&lines)
                 })
             }
-            Self::List { prefix, paging, keys_only } => {
-                let state = session.reader()?.state();
+            Self::List { prefix, paging, keys_only, at } => {
+                let state = at.reader(session, HistoryTarget::State).await?.state();
                 let Listing { items: values, next_cursor, revision } =
                     paging.fetch(state.list_all(&prefix), state.list(&prefix, paging.request())).await?;
                 if keys_only.is_set() {

@@ -3,6 +3,7 @@
 //! All commands read text through [`text_file`], which accepts what common editors write (UTF-16, byte order marks). Bytes stay
 //! unchanged. If a file is refused, [`FileKind`] tells whether it was meant for another reader.
 
+pub(crate) mod at;
 pub(crate) mod condition;
 pub(crate) mod grammar;
 pub(crate) mod keys;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use meshstore_api::model::{millis, text_file};
+use meshstore_api::model::{millis, principal::LOGIN_TOKEN_PREFIX, text_file};
 use meshstore_client::{
     Builder, Client, Fence, ReadMode, Tls,
     connection_string::{
@@ -70,7 +70,7 @@ pub(crate) struct Options {
     /// Private key of that certificate
     #[arg(long = "key", global = true, env = "MESHSTORE_KEY", value_name = "FILE", help_heading = "Global options")]
     pub(crate) tls_key: Option<PathBuf>,
-    /// File with the token that identifies you; needs --ca. Or set MESHSTORE_TOKEN to the token itself
+    /// File with the token that identifies you; needs --ca, unless it is from `etcd login`. Or set MESHSTORE_TOKEN to the token itself
     #[arg(long, global = true, env = "MESHSTORE_TOKEN_FILE", value_name = "FILE", help_heading = "Global options")]
     pub(crate) token_file: Option<PathBuf>,
 }
@@ -110,8 +110,9 @@ impl Options {
             builder = builder.read_mode(mode);
         }
         let Some(ca) = &self.tls_ca else {
-            return match (&self.tls_cert, &self.tls_key, &self.token_file) {
-                (None, None, None) => Ok(builder),
+            return match (&self.tls_cert, &self.tls_key, self.login_token()) {
+                (None, None, Some(token)) => Ok(builder.token(token)),
+                (None, None, None) if self.token_file.is_none() => Ok(builder),
                 _ => Err(Failure::usage("--cert, --key and --token-file need TLS: pass --ca, too")),
             };
         };
@@ -125,6 +126,11 @@ impl Options {
             builder = builder.token(token);
         }
         Ok(builder.tls(tls))
+    }
+
+    /// The token, if it is from `meshstore etcd login`. Only such a one is sent without TLS.
+    pub(crate) fn login_token(&self) -> Option<String> {
+        self.token().ok()?.filter(|token| token.starts_with(LOGIN_TOKEN_PREFIX))
     }
 
     /// The token that identifies the user, if there is one.

@@ -113,7 +113,7 @@ impl Client {
                 Ok(response)
             }
             InjectedField::ReadOptions(number) => {
-                let options = v1::ReadOptions::from(self.mode);
+                let options = self.read_options();
                 let message = [encode_field(number, &options).as_slice(), &message].concat().into();
                 let call = call(self.read_preference()).with_min_revision(min_revision(&options));
                 let response = EncodedRequest { method, message }.run(call).await?;

@@ -101,12 +101,17 @@ impl Client {
 
     /// Reads in this client's read mode.
     pub(crate) async fn read<R: Read>(&self, request: R) -> Result<R::Response> {
-        self.read_from(self.read_preference(), self.mode.into(), request).await
+        self.read_from(self.read_preference(), self.read_options(), request).await
     }
 
     /// Like [`read`](Self::read), and the node that answers keeps the snapshot of that revision for the next request.
     pub(crate) async fn read_and_keep_snapshot<R: Read>(&self, request: R) -> Result<R::Response> {
-        self.read_from(self.read_preference(), v1::ReadOptions { keep: true, ..self.mode.into() }, request).await
+        self.read_from(self.read_preference(), v1::ReadOptions { keep: true, ..self.read_options() }, request).await
+    }
+
+    /// The options of this client's reads.
+    pub(crate) fn read_options(&self) -> v1::ReadOptions {
+        v1::ReadOptions { revision: self.revision.filter(|_| self.transaction.is_none()), ..self.mode.into() }
     }
 
     /// The node to ask for a read in this client's read mode.

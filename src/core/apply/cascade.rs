@@ -1,7 +1,7 @@
 //! Cascading deletes: deletes a record together with all records that reference it with `cascade`.
 //!
 //! All of them are found before anything is deleted. Cycles are allowed, and a `restrict` reference counts only if it comes from
-//! outside. A deletion of more than [`DELETES`] records is refused.
+//! outside. A deletion of more records than the transaction may delete is refused.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -11,7 +11,7 @@ use meshstore_api::{
 };
 
 use super::overlay::{Abort, Overlay};
-use crate::{base::Base, constants::DELETES, derived};
+use crate::{base::Base, derived};
 
 /// Fewest referrers that are read at once, even if one would do: some may belong to dropped scopes and are skipped.
 const MIN_PAGE: usize = 64;
@@ -79,22 +79,22 @@ impl<B: Base> Overlay<'_, B> {
         let mut restricting = BTreeSet::new();
         let mut queue = VecDeque::from([root.clone()]);
         while let Some(next) = queue.pop_front() {
-            for (referrer, mode) in self.referrers(&next, DELETES + 1)? {
+            for (referrer, mode) in self.referrers(&next, self.max_deleted_records + 1)? {
                 match mode {
                     ReferenceMode::Cascade if seen.insert(referrer.clone()) => queue.push_back(referrer),
                     ReferenceMode::Cascade => {}
-                    // More than `DELETES` referrers cannot all be deleted, too, so those collected already suffice to refuse
+                    // So many referrers cannot all be deleted, too, so those collected already suffice to refuse
                     // the deletion.
-                    ReferenceMode::Restrict if restricting.len() > DELETES => {}
+                    ReferenceMode::Restrict if restricting.len() > self.max_deleted_records => {}
                     ReferenceMode::Restrict => {
                         restricting.insert(referrer);
                     }
                 }
             }
             keys.push(next);
-            if self.deleted_records + keys.len() + queue.len() > DELETES {
+            if self.deleted_records + keys.len() + queue.len() > self.max_deleted_records {
                 keys.extend(queue);
-                keys.truncate(DELETES + 1);
+                keys.truncate(self.max_deleted_records + 1);
                 return Ok(DeleteSet { keys, too_many: true, restricting });
             }
         }

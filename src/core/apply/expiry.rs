@@ -18,7 +18,7 @@
 use bytes::Bytes;
 use meshstore_api::{
     error::Fault,
-    model::{Key, Record, key},
+    model::{Key, Record, features, key},
 };
 
 use super::{
@@ -27,7 +27,10 @@ use super::{
 };
 use crate::{
     base::Base,
-    constants::{DELETES, EXPIRIES, EXPIRY_PUT_OFF_MS, PART_HOPS, PART_RECORDS, REPLACED_BYTES, UNWEIGHED_RECORDS},
+    constants::{
+        EXPIRIES, EXPIRY_PUT_OFF_MS, LARGE_EXPIRY_BYTES, LARGE_EXPIRY_RECORDS, PART_HOPS, PART_RECORDS, REPLACED_BYTES,
+        UNWEIGHED_RECORDS,
+    },
     derived, scope,
 };
 
@@ -64,7 +67,10 @@ impl<B: Base> Overlay<'_, B> {
         let due = self.pairs_in(&start, due_end.as_deref(), EXPIRIES + 1)?;
         for (index, (pair_key, value)) in due.iter().enumerate() {
             let (at_ms, record_key) = parse_expiry_key(pair_key)?;
-            if index == EXPIRIES || self.deleted_records >= DELETES || self.replaced_bytes >= REPLACED_BYTES {
+            if index == EXPIRIES
+                || self.deleted_records >= self.max_deleted_records
+                || self.replaced_bytes >= self.max_replaced_bytes
+            {
                 return Ok(Some(at_ms));
             }
             if self.changed_records.contains_key(&record_key) {
@@ -91,6 +97,8 @@ impl<B: Base> Overlay<'_, B> {
             // Left for the next expiry, which has the whole limit to itself.
             return if self.deleted_records > 0 {
                 Ok(ExpiryResult::StillDue)
+            } else if self.raise_limits_for_expiry()? {
+                self.expire_record(record_key)
             } else {
                 self.expire_in_part(delete_set.keys)
             };
@@ -102,6 +110,17 @@ impl<B: Base> Overlay<'_, B> {
             self.delete_one(member)?;
         }
         Ok(ExpiryResult::Deleted)
+    }
+
+    /// Raises the limits of this transaction, once, if the cluster has reached the feature level at which every replica does.
+    fn raise_limits_for_expiry(&mut self) -> Result<bool, Fault> {
+        let levels = self.pairs_in(features::key(features::HISTORY).as_bytes(), features::end().as_deref(), 1)?;
+        if levels.is_empty() || self.max_replaced_bytes > REPLACED_BYTES {
+            return Ok(false);
+        }
+        self.max_deleted_records = LARGE_EXPIRY_RECORDS;
+        self.max_replaced_bytes = LARGE_EXPIRY_BYTES;
+        Ok(true)
     }
 
     /// Deletes a part of what cascades from a record, because all of it is too much for one transaction. The deepest records go
@@ -117,7 +136,10 @@ impl<B: Base> Overlay<'_, B> {
         }
         let mut examined = 0;
         for candidate in candidates.iter().rev() {
-            if self.deleted_records >= DELETES || self.replaced_bytes >= REPLACED_BYTES || examined >= PART_RECORDS {
+            if self.deleted_records >= self.max_deleted_records
+                || self.replaced_bytes >= self.max_replaced_bytes
+                || examined >= PART_RECORDS
+            {
                 break;
             }
             if self.changed_records.contains_key(candidate) {
@@ -143,7 +165,7 @@ impl<B: Base> Overlay<'_, B> {
         let mut bytes = self.replaced_bytes;
         for member in &delete_set.keys {
             bytes += self.record(member)?.map_or(0, |record| scope::answer_bytes(member.as_bytes(), &record));
-            if bytes > REPLACED_BYTES {
+            if bytes > self.max_replaced_bytes {
                 return Ok(true);
             }
         }

@@ -5,6 +5,7 @@ pub(crate) mod commit;
 mod compare;
 mod constraints;
 mod expiry;
+mod history;
 mod operation;
 pub(crate) mod overlay;
 
@@ -94,6 +95,7 @@ impl State {
             Err(Abort::Fault(fault)) => return Err(fault),
             Err(Abort::Refused(refusal)) => return Err(Fault::bug(format!("expiry was refused: {refusal}"))),
         };
+        overlay.record_changes("");
         // Set before the effect is committed, which may lower it again: a record whose expiry was postponed may be due earlier.
         let effect = overlay.has_changes().then(|| overlay.into_effect());
         self.next_expiry_ms = next;
@@ -120,7 +122,7 @@ impl State {
             }
         }
         let outcome = match &proposal.action {
-            Action::Transact(transaction) => self.transact(base, batch, &proposal.guards, transaction, applied)?,
+            Action::Transact(transaction) => self.transact(base, batch, proposal, transaction, applied)?,
             Action::OpenSession { ttl_ms } => self.open_session(&proposal.principal, *ttl_ms, now_ms),
             Action::KeepSession { session } if self.meta.sessions.keep(*session, &proposal.principal, now_ms) => {
                 self.empty_outcome(true)
@@ -151,12 +153,12 @@ impl State {
         &mut self,
         base: &mut impl Base,
         batch: &Batch,
-        guards: &Guards,
+        proposal: &Proposal,
         transaction: &Transaction,
         applied: &mut Applied,
     ) -> Result<Outcome, Fault> {
         let mut overlay = Overlay::new(&self.meta, &*base, batch.wall_ms);
-        if !overlay.guards_hold(guards)? {
+        if !overlay.guards_hold(&proposal.guards)? {
             return Ok(Outcome::Raced);
         }
         let succeeded = overlay.all_hold(&transaction.compares)?;
@@ -175,6 +177,7 @@ impl State {
             Err(Abort::Fault(fault)) => return Err(fault),
         };
         if overlay.has_changes() {
+            overlay.record_changes(&proposal.principal);
             let effect = overlay.into_effect();
             self.commit_effect(base, effect, applied)?;
         }

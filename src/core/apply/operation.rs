@@ -5,14 +5,15 @@ use meshstore_api::{
     error::Fault,
     model::{
         Entry, Key, OperationResult, Record, Refusal, ScopeId, key, keyspace,
-        transaction::{Operation, Put, ScopeSettings},
+        transaction::{Operation, Origin, Put, ScopeSettings},
     },
 };
 
 use super::overlay::{Abort, Overlay, is_record_keyspace};
 use crate::{
     base::Base,
-    constants::{ANSWER_BYTES, DELETES, HISTORY, RANGE_BYTES, RANGE_RECORDS, REPLACED_BYTES},
+    constants::{ANSWER_BYTES, HISTORY, RAISED_REVISION, RANGE_BYTES, RANGE_RECORDS},
+    history,
     scope::{self, Scope},
     stored,
 };
@@ -27,10 +28,10 @@ impl<B: Base> Overlay<'_, B> {
 
     fn dispatch(&mut self, operation: &Operation, log_time_ms: u64) -> Result<OperationResult, Abort> {
         match operation {
-            Operation::Put { key, put } => self.put(key.clone(), put, log_time_ms),
+            Operation::Put { key, put } => self.put(key.clone(), put, None, log_time_ms),
             Operation::PutStamped { prefix, put } => {
                 let stamped = self.stamped_key(prefix);
-                self.put(stamped, put, log_time_ms)
+                self.put(stamped, put, None, log_time_ms)
             }
             Operation::Add { key, delta, min, max } => self.add(key, *delta, *min, *max),
             Operation::Delete { key } => {
@@ -55,6 +56,24 @@ impl<B: Base> Overlay<'_, B> {
                 self.count_result_bytes(found.iter().map(|(referrer, _)| referrer.as_bytes().len() + 64).sum())?;
                 Ok(OperationResult::Keys(found.into_iter().map(|(referrer, _)| referrer).collect()))
             }
+            Operation::KeepChanges { scope, keep } => self.keep_changes(*scope, *keep),
+            Operation::DropChanges { scope, from, until } => self.drop_changes(*scope, *from, *until),
+            Operation::RaiseLimits { deleted_records, replaced_bytes } => {
+                self.max_deleted_records = self.max_deleted_records.max(*deleted_records as usize);
+                self.max_replaced_bytes = self.max_replaced_bytes.max(*replaced_bytes as usize);
+                Ok(OperationResult::Changed(false))
+            }
+            Operation::RaiseRevision { to } => {
+                let raises = !self.has_changes() && (self.revision + 1..=RAISED_REVISION).contains(to);
+                if raises {
+                    self.revision = *to;
+                }
+                Ok(OperationResult::Changed(raises))
+            }
+            Operation::Import { key, origin, .. } if !origin.is_before(self.revision) => {
+                Err(Refusal::NotWritable(key.clone()).into())
+            }
+            Operation::Import { key, put, origin } => self.put(key.clone(), put, Some(*origin), log_time_ms),
         }
     }
 
@@ -66,7 +85,7 @@ impl<B: Base> Overlay<'_, B> {
 
     /// Refuses a transaction that replaces more than fits in memory at once.
     pub(crate) fn check_replaced_bytes(&self) -> Result<(), Refusal> {
-        if self.replaced_bytes > REPLACED_BYTES { Err(Refusal::TooManyBytes) } else { Ok(()) }
+        if self.replaced_bytes > self.max_replaced_bytes { Err(Refusal::TooManyBytes) } else { Ok(()) }
     }
 
     fn stamped_key(&mut self, prefix: &Key) -> Key {
@@ -77,20 +96,30 @@ impl<B: Base> Overlay<'_, B> {
         prefix.scope().key(&bytes)
     }
 
-    fn put(&mut self, record_key: Key, put: &Put, log_time_ms: u64) -> Result<OperationResult, Abort> {
+    fn put(
+        &mut self,
+        record_key: Key,
+        put: &Put,
+        origin: Option<Origin>,
+        log_time_ms: u64,
+    ) -> Result<OperationResult, Abort> {
         let old = self.writable_record(&record_key)?;
-        let record = Record {
-            value: put.value.clone(),
+        let Origin { create_revision, mod_revision, version } = origin.unwrap_or_else(|| Origin {
             create_revision: old.as_ref().map_or(self.revision, |old| old.create_revision),
             mod_revision: self.revision,
             version: old.as_ref().map_or(1, |old| old.version + 1),
+        });
+        let record = Record {
+            value: put.value.clone(),
+            create_revision,
+            mod_revision,
+            version,
             created_at_ms: old.as_ref().map_or(self.wall_ms, |old| old.created_at_ms),
             updated_at_ms: self.wall_ms,
             expires_at_ms: put.ttl_ms.map(|ttl| log_time_ms.saturating_add(ttl)),
             entries: put.entries.clone(),
             references: put.references.clone(),
         };
-        let version = record.version;
         self.replace(&record_key, old, Some(record), true)?;
         Ok(OperationResult::Put { key: record_key, version })
     }
@@ -136,7 +165,7 @@ impl<B: Base> Overlay<'_, B> {
         self.check_single_scope(start, end)?;
         let mut keys = Vec::new();
         if self.is_live(start.scope()) {
-            self.scan(start.as_bytes(), end, DELETES + 1, |found, _| {
+            self.scan(start.as_bytes(), end, self.max_deleted_records + 1, |found, _| {
                 keys.push(Key::from_bytes(found).ok_or_else(|| Fault::bug("a stored key without a scope"))?);
                 Ok::<_, Fault>(true)
             })?;
@@ -189,6 +218,9 @@ impl<B: Base> Overlay<'_, B> {
         let first = scope.key(&[]);
         if let Some((written, _)) = self.changed_records.range(first..).next().filter(|(key, _)| key.scope() == scope) {
             return Err(Refusal::KeyWrittenTwice(written.clone()).into());
+        }
+        if self.is_live(history::changes_scope(scope)) {
+            self.delete(&history::record_key(scope))?;
         }
         self.scopes.insert(scope, None);
         for derived_scope in scope.derived() {

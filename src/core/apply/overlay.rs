@@ -10,7 +10,7 @@ use meshstore_api::{
 
 use crate::{
     base::Base,
-    constants::HISTORY,
+    constants::{DELETES, HISTORY, REPLACED_BYTES},
     derived,
     meta::Meta,
     queue::{self, QueueLengths},
@@ -83,10 +83,12 @@ pub(crate) struct Overlay<'a, B> {
     pub(crate) last_scope: u32,
     pub(crate) displaced: Vec<DisplacedEntry>,
     pub(crate) deleted_records: usize,
+    pub(crate) max_deleted_records: usize,
     /// Whether a `restrict` reference to a deleted record was seen. Its owner must be deleted, too, before the transaction ends.
     pub(crate) has_met_restriction: bool,
     /// Bytes of replaced and deleted records.
     pub(crate) replaced_bytes: usize,
+    pub(crate) max_replaced_bytes: usize,
     /// Bytes of results returned.
     pub(crate) result_bytes: usize,
     /// How many keys `PutStamped` has made; the next one ends in this number.
@@ -108,8 +110,10 @@ impl<'a, B: Base> Overlay<'a, B> {
             last_scope: meta.last_scope,
             displaced: Vec::new(),
             deleted_records: 0,
+            max_deleted_records: DELETES,
             has_met_restriction: false,
             replaced_bytes: 0,
+            max_replaced_bytes: REPLACED_BYTES,
             result_bytes: 0,
             stamped_keys: 0,
         }
@@ -360,7 +364,7 @@ impl<'a, B: Base> Overlay<'a, B> {
     }
 
     /// Creates the scope for data derived from the records of scope `parent`, unless it exists. It is dropped with `parent`.
-    fn ensure_derived_scope(&mut self, parent: ScopeId, derived_scope: ScopeId) {
+    pub(crate) fn ensure_derived_scope(&mut self, parent: ScopeId, derived_scope: ScopeId) {
         if !self.is_live(derived_scope)
             && let Some(scope) = self.scope(parent)
         {

@@ -13,5 +13,6 @@
 )]
 
 mod model;
+mod past;
 mod pending;
 mod semantics;

@@ -18,7 +18,10 @@ use meshstore_api::{
         transaction::{Compare, Operation, Put, Relation, ScopeField, ScopeSettings},
     },
 };
-use meshstore_core::View;
+use meshstore_core::{
+    View,
+    history::{self, History},
+};
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
@@ -148,7 +151,7 @@ impl Namespace {
     }
 
     /// Reads a namespace that must have a record. Errors: `InvalidArgument`; `NotFound`.
-    pub(super) fn require(view: &View, name: &str) -> Result<Self> {
+    pub(crate) fn require(view: &View, name: &str) -> Result<Self> {
         Self::find(view, name)?.ok_or_else(|| missing(name))
     }
 
@@ -204,7 +207,7 @@ impl Namespace {
     }
 
     /// Guards that the namespace has not changed since it was read.
-    pub(super) fn guard(&self) -> Compare {
+    pub(crate) fn guard(&self) -> Compare {
         super::unchanged(&record_key(&self.name), self.record.as_ref())
     }
 
@@ -376,12 +379,18 @@ pub fn clear(view: &View, name: Option<&str>) -> Result<Option<Write>> {
     let mut operations = Vec::new();
     let mut clear = |mut namespace: Namespace| {
         guards.push(namespace.guard());
+        let kept = History::of(view, namespace.values())?;
+        guards.push(history::guard(view, namespace.values())?);
         operations.extend(namespace.drop_scopes(&mut scopes));
         let values = scopes.create()?;
         let attributes = scopes.create()?;
         namespace.stored = StoredNamespace { values, attributes, ..namespace.stored };
         namespace.since = 0;
         operations.extend(namespace.set_scopes());
+        if let Some(History { limits, .. }) = kept {
+            operations.extend(history::begin(namespace.values(), limits, None));
+            operations.extend(history::begin(namespace.attributes(), limits, None));
+        }
         for index in &mut namespace.indexes {
             operations.extend(index.create(&namespace.name, &mut scopes, true)?);
         }

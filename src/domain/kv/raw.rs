@@ -38,6 +38,16 @@ impl Raw {
         self.0.namespace.values()
     }
 
+    /// The scopes of its values and of their attributes.
+    pub fn scopes(&self) -> [ScopeId; 2] {
+        [self.scope(), self.0.namespace.attributes()]
+    }
+
+    /// Whether the write creates it.
+    pub fn is_new(&self) -> bool {
+        !self.0.namespace.has_record()
+    }
+
     /// The operation that writes a value. `lease`: 0 for none.
     pub fn put(&self, key: &[u8], value: Bytes, principal: &str, lease: u64) -> Operation {
         let value = Value::Bytes(value);

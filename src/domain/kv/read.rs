@@ -11,7 +11,11 @@ use meshstore_api::{
         mesh::{Page, PageRequest},
     },
 };
-use meshstore_core::{View, view::Version};
+use meshstore_core::{
+    View,
+    history::{History, Past},
+    view::Version,
+};
 
 use super::{
     check_key, decode, missing,
@@ -38,6 +42,15 @@ pub fn get_entry(view: &View, namespace: &str, key: &str, attributes: bool, as_o
     let found = Namespace::existing(view, namespace)?;
     let not_found = || missing(name_of(found.as_ref()), key);
     let namespace = found.as_ref().ok_or_else(not_found)?;
+    if let Some(revision) = as_of.filter(|revision| *revision <= view.revision())
+        && History::of(view, namespace.values())?.is_some_and(|history| history.start.revision <= revision)
+    {
+        let past = Past::view(view.clone(), revision, |_| None);
+        match past.and_then(|past| get_entry(&past, namespace.name(), key, attributes, None)) {
+            Err(Error::ViewTooOld { .. }) => {}
+            answer => return answer,
+        }
+    }
     let record_key = namespace.value_key(key);
     let record = match as_of {
         Some(revision) => as_of_revision(view, namespace, &record_key, revision)?,

@@ -124,6 +124,12 @@ fn encode_count(count: usize) -> [u8; 8] {
     (count as u64).to_be_bytes()
 }
 
+/// Whether the counter of a lease is above a number.
+pub(super) fn counts_more_than(view: &View, lease: u64, count: usize) -> Result<bool> {
+    let counter = view.record(&COUNTERS.key(&lease.to_be_bytes()))?;
+    Ok(counter.is_some_and(|record| record.value.as_ref() > encode_count(count).as_slice()))
+}
+
 /// Adds `more` to the counter blindly, with a guard that it stays within `limit`. `None` if it would not, or if there is no counter
 /// yet.
 pub(super) fn try_increment(view: &View, lease: u64, more: usize, limit: usize) -> Result<Option<CounterUpdate>> {
@@ -205,7 +211,7 @@ pub(super) fn set_counter(view: &View, lease: u64, count: usize) -> Result<Count
 /// The core's keys of all records that refer to a lease (its *referrers*), including those in dropped namespaces.
 pub fn keys(view: &View, lease: u64) -> Result<Vec<Key>> {
     // Two more for the counter itself and a presence, and `LEASE_KEYS` for what was attached since the last count.
-    let mut keys = view.referrers(&key(lease), MAX_REFERRERS + limits::LEASE_KEYS + 2)?;
+    let mut keys = view.referrers(&key(lease), MAX_REFERRERS.max(limits::ETCD_LEASE_KEYS) + limits::LEASE_KEYS + 2)?;
     keys.retain(|key| key.scope() != COUNTERS && key.scope().keyspace != keyspace::PRESENCE);
     Ok(keys)
 }

@@ -13,7 +13,7 @@
 mod attachments;
 mod weight;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use attachments::describe_attachments;
 pub use attachments::{Attachments, keys, update_counters};
@@ -45,6 +45,7 @@ pub use self::update_counters as noted;
 use super::{
     Write,
     check::check_some,
+    large_deletion,
     list::{Pager, Range, records},
 };
 #[allow(deprecated, reason = "keeps the released paths")]
@@ -120,6 +121,11 @@ pub fn create(view: &View, principal: &str, id: u64, is_explicit_id: bool, ttl_m
         let rule = format!("must be from {} to {} milliseconds", bounds.start(), bounds.end());
         return Err(Error::invalid("ttl_ms", ttl_ms.to_string(), rule));
     }
+    create_for_any_time(view, principal, id, is_explicit_id, ttl_ms)
+}
+
+/// Like [`create`], for a caller that has its own bounds for the time to live.
+pub fn create_for_any_time(view: &View, principal: &str, id: u64, is_explicit_id: bool, ttl_ms: u64) -> Result<Write> {
     let key = key(id);
     if view.record(&key)?.is_some() {
         return Err(match is_explicit_id {
@@ -174,7 +180,10 @@ pub fn revoke(view: &View, id: u64) -> Result<Write> {
     check_id("id", id)?;
     let key = key(id);
     let record = view.record(&key)?.ok_or_else(|| missing(id))?;
-    Ok(Write::guarded(vec![unchanged(&key, &record)], vec![Operation::Delete { key }]))
+    let guards = vec![unchanged(&key, &record)];
+    let is_large = attachments::counts_more_than(view, id, limits::LEASE_KEYS)? && large_deletion::is_supported(view)?;
+    let raise_limits = is_large.then_some(large_deletion::RAISE_LIMITS);
+    Ok(Write::guarded(guards, raise_limits.into_iter().chain([Operation::Delete { key }]).collect()))
 }
 
 /// Guards that the lease is still the same one. If it has ended, somebody else may have been granted a new one with the same id.
@@ -186,10 +195,17 @@ fn unchanged(key: &Key, record: &Record) -> Compare {
 
 /// Finds a lease of another principal that the write would renew, end or attach something to. Returns its id and owner.
 pub fn find_foreign(view: &View, principal: &str, write: &Write) -> Result<Option<(u64, String)>> {
+    Ok(affected_owners(view, write)?.into_iter().find(|(_, owner)| owner != principal))
+}
+
+/// The owner of each lease that a write affects, by its id.
+pub fn affected_owners(view: &View, write: &Write) -> Result<BTreeMap<u64, String>> {
     let mut touched: BTreeSet<u64> = write.attached.leases().collect();
     for operation in &write.transaction.then {
         match operation {
-            Operation::Put { key, put } | Operation::PutStamped { prefix: key, put } => {
+            Operation::Put { key, put }
+            | Operation::PutStamped { prefix: key, put }
+            | Operation::Import { key, put, .. } => {
                 touched.extend(id_of_key(key));
                 touched.extend(put.references.iter().filter_map(|reference| id_of_key(&reference.key)));
             }
@@ -205,15 +221,13 @@ pub fn find_foreign(view: &View, principal: &str, write: &Write) -> Result<Optio
             _ => {}
         }
     }
+    let mut owners = BTreeMap::new();
     for id in touched {
-        if let Some(record) = view.record(&key(id))? {
-            let StoredLease { principal: owner, .. } = decode(view, id, &record)?;
-            if owner != principal && !crate::presence::replaces(write, &record) {
-                return Ok(Some((id, owner)));
-            }
+        if let Some(record) = view.record(&key(id))?.filter(|record| !crate::presence::replaces(write, record)) {
+            owners.insert(id, decode(view, id, &record)?.principal);
         }
     }
-    Ok(None)
+    Ok(owners)
 }
 
 fn to_lease(view: &View, id: u64, record: &Record, now_ms: u64) -> Result<Lease> {

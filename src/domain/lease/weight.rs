@@ -1,4 +1,4 @@
-//! Attaches keys to a lease by their weight, for etcd's API: its users attach a thousand small keys, or a few large ones.
+//! Attaches keys to a lease by their weight, for etcd's API: its users attach thousands of small keys, or a few large ones.
 //!
 //! This uses the counter of [`attachments`](super::attachments), but a key counts as its size in [`limits::ETCD_LEASE_UNIT_BYTES`],
 //! rounded up. So the counter remains an upper bound of the keys, and everything attached can be deleted in one transaction.
@@ -18,12 +18,35 @@ use super::{
     attachments::{CounterUpdate, keys, set_counter, try_increment},
     check_exists, reference,
 };
+use crate::large_deletion;
 
-const _: () = assert!(2 * limits::ETCD_LEASE_KEYS + 2 <= constants::DELETES);
-const _: () = assert!(2 * limits::ETCD_LEASE_KEYS * limits::ETCD_LEASE_UNIT_BYTES <= constants::REPLACED_BYTES);
+/// How much a lease can hold.
+struct Capacity {
+    keys: usize,
+    unit_bytes: usize,
+}
 
-fn weight(key: &Key, value: &[u8]) -> usize {
-    (key.as_bytes().len() + value.len()).div_ceil(limits::ETCD_LEASE_UNIT_BYTES)
+const LARGE: Capacity = Capacity { keys: limits::ETCD_LEASE_KEYS, unit_bytes: limits::ETCD_LEASE_UNIT_BYTES };
+/// While a member of the cluster does not know [large deletions](large_deletion).
+const SMALL: Capacity = Capacity { keys: 2_000, unit_bytes: 16 << 10 };
+
+const _: () = assert!(SMALL.fits(constants::DELETES, constants::REPLACED_BYTES));
+const _: () = assert!(LARGE.fits(constants::LARGE_EXPIRY_RECORDS, constants::LARGE_EXPIRY_BYTES));
+const _: () = assert!(LARGE.fits(limits::LARGE_DELETION_RECORDS as usize, limits::LARGE_DELETION_BYTES as usize));
+
+impl Capacity {
+    fn of(view: &View) -> Result<Self> {
+        Ok(if large_deletion::is_supported(view)? { LARGE } else { SMALL })
+    }
+
+    /// Whether a transaction with these limits can delete a full lease.
+    const fn fits(&self, records: usize, bytes: usize) -> bool {
+        2 * self.keys + 2 <= records && 2 * self.keys * self.unit_bytes <= bytes
+    }
+
+    fn weight(&self, key: &Key, value: &[u8]) -> usize {
+        (key.as_bytes().len() + value.len()).div_ceil(self.unit_bytes)
+    }
 }
 
 /// The total weight of the values that only etcd's API can attach, because of their size. The native API adds it when it recounts a
@@ -32,8 +55,9 @@ pub(super) fn oversized_weight(view: &View, keys: &[Key]) -> Result<usize> {
     let mut total = 0;
     let largest = limits::LEASED_VALUE_BYTES + limits::KEY_BYTES;
     for key in keys.iter().filter(|key| key.scope().keyspace == keyspace::VALUES) {
-        let large = view.record(key)?.filter(|record| record.value.len() > largest);
-        total += large.map_or(0, |record| weight(key, &record.value));
+        if let Some(large) = view.record(key)?.filter(|record| record.value.len() > largest) {
+            total += Capacity::of(view)?.weight(key, &large.value);
+        }
     }
     Ok(total)
 }
@@ -42,9 +66,12 @@ pub(super) fn oversized_weight(view: &View, keys: &[Key]) -> Result<usize> {
 pub(crate) fn count_by_weight(view: &View, lease: u64, writes: &[Operation]) -> Result<CounterUpdate> {
     check_exists(view, lease)?;
     let reference = reference(lease);
-    let max = limits::ETCD_LEASE_KEYS;
+    let capacity = Capacity::of(view)?;
+    let max = capacity.keys;
     let attached = writes.iter().filter_map(|operation| match operation {
-        Operation::Put { key, put } if put.references.contains(&reference) => Some((key, weight(key, &put.value))),
+        Operation::Put { key, put } if put.references.contains(&reference) => {
+            Some((key, capacity.weight(key, &put.value)))
+        }
         _ => None,
     });
     let attached: BTreeMap<&Key, usize> = attached.collect();
@@ -53,10 +80,10 @@ pub(crate) fn count_by_weight(view: &View, lease: u64, writes: &[Operation]) -> 
         return Ok(increment);
     }
     for key in keys(view, lease)?.iter().filter(|key| !attached.contains_key(key)) {
-        total += view.record(key)?.map_or(1, |record| weight(key, &record.value));
+        total += view.record(key)?.map_or(1, |record| capacity.weight(key, &record.value));
     }
     if total > max {
-        let unit = limits::ETCD_LEASE_UNIT_BYTES >> 10;
+        let unit = capacity.unit_bytes >> 10;
         return Err(Error::Refused(format!(
             "lease {lease:x} is full: it holds {max} keys, and a large one counts once for each {unit} KiB; take another lease"
         )));

@@ -9,6 +9,7 @@
 //! same notation is stored, sent, typed, and shown in refusals.
 
 pub mod quota;
+pub mod users;
 
 use meshstore_api::{
     Error, Result,
@@ -128,7 +129,7 @@ fn decode_grant(view: &View, key: &Key, record: &Record) -> Result<PolicyGrant> 
 }
 
 /// The role with this name, if it exists.
-fn role(view: &View, name: &str) -> Result<Option<Role>> {
+pub fn role(view: &View, name: &str) -> Result<Option<Role>> {
     if let Some(role) = system_roles().find(|role| role.name == name) {
         return Ok(Some(role));
     }
@@ -147,9 +148,15 @@ pub fn roles(view: &View) -> Result<Vec<Role>> {
 ///
 /// Errors: `InvalidArgument`; `Refused` for a role that always exists, or if there are too many.
 pub fn put_role(view: &View, role: &Role) -> Result<Write> {
+    let put = store_role(view, role)?;
+    check::check_some("rules", role.rules.len(), ROLE_BYTES)?;
+    Ok(Write::always(vec![put]))
+}
+
+/// The operation of [`put_role`], also for a role without rules.
+pub fn store_role(view: &View, role: &Role) -> Result<Operation> {
     let Role { name, description, rules, .. } = role;
     check_role_name(name)?;
-    check::check_some("rules", rules.len(), ROLE_BYTES)?;
     let stored = StoredRole { description: description.clone(), rules: rules.iter().map(Rule::to_string).collect() };
     check::check_length("role", description.len() + stored.rules.iter().map(String::len).sum::<usize>(), ROLE_BYTES)?;
     let key = role_key(name);
@@ -158,7 +165,7 @@ pub fn put_role(view: &View, role: &Role) -> Result<Write> {
     {
         return Err(Error::Refused(format!("there are {MAX_ROLES} roles, which is the limit; delete some first")));
     }
-    Ok(Write::always(vec![Operation::Put { key, put: Put::value(codec::encode(Kind::Role, &stored)) }]))
+    Ok(Operation::Put { key, put: Put::value(codec::encode(Kind::Role, &stored)) })
 }
 
 /// Deletes a role and all grants of it. Errors: `InvalidArgument`; `NotFound`; `Refused` for a role that always exists.
@@ -188,6 +195,7 @@ pub fn grant(view: &View, grant: &PolicyGrant) -> Result<Option<Write>> {
     let PolicyGrant { to, granted, reason, granted_by, ttl_ms, .. } = grant;
     check_grantee_name(to)?;
     check::check_length("reason", reason.len(), REASON_BYTES)?;
+    check::check_length("granted", granted.to_string().len(), ROLE_BYTES)?;
     check::check_ttl(*ttl_ms)?;
     let mut references = Vec::new();
     if let Granted::Role(name) = granted {
@@ -210,17 +218,20 @@ pub fn grant(view: &View, grant: &PolicyGrant) -> Result<Option<Write>> {
 /// Checks that there is room for another grant to somebody. The limit for each granting principal keeps those with few
 /// permissions from using up the room of others. Errors: `Refused`.
 fn check_grant_count(view: &View, PolicyGrant { to, granted_by, .. }: &PolicyGrant) -> Result<()> {
-    let start = grant_prefix(to);
-    let present = view.records(SCOPE, &start, prefix_end(&start).as_deref(), MAX_GRANTS)?;
-    let mut from_grantor = 0;
-    for (key, record) in &present {
-        from_grantor += usize::from(decode_grant(view, key, record)?.granted_by == *granted_by);
-    }
+    let present = grants_to(view, to)?;
+    let from_grantor = present.iter().filter(|grant| grant.granted_by == *granted_by).count();
     if present.len() < MAX_GRANTS && from_grantor < MAX_GRANTS_PER_GRANTOR {
         return Ok(());
     }
     let max = format!("at most {MAX_GRANTS} are allowed, and {MAX_GRANTS_PER_GRANTOR} from the same grantor");
     Err(Error::Refused(format!("{to} has too many grants: {max}; combine rules in a role")))
+}
+
+/// All grants to a grantee.
+pub fn grants_to(view: &View, to: &str) -> Result<Vec<PolicyGrant>> {
+    let start = grant_prefix(to);
+    let records = view.records(SCOPE, &start, prefix_end(&start).as_deref(), MAX_GRANTS)?;
+    records.iter().map(|(key, record)| decode_grant(view, key, record)).collect()
 }
 
 fn check_grantee_name(to: &str) -> Result<()> {
@@ -291,9 +302,7 @@ pub fn effective_rules(view: &View, principal: &Principal) -> Result<Vec<Effecti
     }
     let mut effective = Vec::new();
     for to in grantees(principal) {
-        let start = grant_prefix(&to);
-        for (key, record) in view.records(SCOPE, &start, prefix_end(&start).as_deref(), MAX_GRANTS)? {
-            let grant = decode_grant(view, &key, &record)?;
+        for grant in grants_to(view, &to)? {
             match grant.granted {
                 Granted::Rule(rule) => effective.push(EffectiveRule { rule, through: "grant".into(), to: to.clone() }),
                 Granted::Role(name) => {

@@ -23,7 +23,7 @@ struct WriteSet<'r> {
     deletes: Vec<Span>,
 }
 
-/// Validates a transaction. Errors: etcd's for a malformed request; `InvalidArgument` for a key that is too long.
+/// Validates a transaction. Errors: etcd's for a malformed request; `InvalidArgument` for an unknown kind of compare.
 pub fn check(txn: &TxnRequest) -> Result<()> {
     check_parts(txn, limits::ETCD_OPERATIONS)?;
     write_set(txn).map(drop)
@@ -35,14 +35,10 @@ pub fn check_put(put: &PutRequest) -> Result<()> {
         (put.key.is_empty(), EMPTY_KEY),
         (put.ignore_value && !put.value.is_empty(), VALUE_PROVIDED),
         (put.ignore_lease && put.lease != 0, LEASE_PROVIDED),
-        (put.value.len() > limits::VALUE_BYTES, TOO_LARGE),
+        (put.key.len() + put.value.len() > limits::ETCD_REQUEST_MAX_BYTES, TOO_LARGE),
     ];
     if let Some((_, error)) = violations.into_iter().find(|(is_violated, _)| *is_violated) {
         return Err(error.into());
-    }
-    if put.key.len() > limits::KEY_BYTES {
-        let rule = format!("must be at most {} bytes long, is {}", limits::KEY_BYTES, put.key.len());
-        return Err(Error::invalid("key", String::from_utf8_lossy(&put.key), rule));
     }
     Ok(())
 }

@@ -5,20 +5,24 @@
 
 mod check;
 
-use std::{cmp::Ordering, collections::BTreeSet};
+use std::cmp::Ordering;
 
+use bytes::Bytes;
 use meshstore_api::{
     Error, Result, limits,
     model::{OperationResult, Outcome, transaction::Operation},
 };
-use meshstore_core::{View, constants::DELETES};
-use meshstore_domain::{Write, kv::raw::Raw, lease};
+use meshstore_core::{
+    View,
+    constants::{DELETES, REPLACED_BYTES},
+};
+use meshstore_domain::{Write, kv::raw::Raw, large_deletion, lease};
 
 pub use self::check::{check, check_put, operations, writes};
 use crate::{
     NAMESPACE,
     errors::{KEY_NOT_FOUND, NO_SPACE},
-    history::History,
+    history::{self, History},
     keys::{self, Keys, Span},
     range::{self, ResponseBudget},
     wire::{
@@ -41,7 +45,8 @@ struct Evaluator<'a> {
     principal: &'a str,
     operations: Vec<Operation>,
     deleted_keys: usize,
-    budget: ResponseBudget,
+    deleted_bytes: usize,
+    budget: &'a mut ResponseBudget,
     /// The first error of a range. etcd reports those of puts first.
     range_error: Option<Error>,
 }
@@ -55,6 +60,17 @@ pub fn decide(
     principal: &str,
     txn: &TxnRequest,
 ) -> Result<(Option<Write>, TxnResponse)> {
+    decide_within(view, history, principal, txn, &mut ResponseBudget::new(limits::MANY_BYTES))
+}
+
+/// Like [`decide`], with this much room for the answer.
+pub fn decide_within(
+    view: &View,
+    history: &dyn History,
+    principal: &str,
+    txn: &TxnRequest,
+    budget: &mut ResponseBudget,
+) -> Result<(Option<Write>, TxnResponse)> {
     let namespace = Raw::open(view, NAMESPACE)?;
     let mut evaluator = Evaluator {
         keys: Keys::in_scope(view, Some(namespace.scope())),
@@ -63,7 +79,8 @@ pub fn decide(
         principal,
         operations: Vec::new(),
         deleted_keys: 0,
-        budget: ResponseBudget::new(limits::MANY_BYTES),
+        deleted_bytes: 0,
+        budget,
         range_error: None,
     };
     let mut choices = Vec::new();
@@ -76,7 +93,8 @@ pub fn decide(
     if operations.is_empty() {
         return Ok((None, response));
     }
-    let write = namespace.write(view, keys.into_guards(), operations)?.if_full(NO_SPACE.into());
+    let mut write = namespace.write(view, keys.into_guards(), operations)?.if_full(NO_SPACE.into());
+    history::keep_in(&mut write, view, &namespace)?;
     Ok((Some(write), response))
 }
 
@@ -86,7 +104,9 @@ pub fn overwrite(view: &View, principal: &str, put: &PutRequest) -> Result<Write
     let namespace = Raw::open(view, NAMESPACE)?;
     let before = put.prev_kv.then(|| Operation::Get { key: namespace.scope().key(&put.key) });
     let put = namespace.put(&put.key, put.value.clone(), principal, put.lease.cast_unsigned());
-    Ok(namespace.write(view, Vec::new(), before.into_iter().chain([put]).collect())?.if_full(NO_SPACE.into()))
+    let mut write = namespace.write(view, Vec::new(), before.into_iter().chain([put]).collect())?;
+    history::keep_in(&mut write, view, &namespace)?;
+    Ok(write.if_full(NO_SPACE.into()))
 }
 
 /// What the write of [`overwrite`] has replaced, if it asked for that. `view` only reports faults.
@@ -160,7 +180,7 @@ impl Evaluator<'_> {
         for request in branch.iter().filter_map(|operation| operation.request.as_ref()) {
             let response = match request {
                 Request::RequestRange(request) => {
-                    let read = range::read(&mut self.keys, self.history, request, &mut self.budget);
+                    let read = range::read(&mut self.keys, self.history, request, self.budget);
                     Response::ResponseRange(read.unwrap_or_else(|error| {
                         self.range_error.get_or_insert(error);
                         Default::default()
@@ -212,15 +232,14 @@ impl Evaluator<'_> {
 
     fn delete(&mut self, delete: &DeleteRangeRequest) -> Result<DeleteRangeResponse> {
         let mut response = DeleteRangeResponse::default();
-        let mut names = BTreeSet::new();
-        self.keys.visit(&Span::new(&delete.key, &delete.range_end), |found| {
+        let mut names = Vec::new();
+        let span = Span::new(&delete.key, &delete.range_end);
+        self.keys.visit(&span, |found| {
             self.deleted_keys += 1;
-            if self.deleted_keys > DELETES {
-                let rule = format!("one request can delete at most {DELETES} keys, so nothing was deleted");
-                let all = format!("for all keys use `meshstore kv clear -n {NAMESPACE}`");
-                return Err(Error::Refused(format!("{rule}; delete smaller ranges, or {all}")));
-            }
-            names.insert(found.key());
+            self.deleted_bytes += found.stored_bytes();
+            large_deletion::check_size(self.deleted_keys, self.deleted_bytes)?;
+            // Copied, since it is a slice of a whole block.
+            names.push(Bytes::copy_from_slice(&found.key()));
             response.deleted += 1;
             if delete.prev_kv {
                 let before = found.decode()?;
@@ -229,10 +248,23 @@ impl Evaluator<'_> {
             }
             Ok(())
         })?;
-        for name in names {
-            self.operations.push(Operation::Delete { key: self.namespace.scope().key(&name) });
-            self.keys.overlay.insert(name, None);
+        // Each key may have attributes, which are deleted with it.
+        let is_large = self.deleted_keys > DELETES / 2 || self.deleted_bytes > REPLACED_BYTES / 2;
+        if is_large && large_deletion::is_supported(self.keys.view)? {
+            self.operations.push(large_deletion::RAISE_LIMITS);
         }
+        let scope = self.namespace.scope();
+        // Single deletions are counted by the audit trail, but must fit into the log entry.
+        let can_name_each =
+            self.deleted_keys <= DELETES && names.iter().map(Bytes::len).sum::<usize>() <= limits::PAGE_BYTES;
+        match span {
+            Span::Many { start, end } if !can_name_each => {
+                let end = keys::stored_end(scope, end.as_deref());
+                self.operations.push(Operation::DeleteRange { start: scope.key(&start), end });
+            }
+            _ => self.operations.extend(names.iter().map(|name| Operation::Delete { key: scope.key(name) })),
+        }
+        self.keys.overlay.extend(names.into_iter().map(|name| (name, None)));
         Ok(response)
     }
 }

@@ -46,7 +46,6 @@ pub(crate) async fn freeze_memtable(shared: Arc<Shared>) {
         ticks.tick().await;
         shared.machine.freeze_if_due();
         shared.pages.expire();
-        shared.message_pages.expire();
         shared.watches.queues().drop_unused();
     }
 }

@@ -131,8 +131,7 @@ pub async fn start(parts: Parts, config: Config) -> Result<Running, Fault> {
         log,
         proposer: Mutex::new(Some(proposer)),
         read_index: ReadIndex::default(),
-        pages: PagedViews::default(),
-        message_pages: PagedViews::default(),
+        pages: PagedViews::new(limits::PAGED_REVISIONS),
         cache: Cache::new(limits::SEARCH_CACHE_BYTES),
         watches,
         network,
@@ -358,7 +357,6 @@ impl Running {
         let purge_floor_job = tokio::spawn(jobs::advance_snapshot(Arc::clone(&shared)));
         self.listener.stop().await;
         shared.pages.clear();
-        shared.message_pages.clear();
         shared.consensus.shutdown().await;
         purge_floor_job.abort();
         shared.machine.stop_applying();

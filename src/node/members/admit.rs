@@ -84,7 +84,9 @@ impl Node {
             if invite.is_none() {
                 self.check_reachable(node, &member).await?;
             }
-            let target = if learner { Target::Learner } else { Target::Voter };
+            let announced = records.get(&node).map(|found| &found.record).filter(|record| record.is_announced());
+            let target =
+                if learner { Target::Learner } else { announced.map_or(Target::Voter, |record| record.target) };
             let record = Record { cluster, member: member.clone(), target, request, by: by.clone() };
             self.write_record(node, records.get(&node), record).await?;
             tracing::info!(node, by, address = member.peer_address, learner, "adding a node");

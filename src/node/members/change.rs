@@ -207,13 +207,13 @@ impl Node {
     }
 
     /// Makes a change, and completes it even if the caller gives up before.
-    async fn change<F>(
+    pub(super) async fn change<T: Send + 'static, F>(
         &self,
         context: ChangeContext,
         work: impl FnOnce(Self, ChangeContext) -> F + Send + 'static,
-    ) -> Result<()>
+    ) -> Result<T>
     where
-        F: Future<Output = Result<()>> + Send,
+        F: Future<Output = Result<T>> + Send,
     {
         let node = self.clone();
         let deadline = context.deadline;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use meshstore_api::error::Result;
-use meshstore_raft::types::NodeId;
+use meshstore_raft::types::{Member, NodeId};
 
 use super::{Node, Target};
 use crate::MemberStatus;
@@ -67,24 +67,23 @@ impl Node {
         known
     }
 
+    /// The other members, as this node knows them.
+    pub fn other_members(&self) -> BTreeMap<NodeId, Member> {
+        let mut members = self.shared.consensus.members().all;
+        members.remove(&self.id());
+        members
+    }
+
     /// The members. Errors: `Unavailable` if this node does not lead.
     pub async fn list_members(&self) -> Result<MemberList> {
         self.check_leads()?;
         let status = self.status(false);
         let records = self.records()?;
-        let mut all = self.shared.consensus.members().all;
+        let all = self.other_members();
         let target = |id: &NodeId| records.get(id).map(|found| found.record.target);
         let mut listed: Vec<MemberStatus> = status.members.clone();
-        for (id, found) in
-            records.iter().filter(|(id, found)| found.record.target != Target::Removed && !all.contains_key(id))
-        {
-            let member = &found.record.member;
-            let client_address = member.client_address.clone();
-            let peer_address = member.peer_address.clone();
-            listed.push(MemberStatus { node_id: *id, client_address, peer_address, ..MemberStatus::default() });
-        }
+        listed.extend(self.pending_members()?.into_iter().map(|pending| MemberStatus { voter: false, ..pending }));
         listed.sort_by_key(|member| member.node_id);
-        all.remove(&self.id());
         let mut answers = self.identify_members(&all).await;
         let members = listed.into_iter().map(|member| {
             let id = member.node_id;

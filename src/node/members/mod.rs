@@ -13,6 +13,7 @@
 //! for a while it asks the members ([`removal`]), and stops if one says so.
 
 mod admit;
+mod announce;
 mod change;
 mod features;
 mod list;

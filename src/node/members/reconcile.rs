@@ -42,6 +42,15 @@ async fn step(node: &Node) -> Result<()> {
     // what helps.
     let mut last_refusal = Ok(());
     for step in rules::next_steps(&members, &records, &matched, last_index) {
+        if let Step::Add(id, _) = step
+            && let Some(found) = records.get(&id).filter(|found| found.record.is_announced())
+        {
+            last_refusal = node.admit_announced(id, &found.record).await;
+            if last_refusal.is_ok() {
+                break;
+            }
+            continue;
+        }
         let precondition = match &step {
             // The node may not know yet that it was added, if the leader that added it has stopped. Entries that reach a node
             // without a cluster would look to it as if its log was lost.

@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 
 /// The scope of the records.
 pub(super) const SCOPE: ScopeId = ScopeId::new(keyspace::MEMBERS, keyspace::NO_SCOPE);
+/// The directory of a member that is [announced](super::announce).
+pub(super) const NO_DIRECTORY: u128 = 0;
 /// How many records are read at once.
 const PAGE_RECORDS: usize = 1_000;
 
@@ -46,6 +48,13 @@ pub(super) struct Record {
     pub(super) request: u128,
     /// The principal of that request.
     pub(super) by: String,
+}
+
+impl Record {
+    /// Whether its node has not started yet.
+    pub(super) fn is_announced(&self) -> bool {
+        self.member.directory == NO_DIRECTORY
+    }
 }
 
 /// A record with the revision and time of its last write.

@@ -75,7 +75,7 @@ pub(super) fn admit(newcomer: &Newcomer, members: &Members, records: &Records) -
     if let Some(Record { target: Target::Removed, .. }) = record {
         return Err(Error::Refused(format!("node {node} was removed, and its id is retired: {}", new_node_advice())));
     }
-    let known = present.or(record.map(|record| &record.member));
+    let known = present.or(record.filter(|record| !record.is_announced()).map(|record| &record.member));
     if let Some(known) = known.filter(|known| known.directory != member.directory) {
         return Err(Error::Refused(format!(
             "id {node} belongs to another data directory ({}, this one is {}): if it was wiped or lost, {}, and remove node \
@@ -103,8 +103,9 @@ pub(super) fn check_addresses(node: NodeId, wanted: &Member, members: &Members, 
     let pending = pending.map(|(id, found)| (id, &found.record.member)).filter(|(id, _)| !members.all.contains_key(id));
     for (other, member) in members.all.iter().chain(pending).filter(|(other, _)| **other != node) {
         let taken = [&member.peer_address, &member.client_address];
-        if let Some(address) =
-            [&wanted.peer_address, &wanted.client_address].into_iter().find(|own| taken.contains(own))
+        if let Some(address) = [&wanted.peer_address, &wanted.client_address]
+            .into_iter()
+            .find(|own| !own.is_empty() && taken.contains(own))
         {
             return Err(Error::Refused(format!("{address} is the address of node {other}; each node needs its own")));
         }

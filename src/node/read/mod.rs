@@ -20,7 +20,8 @@ use meshstore_api::{
 use meshstore_core::{
     View,
     cache::ScopeCache,
-    scope::{Account, Scope},
+    history::Past,
+    scope::{self, Account, Scope},
     view::Source,
 };
 use meshstore_platform::sabotage::{self, Sabotage};
@@ -40,8 +41,8 @@ impl Node {
     /// A view that is as fresh as `mode` asks, of `revision` if one is named (the next page of a list), else of
     /// the newest revision here.
     ///
-    /// Errors: `Unavailable` if no leader confirms a linearizable read; `TooStale`; `ViewTooOld` if the named
-    /// revision is no longer kept; `DeadlineExceeded`.
+    /// Errors: `Unavailable` if no leader confirms a linearizable read; `TooStale`; `ViewTooOld`, here or from
+    /// the view, if the named revision is no longer kept; `DeadlineExceeded`.
     pub async fn read(&self, mode: ReadMode, revision: Option<u64>, deadline: Instant) -> Result<(View, ReadStamp)> {
         let shared = &self.shared;
         shared.check_running()?;
@@ -76,27 +77,41 @@ impl Node {
         if let Some(revision) = revision {
             wait_until_applied(&mut progress, |progress| progress.revision >= revision, deadline, budget).await?;
         }
-        let view = self.view(revision, Some(Deadline { at: deadline, budget }))?;
+        let until = Some(Deadline { at: deadline, budget });
+        let present = self.view(None, until)?;
+        let view = match revision.filter(|revision| *revision < present.revision()) {
+            None => present,
+            Some(revision) => match shared.machine.store().view(revision) {
+                Ok(kept) => {
+                    View::new(revision, Box::new(NodeView { present: Some(present), ..self.source(kept, until) }))
+                }
+                Err(ViewError::TooOld { .. }) => self.past_view(present, revision)?,
+                Err(error) => return Err(view_error(error, &shared.faults)),
+            },
+        };
         // That the state is wrong may have become known while this read waited.
         shared.check_state()?;
         let stamp = ReadStamp { revision: view.revision(), age_ms };
         Ok((view, stamp))
     }
 
+    /// A view of a revision before `present`. It can read what keeps a history, and what has not changed since.
+    pub fn past_view(&self, present: View, revision: u64) -> Result<View> {
+        let node = Arc::downgrade(&self.shared);
+        Past::view(present, revision, move |id| {
+            match node.upgrade()?.machine.with_state(|_, meta| meta.scopes.get(&id).copied()) {
+                _ if sabotage::on(Sabotage::PastNotUndone) => Some(0),
+                Some(scope) => Some(scope.account.last_revision.max(scope.incarnation)),
+                None => scope::is_permanent(id).then_some(0),
+            }
+        })
+    }
+
     /// Keeps the revision of a view readable for a minute, for the next page of a list.
     pub fn keep_for_pages(&self, view: &View) {
-        self.keep_in(&self.shared.pages, view);
-    }
-
-    /// Like [`Node::keep_for_pages`], for a list of messages. Such lists push out only each other.
-    pub fn keep_for_message_pages(&self, view: &View) {
-        self.keep_in(&self.shared.message_pages, view);
-    }
-
-    fn keep_in(&self, pages: &pages::PagedViews<meshstore_store::View>, view: &View) {
         // An error is ignored here, since the next page reports it.
         if let Ok(pinned) = self.shared.machine.store().view(view.revision()) {
-            pages.keep(view.revision(), pinned);
+            self.shared.pages.keep(view.revision(), pinned);
         }
     }
 
@@ -175,17 +190,16 @@ impl Node {
         loop {
             let revision = requested.unwrap_or_else(|| self.shared.machine.progress().borrow().revision);
             match store.view(revision) {
-                Ok(view) => {
-                    let faults = self.shared.faults.clone();
-                    let node = Arc::downgrade(&self.shared);
-                    let source = NodeView { view, faults, node, until };
-                    return Ok(View::new(revision, Box::new(source)));
-                }
+                Ok(view) => return Ok(View::new(revision, Box::new(self.source(view, until)))),
                 // The newest revision moved on, and a merge began, in between.
                 Err(ViewError::TooOld { .. }) if requested.is_none() && attempts < VIEW_ATTEMPTS => attempts += 1,
                 Err(error) => return Err(view_error(error, &self.shared.faults)),
             }
         }
+    }
+
+    fn source(&self, view: meshstore_store::View, until: Option<Deadline>) -> NodeView {
+        NodeView { view, faults: self.shared.faults.clone(), node: Arc::downgrade(&self.shared), until, present: None }
     }
 
     /// A view of the newest state here, which may be behind. For decisions that are guarded when they are proposed.
@@ -251,6 +265,8 @@ pub(crate) struct NodeView {
     pub(crate) node: Weak<crate::Shared>,
     /// Reads fail after this deadline.
     pub(crate) until: Option<Deadline>,
+    /// The newest state, if the caller has named an earlier one.
+    pub(crate) present: Option<View>,
 }
 
 impl NodeView {
@@ -287,6 +303,10 @@ impl Source for NodeView {
             });
         }
         Ok(())
+    }
+
+    fn present(&self) -> Option<&View> {
+        self.present.as_ref()
     }
 
     fn cache(&self, scope: ScopeId) -> Option<ScopeCache> {
@@ -344,7 +364,13 @@ mod tests {
         store.write(1, vec![(Bytes::from_static(b"key"), Some(Bytes::from_static(b"value")))]);
         let budget = Duration::from_secs(2);
         let until = Some(Deadline { at: Instant::now() + budget, budget });
-        let source = NodeView { view: store.view(1).unwrap(), faults: Faults::default(), node: Weak::new(), until };
+        let source = NodeView {
+            view: store.view(1).unwrap(),
+            faults: Faults::default(),
+            node: Weak::new(),
+            until,
+            present: None,
+        };
         assert!(source.get(b"key").unwrap().is_some());
         assert_eq!(source.range(b"a", None, 10).unwrap().len(), 1);
         tokio::time::advance(budget).await;

@@ -6,7 +6,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -14,38 +14,72 @@ use tokio::time::Instant;
 
 /// How long a revision is kept after its last page: long enough for a person who reads it.
 const RETENTION: Duration = Duration::from_secs(60);
-/// Most revisions that are kept.
+/// Most revisions that are kept by default.
 const MAX_REVISIONS: usize = 64;
 
-/// The views that are kept for pages, by revision.
-pub struct PagedViews<V>(Mutex<BTreeMap<u64, (Instant, V)>>);
+/// The views that are kept for pages.
+pub struct PagedViews<V> {
+    max_revisions: usize,
+    kept: Mutex<Kept<V>>,
+}
+
+struct Kept<V> {
+    /// By the time at which they expire, and their revision.
+    views: BTreeMap<(Instant, u64), V>,
+    expiry_by_revision: BTreeMap<u64, Instant>,
+}
+
+impl<V> Kept<V> {
+    fn drop_first(&mut self) {
+        if let Some(((_, revision), _)) = self.views.pop_first() {
+            self.expiry_by_revision.remove(&revision);
+        }
+    }
+}
 
 impl<V> Default for PagedViews<V> {
     fn default() -> Self {
-        Self(Mutex::default())
+        Self::new(MAX_REVISIONS)
     }
 }
 
 impl<V> PagedViews<V> {
+    /// Beyond `max_revisions`, the one whose last page is oldest is dropped.
+    pub fn new(max_revisions: usize) -> Self {
+        Self { max_revisions, kept: Mutex::new(Kept { views: BTreeMap::new(), expiry_by_revision: BTreeMap::new() }) }
+    }
+
     /// Keeps a view of a revision.
     pub fn keep(&self, revision: u64, view: V) {
-        let mut views = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        views.insert(revision, (Instant::now() + RETENTION, view));
-        if views.len() > MAX_REVISIONS {
-            let oldest = views.iter().min_by_key(|(_, (until, _))| *until).map(|(revision, _)| *revision);
-            oldest.and_then(|revision| views.remove(&revision));
+        let mut kept = self.kept();
+        let expiry = Instant::now() + RETENTION;
+        if let Some(earlier) = kept.expiry_by_revision.insert(revision, expiry) {
+            kept.views.remove(&(earlier, revision));
+        }
+        kept.views.insert((expiry, revision), view);
+        if kept.views.len() > self.max_revisions {
+            kept.drop_first();
         }
     }
 
     /// Drops the views that have been kept long enough.
     pub fn expire(&self) {
         let now = Instant::now();
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|_, (until, _)| *until > now);
+        let mut kept = self.kept();
+        while kept.views.keys().next().is_some_and(|(expiry, _)| *expiry <= now) {
+            kept.drop_first();
+        }
     }
 
     /// Drops all views.
     pub fn clear(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        let mut kept = self.kept();
+        kept.views.clear();
+        kept.expiry_by_revision.clear();
+    }
+
+    fn kept(&self) -> MutexGuard<'_, Kept<V>> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -280,7 +280,7 @@ fn check_feature_level(machine: &Machine, faults: &Faults) -> Result<(), Fault> 
     let view = machine.store().view(revision).map_err(|error| Fault::new(error.to_string()))?;
     let view = View::new(
         revision,
-        Box::new(NodeView { view, faults: faults.clone(), node: std::sync::Weak::new(), until: None }),
+        Box::new(NodeView { view, faults: faults.clone(), node: std::sync::Weak::new(), until: None, present: None }),
     );
     members::check_known_features(&view)
 }

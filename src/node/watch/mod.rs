@@ -6,7 +6,8 @@
 //! nobody watches wakes nothing. Readers can see a revision before it is in the ring, so a watcher can read what it is told of.
 //!
 //! A [`Watcher`] reads the ring from its own position, one group at a time, and buffers nothing. There is no backpressure: one
-//! that has not read a change of its own when the ring drops it gets `NoLongerCovered`.
+//! that has not read a change of its own when the ring drops it goes on from the [`history`] on disk, or without one gets
+//! `NoLongerCovered`.
 //!
 //! Watchers with identical requests share the encoded messages ([`message_cache`]). After a start the ring is filled again, as
 //! the unflushed log is replayed; an installed snapshot empties it.
@@ -31,9 +32,12 @@ use std::{
 use meshstore_api::{
     error::{Error, Result},
     limits,
-    model::{Position, ScopeId},
+    model::{Key, Position, ScopeId},
 };
-use meshstore_core::{Commit, Interest, Meta, View};
+use meshstore_core::{
+    Commit, Interest, Meta, View,
+    history::{self, Commits, History},
+};
 use meshstore_raft::state_machine::Observer;
 use tokio::sync::Notify;
 
@@ -55,7 +59,7 @@ const RETRY_AFTER_MS: u64 = 1_000;
 
 /// Keeps the recent changes of a node and wakes the watchers whom they concern.
 pub struct Hub {
-    history: Mutex<History>,
+    recent: Mutex<Recent>,
     message_cache: Mutex<MessageCache>,
     /// The watchers to wake, by slot and watcher.
     waiting: Mutex<BTreeMap<(SlotId, u64), Arc<Notify>>>,
@@ -71,7 +75,7 @@ pub struct Hub {
     next_observer: Option<Arc<dyn Observer>>,
 }
 
-struct History {
+struct Recent {
     ring: Ring,
     index: KeyIndex,
     /// The slots whose watchers have to be woken.
@@ -102,11 +106,7 @@ impl Hub {
     /// An empty hub, which keeps this many bytes of changes.
     pub(crate) fn new(bytes: usize, next_observer: Option<Arc<dyn Observer>>) -> Arc<Self> {
         Arc::new(Self {
-            history: Mutex::new(History {
-                ring: Ring::new(bytes),
-                index: KeyIndex::default(),
-                touched: BTreeSet::new(),
-            }),
+            recent: Mutex::new(Recent { ring: Ring::new(bytes), index: KeyIndex::default(), touched: BTreeSet::new() }),
             message_cache: Mutex::default(),
             waiting: Mutex::default(),
             queues: Queues::default(),
@@ -128,7 +128,7 @@ impl Hub {
                 Some(due) => drop(tokio::time::timeout_at(due, self.touched.notified()).await),
                 None => self.touched.notified().await,
             }
-            let touched = std::mem::take(&mut lock(&self.history).touched);
+            let touched = std::mem::take(&mut lock(&self.recent).touched);
             let waiting = lock(&self.waiting);
             throttle.wake(touched, |slot| {
                 waiting.range((slot, 0)..=(slot, u64::MAX)).inspect(|(_, wake)| wake.notify_one()).count()
@@ -181,11 +181,11 @@ impl Hub {
     }
 
     fn counts(&self) -> WatchCounts {
-        let history = lock(&self.history);
+        let recent = lock(&self.recent);
         WatchCounts {
             watchers: self.watchers.load(Relaxed) as u64,
-            ring_bytes: history.ring.bytes() as u64,
-            oldest_revision: history.ring.oldest_of_all(),
+            ring_bytes: recent.ring.bytes() as u64,
+            oldest_revision: recent.ring.oldest_of_all(),
             told: self.sent.load(Relaxed),
             overtaken: self.overtaken.load(Relaxed),
         }
@@ -202,7 +202,7 @@ impl Observer for Hub {
     fn applied(&self, revision: u64, commits: Vec<Commit>) {
         self.queues.committed(&commits);
         let group = Group::from_commits(commits);
-        let History { ring, index, touched } = &mut *lock(&self.history);
+        let Recent { ring, index, touched } = &mut *lock(&self.recent);
         if let Some(group) = &group {
             index.add(group.commits(), touched);
         }
@@ -216,7 +216,7 @@ impl Observer for Hub {
     fn skipped(&self, meta: &Meta) {
         let changed = meta.scopes.iter().map(|(id, scope)| (*id, scope.account.last_revision));
         {
-            let History { ring, index, .. } = &mut *lock(&self.history);
+            let Recent { ring, index, .. } = &mut *lock(&self.recent);
             let seen = ring.newest();
             ring.reset(meta.revision, changed);
             index.reset(meta.revision, |scope| ring.oldest(&[scope]) > seen);
@@ -265,7 +265,7 @@ impl Watcher {
         let interests: BTreeSet<Interest> = interests.into_iter().collect();
         for (_, slot) in self.slots.extract_if(.., |interest, _| !interests.contains(interest)) {
             lock(&self.hub.waiting).remove(&(slot, self.id));
-            lock(&self.hub.history).index.release(slot);
+            lock(&self.hub.recent).index.release(slot);
         }
         self.scopes.clear();
         interests.into_iter().for_each(|interest| self.follow_also(interest));
@@ -280,7 +280,7 @@ impl Watcher {
             return;
         }
         let slot = {
-            let History { ring, index, .. } = &mut *lock(&self.hub.history);
+            let Recent { ring, index, .. } = &mut *lock(&self.hub.recent);
             index.acquire(&interest, ring.newest())
         };
         lock(&self.hub.waiting).insert((slot, self.id), Arc::clone(&self.wake));
@@ -296,13 +296,25 @@ impl Watcher {
     ///
     /// Errors: `NoLongerCovered` if not all of it is kept.
     pub fn changes_after(&self, after: u64) -> Result<NextChanges> {
-        let history = lock(&self.hub.history);
-        let hit = history.index.next_hit(after, self.slots.values().copied());
-        let by_scope = || history.ring.changes_after(after, &self.scopes);
-        history.ring.changes_at(after, &hit).or_else(by_scope).ok_or_else(|| {
+        self.recent_changes_after(after).ok_or_else(|| {
             self.hub.overtaken.fetch_add(1, Relaxed);
-            Error::NoLongerCovered { revision: after, oldest: history.ring.oldest(&self.scopes) }
+            Error::NoLongerCovered { revision: after, oldest: lock(&self.hub.recent).ring.oldest(&self.scopes) }
         })
+    }
+
+    /// Like [`Self::changes_after`], for a watcher that may go on from a history; `None` if not all of it is in memory.
+    pub fn recent_changes_after(&self, after: u64) -> Option<NextChanges> {
+        let recent = lock(&self.hub.recent);
+        let hit = recent.index.next_hit(after, self.slots.values().copied());
+        recent.ring.changes_at(after, &hit).or_else(|| recent.ring.changes_after(after, &self.scopes))
+    }
+
+    /// Like [`Self::changes_after`], from histories that cover the revision. It reads from disk.
+    pub fn kept_changes_after(&self, view: &View, histories: &[History], after: u64) -> Result<NextChanges> {
+        let is_followed = |key: &Key| self.slots.keys().any(|interest| interest.may_include(key));
+        let Commits { commits, until } = history::commits_after(view, histories, after, is_followed)?;
+        let until = commits.first().map_or(until, |first| first.revision - 1);
+        Ok(NextChanges { group: Group::from_commits(commits).map(Arc::new), until, newest: false })
     }
 
     /// Shares encoded messages with all watchers that pass the same name. They must all receive identical messages.
@@ -446,7 +458,7 @@ mod tests {
         assert_eq!(hub.counts().watchers, 2);
         drop((one, other));
         assert_eq!(hub.counts().watchers, 0);
-        assert!(lock(&hub.waiting).is_empty() && lock(&hub.history).index.is_empty());
+        assert!(lock(&hub.waiting).is_empty() && lock(&hub.recent).index.is_empty());
         running.abort();
     }
 

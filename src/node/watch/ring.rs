@@ -1,4 +1,4 @@
-//! The watch history: a ring buffer of the latest changes, bounded in bytes.
+//! A ring buffer of the latest changes, bounded in bytes.
 //!
 //! A [`Group`] is what one log entry changed in the keyspaces that can be watched. The oldest groups are dropped first. For
 //! each scope the ring remembers its last change, and the last one that was dropped. So a watcher of a quiet namespace stays
@@ -18,7 +18,7 @@ use meshstore_api::model::{
         TOPOLOGY_CHANGES, VALUES,
     },
 };
-use meshstore_core::{Change, Commit};
+use meshstore_core::{Change, Commit, history::EPOCH_GAP};
 
 use super::key_index::NextHit;
 
@@ -46,9 +46,6 @@ const CHANGE_BYTES: usize = 512;
 const GROUP_BYTES: usize = 256;
 /// The most scopes of which the last change is remembered.
 const MAX_SCOPES: usize = 1 << 16;
-/// A revision that is so far behind is of another epoch: each begins with a jump of the revision.
-const MAX_REVISION_GAP: u64 = 1 << 31;
-
 /// A new epoch jumps by 2^32 revisions from the backup or the survivor that it is made of. The old cluster may have written
 /// up to 2^28 revisions after that, so revisions of the old epoch are at least this far behind.
 const MIN_EPOCH_GAP: u64 = (1 << 32) - (1 << 28);
@@ -228,7 +225,7 @@ impl Ring {
 
     /// What follows a revision for a watcher whose next hit is known; `None` if it is not, or the revision is of another epoch.
     pub(super) fn changes_at(&self, after: u64, hit: &NextHit) -> Option<NextChanges> {
-        if self.newest.saturating_sub(after) >= MAX_REVISION_GAP {
+        if self.newest.saturating_sub(after) >= EPOCH_GAP {
             return None;
         }
         match hit {
@@ -245,7 +242,7 @@ impl Ring {
 
     /// The next group after a revision that touches these scopes; `None` if changes in between were dropped.
     pub(super) fn changes_after(&self, after: u64, scopes: &[ScopeId]) -> Option<NextChanges> {
-        if after < self.oldest(scopes) || self.newest.saturating_sub(after) >= MAX_REVISION_GAP {
+        if after < self.oldest(scopes) || self.newest.saturating_sub(after) >= EPOCH_GAP {
             return None;
         }
         let changed = |scope: &ScopeId| self.scopes.get(scope).is_some_and(|known| known.newest > after);
@@ -361,9 +358,9 @@ mod tests {
             let next = ring.changes_after(after, &[scope]).expect("nothing of it has changed since");
             assert!(next.newest && next.group.is_none() && next.until == 50);
         }
-        ring.reset(50 + MAX_REVISION_GAP, [(STATES, 40)].into_iter());
+        ring.reset(50 + EPOCH_GAP, [(STATES, 40)].into_iter());
         assert!(ring.changes_after(45, &[STATES]).is_none(), "of another history nothing is known");
-        assert!(ring.changes_after(50 + MAX_REVISION_GAP, &[STATES]).is_some());
+        assert!(ring.changes_after(50 + EPOCH_GAP, &[STATES]).is_some());
     }
 
     #[test]

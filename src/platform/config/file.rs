@@ -17,6 +17,7 @@ use super::{
     backup::{self, BackupTable},
     console::{self, ConsoleTable},
     cors::{self, CorsTable},
+    etcd::{self, Etcd, EtcdTable},
     syntax,
     tls::{self, AuthTable, TlsTable},
 };
@@ -28,6 +29,7 @@ pub(super) struct ParsedFile {
     pub(super) origins: Vec<String>,
     pub(super) console: Console,
     pub(super) audits_etcd: bool,
+    pub(super) etcd: Etcd,
     pub(super) memory_bytes: usize,
     pub(super) address_spans: AddressSpans,
 }
@@ -54,6 +56,8 @@ struct File {
     cors: CorsTable,
     #[serde(default)]
     console: ConsoleTable,
+    #[serde(default)]
+    etcd: EtcdTable,
     #[serde(default)]
     node: Vec<Spanned<NodeTable>>,
 }
@@ -180,6 +184,7 @@ pub(super) fn read(text: &str, path: &Path) -> Result<ParsedFile, Invalid> {
         origins,
         console,
         audits_etcd: file.audit.etcd.unwrap_or(false),
+        etcd: etcd::read(&source, &file.etcd)?,
         memory_bytes,
         address_spans,
     })

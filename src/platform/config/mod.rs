@@ -12,6 +12,7 @@ mod address;
 mod backup;
 mod console;
 mod cors;
+mod etcd;
 mod file;
 pub(crate) mod syntax;
 mod tls;
@@ -26,6 +27,7 @@ use std::{
 pub use address::Address;
 pub use backup::Backup;
 pub use console::Console;
+pub use etcd::Etcd;
 use meshstore_api::model::{audit::Rules, text_file};
 pub use tls::Tls;
 
@@ -59,6 +61,8 @@ pub struct Config {
     pub origins: Vec<String>,
     /// Whether the audit trail records calls on etcd's keys.
     pub audits_etcd: bool,
+    /// Settings of etcd's API.
+    pub etcd: Etcd,
     /// The memory that all calls on this node may hold, in bytes.
     pub memory_bytes: usize,
     /// What the console may do.
@@ -265,6 +269,7 @@ impl Config {
             origins: file.origins,
             console: file.console,
             audits_etcd: file.audits_etcd,
+            etcd: file.etcd,
             memory_bytes: file.memory_bytes,
             retires: true,
             data_dir,

@@ -260,9 +260,14 @@ pub(super) fn certified(certificate: &CertificateDer<'_>) -> Certified {
     Certified { name: name_of(&parsed).unwrap_or_default(), until_ms }
 }
 
-/// The principal among the alternative names; `None` unless there is exactly one.
+/// The principal among the alternative names; `None` unless there is exactly one. Without any alternative names, the common name is
+/// that of a service.
 fn name_of(certificate: &X509Certificate<'_>) -> Option<String> {
-    let names = certificate.subject_alternative_name().ok()??;
+    let Some(names) = certificate.subject_alternative_name().ok()? else {
+        let mut common_names = certificate.subject().iter_common_name();
+        let name = common_names.next()?.as_str().ok()?;
+        return (common_names.next().is_none() && !certificate.is_ca()).then(|| format!("service/{name}"));
+    };
     let mut ours = names.value.general_names.iter().filter_map(|name| match name {
         GeneralName::URI(uri) => uri.strip_prefix(SCHEME),
         _ => None,

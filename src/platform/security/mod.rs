@@ -15,6 +15,7 @@
 pub mod caller_kind;
 mod credentials;
 pub mod issue;
+pub mod login;
 mod net;
 mod reload;
 mod report;

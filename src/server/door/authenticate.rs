@@ -1,7 +1,7 @@
 //! Authentication: finds the principal of a call from its client certificate or token.
 //!
 //! It comes before forwarding, so nothing of an unknown caller goes beyond this node. Handlers find the principal in the request's
-//! extensions. A node without TLS does not know its callers and checks nothing.
+//! extensions. A node without TLS knows only users who have logged in; all others are anonymous.
 //!
 //! A client that speaks plain text to a node with TLS is not disconnected, but gets the reason as the status of each call. Clients of
 //! gRPC show that status, while a closed connection would make them reconnect without end.
@@ -9,7 +9,11 @@
 use std::{sync::Arc, time::Duration};
 
 use http::{HeaderMap, Request, header::AUTHORIZATION};
-use meshstore_api::{error::Error, model::Principal, proto::status::speaks_tls};
+use meshstore_api::{
+    error::Error,
+    model::{Principal, principal::LOGIN_TOKEN_PREFIX},
+    proto::status::speaks_tls,
+};
 use meshstore_platform::{
     net::{Connection, Proof},
     security::Security,
@@ -18,7 +22,10 @@ use tokio::sync::watch;
 use tonic::Status;
 use tower::Layer;
 
-use super::gate::{Gate, Gated};
+use super::{
+    gate::{Gate, Gated},
+    logins::Logins,
+};
 use crate::protocol::{methods::HEALTH_PREFIX, signature::Signature};
 
 /// How often a long call's credentials are checked for expiry.
@@ -26,31 +33,76 @@ const EXPIRY_CHECK: Duration = Duration::from_secs(10);
 
 /// Authenticates the caller and adds the principal to the call's extensions. For the client listener.
 #[derive(Clone)]
-pub struct Authenticate(Option<Arc<Security>>);
+pub struct Authenticate {
+    security: Option<Arc<Security>>,
+    logins: Option<Arc<Logins>>,
+}
+
+/// The token of a call, if it has exactly one.
+pub(crate) fn bearer_token(headers: &HeaderMap) -> Option<&str> {
+    let mut all = headers.get_all(AUTHORIZATION).iter();
+    let (scheme, token) = all.next()?.to_str().ok()?.split_once(' ')?;
+    (scheme.eq_ignore_ascii_case("bearer") && all.next().is_none()).then(|| token.trim())
+}
 
 impl Authenticate {
-    /// `None` if the node does not authenticate callers.
+    /// `None` if the node has no TLS.
     pub fn new(security: Option<Arc<Security>>) -> Self {
-        Self(security)
+        Self { security, logins: None }
+    }
+
+    /// Accepts the tokens of users, too.
+    pub(crate) fn with_logins(self, logins: Logins) -> Self {
+        Self { logins: Some(Arc::new(logins)), ..self }
+    }
+
+    /// Whether a call with these headers is anonymous, now and later.
+    pub(crate) fn ignores(&self, headers: &HeaderMap) -> bool {
+        self.security.is_none() && !headers.contains_key(AUTHORIZATION)
+    }
+
+    /// Refuses plain text at a node with TLS.
+    pub(crate) fn check_transport(&self, proof: &Proof) -> Result<(), Error> {
+        if self.security.is_some() && *proof == Proof::Plain { Err(speaks_tls()) } else { Ok(()) }
+    }
+
+    /// The principal of a new call. Errors: `Unauthenticated`; `Unavailable`.
+    pub(crate) fn principal(&self, proof: &Proof, headers: &HeaderMap) -> Result<Principal, Error> {
+        self.identify(proof, headers, false)
+    }
+
+    fn identify(&self, proof: &Proof, headers: &HeaderMap, is_open: bool) -> Result<Principal, Error> {
+        let is_trusted_tls = matches!(proof, Proof::Encrypted | Proof::Certified(_));
+        match (&self.security, self.logins.as_ref().zip(bearer_token(headers))) {
+            (Some(_), Some((logins, token))) if is_trusted_tls && token.starts_with(LOGIN_TOKEN_PREFIX) => {
+                logins.authenticate(token, is_open)
+            }
+            (Some(security), _) => security.authenticate(proof, headers),
+            (None, Some((logins, token))) => match logins.authenticate(token, is_open) {
+                Err(Error::Unauthenticated(_)) if !logins.are_required()? => Ok(Principal::Anonymous),
+                principal => principal,
+            },
+            (None, None) => Ok(Principal::Anonymous),
+        }
     }
 }
 
 impl Gate for Authenticate {
     fn check<B>(&self, request: &mut Request<B>) -> Result<(), Status> {
-        let Some(security) = &self.0 else { return Ok(()) };
+        if self.ignores(request.headers()) {
+            return Ok(());
+        }
         let connection = request.extensions().get::<Connection>().cloned().unwrap_or_default();
         // Nothing else is answered in plain text.
-        if connection.proof == Proof::Plain {
-            return Err(speaks_tls().into());
-        }
+        self.check_transport(&connection.proof)?;
         if request.uri().path().starts_with(HEALTH_PREFIX) {
             return Ok(());
         }
-        let principal = security.authenticate(&connection.proof, request.headers())?;
+        let principal = self.principal(&connection.proof, request.headers())?;
         request.extensions_mut().insert(principal);
         let signature = Signature::of(request.uri().path());
         if signature.is_client_streaming || signature.is_server_streaming {
-            let credentials = Credentials::new(security, connection.proof, request.headers());
+            let credentials = Credentials::new(self, connection.proof, request.headers());
             request.extensions_mut().insert(credentials);
         }
         Ok(())
@@ -68,23 +120,25 @@ impl<S> Layer<S> for Authenticate {
 /// The credentials of a caller whose call lasts long, so that they can be checked again. An extension of such calls.
 #[derive(Clone)]
 pub(crate) struct Credentials {
-    security: Arc<Security>,
+    gate: Authenticate,
     proof: Proof,
     headers: HeaderMap,
-    new_tokens: watch::Receiver<()>,
+    /// `None` without TLS.
+    new_tokens: Option<watch::Receiver<()>>,
 }
 
 impl Credentials {
-    pub(crate) fn new(security: &Arc<Security>, proof: Proof, headers: &HeaderMap) -> Self {
+    pub(crate) fn new(gate: &Authenticate, proof: Proof, headers: &HeaderMap) -> Self {
         let headers = headers.get_all(AUTHORIZATION).iter().map(|header| (AUTHORIZATION, header.clone())).collect();
-        Self { security: Arc::clone(security), proof, headers, new_tokens: security.new_tokens() }
+        Self { gate: gate.clone(), proof, headers, new_tokens: gate.security.as_deref().map(Security::new_tokens) }
     }
 
     /// Whether the node has reloaded its tokens since this was last asked. Resets that flag.
     pub(crate) fn take_token_change(&mut self) -> bool {
-        let has_changed = self.new_tokens.has_changed().unwrap_or(true);
+        let Some(new_tokens) = &mut self.new_tokens else { return false };
+        let has_changed = new_tokens.has_changed().unwrap_or(true);
         if has_changed {
-            self.new_tokens.mark_unchanged();
+            new_tokens.mark_unchanged();
         }
         has_changed
     }
@@ -95,13 +149,16 @@ impl Credentials {
             if let Err(refusal) = self.authenticate() {
                 return refusal;
             }
-            // The sender lives as long as `security` does.
-            let _ = tokio::time::timeout(EXPIRY_CHECK, self.new_tokens.changed()).await;
+            match &mut self.new_tokens {
+                // The sender lives as long as the gate does.
+                Some(new_tokens) => drop(tokio::time::timeout(EXPIRY_CHECK, new_tokens.changed()).await),
+                None => tokio::time::sleep(EXPIRY_CHECK).await,
+            }
         }
     }
 
     /// Authenticates the caller again. Errors: `Unauthenticated`.
     pub(crate) fn authenticate(&self) -> Result<Principal, Error> {
-        self.security.authenticate(&self.proof, &self.headers)
+        self.gate.identify(&self.proof, &self.headers, true)
     }
 }

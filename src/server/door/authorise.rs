@@ -2,7 +2,7 @@
 //!
 //! The permissions for the keys or collections that a request names are checked once it is decoded
 //! ([`required_permissions`](super::required_permissions)). A forwarded call is authorised twice: by the node that received it, and by
-//! the leader. A node without TLS allows everything.
+//! the leader. Without TLS this layer refuses nobody.
 
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ impl AccessCheck {
         let own = matches!(principal, Principal::Service(own) if collection.split_once('.').is_some_and(|(owner, _)| owner == own));
         let (Access::Of(permission, _) | Access::Each(permission)) = self.access else { return false };
         let rule = Rule { permission, resource: Resource::one(Surface::Collections, collection) };
-        !own && self.authority.allows(principal, &rule)
+        !own && principal.is_known() && self.authority.allows(principal, &rule)
     }
 }
 
@@ -65,8 +65,9 @@ impl Gate for Authorise {
         check_fence(request)?;
         let Some(authority) = &self.0 else { return Ok(()) };
         let principal = principal_of(request.extensions());
-        let Some(access) = access(&principal, request.uri().path())? else { return Ok(()) };
-        if !is_operator(&principal) {
+        let path = request.uri().path();
+        let access = if authority.has_tls() { access(&principal, path)? } else { methods::access(path) };
+        if let Some(access) = access.filter(|_| !principal.is_known() || !is_operator(&principal)) {
             let is_upkeep = is_upkeep(access, request.uri().path());
             request.extensions_mut().insert(AccessCheck { access, authority: Arc::clone(authority), is_upkeep });
         }

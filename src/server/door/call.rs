@@ -81,6 +81,10 @@ impl Call {
         self.fence.clone().filter(|_| self.transaction.is_none())
     }
 
+    pub(crate) fn is_in_transaction(&self) -> bool {
+        self.transaction.is_some()
+    }
+
     /// Opens a request. Errors: `PermissionDenied` if the caller may not make it.
     pub(crate) async fn open<T: RequiredPermissions>(request: Request<T>) -> Result<(Self, T)> {
         let principal = principal_of(request.extensions());
@@ -96,11 +100,14 @@ impl Call {
                 let lock = fence.as_ref().filter(|fence| fenced_node(&fence.lock).is_none());
                 let lock = lock.map(|fence| Resource::one(Surface::Locks, &fence.lock));
                 needed.extend(lock.map(|resource| Rule { permission: Permission::Read, resource }));
-                if is_upkeep {
+                if is_upkeep && principal.is_known() {
                     authority.count_upkeep(&principal)?;
                 }
                 let is_rate_limited = !matches!(access, Access::Known | Access::Of(_, Surface::Leases));
-                Some(authority.authorise(principal.clone(), needed, is_rate_limited, deadline).await?)
+                match authority.may_restrict(&principal, &needed)? {
+                    true => Some(authority.authorise(principal.clone(), needed, is_rate_limited, deadline).await?),
+                    false => None,
+                }
             }
             None => None,
         };
@@ -305,25 +312,12 @@ impl Call {
         limit: u32,
         read: impl FnOnce(&View) -> Result<Page<T>>,
     ) -> Result<Response<A>, Status> {
-        self.list_keeping(node, options, revision, limit, read, Node::keep_for_pages).await
-    }
-
-    /// Like [`Call::list`]; `keep` keeps the revision readable.
-    pub(crate) async fn list_keeping<T, A: ReadResponse<Body = Page<T>>>(
-        self,
-        node: &Node,
-        options: Option<v1::ReadOptions>,
-        revision: Option<u64>,
-        limit: u32,
-        read: impl FnOnce(&View) -> Result<Page<T>>,
-        keep: fn(&Node, &View),
-    ) -> Result<Response<A>, Status> {
         let target = self.enter(node).await?;
         let (view, stamp) = self.view(&target, options, revision).await?;
         self.reserve_answer(limits::ANSWER_BYTES).await?;
         let page = read(&view)?;
         if !page.next_cursor.is_empty() {
-            keep(node, &view);
+            node.keep_for_pages(&view);
         }
         let header = page_header(read_header(stamp, node.id()), page.items.len(), limit, &page.next_cursor);
         Ok(Response::new(A::with_header(header, page)))

@@ -22,6 +22,7 @@ pub mod call_metrics;
 pub mod forward;
 pub mod gate;
 pub mod load_limits;
+pub(crate) mod logins;
 pub(crate) mod required_permissions;
 pub mod trace;
 pub mod transaction;

@@ -7,6 +7,7 @@
 use meshstore_api::{
     model::{
         document::Permission,
+        history::HistoryTarget,
         kv::DEFAULT_NAMESPACE,
         policy::{Granted, Resource, Rule, Surface},
     },
@@ -23,6 +24,17 @@ pub(crate) trait RequiredPermissions {
     fn required_rules(&self, access: Access) -> Vec<Rule>;
     /// A hash of the request, which is the same for all attempts of a call. `None` for streaming calls.
     fn request_hash(&self) -> Option<u64>;
+}
+
+/// Stands for a request whose handler has worked out what it needs.
+impl RequiredPermissions for Rule {
+    fn required_rules(&self, _: Access) -> Vec<Rule> {
+        vec![self.clone()]
+    }
+
+    fn request_hash(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// Hashes a request with the name of its type. The field `attempt`, which comes first in each request that has one, is left out.
@@ -274,6 +286,27 @@ impl RequiredPermissions for v1::WatchRequest {
         None
     }
 }
+
+/// The rule for the history of a target, or of one of its keys.
+fn history_rules(permission: Permission, target: &str, key: Option<&str>) -> Vec<Rule> {
+    let resource = match (target.parse(), key) {
+        (Err(_), _) => Resource::everything(),
+        // Checked by the data broker.
+        (Ok(HistoryTarget::Collection(_)), _) => return vec![],
+        (Ok(HistoryTarget::Namespace(name)), _) => Resource::one(Surface::Namespaces, &name),
+        // Grants for messages name mailboxes, not ids.
+        (Ok(table @ HistoryTarget::Messages), _) | (Ok(table), None) => Resource::all(table.surface()),
+        (Ok(table), Some(key)) => Resource::one(table.surface(), key),
+    };
+    vec![Rule { permission, resource }]
+}
+
+needs! {
+    |request, _access| history_rules(Permission::Admin, &request.target, None);
+    KeepHistoryRequest DropHistoryRequest CompactHistoryRequest
+}
+needs!(|request, _access| history_rules(Permission::Read, &request.target, None); ShowHistoryRequest);
+needs!(|request, _access| history_rules(Permission::Read, &request.target, Some(&request.key)); ListChangesRequest);
 
 // Whoever can change a role can gain any permission.
 needs! {

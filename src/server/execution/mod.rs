@@ -201,10 +201,10 @@ impl Caller {
         let Decision { mut write, found } = decide(view)?;
         if let Some(write) = &mut write
             && let Some(permit) = &self.permit
-            && let Some((id, owner)) = leases::find_foreign(view, &self.principal, write)?
         {
-            permit.check_lease(id, &owner)?;
-            write.guards.push(unchanged(view));
+            let owners = leases::affected_owners(view, write)?;
+            owners.iter().try_for_each(|(id, owner)| permit.check_lease_in(view, *id, owner))?;
+            write.guards.extend(owners.values().any(|owner| *owner != self.principal).then(|| unchanged(view)));
         }
         if let Some(write) = &mut write
             && let Some(permit) = self.permit.as_ref().filter(|permit| permit.is_for_some_mailboxes())

@@ -8,6 +8,9 @@
 //! The rules of each caller are cached for one revision of the permissions, since reading them for every call would cost more
 //! than the call. Before a caller is refused, the rules are read again from the newest state, so that a new grant also works on a
 //! follower at once.
+//!
+//! Without TLS everybody may do everything, until etcd's `auth enable`. From then on users have their grants, and anonymous callers
+//! may do all that cannot reach etcd's keys.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -26,10 +29,11 @@ use meshstore_api::{
 use meshstore_core::View;
 use meshstore_domain::{
     documents::access,
-    policy::{
-        quota, {self},
-    },
+    kv::raw,
+    lease,
+    policy::{self, quota, users},
 };
+use meshstore_etcd::auth::write_rules;
 use meshstore_node::Node;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -47,6 +51,7 @@ const NEWEST_STATE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The permissions of callers, as of the newest state that this node has applied.
 pub struct Authority {
     node: Node,
+    has_tls: bool,
     cache: Mutex<RuleCache>,
     call_rates: Mutex<RateLimiter>,
     /// The separate rate limit for calls on leases and sessions.
@@ -69,6 +74,22 @@ struct CallerRules {
     rules: Vec<Rule>,
     /// The rate limit in calls per second; 0: unlimited.
     calls_per_second: u32,
+    /// Whether it is anonymous although a login is required.
+    lacks_login: bool,
+}
+
+impl CallerRules {
+    /// Errors: `PermissionDenied`.
+    fn check<'r>(&self, principal: &Principal, needed: impl IntoIterator<Item = &'r Rule> + Copy) -> Result<()> {
+        if self.lacks_login && needed.into_iter().any(Rule::reaches_etcd_keys) {
+            return Err(Error::PermissionDenied(users::LOGIN_REQUIRED.into()));
+        }
+        decide(principal, &self.rules, needed).map_err(Error::PermissionDenied)
+    }
+
+    fn allow(&self, needed: &Rule) -> bool {
+        needed.is_covered_by(&self.rules) && !(self.lacks_login && needed.reaches_etcd_keys())
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -81,12 +102,31 @@ impl Authority {
     pub fn new(node: Node) -> Self {
         Self {
             node,
+            has_tls: true,
             cache: Mutex::default(),
             call_rates: Mutex::default(),
             upkeep_rates: Mutex::default(),
             last_rule_change: tokio::sync::Mutex::default(),
             rule_changers: Mutex::default(),
         }
+    }
+
+    /// Makes the authority of a node that serves anonymous callers.
+    pub(crate) fn without_tls(node: Node) -> Self {
+        Self { has_tls: false, ..Self::new(node) }
+    }
+
+    pub(crate) fn has_tls(&self) -> bool {
+        self.has_tls
+    }
+
+    /// Whether a call needs a [`Permit`]. One that reaches etcd's keys always does, since a login may be required before it ends.
+    /// Other writes can reach them by their leases.
+    pub(crate) fn may_restrict(&self, principal: &Principal, needed: &[Rule]) -> Result<bool> {
+        if principal.is_known() || needed.iter().any(Rule::reaches_etcd_keys) {
+            return Ok(true);
+        }
+        Ok(!needed.is_empty() && self.node.security_revision() > 0 && self.rules_of(principal)?.1.lacks_login)
     }
 
     /// The rules of a principal, and the revision of the permissions from which they are.
@@ -101,9 +141,15 @@ impl Authority {
         // This state may be newer than `revision`. Then a proposal that relies on it is refused by apply, and the permission is
         // checked again.
         let view = self.node.local_view()?;
-        let rules = policy::effective_rules(&view, principal)?.into_iter().map(|held| held.rule).collect();
+        let is_login_required = users::is_login_required(&view)?;
+        let is_root = matches!(principal, Principal::Service(name) if name == users::ROOT);
+        let rules = match !self.has_tls && (is_root || !is_login_required) {
+            true => vec![Rule { permission: Permission::Admin, resource: Resource::everything() }],
+            false => policy::effective_rules(&view, principal)?.into_iter().map(|held| held.rule).collect(),
+        };
+        let lacks_login = is_login_required && !principal.is_known();
         let calls_per_second = quota::for_principal(&view, principal)?.map_or(0, |quota| quota.calls_per_second);
-        let caller = Arc::new(CallerRules { rules, calls_per_second });
+        let caller = Arc::new(CallerRules { rules, calls_per_second, lacks_login });
         let mut cache = lock(&self.cache);
         if cache.revision < revision || cache.callers.len() >= MAX_CALLERS {
             *cache = RuleCache { revision, callers: HashMap::new() };
@@ -116,7 +162,7 @@ impl Authority {
 
     /// Whether the principal's rules allow this, by this node's local state.
     pub fn allows(&self, principal: &Principal, needed: &Rule) -> bool {
-        self.rules_of(principal).is_ok_and(|(_, caller)| caller.rules.iter().any(|rule| rule.covers(needed)))
+        self.rules_of(principal).is_ok_and(|(_, caller)| caller.allow(needed))
     }
 
     /// Counts a write on leases or sessions. These have a separate budget, as large as the caller's quota, so that a
@@ -142,7 +188,7 @@ impl Authority {
         if caller.calls_per_second > 0 && is_rate_limited {
             lock(&self.call_rates).admit(&principal, caller.calls_per_second, Instant::now())?;
         }
-        let is_allowed = decide(&principal, &caller.rules, &needed).is_ok();
+        let is_allowed = needed.iter().all(|needed| caller.allow(needed));
         let permit = Permit { authority: Arc::clone(self), principal, needed: needed.into_iter().collect() };
         if !is_allowed {
             permit.check_on_newest(deadline).await?;
@@ -171,7 +217,7 @@ impl std::fmt::Debug for Permit {
 impl meshstore_node::Permit for Permit {
     fn check(&self) -> Result<u64> {
         let (revision, caller) = self.authority.rules_of(&self.principal)?;
-        decide(&self.principal, &caller.rules, &self.needed).map_err(Error::PermissionDenied)?;
+        caller.check(&self.principal, &self.needed)?;
         Ok(revision)
     }
 }
@@ -224,6 +270,35 @@ impl Permit {
     pub fn administers(&self, surface: Surface) -> bool {
         let needed = Rule { permission: Permission::Admin, resource: Resource::all(surface) };
         self.authority.allows(&self.principal, &needed)
+    }
+
+    /// Whether the caller has this rule, too, by this node's local state.
+    pub(crate) fn allows(&self, needed: &Rule) -> bool {
+        self.authority.allows(&self.principal, needed)
+    }
+
+    /// Whether the caller is authenticated.
+    pub(crate) fn is_known(&self) -> bool {
+        self.principal.is_known()
+    }
+
+    /// Checks that the caller may see or affect a lease. An anonymous lease belongs to whoever may write all of etcd's keys on it, so
+    /// that it outlives `auth enable`. Errors: `PermissionDenied`.
+    pub(crate) fn check_lease_in(&self, view: &View, id: u64, owner: &str) -> Result<()> {
+        if self.authority.has_tls || owner.parse() != Ok(Principal::Anonymous) {
+            return if self.is_of(owner) { Ok(()) } else { self.check_lease(id, owner) };
+        }
+        if self.administers(Surface::Leases) {
+            return Ok(());
+        }
+        let scope = raw::scope(view, meshstore_etcd::NAMESPACE)?;
+        let keys = lease::keys(view, id)?.into_iter().filter(|key| Some(key.scope()) == scope);
+        let needed: Vec<_> = keys.flat_map(|key| write_rules(&key.user_bytes(), &[], false)).collect();
+        // The refusal must not name a key.
+        match self.authority.rules_of(&self.principal)?.1.check(&self.principal, &needed) {
+            Err(_) if self.is_known() => self.check_lease(id, owner),
+            checked => checked,
+        }
     }
 
     /// Checks that the caller may affect another principal's lease, and with it everything attached to the lease. Errors:
@@ -337,6 +412,8 @@ pub fn explain(view: &View, principal: &Principal, needed: &Rule) -> Result<Poli
     if let Principal::Service(service) = principal {
         held.extend(access::service_permissions(view, service, &needed.resource)?);
     }
-    let allowed = held.iter().any(|EffectiveRule { rule, .. }| rule.covers(needed));
+    let rules = held.iter().map(|held| held.rule.clone()).collect();
+    let lacks_login = !principal.is_known() && users::is_login_required(view)?;
+    let allowed = CallerRules { rules, calls_per_second: 0, lacks_login }.allow(needed);
     Ok(PolicyExplanation { allowed, held })
 }

@@ -221,6 +221,10 @@ impl Source for TimeSlicedView {
         Source::committed(&self.view)
     }
 
+    fn present(&self) -> Option<&View> {
+        self.view.present()
+    }
+
     fn searched(&self, collection: &str, how: &Explanation) {
         self.view.searched(collection, how);
     }
@@ -343,6 +347,10 @@ impl Source for Allowance {
 
     fn committed(&self) -> Option<Arc<dyn Source>> {
         Source::committed(&self.view)
+    }
+
+    fn present(&self) -> Option<&View> {
+        self.view.present()
     }
 
     fn searched(&self, collection: &str, how: &Explanation) {

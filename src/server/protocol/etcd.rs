@@ -22,6 +22,8 @@ use super::methods::Method;
 /// The calls that have handlers.
 pub(crate) static METHODS: &[Method] = &[
     anywhere(path::RANGE, Access::Of(Read, Surface::Namespaces)),
+    anywhere(path::RANGE_STREAM, Access::Of(Read, Surface::Namespaces)),
+    at_leader(path::IMPORT, Access::Of(Write, Surface::Namespaces)),
     at_leader(path::PUT, Access::Of(Write, Surface::Namespaces)),
     at_leader(path::DELETE_RANGE, Access::Of(Write, Surface::Namespaces)),
     at_leader(path::TXN, Access::Of(Write, Surface::Namespaces)),
@@ -39,11 +41,28 @@ pub(crate) static METHODS: &[Method] = &[
     at_leader(path::MEMBER_UPDATE, Access::Of(Admin, Surface::Cluster)),
     at_leader(path::MEMBER_PROMOTE, Access::Of(Admin, Surface::Cluster)),
     at_leader(path::MOVE_LEADER, Access::Of(Admin, Surface::Cluster)),
+    anywhere(path::SNAPSHOT, Access::Of(Admin, Surface::Cluster)),
     at_leader(path::ALARM, Access::Known),
     anywhere(path::STATUS, Access::Known),
     anywhere(path::DEFRAGMENT, Access::Known),
     anywhere(path::HASH, Access::Of(Read, Surface::Namespaces)),
     anywhere(path::HASH_KV, Access::Of(Read, Surface::Namespaces)),
+    anywhere(path::AUTH_STATUS, Access::Known),
+    at_leader(path::AUTH_DISABLE, Access::Of(Admin, Surface::Policy)),
+    at_leader(path::AUTH_ENABLE, Access::Of(Admin, Surface::Policy)),
+    at_leader(path::USER_ADD, Access::Of(Admin, Surface::Policy)),
+    anywhere(path::USER_GET, Access::Of(Read, Surface::Policy)),
+    anywhere(path::USER_LIST, Access::Of(Read, Surface::Policy)),
+    at_leader(path::USER_DELETE, Access::Of(Admin, Surface::Policy)),
+    at_leader(path::USER_CHANGE_PASSWORD, Access::Of(Admin, Surface::Policy)),
+    at_leader(path::USER_GRANT_ROLE, Access::Of(Admin, Surface::Policy)),
+    at_leader(path::USER_REVOKE_ROLE, Access::Of(Admin, Surface::Policy)),
+    at_leader(path::ROLE_ADD, Access::Of(Admin, Surface::Policy)),
+    anywhere(path::ROLE_GET, Access::Of(Read, Surface::Policy)),
+    anywhere(path::ROLE_LIST, Access::Of(Read, Surface::Policy)),
+    at_leader(path::ROLE_DELETE, Access::Of(Admin, Surface::Policy)),
+    at_leader(path::ROLE_GRANT_PERMISSION, Access::Of(Admin, Surface::Policy)),
+    at_leader(path::ROLE_REVOKE_PERMISSION, Access::Of(Admin, Surface::Policy)),
 ];
 
 const fn anywhere(path: &'static str, access: Access) -> Method {
@@ -63,7 +82,12 @@ pub(crate) fn descriptors() -> &'static DescriptorPool {
     &DESCRIPTORS
 }
 
-/// Refuses a request that is longer than etcd allows.
+/// Refuses a request that is longer than any setting allows.
 pub(crate) fn check_request_size(bytes: usize) -> Result<(), Status> {
-    if bytes <= limits::ETCD_REQUEST_BYTES { Ok(()) } else { Err(Error::from(TOO_LARGE).into()) }
+    check_size(bytes, limits::ETCD_REQUEST_MAX_BYTES)
+}
+
+/// Refuses a request of more than `max_bytes`, as etcd does.
+pub(crate) fn check_size(bytes: usize, max_bytes: usize) -> Result<(), Status> {
+    if bytes <= max_bytes { Ok(()) } else { Err(Error::from(TOO_LARGE).into()) }
 }

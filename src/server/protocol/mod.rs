@@ -3,6 +3,7 @@
 
 pub(crate) mod encoded;
 pub(crate) mod etcd;
+pub(crate) mod gzip;
 pub mod methods;
 pub(crate) mod protobuf;
 pub(crate) mod signature;

@@ -24,6 +24,8 @@ pub(crate) struct Signature {
     pub(crate) check_request_size: SizeCheck,
     pub(crate) is_client_streaming: bool,
     pub(crate) is_server_streaming: bool,
+    /// Whether it answers with one page of a list.
+    pub(crate) is_paged: bool,
 }
 
 static BY_PATH: LazyLock<HashMap<String, Signature>> = LazyLock::new(|| {
@@ -39,8 +41,13 @@ static BY_PATH: LazyLock<HashMap<String, Signature>> = LazyLock::new(|| {
 });
 
 /// The signature of health, reflection and unknown methods: any number of requests, and short responses.
-static OTHER: Signature =
-    Signature { request_type: None, check_request_size, is_client_streaming: true, is_server_streaming: false };
+static OTHER: Signature = Signature {
+    request_type: None,
+    check_request_size,
+    is_client_streaming: true,
+    is_server_streaming: false,
+    is_paged: false,
+};
 
 impl Signature {
     /// The signature of the method with this path.
@@ -56,6 +63,7 @@ impl Signature {
             check_request_size: if wire::is_etcd(path) { etcd::check_request_size } else { check_request_size },
             is_client_streaming: may_stream && method.is_client_streaming(),
             is_server_streaming: may_stream && method.is_server_streaming(),
+            is_paged: method.output().get_field_by_name("next_cursor").is_some(),
         }
     }
 }

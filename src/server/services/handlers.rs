@@ -126,8 +126,12 @@ impl Handlers {
     }
 
     /// Registers a server-streaming call.
-    fn download<S, Q, A, F>(&mut self, path: &'static str, service: &Arc<S>, call: fn(Arc<S>, Request<Q>) -> F)
-    where
+    pub(crate) fn download<S, Q, A, F>(
+        &mut self,
+        path: &'static str,
+        service: &Arc<S>,
+        call: fn(Arc<S>, Request<Q>) -> F,
+    ) where
         S: Send + Sync + 'static,
         Q: Message + Default + 'static,
         A: Message + Default + 'static,
@@ -202,7 +206,11 @@ impl Service<http::Request<axum::body::Body>> for Handlers {
         match self.0.get(path) {
             Some(Handler::Unary(_)) => {
                 let handler = UnaryCall { handlers: self.clone(), path: path.to_owned() };
-                async move { Ok(grpc(BytesCodec).unary(handler, request).await) }.boxed()
+                // The handlers of etcd's API limit their answers themselves.
+                let max_bytes =
+                    if meshstore_etcd::wire::is_etcd(path) { usize::MAX } else { limits::CLIENT_DECODE_BYTES };
+                async move { Ok(grpc(BytesCodec).max_encoding_message_size(max_bytes).unary(handler, request).await) }
+                    .boxed()
             }
             Some(Handler::Stream(call)) => call(request).map(Ok).boxed(),
             None => ready(Ok(Status::unimplemented(format!("unknown method {path}")).into_http())).boxed(),

@@ -9,6 +9,7 @@ mod consensus_log;
 pub mod documents;
 pub mod etcd;
 pub mod handlers;
+mod history;
 pub mod insight;
 pub mod kv;
 pub mod lease;
@@ -20,6 +21,7 @@ mod policy;
 mod presence;
 pub mod registry;
 mod session;
+mod slow_hashes;
 #[cfg(test)]
 mod testing;
 mod topology;
@@ -82,6 +84,7 @@ pub fn handlers(node: &Arc<Node>, state: ServiceState) -> Handlers {
     handlers.lease(&Arc::new(lease::Lease::new(node())));
     handlers.lock(&Arc::new(lock::Lock::new(node())));
     etcd::register(&mut handlers, node(), auditor.clone(), etcd);
+    handlers.history(&Arc::new(history::History { node: node(), auditor: auditor.clone(), audits_etcd }));
     handlers.watch(&Arc::new(watch::Watch { node: node(), auditor, audits_etcd }));
     handlers.consensus_log(&Arc::new(consensus_log::ConsensusLog::new(node())));
     handlers.session(&Arc::new(session::Session::new(node())));

@@ -24,7 +24,7 @@ use crate::{
         audit::{Audited, Subject, Summary, audited},
         call::{Call, write_response},
     },
-    execution::{self, Caller, Decision},
+    execution::{self, Caller, Decision, permissions::Permit},
 };
 
 /// The `Policy` service.
@@ -42,6 +42,9 @@ impl Policy {
 
     /// Makes sure that all nodes can read these rules.
     async fn require_known(&self, rules: &[Rule], deadline: Instant) -> Result<()> {
+        if rules.iter().any(|rule| rule.resource.key_range().is_some()) {
+            return self.node.require(features::HISTORY, deadline).await;
+        }
         match rules.iter().any(|rule| rule.resource.is_part_of(Surface::Messages)) {
             true => self.node.require(features::ENGINES, deadline).await,
             false => Ok(()),
@@ -51,7 +54,7 @@ impl Policy {
     /// Decides and makes a change, after checking that all nodes know policies. A node that does not would let everybody through.
     async fn change(&self, caller: Caller, decide: impl Fn(&View) -> Decided) -> Answer<v1::WriteResponse> {
         self.node.require(features::POLICY, caller.deadline).await?;
-        let permit = caller.permit.clone();
+        let permit = caller.permit.clone().filter(Permit::is_known);
         let deadline = caller.deadline;
         let _turn = match &permit {
             Some(permit) => Some(permit.turn(deadline).await?),

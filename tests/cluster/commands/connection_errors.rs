@@ -36,7 +36,7 @@ async fn the_wrong_port_of_a_node_is_named() {
     }
     let (code, _, said) = run(&["--endpoints", &format!("{http},{peer},{client}"), "state", "put", "a", "b"]);
     assert_eq!(code, 0, "one right address is enough: {said}");
-    assert!(http_get(&client, "/metrics").await.unwrap().1.contains("are at the node's HTTP address"));
+    assert!(http_get(&client, "/").await.unwrap().1.contains("are at the node's HTTP address"));
 
     cluster.lay_out(2);
     for (address, part) in [(&client, "is a node's client address"), (&http, "is a node's HTTP address")] {

@@ -34,6 +34,7 @@ pub mod linearizable;
 pub mod lock;
 pub mod mailbox;
 pub mod messages;
+pub mod past;
 pub mod presence;
 pub mod query;
 pub mod session;

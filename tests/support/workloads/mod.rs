@@ -20,6 +20,7 @@ mod lease;
 mod lock;
 mod mailbox;
 mod messages;
+mod past;
 mod presence;
 mod query;
 mod register;
@@ -207,6 +208,7 @@ pub fn all() -> Vec<Arc<dyn Workload>> {
         Arc::<constraints::Constraints>::default(),
         Arc::new(register::Register::through_etcd()),
         Arc::<mailbox::Mailboxes>::default(),
+        Arc::<past::Past>::default(),
     ]
 }
 

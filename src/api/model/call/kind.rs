@@ -18,6 +18,8 @@ pub const NODE: &str = "node";
 pub const MESH_ROUTE: &str = "mesh route";
 /// The presence of a node of a mesh.
 pub const PRESENCE: &str = "presence";
+/// The history of a namespace, a collection or a table.
+pub const HISTORY: &str = "history";
 /// A region.
 pub const REGION: &str = "region";
 /// The assignment of a storage node to a mesh node.
@@ -86,6 +88,7 @@ pub fn known(name: &str) -> &'static str {
         MESSAGE,
         CLAIM,
         DEAD_LETTER,
+        HISTORY,
         STATE,
         NODE_STATE,
         ROUTE,

@@ -1,4 +1,5 @@
-//! Leases, locks and watches.
+//! Leases, locks, watches and histories.
 
+pub mod history;
 pub mod lease;
 pub mod watch;

@@ -40,7 +40,7 @@ impl Entry {
 }
 
 /// The names of all operations that are recorded.
-pub const OPERATIONS: [&str; 53] = [
+pub const OPERATIONS: [&str; 63] = [
     "declare",
     "drop",
     "swap",
@@ -69,6 +69,10 @@ pub const OPERATIONS: [&str; 53] = [
     "delete-role",
     "put-quota",
     "delete-quota",
+    "put-user",
+    "delete-user",
+    "enable-auth",
+    "disable-auth",
     "migrate",
     "undo-migration",
     "steer-migration",
@@ -92,6 +96,12 @@ pub const OPERATIONS: [&str; 53] = [
     "etcd-put",
     "etcd-delete",
     "etcd-txn",
+    "etcd-import",
+    "keep-history",
+    "drop-history",
+    "compact-history",
+    "show-history",
+    "list-changes",
     "left-out",
     "unreadable",
 ];

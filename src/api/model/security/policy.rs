@@ -12,6 +12,7 @@
 
 use std::{fmt, str::FromStr};
 
+pub use super::key_range::KeyRange;
 use crate::model::{Principal, document::Permission, text::shortened};
 
 /// The maximum length of a name in a rule, in bytes.
@@ -22,6 +23,11 @@ const MESSAGE_NAME_BYTES: usize = 128;
 const WILDCARD: &str = "*";
 /// The prefix that distinguishes a role from a rule in the text of a grant.
 const ROLE_PREFIX: &str = "role ";
+
+/// The namespace that holds etcd's keys. In the text of a rule it stands before a range of them.
+pub const ETCD_NAMESPACE: &str = "etcd";
+/// What stands before a range that may be changed, but not read.
+const ETCD_WRITE_ONLY: &str = "etcd-write-only";
 
 /// A resource type: a part of the store for which there are separate rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -92,12 +98,16 @@ pub struct Resource {
     name: String,
     /// Whether `name` is a prefix.
     is_prefix: bool,
+    /// A part of the namespace [`ETCD_NAMESPACE`].
+    key_range: Option<KeyRange>,
+    /// Whether the values of these keys are left out.
+    is_write_only: bool,
 }
 
 impl Resource {
     /// Everything.
     pub fn everything() -> Self {
-        Self { surface: None, name: String::new(), is_prefix: true }
+        Self { surface: None, name: String::new(), is_prefix: true, key_range: None, is_write_only: false }
     }
 
     /// A whole surface.
@@ -107,12 +117,38 @@ impl Resource {
 
     /// The item with this name.
     pub fn one(surface: Surface, name: &str) -> Self {
-        Self { surface: Some(surface), name: name.into(), is_prefix: false }
+        Self { surface: Some(surface), name: name.into(), is_prefix: false, ..Self::everything() }
     }
 
     /// All items whose names start with this prefix.
     pub fn beginning(surface: Surface, name: &str) -> Self {
-        Self { surface: Some(surface), name: name.into(), is_prefix: true }
+        Self { surface: Some(surface), name: name.into(), ..Self::everything() }
+    }
+
+    /// A range of etcd's keys.
+    pub fn etcd_keys(range: KeyRange) -> Self {
+        Self { key_range: Some(range), ..Self::one(Surface::Namespaces, ETCD_NAMESPACE) }
+    }
+
+    /// The same range of etcd's keys, only for changes that read nothing.
+    #[must_use]
+    pub fn write_only(self) -> Self {
+        Self { is_write_only: self.key_range.is_some(), ..self }
+    }
+
+    /// The keys, if it is a range of etcd's.
+    pub fn key_range(&self) -> Option<&KeyRange> {
+        self.key_range.as_ref()
+    }
+
+    /// Whether it is [only for changes](Self::write_only).
+    pub fn is_write_only(&self) -> bool {
+        self.is_write_only
+    }
+
+    /// Its range of keys, if that counts towards `other`.
+    fn key_range_for(&self, other: &Self) -> Option<&KeyRange> {
+        self.key_range().filter(|_| !self.is_write_only || other.is_write_only)
     }
 
     /// The name of the item, if the resource is a single item of this surface.
@@ -130,6 +166,9 @@ impl Resource {
         match self.surface {
             None => true,
             surface if surface != other.surface => false,
+            _ if self.key_range.is_some() => other
+                .key_range()
+                .is_some_and(|keys| keys.is_covered_by(self.key_range_for(other).into_iter().collect())),
             _ if self.is_prefix => other.name.starts_with(&self.name),
             _ => !other.is_prefix && other.name == self.name,
         }
@@ -139,6 +178,9 @@ impl Resource {
 impl fmt::Display for Resource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(surface) = self.surface else { return f.write_str(WILDCARD) };
+        if let Some(range) = &self.key_range {
+            return write!(f, "{}:{range}", if self.is_write_only { ETCD_WRITE_ONLY } else { ETCD_NAMESPACE });
+        }
         f.write_str(surface.name())?;
         match (self.name.as_str(), self.is_prefix) {
             ("", true) => Ok(()),
@@ -157,6 +199,10 @@ impl FromStr for Resource {
         }
         let (surface_name, name) =
             text.split_once(':').map_or((text, None), |(surface_name, name)| (surface_name, Some(name)));
+        if [ETCD_NAMESPACE, ETCD_WRITE_ONLY].contains(&surface_name) {
+            let keys = Self::etcd_keys(name.unwrap_or(WILDCARD).parse()?);
+            return Ok(Self { is_write_only: surface_name == ETCD_WRITE_ONLY, ..keys });
+        }
         let Some((surface, _, has_names)) = SURFACES.iter().find(|(_, known, _)| *known == surface_name) else {
             let known: Vec<&str> = SURFACES.iter().map(|(_, name, _)| *name).collect();
             return Err(format!("must be * or one of {}; where it has names, add :NAME or :PREFIX*", known.join(", ")));
@@ -190,6 +236,29 @@ impl Rule {
     /// Whether this rule permits everything that `needed` requires.
     pub fn covers(&self, needed: &Self) -> bool {
         self.permission >= needed.permission && self.resource.covers(&needed.resource)
+    }
+
+    /// Whether these rules permit everything that this one requires. Ranges of keys can do so together.
+    pub fn is_covered_by(&self, held: &[Self]) -> bool {
+        let strong_enough = held.iter().filter(|rule| rule.permission >= self.permission);
+        let ranges = strong_enough.filter_map(|rule| rule.resource.key_range_for(&self.resource));
+        held.iter().any(|rule| rule.covers(self))
+            || self.resource.key_range().is_some_and(|keys| keys.is_covered_by(ranges.collect()))
+    }
+
+    /// Whether a call that needs this rule can show or change etcd's keys, or who may use them.
+    pub fn reaches_etcd_keys(&self) -> bool {
+        let Resource { surface, name, is_prefix, .. } = &self.resource;
+        match surface {
+            None | Some(Surface::Policy | Surface::Audit | Surface::Cluster) => true,
+            Some(Surface::Leases) => self.permission == Permission::Admin,
+            // Reads of all namespaces show only their names, settings and sizes.
+            Some(Surface::Namespaces) if *is_prefix => {
+                self.permission > Permission::Read && ETCD_NAMESPACE.starts_with(name.as_str())
+            }
+            Some(Surface::Namespaces) => name == ETCD_NAMESPACE,
+            Some(_) => false,
+        }
     }
 }
 
@@ -333,7 +402,7 @@ pub fn decide<'r>(
     held: &[Rule],
     needed: impl IntoIterator<Item = &'r Rule>,
 ) -> Result<(), String> {
-    let missing = needed.into_iter().find(|needed| !held.iter().any(|rule| rule.covers(needed)));
+    let missing = needed.into_iter().find(|needed| !needed.is_covered_by(held));
     missing.map_or(Ok(()), |missing| Err(denial_message(principal, missing)))
 }
 

@@ -10,6 +10,9 @@ use std::{fmt, str::FromStr};
 
 /// The maximum length of a name, in bytes.
 const NAME_BYTES: usize = 128;
+/// How the token begins that a user gets for a password. Like the password, it may be sent without TLS.
+pub const LOGIN_TOKEN_PREFIX: &str = "msl_";
+
 const ANONYMOUS: &str = "anonymous";
 
 /// The identity of a caller, from its certificate or token.

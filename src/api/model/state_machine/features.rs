@@ -30,6 +30,7 @@ pub const LEVELS: &[(u32, &str)] = &[
     (LEASE_READS, "reads under the leader's lease"),
     (ETCD, "etcd's API"),
     (ENGINES, "mailboxes and presence"),
+    (HISTORY, "history, large deletions and users"),
 ];
 /// Messages with large content, and retention rules for messages.
 pub const LARGE_MESSAGES: u32 = 2;
@@ -66,8 +67,11 @@ pub const LEASE_READS: u32 = 16;
 pub const ETCD: u32 = 17;
 /// What mesh engines use: queue indexes, settings of mailboxes, grants for single mailboxes, presence and link reports.
 pub const ENGINES: u32 = 18;
+/// Histories of scopes, transactions and expiries with raised limits, imports that keep revisions, users, rules for ranges of
+/// etcd's keys, and announced members.
+pub const HISTORY: u32 = 19;
 /// The highest level that this program supports.
-pub const LEVEL: u32 = ENGINES;
+pub const LEVEL: u32 = HISTORY;
 
 /// A short description of what a level introduced.
 pub fn describe_level(level: u32) -> &'static str {

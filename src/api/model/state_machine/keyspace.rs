@@ -51,6 +51,8 @@ pub const STATE_CHECKS: Keyspace = 0x21;
 /// The highest scope number that was used. Key: `last`. Whoever creates a scope writes this record, so concurrent creations
 /// conflict.
 pub const SCOPE_NUMBERS: Keyspace = 0x22;
+/// How far back the history of a scope reaches, and its limits, by the scope's prefix.
+pub const HISTORIES: Keyspace = 0x23;
 
 /// Every node id that the cluster has ever used: `id u64 BE`. The record holds the intended role of the node; only the Raft
 /// membership says who can vote.
@@ -71,7 +73,8 @@ pub const ATTRIBUTES: Keyspace = 0x42;
 /// The progress of building the indexes of namespaces, by the scope number of the index (u32 BE).
 pub const NAMESPACE_INDEXES: Keyspace = 0x44;
 
-/// `compacted`: the revision (u64 BE) before which clients of etcd's API may not read. Their keys are in [`VALUES`].
+/// `compacted`: the revision (u64 BE) before which clients of etcd's API may not read. `history` (empty): their keys have had
+/// a history. These keys are in [`VALUES`].
 pub const ETCD: Keyspace = 0x45;
 /// Collections of documents, by `service.collection`.
 pub const COLLECTIONS: Keyspace = 0x60;
@@ -134,6 +137,11 @@ pub const HISTORY: Keyspace = 0xE4;
 /// The lengths of queues: `queue` -> `index u32 BE | entries u64 BE` for each of the [`QUEUE_INDEXES`] in which it has entries.
 /// Written only by the core.
 pub const QUEUE_LENGTHS: Keyspace = 0xE5;
+/// The history of a scope: `revision u64 BE | key` -> time, principal and the replaced record. It has the number of that scope, or
+/// of the keyspace if that has no scopes. Written only by the core.
+pub const CHANGES: Keyspace = 0xE6;
+/// [`CHANGES`] by key: `escaped key | revision u64 BE` -> the revision that wrote the replaced record. Written only by the core.
+pub const REPLACEMENTS: Keyspace = 0xE7;
 
 /// The scope of a keyspace that has no scopes.
 pub const NO_SCOPE: u32 = 0;
@@ -213,6 +221,7 @@ pub fn name(keyspace: Keyspace) -> Option<&'static str> {
         SECURITY => Some("policy"),
         STATE_CHECKS => Some("state_checks"),
         SCOPE_NUMBERS => Some("scope_numbers"),
+        HISTORIES => Some("histories"),
         MEMBERS => Some("cluster_members"),
         FEATURES => Some("cluster_features"),
         CLUSTER_BACKUPS => Some("cluster_backups"),

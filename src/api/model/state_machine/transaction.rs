@@ -270,6 +270,63 @@ pub enum Operation {
         /// The maximum number of keys.
         limit: u32,
     },
+    /// Makes a scope record its changes, beginning with those of this transaction, or stop that.
+    KeepChanges {
+        /// The scope of the records.
+        scope: ScopeId,
+        /// Whether it records them.
+        keep: bool,
+    },
+    /// Drops the first recorded changes of a span of revisions, as many as one transaction may.
+    DropChanges {
+        /// The scope of the records.
+        scope: ScopeId,
+        /// The first revision.
+        from: u64,
+        /// The last revision.
+        until: u64,
+    },
+    /// Lets the following operations delete more than a transaction usually may.
+    RaiseLimits {
+        /// The most records, with cascades.
+        deleted_records: u32,
+        /// The most bytes of the records that are replaced or deleted.
+        replaced_bytes: u32,
+    },
+    /// Gives the transaction a higher revision than the next one. Skipped if it has changed something already.
+    RaiseRevision {
+        /// The revision.
+        to: u64,
+    },
+    /// Like `Put`, for a record that keeps the numbers that it had in another store. The same transaction must restart the history
+    /// of its scope, which knows nothing of these revisions.
+    Import {
+        /// The key.
+        key: Key,
+        /// The new contents of the record.
+        put: Put,
+        /// Its numbers.
+        origin: Origin,
+    },
+}
+
+/// When a record was created and written, and how often.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// The revision that created it.
+    pub create_revision: u64,
+    /// The revision of the last write.
+    pub mod_revision: u64,
+    /// The number of writes, including the creation.
+    pub version: u64,
+}
+
+impl Origin {
+    /// Whether a record can have got these numbers before a revision.
+    pub fn is_before(&self, revision: u64) -> bool {
+        let possible = 1..=self.mod_revision;
+        self.mod_revision < revision && possible.contains(&self.create_revision) && possible.contains(&self.version)
+    }
 }
 
 impl Operation {
@@ -292,7 +349,10 @@ impl Operation {
         match self {
             // Consumers must be able to claim messages, or they could not make room.
             Self::Reindex { key, .. } if key.scope().keyspace == keyspace::MESSAGES => false,
+            // Compacting a history is a way to make room.
+            Self::Put { key, .. } if matches!(key.scope().keyspace, keyspace::HISTORIES | keyspace::ETCD) => false,
             Self::Put { .. }
+            | Self::Import { .. }
             | Self::PutStamped { .. }
             | Self::Add { .. }
             | Self::Reindex { .. }
@@ -302,6 +362,10 @@ impl Operation {
             | Self::DropScope { .. }
             | Self::Get { .. }
             | Self::Range { .. }
+            | Self::KeepChanges { .. }
+            | Self::DropChanges { .. }
+            | Self::RaiseLimits { .. }
+            | Self::RaiseRevision { .. }
             | Self::Referrers { .. } => false,
         }
     }

@@ -123,5 +123,10 @@ fn operation(operation: &Operation) -> v1::RaftOperation {
         Operation::Get { key } => on_key("get", key, 0),
         Operation::Range { start, .. } => on_key("range", start, 0),
         Operation::Referrers { key, .. } => on_key("referrers", key, 0),
+        Operation::KeepChanges { scope, .. } => on_scope("keep_changes", *scope),
+        Operation::DropChanges { scope, .. } => on_scope("drop_changes", *scope),
+        Operation::RaiseLimits { .. } => v1::RaftOperation { kind: "raise_limits".into(), ..Default::default() },
+        Operation::RaiseRevision { .. } => v1::RaftOperation { kind: "raise_revision".into(), ..Default::default() },
+        Operation::Import { key, put, .. } => on_key("import", key, put.value.len()),
     }
 }

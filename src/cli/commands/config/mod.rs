@@ -3,11 +3,13 @@
 mod check;
 
 use clap::Subcommand;
+use meshstore_client::HistoryTarget;
 
 use crate::{
     failure::Failure,
     input::{
         self,
+        at::At,
         keys::{DeleteArgs, KeySelector, KeysOnly, print_deleted},
         options::LeaseArgs,
         paging::{Listing, Paging},
@@ -43,6 +45,8 @@ pub(crate) enum Command {
         /// Print only the JSON text, exactly as stored
         #[arg(long, conflicts_with = "json")]
         raw: bool,
+        #[command(flatten)]
+        at: At,
     },
     /// List keys in sorted order
     #[command(
@@ -56,6 +60,8 @@ pub(crate) enum Command {
         paging: Paging,
         #[command(flatten)]
         keys_only: KeysOnly,
+        #[command(flatten)]
+        at: At,
     },
     /// Delete a configuration value, or all that match a prefix or pattern
     #[command(
@@ -81,16 +87,16 @@ impl Command {
                 let value = input::json(&input::or_stdin(value)?)?;
                 out.written(attachment.writer(session)?.config().save_json(&key, &value).await?)
             }
-            Self::Get { key, raw } => {
-                let stored = session.reader()?.config().get(&key).await?;
+            Self::Get { key, raw, at } => {
+                let stored = at.reader(session, HistoryTarget::Config).await?.config().get(&key).await?;
                 if raw {
                     return out.raw(stored.value.raw().as_bytes());
                 }
                 let (json, text) = output::stored_json("key", &key, "value", &stored);
                 out.answer(&json, || text)
             }
-            Self::List { prefix, paging, keys_only } => {
-                let config = session.reader()?.config();
+            Self::List { prefix, paging, keys_only, at } => {
+                let config = at.reader(session, HistoryTarget::Config).await?.config();
                 let Listing { items: keys, next_cursor, revision } =
                     paging.fetch(config.list_all_keys(&prefix), config.list_keys(&prefix, paging.request())).await?;
                 if keys_only.is_set() {

@@ -5,13 +5,14 @@ mod insert;
 mod insert_report;
 
 use clap::{Args, Subcommand};
-use meshstore_client::{Document, Documents, FindAndUpdate, Modification, Modified};
+use meshstore_client::{Document, Documents, FindAndUpdate, HistoryTarget, Modification, Modified};
 use serde_json::{Value as Json, json};
 
 use crate::{
     failure::Failure,
     input::{
         self,
+        at::At,
         options::TransactionArgs,
         paging::{Listing, fetch_listing},
         sort_order::parse_fields,
@@ -117,6 +118,8 @@ enum Command {
         /// Print only the document's JSON
         #[arg(long, conflicts_with = "json")]
         raw: bool,
+        #[command(flatten)]
+        at: At,
     },
     /// Find documents that match a filter
     #[command(after_help = "\
@@ -160,6 +163,8 @@ enum Command {
         /// Print only the documents' JSON, one per line
         #[arg(long, conflicts_with_all = ["json", "explain"])]
         raw: bool,
+        #[command(flatten)]
+        at: At,
     },
     /// Count the documents that match a filter
     #[command(after_help = "Example:\n  meshstore doc count shop.orders '{\"item\": \"tea\"}'")]
@@ -169,6 +174,8 @@ enum Command {
         /// Filter as JSON, such as '{"item": "tea"}' [default: all documents]
         #[arg(default_value = "", hide_default_value = true)]
         filter: String,
+        #[command(flatten)]
+        at: At,
     },
     /// List the distinct values of a field
     #[command(after_help = "Example:\n  meshstore doc distinct shop.orders item '{\"count\": {\"$gt\": 1}}'")]
@@ -180,6 +187,8 @@ enum Command {
         /// Filter as JSON, to include only some documents [default: all documents]
         #[arg(default_value = "", hide_default_value = true)]
         filter: String,
+        #[command(flatten)]
+        at: At,
     },
     /// Update the documents that match a filter
     #[command(after_help = "\
@@ -273,24 +282,32 @@ enum Command {
 impl Doc {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         let Self { service, transaction_args: _, command } = self;
-        let read =
-            |target: CollectionArg| Ok::<_, Failure>(session.reader()?.broker(&service).collection(target.collection));
+        let read_at = async |CollectionArg { collection }, at: At| {
+            let is_relative = !service.is_empty() && !collection.contains('.');
+            let name = if is_relative { format!("{service}.{collection}") } else { collection.clone() };
+            Ok::<_, Failure>(
+                at.reader(session, HistoryTarget::Collection(name)).await?.broker(&service).collection(collection),
+            )
+        };
         let write =
             |target: CollectionArg| Ok::<_, Failure>(session.writer()?.broker(&service).collection(target.collection));
         match command {
             Command::Insert { target, documents, lines, each } => {
                 insert::insert(session, &write(target)?, documents, lines, each).await
             }
-            Command::Get { target, id, projection, raw } => {
-                let document = read(target)?.get_fields(&id, projection.only, projection.without).await?;
+            Command::Get { target, id, projection, raw, at } => {
+                let document = read_at(target, at).await?.get_fields(&id, projection.only, projection.without).await?;
                 match raw {
                     true => session.out.line(&document.json),
                     false => session.out.answer(&object(&document), || lines_of(&document)),
                 }
             }
-            Command::Find { target, filter, projection, sort, related, limit, skip, cursor, all, explain, raw } => {
-                let query =
-                    read(target)?.find_text(input::object(&filter)?).only(projection.only).without(projection.without);
+            Command::Find { target, filter, projection, sort, related, limit, skip, cursor, all, explain, raw, at } => {
+                let query = read_at(target, at)
+                    .await?
+                    .find_text(input::object(&filter)?)
+                    .only(projection.only)
+                    .without(projection.without);
                 let query = query.sort(parse_fields(&sort)?).with_related(related);
                 let from = query.clone().skip(skip).cursor(cursor.unwrap_or_default());
                 if raw {
@@ -306,12 +323,12 @@ impl Doc {
                 let rows = found.iter().map(row).collect();
                 session.out.list(&["id", "document", "changed", "owner"], List { items, rows, next_cursor, revision })
             }
-            Command::Count { target, filter } => {
-                let count = read(target)?.count_text(input::object(&filter)?).await?;
+            Command::Count { target, filter, at } => {
+                let count = read_at(target, at).await?.count_text(input::object(&filter)?).await?;
                 session.out.answer(&json!({ "count": count }), || count.to_string())
             }
-            Command::Distinct { target, field, filter } => {
-                let values = read(target)?.distinct_text(&field, input::object(&filter)?).await?;
+            Command::Distinct { target, field, filter, at } => {
+                let values = read_at(target, at).await?.distinct_text(&field, input::object(&filter)?).await?;
                 let parsed: Vec<Json> = values.iter().map(|value| output::parsed(value)).collect();
                 session.out.answer(&json!({ "values": parsed }), || output::visible(&values.join("\n")).into_owned())
             }

@@ -13,8 +13,8 @@ use meshstore_api::{
 use meshstore_etcd::{
     errors::{LEASE_EXISTS, LEASE_NOT_FOUND},
     wire::{
-        self, DeleteRangeRequest, KeyValue, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
-        TxnResponse, path,
+        self, DeleteRangeRequest, ImportRequest, KeyValue, PutRequest, RangeRequest, RangeResponse, RequestOp,
+        TxnRequest, path,
     },
 };
 use prost::Message as _;
@@ -57,6 +57,8 @@ pub(super) struct Copier {
     leases: BTreeMap<i64, bool>,
     /// Operations that are not sent yet.
     batch: TxnRequest,
+    /// Keys that are not sent yet; `None` if the target is etcd, which gives them new revisions.
+    import: Option<ImportRequest>,
 }
 
 impl Copier {
@@ -64,7 +66,12 @@ impl Copier {
         let key = if prefix.is_empty() { UNBOUNDED } else { Bytes::copy_from_slice(prefix) };
         let all =
             RangeRequest { key, range_end: prefix_end(prefix).unwrap_or(UNBOUNDED), limit: PAGE, ..Default::default() };
-        Self { from, to, all, leases: BTreeMap::new(), batch: TxnRequest::default() }
+        Self { from, to, all, leases: BTreeMap::new(), batch: TxnRequest::default(), import: None }
+    }
+
+    /// Also copies and compares the revisions and versions of keys. The target must be meshstore.
+    pub(super) fn with_revisions(self) -> Self {
+        Self { import: Some(ImportRequest::default()), ..self }
     }
 
     /// Writes what differs, and returns what that was.
@@ -92,13 +99,21 @@ impl Copier {
             }
             if source_range.revision == 0 {
                 source_range.revision = page.header.map_or(0, |header| header.revision);
+                if let Some(import) = &mut self.import {
+                    import.revision = source_range.revision;
+                }
             }
             found.keys += page.kvs.len() as u64;
             self.reconcile(pass, page.kvs, target_range, &mut found).await?;
             if !page.more {
-                return self.send().await.map(|()| found);
+                break;
             }
         }
+        if pass != Pass::Compare {
+            self.send().await?;
+            self.send_import().await?;
+        }
+        Ok(found)
     }
 
     /// Compares a page of the source with the same range of the target.
@@ -117,9 +132,10 @@ impl Copier {
         while more {
             let page = next_page(&mut self.to, &mut range).await?;
             more = page.more;
-            for KeyValue { key, value, lease, .. } in page.kvs {
+            for present in page.kvs {
+                let key = present.key.clone();
                 match missing.get(&key) {
-                    Some(wanted) if wanted.value == value && wanted.lease == lease => drop(missing.remove(&key)),
+                    Some(wanted) if self.is_copy(&present, wanted) => drop(missing.remove(&key)),
                     Some(_) => {}
                     None => {
                         found.extra += 1;
@@ -131,15 +147,45 @@ impl Copier {
                 }
             }
         }
-        for KeyValue { key, value, lease, .. } in missing.into_values() {
+        for wanted in missing.into_values() {
             found.different += 1;
-            found.first.get_or_insert_with(|| key.clone());
-            if pass != Pass::Compare && (lease == 0 || self.copy_lease(lease).await?) {
-                check_size(&key, &value)?;
-                self.push(PutRequest { key, value, lease, ..PutRequest::default() }.into()).await?;
+            found.first.get_or_insert_with(|| wanted.key.clone());
+            if pass != Pass::Compare && (wanted.lease == 0 || self.copy_lease(wanted.lease).await?) {
+                self.copy_key(wanted).await?;
             }
         }
         Ok(())
+    }
+
+    fn is_copy(&self, copy: &KeyValue, original: &KeyValue) -> bool {
+        match self.import {
+            Some(_) => copy == original,
+            None => copy.value == original.value && copy.lease == original.lease,
+        }
+    }
+
+    async fn copy_key(&mut self, original: KeyValue) -> Result<(), Failure> {
+        check_size(&original.key, &original.value)?;
+        let is_full = |import: &ImportRequest| {
+            import.kvs.len() == limits::ETCD_OPERATIONS
+                || import.encoded_len() + original.encoded_len() > limits::VALUE_BYTES
+        };
+        if self.import.as_ref().is_some_and(is_full) {
+            self.send_import().await?;
+        }
+        if let Some(import) = &mut self.import {
+            import.kvs.push(original);
+            return Ok(());
+        }
+        let KeyValue { key, value, lease, .. } = original;
+        self.push(PutRequest { key, value, lease, ..PutRequest::default() }.into()).await
+    }
+
+    /// Even without keys this raises the revision of the target to that of the source.
+    async fn send_import(&mut self) -> Result<(), Failure> {
+        let Some(ImportRequest { kvs, revision }) = &mut self.import else { return Ok(()) };
+        let kvs = std::mem::take(kvs);
+        send_batch(&mut self.to, path::IMPORT, kvs, |kvs| ImportRequest { kvs, revision: *revision }).await
     }
 
     /// Grants a lease at the target, or renews it there. Returns false if it has ended at the source, with its keys.
@@ -173,36 +219,46 @@ impl Copier {
     }
 
     async fn send(&mut self) -> Result<(), Failure> {
-        let mut batches = vec![std::mem::take(&mut self.batch).success];
-        while let Some(batch) = batches.pop().filter(|batch| !batch.is_empty()) {
-            let txn = TxnRequest::always(batch);
-            match self.to.call::<_, TxnResponse>(path::TXN, &txn).await {
-                // A lease has ended, or the batch would delete too many bytes.
-                Err(status)
-                    if matches!(status.code(), Code::NotFound | Code::FailedPrecondition) && txn.success.len() > 1 =>
-                {
-                    batches.extend(txn.success.into_iter().map(|operation| vec![operation]));
-                }
-                Err(status) if !LEASE_NOT_FOUND.is(&status) => return Err(self.to.failure(&status)),
-                // Nobody keeps a lease alive at the target yet. If it has ended, the comparison reports its keys.
-                _ => {}
-            }
+        let operations = std::mem::take(&mut self.batch).success;
+        if operations.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        send_batch(&mut self.to, path::TXN, operations, TxnRequest::always).await
     }
 }
 
+/// Sends writes as one request, or one by one if that is refused.
+async fn send_batch<T: Clone, Q: prost::Message + Clone + 'static>(
+    to: &mut Remote,
+    path: &'static str,
+    writes: Vec<T>,
+    request: impl Fn(Vec<T>) -> Q,
+) -> Result<(), Failure> {
+    let mut batches = vec![writes];
+    while let Some(batch) = batches.pop() {
+        match to.call::<_, wire::Done>(path, &request(batch.clone())).await {
+            // A lease has ended, or the batch would replace too many bytes.
+            Err(status) if matches!(status.code(), Code::NotFound | Code::FailedPrecondition) && batch.len() > 1 => {
+                batches.extend(batch.into_iter().map(|write| vec![write]));
+            }
+            Err(status) if !LEASE_NOT_FOUND.is(&status) => return Err(to.failure(&status)),
+            // Nobody keeps a lease alive at the target yet. If it has ended, the comparison reports its keys.
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
 fn check_size(key: &[u8], value: &[u8]) -> Result<(), Failure> {
-    if key.len() <= limits::KEY_BYTES && value.len() <= limits::VALUE_BYTES {
+    if key.len() + value.len() <= limits::ETCD_REQUEST_MAX_BYTES {
         return Ok(());
     }
     Err(Failure::Unmet(format!(
-        "cannot copy \"{}\": its key has {} bytes and its value {}, but the limits are {} and {}",
+        "cannot copy \"{}\": its key has {} bytes and its value {}, but the limit is {} together",
         key.get(..80).unwrap_or(key).escape_ascii(),
         key.len(),
         value.len(),
-        limits::KEY_BYTES,
-        limits::VALUE_BYTES
+        limits::ETCD_REQUEST_MAX_BYTES
     )))
 }
 

@@ -6,6 +6,8 @@ mod remote;
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
+use meshstore_api::Error;
+use meshstore_etcd::wire::{AuthenticateRequest, AuthenticateResponse, path};
 use serde_json::json;
 
 use self::{
@@ -18,18 +20,28 @@ use crate::{
     session::Session,
 };
 
+const PASSWORD: &str = "ETCDCTL_PASSWORD";
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Copy the keys of an etcd cluster, with their leases, to the namespace etcd
     #[command(
-        after_help = "The command writes only what differs, so repeat it after an interruption, or to catch up. In the end it compares both sides, and exits with 5 if they differ. Keys get new revisions and versions. Leases keep their IDs, and begin their time anew. Without --timeout, each attempt of a call may take a minute.\n\nExamples:\n  meshstore etcd import 10.0.0.1:2379,10.0.0.2:2379\n  meshstore etcd import https://etcd:2379 --etcd-ca ca.crt --prefix /service/ --delete"
+        after_help = "The command writes only what differs, so repeat it after an interruption, or to catch up. In the end it compares both sides, and exits with 5 if they differ. Keys keep their revisions and versions, and the revision of this cluster rises to at least etcd's. Leases keep their IDs, and begin their time anew. Without --timeout, each attempt of a call may take a minute.\n\nExamples:\n  meshstore etcd import 10.0.0.1:2379,10.0.0.2:2379\n  meshstore etcd import https://etcd:2379 --etcd-ca ca.crt --prefix /service/ --delete"
     )]
     Import(CopyArgs),
     /// Copy the namespace etcd, with its leases, to an etcd cluster
     #[command(
-        after_help = "The same as import, in the other direction.\n\nExample:\n  meshstore etcd export 10.0.0.1:2379"
+        after_help = "The same as import, in the other direction. In etcd the keys get new revisions and versions.\n\nExample:\n  meshstore etcd export 10.0.0.1:2379"
     )]
     Export(CopyArgs),
+    /// Print a token for a user of etcd's API
+    #[command(
+        after_help = "Set ETCDCTL_PASSWORD to the password. After `etcdctl auth enable` in a cluster without TLS, the commands for the namespace etcd, backups, members, the policy and the audit trail need such a token.\n\nExample:\n  meshstore etcd login root > root.token"
+    )]
+    Login {
+        /// Name of the user
+        user: String,
+    },
 }
 
 #[derive(Args, Debug)]
@@ -59,13 +71,16 @@ pub(crate) struct CopyArgs {
 
 impl Command {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
-        let (Self::Import(args) | Self::Export(args)) = &self;
+        let args = match &self {
+            Self::Import(args) | Self::Export(args) => args,
+            Self::Login { user } => return log_in(session, user).await,
+        };
         let meshstore = connect_meshstore(session).await?;
         let etcd_cluster = args.connect(session.options.timeout).await?;
         let prefix = args.prefix.as_bytes();
         let mut copy = match self {
-            Self::Import(_) => Copier::new(etcd_cluster, meshstore, prefix),
-            Self::Export(_) => Copier::new(meshstore, etcd_cluster, prefix),
+            Self::Import(_) => Copier::new(etcd_cluster, meshstore, prefix).with_revisions(),
+            _ => Copier::new(meshstore, etcd_cluster, prefix),
         };
         let done = copy.write(args.delete).await?;
         let remaining = copy.compare().await?;
@@ -99,11 +114,19 @@ impl CopyArgs {
         };
         let mut remote = Remote::new("etcd", &self.etcd, files, None, timeout)?;
         if let Some(name) = &self.etcd_user {
-            let password = std::env::var("ETCDCTL_PASSWORD");
+            let password = std::env::var(PASSWORD);
             remote.log_in(name, password.map_err(|_| Failure::usage("--etcd-user needs ETCDCTL_PASSWORD"))?).await?;
         }
         Ok(remote)
     }
+}
+
+async fn log_in(session: &Session, user: &str) -> Result<(), Failure> {
+    let password = std::env::var(PASSWORD).map_err(|_| Failure::usage(format!("set {PASSWORD} to the password")))?;
+    let request = AuthenticateRequest { name: user.into(), password };
+    let answer = connect_meshstore(session).await?.call(path::AUTHENTICATE, &request).await;
+    let AuthenticateResponse { token, .. } = answer.map_err(|status| Failure::Failed(status.message().into()))?;
+    session.out.answer(&json!({ "token": token }), || token)
 }
 
 async fn connect_meshstore(session: &Session) -> Result<Remote, Failure> {
@@ -115,7 +138,8 @@ async fn connect_meshstore(session: &Session) -> Result<Remote, Failure> {
     let mut failure = None;
     for (address, answer) in session.reader()?.cluster().status_of_all(false).await {
         match answer {
-            Ok(_) => addresses.push(address),
+            // A node that refuses the caller is where it logs in.
+            Ok(_) | Err(Error::Unauthenticated(_)) => addresses.push(address),
             Err(error) => failure = Some(error),
         }
     }
@@ -128,6 +152,6 @@ async fn connect_meshstore(session: &Session) -> Result<Remote, Failure> {
         cert: options.tls_cert.as_deref(),
         key: options.tls_key.as_deref(),
     };
-    let token = options.token()?.filter(|_| files.ca.is_some());
+    let token = if files.ca.is_some() { options.token()? } else { options.login_token() };
     Remote::new("meshstore", &addresses, files, token, options.timeout)
 }

@@ -4,7 +4,7 @@ use std::{path::Path, time::Duration};
 
 use meshstore_api::model::pem::check_unencrypted;
 use meshstore_etcd::{
-    errors::INVALID_TOKEN,
+    errors::{INVALID_TOKEN, TOO_LARGE},
     wire::{AuthenticateRequest, AuthenticateResponse, path},
 };
 use prost::Message;
@@ -103,7 +103,11 @@ impl Remote {
 
     /// The failure of the command for a failed call.
     pub(super) fn failure(&self, status: &Status) -> Failure {
-        Failure::Failed(format!("{}: {}; repeat the command to go on", self.name, status.message()))
+        let advice = match TOO_LARGE.is(status) {
+            true => "raise its limit (`request_kib` under [etcd], or etcd's --max-request-bytes)",
+            false => "repeat the command to go on",
+        };
+        Failure::Failed(format!("{}: {}; {advice}", self.name, status.message()))
     }
 
     async fn renew_token(&mut self) -> Result<(), Status> {

@@ -9,13 +9,14 @@ pub(super) mod render;
 mod transaction;
 
 use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
-use meshstore_client::{Condition, KeyFilter, Kv, Saved, Set, Value};
+use meshstore_client::{Condition, HistoryTarget, KeyFilter, Kv, Saved, Set, Value};
 use serde_json::json;
 
 use crate::{
     failure::Failure,
     input::{
         self,
+        at::At,
         keys::{DeleteArgs, KeySelector, KeysOnly, print_deleted},
         options::LeaseArgs,
         paging::{Listing, fetch_listing},
@@ -37,6 +38,10 @@ pub(crate) struct NamespaceArg {
 impl NamespaceArg {
     fn reader(&self, session: &Session) -> Result<Kv, Failure> {
         Ok(session.reader()?.kv(&self.namespace))
+    }
+
+    async fn reader_at(&self, session: &Session, at: At) -> Result<Kv, Failure> {
+        Ok(at.reader(session, HistoryTarget::Namespace(self.namespace.clone())).await?.kv(&self.namespace))
     }
 
     fn writer(&self, session: &Session) -> Result<Kv, Failure> {
@@ -75,11 +80,13 @@ pub(crate) enum Command {
         #[command(flatten)]
         target: NamespaceArg,
         /// Show the version that was current at this revision, if the namespace still keeps it
-        #[arg(long, value_name = "REVISION")]
+        #[arg(long, value_name = "REVISION", conflicts_with = "at")]
         as_of: Option<u64>,
         /// Print only the value, exactly as stored
         #[arg(long, conflicts_with = "json")]
         raw: bool,
+        #[command(flatten)]
+        at: At,
     },
     /// Create or overwrite a value; also creates a missing namespace
     #[command(after_help = format!("{VALUE_HELP}\n\nExamples:\n  meshstore kv set user:1 '{{\"name\": \"Ada\"}}' -n users\n  meshstore kv set user:1 @ada.json -n users --create \\\n    --metadata '{{\"source\": \"import\"}}'\n  meshstore kv set logo @logo.png --bytes"))]
@@ -189,6 +196,8 @@ pub(crate) enum Command {
         all: bool,
         #[command(flatten)]
         keys_only: KeysOnly,
+        #[command(flatten)]
+        at: At,
     },
     /// Count the values of a namespace, or those that match a filter
     #[command(after_help = "\
@@ -201,6 +210,8 @@ pub(crate) enum Command {
         filter_args: query::FilterArgs,
         #[command(flatten)]
         target: NamespaceArg,
+        #[command(flatten)]
+        at: At,
     },
     /// Find values that match a filter
     Query(query::Query),
@@ -303,7 +314,9 @@ impl Command {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         let out = &session.out;
         match self {
-            Self::Get { key, target, as_of, raw } => get(session, &target, &key, as_of, raw).await,
+            Self::Get { key, target, as_of, raw, at } => {
+                get(session, &target.reader_at(session, at).await?, &key, as_of, raw).await
+            }
             Self::Set { key, value, target, bytes, metadata, create, precondition, lease_args } => {
                 let value = input::or_stdin(value)?;
                 let value = match bytes {
@@ -332,12 +345,12 @@ impl Command {
             Self::GetMany { keys, target } => batch::get(session, &target, keys).await,
             Self::SetMany(many) => many.run(session).await,
             Self::DeleteMany { keys, each, target } => batch::delete(session, &target, keys, each).await,
-            Self::List { pattern, target, limit, offset, cursor, all, keys_only } => {
+            Self::List { pattern, target, limit, offset, cursor, all, keys_only, at } => {
                 let filter = KeyFilter { pattern, limit: Some(limit), offset, cursor: cursor.unwrap_or_default() };
-                list(session, &target, filter, all, keys_only).await
+                list(session, &target.reader_at(session, at).await?, filter, all, keys_only).await
             }
-            Self::Count { filter_args, target } => {
-                let kv = target.reader(session)?;
+            Self::Count { filter_args, target, at } => {
+                let kv = target.reader_at(session, at).await?;
                 let filter = filter_args.filter()?;
                 let count = if filter.is_empty() { kv.count().await? } else { kv.count_where(filter).await? };
                 out.answer(&json!({ "count": count }), || count.to_string())
@@ -391,14 +404,7 @@ async fn clear(session: &Session, namespace: Option<String>) -> Result<(), Failu
     })
 }
 
-async fn get(
-    session: &Session,
-    target: &NamespaceArg,
-    key: &str,
-    as_of: Option<u64>,
-    raw: bool,
-) -> Result<(), Failure> {
-    let kv = target.reader(session)?;
+async fn get(session: &Session, kv: &Kv, key: &str, as_of: Option<u64>, raw: bool) -> Result<(), Failure> {
     let entry = match as_of {
         Some(revision) => kv.get_at(key, revision).await?,
         None => kv.get(key).await?,
@@ -424,14 +430,7 @@ async fn delete(
     session.out.answer(&json!({ "deleted": deleted }), || text.into())
 }
 
-async fn list(
-    session: &Session,
-    target: &NamespaceArg,
-    filter: KeyFilter,
-    all: bool,
-    keys_only: KeysOnly,
-) -> Result<(), Failure> {
-    let kv = target.reader(session)?;
+async fn list(session: &Session, kv: &Kv, filter: KeyFilter, all: bool, keys_only: KeysOnly) -> Result<(), Failure> {
     let pattern = filter.pattern.clone();
     let Listing { items: keys, next_cursor, revision } =
         fetch_listing(all, kv.list_all(&pattern), kv.list(filter)).await?;

@@ -7,7 +7,9 @@ use super::{NamespaceArg, render};
 use crate::{
     failure::Failure,
     input::{
-        self, condition,
+        self,
+        at::At,
+        condition,
         paging::{Listing, fetch_listing},
         sort_order,
     },
@@ -90,12 +92,15 @@ pub(crate) struct Query {
     /// Show how the query is executed instead of its results
     #[arg(long, conflicts_with = "all")]
     explain: bool,
+    #[command(flatten)]
+    at: At,
 }
 
 impl Query {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
-        let Self { filter_args, target, sort, limit, offset, cursor, all, explain } = self;
-        let query = target.reader(session)?.query(filter_args.filter()?).sort(sort_order::parse_fields(&sort)?);
+        let Self { filter_args, target, sort, limit, offset, cursor, all, explain, at } = self;
+        let query =
+            target.reader_at(session, at).await?.query(filter_args.filter()?).sort(sort_order::parse_fields(&sort)?);
         let page: KvQuery = query.clone().limit(limit).offset(offset).cursor(cursor.unwrap_or_default());
         if explain {
             let explanation = page.explain().await?.explanation;

@@ -293,7 +293,7 @@ async fn show(session: &Session, builder: WatchBuilder, args: &WatchArgs) -> Res
 
 /// The name of a change in JSON, and its sign. After a resync it is unknown whether a record is new, so it counts as
 /// changed.
-fn kind(change: &Watched, resynced: bool) -> (&'static str, char) {
+pub(super) fn kind(change: &Watched, resynced: bool) -> (&'static str, char) {
     let classify = |now: bool, before: bool| match (now, before) {
         (true, false) if !resynced => ("created", '+'),
         (true, _) => ("changed", '~'),
@@ -327,7 +327,7 @@ fn stored_kind<T>(changed: &Changed<T>, classify: impl Fn(bool, bool) -> (&'stat
     classify(changed.now.is_some(), changed.before.is_some() || !is_first_version)
 }
 
-fn object(revision: u64, event: &str, change: &Watched, resynced: bool) -> Value {
+pub(super) fn object(revision: u64, event: &str, change: &Watched, resynced: bool) -> Value {
     let mut object = Map::from_iter([("event".to_owned(), event.into()), ("revision".to_owned(), revision.into())]);
     if let Some(key) = change.key() {
         object.insert("key".into(), key.into());
@@ -369,8 +369,13 @@ fn json(key_name: &'static str, key: &str, stored: &Option<Stored<String>>) -> O
     Some(Value::Object(object))
 }
 
-fn line(revision: u64, sign: char, change: &Watched, resynced: bool) -> String {
-    let mark = if resynced { "  (resynced)" } else { "" };
+/// A record after and before a change, each as a cell.
+pub(super) struct Texts {
+    pub(super) now: Option<String>,
+    before: Option<String>,
+}
+
+pub(super) fn texts(change: &Watched) -> Texts {
     let (now, before) = match change {
         Watched::Value { now, before, .. } => {
             let text = |entry: &Option<meshstore_client::Entry>| {
@@ -385,14 +390,6 @@ fn line(revision: u64, sign: char, change: &Watched, resynced: bool) -> String {
         Watched::Attributes { now, before, .. } => {
             let text = |text: &Option<String>| text.as_ref().map(|text| format!("metadata {}", cell(&visible(text))));
             (text(now), text(before))
-        }
-        Watched::Namespace(event) => {
-            let what = match event {
-                NamespaceEvent::Created => "is created",
-                NamespaceEvent::Cleared => "is cleared: all its values are deleted",
-                NamespaceEvent::Deleted => "is deleted, with all its values",
-            };
-            return format!("revision {revision}  {sign} the namespace {what}{mark}");
         }
         Watched::Message(Changed { now, before, .. }) => {
             (now.as_ref().map(message_text), before.as_ref().map(message_text))
@@ -411,9 +408,26 @@ fn line(revision: u64, sign: char, change: &Watched, resynced: bool) -> String {
             (text(now), text(before))
         }
         Watched::Graph(change) => (change.item.as_ref().map(mesh::presence::item_text), None),
+        Watched::Namespace(_) | Watched::Topology(_) => (None, None),
+    };
+    Texts { now, before }
+}
+
+fn line(revision: u64, sign: char, change: &Watched, resynced: bool) -> String {
+    let mark = if resynced { "  (resynced)" } else { "" };
+    let Texts { now, before } = match change {
+        Watched::Namespace(event) => {
+            let what = match event {
+                NamespaceEvent::Created => "is created",
+                NamespaceEvent::Cleared => "is cleared: all its values are deleted",
+                NamespaceEvent::Deleted => "is deleted, with all its values",
+            };
+            return format!("revision {revision}  {sign} the namespace {what}{mark}");
+        }
         Watched::Topology(entry) => {
             return mesh::render::entry_text(entry, &mesh::render::names(std::slice::from_ref(entry)));
         }
+        _ => texts(change),
     };
     let key = visible(change.key().unwrap_or_default()).into_owned();
     let mut line = format!("revision {revision}  {sign} {}", cell(&key));

@@ -393,6 +393,7 @@ impl Attempt {
                 let found = self.now.referrers(key).into_iter().take(*limit as usize);
                 OperationResult::Keys(found.map(|(referrer, _)| referrer).collect())
             }
+            other => panic!("no script has {other:?}; `past.rs` tests it"),
         })
     }
 

@@ -248,7 +248,7 @@ pub(super) fn owner(name: &str) -> &str {
 /// needed.
 ///
 /// Errors: `PermissionDenied`; `NotFound`, which only those with the permission are told.
-pub(super) fn open_for(
+pub(crate) fn open_for(
     view: &View,
     actor: &Actor,
     name: &str,
@@ -314,7 +314,7 @@ pub(super) fn has_permission(
     permission: Permission,
 ) -> Result<bool> {
     let required = Rule { permission, resource: Resource::one(Surface::Collections, collection) };
-    let mut permissions = policy::effective_rules(view, principal)?;
+    let mut permissions = policy::effective_rules(view.for_permissions(), principal)?;
     if let Principal::Service(own) = principal {
         permissions.extend(service_permissions(view, own, &required.resource)?);
     }
@@ -328,7 +328,7 @@ pub(super) fn granted_permission(
     service: &str,
 ) -> Result<(Option<Permission>, Compare)> {
     let key = grant_key(collection, service);
-    let record = view.record(&key)?;
+    let record = view.for_permissions().record(&key)?;
     let guard = Compare::written_at(key.clone(), record.as_ref().map_or(0, |record| record.mod_revision));
     let granted = record.map(|record| decode_grant(view, &key, &record)).transpose()?;
     Ok((granted.map(|grant| grant.permission), guard))

@@ -220,7 +220,7 @@ impl Collection {
     }
 
     /// Guards a write: it is refused if the collection's record changed since it was read.
-    pub(super) fn guard(&self) -> Compare {
+    pub(crate) fn guard(&self) -> Compare {
         Compare::written_at(record_key(&self.name), self.revision())
     }
 

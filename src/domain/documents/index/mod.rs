@@ -458,6 +458,9 @@ pub(super) fn usable_indexes(
     let mut ready = Vec::new();
     let mut building = Vec::new();
     for index in collection.indexes.iter().filter(|index| !index.definition.failed && index.text.is_none()) {
+        if !view.has_index(index.definition.scope)? {
+            continue;
+        }
         match index.progress(view)?.behind {
             Some(_) => building.push(index.definition.name.clone()),
             None if index.serves(matcher, collection.datetimes()) => ready.extend(index.for_planner(view, is_useful)?),

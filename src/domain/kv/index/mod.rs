@@ -180,6 +180,9 @@ pub(super) fn for_search(view: &View, namespace: &Namespace) -> Result<SearchInd
     let mut ready = Vec::new();
     let mut building = Vec::new();
     for index in &namespace.indexes {
+        if !view.has_index(index.scope)? {
+            continue;
+        }
         match index.progress(view)?.0.last_key {
             None => {
                 let name = index.name.clone();

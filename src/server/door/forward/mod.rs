@@ -14,8 +14,10 @@
 
 mod body;
 mod checksum;
+mod pages;
 
 use std::{
+    collections::BTreeMap,
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
@@ -97,6 +99,11 @@ pub enum LeaderView {
 pub trait Leadership: Send + Sync + 'static {
     /// The current leader. Called for every write.
     fn leader(&self) -> LeaderView;
+
+    /// The other members, which are asked for pages that this node cannot serve.
+    fn others(&self) -> BTreeMap<NodeId, Member> {
+        BTreeMap::new()
+    }
 }
 
 /// The dependencies of forwarding.
@@ -119,6 +126,11 @@ impl ForwardLayer {
     /// Creates the layer. It must come after the one that verifies the principal.
     pub fn new(forward: Forward) -> Self {
         Self(Arc::new(forward))
+    }
+
+    /// The layer that forwards [`pages`].
+    pub(crate) fn for_pages(&self) -> pages::PagesLayer {
+        pages::PagesLayer(Arc::clone(&self.0))
     }
 }
 
@@ -164,7 +176,7 @@ where
         {
             let forward = self.forward.clone();
             return Either::Right(Box::pin(async move {
-                let answer = forward.send_to_leader(id, &member, request).await;
+                let answer = forward.send(id, &member, request).await;
                 Ok(answer.unwrap_or_else(|error| (forward.status)(&error).into_http()))
             }));
         }
@@ -175,7 +187,7 @@ where
 
 impl Forward {
     /// Forwards a call and its answer. An `Err` is this node's own answer.
-    async fn send_to_leader<B>(&self, id: NodeId, member: &Member, request: Request<B>) -> Result<Response<Body>, Error>
+    async fn send<B>(&self, id: NodeId, member: &Member, request: Request<B>) -> Result<Response<Body>, Error>
     where
         B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<BoxError>,

@@ -32,23 +32,34 @@ pub(super) struct ChunkedBody {
     /// The part of the inner body's last frame that was not handed out yet.
     rest: Bytes,
     last_piece: Option<LastPiece>,
+    /// While the node has fewer unread bytes than this, a piece may wait without a limit.
+    tolerated_bytes: usize,
 }
 
 /// The last piece that was handed out.
 struct LastPiece {
-    number: u64,
+    /// Its number in [`Unread`], if its wait is limited.
+    number: Option<u64>,
     bytes: usize,
 }
 
 impl ChunkedBody {
     pub(super) fn new(inner: Body, load_limits: Arc<LoadLimits>, memory: Memory, unread: Arc<Unread>) -> Self {
-        Self { inner, load_limits, memory, unread, rest: Bytes::new(), last_piece: None }
+        Self { inner, load_limits, memory, unread, rest: Bytes::new(), last_piece: None, tolerated_bytes: 0 }
+    }
+
+    /// Lets the reader pause for as long as it likes, while such readers together hold little of the memory.
+    pub(super) fn tolerating_pauses(mut self) -> Self {
+        self.tolerated_bytes = self.memory.max_bytes() / 16;
+        self
     }
 
     /// Notes that the last piece was taken, because the connection asks for the next.
     fn release_last_piece(&mut self) {
         let Some(LastPiece { number, bytes }) = self.last_piece.take() else { return };
-        self.unread.taken(number);
+        if let Some(number) = number {
+            self.unread.taken(number);
+        }
         self.load_limits.unread.fetch_sub(bytes, Relaxed);
         if self.rest.is_empty() {
             // Even an empty rest keeps the frame's buffer alive.
@@ -59,7 +70,8 @@ impl ChunkedBody {
 
     fn hand_out(&mut self) -> Frame<Bytes> {
         let piece = self.rest.split_to(limits::PIECE_BYTES.min(self.rest.len()));
-        self.last_piece = Some(LastPiece { number: self.unread.handed(), bytes: piece.len() });
+        let is_limited = self.load_limits.unread_bytes() >= self.tolerated_bytes;
+        self.last_piece = Some(LastPiece { number: is_limited.then(|| self.unread.handed()), bytes: piece.len() });
         Frame::data(piece)
     }
 }

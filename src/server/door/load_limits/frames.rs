@@ -8,7 +8,7 @@ use meshstore_api::{Error, limits};
 use tonic::{Code, Status, body::Body};
 
 use super::{Memory, Part};
-use crate::protocol::{FRAME_BYTES, signature::SizeCheck, timeout::exceeded};
+use crate::protocol::{FRAME_BYTES, timeout::exceeded};
 
 /// How long a caller may send nothing in the middle of a request.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(limits::SILENCE_MS);
@@ -59,14 +59,18 @@ pub(crate) async fn next_bytes_in_time(body: &mut Body) -> Result<Option<Bytes>,
 pub(crate) struct Frames {
     body: Body,
     buffer: BytesMut,
-    check_request_size: SizeCheck,
+    check_request_size: Box<dyn Fn(usize) -> Result<(), Status> + Send>,
     memory: Memory,
 }
 
 impl Frames {
     /// For a caller's request. Each message is checked, and reserved from `memory`, before it is read.
-    pub(crate) fn of_request(body: Body, check_request_size: SizeCheck, memory: Memory) -> Self {
-        Self { body, buffer: BytesMut::new(), check_request_size, memory }
+    pub(crate) fn of_request(
+        body: Body,
+        check_size: impl Fn(usize) -> Result<(), Status> + Send + 'static,
+        memory: Memory,
+    ) -> Self {
+        Self { body, buffer: BytesMut::new(), check_request_size: Box::new(check_size), memory }
     }
 
     /// For an answer of this node's handlers.

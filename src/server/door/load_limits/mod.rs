@@ -96,6 +96,11 @@ impl LoadLimits {
     pub(crate) fn in_pieces(self: &Arc<Self>, answer: Body, memory: Memory, unread: Arc<Unread>) -> Body {
         Body::new(ChunkedBody::new(answer, Arc::clone(self), memory, unread))
     }
+
+    /// Like [`Self::in_pieces`], for a stream whose pauses should not end the other calls of its connection.
+    pub(crate) fn in_pieces_with_pauses(self: &Arc<Self>, answer: Body, memory: Memory, unread: Arc<Unread>) -> Body {
+        Body::new(ChunkedBody::new(answer, Arc::clone(self), memory, unread).tolerating_pauses())
+    }
 }
 
 /// The owner of a call's memory. Marks the connection as authenticated if there is a principal.

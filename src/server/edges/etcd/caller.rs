@@ -7,12 +7,12 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{
-    FutureExt as _, StreamExt as _, TryStreamExt as _,
+    FutureExt as _, StreamExt as _, TryFutureExt as _, TryStreamExt as _,
     future::{OptionFuture, pending},
     stream::{self, select},
 };
 use http::{
-    HeaderMap, HeaderValue, Method, Request, Uri, Version,
+    HeaderMap, HeaderValue, Method, Request, Response, Uri, Version,
     header::{AUTHORIZATION, CONTENT_TYPE, TE},
     request::Parts,
 };
@@ -23,41 +23,44 @@ use meshstore_api::{
         Principal,
         trace::{TRACEPARENT, TRACESTATE},
     },
-    proto::{error_from_status, status::speaks_tls},
+    proto::error_from_status,
 };
 use meshstore_etcd::{
-    errors::{self, AUTH_FAILED, AUTH_NOT_ENABLED, NO_LEADER, STOPPED, TIMED_OUT, USER_EMPTY},
+    errors::{self, NO_LEADER, STOPPED, TIMED_OUT, USER_EMPTY},
     wire::{self, path},
 };
-use meshstore_platform::net::{Connection, Proof};
+use meshstore_platform::{net::Connection, security::login::LoginToken};
 use prost::Message;
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Status, body::Body};
 use tower::ServiceExt as _;
 
-use super::{GRPC, Messages, Shared, locks, messages};
+use super::{GRPC, Messages, Shared, locks, messages, single};
 use crate::{
     door::{
-        authenticate::Credentials,
-        load_limits::{
-            Memory, Part,
-            frames::{Frame, Frames},
-        },
+        authenticate::{Credentials, bearer_token},
+        load_limits::{Memory, Part, frames::Frame},
     },
     edges::multiplex::{self, Framed},
     protocol::{
         DirectRequest, UnlimitedResponse, methods,
         timeout::{self, Timeout, time_allowed},
     },
-    services::etcd::header,
+    services::etcd::{InChunks, RANGE_BYTES, catch_up_to, header},
 };
 
 /// The pause before a call is repeated. It is short beside an election, so that the call reaches a new leader soon.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
 /// The time for one attempt to keep a lease alive, so that a frozen leader does not make the lease expire.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A stream that requires a leader ends after so many checks in a row, a second apart, have found none.
-const LEADERLESS_CHECKS: u32 = 3;
+/// How many keep-alives of a stream are under way at once, and so can share a log entry.
+const CONCURRENT_KEEP_ALIVES: usize = 256;
+/// A client that requires a leader is told that there is none only after this time, which outlasts an election.
+const LEADERLESS_MS: u64 = 3_000;
+/// And not for this long after the node's start, while it may still have to hear from the leader.
+const START_GRACE: Duration = Duration::from_secs(10);
+/// How often a stream checks that.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The answer to a call.
 pub(super) enum Answer {
@@ -91,13 +94,17 @@ pub(super) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> 
     M::decode(message).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
+fn answers_of(stream: Response<Body>) -> Messages {
+    messages(stream.into_body(), usize::MAX, Memory::default())
+}
+
 fn bearer(token: &[u8]) -> Option<HeaderValue> {
     HeaderValue::from_bytes(&[b"Bearer ", token.strip_prefix(b"Bearer ").unwrap_or(token)].concat()).ok()
 }
 
 impl Caller {
     /// Authenticates the client and reserves memory for its call. After an error nothing of the request may be read.
-    pub(super) fn admit(shared: Arc<Shared>, head: &Parts, path: &str) -> Result<Self, Status> {
+    pub(super) async fn admit(shared: Arc<Shared>, head: &Parts, path: &str) -> Result<Self, Status> {
         let header = |names: [&str; 2]| names.into_iter().find_map(|name| head.headers.get(name));
         let mut headers = HeaderMap::with_capacity(6);
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(GRPC));
@@ -118,6 +125,12 @@ impl Caller {
             memory: Memory::default(),
             requires_leader: header(["hasleader", "grpc-metadata-hasleader"]).is_some_and(|value| value == "true"),
         };
+        let Shared { authenticate, node, .. } = &*caller.shared;
+        authenticate.check_transport(&caller.connection.proof).map_err(|error| errors::status(&error))?;
+        // The login may have been at another node, which is ahead of this one.
+        if let Some(login) = bearer_token(&caller.headers).and_then(LoginToken::parse) {
+            Box::pin(catch_up_to(node, login.claims.revision)).await;
+        }
         let principal = (path != path::AUTHENTICATE).then(|| caller.authenticate(&caller.headers));
         let principal = principal.transpose().map_err(|error| match error {
             Error::Unauthenticated(_) if token.is_none() => USER_EMPTY.into(),
@@ -135,19 +148,25 @@ impl Caller {
         }
         if path == path::KEEP_ALIVE {
             let caller = self.clone();
-            let keep_alive = move |request| {
+            let keep_alive = move |request: wire::LeaseKeepAliveRequest| {
                 let caller = caller.clone();
-                async move { caller.unary(path::KEEP_ALIVE, request, caller.time_allowed).await }
+                async move {
+                    caller.unary(path::KEEP_ALIVE, request.encode_to_vec().into(), caller.time_allowed, None).await
+                }
             };
-            return Ok(Answer::Many(self.with_stream_end(requests.and_then(keep_alive).boxed())));
+            // Decoded first, so that those that wait hold nothing but an id.
+            let answers =
+                requests.map(|request| decode(request?)).map_ok(keep_alive).try_buffered(CONCURRENT_KEEP_ALIVES);
+            return Ok(Answer::Many(self.with_stream_end(answers.boxed())));
         }
-        let request =
-            requests.try_next().await?.ok_or_else(|| Status::invalid_argument("the request has no message"))?;
+        let request = single(&mut requests).await?;
         match methods::method(path) {
-            Some(method) => self.unary(method.path, request, self.time_allowed).await.map(Answer::One),
-            None if path.starts_with("/etcdserverpb.") => {
-                self.answer_locally(path, request).map(|one| Answer::One(one.into()))
+            Some(method) if [path::RANGE_STREAM, path::SNAPSHOT].contains(&path) => {
+                let answer = Box::pin(self.download(method.path, request, None)).await?;
+                Ok(Answer::Many(self.with_stream_end(answers_of(answer))))
             }
+            Some(method) => self.unary(method.path, request, self.time_allowed, None).await.map(Answer::One),
+            None if path == path::AUTHENTICATE => Box::pin(self.log_in(decode(request)?)).await.map(Answer::One),
             None => Box::pin(locks::call(self, path, request)).await,
         }
     }
@@ -159,18 +178,58 @@ impl Caller {
         request: impl Message,
     ) -> Result<A, Status> {
         let time = Duration::from_millis(limits::DEADLINE_DEFAULT_MS);
-        decode(self.unary(path, request.encode_to_vec().into(), time).await?)
+        decode(self.unary(path, request.encode_to_vec().into(), time, None).await?)
     }
 
     /// Opens a stream of watches.
     pub(super) async fn watch(&self, requests: Messages) -> Result<Messages, Status> {
         let frames = requests.map_ok(|request| http_body::Frame::data(Frame::of(request).encoded()));
         let request = self.request(path::WATCH, Body::new(StreamBody::new(frames)));
+        self.open_stream(request).await.map(answers_of).map_err(to_etcd_status)
+    }
+
+    /// The answer to a range; `None` if it must be read by [`Self::large_range`].
+    pub(super) async fn small_range(&self, request: Bytes) -> Result<Option<Bytes>, Status> {
+        let answer = self.unary(path::RANGE, request, self.time_allowed, Some(InChunks)).await?;
+        Ok(Some(answer).filter(|answer| !answer.is_empty()))
+    }
+
+    /// The length of the encoded answer to a range, and its parts.
+    pub(super) async fn large_range(&self, request: Bytes) -> Result<(u32, Messages), Status> {
+        let answer = self.download(path::RANGE_STREAM, request, Some(InChunks)).await?;
+        let length = answer.headers().get(RANGE_BYTES).and_then(|length| length.to_str().ok()?.parse::<i32>().ok());
+        let too_large = "the answer would have more than the 2 GiB of a gRPC message; use a limit, or RangeStream";
+        let length = length.ok_or_else(|| Status::resource_exhausted(too_large))?;
+        // As a message, `Bytes` stands for the content of field 1.
+        let chunks = answers_of(answer).map(|wrapped| decode::<Bytes>(wrapped?));
+        Ok((length.cast_unsigned(), self.with_stream_end(chunks.boxed())))
+    }
+
+    /// Makes a call that is answered with a stream.
+    async fn download(
+        &self,
+        path: &'static str,
+        message: Bytes,
+        in_chunks: Option<InChunks>,
+    ) -> Result<Response<Body>, Status> {
+        let attempt = |_| {
+            let mut request = self.request(path, Body::new(Framed::new(message.clone())));
+            if self.timeout.stream_deadline().is_some() {
+                timeout::put(request.headers_mut(), self.time_allowed);
+            }
+            if let Some(in_chunks) = in_chunks {
+                request.extensions_mut().insert(in_chunks);
+            }
+            self.open_stream(request)
+        };
+        self.repeat(path, self.time_allowed, attempt).await
+    }
+
+    async fn open_stream(&self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
+        // Whether the client reads too slowly is decided where the edge hands the answer on.
+        request.extensions_mut().insert(Connection { unread: Arc::default(), ..self.connection.clone() });
         let Ok(answer) = self.shared.api.clone().oneshot(request).await;
-        match Status::from_header_map(answer.headers()) {
-            Some(refused) => Err(to_etcd_status(refused)),
-            None => Ok(messages(Frames::of_answer(answer.into_body()), Memory::default())),
-        }
+        Status::from_header_map(answer.headers()).map_or(Ok(answer), Err)
     }
 
     /// Ends a stream with an error when the credentials are revoked, the timeout passes, or the node cannot go on.
@@ -184,8 +243,10 @@ impl Caller {
     /// Resolves when the caller's credentials are revoked, its time is over, or the node cannot go on.
     async fn end_of_stream(self) -> Status {
         let revoked = async {
-            let Some(security) = &self.shared.security else { return pending().await };
-            Credentials::new(security, self.connection.proof.clone(), &self.headers).revoked().await
+            if self.shared.authenticate.ignores(&self.headers) {
+                return pending().await;
+            }
+            Credentials::new(&self.shared.authenticate, self.connection.proof.clone(), &self.headers).revoked().await
         };
         tokio::select! {
             biased;
@@ -198,12 +259,10 @@ impl Caller {
     /// Resolves when the node stops, or lacks a leader that the client requires.
     async fn until_node_fails(&self) -> Status {
         let mut drain = self.shared.drain.clone();
-        let mut leaderless_checks = 0;
-        while leaderless_checks < LEADERLESS_CHECKS {
-            if tokio::time::timeout(Duration::from_secs(1), drain.wait_for(|drain| *drain)).await.is_ok() {
+        while !self.lacks_leader() {
+            if tokio::time::timeout(LEADER_CHECK_INTERVAL, drain.wait_for(|drain| *drain)).await.is_ok() {
                 return STOPPED.into();
             }
-            leaderless_checks = if self.lacks_leader() { leaderless_checks + 1 } else { 0 };
         }
         NO_LEADER.into()
     }
@@ -213,34 +272,71 @@ impl Caller {
         self.shared.load_limits.in_pieces(answer, self.memory.clone(), Arc::clone(&self.connection.unread))
     }
 
+    /// Like [`Self::in_pieces`], for a stream that shares its connection with others.
+    pub(super) fn in_pieces_with_pauses(&self, answer: Body) -> Body {
+        self.shared.load_limits.in_pieces_with_pauses(answer, self.memory.clone(), Arc::clone(&self.connection.unread))
+    }
+
     fn lacks_leader(&self) -> bool {
-        self.requires_leader && !self.shared.node.is_healthy()
+        let Shared { node, started_at, drain, .. } = &*self.shared;
+        let has_waited = || match node.age_ms() {
+            u64::MAX => started_at.elapsed() > START_GRACE,
+            age_ms => age_ms > LEADERLESS_MS,
+        };
+        self.requires_leader && !node.is_healthy() && !*drain.borrow() && has_waited()
     }
 
     fn authenticate(&self, headers: &HeaderMap) -> Result<Principal, Error> {
-        match &self.shared.security {
-            None => Ok(Principal::Anonymous),
-            Some(_) if self.connection.proof == Proof::Plain => Err(speaks_tls()),
-            Some(security) => security.authenticate(&self.connection.proof, headers),
-        }
+        self.shared.authenticate.principal(&self.connection.proof, headers)
     }
 
-    async fn unary(&self, path: &'static str, message: Bytes, time: Duration) -> Result<Bytes, Status> {
-        let deadline = Instant::now() + time;
-        let is_repeatable = [path::RANGE, path::KEEP_ALIVE, path::TIME_TO_LIVE, path::ALARM].contains(&path);
-        loop {
-            let left = deadline.saturating_duration_since(Instant::now());
+    async fn unary(
+        &self,
+        path: &'static str,
+        message: Bytes,
+        time: Duration,
+        in_chunks: Option<InChunks>,
+    ) -> Result<Bytes, Status> {
+        let attempt = |left: Duration| {
             let allowed = if path == path::KEEP_ALIVE { left.min(KEEP_ALIVE_TIMEOUT) } else { left };
             let mut request = self.request(path, Body::new(Framed::new(message.clone())));
             timeout::put(request.headers_mut(), allowed.max(Duration::from_millis(1)));
             request.extensions_mut().insert(DirectRequest(message.clone()));
             request.extensions_mut().insert(UnlimitedResponse);
-            let Ok(answer) = self.shared.api.clone().oneshot(request).await;
-            let status = match multiplex::read(answer).await {
-                Ok(answer) => {
-                    self.memory.count(Part::Answer, answer.len());
-                    return Ok(self.record_revision(path, answer));
-                }
+            if let Some(in_chunks) = in_chunks {
+                request.extensions_mut().insert(in_chunks);
+            }
+            async {
+                let Ok(answer) = self.shared.api.clone().oneshot(request).await;
+                multiplex::read(answer).await
+            }
+        };
+        let answer = self.repeat(path, time, attempt).await?;
+        // The stream of keep-alives counts its answers itself.
+        if path != path::KEEP_ALIVE {
+            self.memory.count(Part::Answer, answer.len());
+        }
+        let answer = self.record_revision(path, answer);
+        if path.starts_with("/etcdserverpb.Auth/") {
+            // The next call is authenticated by this node's state.
+            Box::pin(self.shared.state.catch_up(&self.shared.node)).await;
+        }
+        Ok(answer)
+    }
+
+    /// Makes attempts, each with the time that is left, until one is answered or none may follow.
+    async fn repeat<A, F: Future<Output = Result<A, Status>>>(
+        &self,
+        path: &str,
+        time: Duration,
+        attempt: impl Fn(Duration) -> F,
+    ) -> Result<A, Status> {
+        let deadline = Instant::now() + time;
+        let is_repeatable =
+            [path::RANGE, path::RANGE_STREAM, path::KEEP_ALIVE, path::TIME_TO_LIVE, path::ALARM].contains(&path);
+        loop {
+            let status = match attempt(deadline.saturating_duration_since(Instant::now())).await {
+                Ok(answer) => return Ok(answer),
                 Err(status) if status.details().is_empty() => return Err(status),
                 Err(status) => status,
             };
@@ -250,11 +346,10 @@ impl Caller {
                 Error::Unknown(_) | Error::DeadlineExceeded { .. } => is_repeatable,
                 _ => false,
             };
-            if !is_transient
-                || Instant::now() + 2 * RETRY_PAUSE >= deadline
-                || *self.shared.drain.borrow()
-                || self.lacks_leader()
-            {
+            if is_transient && *self.shared.drain.borrow() {
+                return Err(STOPPED.into());
+            }
+            if !is_transient || Instant::now() + 2 * RETRY_PAUSE >= deadline || self.lacks_leader() {
                 return Err(errors::status(&error));
             }
             sleep(RETRY_PAUSE).await;
@@ -281,30 +376,20 @@ impl Caller {
         request
     }
 
-    /// Answers the calls that have no handler. A principal logs in with its name, and with its token as the password.
-    fn answer_locally(&self, path: &str, request: Bytes) -> Result<Vec<u8>, Status> {
-        let header = Some(header(&self.shared.node, self.shared.node.revision()));
-        let enabled = self.shared.security.is_some();
-        match path {
-            path::AUTH_STATUS => Ok(wire::AuthStatusResponse { header, enabled, auth_revision: 1 }.encode_to_vec()),
-            path::AUTH_DISABLE if !enabled => Ok(wire::Done { header }.encode_to_vec()),
-            path::AUTHENTICATE if enabled => {
-                let wire::AuthenticateRequest { name, password } = decode(request)?;
-                let headers = HeaderMap::from_iter([(AUTHORIZATION, bearer(password.as_bytes()).ok_or(AUTH_FAILED)?)]);
-                let principal = self.authenticate(&headers).map_err(|_| AUTH_FAILED)?.to_string();
-                if principal != name && principal.split_once('/').is_none_or(|(_, short)| short != name) {
-                    return Err(AUTH_FAILED.into());
-                }
-                Ok(wire::AuthenticateResponse { header, token: password }.encode_to_vec())
-            }
-            _ if path.starts_with("/etcdserverpb.Auth/") && !enabled => Err(AUTH_NOT_ENABLED.into()),
-            _ if path.starts_with("/etcdserverpb.Auth/") => Err(Status::unimplemented(
-                "users and roles are those of meshstore: use `meshstore security token` and `meshstore policy`",
-            )),
-            path::SNAPSHOT => Err(Status::unimplemented(
-                "etcd's tools could not restore a snapshot of meshstore: use `meshstore backup create`, or `meshstore etcd export`",
-            )),
-            _ => Err(Status::unimplemented(format!("meshstore does not serve {path}"))),
-        }
+    /// Answers `Authenticate`. A principal with a token of `tokens.toml` gives that as its password.
+    async fn log_in(&self, request: wire::AuthenticateRequest) -> Result<Bytes, Status> {
+        let Shared { node, state, .. } = &*self.shared;
+        let headers = bearer(request.password.as_bytes()).map(|token| (AUTHORIZATION, token)).into_iter().collect();
+        let owner = self.authenticate(&headers).ok().filter(Principal::is_known).map(|owner| owner.to_string());
+        let is_named = |owner: String| {
+            owner == request.name || owner.split_once('/').is_some_and(|(_, name)| name == request.name)
+        };
+        let token = if owner.is_some_and(is_named) {
+            request.password
+        } else {
+            let attempt = |left| state.log_in(node, request.clone(), Instant::now() + left).map_err(Status::from);
+            self.repeat(path::AUTHENTICATE, self.time_allowed, attempt).await?
+        };
+        Ok(wire::AuthenticateResponse { header: Some(header(node, node.revision())), token }.encode_to_vec().into())
     }
 }

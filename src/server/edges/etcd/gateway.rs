@@ -1,4 +1,4 @@
-//! etcd's JSON gateway: `POST /v3/kv/put` and so on, `/version` and `/health`.
+//! etcd's JSON gateway: `POST /v3/kv/put` and so on, and `/version`.
 //!
 //! Its JSON has the field names of the protos, leaves out what is 0 or empty, and ignores unknown fields. In a stream the requests
 //! follow each other in the body, and each answer is a line `{"result": ...}`.
@@ -10,7 +10,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header::CONTENT_TYPE};
 use http_body_util::{Full, StreamBody};
 use meshstore_api::limits;
-use meshstore_etcd::{VERSION, errors::TIMED_OUT, wire};
+use meshstore_etcd::{CLUSTER_VERSION, VERSION, errors::TIMED_OUT, wire};
 use serde_json::{Value, json};
 use tokio::time::timeout_at;
 use tonic::{Status, body::Body};
@@ -34,15 +34,14 @@ fn strip_version(path: &str) -> Option<&str> {
 
 /// Whether a path belongs to the gateway.
 pub(super) fn serves(path: &str) -> bool {
-    matches!(path, "/version" | "/health") || strip_version(path).is_some()
+    path == "/version" || strip_version(path).is_some()
 }
 
-/// The gRPC path for a path of the gateway. All calls for users and roles get the same refusal.
+/// The gRPC path for a path of the gateway.
 fn grpc_path(path: &str) -> Option<&'static str> {
     let call = strip_version(path)?;
     let call = call.strip_prefix("kv/").filter(|rest| rest.starts_with("lease/")).unwrap_or(call);
-    let found = wire::GATEWAY.iter().find(|(known, _)| *known == call).map(|(_, grpc)| *grpc);
-    found.or(call.starts_with("auth/").then_some("/etcdserverpb.Auth/"))
+    wire::GATEWAY.iter().find(|(known, _)| *known == call).map(|(_, grpc)| *grpc)
 }
 
 pub(super) async fn answer(shared: Arc<Shared>, request: Request<Body>) -> Response<Body> {
@@ -55,12 +54,8 @@ pub(super) async fn answer(shared: Arc<Shared>, request: Request<Body>) -> Respo
     };
     let path = request.uri().path();
     match (path, grpc_path(path)) {
-        ("/version", _) => json_response(StatusCode::OK, json!({ "etcdserver": VERSION, "etcdcluster": "3.5.0" })),
-        ("/health", _) if shared.node.is_healthy() => {
-            json_response(StatusCode::OK, json!({ "health": "true", "reason": "" }))
-        }
-        ("/health", _) => {
-            json_response(StatusCode::SERVICE_UNAVAILABLE, json!({ "health": "false", "reason": "RAFT NO LEADER" }))
+        ("/version", _) => {
+            json_response(StatusCode::OK, json!({ "etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION }))
         }
         (_, None) => error_response(StatusCode::NOT_FOUND, &Status::not_found(format!("there is no call {path}"))),
         _ if request.method() != Method::POST => {
@@ -86,19 +81,16 @@ fn respond(status: StatusCode, body: Body) -> Response<Body> {
 
 async fn call(shared: Arc<Shared>, path: &'static str, request: Request<Body>) -> Result<Body, Status> {
     let (head, body) = request.into_parts();
-    let caller = Caller::admit(shared, &head, path)?;
+    let max_bytes = shared.state.settings.request_bytes;
+    let caller = Caller::admit(shared, &head, path).await?;
     let (service, name) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
     let method = descriptors()
         .get_service_by_name(service)
         .and_then(|service| service.methods().find(|method| method.name() == name));
     // An empty body is an empty request.
     let empty = stream::iter([Ok(Bytes::new())]);
-    let Some(method) = method else {
-        // A call that is not in the protos is refused, with a reason of its own.
-        caller.call(path, empty.boxed()).await?;
-        return Err(Status::unimplemented(path));
-    };
-    let requests = requests(body, &method, caller.memory.clone());
+    let method = method.ok_or_else(|| Status::unimplemented(path))?;
+    let requests = requests(body, &method, max_bytes, caller.memory.clone());
     let requests = if method.is_client_streaming() { requests } else { requests.chain(empty).boxed() };
     let mut answers = match caller.call(path, requests).await? {
         Answer::One(message) => stream::iter([Ok(message)]).boxed(),

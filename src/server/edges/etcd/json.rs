@@ -22,21 +22,19 @@ use crate::{
         frames::{next_bytes, next_bytes_in_time},
     },
     execution::blocking,
-    protocol::{etcd::check_request_size, protobuf::fields},
+    protocol::{etcd::check_size, protobuf::fields},
 };
 
-/// Most bytes of a request in JSON. Base64 adds a third.
-const JSON_BYTES: usize = 2 * limits::ETCD_REQUEST_BYTES;
 /// Most values in the JSON of a request, counted by its commas.
 const JSON_VALUES: usize = 50_000;
 /// The conversion of a longer answer would hold up other calls.
 const SHORT_BYTES: usize = 64 << 10;
 
 /// The requests in a body, encoded.
-pub(super) fn requests(body: Body, method: &MethodDescriptor, memory: Memory) -> Messages {
+pub(super) fn requests(body: Body, method: &MethodDescriptor, max_bytes: usize, memory: Memory) -> Messages {
     let kind = method.input();
     let is_stream = method.is_client_streaming();
-    let requests = Requests { body, buffer: BytesMut::new(), kind, is_stream, memory };
+    let requests = Requests { body, buffer: BytesMut::new(), kind, is_stream, max_bytes, memory };
     let next = |mut requests: Requests| async move { Ok(requests.next().await?.map(|request| (request, requests))) };
     stream::try_unfold(requests, next).map_err(to_etcd_status).fuse().boxed()
 }
@@ -46,6 +44,8 @@ struct Requests {
     buffer: BytesMut,
     kind: MessageDescriptor,
     is_stream: bool,
+    /// The limit for a request in protobuf.
+    max_bytes: usize,
     memory: Memory,
 }
 
@@ -77,7 +77,8 @@ impl Requests {
         };
         let Some(more) = more else { return Ok(false) };
         let length = self.buffer.len() + more.len();
-        if length > JSON_BYTES {
+        // Base64 adds a third.
+        if length > 2 * self.max_bytes {
             return Err(TOO_LARGE.into());
         }
         // The buffer doubles when it grows.
@@ -98,7 +99,7 @@ impl Requests {
         drop_unknown_fields(&self.kind, &mut value);
         let read = DynamicMessage::deserialize(self.kind.clone(), value);
         let message = read.map_err(|error| malformed(&error))?.encode_to_vec();
-        check_request_size(message.len())?;
+        check_size(message.len(), self.max_bytes)?;
         self.buffer.advance(length);
         if length > limits::PIECE_BYTES {
             // What follows would keep the large buffer alive.

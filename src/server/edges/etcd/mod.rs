@@ -9,6 +9,8 @@ mod caller;
 mod gateway;
 mod json;
 mod locks;
+mod metrics;
+mod probes;
 
 use std::{
     convert::Infallible,
@@ -28,11 +30,16 @@ use http::{
 };
 use http_body_util::StreamBody;
 use meshstore_api::limits;
-use meshstore_etcd::{errors::TIMED_OUT, wire};
+use meshstore_etcd::{
+    errors::TIMED_OUT,
+    wire::{self, path},
+};
 use meshstore_node::Node;
-use meshstore_platform::security::Security;
-use tokio::{sync::watch, time::timeout_at};
-use tonic::{Status, body::Body};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout_at},
+};
+use tonic::{Code, Status, body::Body};
 use tower::{Layer, Service, service_fn};
 
 use self::caller::{Answer, Caller, to_etcd_status};
@@ -41,15 +48,20 @@ use super::{
     web::{self, read_to_end},
 };
 use crate::{
-    door::load_limits::{
-        LoadLimits, Memory, Part,
-        frames::{Frame, Frames},
+    door::{
+        authenticate::Authenticate,
+        load_limits::{
+            LoadLimits, Memory, Part,
+            frames::{Frame, Frames},
+        },
     },
-    protocol::{etcd::check_request_size, timeout::Timeout},
+    protocol::{etcd::check_size, frame_head, gzip::gunzip, timeout::Timeout},
     services::etcd::EtcdState,
 };
 
 const GRPC: &str = "application/grpc";
+/// The most that gzip can compress.
+const GZIP_RATIO_MAX: usize = 1_032;
 
 /// Encoded messages.
 type Messages = BoxStream<'static, Result<Bytes, Status>>;
@@ -62,23 +74,34 @@ struct Shared {
     node: Node,
     state: EtcdState,
     api: Api,
-    security: Option<Arc<Security>>,
+    authenticate: Authenticate,
     load_limits: Arc<LoadLimits>,
+    handled: metrics::Handled,
+    started_at: Instant,
     /// Becomes true when the node stops.
     drain: watch::Receiver<bool>,
 }
 
 impl Edge {
-    /// `api` must begin with authentication by `security`.
+    /// `api` must begin with `authenticate`.
     pub(crate) fn new(
         node: &Node,
         state: EtcdState,
         api: Api,
-        security: Option<Arc<Security>>,
+        authenticate: Authenticate,
         load_limits: &Arc<LoadLimits>,
         drain: watch::Receiver<bool>,
     ) -> Self {
-        Self(Arc::new(Shared { node: node.clone(), state, api, security, load_limits: Arc::clone(load_limits), drain }))
+        Self(Arc::new(Shared {
+            node: node.clone(),
+            state,
+            api,
+            authenticate,
+            handled: metrics::no_calls(),
+            load_limits: Arc::clone(load_limits),
+            started_at: Instant::now(),
+            drain,
+        }))
     }
 }
 
@@ -119,6 +142,8 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error: 'static>> Servi
             let inner = service_fn(move |request| grpc(Arc::clone(&shared), request).map(Ok::<_, Infallible>));
             let answer = web::from_grpc_web(request.map(read_to_end), inner);
             Either::Right(answer.map(|Ok(answer)| Ok(answer)).boxed())
+        } else if probes::serves(path) {
+            Either::Right(std::future::ready(probes::answer(&self.shared, request.uri())).map(Ok).boxed())
         } else if gateway::serves(path) {
             Either::Right(gateway::answer(Arc::clone(&self.shared), request.map(read_to_end)).map(Ok).boxed())
         } else {
@@ -129,50 +154,95 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error: 'static>> Servi
 
 async fn grpc(shared: Arc<Shared>, request: Request<Body>) -> Response<Body> {
     let deadline = Timeout::start(request.headers()).deadline();
-    let answer = timeout_at(deadline, grpc_call(shared, request)).await;
-    answer.unwrap_or_else(|_| Err(TIMED_OUT.into())).unwrap_or_else(Status::into_http)
+    let codes = shared.handled.get(request.uri().path());
+    let answer = timeout_at(deadline, grpc_call(Arc::clone(&shared), request)).await;
+    let answer = answer.unwrap_or_else(|_| Err(TIMED_OUT.into()));
+    if let Some(codes) = codes {
+        codes.count(answer.as_ref().map_or_else(Status::code, |_| Code::Ok));
+    }
+    answer.unwrap_or_else(Status::into_http)
 }
 
 async fn grpc_call(shared: Arc<Shared>, request: Request<Body>) -> Result<Response<Body>, Status> {
     let (head, body) = request.into_parts();
-    let caller = Caller::admit(shared, &head, head.uri.path())?;
-    let frames = Frames::of_request(body, check_request_size, caller.memory.clone());
-    let body = match caller.call(head.uri.path(), messages(frames, caller.memory.clone())).await? {
-        Answer::One(message) => {
-            let is_short = message.len() < limits::PIECE_BYTES;
-            let frames = [
-                Ok::<_, Status>(http_body::Frame::data(Frame::of(message).encoded())),
-                Ok(http_body::Frame::trailers(trailers(&Status::ok("")))),
-            ];
-            let body = Body::new(StreamBody::new(stream::iter(frames)));
-            if is_short { body } else { caller.in_pieces(body) }
+    let max_bytes = shared.state.settings.request_bytes;
+    let caller = Caller::admit(shared, &head, head.uri.path()).await?;
+    if let Some(encoding) = head.headers.get("grpc-encoding").filter(|name| *name != "gzip" && *name != "identity") {
+        return Err(Status::unimplemented(format!("the encoding {encoding:?} is not supported; use gzip")));
+    }
+    let mut requests = messages(body, max_bytes, caller.memory.clone());
+    let body = if head.uri.path() == path::RANGE {
+        range(&caller, single(&mut requests).await?).await?
+    } else {
+        match caller.call(head.uri.path(), requests).await? {
+            Answer::One(message) => whole(&caller, message),
+            Answer::Many(messages) => {
+                let frames = messages.map_ok(|message| Frame::of(message).encoded());
+                caller.in_pieces_with_pauses(with_status(frames.boxed()))
+            }
         }
-        Answer::Many(messages) => caller.in_pieces(framed(messages)),
     };
     let mut answer = Response::new(body);
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(GRPC));
     Ok(answer)
 }
 
+/// The answer to a range. A large one is a single message, too, but is read while it is sent.
+async fn range(caller: &Caller, request: Bytes) -> Result<Body, Status> {
+    if let Some(message) = caller.small_range(request.clone()).await? {
+        return Ok(whole(caller, message));
+    }
+    let (length, chunks) = Box::pin(caller.large_range(request)).await?;
+    let head = Bytes::copy_from_slice(&frame_head(length));
+    // No status can be sent in the middle of a message, so an error resets the stream.
+    let data = stream::iter([Ok(head)]).chain(chunks).map_ok(http_body::Frame::data);
+    let frames = data.chain(stream::iter([Ok(http_body::Frame::trailers(trailers(&Status::ok(""))))]));
+    Ok(caller.in_pieces(Body::new(StreamBody::new(frames))))
+}
+
+/// A gRPC body with one message.
+fn whole(caller: &Caller, message: Bytes) -> Body {
+    let is_short = message.len() < limits::PIECE_BYTES;
+    let frames = [
+        Ok::<_, Status>(http_body::Frame::data(Frame::of(message).encoded())),
+        Ok(http_body::Frame::trailers(trailers(&Status::ok("")))),
+    ];
+    let body = Body::new(StreamBody::new(stream::iter(frames)));
+    if is_short { body } else { caller.in_pieces(body) }
+}
+
+/// The message of a call that takes no stream.
+async fn single(requests: &mut Messages) -> Result<Bytes, Status> {
+    requests.try_next().await?.ok_or_else(|| Status::invalid_argument("the request has no message"))
+}
+
+fn decompress(message: &[u8], max_bytes: usize, memory: &Memory) -> Result<Bytes, Status> {
+    memory.reserve(Part::Request, message.len() + message.len().saturating_mul(GZIP_RATIO_MAX).min(max_bytes))?;
+    let plain = gunzip(message, max_bytes)?;
+    memory.count(Part::Request, plain.len());
+    check_size(plain.len(), max_bytes).map(|()| plain)
+}
+
 /// The messages of a gRPC body. Each is counted in `memory` until the next is asked for.
-fn messages(frames: Frames, memory: Memory) -> Messages {
-    let next = |(mut frames, memory): (Frames, Memory)| async move {
+fn messages(body: Body, max_bytes: usize, memory: Memory) -> Messages {
+    let frames = Frames::of_request(body, move |bytes| check_size(bytes, max_bytes), memory.clone());
+    let next = move |(mut frames, memory): (Frames, Memory)| async move {
         memory.count(Part::Request, 0);
         match frames.next().await? {
             Some(Frame { flags: 0, message }) => Ok(Some((message, (frames, memory)))),
-            Some(_) => Err(Status::unimplemented("compressed messages are not supported")),
+            Some(Frame { message, .. }) => Ok(Some((decompress(&message, max_bytes, &memory)?, (frames, memory)))),
             None => Ok(None),
         }
     };
     stream::try_unfold((frames, memory), next).map_err(to_etcd_status).boxed()
 }
 
-/// A gRPC body with these messages, and their first error or success as its status.
-fn framed(messages: Messages) -> Body {
+/// A gRPC body with these bytes, and their first error or success as its status.
+fn with_status(messages: Messages) -> Body {
     let next = |open: Option<Messages>| async move {
         let mut messages = open?;
         let (frame, open) = match messages.next().await.unwrap_or_else(|| Err(Status::ok(""))) {
-            Ok(message) => (http_body::Frame::data(Frame::of(message).encoded()), Some(messages)),
+            Ok(bytes) => (http_body::Frame::data(bytes), Some(messages)),
             Err(status) => (http_body::Frame::trailers(trailers(&status)), None),
         };
         Some((Ok::<_, Status>(frame), open))

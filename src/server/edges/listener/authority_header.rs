@@ -4,6 +4,9 @@
 //! HTTP/2 library refuses such a call before any of our code sees it. So the incoming bytes are changed: after a comma in that
 //! field, each colon and bracket becomes a dot, which keeps the length. Nothing here uses the name. A connection whose first call
 //! names a single server is not examined any further, nor is one that does not speak HTTP/2.
+//!
+//! etcd's Go client 3.5.0 sends `#initially=[...]`, in HPACK's Huffman code. That becomes a name with one character for each byte.
+//! It is no longer than the original, so this end's table of fields keeps at least what the client's does.
 
 use std::{
     io,
@@ -24,6 +27,11 @@ const PRIORITY: u8 = 0x20;
 /// The field with the name of the server. Most clients write it out; others send its index in HPACK's static table.
 const NAME: &[u8] = b":authority";
 const AUTHORITY: usize = 1;
+/// Huffman codes (RFC 7541, appendix B). `#` is a byte of ones and four more bits; `+0` begins with the same byte.
+const HASH_FIRST_BYTE: u8 = 0xFF;
+const HASH_LAST_BITS: u8 = 0xA;
+const PLUS_ZERO_LAST_BYTE: u8 = 0x60;
+const LETTER_X: u8 = 0xFC;
 
 /// Wraps a client's connection so that its calls may name a list of servers.
 pub fn accept_address_lists(connection: Io) -> Io {
@@ -179,6 +187,18 @@ struct HeaderBlock {
     padding: usize,
     /// Whether the name of the server is a list.
     has_list: bool,
+    coding: Coding,
+}
+
+/// How the value that is being read is written.
+#[derive(Clone, Copy, Default)]
+enum Coding {
+    #[default]
+    Plain,
+    HuffmanStart,
+    /// Its first byte is that of `#`.
+    HuffmanMaybeHash,
+    HuffmanRest,
 }
 
 /// What the next byte of the fields belongs to.
@@ -251,9 +271,9 @@ impl HeaderBlock {
                     FieldState::Name { bytes_read: bytes_read + 1, length, may_be_authority }
                 }
             }
-            // A compressed value cannot be corrected.
             FieldState::ValueLength { is_authority } => {
-                Self::number(*byte, 0x7F, Number::ValueLength { is_authority: is_authority && *byte & 0x80 == 0 })
+                self.coding = if *byte & 0x80 == 0 { Coding::Plain } else { Coding::HuffmanStart };
+                Self::number(*byte, 0x7F, Number::ValueLength { is_authority })
             }
             FieldState::Value { bytes_left, is_authority } => {
                 if is_authority {
@@ -269,10 +289,21 @@ impl HeaderBlock {
     }
 
     fn rewrite(&mut self, byte: &mut u8) {
-        match *byte {
-            b',' => self.has_list = true,
-            b':' | b'[' | b']' if self.has_list => *byte = b'.',
-            _ => {}
+        match self.coding {
+            Coding::Plain => {
+                self.has_list |= matches!(*byte, b',' | b'#');
+                if self.has_list && b"#:/[]".contains(byte) {
+                    *byte = b'.';
+                }
+            }
+            Coding::HuffmanStart if *byte == HASH_FIRST_BYTE => self.coding = Coding::HuffmanMaybeHash,
+            Coding::HuffmanMaybeHash if *byte >> 4 == HASH_LAST_BITS => {
+                *byte = PLUS_ZERO_LAST_BYTE;
+                self.has_list = true;
+                self.coding = Coding::HuffmanRest;
+            }
+            Coding::HuffmanRest if self.has_list => *byte = LETTER_X,
+            _ => self.coding = Coding::HuffmanRest,
         }
     }
 
@@ -344,6 +375,7 @@ mod tests {
         for (list, name) in [
             ("127.0.0.1:7401,127.0.0.1:7402", "127.0.0.1:7401,127.0.0.1.7402"),
             ("[::1]:7401,[::2]:7402", "[::1]:7401,...2..7402"),
+            ("#initially=[http://a:1;b:2]", ".initially=.http...a.1;b.2."),
         ] {
             assert_eq!(name.parse::<http::uri::Authority>().unwrap().as_str(), name);
             assert!(list.parse::<http::uri::Authority>().is_err());
@@ -360,6 +392,17 @@ mod tests {
         };
         assert_eq!(passed(&call("a:1,b:2")), (call("a:1,b.2"), false));
         assert_eq!(passed(&call("a:1")), (call("a:1"), true));
+    }
+
+    #[test]
+    fn a_compressed_name_is_replaced_only_if_it_begins_with_a_hash() {
+        let call = |code: [u8; 3]| {
+            [PREFACE.to_vec(), frame(HEADERS, END_HEADERS, &[&[0x41, 0x83], &code[..]].concat())].concat()
+        };
+        // `#in` becomes `+0X`.
+        assert_eq!(passed(&call([0xFF, 0xA3, 0x55])), (call([0xFF, 0x60, 0xFC]), false));
+        // `[:`, as an IPv6 address begins.
+        assert_eq!(passed(&call([0xFF, 0xDD, 0xCF])), (call([0xFF, 0xDD, 0xCF]), true));
     }
 
     #[test]

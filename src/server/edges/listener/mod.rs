@@ -51,6 +51,9 @@ const HEADER_TIMEOUT: Duration = PING_INTERVAL.saturating_add(PING_TIMEOUT);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The bytes by which HTTP/2 is recognised. Until they have come, none of the library's timers runs.
 const PREFACE_BYTES: u64 = 24;
+/// The requests of an HTTP/2 connection that may wait unread. The library closes a connection with more than one tiny frame for
+/// each 512 bytes of this, and a client of etcd sends one for each of its leases at once.
+const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// The buffers of an HTTP/1.1 connection, and so the longest head of a request.
 const HTTP_1_BUFFER_BYTES: usize = 64 << 10;
 
@@ -108,6 +111,7 @@ fn protocols() -> Builder<TokioExecutor> {
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT)
         .max_concurrent_streams(limits::STREAMS_PER_CONNECTION)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         // The rest of a refused request counts as such an error, and refusals must not close the connection of a busy client.
         .max_local_error_reset_streams(None);
     protocols

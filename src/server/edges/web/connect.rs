@@ -4,10 +4,9 @@
 //! carries its messages in [frames](crate::door::load_limits::frames), and ends with one that holds the error, if there is one.
 //! Requests may be compressed with gzip, which some clients do by default; answers are not.
 
-use std::{io::Read as _, time::Duration};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use flate2::bufread::MultiGzDecoder;
 use futures_util::{StreamExt as _, stream};
 use http::{
     HeaderMap, HeaderValue, Request, Response, StatusCode, Version,
@@ -33,7 +32,10 @@ use crate::{
         frames::{Frame, Frames, next_bytes_in_time},
     },
     execution::blocking,
-    protocol::timeout::{self, Timeout},
+    protocol::{
+        gzip,
+        timeout::{self, Timeout},
+    },
 };
 
 /// Most values in the JSON of a message.
@@ -263,12 +265,10 @@ fn run_by_size<T>(bytes: usize, convert: impl FnOnce() -> T) -> T {
     if bytes > limits::PIECE_BYTES { blocking(convert) } else { convert() }
 }
 
-/// Decompresses all members of a gzip file, but no more than a message may have.
+/// Decompresses a message, unless it is too large.
 fn gunzip(message: &[u8]) -> Result<Bytes, Status> {
-    let mut plain = Vec::new();
-    let read = MultiGzDecoder::new(message).take(limits::HTTP_MESSAGE_BYTES as u64 + 1).read_to_end(&mut plain);
-    let length = read.map_err(|error| Error::invalid("request", "", format!("must be gzip, as it says: {error}")))?;
-    check_request_size(length).map(|()| plain.into())
+    let plain = gzip::gunzip(message, limits::HTTP_MESSAGE_BYTES)?;
+    check_request_size(plain.len()).map(|()| plain)
 }
 
 /// The time in Connect's timeout header.

@@ -124,8 +124,8 @@ impl Edge {
             (&Method::POST, _) => self.translate(request, inner).await?,
             (&Method::OPTIONS, Some(page)) => page.preflight(request.headers()),
             (method, _) => {
-                let rule = "must be POST; this address takes calls like POST /meshstore.v1.Storage/Get. The console, \
-                            /readyz and /metrics are at the node's HTTP address";
+                let rule = "must be POST; this address takes calls like POST /meshstore.v1.Storage/Get. The console \
+                            and all metrics are at the node's HTTP address";
                 let wrong = Error::invalid("method", method.as_str(), rule);
                 let mut answer = refusal(Some(StatusCode::METHOD_NOT_ALLOWED), &wrong.into());
                 answer.headers_mut().insert(ALLOW, HeaderValue::from_static("POST"));

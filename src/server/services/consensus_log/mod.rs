@@ -10,19 +10,23 @@ use std::sync::Arc;
 use meshstore_api::{
     model::{
         consensus_log::{Indexes, LogEntry},
+        features,
         mesh::PageRequest,
     },
     proto::{consensus_log::raft_part, v1},
 };
 use meshstore_domain::{
     consensus_log::{append, application, application_entry, delete, get, list},
-    page_limit,
+    large_deletion, page_limit,
 };
 use meshstore_node::Node;
 use tonic::{Request, Response};
 
 use super::handlers::{self, Answer};
-use crate::door::call::{Call, check_fence};
+use crate::{
+    door::call::{Call, check_fence},
+    execution::blocking,
+};
 
 /// The `ConsensusLog` service.
 pub(super) struct ConsensusLog {
@@ -87,6 +91,13 @@ impl handlers::ConsensusLog for ConsensusLog {
     async fn delete_entries(self: Arc<Self>, request: Request<v1::DeleteEntriesRequest>) -> Answer<v1::WriteResponse> {
         let (call, request) = Call::open(request).await?;
         let v1::DeleteEntriesRequest { attempt, group, first_index: first, last_index: last } = request;
-        call.write(&self.node, attempt, delete(&group, first..=last)?).await
+        let mut write = delete(&group, first..=last)?;
+        if !call.is_in_transaction() && blocking(|| large_deletion::is_needed(&self.node.local_view()?, &write))? {
+            self.node.reach_if_known(features::HISTORY, call.deadline).await;
+            if self.node.has_reached(features::HISTORY) {
+                write.transaction.then.insert(0, large_deletion::RAISE_LIMITS);
+            }
+        }
+        call.write(&self.node, attempt, write).await
     }
 }

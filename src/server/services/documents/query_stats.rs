@@ -258,6 +258,10 @@ impl Source for ReportingView {
         Source::committed(&self.view)
     }
 
+    fn present(&self) -> Option<&View> {
+        self.view.present()
+    }
+
     fn searched(&self, collection: &str, plan: &Explanation) {
         // A search may be repeated on another thread, or because of a conflict. The last report counts.
         *self.sink.lock() = Some((collection.into(), plan.clone()));

@@ -87,6 +87,15 @@ impl AuditedRequest for wire::DeleteRangeRequest {
     }
 }
 
+impl AuditedRequest for wire::ImportRequest {
+    type Response = wire::Done;
+    const OPERATION: &'static str = "etcd-import";
+
+    fn key(&self) -> &[u8] {
+        self.kvs.first().map_or(&[], |first| &first.key)
+    }
+}
+
 impl AuditedRequest for TxnRequest {
     type Response = wire::TxnResponse;
     const OPERATION: &'static str = "etcd-txn";

@@ -1,11 +1,12 @@
 //! etcd's services `Cluster` and `Maintenance`. A member's id is the id of its node.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use meshstore_api::{Error, Result};
+use meshstore_domain::kv::raw;
 use meshstore_etcd::{
-    VERSION,
-    errors::{BAD_MEMBER_URLS, BAD_TRANSFEREE, MEMBER_NOT_FOUND, NOT_A_LEARNER, PEER_URLS_EXIST},
+    CLUSTER_VERSION, NAMESPACE, VERSION,
+    errors::{BAD_MEMBER_URLS, BAD_TRANSFEREE, LEARNER_NOT_READY, MEMBER_NOT_FOUND, NOT_A_LEARNER, PEER_URLS_EXIST},
     wire::{
         AlarmMember, AlarmType, Member, MembersResponse,
         alarm_request::AlarmAction,
@@ -49,7 +50,7 @@ impl Etcd {
     ) -> Answer<MembersResponse> {
         let (call, wire::MemberListRequest { linearizable }) = Call::open(request).await?;
         self.view(&call, !linearizable).await?;
-        Ok(Response::new(self.members()))
+        Ok(Response::new(self.members()?))
     }
 
     pub(super) async fn member_add(
@@ -58,12 +59,15 @@ impl Etcd {
     ) -> Answer<wire::MemberAddResponse> {
         let (call, wire::MemberAddRequest { peer_ur_ls, is_learner }) = Call::open(request).await?;
         let address = peer_address(&peer_ur_ls)?;
-        if self.members().members.iter().any(|member| member.peer_ur_ls == peer_ur_ls) {
+        if self.members()?.members.iter().any(|member| member.peer_ur_ls == peer_ur_ls) {
             return Err(Error::from(PEER_URLS_EXIST).into());
         }
-        let id = self.node.id_at(address).await?;
-        self.node.add_member(change_context(call), id, address, is_learner).await?;
-        let MembersResponse { header, members } = self.members();
+        let context = change_context(call);
+        let id = match self.node.id_at(address).await {
+            Ok(id) => self.node.add_member(context, id, address, is_learner).await.map(|()| id)?,
+            Err(_) => self.node.announce_member(context, address, is_learner).await?,
+        };
+        let MembersResponse { header, members } = self.members()?;
         let listed = members.iter().find(|member| member.id == id).cloned();
         let member = listed.unwrap_or(Member { id, peer_ur_ls, is_learner, ..Member::default() });
         Ok(Response::new(wire::MemberAddResponse { header, member: Some(member), members }))
@@ -74,9 +78,9 @@ impl Etcd {
         request: Request<wire::MemberRequest>,
     ) -> Answer<MembersResponse> {
         let (call, wire::MemberRequest { id }) = Call::open(request).await?;
-        self.member(id).ok_or(Error::from(MEMBER_NOT_FOUND))?;
+        self.member(id)?.ok_or(Error::from(MEMBER_NOT_FOUND))?;
         self.node.remove_member(change_context(call), id).await?;
-        Ok(Response::new(self.members()))
+        Ok(Response::new(self.members()?))
     }
 
     pub(super) async fn member_update(
@@ -86,7 +90,7 @@ impl Etcd {
         let (call, wire::MemberUpdateRequest { id, peer_ur_ls }) = Call::open(request).await?;
         let to = NewAddresses { peer: Some(peer_address(&peer_ur_ls)?.into()), client: None };
         self.node.update_member(change_context(call), id, to).await?;
-        Ok(Response::new(self.members()))
+        Ok(Response::new(self.members()?))
     }
 
     pub(super) async fn member_promote(
@@ -94,16 +98,20 @@ impl Etcd {
         request: Request<wire::MemberRequest>,
     ) -> Answer<MembersResponse> {
         let (call, wire::MemberRequest { id }) = Call::open(request).await?;
-        if !self.member(id).ok_or(Error::from(MEMBER_NOT_FOUND))?.is_learner {
+        let member = self.member(id)?.ok_or(Error::from(MEMBER_NOT_FOUND))?;
+        if !member.is_learner {
             return Err(Error::from(NOT_A_LEARNER).into());
         }
+        if member.client_ur_ls.is_empty() {
+            return Err(Error::from(LEARNER_NOT_READY).into());
+        }
         self.node.promote_member(change_context(call), id).await?;
-        Ok(Response::new(self.members()))
+        Ok(Response::new(self.members()?))
     }
 
     pub(super) async fn move_leader(self: Arc<Self>, request: Request<wire::MoveLeaderRequest>) -> Answer<wire::Done> {
         let (call, wire::MoveLeaderRequest { target_id }) = Call::open(request).await?;
-        self.member(target_id).filter(|member| !member.is_learner).ok_or(Error::from(BAD_TRANSFEREE))?;
+        self.member(target_id)?.filter(|member| !member.is_learner).ok_or(Error::from(BAD_TRANSFEREE))?;
         self.node.transfer_leadership(change_context(call), target_id).await?;
         // etcd sends no header here, or for `Defragment`.
         Ok(Response::new(wire::Done::default()))
@@ -135,6 +143,9 @@ impl Etcd {
             errors: alarms(&status).map(|(_, why)| why.clone()).collect(),
             db_size_in_use: bytes,
             is_learner: status.role == "learner",
+            storage_version: CLUSTER_VERSION.into(),
+            db_size_quota: blocking(|| self.quota()).try_into().unwrap_or(i64::MAX),
+            downgrade_info: Some(wire::DowngradeInfo::default()),
         }))
     }
 
@@ -143,20 +154,31 @@ impl Etcd {
         Ok(Response::new(wire::Done::default()))
     }
 
-    fn member(&self, id: u64) -> Option<Member> {
-        self.members().members.into_iter().find(|member| member.id == id)
+    /// The limit of the namespace in bytes; 0 if it has none.
+    fn quota(&self) -> u64 {
+        let scope = self.node.local_view().and_then(|view| raw::scope(&view, NAMESPACE)).unwrap_or_default();
+        let (_, found) = self.node.scopes(scope.as_slice());
+        found.into_iter().flatten().next().map_or(0, |scope| scope.settings.max_bytes)
     }
 
-    fn members(&self) -> MembersResponse {
+    fn member(&self, id: u64) -> Result<Option<Member>> {
+        Ok(self.members()?.members.into_iter().find(|member| member.id == id))
+    }
+
+    /// As in etcd, a member that has not started has no name.
+    fn members(&self) -> Result<MembersResponse> {
+        let pending = self.node.pending_members()?;
         let Status { members, revision, .. } = blocking(|| self.node.status(false));
+        let by_id: BTreeMap<_, _> = pending.into_iter().chain(members).map(|member| (member.node_id, member)).collect();
         let urls = |address| vec![format!("{}://{address}", if self.state.has_tls { "https" } else { "http" })];
-        let member = |MemberStatus { node_id, client_address, peer_address, voter, .. }| Member {
-            id: node_id,
-            name: format!("node-{node_id}"),
-            peer_ur_ls: urls(peer_address),
-            client_ur_ls: urls(client_address),
-            is_learner: !voter,
+        let member = |MemberStatus { node_id, client_address, peer_address, voter, .. }| {
+            let announced =
+                Member { id: node_id, peer_ur_ls: urls(peer_address), is_learner: !voter, ..Member::default() };
+            match client_address.is_empty() {
+                true => announced,
+                false => Member { name: format!("node-{node_id}"), client_ur_ls: urls(client_address), ..announced },
+            }
         };
-        MembersResponse { header: self.header(revision), members: members.into_iter().map(member).collect() }
+        Ok(MembersResponse { header: self.header(revision), members: by_id.into_values().map(member).collect() })
     }
 }

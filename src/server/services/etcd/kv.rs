@@ -1,11 +1,19 @@
 //! etcd's service `KV`, and the hash of its keys.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use meshstore_api::Error;
-use meshstore_core::View;
+use meshstore_api::{
+    Error,
+    model::{
+        document::Permission,
+        features,
+        policy::{Resource, Rule, Surface},
+    },
+};
+use meshstore_core::{View, history::EPOCH_GAP};
 use meshstore_etcd::{
-    history,
+    errors::TIMED_OUT,
+    history, import,
     keys::Keys,
     range,
     wire::{
@@ -17,15 +25,19 @@ use tonic::{Request, Response};
 use super::{Etcd, transaction::WatchHistory};
 use crate::{
     door::call::Call,
-    execution::{Decision, DependsOn, blocking},
+    execution::{Decision, DependsOn, blocking, change},
     services::handlers::Answer,
 };
 
+/// How often a physical compaction checks whether the changes are dropped.
+const TRIM_POLL: Duration = Duration::from_millis(100);
+
 impl Etcd {
     pub(super) async fn range(self: Arc<Self>, request: Request<wire::RangeRequest>) -> Answer<wire::RangeResponse> {
+        let in_chunks = request.extensions().get().copied();
         let (call, request) = Call::open(request).await?;
         range::check(&request)?;
-        Ok(Response::new(self.read_range(&call, &request).await?))
+        Ok(Response::new(self.read_range(&call, &request, in_chunks).await?))
     }
 
     pub(super) async fn put(self: Arc<Self>, request: Request<wire::PutRequest>) -> Answer<wire::PutResponse> {
@@ -52,9 +64,31 @@ impl Etcd {
     }
 
     pub(super) async fn compact(self: Arc<Self>, request: Request<wire::CompactionRequest>) -> Answer<wire::Done> {
-        let (call, wire::CompactionRequest { revision, .. }) = Call::open(request).await?;
+        let (call, wire::CompactionRequest { revision, physical }) = Call::open(request).await?;
+        let deadline = call.deadline;
         let decide = |view: &View| Ok(Decision { write: Some(history::compact(view, revision)?), found: () });
         let done = self.change(call.caller(None)?, DependsOn::View, decide).await?;
+        let is_unfinished =
+            || history::stores_changes_before(&self.node.local_view_until(deadline)?, revision.cast_unsigned());
+        // The compaction is made, so an error must not look as if the call could be repeated.
+        while physical && blocking(is_unfinished).map_err(|_| Error::from(TIMED_OUT))? {
+            tokio::time::sleep(TRIM_POLL).await;
+        }
+        Ok(Response::new(wire::Done { header: self.header(done.revision) }))
+    }
+
+    pub(super) async fn import(self: Arc<Self>, request: Request<wire::ImportRequest>) -> Answer<wire::Done> {
+        let (mut call, request) = Call::open(request).await?;
+        // Such a jump looks like a restore to all clients of the cluster, and ends their watches.
+        if request.revision.cast_unsigned().saturating_sub(self.node.revision()) >= EPOCH_GAP / 2 {
+            call.require(Rule { permission: Permission::Admin, resource: Resource::all(Surface::Cluster) }).await?;
+        }
+        self.node.require(features::HISTORY, call.deadline).await?;
+        // The guards of other transactions would not notice a write with an old revision.
+        let _exclusive = self.write_alone(call.deadline).await?;
+        let principal = call.principal.clone();
+        let decide = |view: &View| Ok(Decision { write: import::decide(view, &principal, &request)?, found: () });
+        let done = change(self.node.as_ref(), call.caller(None)?, decide).await?;
         Ok(Response::new(wire::Done { header: self.header(done.revision) }))
     }
 
@@ -64,6 +98,8 @@ impl Etcd {
         let hash = blocking(|| range::hash(Keys::new(&view)?, &WatchHistory(&self.node), revision))?;
         let compact_revision =
             Some(history::compacted(&view)?).filter(|revision| *revision > 0).map_or(-1, u64::cast_signed);
-        Ok(Response::new(wire::HashKvResponse { header: self.header(view.revision()), hash, compact_revision }))
+        let hash_revision = if revision > 0 { revision } else { view.revision().cast_signed() };
+        let header = self.header(view.revision());
+        Ok(Response::new(wire::HashKvResponse { header, hash, compact_revision, hash_revision }))
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use meshstore_api::{
     Error, Result, limits,
-    model::{mesh::PageRequest, policy::Surface},
+    model::{features, mesh::PageRequest, policy::Surface},
 };
 use meshstore_core::View;
 use meshstore_domain::{kv::raw, lease};
@@ -36,14 +36,16 @@ impl Etcd {
     ) -> Answer<wire::LeaseGrantResponse> {
         let (call, wire::LeaseGrantRequest { ttl, id }) = Call::open(request).await?;
         let ttl = ttl.max(MIN_TTL_S);
-        if ttl > seconds(limits::LEASE_TTL_MAX_MS) {
+        if ttl.cast_unsigned() > limits::ETCD_LEASE_TTL_MAX_S {
             return Err(Error::from(TTL_TOO_LARGE).into());
         }
-        let id = Some(id.cast_unsigned()).filter(|id| *id != 0);
-        let random = || self.node.id_parts().1;
-        let granted =
-            operations::grant(self.node.as_ref(), call.caller(None)?, id, random, ttl.cast_unsigned() * 1_000);
-        let (revision, id) = granted.await?;
+        self.node.require(features::LEASES, call.deadline).await?;
+        let is_explicit_id = id != 0;
+        let id = if is_explicit_id { id.cast_unsigned() } else { lease::generate_id(self.node.id_parts().1) };
+        let principal = call.principal.clone();
+        let create =
+            |view: &View| lease::create_for_any_time(view, &principal, id, is_explicit_id, ttl.cast_unsigned() * 1_000);
+        let revision = call.change(&self.node, None, create).await?.into_inner().revision;
         Ok(Response::new(wire::LeaseGrantResponse { header: self.header(revision), id: id.cast_signed(), ttl }))
     }
 
@@ -82,8 +84,8 @@ impl Etcd {
         let header = self.header(view.revision());
         let mut answer = wire::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
         if let Some(found) = lease::find(&view, id.cast_unsigned(), self.node.log_time_ms())? {
-            if let Some(permit) = call.permit.filter(|permit| !permit.is_of(&found.principal)) {
-                permit.check_lease(found.id, &found.principal)?;
+            if let Some(permit) = call.permit {
+                permit.check_lease_in(&view, found.id, &found.principal)?;
             }
             answer.ttl = seconds(found.remaining_ms);
             answer.granted_ttl = seconds(found.ttl_ms);

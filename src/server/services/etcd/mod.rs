@@ -5,14 +5,17 @@
 //! expect: it gives errors their codes and texts, waits for a leader, speaks JSON, and builds locks and elections from the other
 //! calls.
 //!
-//! A caller needs the permissions for the namespace `etcd`, and for leases and the cluster those that our own calls need.
+//! A caller needs the permissions for the keys that it names, and for leases and the cluster those that our own calls need.
 
 mod audited;
+mod auth;
 mod cluster;
-mod transaction;
-
 mod kv;
 mod lease;
+mod passwords;
+mod range_stream;
+mod snapshot;
+mod transaction;
 mod watch;
 
 use std::{
@@ -23,20 +26,23 @@ use std::{
     time::Duration,
 };
 
-use meshstore_api::model::{
-    document::Permission::{self, Read, Write},
-    policy::{Resource, Rule, Surface},
-};
+use meshstore_api::model::policy::{KeyRange, Resource, Rule, Surface};
 use meshstore_etcd::{
-    FIRST_REVISION, NAMESPACE, txn,
+    FIRST_REVISION,
+    auth::{any_user_rule, read_rule, txn_rules, write_rules},
+    counts::Counts,
     wire::{self, ResponseHeader, path},
 };
 use meshstore_node::Node;
-use meshstore_platform::{config::Config, security::Access};
+use meshstore_platform::{
+    config::{self, Config},
+    security::Access,
+};
 use tokio::sync::RwLock;
 use tonic::Streaming;
 
-use super::handlers::Handlers;
+pub(crate) use self::range_stream::{InChunks, RANGE_BYTES};
+use super::{handlers::Handlers, slow_hashes::SlowHashes};
 use crate::door::{audit::Auditor, required_permissions::RequiredPermissions};
 
 /// How long a read or a watch waits for this node to apply what it has acknowledged: several heartbeats.
@@ -50,6 +56,9 @@ pub struct EtcdState {
     /// The highest revision that the edge has given to a client. The answer to a forwarded write may come before this node has
     /// applied it, but a member of etcd never shows less than it has acknowledged.
     acknowledged: Arc<AtomicU64>,
+    counts: Counts,
+    slow_hashes: SlowHashes,
+    pub(crate) settings: config::Etcd,
     has_tls: bool,
     /// Whether the audit trail records calls on etcd's keys.
     pub(super) is_audited: bool,
@@ -58,7 +67,7 @@ pub struct EtcdState {
 impl EtcdState {
     /// For a node with this configuration.
     pub fn new(config: &Config) -> Self {
-        Self { has_tls: config.tls.is_some(), is_audited: config.audits_etcd, ..Self::default() }
+        Self { settings: config.etcd, has_tls: config.tls.is_some(), is_audited: config.audits_etcd, ..Self::default() }
     }
 
     fn acknowledged(&self) -> u64 {
@@ -70,11 +79,15 @@ impl EtcdState {
     }
 
     /// Waits until the node has applied what it has acknowledged, but only a moment: a node that is cut off answers anyway.
-    async fn catch_up(&self, node: &Node) {
-        let acknowledged = self.acknowledged();
-        if acknowledged > node.revision().max(FIRST_REVISION) {
-            let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, node.changed_since(acknowledged - 1)).await;
-        }
+    pub(crate) async fn catch_up(&self, node: &Node) {
+        catch_up_to(node, self.acknowledged()).await;
+    }
+}
+
+/// Waits a moment for the node to apply a revision.
+pub(crate) async fn catch_up_to(node: &Node, revision: u64) {
+    if revision > node.revision().max(FIRST_REVISION) {
+        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, node.changed_since(revision - 1)).await;
     }
 }
 
@@ -89,6 +102,8 @@ struct Etcd {
 pub(super) fn register(handlers: &mut Handlers, node: Arc<Node>, auditor: Auditor, state: EtcdState) {
     let etcd = &Arc::new(Etcd { node, auditor, state });
     handlers.unary(path::RANGE, etcd, |etcd, request| etcd.audited(request, Etcd::range));
+    handlers.download(path::RANGE_STREAM, etcd, Etcd::range_stream);
+    handlers.unary(path::IMPORT, etcd, |etcd, request| etcd.audited(request, Etcd::import));
     handlers.unary(path::PUT, etcd, |etcd, request| etcd.audited(request, Etcd::put));
     handlers.unary(path::DELETE_RANGE, etcd, |etcd, request| etcd.audited(request, Etcd::delete_range));
     handlers.unary(path::TXN, etcd, |etcd, request| etcd.audited(request, Etcd::txn));
@@ -106,12 +121,29 @@ pub(super) fn register(handlers: &mut Handlers, node: Arc<Node>, auditor: Audito
     handlers.unary(path::MEMBER_UPDATE, etcd, Etcd::member_update);
     handlers.unary(path::MEMBER_PROMOTE, etcd, Etcd::member_promote);
     handlers.unary(path::MOVE_LEADER, etcd, Etcd::move_leader);
+    handlers.download(path::SNAPSHOT, etcd, Etcd::snapshot);
     handlers.unary(path::ALARM, etcd, Etcd::alarm);
     handlers.unary(path::STATUS, etcd, Etcd::status);
     handlers.unary(path::DEFRAGMENT, etcd, Etcd::defragment);
     // `Hash` is `HashKV` without a revision in its request and its answer.
     handlers.unary(path::HASH, etcd, Etcd::hash);
     handlers.unary(path::HASH_KV, etcd, Etcd::hash);
+    handlers.unary(path::AUTH_STATUS, etcd, Etcd::auth_status);
+    handlers.unary(path::AUTH_DISABLE, etcd, Etcd::auth_disable);
+    handlers.unary(path::AUTH_ENABLE, etcd, Etcd::auth_enable);
+    handlers.unary(path::USER_ADD, etcd, Etcd::user_add);
+    handlers.unary(path::USER_GET, etcd, Etcd::user_get);
+    handlers.unary(path::USER_LIST, etcd, Etcd::user_list);
+    handlers.unary(path::USER_DELETE, etcd, Etcd::user_delete);
+    handlers.unary(path::USER_CHANGE_PASSWORD, etcd, Etcd::user_change_password);
+    handlers.unary(path::USER_GRANT_ROLE, etcd, Etcd::user_grant_role);
+    handlers.unary(path::USER_REVOKE_ROLE, etcd, Etcd::user_revoke_role);
+    handlers.unary(path::ROLE_ADD, etcd, Etcd::role_add);
+    handlers.unary(path::ROLE_GET, etcd, Etcd::role_get);
+    handlers.unary(path::ROLE_LIST, etcd, Etcd::role_list);
+    handlers.unary(path::ROLE_DELETE, etcd, Etcd::role_delete);
+    handlers.unary(path::ROLE_GRANT_PERMISSION, etcd, Etcd::role_grant_permission);
+    handlers.unary(path::ROLE_REVOKE_PERMISSION, etcd, Etcd::role_revoke_permission);
 }
 
 /// The header of an answer that shows a revision.
@@ -131,20 +163,24 @@ impl Etcd {
     }
 }
 
-fn keys_rule(permission: Permission) -> Rule {
-    Rule { permission, resource: Resource::one(Surface::Namespaces, NAMESPACE) }
+/// The rules for a call that names no keys.
+fn declared_rules(access: Access) -> Vec<Rule> {
+    match access {
+        Access::Of(permission, Surface::Namespaces) => {
+            vec![Rule { permission, resource: Resource::etcd_keys(KeyRange::all()) }]
+        }
+        Access::Of(permission, surface) => vec![any_user_rule(), Rule { permission, resource: Resource::all(surface) }],
+        Access::Known | Access::Each(_) | Access::Peer => vec![],
+    }
 }
 
 /// These calls have no sessions, so they need no hash of the request.
 macro_rules! needs {
-    ($($request:ty),*) => {$(
-        impl RequiredPermissions for $request {
-            fn required_rules(&self, access: Access) -> Vec<Rule> {
-                match access {
-                    Access::Of(permission, Surface::Namespaces) => vec![keys_rule(permission)],
-                    Access::Of(permission, surface) => vec![Rule { permission, resource: Resource::all(surface) }],
-                    Access::Known | Access::Each(_) | Access::Peer => vec![],
-                }
+    (|$request:ident, $access:ident| $rules:expr; $($kind:ty),*) => {$(
+        impl RequiredPermissions for $kind {
+            fn required_rules(&self, $access: Access) -> Vec<Rule> {
+                let $request = self;
+                $rules
             }
 
             fn request_hash(&self) -> Option<u64> {
@@ -154,17 +190,15 @@ macro_rules! needs {
     )*};
 }
 
-needs!(wire::RangeRequest, wire::PutRequest, wire::DeleteRangeRequest, wire::CompactionRequest, wire::HashKvRequest);
-needs!(wire::LeaseGrantRequest, wire::LeaseRevokeRequest, wire::LeaseKeepAliveRequest, wire::LeaseTimeToLiveRequest);
-needs!(wire::MemberAddRequest, wire::MemberRequest, wire::MemberUpdateRequest, wire::MemberListRequest);
-needs!(wire::MoveLeaderRequest, wire::Empty, Streaming<wire::WatchRequest>);
-
-impl RequiredPermissions for wire::TxnRequest {
-    fn required_rules(&self, _: Access) -> Vec<Rule> {
-        vec![keys_rule(if txn::writes(self) { Write } else { Read })]
-    }
-
-    fn request_hash(&self) -> Option<u64> {
-        None
-    }
+needs!(|range, _access| vec![read_rule(&range.key, &range.range_end)]; wire::RangeRequest);
+needs!(|put, _access| write_rules(&put.key, &[], put.prev_kv); wire::PutRequest);
+needs!(|delete, _access| write_rules(&delete.key, &delete.range_end, delete.prev_kv); wire::DeleteRangeRequest);
+needs!(|txn, _access| txn_rules(txn); wire::TxnRequest);
+// Each watch is checked when it is created.
+needs!(|_requests, _access| vec![any_user_rule()]; Streaming<wire::WatchRequest>);
+needs! {
+    |_request, access| declared_rules(access);
+    wire::CompactionRequest, wire::HashKvRequest, wire::ImportRequest, wire::MoveLeaderRequest, wire::Empty,
+    wire::LeaseGrantRequest, wire::LeaseRevokeRequest, wire::LeaseKeepAliveRequest, wire::LeaseTimeToLiveRequest,
+    wire::MemberAddRequest, wire::MemberRequest, wire::MemberUpdateRequest, wire::MemberListRequest
 }

@@ -7,8 +7,9 @@ use meshstore_api::{
     model::{ReadMode, ScopeId, features},
 };
 use meshstore_core::{Commit, View};
-use meshstore_domain::lease;
+use meshstore_domain::{kv::raw, lease};
 use meshstore_etcd::{
+    NAMESPACE, chunks,
     history::History,
     keys::Keys,
     range::{
@@ -21,8 +22,9 @@ use meshstore_etcd::{
 };
 use meshstore_node::Node;
 use prost::Message as _;
+use tokio::{sync::RwLockWriteGuard, time::Instant};
 
-use super::Etcd;
+use super::{Etcd, InChunks};
 use crate::{
     door::{call::Call, load_limits::Part},
     execution::{Caller, Decision, DependsOn, Done, blocking, change_depending},
@@ -32,22 +34,38 @@ use crate::{
 const SHARED_DECISIONS: usize = 2;
 
 /// The size of a range is not known before it is read. It is read with room for each of these sizes in turn.
-const RANGE_BUDGETS: [usize; 3] = [2 << 20, 16 << 20, limits::ETCD_RANGE_BYTES];
+const RANGE_BUDGETS: [usize; 3] = [2 << 20, WHOLE_RANGE_BYTES, limits::ETCD_RANGE_BYTES];
+/// A larger answer is sent in chunks if it can be. These are read twice, and an error among them has no status.
+const WHOLE_RANGE_BYTES: usize = 16 << 20;
 
 /// Bytes of memory for each encoded byte of a response that is being built: short keys are mostly struct.
 const MEMORY_FACTOR: usize = 3;
+/// About what each node holds for a small key while it applies its deletion. Apply cannot refuse for lack of memory, so the call must.
+const DELETED_KEY_BYTES: usize = 2 << 10;
 
 impl Etcd {
-    pub(super) async fn read_range(&self, call: &Call, request: &wire::RangeRequest) -> Result<wire::RangeResponse> {
-        let max = limits::ETCD_RANGE_BYTES.min(call.memory.max_bytes() / (MEMORY_FACTOR + 1));
+    pub(super) async fn read_range(
+        &self,
+        call: &Call,
+        request: &wire::RangeRequest,
+        in_chunks: Option<InChunks>,
+    ) -> Result<wire::RangeResponse> {
+        let max = max_answer_bytes(call);
         let mut budgets = RANGE_BUDGETS.into_iter().filter(|bytes| *bytes < max);
         let mut view = self.view(call, request.serializable).await?;
         let mut bytes = budgets.next().unwrap_or(max);
         call.reserve_answer(MEMORY_FACTOR * bytes).await?;
         loop {
             let mut budget = ResponseBudget::new(bytes);
-            let read = || range::read(&mut Keys::new(&view)?, &WatchHistory(&self.node), request, &mut budget);
+            let read = || match !request.range_end.is_empty() && chunks::serve(&view, request)? {
+                true => self.chunks(&view, request.clone())?.join(&view, &mut budget),
+                false => range::read(&mut Keys::new(&view)?, &WatchHistory(&self.node), request, &mut budget),
+            };
             let answer = run_by_size(reads_one_current_key(request), read);
+            let is_large = budget.was_too_small() && bytes >= WHOLE_RANGE_BYTES.min(max);
+            if is_large && in_chunks.is_some() && chunks::serve(&view, request)? {
+                return Ok(wire::RangeResponse::default());
+            }
             if !budget.was_too_small() || bytes == max {
                 return Ok(wire::RangeResponse { header: self.header(view.revision()), ..answer? });
             }
@@ -113,12 +131,23 @@ impl Etcd {
             call.reserve_answer(limits::MANY_BYTES).await?;
         }
         let memory = call.memory.clone();
+        let max = max_answer_bytes(&call);
         let decide = |view: &View| {
-            let (write, found) =
-                run_by_size(is_small, || txn::decide(view, &WatchHistory(&self.node), &principal, txn))?;
-            // The answer is held until the write is acknowledged. Nothing is proposed yet, so it can still be refused.
-            memory.reserve(Part::Answer, MEMORY_FACTOR * found.encoded_len())?;
-            Ok(Decision { write, found })
+            let mut bytes = limits::MANY_BYTES;
+            // Nothing is proposed yet, so a transaction for whose answer there is no memory can still be refused.
+            loop {
+                let mut budget = ResponseBudget::new(bytes);
+                let evaluate = || txn::decide_within(view, &WatchHistory(&self.node), &principal, txn, &mut budget);
+                let decided = run_by_size(is_small && bytes == limits::MANY_BYTES, evaluate);
+                if !budget.was_too_small() || bytes >= max {
+                    let (write, found) = decided?;
+                    let deletion_bytes = DELETED_KEY_BYTES * deleted_keys(&found);
+                    memory.reserve(Part::Answer, MEMORY_FACTOR * found.encoded_len() + deletion_bytes)?;
+                    return Ok(Decision { write, found });
+                }
+                bytes = max.min(4 * bytes);
+                memory.reserve(Part::Answer, MEMORY_FACTOR * bytes)?;
+            }
         };
         let (revision, mut answer) = if txn::writes(txn) {
             let Done { revision, found, .. } = self.change(call.caller(None)?, DependsOn::View, decide).await?;
@@ -141,8 +170,9 @@ impl Etcd {
     ) -> Result<Done<T>> {
         let node = self.node.as_ref();
         let deadline = caller.deadline;
-        node.require(features::ETCD, deadline).await?;
-        let conflict = || Error::Conflict("what the request reads".into());
+        if !node.has_reached(features::HISTORY) {
+            Box::pin(self.raise_feature_level(deadline)).await?;
+        }
         let decisions = AtomicUsize::new(0);
         let decide_limited = |view: &View| match decisions.fetch_add(1, Relaxed) {
             ..SHARED_DECISIONS => decide(view),
@@ -153,10 +183,44 @@ impl Etcd {
             Err(Error::Conflict(_)) => drop(shared),
             done => return done,
         }
-        let _exclusive =
-            tokio::time::timeout_at(deadline, self.state.write_lock.write()).await.map_err(|_| conflict())?;
+        let _exclusive = self.write_alone(deadline).await?;
         Box::pin(change_depending(node, caller, depends_on, &decide)).await
     }
+
+    /// A cluster that has served etcd's API under an older program can still go back to it. So it gets a history only when the
+    /// operator finishes the upgrade.
+    async fn raise_feature_level(&self, deadline: Instant) -> Result<()> {
+        let node = &self.node;
+        let is_first_use = !node.has_reached(features::ETCD) || raw::scope(&node.local_view()?, NAMESPACE)?.is_none();
+        node.require(features::ETCD, deadline).await?;
+        if is_first_use {
+            node.reach_if_known(features::HISTORY, deadline).await;
+        }
+        Ok(())
+    }
+
+    /// Waits for the writes that are under way, and holds back the next ones.
+    pub(super) async fn write_alone(&self, deadline: Instant) -> Result<RwLockWriteGuard<'_, ()>> {
+        tokio::time::timeout_at(deadline, self.state.write_lock.write()).await.map_err(|_| conflict())
+    }
+}
+
+/// The size of the largest answer that is built whole.
+fn max_answer_bytes(call: &Call) -> usize {
+    limits::ETCD_RANGE_BYTES.min(call.memory.max_bytes() / (MEMORY_FACTOR + 1))
+}
+
+fn deleted_keys(txn: &TxnResponse) -> usize {
+    let of_part = |part: &wire::ResponseOp| match &part.response {
+        Some(response_op::Response::ResponseDeleteRange(range)) => range.deleted.try_into().unwrap_or_default(),
+        Some(response_op::Response::ResponseTxn(nested)) => deleted_keys(nested),
+        _ => 0,
+    };
+    txn.responses.iter().map(of_part).sum()
+}
+
+fn conflict() -> Error {
+    Error::Conflict("what the request reads".into())
 }
 
 /// Runs small work inline, and large work so that it does not hold up the other calls of its thread.

@@ -1,7 +1,7 @@
 //! etcd's service `Watch`: a stream with many watches, fed from the changes that the node keeps.
 //!
-//! The next commit is looked at only when all messages for the last one were taken. So a slow reader costs no memory: once the
-//! node has dropped what a watch has not seen, the watch ends as "compacted". The caller's permission is checked before each message.
+//! The next commit is looked at only when all messages for the last one were taken. So a slow reader costs no memory: what is no
+//! longer in memory is read from the history on disk. The caller's permission is checked before each message.
 //!
 //! A stream is woken only by changes of the keys that it watches, so its position may be far behind what the node keeps. The node
 //! vouches for that time only for these keys. So the watches are moved forward before the stream follows any other.
@@ -18,21 +18,25 @@ use meshstore_api::{Error, Result, model::ScopeId};
 use meshstore_core::View;
 use meshstore_domain::kv::raw;
 use meshstore_etcd::{
-    FIRST_REVISION, NAMESPACE, errors, history,
-    watch::{WATCH_BYTES, Watches, interest_of},
+    FIRST_REVISION, NAMESPACE,
+    auth::read_rule,
+    errors::{self, PERMISSION_DENIED},
+    history,
+    watch::{Watches, bytes_of, interest_of},
     wire::{ResponseHeader, WatchRequest, WatchResponse, watch_request::RequestUnion},
 };
 use meshstore_node::{Group, NextChanges, Node, Watcher};
 use tokio::{task::coop::consume_budget, time::Instant};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Etcd, EtcdState, header, transaction::WatchHistory};
+use super::{CATCH_UP_TIMEOUT, Etcd, EtcdState, header, transaction::WatchHistory};
 use crate::{
     door::{
         call::Call,
         load_limits::{Memory, Part},
         principal_of,
     },
+    execution::blocking,
     services::{handlers::Answer, watch::Reader},
 };
 
@@ -40,6 +44,8 @@ use crate::{
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a stream checks whether the node has reached the revision of a progress request, or of the creation of a watch.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The reason with which etcd refuses a watch of keys that the caller may not read.
+const DENIED: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
 
 impl Etcd {
     pub(super) async fn watch(
@@ -56,6 +62,7 @@ impl Etcd {
             watcher,
             followed_scope: None,
             searched_until: 0,
+            authorised_at: 0,
             node: Arc::clone(&self.node),
             state: self.state.clone(),
             empty_view: self.node.empty_view(),
@@ -97,6 +104,8 @@ struct WatchStream {
     /// A view without records, to which faults are reported.
     empty_view: View,
     reader: Reader,
+    /// The revision of the permissions at which all watches were last checked.
+    authorised_at: u64,
     requests: BoxStream<'static, Result<WatchRequest, Status>>,
     watches: Watches,
     memory: Memory,
@@ -117,7 +126,7 @@ impl WatchStream {
         let to_status = |error: Error| errors::status(&error);
         loop {
             if let Some(message) = self.watches.outbox.pop_front() {
-                self.reader.reauthorise().map_err(to_status)?;
+                self.reauthorise().map_err(to_status)?;
                 let header =
                     message.header.map(|own| ResponseHeader { revision: own.revision, ..header(&self.node, 0) });
                 return Ok(WatchResponse { header, ..message });
@@ -143,7 +152,29 @@ impl WatchStream {
         }
     }
 
+    /// Checks that the caller may still see the keys of all its watches.
+    fn reauthorise(&mut self) -> Result<()> {
+        self.reader.reauthorise()?;
+        let revision = self.node.security_revision();
+        if std::mem::replace(&mut self.authorised_at, revision) != revision
+            && let Some(permit) = &self.reader.permit
+            && !self.watches.rules().all(|rule| permit.allows(&rule))
+        {
+            return Err(PERMISSION_DENIED.into());
+        }
+        Ok(())
+    }
+
     async fn handle_request(&mut self, request: RequestUnion) -> Result<()> {
+        if let RequestUnion::CreateRequest(create) = &request
+            && let Some(permit) = self.reader.permit.clone()
+            && let Err(error) =
+                permit.and(read_rule(&create.key, &create.range_end), Instant::now() + CATCH_UP_TIMEOUT).await
+        {
+            let Error::PermissionDenied(_) = error else { return Err(error) };
+            self.watches.refuse(DENIED, self.node.revision());
+            return Ok(());
+        }
         if matches!(&request, RequestUnion::CreateRequest(create) if create.start_revision > 0) {
             // A compaction that this node has acknowledged may have removed the start.
             self.state.catch_up(&self.node).await;
@@ -151,11 +182,11 @@ impl WatchStream {
         let revision = self.node.revision().max(self.state.acknowledged()).max(FIRST_REVISION);
         match request {
             RequestUnion::CreateRequest(create) => {
-                if let Err(refusal) = self.memory.reserve(Part::State, self.reserved_bytes + WATCH_BYTES) {
+                if let Err(refusal) = self.memory.reserve(Part::State, self.reserved_bytes + bytes_of(&create)) {
                     self.watches.refuse(&refusal.to_string(), revision);
                     return Ok(());
                 }
-                self.reserved_bytes += WATCH_BYTES;
+                self.reserved_bytes += bytes_of(&create);
                 self.skip_unwatched();
                 // The new watch may begin earlier.
                 self.cursor = None;
@@ -178,10 +209,9 @@ impl WatchStream {
 
     /// Moves the watches past the revisions that have changed none of their keys.
     fn skip_unwatched(&mut self) {
-        // The next step meets an error again, and reports it.
         if self.is_scope_checked
             && let Some(position) = self.watches.position()
-            && let Ok(batch) = self.watcher.changes_after(position.min(self.searched_until))
+            && let Some(batch) = self.watcher.recent_changes_after(position.min(self.searched_until))
         {
             self.watches.advance(batch.until);
         }
@@ -239,6 +269,25 @@ impl WatchStream {
     /// The changes after `position` in the scope that holds the keys now. Errors: `NoLongerCovered`, also if the keys have moved
     /// to another scope since.
     fn changes_after(&mut self, view: &View, position: u64) -> Result<NextChanges> {
+        let recent = match self.watcher.recent_changes_after(position) {
+            Some(recent) if self.is_scope_checked && self.scope == self.followed_scope => return Ok(recent),
+            recent => recent,
+        };
+        let Some(kept) = history::on_disk(view)? else { return self.changes_in_memory_after(view, position) };
+        if !kept.covers(view, position)? {
+            let uncovered = Error::NoLongerCovered { revision: position, oldest: kept.start.revision };
+            return match self.changes_in_memory_after(view, position) {
+                Err(Error::NoLongerCovered { .. }) => Err(uncovered),
+                batch => batch,
+            };
+        }
+        self.scope = self.followed_scope;
+        self.is_scope_checked = true;
+        recent.map_or_else(|| blocking(|| self.watcher.kept_changes_after(view, &[kept], position)), Ok)
+    }
+
+    /// The same, for a position before the history on disk.
+    fn changes_in_memory_after(&mut self, view: &View, position: u64) -> Result<NextChanges> {
         let scope = self.followed_scope;
         let batch = self.watcher.changes_after(position);
         if !self.is_scope_checked || scope != self.scope {

@@ -55,8 +55,8 @@ impl handlers::Lease for Lease {
         let permit = call.permit.clone();
         let show = |view: &View| {
             let (info, attached) = lease::show(view, id, self.node.log_time_ms())?;
-            if let Some(permit) = permit.filter(|permit| !permit.is_of(&info.principal)) {
-                permit.check_lease(id, &info.principal)?;
+            if let Some(permit) = permit {
+                permit.check_lease_in(view, id, &info.principal)?;
             }
             Ok((info, attached))
         };

@@ -67,9 +67,7 @@ impl handlers::Mesh for Mesh {
         let filter = MessageFilter::from(&request);
         let page = PageRequest::from(request.page);
         let list = message::list(&filter, &page)?;
-        let read = |view: &View| list.read(view);
-        call.list_keeping(&self.node, request.read, list.revision(), page.limit, read, Node::keep_for_message_pages)
-            .await
+        call.list(&self.node, request.read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
     async fn store_large_message(

@@ -54,7 +54,7 @@ pub(super) struct Topology {
 
 impl Topology {
     pub(super) fn new(node: Arc<Node>) -> Self {
-        Self { node, turn: Mutex::default(), join_keys: JoinKeys::new() }
+        Self { node, turn: Mutex::default(), join_keys: JoinKeys::default() }
     }
 }
 

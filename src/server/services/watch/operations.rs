@@ -4,7 +4,7 @@
 //! (`node::watch`). A message is made only when the watcher is ready for it, and encoded once for all watchers of the same
 //! subscription, which share it as a [`Piece`] in the node's message cache. A slow watcher therefore costs one message, and the
 //! group of changes that it is reading, which is shared with others. If the ring has dropped changes that a watcher has not seen,
-//! the watch ends with `NoLongerCovered`.
+//! it reads them from the target's history on disk. Without one the watch ends with `NoLongerCovered`.
 //!
 //! A watch in the read mode *stale* ends with `TooStale` once the node's data is older than that mode allows: a node that is cut off
 //! receives no changes, and the watcher would conclude that there are none.
@@ -34,10 +34,13 @@ use meshstore_api::{
 use meshstore_core::View;
 use meshstore_domain::{
     documents::access::Actor,
+    history,
     watch::{Part, Subscription, TopologyReplay},
 };
-use meshstore_node::{Group, Node, Piece, Watcher, is_from_earlier_epoch};
+use meshstore_node::{Group, NextChanges, Node, Piece, Watcher, is_from_earlier_epoch};
 use tokio::time::Instant;
+
+use crate::execution::blocking;
 
 /// How many groups of changes are examined before other tasks get the thread.
 const GROUPS_PER_YIELD: usize = 64;
@@ -180,7 +183,7 @@ impl Watch {
                     let view = node.view_of(current_view.revision())?;
                     (revision, Phase::TopologyReplay { view, replay: TopologyReplay::after(revision) })
                 } else {
-                    resolve_at(&mut subscription, &mut watcher, revision, &current_view, &empty_view).await?;
+                    resolve_at(node, &mut subscription, &mut watcher, revision, &current_view).await?;
                     (revision, Phase::Changes)
                 }
             }
@@ -189,8 +192,8 @@ impl Watch {
         watcher.follow_only(subscription.interests());
         watcher.share(subscription.name());
         if matches!(phase, Phase::Changes) {
-            // If the ring does not cover the position, the call fails here, before its stream begins.
-            watcher.changes_after(position)?;
+            // If the position is not covered, the call fails here, before its stream begins.
+            changes_after(node, &watcher, &subscription, position)?;
         }
         let progress_interval = Duration::from_millis(progress_ms);
         let node = node.clone();
@@ -320,7 +323,7 @@ impl Watch {
             if let Some(message) = self.next_from_group()? {
                 return Ok(Step::Send(message));
             }
-            let batch = match self.watcher.changes_after(self.position) {
+            let batch = match changes_after(&self.node, &self.watcher, &self.subscription, self.position) {
                 // What the ring has dropped is still in the topology's history.
                 Err(Error::NoLongerCovered { .. }) if self.subscription.is_history() => {
                     let view = self.node.view_of(self.node.local_view()?.revision())?;
@@ -409,6 +412,18 @@ impl Watch {
     }
 }
 
+/// What has changed after a revision: from memory if it is still there, and otherwise from disk. Errors: `NoLongerCovered`.
+fn changes_after(node: &Node, watcher: &Watcher, subscription: &Subscription, after: u64) -> Result<NextChanges> {
+    if let Some(recent) = watcher.recent_changes_after(after) {
+        return Ok(recent);
+    }
+    let view = node.local_view()?;
+    match history::covering(&view, &subscription.scopes(), after)? {
+        Some(histories) => blocking(|| watcher.kept_changes_after(&view, &histories, after)),
+        None => watcher.changes_after(after),
+    }
+}
+
 /// A view of this revision or a later one. If this node has not applied the revision yet, it reads linearizably. Errors:
 /// `InvalidArgument` if the revision does not exist yet. Such a revision is from another cluster or mistyped, and the watch would
 /// wait for ever.
@@ -429,17 +444,23 @@ async fn view_at_least(node: &Node, revision: u64, deadline: Instant) -> Result<
 ///
 /// Errors: `NoLongerCovered`; `Unavailable` if the node stops.
 async fn resolve_at(
+    node: &Node,
     subscription: &mut Subscription,
     watcher: &mut Watcher,
     revision: u64,
     current_view: &View,
-    empty_view: &View,
 ) -> Result<()> {
     let Some(definition_scope) = subscription.definition_scope() else { return Ok(()) };
     watcher.follow(vec![definition_scope]);
     let mut position = revision;
     while position < current_view.revision() {
-        let batch = watcher.changes_after(position)?;
+        let batch = match watcher.recent_changes_after(position) {
+            Some(batch) => batch,
+            None => match node.past_view(current_view.clone(), revision).and_then(|past| subscription.resolve(&past)) {
+                Err(Error::ViewTooOld { .. } | Error::NotFound { .. }) => watcher.changes_after(position)?,
+                resolved => return resolved,
+            },
+        };
         position = batch.until;
         let Some(group) = batch.group else {
             // Apply has published the view's revision, and is about to put it into the ring.
@@ -448,7 +469,7 @@ async fn resolve_at(
             continue;
         };
         for commit in group.commits().iter().filter(|commit| commit.revision > revision) {
-            if subscription.resolve_before(empty_view, commit)? {
+            if subscription.resolve_before(current_view, commit)? {
                 return Ok(());
             }
             position = position.max(commit.revision);

@@ -181,7 +181,11 @@ impl Reader {
             return Err(self.damaged(format!("the trailer says {trailer:?}, the file holds {:?}", self.totals)));
         }
         let trailing = self.length - self.offset.saturating_add(sealed.len() as u64).min(self.length);
-        if trailing > 0 {
+        let is_padding = |rest: &[u8]| rest.len() as u64 == trailing && codec::open(rest, Kind::Padding, 1).is_ok();
+        if trailing > 0
+            && !read_envelope(&*self.file, &self.path, self.length - trailing, self.length)
+                .is_ok_and(|rest| is_padding(&rest))
+        {
             return Err(self.damaged(format!("{trailing} unexpected bytes follow the trailer")));
         }
         Ok(())

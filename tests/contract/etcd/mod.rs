@@ -1,6 +1,8 @@
 //! etcd's API where it meets the rest of the store, and where it has limits of its own. That it answers like etcd is tested
 //! against a real one, in `tests/etcd`.
 
+mod users;
+
 use futures_util::{StreamExt as _, future::join_all, stream};
 use meshstore::{
     client::{AuditFilter, Event, Isolation, NamespaceSettings, Set, Value},
@@ -20,7 +22,10 @@ use tonic::{Request, Status, Streaming, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 
 #[derive(Clone)]
-struct Etcd(Channel);
+struct Etcd {
+    channel: Channel,
+    token: String,
+}
 
 impl Etcd {
     /// At the last node, once the cluster is ready.
@@ -30,11 +35,18 @@ impl Etcd {
     }
 
     fn at(endpoint: &str) -> Self {
-        Self(Channel::from_shared(format!("http://{endpoint}")).unwrap().connect_lazy())
+        let channel = Channel::from_shared(format!("http://{endpoint}")).unwrap().connect_lazy();
+        Self { channel, token: String::new() }
+    }
+
+    fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        request.metadata_mut().insert("token", self.token.parse().unwrap());
+        request
     }
 
     async fn grpc(&self) -> Grpc<Channel> {
-        let mut grpc = Grpc::new(self.0.clone()).max_decoding_message_size(usize::MAX);
+        let mut grpc = Grpc::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
         grpc.ready().await.unwrap();
         grpc
     }
@@ -44,9 +56,18 @@ impl Etcd {
         path: &str,
         message: impl Message + 'static,
     ) -> Result<A, Status> {
-        let mut request = Request::new(message);
+        let mut request = self.request(message);
         request.set_timeout(std::time::Duration::from_secs(120));
         Ok(self.grpc().await.unary(request, path.parse().unwrap(), ProstCodec::default()).await?.into_inner())
+    }
+
+    async fn stream<Q: Message + 'static, A: Message + Default + 'static>(
+        &self,
+        path: &str,
+        requests: impl Into<Vec<Q>>,
+    ) -> Streaming<A> {
+        let requests = self.request(stream::iter(requests.into()));
+        self.grpc().await.streaming(requests, path.parse().unwrap(), ProstCodec::default()).await.unwrap().into_inner()
     }
 
     async fn txn(&self, operations: Vec<RequestOp>) -> Result<TxnResponse, Status> {
@@ -81,10 +102,7 @@ impl Etcd {
         let create = wire::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
         let request =
             wire::WatchRequest { request_union: Some(wire::watch_request::RequestUnion::CreateRequest(create)) };
-        let mut grpc = self.grpc().await;
-        let requests = Request::new(stream::iter([request]));
-        let opened = grpc.streaming(requests, path::WATCH.parse().unwrap(), ProstCodec::default()).await;
-        let mut messages: Streaming<wire::WatchResponse> = opened.unwrap().into_inner();
+        let mut messages = self.stream(path::WATCH, [request]).await;
         assert!(next(&mut messages).await.created);
         messages
     }
@@ -96,8 +114,12 @@ async fn next(messages: &mut Streaming<wire::WatchResponse>) -> wire::WatchRespo
 
 /// Calls the JSON gateway, and returns the HTTP status.
 async fn post(nodes: &Nodes, call: &str, header: &str, body: &str) -> String {
+    post_to(nodes, &format!("/v3/{call}"), header, body).await
+}
+
+async fn post_to(nodes: &Nodes, path: &str, header: &str, body: &str) -> String {
     let mut stream = tokio::net::TcpStream::connect(&nodes.endpoints[0]).await.unwrap();
-    let request = format!("POST /v3/{call} HTTP/1.0\r\n{header}content-length: {}\r\n\r\n{body}", body.len());
+    let request = format!("POST {path} HTTP/1.0\r\n{header}content-length: {}\r\n\r\n{body}", body.len());
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut status = [0; 12];
     stream.read_exact(&mut status).await.unwrap();
@@ -177,16 +199,16 @@ async fn a_lease_holds_many_small_keys_or_few_large_ones() {
     let full = etcd.put(PutRequest { lease: many, ..put("one more", "v") }).await.unwrap_err();
     assert!(full.message().contains("is full"), "{full}");
     let large = |n: usize| PutRequest { lease: few, ..put(format!("large{n}"), vec![7; limits::VALUE_BYTES]) };
-    for n in 0..30 {
+    for n in 0..116 {
         etcd.put(large(n)).await.unwrap();
     }
     // A write of our own counts the lease anew, and must not forget the large values.
     nodes.client().connect().await.unwrap().with_lease(few.cast_unsigned()).state().put("ours", "").await.unwrap();
-    assert!(etcd.put(large(30)).await.unwrap_err().message().contains("is full"));
+    assert!(etcd.put(large(116)).await.unwrap_err().message().contains("is full"));
     let before = etcd.range(0).await.unwrap();
-    assert_eq!(before.kvs.len(), limits::ETCD_LEASE_KEYS + 30);
+    assert_eq!(before.kvs.len(), limits::ETCD_LEASE_KEYS + 116);
     let mut watch = etcd.watch(0).await;
-    for (id, keys) in [(many, limits::ETCD_LEASE_KEYS), (few, 30)] {
+    for (id, keys) in [(many, limits::ETCD_LEASE_KEYS), (few, 116)] {
         etcd.call::<wire::Done>(path::REVOKE, wire::LeaseRevokeRequest { id }).await.unwrap();
         assert_eq!(next(&mut watch).await.events.len(), keys);
     }
@@ -195,14 +217,101 @@ async fn a_lease_holds_many_small_keys_or_few_large_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn too_large_a_deletion_deletes_nothing() {
+async fn a_large_deletion_is_one_revision() {
     let nodes = Nodes::start(1, "memory").await;
     let etcd = Etcd::of(&nodes).await;
-    etcd.fill(4_097, 0).await;
-    assert!(etcd.txn(vec![delete("k", "l")]).await.unwrap_err().message().contains("at most 4096 keys"));
-    assert_eq!(etcd.range(0).await.unwrap().count, 4_097);
-    etcd.txn(vec![delete("k00001", "l")]).await.unwrap();
+    etcd.fill(10_000, 0).await;
+    let revision = etcd.txn(vec![delete("k00001", "l")]).await.unwrap().header.unwrap().revision;
+    assert_eq!(etcd.range(revision - 1).await.unwrap().count, 10_000);
     assert_eq!(etcd.range(0).await.unwrap().count, 1);
+    assert_eq!(next(&mut etcd.watch(revision).await).await.events.len(), 9_999);
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_range_in_chunks_is_the_same_as_in_one_piece() {
+    let nodes = Nodes::start(1, "memory").await;
+    let etcd = Etcd::of(&nodes).await;
+    let mut revision = 0;
+    for n in 1..16 {
+        revision = etcd.put(put(vec![n; 5_000], vec![n; 1_400_000])).await.unwrap();
+    }
+    etcd.txn(vec![delete("\x02", "\x04"), put("new", "v").into()]).await.unwrap();
+    let requests = [
+        all(),
+        RangeRequest { revision, ..all() },
+        RangeRequest { limit: 3, min_mod_revision: revision - 4, ..all() },
+        RangeRequest { limit: 6, keys_only: true, ..all() },
+    ];
+    for request in requests {
+        // An answer that must be sorted is made in one piece. This order is that of the keys.
+        let by_creation = RangeRequest { sort_target: 2, sort_order: 1, ..request.clone() };
+        let whole: wire::RangeResponse = etcd.call(path::RANGE, by_creation).await.unwrap();
+        // The node's own jobs may take a revision between two reads.
+        let is_same = |other| whole == wire::RangeResponse { header: whole.header, ..other };
+        assert!(is_same(etcd.call(path::RANGE, request.clone()).await.unwrap()), "{request:?}");
+        let mut chunks: Streaming<wire::RangeStreamResponse> = etcd.stream(path::RANGE_STREAM, [request.clone()]).await;
+        let mut merged = wire::RangeResponse::default();
+        while let Some(chunk) = chunks.message().await.unwrap() {
+            merged.merge(&*chunk.range_response.unwrap().encode_to_vec()).unwrap();
+        }
+        assert!(is_same(merged), "{request:?}");
+    }
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_keeps_revisions_and_ends_earlier_watches() {
+    let nodes = Nodes::start(1, "memory").await;
+    let etcd = Etcd::of(&nodes).await;
+    let mut early = etcd.watch(0).await;
+    let lease = etcd.lease().await;
+    let key = wire::KeyValue {
+        key: "k".into(),
+        create_revision: 700,
+        mod_revision: 900,
+        version: 4,
+        value: "v".into(),
+        lease,
+    };
+    let import = async |revision| {
+        etcd.call::<wire::Done>(path::IMPORT, wire::ImportRequest { kvs: vec![key.clone()], revision }).await
+    };
+    for impossible in [899, -1, i64::MAX] {
+        assert_eq!(import(impossible).await.unwrap_err().code(), tonic::Code::InvalidArgument);
+    }
+    assert_eq!(import(1_000).await.unwrap().header.unwrap().revision, 1_001);
+    assert_eq!(etcd.range(0).await.unwrap().kvs, std::slice::from_ref(&key));
+    for watch in [&mut early, &mut etcd.watch(950).await] {
+        assert_eq!(next(watch).await.compact_revision, 1_002);
+    }
+    etcd.call::<wire::Done>(path::REVOKE, wire::LeaseRevokeRequest { id: lease }).await.unwrap();
+    assert_eq!(etcd.range(0).await.unwrap().count, 0);
+    assert_eq!(etcd.range(1_001).await.unwrap().kvs, [key]);
+    assert!(errors::COMPACTED.is(&etcd.range(950).await.unwrap_err()));
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_connection_carries_thousands_of_watches_and_keep_alives() {
+    let nodes = Nodes::start(1, "memory").await;
+    let etcd = Etcd::of(&nodes).await;
+    let mut watches = Vec::new();
+    for _ in 0..2_000 {
+        watches.push(etcd.watch(0).await);
+    }
+    let ttl = limits::ETCD_LEASE_TTL_MAX_S.cast_signed();
+    etcd.call::<wire::Done>(path::GRANT, wire::LeaseGrantRequest { ttl, id: 7 }).await.unwrap();
+    let index = async || etcd.call::<wire::StatusResponse>(path::STATUS, ()).await.unwrap().raft_index;
+    let before = index().await;
+    let kept: Streaming<wire::LeaseKeepAliveResponse> =
+        etcd.stream(path::KEEP_ALIVE, vec![wire::LeaseKeepAliveRequest { id: 7 }; 2_000]).await;
+    assert_eq!(kept.map(|answer| answer.unwrap().ttl).collect::<Vec<_>>().await, [ttl; 2_000]);
+    assert!(index().await - before < 2_000);
+    etcd.put(put("k", "v")).await.unwrap();
+    for mut watch in watches {
+        assert_eq!(next(&mut watch).await.events.len(), 1);
+    }
     nodes.stop().await;
 }
 
@@ -222,7 +331,7 @@ async fn transactions_that_read_what_others_write_all_succeed_in_one_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_past_that_is_not_kept_is_compacted() {
+async fn the_past_is_kept_until_it_is_compacted() {
     let nodes = Nodes::start_with(1, "memory", "[limits]\nwatch_mib = 1\n").await;
     let etcd = Etcd::of(&nodes).await;
     let client = nodes.client().connect().await.unwrap();
@@ -230,6 +339,11 @@ async fn a_past_that_is_not_kept_is_compacted() {
     for _ in 0..20 {
         etcd.put(put("k", vec![1; 100_000])).await.unwrap();
     }
+    assert_eq!(etcd.range(first).await.unwrap().kvs[0].value, "first");
+    assert_eq!(next(&mut etcd.watch(1).await).await.events[0].kv.as_ref().unwrap().value, "first");
+    etcd.call::<wire::Done>(path::COMPACT, wire::CompactionRequest { revision: first + 5, physical: false })
+        .await
+        .unwrap();
     assert!(errors::COMPACTED.is(&etcd.range(first).await.unwrap_err()));
     let ended = next(&mut etcd.watch(first).await).await;
     assert!(ended.canceled && ended.compact_revision > first);
@@ -363,7 +477,7 @@ async fn a_watch_is_not_told_what_happened_in_a_namespace_that_was_swapped_in() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_past_comes_whole_and_in_order() {
-    let nodes = Nodes::start(1, "memory").await;
+    let nodes = Nodes::start_with(1, "memory", "[limits]\nwatch_mib = 1\n").await;
     let etcd = Etcd::of(&nodes).await;
     let mut written = Vec::new();
     for n in 0..50 {
@@ -393,5 +507,37 @@ async fn a_script_that_gives_up_waiting_for_a_lock_is_not_told_success() {
         tokio::task::yield_now().await;
     }
     assert_eq!(etcd.range(0).await.unwrap().kvs[0].key, held.key);
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_page_counts_the_keys_that_are_left_at_its_revision() {
+    let nodes = Nodes::start(1, "memory").await;
+    let etcd = Etcd::of(&nodes).await;
+    etcd.fill(500, 0).await;
+    let before = etcd.put(put("k00000", "v")).await.unwrap();
+    etcd.txn(vec![delete("k00400", "l")]).await.unwrap();
+    for first in [0, 100, 100, 250, 50, 399] {
+        for (revision, end, keys) in [(before, "l", 500), (before, "k00450", 450), (0, "l", 400)] {
+            let page =
+                RangeRequest { key: format!("k{first:05}").into(), range_end: end.into(), limit: 7, revision, ..all() };
+            assert_eq!(etcd.call::<wire::RangeResponse>(path::RANGE, page).await.unwrap().count, keys - first);
+        }
+    }
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_are_as_large_as_configured_and_answers_of_transactions_larger() {
+    let nodes = Nodes::start_with(3, "sled", "[etcd]\nrequest_kib = 3072").await;
+    nodes.ready().await;
+    for etcd in nodes.endpoints.iter().map(|endpoint| Etcd::at(endpoint)) {
+        assert!(errors::TOO_LARGE.is(&etcd.put(put("a", vec![0; 3 << 20])).await.unwrap_err()));
+        for key in ["a", "b", "c"] {
+            etcd.put(put(key, vec![0; (3 << 20) - 16])).await.unwrap();
+        }
+        let delete = DeleteRangeRequest { key: "a".into(), range_end: "d".into(), prev_kv: true };
+        assert!(etcd.txn(vec![delete.into()]).await.unwrap().encoded_len() > 8 << 20);
+    }
     nodes.stop().await;
 }

@@ -1,0 +1,49 @@
+//! `--at`: reads of the past.
+
+use clap::Args;
+use meshstore_client::{Client, HistoryTarget};
+
+use super::options::point_in_time;
+use crate::{failure::Failure, session::Session};
+
+/// The option of commands that can read the past.
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct At {
+    /// Read the past: a revision, a time such as 2026-12-18T12:00:00Z, or how long ago, such as 1h; see `meshstore history`
+    #[arg(long, value_name = "REVISION|TIME", value_parser = moment)]
+    at: Option<Moment>,
+}
+
+/// A point in a history.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Moment {
+    Revision(u64),
+    /// In milliseconds since 1970.
+    Time(u64),
+}
+
+pub(crate) fn moment(text: &str) -> Result<Moment, &'static str> {
+    text.parse().map(Moment::Revision).or_else(|_| point_in_time(text).map(Moment::Time))
+}
+
+impl Moment {
+    pub(crate) async fn revision(self, client: &Client, target: &HistoryTarget) -> Result<u64, Failure> {
+        match self {
+            Self::Revision(revision) => Ok(revision),
+            Self::Time(at_ms) => Ok(client.history(target).revision_at(at_ms).await?),
+        }
+    }
+}
+
+impl At {
+    /// The client for a command that reads this target.
+    pub(crate) async fn reader(self, session: &Session, target: HistoryTarget) -> Result<Client, Failure> {
+        let client = session.reader()?;
+        let Some(moment) = self.at else { return Ok(client) };
+        if session.out.in_transaction {
+            return Err(Failure::usage("--at does not work in a transaction, which reads its own revision"));
+        }
+        let revision = moment.revision(&client, &target).await?;
+        Ok(client.at_revision(revision))
+    }
+}

@@ -1,0 +1,216 @@
+//! Reads the changes that a history keeps: by revision, by key and by time.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use meshstore_api::{
+    Result,
+    error::Fault,
+    model::{Key, Record, ScopeId, key::successor},
+};
+
+use super::{
+    History,
+    format::{self, Replacement, StoredChange},
+};
+use crate::{Change, Commit, View, constants::KEY_OVERHEAD_BYTES, view::Source};
+
+/// How many changes are read at once. Each may hold a record of the largest size.
+const READ_BATCH: usize = 16;
+/// [`commits_after`] begins no further revision after it has read so many bytes of one history.
+const COMMITS_BYTES: u64 = 256 << 10;
+
+/// A change of one record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeptChange {
+    /// The record's key.
+    pub key: Key,
+    /// The revision that made it.
+    pub revision: u64,
+    /// When it was made, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// Who made it. Empty if the record has expired, or its lease.
+    pub principal: String,
+    /// The record before it, without the entries of indexes that users define.
+    pub old: Option<Record>,
+    /// What it counts in the account of [`changes_scope`](super::changes_scope).
+    pub bytes: u64,
+    is_deletion: bool,
+}
+
+impl KeptChange {
+    fn decode(view: &View, records: ScopeId, pair_key: &[u8], value: &Bytes) -> Result<Self> {
+        let (revision, key) = format::parse_change_key(records, pair_key).map_err(|fault| view.fault(fault))?;
+        let StoredChange { at_ms, principal, is_deletion, old } =
+            StoredChange::decode(pair_key, value).map_err(|fault| view.fault(fault))?;
+        let bytes = (size_of::<u64>() + key.user_bytes().len() + value.len()) as u64 + KEY_OVERHEAD_BYTES;
+        Ok(Self { key, revision, at_ms, principal, old, bytes, is_deletion })
+    }
+
+    /// Reads a change that the history must have.
+    pub(super) fn read(view: &View, key: &Key, revision: u64) -> Result<Self> {
+        let pair_key = format::change_key(key, revision);
+        let value = view.get(&pair_key)?.ok_or_else(|| view.fault(missing(key, revision)))?;
+        Self::decode(view, key.scope(), &pair_key, &value)
+    }
+
+    /// The record that it wrote; `None` for a deletion.
+    pub fn new_record(&self, view: &View) -> Result<Option<Record>> {
+        if self.is_deletion {
+            return Ok(None);
+        }
+        let record = record_at(view, &self.key, self.revision)?;
+        record.map(Some).ok_or_else(|| view.fault(missing(&self.key, self.revision)))
+    }
+}
+
+fn missing(key: &Key, revision: u64) -> Fault {
+    Fault::bug(format!("the history of {key} lacks revision {revision}"))
+}
+
+/// A record as it was at a revision that its history covers.
+pub(super) fn record_at(view: &View, key: &Key, revision: u64) -> Result<Option<Record>> {
+    if let Some(record) = view.record(key)?.filter(|record| record.mod_revision <= revision) {
+        return Ok(Some(record));
+    }
+    match replacement_spanning(view, key, revision)? {
+        Some(replacement) => Ok(KeptChange::read(view, key, replacement.replaced)?.old),
+        None => Ok(None),
+    }
+}
+
+/// The lifetime of the record that a key had at a revision, if there was one and it has been replaced.
+pub(super) fn replacement_spanning(view: &View, key: &Key, revision: u64) -> Result<Option<Replacement>> {
+    Ok(next_replacement(view, key, revision)?.filter(|replacement| replacement.spans(revision)))
+}
+
+fn next_replacement(view: &View, key: &Key, after: u64) -> Result<Option<Replacement>> {
+    let start = Replacement::position(key, after.saturating_add(1));
+    let first = view.range(&start, Some(&Replacement::position(key, u64::MAX)), 1)?;
+    Ok(parse_replacements(view, key.scope(), &first)?.pop())
+}
+
+pub(super) fn parse_replacements(view: &View, records: ScopeId, pairs: &[(Bytes, Bytes)]) -> Result<Vec<Replacement>> {
+    let parsed = pairs.iter().map(|(pair_key, value)| Replacement::parse(records, pair_key, value));
+    parsed.collect::<Result<_, _>>().map_err(|fault| view.fault(fault))
+}
+
+impl History {
+    /// Visits the stored changes from a revision on, in order, until `visit` returns false. Those up to the history's start are
+    /// among them until they are dropped.
+    pub fn scan(&self, view: &View, from: u64, mut visit: impl FnMut(KeptChange) -> Result<bool>) -> Result<()> {
+        let mut start = format::changes_from(self.scope, from);
+        let end = format::changes_from(self.scope, u64::MAX);
+        // Many callers want only the first.
+        let mut limit = 1;
+        loop {
+            let pairs = view.range(&start, Some(&end), limit)?;
+            for (pair_key, value) in &pairs {
+                if !visit(KeptChange::decode(view, self.scope, pair_key, value)?)? {
+                    return Ok(());
+                }
+            }
+            let Some((last, _)) = pairs.get(limit - 1) else { return Ok(()) };
+            start = successor(last);
+            limit = READ_BATCH;
+        }
+    }
+
+    /// The first stored change of a revision or a later one.
+    pub fn first_change_from(&self, view: &View, revision: u64) -> Result<Option<KeptChange>> {
+        let mut first = None;
+        self.scan(view, revision, |change| {
+            first = Some(change);
+            Ok(false)
+        })?;
+        Ok(first)
+    }
+
+    /// The last change from the history's start up to a revision.
+    pub(super) fn last_change_until(&self, view: &View, revision: u64) -> Result<Option<KeptChange>> {
+        let start = format::changes_from(self.scope, self.start.revision);
+        let end = format::changes_from(self.scope, revision.saturating_add(1));
+        let last = view.range_back(&start, Some(&end), 1)?.pop();
+        last.map(|(pair_key, value)| KeptChange::decode(view, self.scope, &pair_key, &value)).transpose()
+    }
+
+    /// The last change of a key up to a revision; `None` if the history has none.
+    pub fn last_change_of(&self, view: &View, key: &Key, until: u64) -> Result<Option<KeptChange>> {
+        let until = until.min(view.revision());
+        if until <= self.start.revision {
+            return Ok(None);
+        }
+        let revision = match record_at(view, key, until)? {
+            Some(record) => Some(record.mod_revision),
+            None => {
+                let start = Replacement::position(key, self.start.revision);
+                let last = view.range_back(&start, Some(&Replacement::position(key, until + 1)), 1)?;
+                parse_replacements(view, self.scope, &last)?.pop().map(|deleted| deleted.replaced)
+            }
+        };
+        let kept = revision.filter(|revision| *revision > self.start.revision);
+        kept.map(|revision| KeptChange::read(view, key, revision)).transpose()
+    }
+
+    /// A revision that shows the scope as it was at a time, in milliseconds since 1970; `None` if the history begins later. Times
+    /// are those of the leaders' clocks: if one was set back, the result is one of the revisions that fit.
+    pub fn revision_at(&self, view: &View, at_ms: u64) -> Result<Option<u64>> {
+        if at_ms < self.start.at_ms {
+            return Ok(None);
+        }
+        let mut found = self.start.revision;
+        let mut at_most = view.revision();
+        while found < at_most {
+            let middle = found.midpoint(at_most) + 1;
+            match self.first_change_from(view, middle)? {
+                Some(change) if change.at_ms <= at_ms => found = change.revision,
+                _ => at_most = middle - 1,
+            }
+        }
+        Ok(Some(found))
+    }
+}
+
+/// What has changed in a span of revisions.
+#[derive(Debug)]
+pub struct Commits {
+    /// In order of revision.
+    pub commits: Vec<Commit>,
+    /// The last revision of the span.
+    pub until: u64,
+}
+
+/// The next changes of the keys that `is_wanted`, after a revision that all these histories cover. It reads a bounded number of
+/// bytes, but always whole revisions.
+pub fn commits_after(
+    view: &View,
+    histories: &[History],
+    after: u64,
+    is_wanted: impl Fn(&Key) -> bool,
+) -> Result<Commits> {
+    let mut in_key_order = histories.to_vec();
+    in_key_order.sort_by_key(|history| history.scope.prefix());
+    let mut by_revision: BTreeMap<u64, Vec<Change>> = BTreeMap::new();
+    let mut until = view.revision().max(after);
+    for history in in_key_order {
+        let mut bytes = 0;
+        history.scan(view, after.saturating_add(1), |change| {
+            if change.revision > until {
+                return Ok(false);
+            }
+            let revision = change.revision;
+            bytes += change.bytes;
+            if is_wanted(&change.key) {
+                let new = change.new_record(view)?;
+                bytes += new.as_ref().map_or(0, |record| record.value.len() as u64);
+                by_revision.entry(revision).or_default().push(Change::Record { key: change.key, old: change.old, new });
+            }
+            if bytes >= COMMITS_BYTES {
+                until = revision;
+            }
+            Ok(true)
+        })?;
+    }
+    let complete = by_revision.into_iter().take_while(|(revision, _)| *revision <= until);
+    Ok(Commits { commits: complete.map(|(revision, changes)| Commit { revision, changes }).collect(), until })
+}

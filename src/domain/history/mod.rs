@@ -1,0 +1,201 @@
+//! Turns the [histories](meshstore_core::history) of namespaces, collections and tables on and off, and compacts them.
+//!
+//! A history belongs to the scopes of its target, and ends when they are dropped. To read the past by name, one must also know
+//! which scopes the name stood for then, and in which shape documents were. So the *definitions* of all namespaces, or of all
+//! collections, keep a history for as far back as one of them does.
+
+mod changes;
+mod trim;
+
+use meshstore_api::{
+    Error, Result, limits,
+    model::{
+        ScopeId,
+        document::Permission,
+        history::{HistoryLimits, HistoryTarget},
+        keyspace::{self, NO_SCOPE},
+        kind,
+        transaction::Compare,
+    },
+};
+use meshstore_core::{
+    View,
+    history::{self, History, Start},
+};
+
+pub use self::{changes::changes, trim::Trim};
+use crate::{
+    Write,
+    documents::access::{self, Actor},
+    kv::namespace::Namespace,
+};
+
+/// Where a target is stored.
+struct Location {
+    /// The scope of its keys.
+    records: ScopeId,
+    /// That of their attributes, for a namespace.
+    attributes: Option<ScopeId>,
+    guards: Vec<Compare>,
+}
+
+impl Location {
+    /// Errors: `InvalidArgument`; `NotFound`; `PermissionDenied` for a collection.
+    fn find(view: &View, actor: &Actor, target: &HistoryTarget, permission: Permission) -> Result<Self> {
+        let table = |keyspace| Self { records: ScopeId::new(keyspace, NO_SCOPE), attributes: None, guards: vec![] };
+        Ok(match target {
+            HistoryTarget::Namespace(name) => {
+                let found = Namespace::require(view, name)?;
+                Self { records: found.values(), attributes: Some(found.attributes()), guards: vec![found.guard()] }
+            }
+            HistoryTarget::Collection(name) => {
+                let (found, grant) = access::open_for(view, actor, &actor.full_name(name)?, permission)?;
+                let guards = grant.into_iter().chain([found.guard()]).collect();
+                Self { records: found.documents(), attributes: None, guards }
+            }
+            HistoryTarget::State => table(keyspace::STATE),
+            HistoryTarget::NodeStates => table(keyspace::NODE_STATE),
+            HistoryTarget::Routes => table(keyspace::ROUTING_TABLE),
+            HistoryTarget::Config => table(keyspace::RUNTIME_CONFIG),
+            HistoryTarget::Messages => table(keyspace::MESSAGES),
+        })
+    }
+
+    fn scopes(&self) -> Vec<ScopeId> {
+        [self.records].into_iter().chain(self.attributes).collect()
+    }
+
+    /// Errors: `NotFound`.
+    fn history(&self, view: &View, target: &HistoryTarget) -> Result<History> {
+        History::of(view, self.records)?
+            .ok_or_else(|| Error::NotFound { kind: kind::HISTORY, name: target.to_string() })
+    }
+}
+
+/// The scope with the definition that leads to a scope.
+fn definitions_of(scope: ScopeId) -> Option<ScopeId> {
+    match scope.keyspace {
+        keyspace::VALUES => Some(ScopeId::new(keyspace::NAMESPACES, NO_SCOPE)),
+        keyspace::DOCUMENTS => Some(ScopeId::new(keyspace::COLLECTIONS, NO_SCOPE)),
+        _ => None,
+    }
+}
+
+fn holds_definitions(scope: ScopeId) -> bool {
+    matches!(scope.keyspace, keyspace::NAMESPACES | keyspace::COLLECTIONS)
+}
+
+/// Makes a write begin the histories of one target's scopes anew; for `start`, see [`history::begin`].
+pub fn begin_in(
+    write: &mut Write,
+    view: &View,
+    scopes: &[ScopeId],
+    limits: HistoryLimits,
+    start: Option<Start>,
+) -> Result<()> {
+    for scope in scopes {
+        write.guards.push(history::guard(view, *scope)?);
+        write.transaction.then.extend(history::begin(*scope, limits, start));
+        if let Some(definitions) = definitions_of(*scope) {
+            write.guards.push(history::guard(view, definitions)?);
+            if History::of(view, definitions)?.is_none() {
+                write.transaction.then.extend(history::begin(definitions, HistoryLimits::default(), None));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Makes a write give up the states of these scopes before a revision. [`Trim`] then frees the space.
+pub fn compact_in(write: &mut Write, view: &View, scopes: &[ScopeId], revision: u64) -> Result<()> {
+    for history in guarded_histories(write, view, scopes)? {
+        write.transaction.then.push(history.compacted(view, revision)?.put());
+    }
+    Ok(())
+}
+
+/// The histories that these scopes have. The write is guarded by them.
+fn guarded_histories(write: &mut Write, view: &View, scopes: &[ScopeId]) -> Result<Vec<History>> {
+    let mut histories = Vec::new();
+    for scope in scopes {
+        write.guards.push(history::guard(view, *scope)?);
+        histories.extend(History::of(view, *scope)?);
+    }
+    Ok(histories)
+}
+
+/// Begins a history, or changes its limits. Errors: `InvalidArgument`, `NotFound`, `PermissionDenied`.
+pub fn keep(view: &View, actor: &Actor, target: &HistoryTarget, limits: HistoryLimits) -> Result<Write> {
+    if (1..limits::RETENTION_AGE_MIN_MS).contains(&limits.max_age_ms) {
+        let rule = format!("must be at least {}, or 0 for no limit", limits::RETENTION_AGE_MIN_MS);
+        return Err(Error::invalid("max_age_ms", limits.max_age_ms.to_string(), rule));
+    }
+    let location = Location::find(view, actor, target, Permission::Admin)?;
+    let mut write = Write::guarded(location.guards.clone(), vec![]);
+    let existing = guarded_histories(&mut write, view, &location.scopes())?;
+    if existing.is_empty() {
+        begin_in(&mut write, view, &location.scopes(), limits, None)?;
+    }
+    write.transaction.then.extend(existing.into_iter().map(|history| History { limits, ..history }.put()));
+    Ok(write)
+}
+
+/// Ends a history. Errors: `InvalidArgument`, `NotFound`, `PermissionDenied`.
+pub fn stop(view: &View, actor: &Actor, target: &HistoryTarget) -> Result<Write> {
+    let location = Location::find(view, actor, target, Permission::Admin)?;
+    location.history(view, target)?;
+    let mut write = Write::guarded(location.guards.clone(), vec![]);
+    let existing = guarded_histories(&mut write, view, &location.scopes())?;
+    write.transaction.then.extend(existing.into_iter().flat_map(History::stop));
+    Ok(write)
+}
+
+/// Gives up the states before a revision. Errors: `InvalidArgument`, `NotFound`, `PermissionDenied`.
+pub fn compact(view: &View, actor: &Actor, target: &HistoryTarget, revision: u64) -> Result<Write> {
+    let location = Location::find(view, actor, target, Permission::Admin)?;
+    location.history(view, target)?;
+    if revision > view.revision() {
+        let rule = format!("must be at most {}, the current revision", view.revision());
+        return Err(Error::invalid("revision", revision.to_string(), rule));
+    }
+    let mut write = Write::guarded(location.guards.clone(), vec![]);
+    compact_in(&mut write, view, &location.scopes(), revision)?;
+    Ok(write)
+}
+
+/// The history of a target's keys. Errors: `InvalidArgument`; `NotFound`; `PermissionDenied`, also for an actor who may read only
+/// its own documents.
+pub fn show(view: &View, actor: &Actor, target: &HistoryTarget) -> Result<History> {
+    changes::subscribe(view, actor, target)?;
+    Location::find(view, actor, target, Permission::Read)?.history(view, target)
+}
+
+/// A revision that shows a target as it was at a time. Errors: those of [`show`]; `InvalidArgument` if its history begins later.
+pub fn revision_at(view: &View, actor: &Actor, target: &HistoryTarget, at_ms: u64) -> Result<u64> {
+    let location = Location::find(view, actor, target, Permission::Read)?;
+    let Some(mut revision) = show(view, actor, target)?.revision_at(view, at_ms)? else {
+        let rule = format!("is before the history of {target} begins; see `meshstore history show {target}`");
+        return Err(Error::invalid("at_ms", at_ms.to_string(), rule));
+    };
+    // Attributes or the definition may have changed later than the keys.
+    for scope in location.attributes.into_iter().chain(definitions_of(location.records)) {
+        if let Some(history) = History::of(view, scope)? {
+            revision = revision.max(history.revision_at(view, at_ms)?.unwrap_or_default());
+        }
+    }
+    Ok(revision)
+}
+
+/// The histories from which a watch of these scopes can go on after a revision; `None` if one is missing, or too short.
+pub fn covering(view: &View, scopes: &[ScopeId], revision: u64) -> Result<Option<Vec<History>>> {
+    let mut histories = Vec::new();
+    // Grants are watched only to notice that one ends, which is checked on the present state.
+    for scope in scopes.iter().filter(|scope| scope.keyspace != keyspace::GRANTS) {
+        match History::of(view, *scope)? {
+            Some(history) if history.covers(view, revision)? => histories.push(history),
+            _ => return Ok(None),
+        }
+    }
+    // A watch of a namespace that did not exist yet would miss the values of the write that created it.
+    Ok(histories.iter().any(|history| !holds_definitions(history.scope)).then_some(histories))
+}

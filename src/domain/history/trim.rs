@@ -1,0 +1,129 @@
+//! The leader's sweep that drops changes: those before the start of their history, and those beyond its limits.
+
+use std::collections::BTreeMap;
+
+use meshstore_api::{
+    Result, limits,
+    model::{
+        ScopeId,
+        history::HistoryLimits,
+        key::successor,
+        transaction::{Compare, Operation, Transaction},
+    },
+};
+use meshstore_core::{
+    View,
+    constants::{DELETES, DROPPED_CHANGES_BYTES},
+    history::{self, History},
+    sweep::{Step, Sweep, SweepContext},
+};
+
+use super::{definitions_of, holds_definitions};
+
+/// The pause after a pass that found nothing to drop.
+const REST_MS: u64 = 1_000;
+
+/// Goes round the histories, with at most one proposal for each in a pass.
+#[derive(Default)]
+pub struct Trim {
+    /// The key of the next history.
+    next: Vec<u8>,
+    /// Whether this pass has left something for the next.
+    has_backlog: bool,
+    /// For each history, a revision before which it has no changes. Searching from there passes few tombstones.
+    first_revisions: BTreeMap<ScopeId, u64>,
+}
+
+impl Sweep for Trim {
+    fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
+        let view = (context.view)()?;
+        let records = view.records(history::SCOPE, &self.next, None, limits::PAGE_DEFAULT)?;
+        for (key, record) in &records {
+            self.next = successor(&key.user_bytes());
+            let history = History::decode(&view, key, record)?;
+            let operations = self.operations(context, &view, history)?;
+            if !operations.is_empty() {
+                let guard = match holds_definitions(history.scope) {
+                    true => Compare::unchanged_since(history::SCOPE, view.revision()),
+                    false => Compare::written_at(key.clone(), record.mod_revision),
+                };
+                return Ok(Step::Propose(vec![guard], Transaction::blind(operations)));
+            }
+        }
+        if records.len() == limits::PAGE_DEFAULT {
+            return Ok(Step::Next);
+        }
+        self.next.clear();
+        if self.first_revisions.len() > limits::SCOPES as usize {
+            self.first_revisions.clear();
+        }
+        Ok(if std::mem::take(&mut self.has_backlog) { Step::Next } else { Step::Rest(REST_MS) })
+    }
+
+    fn begin_anew(&mut self) {
+        self.next.clear();
+    }
+}
+
+impl Trim {
+    fn operations(&mut self, context: &SweepContext<'_>, view: &View, history: History) -> Result<Vec<Operation>> {
+        let scope = history.scope;
+        let mut unneeded_until = history.start.revision;
+        if holds_definitions(scope) && !history.is_stopped() {
+            let Some(oldest) = oldest_start_defined_in(view, scope)? else { return Ok(history.stop().into()) };
+            unneeded_until = unneeded_until.max(oldest);
+        }
+        let known_empty_before = self.first_revisions.entry(scope).or_default();
+        let first = history.first_change_from(view, *known_empty_before)?.map(|first| first.revision);
+        *known_empty_before = first.unwrap_or(view.revision() + 1);
+        let Some(from) = first else {
+            let forget = Operation::Delete { key: history::record_key(scope) };
+            return Ok(history.is_stopped().then_some(forget).into_iter().collect());
+        };
+        let Some(until) = self.last_due(context, view, history, from, unneeded_until)? else { return Ok(vec![]) };
+        let mut operations = vec![Operation::DropChanges { scope, from, until }];
+        if until > history.start.revision {
+            operations.push(history.compacted(view, until)?.put());
+        }
+        Ok(operations)
+    }
+
+    /// The revision up to which to drop changes in one step; `None` if none is due.
+    fn last_due(
+        &mut self,
+        context: &SweepContext<'_>,
+        view: &View,
+        history: History,
+        from: u64,
+        unneeded_until: u64,
+    ) -> Result<Option<u64>> {
+        let HistoryLimits { max_age_ms, max_bytes, max_revisions } = history.limits;
+        let exceeds = |actual: u64, max: u64| max > 0 && actual > max;
+        let stored_bytes = (context.account)(history::changes_scope(history.scope)).bytes;
+        let mut last = None;
+        let mut count = 0;
+        let mut bytes = 0;
+        history.scan(view, from, |change| {
+            let is_due = change.revision <= unneeded_until
+                || exceeds(context.wall_ms.saturating_sub(change.at_ms), max_age_ms)
+                || exceeds(stored_bytes.saturating_sub(bytes), max_bytes)
+                || exceeds(view.revision().saturating_sub(change.revision), max_revisions);
+            if !is_due {
+                return Ok(false);
+            }
+            last = Some(change.revision);
+            count += 1;
+            bytes += change.bytes;
+            let is_full = count == DELETES || bytes >= DROPPED_CHANGES_BYTES as u64;
+            self.has_backlog |= is_full;
+            Ok(!is_full)
+        })?;
+        Ok(last)
+    }
+}
+
+/// The earliest start of the histories that need these definitions; `None` if there is none.
+fn oldest_start_defined_in(view: &View, definitions: ScopeId) -> Result<Option<u64>> {
+    let needing = History::all(view)?.into_iter().filter(|history| definitions_of(history.scope) == Some(definitions));
+    Ok(needing.map(|history| history.start.revision).min())
+}

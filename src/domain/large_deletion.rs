@@ -1,0 +1,60 @@
+//! Deletions beyond the usual limits of a transaction: of a range, or of all that a lease holds.
+//!
+//! Such a deletion is one revision. Every node holds its records in memory meanwhile, and applies nothing else.
+
+use meshstore_api::{
+    Error, Result, limits,
+    model::{features, transaction::Operation},
+};
+use meshstore_core::{
+    View,
+    constants::{DELETES, REPLACED_BYTES},
+    view::Source as _,
+};
+
+use crate::{Write, list::successor};
+
+/// How many records are read at once.
+const READ_BATCH: usize = 32;
+/// At least what apply counts for a record beside its stored bytes.
+const RECORD_OVERHEAD_BYTES: usize = 64;
+
+/// The operation that must precede such a deletion.
+pub const RAISE_LIMITS: Operation = Operation::RaiseLimits {
+    deleted_records: limits::LARGE_DELETION_RECORDS,
+    replaced_bytes: limits::LARGE_DELETION_BYTES,
+};
+
+/// Whether all members of the cluster know that operation.
+pub fn is_supported(view: &View) -> Result<bool> {
+    view.has_reached(features::HISTORY)
+}
+
+/// Whether a write deletes a range beyond the usual limits. Errors: `Refused` if it is beyond the raised ones, too.
+pub fn is_needed(view: &View, write: &Write) -> Result<bool> {
+    let [Operation::DeleteRange { start, end }] = write.transaction.then.as_slice() else { return Ok(false) };
+    let mut start = start.as_bytes().to_vec();
+    let mut records = 0;
+    let mut bytes = 0;
+    while *start < **end {
+        let pairs = view.range(&start, Some(end), READ_BATCH)?;
+        let Some((last, _)) = pairs.last() else { break };
+        start = successor(last);
+        records += pairs.len();
+        bytes += pairs.iter().map(|(key, value)| key.len() + value.len() + RECORD_OVERHEAD_BYTES).sum::<usize>();
+        check_size(records, bytes)?;
+    }
+    Ok(records > DELETES || bytes > REPLACED_BYTES)
+}
+
+/// Checks a deletion against the raised limits. Errors: `Refused`.
+pub fn check_size(records: usize, bytes: usize) -> Result<()> {
+    if records <= limits::LARGE_DELETION_RECORDS as usize && bytes <= limits::LARGE_DELETION_BYTES as usize {
+        return Ok(());
+    }
+    Err(Error::Refused(format!(
+        "one request can delete at most {} records with {} MiB together, so nothing was deleted; delete smaller ranges",
+        limits::LARGE_DELETION_RECORDS,
+        limits::LARGE_DELETION_BYTES >> 20
+    )))
+}

@@ -1,0 +1,124 @@
+//! etcd's users, their roles, and `auth enable`.
+
+use meshstore_api::{
+    Result,
+    model::{
+        document::Permission,
+        policy::{Granted, PolicyGrant, Resource, Rule, Surface},
+        transaction::Operation,
+    },
+};
+use meshstore_core::View;
+use meshstore_domain::policy::{
+    self,
+    users::{self, PasswordVerifier, ROOT, User},
+};
+
+use super::roles;
+use crate::errors::{
+    INVALID_AUTH_MANAGEMENT, NO_ROOT_ROLE, NO_ROOT_USER, ROLE_NOT_GRANTED, USER_EMPTY, USER_EXISTS, USER_NOT_FOUND,
+};
+
+/// The reason of the grants that end with their user.
+const REASON: &str = "user of etcd";
+
+fn require(view: &View, name: &str) -> Result<User> {
+    Ok(users::find(view, name)?.ok_or(USER_NOT_FOUND)?)
+}
+
+fn grants(view: &View, name: &str) -> Result<Vec<PolicyGrant>> {
+    policy::grants_to(view, &users::principal(name)?.to_string())
+}
+
+/// Leaves a permanent grant of the same as it is.
+fn grant(view: &View, by: &str, name: &str, granted: Granted) -> Result<Vec<Operation>> {
+    if grants(view, name)?.iter().any(|grant| grant.granted == granted && grant.ttl_ms == 0) {
+        return Ok(vec![]);
+    }
+    let to = users::principal(name)?.to_string();
+    let grant = PolicyGrant { to, granted, reason: REASON.into(), granted_by: by.into(), granted_at_ms: 0, ttl_ms: 0 };
+    Ok(policy::grant(view, &grant)?.map(|write| write.transaction.then).unwrap_or_default())
+}
+
+pub(super) fn revoke(name: &str, granted: &Granted) -> Result<Vec<Operation>> {
+    Ok(policy::revoke(&users::principal(name)?.to_string(), granted)?.transaction.then)
+}
+
+/// The names of a user's roles, in order.
+pub fn roles(view: &View, name: &str) -> Result<Vec<String>> {
+    require(view, name)?;
+    let grants = grants(view, name)?;
+    let mut names: Vec<_> =
+        grants.iter().filter_map(|grant| roles::name_of(&grant.granted).map(String::from)).collect();
+    names.sort();
+    Ok(names)
+}
+
+/// Creates a user, who may use leases.
+pub fn add(view: &View, by: &str, name: &str, user: &User) -> Result<Vec<Operation>> {
+    if name.is_empty() {
+        return Err(USER_EMPTY.into());
+    }
+    if users::find(view, name)?.is_some() {
+        return Err(USER_EXISTS.into());
+    }
+    let leases = Rule { permission: Permission::Write, resource: Resource::all(Surface::Leases) };
+    let mut operations = grant(view, by, name, Granted::Rule(leases))?;
+    operations.push(users::put(view, name, user)?);
+    Ok(operations)
+}
+
+/// Replaces a password. A user without one stays without.
+pub fn change_password(view: &View, name: &str, password: &PasswordVerifier) -> Result<Vec<Operation>> {
+    let password = require(view, name)?.password.map(|_| password.clone());
+    Ok(vec![users::put(view, name, &User { password })?])
+}
+
+/// Deletes a user with its roles.
+pub fn delete(view: &View, name: &str) -> Result<Vec<Operation>> {
+    if name == ROOT && users::is_login_required(view)? {
+        return Err(INVALID_AUTH_MANAGEMENT.into());
+    }
+    require(view, name)?;
+    let mut operations = vec![users::delete(name)];
+    for PolicyGrant { granted, reason, .. } in grants(view, name)? {
+        if reason == REASON || roles::name_of(&granted).is_some() {
+            operations.extend(revoke(name, &granted)?);
+        }
+    }
+    Ok(operations)
+}
+
+/// Gives a user a role. `root` need not exist.
+pub fn grant_role(view: &View, by: &str, name: &str, role: &str) -> Result<Vec<Operation>> {
+    require(view, name)?;
+    if role != ROOT {
+        roles::require(view, role)?;
+    }
+    grant(view, by, name, roles::granted(role))
+}
+
+/// Takes a role from a user.
+pub fn revoke_role(view: &View, name: &str, role: &str) -> Result<Vec<Operation>> {
+    if name == ROOT && role == ROOT && users::is_login_required(view)? {
+        return Err(INVALID_AUTH_MANAGEMENT.into());
+    }
+    if !roles(view, name)?.iter().any(|own| own == role) {
+        return Err(ROLE_NOT_GRANTED.into());
+    }
+    revoke(name, &roles::granted(role))
+}
+
+/// Requires a login from now on.
+pub fn enable(view: &View) -> Result<Vec<Operation>> {
+    users::find(view, ROOT)?.ok_or(NO_ROOT_USER)?;
+    if !roles(view, ROOT)?.iter().any(|role| role == ROOT) {
+        return Err(NO_ROOT_ROLE.into());
+    }
+    Ok(vec![users::require_login(true)])
+}
+
+/// Requires no login any more.
+pub fn disable(view: &View) -> Result<Vec<Operation>> {
+    Ok(users::is_login_required(view)?.then(|| users::require_login(false)).into_iter().collect())
+}

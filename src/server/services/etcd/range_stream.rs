@@ -1,0 +1,105 @@
+//! `RangeStream`: a range of any size, read chunk by chunk as the client takes them.
+//!
+//! The edge answers a large `Range` from it, too ([`InChunks`]). A gRPC message begins with its length, so that range is read twice.
+
+use std::sync::Arc;
+
+use futures_util::{
+    StreamExt as _,
+    stream::{self, BoxStream},
+};
+use meshstore_api::{Error, Result};
+use meshstore_core::View;
+use meshstore_etcd::{
+    chunks::{self, CHUNK_BYTES, Chunks},
+    range,
+    wire::{RangeRequest, RangeResponse, RangeStreamResponse},
+};
+use meshstore_node::Node;
+use tonic::{Request, Response, Status};
+
+use super::{Etcd, header};
+use crate::{
+    door::{
+        audit::{Subject, Summary},
+        call::Call,
+        load_limits::Part,
+    },
+    execution::blocking,
+    services::handlers::Answer,
+};
+
+/// An extension of a request: the edge can put a large answer together from chunks. `Range` then answers with an empty message
+/// instead, and `RangeStream` sends [`RANGE_BYTES`].
+#[derive(Clone, Copy)]
+pub(crate) struct InChunks;
+
+/// The header with the encoded length of all chunks.
+pub(crate) const RANGE_BYTES: &str = "x-meshstore-range-bytes";
+
+type Responses = BoxStream<'static, Result<RangeStreamResponse, Status>>;
+
+impl Etcd {
+    pub(super) async fn range_stream(self: Arc<Self>, mut request: Request<RangeRequest>) -> Answer<Responses> {
+        if !self.state.is_audited {
+            return self.open_range_stream(request).await;
+        }
+        let entry =
+            self.auditor.begin(&mut request, "etcd-range", false, |range| Subject::etcd_key(&range.key)).await?;
+        let answer = self.open_range_stream(request).await;
+        self.auditor.end(entry, answer, |_| Summary::default()).await
+    }
+
+    pub(super) fn chunks(&self, view: &View, request: RangeRequest) -> Result<Chunks> {
+        Chunks::new(view, request, header(&self.node, view.revision()), self.state.counts.clone())
+    }
+
+    async fn open_range_stream(&self, request: Request<RangeRequest>) -> Answer<Responses> {
+        let needs_length = request.extensions().get::<InChunks>().is_some();
+        let (call, request) = Call::open(request).await?;
+        range::check(&request)?;
+        call.reserve_answer(2 * (CHUNK_BYTES + self.state.settings.request_bytes)).await?;
+        let view = self.view(&call, request.serializable).await?;
+        if !chunks::serve(&view, &request)? {
+            return Err(Status::unimplemented(
+                "RangeStream cannot sort, or read the past without a history; use Range",
+            ));
+        }
+        let chunks = self.chunks(&view, request)?;
+        let length = needs_length.then(|| blocking(|| chunks.encoded_len(&view))).transpose()?;
+        // From here on the stream is polled only while there is room for a chunk.
+        call.memory.count(Part::Answer, 0);
+        // The first view ends at the call's deadline.
+        let reader = Reader { view: self.node.view_of(view.revision())?, node: Arc::clone(&self.node), call, chunks };
+        let responses = stream::try_unfold(reader, |mut reader| async move {
+            let chunk = blocking(|| reader.next())?;
+            Ok(chunk.map(|chunk| (RangeStreamResponse { range_response: Some(chunk) }, reader)))
+        });
+        let mut answer = Response::new(responses.boxed());
+        if let Some(length) = length {
+            answer.metadata_mut().insert(RANGE_BYTES, length.into());
+        }
+        Ok(answer)
+    }
+}
+
+struct Reader {
+    node: Arc<Node>,
+    call: Call,
+    view: View,
+    chunks: Chunks,
+}
+
+impl Reader {
+    fn next(&mut self) -> Result<Option<RangeResponse>> {
+        self.call.check_permit()?;
+        match self.chunks.next(&self.view) {
+            // The store has ended the view of a slow reader. The history still has its revision.
+            Err(Error::ViewTooOld { .. }) => {
+                self.view = self.node.local_view()?;
+                self.chunks.next(&self.view)
+            }
+            chunk => chunk,
+        }
+    }
+}

@@ -8,6 +8,8 @@ export const WRITE_OPERATIONS: Record<string, string[]> = {
   Collections: ['declare', 'drop', 'swap', 'apply-manifest', 'set-retention', 'clear-retention'],
   Access: ['grant', 'revoke', 'decide-request'],
   Permissions: ['grant-rule', 'revoke-rule', 'put-role', 'delete-role', 'put-quota', 'delete-quota'],
+  Users: ['put-user', 'delete-user', 'enable-auth', 'disable-auth'],
+  History: ['keep-history', 'drop-history', 'compact-history'],
   Migrations: ['migrate', 'undo-migration', 'steer-migration'],
   Registry: ['push', 'create', 'act', 'configure', 'rebuild'],
 };
@@ -15,6 +17,7 @@ export const WRITE_OPERATIONS: Record<string, string[]> = {
 export const OTHER_OPERATIONS: Record<string, string[]> = {
   'Reads of documents': ['get', 'find', 'count', 'distinct', 'watch', 'validate', 'list-archives', 'read-archive'],
   'Reads of collections': ['show', 'list-collections', 'list-sizes', 'show-retention', 'list-migrations'],
+  'Reads of history': ['show-history', 'list-changes'],
   'Reads of access': ['list-grants', 'list-requests'],
   'Reads of the registry': ['search', 'diff', 'statistics'],
   'The trail itself': ['left-out', 'unreadable'],
@@ -54,7 +57,7 @@ export function reasonOf({ operation, principal, service, collection, filter }: 
   const permission = WRITES.includes(operation) ? 'write' : needsAdmin ? 'admin' : 'read';
   if (operation === 'left-out') return { remark: 'There were too many refusals to record each.' };
   if (operation.endsWith('-rule')) return { needed: `admin ${grantedResource(filter)}` };
-  if (operation.endsWith('-role')) return { needed: 'admin *' };
+  if (/-(role|user|auth)$/.test(operation)) return { needed: 'admin *' };
   if (operation.endsWith('-quota')) return { needed: 'admin policy' };
   if (operation.includes('migrat')) return { needed: `${permission} ${collectionsOf(service)}` };
   if (collection.startsWith('registry.') && operation !== 'watch') {

@@ -10,6 +10,7 @@ import { Badge } from '../../components/Notice';
 import { time } from '../../format';
 import { WholeContent, truncate } from './Content';
 import { Editor } from './Editor';
+import { HistoryButton } from './History';
 import type { Item, Source } from './items';
 import { inLayoutOf, jsonError, prettyPrint } from './json';
 
@@ -36,6 +37,7 @@ export function Actions(props: ActionProps & { isDeleted: boolean }): JSX.Elemen
       {props.isDeleted && <Badge>Deleted</Badge>}
       {!props.isDeleted && props.source.replace && isEditable && <Edit {...props} />}
       {!props.isDeleted && <Delete {...props} />}
+      <HistoryButton target={props.source.historyTarget} itemKey={props.item.key} />
     </div>
   );
 }

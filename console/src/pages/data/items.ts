@@ -33,6 +33,8 @@ export interface ItemPage {
 export interface Source {
   /** The name of the list, and of its downloads. */
   name: string;
+  /** As `meshstore history` names it. */
+  historyTarget: string;
   noun: 'document' | 'value' | 'message';
   keyName: string;
   contentName: string;

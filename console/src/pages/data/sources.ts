@@ -42,6 +42,7 @@ export function documents(collection: string): Source {
   const broker = client(Broker);
   return {
     name: collection,
+    historyTarget: `collection:${collection}`,
     noun: 'document',
     keyName: '_id',
     contentName: 'document',
@@ -70,6 +71,7 @@ export function values(namespace: string): Source {
   const ifUnchanged = ({ revision }: Item) => ({ condition: { case: 'modRevision' as const, value: revision } });
   return {
     name: namespace,
+    historyTarget: `namespace:${namespace}`,
     noun: 'value',
     keyName: '$key',
     contentName: '$value',
@@ -114,6 +116,7 @@ export function messageItem({ message, version }: Pick<GetMessageResponse, 'mess
 
 export const MESSAGES: Source = {
   name: 'messages',
+  historyTarget: 'messages',
   noun: 'message',
   keyName: 'id',
   contentName: 'content',
@@ -127,6 +130,7 @@ export function stateItem({ key, value, version }: GetStateResponse): Item {
 
 export const STATE: Source = {
   name: 'state',
+  historyTarget: 'state',
   noun: 'value',
   keyName: 'key',
   contentName: 'value',
@@ -139,6 +143,7 @@ export const STATE: Source = {
 
 export const CONFIGURATION: Source = {
   name: 'configuration',
+  historyTarget: 'config',
   noun: 'value',
   keyName: 'key',
   contentName: 'value',

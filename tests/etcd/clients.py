@@ -41,12 +41,8 @@ class Lenient:
 sys.exit(pytest.main(sys.argv[1:], plugins=[Lenient()]))
 """
 
-# Patterns for the tests of what we refuse: users and roles, snapshots, alarms that clients raise, and names of members.
-EXPECTED_FAILURES = {
-    "rust": r"^test_(auth|auth_refresh_token\w*|role|user|snapshot)$",
-    "python": r"\.test_(user_pwd_auth|snapshot|create_alarm_\w+|list_alarms|disarm_alarm|member_list)$",
-    "npm": r"\b(management|users|password auth)\b|emits an error if a watcher is cancelled upon creation",
-}
+# The tests of what differs: alarms that clients raise, names of members, and the file of a snapshot.
+EXPECTED_FAILURES = r"\.test_(create_alarm_\w+|list_alarms|disarm_alarm|member_list|snapshot)$"
 
 # By the name of a test: None if it has passed, else why not. Skipped tests are left out.
 Results = dict[str, str | None]
@@ -64,7 +60,7 @@ def our_node(cluster: servers.Cluster, index: int, client: str, peers: list[str]
     number = index + 1
     health = cluster.reserve()
     with (cluster.directory / "cluster.toml").open("a") as file:
-        file.write("" if index else servers.CONFIGURATION)
+        file.write("" if index else servers.CONFIGURATION + "[etcd]\ntoken_ttl_s = 2\n")
         file.write(f'[[node]]\nid = {number}\nclient = "{client}"\npeer = "{peers[index]}"\nhttp = "{health}"\n')
     # The suite for Python finds the members that it stops by these words in their command lines.
     data = f"--data=node --name pifpaf{index}"
@@ -122,7 +118,7 @@ def file_of(given: argparse.Namespace, ending: str) -> Path:
 
 def rust(given: argparse.Namespace) -> Results:
     with started(given, 1):
-        # The suite expects this user. We refuse it.
+        # The suite expects this user.
         run(given, ["etcdctl", "user", "add", "root:rootpwd"])
         run(given, ["etcdctl", "user", "grant-role", "root", "root"])
         tests = ["cargo", "test", "--offline", "--no-fail-fast", "--test=client", "--test=namespace"]
@@ -210,7 +206,7 @@ def unexpected_failures(suite: str, theirs: Results, ours: Results) -> list[str]
     if 2 * len(passing) <= len(theirs):
         raise SystemExit(f"only {len(passing)} of {len(theirs)} tests for {suite} pass with etcd, so they prove little")
     failing = [name for name in passing if ours.get(name, "not run") is not None]
-    return [f"{suite}: {name}" for name in failing if not re.search(EXPECTED_FAILURES[suite], name)]
+    return [f"{suite}: {name}" for name in failing if not re.search(EXPECTED_FAILURES, name)]
 
 
 def report_skip(reason: str) -> None:

@@ -7,6 +7,7 @@ the report are etcd's. Exits with 1 at the first difference. `tests/etcd/check` 
     target/etcd/venv/bin/python tests/etcd/compare.py --requests 100000 --seed 1
 """
 
+import argparse
 import sys
 from contextlib import ExitStack, closing
 
@@ -42,22 +43,34 @@ def tamper(pair: Pair) -> None:
     pair.revisions.learn(theirs, ours)
 
 
-def compare(pair: Pair, requests: int, seed: int, tampers: bool) -> bool:
-    generator = Generator(seed)
+def restart(cluster: servers.Cluster, client: Client) -> None:
+    """Kills all our nodes, so that the past must come from their disks."""
+    client.close()
+    for node in cluster.nodes:
+        node.kill()
+    cluster.start()
+    client.connect()
+    servers.until("the last write", lambda: "header" in client.grpc("kv/range", {"key": text(b"any")}))
+
+
+def compare(pair: Pair, cluster: servers.Cluster, options: argparse.Namespace) -> bool:
+    generator = Generator(options.seed)
     number = 0
     with closing(Watches(pair, generator)) as watches:
         try:
-            for number in range(1, requests + 1):
+            for number in range(1, options.requests + 1):
                 step(pair, generator, watches)
+                if number % options.restart_every == 0:
+                    watches.reopen(meanwhile=lambda: restart(cluster, pair.ours))
                 if number % 10_000 == 0:
                     print(f"{number} requests", flush=True)
             pair.check_future()
-            if tampers:
+            if options.tamper:
                 tamper(pair)
             watches.settle()
             pair.call("kv/range", EVERYTHING, over_grpc=True)
         except DifferenceError as difference:
-            print(f"DIFFERENT at request {number} of seed {seed}\n{difference}")
+            print(f"DIFFERENT at request {number} of seed {options.seed}\n{difference}")
             return False
     return True
 
@@ -66,14 +79,15 @@ def main() -> int:
     parser = servers.command_line(__doc__)
     parser.add_argument("--requests", type=int, default=2_000)
     parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--restart-every", type=int, default=2_500, metavar="REQUESTS")
     parser.add_argument("--verbose", action="store_true", help="count the answers by their kind")
     parser.add_argument("--tamper", action="store_true", help="change a value of ours in the end; the run must fail")
     options = parser.parse_args()
     with ExitStack() as stack:
         theirs = stack.enter_context(servers.etcd(options.etcd)).nodes[0]
-        ours = stack.enter_context(servers.meshstore(options.binary, size=3)).follower()
-        pair = Pair(*(stack.enter_context(closing(Client(node.client))) for node in (theirs, ours)))
-        if not compare(pair, options.requests, options.seed, options.tamper):
+        ours = stack.enter_context(servers.meshstore(options.binary, size=3))
+        pair = Pair(*(stack.enter_context(closing(Client(node.client))) for node in (theirs, ours.follower())))
+        if not compare(pair, ours, options):
             return 1
     for name, count in sorted(pair.outcomes.items()) + sorted(pair.allowed.items()) if options.verbose else []:
         print(f"{count:9} {name}")

@@ -14,55 +14,26 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import servers
-from commands import cluster, copying, data, secured
+from commands import cluster, copying, data, secured, users
 from commands.shell import Shell
 
 Part = Callable[[Shell], None]
 
 PLAIN: list[Part] = [data.keys, data.past, data.transactions, data.leases, data.expiry, data.watches, data.locks]
-PLAIN += [data.elections, data.mirror, cluster.endpoints, cluster.snapshots, cluster.users, cluster.checks]
-PLAIN += [cluster.leadership, cluster.members]
+PLAIN += [data.elections, data.mirror, cluster.endpoints, cluster.snapshots, users.management, users.logins]
+PLAIN += [cluster.checks, cluster.leadership, cluster.members]
 SECURED: list[Part] = [secured.certificates, secured.passwords]
 COPIES = ["import", "export"]
 
 # A pattern for commands, the reason why they differ, and a pattern for our whole output.
 DELIBERATE = [
-    (r"put k/large .*", "a value has at most 1 MiB", r"Error: etcdserver: request is too large\nexit 1\n"),
-    (
-        r"put \{long\} 1",
-        "a key has at most 1 KiB",
-        r"Error: .* invalid key: must be at most 1024 bytes long, .*\nexit 1\n",
-    ),
-    (
-        r"lease grant .* a year",
-        "a lease lasts at most 30 days",
-        r"Error: .*\(etcdserver: too large lease TTL\)\nexit 1\n",
-    ),
     (
         r"watch w/ .* # a put, then a deletion",
         "the events of one revision are in the order of their keys",
         r"DELETE\nw/a\n\nPUT\nw/b\n2\nPUT\nw/z\nend\n",
     ),
-    (
-        r"snapshot save .*",
-        "our files are not etcd's",
-        r"Error: .* Unimplemented .*`meshstore backup create`.*\nexit 5\n",
-    ),
-    (
-        r"snapshot (status|restore) .*",
-        "there is no such file",
-        r"Deprecated.*\n\n(.*\tinfo\t.*\n)?Error: .* no such file or directory\nexit 1\n",
-    ),
-    (
-        r"auth enable|(user|role) [^#]*",
-        "without TLS there are no users",
-        r"Error: etcdserver: authentication is not enabled\nexit 1\n",
-    ),
-    (
-        r"(auth disable|user list) .* # with TLS",
-        "users and roles are those of meshstore",
-        r"Error: .* Unimplemented .* use `meshstore security token` and `meshstore policy`\nexit 1\n",
-    ),
+    (r"snapshot (status|restore) .*", "our files are not etcd's", r"(?s).*Error: .*\nexit 1\n"),
+    (r"auth disable .* # with TLS", "TLS needs authentication", r"Error: .* is always enabled\nexit 1\n"),
     (
         r"member list -w json",
         "every header has a revision",
@@ -70,26 +41,10 @@ DELIBERATE = [
         r'\[(\{"ID":N,"name":"NAME","peerURLs":\["http://ADDRESS"\],"clientURLs":\["http://ADDRESS"\]\},?){3}\]\}\n',
     ),
     (
-        r"check perf",
-        "one deletion takes at most 4,096 keys, so the keys of the check stay",
-        r"FAIL: Cleanup failed during key deletion: .* can delete at most N keys.*\n4 lines about speed\n",
-    ),
-    (
-        r"check datascale",
-        "our metrics are not at the client address",
-        r"could not find: process_resident_memory_bytes\nFAIL: Could not read .*\n0 lines about speed\nexit 1\n",
-    ),
-    (
-        r"watch a --user=eve.*",
-        "a grant covers all keys, so the whole stream is refused, and not one watch",
-        r"watch was canceled \(etcdserver: permission denied\)\nError: watch is canceled by the server\nexit 5\n",
-    ),
-    (
         r"lease grant 600 --user=bob.*",
         "leases need a grant of their own",
         r"Error: failed to grant lease \(etcdserver: permission denied\)\nexit 1\n",
     ),
-    (r"member add absent .*", "a new node is started first", r"Error: .* no node waits at ADDRESS .*\nexit 1\n"),
 ]
 
 

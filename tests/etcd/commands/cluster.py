@@ -125,11 +125,10 @@ def members(shell: Shell) -> None:
         member add nameless --peer-urls=nonsense
         member update {old} --peer-urls=http://{old_peer}
     """)
-    if shell.is_ours:
-        new.start()
     _when_ready(shell, "member add node-4 --learner --peer-urls=http://{peer}")
-    if not shell.is_ours:
-        new.start()
+    until("the announcement", lambda: new.peer in shell.quiet("member list"))
+    _list(shell, "member list # before its start")
+    new.start()
     until("the new member", lambda: new.client in shell.quiet("member list"))
     _list(shell, "member list # with a learner")
     shell.names["new"] = next(row.split(",")[0] for row in shell.quiet("member list").splitlines() if new.peer in row)
@@ -139,28 +138,6 @@ def members(shell: Shell) -> None:
     _list(shell, "member list # as before")
     shell.names["unused"] = shell.cluster.reserve()
     shell.run("member add absent --learner --peer-urls=http://{unused}", shape=_settings)
-
-
-def users(shell: Shell) -> None:
-    shell.each("""
-        auth status
-        auth disable
-        get nothing --user=nobody:secret
-        auth enable
-        role add reader
-        role grant-permission reader read k/ --prefix
-        role get reader
-        role list
-        user add alice:secret
-        user grant-role alice reader
-        user get alice
-        user list
-        user revoke-role alice reader
-        role revoke-permission reader k/ --prefix
-        role delete reader
-    """)
-    shell.run("user passwd alice --interactive=false", "other\n")
-    shell.run("user delete alice")
 
 
 def _verdict(output: str) -> str:

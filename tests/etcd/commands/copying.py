@@ -2,6 +2,7 @@
 
 import base64
 import json
+import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -142,9 +143,26 @@ def _changes(copy: Copy) -> None:
 
 
 def _too_large(copy: Copy) -> None:
-    """A value that only etcd can hold."""
-    _put(copy.source, {b"too/large": bytes(1_200 << 10)})
+    """Values beyond our default limit, and beyond any."""
+    _put(copy.source, {b"too/large": bytes(1_600 << 10)})
+    copy.run("--prefix=too/", code=1, says="request_kib")
+    _put(copy.source, {b"too/large": bytes(3_100 << 10)})
     copy.run("--prefix=too/", code=UNMET, says='cannot copy \\"too/large')
+
+
+def _snapshot(ours: Shell) -> None:
+    """etcdctl's file is a backup, with the history. The restore raises the revision."""
+    first = ours.ask("put saved 1")["header"]["revision"]
+    ours.quiet("put saved 2")
+    ours.quiet("snapshot save saved.db")
+    lost = ours.ask("put saved 3")["header"]["revision"]
+    ours.cluster.nodes[0].kill()
+    shutil.rmtree(ours.cluster.directory / "node-1")
+    ours.cluster.run("backup", "restore", "saved.db", "--data=node-1")
+    ours.cluster.start()
+    expect("the restored key", ours.quiet("get saved"), "saved\n2\n")
+    expect("its past", ours.quiet(f"get saved --rev={first}"), "saved\n1\n")
+    expect("a lost revision", "compacted" in ours.attempt(f"get saved --rev={lost}")[1], True)
 
 
 def _with_password(copy: Copy) -> None:
@@ -163,12 +181,14 @@ def _with_password(copy: Copy) -> None:
 
 def check(verb: str, tools: Path, binary: Path, large: int) -> str:
     """Tests one direction, with `large` values of 1 MiB. Returns a summary. Errors: `AssertionError`."""
-    with servers.etcd(tools, flags=["--bcrypt-cost=4"]) as theirs, servers.meshstore(binary) as ours:
+    flags = ["--bcrypt-cost=4", *(["--max-request-bytes=4000000"] if verb == "import" else [])]
+    with servers.etcd(tools, flags=flags) as theirs, servers.meshstore(binary) as ours:
         copy = Copy(verb, Shell(tools, theirs, False, theirs.nodes), Shell(tools, ours, True, ours.nodes))
         copy.run(keys=0, written=0, differ=0)
         summary = _whole(copy, large)
         _changes(copy)
         if verb == "import":
             _too_large(copy)
+            _snapshot(copy.target)
         _with_password(copy)
         return summary

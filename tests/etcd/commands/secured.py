@@ -83,7 +83,11 @@ def passwords(shell: Shell) -> None:
         endpoint health --user=eve:{eve}
         member remove 1234 --user=alice:{alice}
         auth status --user={root}:{admin}
-        user list --user={root}:{admin} # with TLS
+        user add dora:secret --user=alice:{alice}
+        user add dora:secret --user={root}:{admin}
+        get a --user=dora:secret # without a role
+        user grant-role dora root --user={root}:{admin}
+        get a --user=dora:secret
     """)
     # Our etcd has no TLS between its members.
     shell.run("member list --user=eve:{eve}", shape=lambda output: output.replace("node-1, http:", "node-1, https:"))

@@ -94,9 +94,12 @@ class Client:
 
     def __init__(self, address: str) -> None:
         self._address = address
-        self._http = http.client.HTTPConnection(address, timeout=PATIENCE)
+        self.connect()
+
+    def connect(self) -> None:
+        self._http = http.client.HTTPConnection(self._address, timeout=PATIENCE)
         options = [("grpc.max_receive_message_length", -1), ("grpc.enable_http_proxy", 0)]
-        self._channel = grpc.insecure_channel(address, options)
+        self._channel = grpc.insecure_channel(self._address, [*options, ("grpc.use_local_subchannel_pool", 1)])
         self._methods = {path: _method(self._channel, path) for path in METHODS}
 
     def close(self) -> None:

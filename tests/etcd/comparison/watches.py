@@ -96,7 +96,7 @@ class Watches:
     def step(self) -> None:
         """Makes one request."""
         choose = self._generator.random.choices
-        steps = [self._create, self._cancel, self.settle, self._at_gateway, self._reopen]
+        steps: list[Callable[[], None]] = [self._create, self._cancel, self.settle, self._at_gateway, self.reopen]
         choose(steps, [50 if len(self._live) < MOST_WATCHES else 0, 25, 12, 8, 3])[0]()
 
     def settle(self) -> None:
@@ -126,10 +126,12 @@ class Watches:
                     raise DifferenceError("a watch of etcd's last revision", "no events", "")
             self._may_lag = False
 
-    def _reopen(self) -> None:
+    def reopen(self, meanwhile: Callable[[], None] = lambda: None) -> None:
+        """Ends both streams, and opens new ones."""
         self.settle()
         self._theirs.stream.close()
         self._ours.stream.close()
+        meanwhile()
         self._theirs = _Side(self._pair.theirs)
         self._ours = _Side(self._pair.ours)
         self._live = {}

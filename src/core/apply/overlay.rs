@@ -339,7 +339,12 @@ impl<'a, B: Base> Overlay<'a, B> {
             return Ok(());
         }
         self.ensure_derived_scope(record_key.scope(), derived_scope);
-        self.set_history(&derived::history(record_key, old.mod_revision), None, Some(old))?;
+        let slot = derived::history(record_key, old.mod_revision);
+        // An import can give a record a revision that it has had before.
+        let taken =
+            self.pairs_in(&slot, Some(&key::successor(&slot)), 1)?.pop().filter(|_| old.mod_revision < self.revision);
+        let earlier = taken.map(|(_, bytes)| stored::decode(&slot, &bytes)).transpose()?;
+        self.set_history(&slot, earlier.as_ref(), Some(old))?;
         if deleted {
             let deletion = derived::deletion(self.revision, self.wall_ms);
             self.set_history(&derived::history(record_key, self.revision), None, Some(&deletion))?;

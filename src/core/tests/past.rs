@@ -222,3 +222,15 @@ fn a_large_deletion_or_expiry_is_one_revision() {
     store.done_one(put(&features::key(features::HISTORY), ""));
     assert_eq!(store.pass(1).iter().map(|commit| commit.changes.len()).collect::<Vec<_>>(), [4_097]);
 }
+
+#[test]
+fn a_version_that_is_imported_again_is_counted_once() {
+    let mut store = Store::new();
+    let scope = store.new_scope(ScopeSettings { history: 5, ..ScopeSettings::default() });
+    let origin = Origin { create_revision: 1, mod_revision: 1, version: 1 };
+    for _ in 0..3 {
+        store.done_one(Operation::Import { key: scope.key(b"k"), put: Put::default(), origin });
+    }
+    let own = store.state.meta().scopes.iter().filter(|(id, _)| id.scope == scope.scope);
+    assert_eq!(own.map(|(_, scope)| scope.account.count).sum::<u64>(), 2, "the record and one version");
+}

@@ -1,7 +1,7 @@
 //! etcd's users, their roles, and `auth enable`.
 
 use meshstore_api::{
-    Result,
+    Error, Result,
     model::{
         document::Permission,
         policy::{Granted, PolicyGrant, Resource, Rule, Surface},
@@ -111,7 +111,11 @@ pub fn revoke_role(view: &View, name: &str, role: &str) -> Result<Vec<Operation>
 
 /// Requires a login from now on.
 pub fn enable(view: &View) -> Result<Vec<Operation>> {
-    users::find(view, ROOT)?.ok_or(NO_ROOT_USER)?;
+    if users::find(view, ROOT)?.ok_or(NO_ROOT_USER)?.password.is_none() {
+        return Err(Error::Refused(
+            "root has no password, and so could not log in; delete it, and add it with one".into(),
+        ));
+    }
     if !roles(view, ROOT)?.iter().any(|role| role == ROOT) {
         return Err(NO_ROOT_ROLE.into());
     }

@@ -3,6 +3,7 @@
 //! Such a member is only a record with an id and a peer address. It counts for no quorum. The reconciler admits the node when it
 //! answers there.
 
+use futures_util::future::join_all;
 use meshstore_api::{error::Result, model::features};
 use meshstore_raft::types::{Member, NodeId};
 
@@ -48,7 +49,16 @@ impl Node {
         Ok(pending.collect())
     }
 
-    /// Admits the node of an announced member, if it has started.
+    /// The announced members at whose address somebody answers. A silent host takes seconds, so do not hold the membership's lock.
+    pub(super) async fn started_members(&self) -> Result<Vec<NodeId>> {
+        let mut announced = self.records()?;
+        announced.retain(|_, found| found.record.is_announced() && found.record.target != Target::Removed);
+        let answers =
+            join_all(announced.values().map(|found| self.identify_at(&found.record.member.peer_address))).await;
+        Ok(announced.into_keys().zip(answers).filter_map(|(id, answer)| answer.is_ok().then_some(id)).collect())
+    }
+
+    /// Admits the node of an announced member.
     pub(super) async fn admit_announced(&self, id: NodeId, record: &Record) -> Result<()> {
         let learner = record.target == Target::Learner;
         let (newcomer, channel) = self.identify_newcomer(id, &record.member.peer_address, learner).await?;

@@ -171,8 +171,9 @@ impl Node {
             return Ok(());
         }
         // Including the nodes that are about to become members.
-        let wanted = self.records()?.into_iter().filter(|(_, found)| found.record.target != Target::Removed);
-        let mut others: BTreeMap<_, _> = wanted.map(|(id, found)| (id, found.record.member)).collect();
+        let mut wanted = self.records()?;
+        wanted.retain(|_, found| found.record.target != Target::Removed && !found.record.is_announced());
+        let mut others: BTreeMap<_, _> = wanted.into_iter().map(|(id, found)| (id, found.record.member)).collect();
         others.extend(self.stable_members()?.all);
         others.remove(&self.id());
         let mut answers = self.identify_members(&others).await;

@@ -32,6 +32,7 @@ async fn step(node: &Node) -> Result<()> {
     if node.check_leads().is_err() {
         return Ok(());
     }
+    let started = node.started_members().await?;
     // Somebody else changes the membership now; this looks again afterwards.
     let Some(_guard) = node.try_lock_membership() else { return Ok(()) };
     node.record_known_moves().await?;
@@ -45,9 +46,11 @@ async fn step(node: &Node) -> Result<()> {
         if let Step::Add(id, _) = step
             && let Some(found) = records.get(&id).filter(|found| found.record.is_announced())
         {
-            last_refusal = node.admit_announced(id, &found.record).await;
-            if last_refusal.is_ok() {
-                break;
+            if started.contains(&id) {
+                match node.admit_announced(id, &found.record).await {
+                    Ok(()) => return Ok(()),
+                    refused => last_refusal = refused,
+                }
             }
             continue;
         }

@@ -282,8 +282,8 @@ impl Permit {
         self.principal.is_known()
     }
 
-    /// Checks that the caller may see or affect a lease. An anonymous lease belongs to whoever may write all of etcd's keys on it, so
-    /// that it outlives `auth enable`. Errors: `PermissionDenied`.
+    /// Checks that the caller may see or affect a lease. An anonymous lease with keys of etcd belongs to whoever may write them all,
+    /// so that it outlives `auth enable`. Errors: `PermissionDenied`.
     pub(crate) fn check_lease_in(&self, view: &View, id: u64, owner: &str) -> Result<()> {
         if self.authority.has_tls || owner.parse() != Ok(Principal::Anonymous) {
             return if self.is_of(owner) { Ok(()) } else { self.check_lease(id, owner) };
@@ -293,12 +293,10 @@ impl Permit {
         }
         let scope = raw::scope(view, meshstore_etcd::NAMESPACE)?;
         let keys = lease::keys(view, id)?.into_iter().filter(|key| Some(key.scope()) == scope);
-        let needed: Vec<_> = keys.flat_map(|key| write_rules(&key.user_bytes(), &[], false)).collect();
-        // The refusal must not name a key.
-        match self.authority.rules_of(&self.principal)?.1.check(&self.principal, &needed) {
-            Err(_) if self.is_known() => self.check_lease(id, owner),
-            checked => checked,
-        }
+        let needed: Vec<_> = keys.flat_map(|key| write_rules(&key.user_bytes(), &[], true)).collect();
+        let checked = self.authority.rules_of(&self.principal)?.1.check(&self.principal, &needed);
+        let is_foreign = self.is_known() && (needed.is_empty() || checked.is_err());
+        if is_foreign { self.check_lease(id, owner) } else { checked }
     }
 
     /// Checks that the caller may affect another principal's lease, and with it everything attached to the lease. Errors:

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use meshstore_api::{
     Result,
     model::{
-        Principal, features,
+        Principal,
+        document::Permission,
+        features,
         mesh::PageRequest,
-        policy::{Granted, PolicyGrant, Rule, Surface},
+        policy::{Granted, PolicyGrant, Resource, Rule, Surface},
     },
     proto::{policy::parsed, v1},
 };
@@ -52,7 +54,12 @@ impl Policy {
     }
 
     /// Decides and makes a change, after checking that all nodes know policies. A node that does not would let everybody through.
-    async fn change(&self, caller: Caller, decide: impl Fn(&View) -> Decided) -> Answer<v1::WriteResponse> {
+    async fn change(&self, mut caller: Caller, decide: impl Fn(&View) -> Decided) -> Answer<v1::WriteResponse> {
+        // If a login is required, it is for every grant.
+        if let Some(anonymous) = caller.permit.take_if(|permit| !permit.is_known()) {
+            let rule = Rule { permission: Permission::Admin, resource: Resource::all(Surface::Policy) };
+            caller.permit = Some(anonymous.and(rule, caller.deadline).await?);
+        }
         self.node.require(features::POLICY, caller.deadline).await?;
         let permit = caller.permit.clone().filter(Permit::is_known);
         let deadline = caller.deadline;

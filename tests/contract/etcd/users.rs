@@ -75,6 +75,7 @@ async fn without_a_login_no_call_reaches_the_keys_but_the_mesh_works() {
         ("ConsensusLog/ReadRaft", "{}"),
         ("Audit/List", "{}"),
         ("Cluster/AddMember", "{}"),
+        ("Policy/Grant", r#"{"to": "*", "granted": "read config"}"#),
         ("Policy/Grant", r#"{"to": "*", "granted": "read namespace"}"#),
         ("Policy/Grant", r#"{"to": "*", "granted": "read etcd:s*"}"#),
         ("Policy/Grant", r#"{"to": "*", "granted": "admin lease"}"#),
@@ -86,9 +87,12 @@ async fn without_a_login_no_call_reaches_the_keys_but_the_mesh_works() {
     assert_eq!(post(&nodes, "maintenance/snapshot", "", "{}").await, "400");
     anonymous.kv("other").set_json("a", &1).await.unwrap();
     anonymous.config().save("timeout", &5).await.unwrap();
-    anonymous.leases().grant(Duration::from_secs(60)).await.unwrap().revoke().await.unwrap();
+    let of_engine = anonymous.leases().grant(Duration::from_secs(60)).await.unwrap();
 
     let app = etcd.log_in("app").await;
+    let attach = app.put(PutRequest { lease: of_engine.id().cast_signed(), ..put("app/a", "1") }).await;
+    assert!(errors::PERMISSION_DENIED.is(&attach.unwrap_err()));
+    of_engine.revoke().await.unwrap();
     assert_denied(app.native(&nodes).await.kv("etcd").get("secret").await);
     let revoke = app.call::<wire::Done>(path::REVOKE, wire::LeaseRevokeRequest { id: lease }).await;
     assert!(errors::PERMISSION_DENIED.is(&revoke.unwrap_err()));
@@ -103,6 +107,7 @@ async fn a_token_works_on_every_node_until_its_password_changes() {
     let nodes = Nodes::start(3, "sled").await;
     let etcd = Etcd::of(&nodes).await;
     let lease = etcd.lease().await;
+    etcd.put(PutRequest { lease, ..put("app/a", "0") }).await.unwrap();
     etcd.enable_auth().await;
     let token = etcd.log_in("app").await.token;
     // A node that has served a login knows all users.
@@ -148,5 +153,16 @@ async fn roles_are_those_of_the_policy_and_a_revocation_ends_watches() {
     admin.policy().delete_role("etcd.app").await.unwrap();
     root.put(put("app/a", "2")).await.unwrap();
     assert!(errors::PERMISSION_DENIED.is(&messages.next().await.unwrap().unwrap_err()));
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_root_who_could_not_log_in_cannot_enable_auth() {
+    let nodes = Nodes::start(1, "memory").await;
+    let etcd = Etcd::of(&nodes).await;
+    assert_eq!(post(&nodes, "auth/user/add", "", r#"{"name": "root", "options": {"no_password": true}}"#).await, "200");
+    assert_eq!(post(&nodes, "auth/user/grant", "", r#"{"user": "root", "role": "root"}"#).await, "200");
+    let refused = etcd.call::<wire::Done>(path::AUTH_ENABLE, wire::Empty {}).await.unwrap_err();
+    assert!(refused.message().contains("root has no password"), "{refused}");
     nodes.stop().await;
 }

@@ -111,7 +111,7 @@ async fn what_only_newer_builds_can_read_waits_for_all_of_them() {
     let late = cluster.lay_out(4);
     late.binary = older;
     let said = late.refusal(1).await;
-    assert!(said.contains("node 4 runs meshstore") && said.contains("has reached level 17"), "{said}");
+    assert!(said.contains("node 4 runs meshstore") && said.contains("has reached level 19"), "{said}");
     cluster.nodes.retain(|node| node.id != 4);
     prove(&cluster, &load.finish().await, 256).await;
 }

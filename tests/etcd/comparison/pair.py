@@ -81,7 +81,7 @@ class Pair:
         if "code" not in theirs and "code" not in ours:
             self._learn(asked, request, theirs, ours)
         expected = without_ids(theirs)
-        found = without_ids(self.revisions.to_theirs(ours))
+        found = self._translated(ours, theirs)
         if expected != found:
             self._reconcile(path, request, expected.get("result", expected), found.get("result", found))
         if expected != found:
@@ -94,7 +94,7 @@ class Pair:
         ours = self.ours.gateway("kv/range", body)
         self.outcomes[f"hand-written JSON: code {theirs.get('code', 0)}"] += 1
         expected = without_ids(theirs)
-        found = without_ids(self.revisions.to_theirs(ours))
+        found = self._translated(ours, theirs)
         if "code" in expected and "code" in found and not expected["message"].startswith("etcdserver"):
             self._adopt("unspecified: the words of the JSON parser", expected, found, "message", "error")
         if expected != found:
@@ -107,6 +107,12 @@ class Pair:
         ours = self.ours.grpc("kv/range", request)
         if "future revision" not in ours.get("message", "") and revision_of(ours) < following:
             raise DifferenceError(f"kv/range of our next revision {shown(request)}", "a future revision", shown(ours))
+
+    def _translated(self, ours: Message, theirs: Message) -> Message:
+        found = without_ids(self.revisions.to_theirs(ours))
+        if "code" in theirs and "error" not in theirs and found.pop("error", None):
+            self.allow("etcd's build: Debian's gateway does not repeat the message as `error`")
+        return found
 
     def _learn(self, asked: str, request: Message, theirs: Message, ours: Message) -> None:
         if not self.revisions.learn(revision_of(theirs), revision_of(ours)):

@@ -104,12 +104,20 @@ class Watches:
         self._read_log()
         for watch, request in self._live.items():
             self._wait_for(watch, request)
-        self._exchange({"progress_request": {}})
+        self._compare_progress()
         for watch in self._theirs.events.keys() | self._ours.events.keys():
             self._same_events(self._live.get(watch, {}), self._theirs.events[watch], self._ours.events[watch])
         self._theirs.events.clear()
         self._ours.events.clear()
         self._live = {watch: asked | {"start_revision": self._logged + 1} for watch, asked in self._live.items()}
+
+    def _compare_progress(self) -> None:
+        """etcd 3.5.30 may ignore a request for progress. Its refusal of an empty range has the same header and id."""
+        request: Message = {"progress_request": {}}
+        self._ours.stream.send(request)
+        self._theirs.stream.send({"create_request": {"key": text(b"b"), "range_end": text(b"a")}})
+        refusal = self._theirs.answer()
+        self._same_answer(request, {name: refusal.get(name) for name in ("header", "watch_id")}, self._ours.answer())
 
     def prepare_compaction(self) -> None:
         """Lets all watches catch up, or it would be a matter of timing which of them are compacted.
@@ -125,6 +133,7 @@ class Watches:
                 if "events" not in (stream.receive() | stream.receive()):
                     raise DifferenceError("a watch of etcd's last revision", "no events", "")
             self._may_lag = False
+            self.settle()
 
     def reopen(self, meanwhile: Callable[[], None] = lambda: None) -> None:
         """Ends both streams, and opens new ones."""

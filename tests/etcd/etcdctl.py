@@ -21,7 +21,7 @@ Part = Callable[[Shell], None]
 
 PLAIN: list[Part] = [data.keys, data.past, data.transactions, data.leases, data.expiry, data.watches, data.locks]
 PLAIN += [data.elections, data.mirror, cluster.endpoints, cluster.snapshots, users.management, users.logins]
-PLAIN += [cluster.checks, cluster.leadership, cluster.members]
+PLAIN += [data.restarts, cluster.checks, cluster.leadership, cluster.members]
 SECURED: list[Part] = [secured.certificates, secured.passwords]
 COPIES = ["import", "export"]
 

@@ -124,6 +124,15 @@ class Node:
         return "leader" in status and status["leader"] == status["header"]["member_id"]
 
 
+def restart(*nodes: Node) -> None:
+    for process in (node.process for node in nodes if node.process):
+        process.terminate()
+        process.wait()
+    for node in nodes:
+        node.start()
+    until("the nodes", lambda: all(node.is_ready() for node in nodes))
+
+
 @dataclass
 class Cluster:
     """Running servers. `program` is the meshstore command, or etcd."""

@@ -295,11 +295,7 @@ doors! {
 async fn a_compressed_body_is_decoded_whole_or_refused() {
     let bench = Bench::start().await;
     let caller = bench.caller(Door::Connect, "modest").await;
-    let packed = |text: &str| {
-        let mut member = GzEncoder::new(Vec::new(), Compression::fast());
-        member.write_all(text.as_bytes()).unwrap();
-        member.finish().unwrap()
-    };
+    let packed = |text: &str| gzip(text.as_bytes());
     let put = caller.write(&calls::put(Door::Connect, "key", 1)).with_header("content-encoding", "gzip");
     let send = async |body: Vec<u8>| caller.connect().await.send(put.clone().with_body(body)).await.end().await;
     let first = packed(r#"{"key": "in-two-"#);
@@ -458,4 +454,27 @@ async fn unread_refusals_of_a_stranger_are_limited() {
         unread.push(connection.clone().send(call.clone()).await);
     }
     assert_eq!([unread[0].http_status(), unread[19].http_status()], [404, 429]);
+}
+
+fn gzip(plain: &[u8]) -> Vec<u8> {
+    let mut member = GzEncoder::new(Vec::new(), Compression::fast());
+    member.write_all(plain).unwrap();
+    member.finish().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_compressed_message_for_etcd_has_the_limit_of_a_plain_one() {
+    let bench = Bench::start().await;
+    let caller = bench.caller(Door::EtcdGrpc, "modest").await;
+    let send = async |value_bytes, cut_bytes| {
+        let put = caller.write(&calls::put(Door::EtcdGrpc, "packed", value_bytes)).with_header("grpc-encoding", "gzip");
+        let mut message = gzip(&put.body()[5..]);
+        message.truncate(message.len() - cut_bytes);
+        let frame = [&[1][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), &message].concat();
+        caller.connect().await.send(put.with_body(frame)).await.end().await
+    };
+    assert_eq!(send(1_000, 0).await.code(), Code::Ok);
+    assert_eq!(send(1_600_000, 0).await.message(), "etcdserver: request is too large");
+    assert!(send(2_000, 1).await.message().contains("gzip"));
+    assert_eq!(bench.administer(&["kv", "get", "-n", "etcd", "packed", "--raw"]).trim_end_matches('\n').len(), 1_000);
 }

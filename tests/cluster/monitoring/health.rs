@@ -207,3 +207,26 @@ async fn a_call_is_followed_from_the_follower_that_got_it_to_the_entry_on_all_no
     let trace = line.split("trace=\"").nth(1).unwrap().split('"').next().unwrap();
     assert!(trace.len() == 32 && trace.bytes().all(|digit| digit.is_ascii_hexdigit()), "{line}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_probes_of_etcd_tell_whether_there_is_a_leader() {
+    let mut cluster = Cluster::start(2, Settings::default()).await;
+    let address = cluster.nodes[0].client.clone();
+    let expect = async |path: &str, code: u16, text: &str| {
+        let is_expected = |(got, body): &(u16, String)| *got == code && body.contains(text);
+        until(&format!("{path} to say {text}"), async || http_get(&address, path).await.filter(is_expected)).await;
+    };
+    expect("/health", 200, r#""health":"true""#).await;
+    expect("/readyz?verbose", 200, "[+]linearizable_read ok").await;
+    expect("/readyz/nothing", 404, "no such check").await;
+    expect("/metrics", 200, "\netcd_server_has_leader 1").await;
+
+    cluster.nodes[1].kill();
+    expect("/health", 503, "RAFT NO LEADER").await;
+    expect("/readyz", 503, "[-]linearizable_read failed").await;
+    expect("/metrics", 200, "\netcd_server_has_leader 0").await;
+    expect("/health?serializable=true", 200, r#""health":"true""#).await;
+    for path in ["/livez", "/readyz?exclude=linearizable_read", "/readyz/serializable_read"] {
+        expect(path, 200, "ok").await;
+    }
+}

@@ -1,6 +1,7 @@
 """The commands for keys, transactions, leases, watches, locks and elections. Each function runs once on each side."""
 
 import re
+from collections.abc import Sequence
 
 import servers
 from commands.shell import Shell
@@ -177,7 +178,19 @@ def mirror(shell: Shell) -> None:
         _mirror(far, shell, "in")
 
 
-def _mirror(source: Shell, target: Shell, name: str) -> None:
+def restarts(shell: Shell) -> None:
+    """A lock and a mirror outlast a rolling restart."""
+    shell = shell.at(*shell.cluster.nodes)
+    with servers.etcd(shell.tools) as other, shell.background("lock lasting --ttl=30") as holder:
+        holder.wait_for("lasting/")
+        far = Shell(shell.tools, other, False, other.nodes, names=shell.names, transcript=shell.transcript)
+        _mirror(shell, far, "restarts", restarted=shell.nodes)
+        shell.note("lock # has it ended?", str(holder.process.poll()))
+        shell.run("get lasting/ --prefix")
+        holder.interrupt()
+
+
+def _mirror(source: Shell, target: Shell, name: str, restarted: Sequence[servers.Node] = ()) -> None:
     source.names["target"] = target.nodes[0].client
     source.quiet("txn", f"\nput {name}/a 1\nput {name}/b 2\n\n\n")
     line = f"make-mirror --prefix={name}/ --dest-prefix=copy-{name}/ {{target}}"
@@ -185,6 +198,8 @@ def _mirror(source: Shell, target: Shell, name: str) -> None:
     with source.background(line, lambda output: re.sub(r"(?m)^\d+\n", "", output)):
         until("the first copy", lambda: target.quiet(f"get copy-{name}/b"))
         source.quiet(f"del {name}/a")
+        for node in restarted:
+            servers.restart(node)
         source.quiet(f"put {name}/c 3")
         until("the changes", lambda: target.quiet(f"get copy-{name}/c"))
     target.run(f"get copy-{name}/ --prefix")

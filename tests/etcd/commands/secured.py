@@ -1,5 +1,6 @@
 """etcdctl with TLS. Both sides get the same certificates and users: `alice` may write, `bob` may read, and `eve` nothing."""
 
+import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -99,8 +100,22 @@ def passwords(shell: Shell) -> None:
     shell.run("auth disable --user={root}:{admin} # with TLS")
 
 
+def _common_name_certificate(tls: Path, directory: Path, name: str) -> list[str]:
+    """One with no other name, as kubeadm makes them."""
+    file = directory / name
+    command = ["openssl", "req", "-x509", "-nodes", "-newkey=ec", "-pkeyopt=ec_paramgen_curve:prime256v1"]
+    command += [f"-CA={tls}/ca.crt", f"-CAkey={tls}/ca.key", f"-out={file}.crt", f"-keyout={file}.key"]
+    command += [f"-subj=/CN={name}", "-addext=basicConstraints=CA:FALSE", "-addext=extendedKeyUsage=clientAuth"]
+    subprocess.run(command, check=True, capture_output=True)
+    return _certificate(directory, name)
+
+
 def certificates(shell: Shell) -> None:
+    tls = Path(str(shell.names["tls"]))
+    shell = shell.at(shell.cluster.nodes[-1])
     for name in GRANTS:
-        holder = shell.at(shell.cluster.nodes[-1]).using(*_certificate(Path(str(shell.names["tls"])), name))
+        holder = shell.using(*_certificate(tls, name))
         holder.run(f"put c {name} # with the certificate of {name}")
         holder.run(f"get c # with the certificate of {name}")
+        holder = shell.using(*_common_name_certificate(tls, shell.cluster.directory, name))
+        holder.run(f"put c {name} # with the common name {name}")

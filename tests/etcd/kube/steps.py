@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from kube.control_plane import ControlPlane
-from servers import Cluster, Node, fetch, until
+from servers import Cluster, fetch, restart, until
 
 REPLICAS = 20
 
@@ -140,21 +140,12 @@ def _write_during(kube: ControlPlane, name: str, fault: Callable[[], None], keep
         expect("refills of watch caches", kube.counter("apiserver_watch_cache_initializations_total"), refills)
 
 
-def _restart(*nodes: Node) -> None:
-    for process in (node.process for node in nodes if node.process):
-        process.terminate()
-        process.wait()
-    for node in nodes:
-        node.start()
-    until("the nodes", lambda: all(node.is_ready() for node in nodes))
-
-
 def killed_leader(kube: ControlPlane) -> None:
     def fault() -> None:
         leader = kube.store.leader()
         leader.kill()
         kube.store.leader()
-        _restart(leader)
+        restart(leader)
 
     _write_during(kube, "killed", fault)
 
@@ -162,13 +153,13 @@ def killed_leader(kube: ControlPlane) -> None:
 def rolling_restart(kube: ControlPlane) -> None:
     def fault() -> None:
         for node in kube.store.nodes:
-            _restart(node)
+            restart(node)
 
     _write_during(kube, "rolling", fault)
 
 
 def outage(kube: ControlPlane) -> None:
-    _write_during(kube, "outage", lambda: _restart(*kube.store.nodes), keeps_watches=False)
+    _write_during(kube, "outage", lambda: restart(*kube.store.nodes), keeps_watches=False)
 
 
 def compaction(kube: ControlPlane) -> None:

@@ -97,7 +97,7 @@ pub fn status(error: &Error) -> Status {
         Error::AlreadyExists { kind: kind::LEASE, .. } => LEASE_EXISTS,
         Error::NotFound { kind: kind::MEMBER, .. } => MEMBER_NOT_FOUND,
         Error::ViewTooOld { .. } | Error::NoLongerCovered { .. } => COMPACTED,
-        Error::ResourceExhausted { .. } if error.is_full() => NO_SPACE,
+        Error::ResourceExhausted { reason, .. } if error.is_full() || is_disk_alarm(reason) => NO_SPACE,
         Error::ResourceExhausted { .. } | Error::Conflict(_) => TOO_MANY_REQUESTS,
         // Clients end their watches and locks on "no leader", but on this they try another member.
         Error::Unavailable { reason, .. } if reason.contains("stopping") => STOPPED,
@@ -110,4 +110,9 @@ pub fn status(error: &Error) -> Status {
         other => return Status::new(Status::from(other.clone()).code(), other.to_string()),
     };
     known.into()
+}
+
+/// Whether a write was refused because of the leader's disk, or those of the other voters.
+fn is_disk_alarm(reason: &str) -> bool {
+    reason.contains("is short of disk space") || reason.contains("room on their disks")
 }

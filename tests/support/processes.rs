@@ -395,15 +395,24 @@ impl Node {
 
 /// Makes an HTTP request. Returns the status code and the body, or `None` without an answer in time.
 pub async fn http_get(address: &str, path: &str) -> Option<(u16, String)> {
-    let get = async {
+    http(address, &format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n")).await
+}
+
+/// Like [`http_get`], for a POST.
+pub async fn http_post(address: &str, path: &str, body: &str) -> Option<(u16, String)> {
+    http(address, &format!("POST {path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len())).await
+}
+
+async fn http(address: &str, request: &str) -> Option<(u16, String)> {
+    let exchange = async {
         let mut stream = TcpStream::connect(address).await.ok()?;
-        stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await.ok()?;
+        stream.write_all(request.as_bytes()).await.ok()?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer).await.ok()?;
         let (head, body) = answer.split_once("\r\n\r\n")?;
         Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
     };
-    timeout(Duration::from_secs(2), get).await.ok().flatten()
+    timeout(Duration::from_secs(2), exchange).await.ok().flatten()
 }
 
 /// The binary named by `MESHSTORE_BINARY`, or else the one that cargo built for the tests.

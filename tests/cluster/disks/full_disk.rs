@@ -14,7 +14,7 @@ use std::{
 
 use meshstore::{Error, client::Status};
 use meshstore_test_support::{
-    processes::{Cluster, Node, Settings, http_get, until},
+    processes::{Cluster, Node, Settings, http_get, http_post, until},
     skip,
 };
 use rustix::fs::{CWD, FallocateFlags, RenameFlags, fallocate, renameat_with, statvfs};
@@ -274,4 +274,27 @@ async fn a_single_node_refuses_all_writes_when_even_the_reserve_goes_and_survive
     })
     .await;
     cluster.terminate_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_of_etcd_is_told_that_space_is_short_and_can_compact() {
+    let Some((mounts, cluster)) = cluster(2).await else { return };
+    let expect = async |call: &str, body: &str, text: &str| {
+        let post = async || http_post(&cluster.nodes[0].client, &format!("/v3/kv/{call}"), body).await;
+        until(&format!("{call} to say {text}"), async || post().await.filter(|(_, said)| said.contains(text))).await;
+    };
+    let key = r#"{"key": "aw=="}"#;
+    expect("put", key, "header").await;
+    // First the leader lacks a quorum with room, and then room of its own.
+    for id in [cluster.follower().await, cluster.leader().await] {
+        mounts[id as usize - 1].leave(100);
+        status_where(&cluster, id, "the alarm", short).await;
+        expect("put", key, "etcdserver: mvcc: database space exceeded").await;
+    }
+    expect("deleterange", key, "header").await;
+    let revision = cluster.client().state().list("", Default::default()).await.unwrap().revision;
+    // The first call compacts, and the second finds that done.
+    expect("compaction", &format!(r#"{{"revision": {revision}}}"#), "has been compacted").await;
+    mounts.iter().for_each(Mount::relieve);
+    expect("put", key, "header").await;
 }

@@ -131,7 +131,9 @@ impl Failure {
             Self::Api(Error::NoLongerCovered { .. }) => {
                 Some("begin with the current content (--current), or after a later revision (--after)")
             }
-            Self::Api(Error::ViewTooOld { .. }) => Some("begin the list again, without --cursor"),
+            Self::Api(Error::ViewTooOld { .. }) => {
+                Some("begin the list again, without --cursor; for --at, see `meshstore history show`")
+            }
             _ => None,
         }
     }

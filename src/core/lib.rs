@@ -27,6 +27,7 @@ pub mod constants;
 mod derived;
 pub mod history;
 pub mod integrity;
+pub mod key_index;
 pub mod meta;
 pub mod pending;
 pub mod queue;

@@ -362,7 +362,13 @@ impl View {
         self.source.fault(fault)
     }
 
-    fn pairs(&self, scope: ScopeId, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
+    pub(crate) fn pairs(
+        &self,
+        scope: ScopeId,
+        start: &[u8],
+        end: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<(Bytes, Bytes)>> {
         match bounds(scope, start, end, limit) {
             Some((start, end)) => self.source.range(start.as_bytes(), end.as_deref(), limit),
             None => Ok(Vec::new()),

@@ -103,8 +103,7 @@ impl Chunks {
                 let mut found = keys::decode(&view, key, record)?;
                 let is_wanted = matches_revision_filters(&self.request, &found);
                 if self.request.count_only || is_wanted && self.left == 0 {
-                    let rest =
-                        self.counts.count(&view, key.as_bytes(), keys::stored_end(scope, self.end.as_deref()))?;
+                    let rest = self.counts.count(&view, scope, &key.user_bytes(), self.end.as_deref())?;
                     let more = !self.request.count_only;
                     return Ok(Some(RangeResponse { kvs, more, count: last.count + rest, ..last }));
                 }

@@ -5,14 +5,11 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use bytes::Bytes;
-use meshstore_api::{Result, limits, model::key::successor};
-use meshstore_core::{View, view::Source as _};
+use meshstore_api::{Result, limits, model::ScopeId};
+use meshstore_core::{View, key_index};
 
 /// How many lists are remembered.
 const LISTS: usize = 64;
-/// How many records are read at once.
-const READ_BATCH: usize = 64;
 
 /// The last counts of a node. Clones share them.
 #[derive(Clone, Default)]
@@ -20,27 +17,33 @@ pub struct Counts(Arc<Mutex<VecDeque<Count>>>);
 
 struct Count {
     revision: u64,
+    scope: ScopeId,
     start: Vec<u8>,
-    end: Bytes,
+    end: Option<Vec<u8>>,
     keys: i64,
 }
 
 impl Counts {
-    /// The number of stored keys in `start..end`.
-    pub(crate) fn count(&self, view: &View, start: &[u8], end: Bytes) -> Result<i64> {
+    /// The number of keys in `start..end`, where `start` is before `end`.
+    pub(crate) fn count(&self, view: &View, scope: ScopeId, start: &[u8], end: Option<&[u8]>) -> Result<i64> {
         let revision = view.revision();
         let earlier = {
             let mut recent = self.recent();
-            let includes = |count: &Count| count.revision == revision && count.end == end && *count.start <= *start;
+            let includes = |count: &Count| {
+                count.revision == revision
+                    && count.scope == scope
+                    && count.end.as_deref() == end
+                    && *count.start <= *start
+            };
             recent.iter().position(includes).and_then(|at| recent.remove(at))
         };
         let keys = match earlier {
-            Some(earlier) => earlier.keys - scan(view, &earlier.start, start.min(&end))?,
-            None => scan(view, start, &end)?,
+            Some(earlier) => earlier.keys - key_index::count(view, scope, &earlier.start, Some(start))?.cast_signed(),
+            None => key_index::count(view, scope, start, end)?.cast_signed(),
         };
-        if start.len().max(end.len()) <= limits::CURSOR_BYTES {
+        if start.len().max(end.map_or(0, <[u8]>::len)) <= limits::CURSOR_BYTES {
             let mut recent = self.recent();
-            recent.push_front(Count { revision, start: start.into(), end, keys });
+            recent.push_front(Count { revision, scope, start: start.into(), end: end.map(Vec::from), keys });
             recent.truncate(LISTS);
         }
         Ok(keys)
@@ -49,16 +52,4 @@ impl Counts {
     fn recent(&self) -> MutexGuard<'_, VecDeque<Count>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn scan(view: &View, start: &[u8], end: &[u8]) -> Result<i64> {
-    let mut next = start.to_vec();
-    let mut keys = 0;
-    while *next < *end {
-        let pairs = view.range(&next, Some(end), READ_BATCH)?;
-        keys += pairs.len() as u64;
-        let Some((last, _)) = pairs.get(READ_BATCH - 1) else { break };
-        next = successor(last);
-    }
-    Ok(keys.cast_signed())
 }

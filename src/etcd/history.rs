@@ -9,6 +9,7 @@ use meshstore_api::{
     error::Fault,
     model::{
         Key, Record, ScopeId, features,
+        history::HistoryLimits,
         keyspace::{self, NO_SCOPE},
         transaction::{Compare, Operation, Put},
     },
@@ -87,14 +88,33 @@ pub(crate) fn keep_in(write: &mut Write, view: &View, namespace: &Raw) -> Result
     if DiskHistory::of(view, namespace.scope())?.is_some() || !view.has_reached(features::HISTORY)? {
         return Ok(());
     }
-    let has_always_been_empty = namespace.is_new() && view.record(&begun_key())?.is_none();
-    begin_in(write, view, namespace, has_always_been_empty.then(Start::default))
+    begin_in(write, view, namespace, HistoryLimits::default(), first_start(view, namespace)?)
 }
 
-/// Makes a write begin the history of the keys anew.
-pub(crate) fn begin_in(write: &mut Write, view: &View, namespace: &Raw, start: Option<Start>) -> Result<()> {
-    let limits = DiskHistory::of(view, namespace.scope())?.map(|kept| kept.limits).unwrap_or_default();
+/// Begins the history of the keys before their first write. Errors: `InvalidArgument`.
+pub fn begin(view: &View, limits: HistoryLimits) -> Result<Write> {
+    history::check_limits(limits)?;
+    let namespace = Raw::open(view, NAMESPACE)?;
+    let mut write = namespace.write(view, Vec::new(), Vec::new())?;
+    begin_in(&mut write, view, &namespace, limits, first_start(view, &namespace)?)?;
+    Ok(write)
+}
+
+/// If there have never been keys, a history can reach back to the first revision.
+fn first_start(view: &View, namespace: &Raw) -> Result<Option<Start>> {
+    Ok((namespace.is_new() && view.record(&begun_key())?.is_none()).then(Start::default))
+}
+
+/// Makes a write begin the history of the keys anew, and their index if there are none yet.
+pub(crate) fn begin_in(
+    write: &mut Write,
+    view: &View,
+    namespace: &Raw,
+    limits: HistoryLimits,
+    start: Option<Start>,
+) -> Result<()> {
     write.transaction.then.push(Operation::Put { key: begun_key(), put: Put::default() });
+    write.transaction.then.push(Operation::IndexKeys { scope: namespace.scope() });
     history::begin_in(write, view, &namespace.scopes(), limits, start)
 }
 
@@ -104,20 +124,7 @@ fn begun_key() -> Key {
 
 /// The history of the keys, since they have been in their present scope.
 pub fn on_disk(view: &View) -> Result<Option<DiskHistory>> {
-    let Some(values) = raw::scope(view, NAMESPACE)? else { return Ok(None) };
-    let Some(kept) = DiskHistory::of(view, values)? else { return Ok(None) };
-    let namespace = raw::record_key(NAMESPACE);
-    let Some(definitions) = DiskHistory::of(view, namespace.scope())? else { return Ok(Some(kept)) };
-    let mut until = view.revision();
-    while let Some(change) = definitions.last_change_of(view, &namespace, until)?
-        && let Some(old) = change.old.filter(|_| change.revision > kept.start.revision)
-    {
-        if raw::scope_in(view, NAMESPACE, &old)? != values {
-            return kept.compacted(view, change.revision).map(Some);
-        }
-        until = change.revision - 1;
-    }
-    Ok(Some(kept))
+    history::of_namespace(view, NAMESPACE)
 }
 
 /// The oldest revision from which a watch can start, as far as the state tells.

@@ -192,3 +192,29 @@ async fn a_long_log_of_a_group_is_deleted_at_one_revision() {
     assert_eq!([entries_at(revision - 1).await, entries_at(revision).await], [5_000, 1]);
     nodes.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_time_before_a_swap_is_not_looked_up_in_the_other_history() {
+    let nodes = Nodes::start(1, "memory").await;
+    let client = nodes.ready().await;
+    client.kv("other").set_json("k", &1).await.unwrap();
+    keep(&client, "namespace:other").await;
+    // This namespace alone is created for its history.
+    let history = keep(&client, "namespace:etcd").await;
+    client.kv("etcd").set_json("k", &2).await.unwrap();
+    let written = history.all_changes("k").await.unwrap().remove(0);
+    tokio::time::sleep(Duration::from_millis(5)).await;
+    client.namespaces().swap("etcd", "other").await.unwrap();
+    assert!(history.show().await.unwrap().oldest_revision > written.revision);
+    assert!(matches!(history.revision_at(written.at_ms).await, Err(Error::InvalidArgument { .. })));
+
+    let shop = client.broker("shop");
+    for name in ["old", "new"] {
+        shop.collection(name).declare(Declaration::new()).await.unwrap();
+    }
+    let history = |name: &str| client.history(&HistoryTarget::Collection(format!("shop.{name}")));
+    history("old").keep(HistoryLimits::default()).await.unwrap();
+    let swapped = shop.collection("old").swap("new").await.unwrap().revision;
+    assert_eq!(history("new").show().await.unwrap().oldest_revision, swapped);
+    nodes.stop().await;
+}

@@ -11,11 +11,16 @@ use std::{collections::BTreeMap, fmt::Write, path::PathBuf};
 
 use bytes::Bytes;
 use meshstore::{
-    layers::topology::{
-        Draft, applied, change, {self},
+    layers::{
+        policy::users::{PasswordVerifier, User},
+        topology::{
+            Draft, applied, change, {self},
+        },
     },
     model::{
-        Entry, Key, OperationResult, Outcome, Record, Reference, ReferenceMode, Refusal, ScopeId, keyspace,
+        Entry, Key, OperationResult, Outcome, Record, Reference, ReferenceMode, Refusal, ScopeId,
+        history::HistoryLimits,
+        keyspace,
         proposal::{Action, Batch, Call, Guards, Proposal},
         topology::{
             Cause, ItemKind, JoinPolicy, KeepExisting, MeshChange, NodeChange, NodeSpec, Note, RegionChange,
@@ -24,7 +29,11 @@ use meshstore::{
         transaction::{Compare, NumberField, Operation, Origin, Put, Relation, ScopeField, ScopeSettings, Transaction},
     },
     raft::monitor::divergence::{Check, Checks},
-    state::{Meta, View, scope, session, stored, view},
+    state::{
+        Meta, View,
+        history::{History, Start},
+        scope, session, stored, view,
+    },
     storage::codec::{
         Kind, {self},
     },
@@ -171,6 +180,7 @@ fn operations() -> Vec<Operation> {
             put: Put::value("v"),
             origin: Origin { create_revision: 2, mod_revision: 300, version: 5 },
         },
+        Operation::IndexKeys { scope: ScopeId::new(0x41, 1_024) },
     ]
 }
 
@@ -192,6 +202,7 @@ fn operation_name(operation: &Operation) -> &'static str {
         Operation::RaiseLimits { .. } => "raise_limits",
         Operation::RaiseRevision { .. } => "raise_revision",
         Operation::Import { .. } => "import",
+        Operation::IndexKeys { .. } => "index_keys",
     }
 }
 
@@ -199,7 +210,7 @@ fn operation_name(operation: &Operation) -> &'static str {
 fn operations_in_a_log_entry() {
     let mut golden = Golden::open("operations");
     let samples = operations();
-    all_named(&samples, operation_name, 16);
+    all_named(&samples, operation_name, 17);
     for operation in samples {
         let name = operation_name(&operation);
         golden.pin_sealed(Kind::Batch, name, &transact(Transaction::blind(vec![operation])));
@@ -583,4 +594,14 @@ fn keyspace_numbers_and_constants_of_apply() {
         [4_096, 1_024, 60_000, 64, 65_536, 16, 1_000, 1_000, 1 << 20, 8 << 20, 64 << 20, 64, 64, 10_000, 1_024, 4_096],
         "replicas of two releases would come apart: a change here is a new apply version"
     );
+}
+
+#[test]
+fn a_history_and_a_user() {
+    let mut golden = Golden::open("histories-and-users");
+    let limits = HistoryLimits { max_age_ms: 1_000, max_bytes: 70_000, max_revisions: 3 };
+    let kept = History { scope: ScopeId::new(0x41, 1_024), start: Start { revision: 300, at_ms: 7 }, limits };
+    golden.pin("history", &codec::encode_payload(&kept.put()));
+    let user = User { password: Some(PasswordVerifier { salt: 1 << 100, public_key: vec![9; 32] }) };
+    golden.pin("user", &codec::encode(Kind::User, &user));
 }

@@ -44,6 +44,13 @@ impl At {
             return Err(Failure::usage("--at does not work in a transaction, which reads its own revision"));
         }
         let revision = moment.revision(&client, &target).await?;
+        // A node would wait for a revision of the future. If the history cannot be asked, the read itself decides.
+        if let Moment::Revision(_) = moment
+            && let Ok(current) = client.history(&target).revision_at(u64::MAX).await
+            && revision > current
+        {
+            return Err(Failure::usage(format!("--at {revision} is in the future: the node is at revision {current}")));
+        }
         Ok(client.at_revision(revision))
     }
 }

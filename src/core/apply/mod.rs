@@ -6,6 +6,7 @@ mod compare;
 mod constraints;
 mod expiry;
 mod history;
+mod key_index;
 mod operation;
 pub(crate) mod overlay;
 

@@ -56,6 +56,7 @@ impl<B: Base> Overlay<'_, B> {
                 self.count_result_bytes(found.iter().map(|(referrer, _)| referrer.as_bytes().len() + 64).sum())?;
                 Ok(OperationResult::Keys(found.into_iter().map(|(referrer, _)| referrer).collect()))
             }
+            Operation::IndexKeys { scope } => self.index_keys(*scope),
             Operation::KeepChanges { scope, keep } => self.keep_changes(*scope, *keep),
             Operation::DropChanges { scope, from, until } => self.drop_changes(*scope, *from, *until),
             Operation::RaiseLimits { deleted_records, replaced_bytes } => {

@@ -232,6 +232,7 @@ impl<'a, B: Base> Overlay<'a, B> {
         }
         self.replace_derived(record_key, old.as_ref(), new.as_ref())?;
         self.replace_unique(record_key, old.as_ref(), new.as_ref())?;
+        self.replace_indexed_key(record_key, old.as_ref(), new.as_ref());
         let delta = self.deltas.entry(record_key.scope()).or_default();
         if let Some(old) = &old {
             self.replaced_bytes += scope::answer_bytes(record_key.as_bytes(), old);

@@ -152,8 +152,8 @@ impl History {
         kept.map(|revision| KeptChange::read(view, key, revision)).transpose()
     }
 
-    /// A revision that shows the scope as it was at a time, in milliseconds since 1970; `None` if the history begins later. Times
-    /// are those of the leaders' clocks: if one was set back, the result is one of the revisions that fit.
+    /// The last revision that shows the scope as it was at a time, in milliseconds since 1970; `None` if the history begins later.
+    /// Times are those of the leaders' clocks: if one was set back, the result is one of the revisions that fit.
     pub fn revision_at(&self, view: &View, at_ms: u64) -> Result<Option<u64>> {
         if at_ms < self.start.at_ms {
             return Ok(None);
@@ -167,7 +167,8 @@ impl History {
                 _ => at_most = middle - 1,
             }
         }
-        Ok(Some(found))
+        // Unlike the first such revision, the last cannot be taken for one that a restore has lost.
+        Ok(Some(self.first_change_from(view, found + 1)?.map_or(view.revision(), |next| next.revision - 1)))
     }
 }
 

@@ -25,6 +25,7 @@ use meshstore_api::{
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::past::ReplacedSince;
 pub use self::{
     changes::{Commits, KeptChange, commits_after},
     format::{changes_scope, replacements_scope},

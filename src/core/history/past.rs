@@ -60,6 +60,30 @@ enum Found {
     ReplacedAt(u64),
 }
 
+/// The records of a revision that have been replaced since, in the first part of a range of keys.
+pub(crate) struct ReplacedSince {
+    /// The last may be there twice.
+    pub(crate) replacements: Vec<Replacement>,
+    /// Where the rest of the range begins.
+    pub(crate) next: Option<Key>,
+}
+
+impl ReplacedSince {
+    pub(crate) fn read(present: &View, revision: u64, start: &Key, end: Option<&Key>) -> Result<Self> {
+        let scope = start.scope();
+        let end =
+            end.map(|end| Replacement::position(end, 0)).or_else(|| prefix_end(&replacements_scope(scope).prefix()));
+        let pairs = present.range(&Replacement::position(start, 0), end.as_deref(), REPLACEMENTS)?;
+        let mut replacements = parse_replacements(present, scope, &pairs)?;
+        let cut_short = replacements.get(REPLACEMENTS - 1).map(|last| last.key.clone());
+        if let Some(key) = &cut_short {
+            replacements.extend(replacement_spanning(present, key, revision)?);
+        }
+        replacements.retain(|replacement| replacement.spans(revision));
+        Ok(Self { replacements, next: cut_short.map(|key| scope.key(&key::successor(&key.user_bytes()))) })
+    }
+}
+
 impl Past {
     /// A view of a revision up to that of `present`. `last_change` tells when a scope was last changed, as of `present` or later;
     /// `None` if that is not known, or the scope does not exist. Errors: `ViewTooOld` for a revision that a restore may have lost.
@@ -113,8 +137,10 @@ impl Past {
             let wanted = limit - pairs.len();
             let mut found = BTreeMap::new();
             let records_end = self.find_present(&start, end.as_ref(), wanted, &mut found)?;
-            let replaced_end = self.find_replaced(&start, records_end.as_ref().or(end.as_ref()), &mut found)?;
-            let window_end = replaced_end.or(records_end);
+            let replaced =
+                ReplacedSince::read(&self.present, self.revision, &start, records_end.as_ref().or(end.as_ref()))?;
+            found.extend(replaced.replacements.into_iter().map(|one| (one.key, Found::ReplacedAt(one.replaced))));
+            let window_end = replaced.next.or(records_end);
             let in_window = found.into_iter().take_while(|(key, _)| window_end.as_ref().is_none_or(|end| key < end));
             for (key, place) in in_window.take(wanted) {
                 pairs.push((key.as_bytes().clone(), self.load(&key, place)?));
@@ -143,22 +169,6 @@ impl Past {
             }
         }
         Ok(stopped)
-    }
-
-    /// Finds records that were replaced since the revision. Returns where it stopped, if that is before `end`.
-    fn find_replaced(&self, start: &Key, end: Option<&Key>, found: &mut BTreeMap<Key, Found>) -> Result<Option<Key>> {
-        let scope = start.scope();
-        let end =
-            end.map(|end| Replacement::position(end, 0)).or_else(|| prefix_end(&replacements_scope(scope).prefix()));
-        let pairs = self.present.range(&Replacement::position(start, 0), end.as_deref(), REPLACEMENTS)?;
-        let mut replacements = parse_replacements(&self.present, scope, &pairs)?;
-        let cut_short = replacements.get(REPLACEMENTS - 1).map(|last| last.key.clone());
-        if let Some(key) = &cut_short {
-            replacements.extend(replacement_spanning(&self.present, key, self.revision)?);
-        }
-        let spanning = replacements.into_iter().filter(|replacement| replacement.spans(self.revision));
-        found.extend(spanning.map(|replacement| (replacement.key, Found::ReplacedAt(replacement.replaced))));
-        cut_short.map(|key| self.key(&key::successor(key.as_bytes()))).transpose()
     }
 
     fn load(&self, key: &Key, found: Found) -> Result<Bytes> {

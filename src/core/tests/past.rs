@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use meshstore_api::{
     Error,
+    error::Fault,
     model::{
         Key, OperationResult, Record, Refusal, ScopeId, features,
         transaction::{Operation, Origin, Put, ScopeSettings},
@@ -13,6 +15,8 @@ use meshstore_core::{
     Change, Commit, View,
     constants::DELETES,
     history::{self, EPOCH_GAP, History, Past},
+    key_index,
+    view::Source,
 };
 use meshstore_test_support::state_machine::*;
 use proptest::prelude::*;
@@ -103,7 +107,8 @@ proptest! {
     fn every_kept_revision_is_as_it_was(steps in prop::collection::vec(step(), 1..70), is_table: bool, from in 0..KEYS, to in 0..KEYS) {
         let mut store = Store::new();
         let scope = if is_table { STATE } else { store.new_scope(ScopeSettings::default()) };
-        store.done_one(put(&nth_key(scope, 5), "from before the history"));
+        let index = (!is_table).then_some(Operation::IndexKeys { scope });
+        store.done([put(&nth_key(scope, 5), "from before the history")].into_iter().chain(index).collect());
         keep(&mut store, scope);
         let mut states = BTreeMap::new();
         let mut revision_by_time = BTreeMap::new();
@@ -128,6 +133,9 @@ proptest! {
             assert_eq!(&all(&past, scope).unwrap(), state);
             let part: Vec<_> = state.iter().filter(|(key, _)| span.contains(key)).take(9).cloned().collect();
             assert_eq!(past.records(scope, &span.start.user_bytes(), Some(&span.end.user_bytes()), 9).unwrap(), part);
+            assert_eq!(key_index::count(&past, scope, &[], None).unwrap(), state.len() as u64);
+            let count = key_index::count(&past, scope, &span.start.user_bytes(), Some(&span.end.user_bytes())).unwrap();
+            assert_eq!(count, state.iter().filter(|(key, _)| span.contains(key)).count() as u64);
             let one = state.iter().find(|(key, _)| *key == span.start).map(|(_, record)| record.clone());
             assert_eq!(past.record(&span.start).unwrap(), one);
         }
@@ -187,11 +195,15 @@ fn revisions_that_a_restore_may_have_lost_are_not_served() {
     keep(&mut store, STATE);
     store.done_one(put(&key("k"), "in the backup"));
     let last = store.revision();
+    store.wall_ms += 10;
     store.done(vec![Operation::RaiseRevision { to: 2 * EPOCH_GAP }, put(&key("k"), "after the restore")]);
     let read = |revision| Past::view(present(&store), revision, |_| None)?.record(&key("k"));
     assert_eq!(read(last).unwrap().unwrap().value, "in the backup");
     assert!(matches!(read(last + 1), Err(Error::ViewTooOld { .. })));
     assert!(!kept(&store, STATE).covers(&present(&store), last + 1).unwrap());
+    let compacted = kept(&store, STATE).compacted(&present(&store), last + 1).unwrap();
+    let revision = compacted.revision_at(&present(&store), store.wall_ms - 1).unwrap().unwrap();
+    assert_eq!(read(revision).unwrap().unwrap().value, "in the backup");
 }
 
 #[test]
@@ -233,4 +245,59 @@ fn a_version_that_is_imported_again_is_counted_once() {
     }
     let own = store.state.meta().scopes.iter().filter(|(id, _)| id.scope == scope.scope);
     assert_eq!(own.map(|(_, scope)| scope.account.count).sum::<u64>(), 2, "the record and one version");
+}
+
+/// A view that fails the test if the records of a scope are read.
+struct Without(View, ScopeId);
+
+impl Source for Without {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        assert!(!key.starts_with(&self.1.prefix()));
+        Source::get(&self.0, key)
+    }
+
+    fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>, Error> {
+        assert!(!start.starts_with(&self.1.prefix()));
+        self.0.range(start, end, limit)
+    }
+
+    fn range_back(&self, _: &[u8], _: Option<&[u8]>, _: usize) -> Result<Vec<(Bytes, Bytes)>, Error> {
+        unreachable!()
+    }
+
+    fn fault(&self, fault: Fault) -> Error {
+        self.0.fault(fault)
+    }
+}
+
+#[test]
+fn a_key_index_counts_without_the_records() {
+    let mut store = Store::new();
+    let scope = store.new_scope(ScopeSettings::default());
+    let nth = |n: u16| scope.key(&n.to_be_bytes());
+    store.done_one(Operation::IndexKeys { scope });
+    keep(&mut store, scope);
+    store.done((0..900).map(|n| put(&nth(n), "v")).collect());
+    let before = store.revision();
+    store.done((100..800).map(|n| delete(&nth(n))).collect());
+    store.done((0..400).map(|n| put(&nth(n), "again")).collect());
+
+    let view = View::new(store.revision(), Box::new(Without(present(&store), scope)));
+    assert_eq!(key_index::count(&view, scope, &[], None), Ok(500));
+    assert_eq!(key_index::count(&Past::view(view, before, |_| None).unwrap(), scope, &[], None), Ok(900));
+    let index = key_index::scope(scope);
+    let (key, created) = store.derived(index.keyspace, index.scope).remove(1);
+    assert_eq!(format!("{key:x} {created:x}"), format!("0001 {before:016x}"));
+    store.done_one(drop_scope(scope));
+    assert!(!store.state.meta().is_live(index));
+}
+
+#[test]
+fn a_scope_with_records_gets_no_key_index() {
+    let mut store = Store::new();
+    let scope = store.new_scope(ScopeSettings::default());
+    store.done_one(put(&scope.key(b"a"), "v"));
+    store.done(vec![Operation::IndexKeys { scope }, put(&scope.key(b"b"), "v")]);
+    assert_eq!(key_index::count(&present(&store), scope, &[], None), Ok(2));
+    assert_eq!(store.refused(vec![Operation::IndexKeys { scope: STATE }]), Refusal::NoSuchScope(STATE));
 }

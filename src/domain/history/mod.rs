@@ -10,7 +10,7 @@ mod trim;
 use meshstore_api::{
     Error, Result, limits,
     model::{
-        ScopeId,
+        Key, Record, ScopeId,
         document::Permission,
         history::{HistoryLimits, HistoryTarget},
         keyspace::{self, NO_SCOPE},
@@ -26,8 +26,11 @@ use meshstore_core::{
 pub use self::{changes::changes, trim::Trim};
 use crate::{
     Write,
-    documents::access::{self, Actor},
-    kv::namespace::Namespace,
+    documents::{
+        access::{self, Actor},
+        collection::{self, Collection},
+    },
+    kv::{namespace::Namespace, raw},
 };
 
 /// Where a target is stored.
@@ -66,10 +69,45 @@ impl Location {
     }
 
     /// Errors: `NotFound`.
-    fn history(&self, view: &View, target: &HistoryTarget) -> Result<History> {
-        History::of(view, self.records)?
-            .ok_or_else(|| Error::NotFound { kind: kind::HISTORY, name: target.to_string() })
+    fn history(&self, view: &View, actor: &Actor, target: &HistoryTarget) -> Result<History> {
+        let kept = match target {
+            HistoryTarget::Namespace(name) => of_namespace(view, name)?,
+            HistoryTarget::Collection(name) => {
+                let name = actor.full_name(name)?;
+                let scope_in = |old| Ok(Collection::open(view, &name, old)?.documents());
+                since_last_swap(view, self.records, &collection::record_key(&name), scope_in)?
+            }
+            _ => History::of(view, self.records)?,
+        };
+        kept.ok_or_else(|| Error::NotFound { kind: kind::HISTORY, name: target.to_string() })
     }
+}
+
+/// The history of a namespace's values, since they have had its name.
+pub fn of_namespace(view: &View, name: &str) -> Result<Option<History>> {
+    let Some(values) = raw::scope(view, name)? else { return Ok(None) };
+    since_last_swap(view, values, &raw::record_key(name), |old| raw::scope_in(view, name, &old))
+}
+
+/// The history of a scope, since a definition has led to it. `scope_in` reads the earlier records of that definition.
+fn since_last_swap(
+    view: &View,
+    scope: ScopeId,
+    definition: &Key,
+    scope_in: impl Fn(Record) -> Result<ScopeId>,
+) -> Result<Option<History>> {
+    let Some(kept) = History::of(view, scope)? else { return Ok(None) };
+    let Some(definitions) = History::of(view, definition.scope())? else { return Ok(Some(kept)) };
+    let mut until = view.revision();
+    while let Some(change) = definitions.last_change_of(view, definition, until)?
+        && let Some(old) = change.old.filter(|_| change.revision > kept.start.revision)
+    {
+        if scope_in(old)? != scope {
+            return Ok(Some(History { start: Start { revision: change.revision, at_ms: change.at_ms }, ..kept }));
+        }
+        until = change.revision - 1;
+    }
+    Ok(Some(kept))
 }
 
 /// The scope with the definition that leads to a scope.
@@ -124,12 +162,18 @@ fn guarded_histories(write: &mut Write, view: &View, scopes: &[ScopeId]) -> Resu
     Ok(histories)
 }
 
-/// Begins a history, or changes its limits. Errors: `InvalidArgument`, `NotFound`, `PermissionDenied`.
-pub fn keep(view: &View, actor: &Actor, target: &HistoryTarget, limits: HistoryLimits) -> Result<Write> {
+/// Checks the limits that a caller has given. Errors: `InvalidArgument`.
+pub fn check_limits(limits: HistoryLimits) -> Result<()> {
     if (1..limits::RETENTION_AGE_MIN_MS).contains(&limits.max_age_ms) {
         let rule = format!("must be at least {}, or 0 for no limit", limits::RETENTION_AGE_MIN_MS);
         return Err(Error::invalid("max_age_ms", limits.max_age_ms.to_string(), rule));
     }
+    Ok(())
+}
+
+/// Begins a history, or changes its limits. Errors: `InvalidArgument`, `NotFound`, `PermissionDenied`.
+pub fn keep(view: &View, actor: &Actor, target: &HistoryTarget, limits: HistoryLimits) -> Result<Write> {
+    check_limits(limits)?;
     let location = Location::find(view, actor, target, Permission::Admin)?;
     let mut write = Write::guarded(location.guards.clone(), vec![]);
     let existing = guarded_histories(&mut write, view, &location.scopes())?;
@@ -143,7 +187,7 @@ pub fn keep(view: &View, actor: &Actor, target: &HistoryTarget, limits: HistoryL
 /// Ends a history. Errors: `InvalidArgument`, `NotFound`, `PermissionDenied`.
 pub fn stop(view: &View, actor: &Actor, target: &HistoryTarget) -> Result<Write> {
     let location = Location::find(view, actor, target, Permission::Admin)?;
-    location.history(view, target)?;
+    location.history(view, actor, target)?;
     let mut write = Write::guarded(location.guards.clone(), vec![]);
     let existing = guarded_histories(&mut write, view, &location.scopes())?;
     write.transaction.then.extend(existing.into_iter().flat_map(History::stop));
@@ -153,7 +197,7 @@ pub fn stop(view: &View, actor: &Actor, target: &HistoryTarget) -> Result<Write>
 /// Gives up the states before a revision. Errors: `InvalidArgument`, `NotFound`, `PermissionDenied`.
 pub fn compact(view: &View, actor: &Actor, target: &HistoryTarget, revision: u64) -> Result<Write> {
     let location = Location::find(view, actor, target, Permission::Admin)?;
-    location.history(view, target)?;
+    location.history(view, actor, target)?;
     if revision > view.revision() {
         let rule = format!("must be at most {}, the current revision", view.revision());
         return Err(Error::invalid("revision", revision.to_string(), rule));
@@ -167,23 +211,25 @@ pub fn compact(view: &View, actor: &Actor, target: &HistoryTarget, revision: u64
 /// its own documents.
 pub fn show(view: &View, actor: &Actor, target: &HistoryTarget) -> Result<History> {
     changes::subscribe(view, actor, target)?;
-    Location::find(view, actor, target, Permission::Read)?.history(view, target)
+    Location::find(view, actor, target, Permission::Read)?.history(view, actor, target)
 }
 
 /// A revision that shows a target as it was at a time. Errors: those of [`show`]; `InvalidArgument` if its history begins later.
 pub fn revision_at(view: &View, actor: &Actor, target: &HistoryTarget, at_ms: u64) -> Result<u64> {
     let location = Location::find(view, actor, target, Permission::Read)?;
-    let Some(mut revision) = show(view, actor, target)?.revision_at(view, at_ms)? else {
+    let kept = show(view, actor, target)?;
+    let Some(mut revision) = kept.revision_at(view, at_ms)? else {
         let rule = format!("is before the history of {target} begins; see `meshstore history show {target}`");
         return Err(Error::invalid("at_ms", at_ms.to_string(), rule));
     };
-    // Attributes or the definition may have changed later than the keys.
+    // Attributes or the definition may have changed again sooner than the keys.
     for scope in location.attributes.into_iter().chain(definitions_of(location.records)) {
         if let Some(history) = History::of(view, scope)? {
-            revision = revision.max(history.revision_at(view, at_ms)?.unwrap_or_default());
+            revision =
+                revision.min(history.revision_at(view, at_ms)?.unwrap_or(history.start.revision.saturating_sub(1)));
         }
     }
-    Ok(revision)
+    Ok(revision.max(kept.start.revision))
 }
 
 /// The histories from which a watch of these scopes can go on after a revision; `None` if one is missing, or too short.

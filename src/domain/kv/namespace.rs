@@ -15,6 +15,7 @@ use meshstore_api::{
         kind,
         kv::{self, DEFAULT_NAMESPACE, NamespaceChange, NamespaceSettings},
         mesh::{Page, PageRequest, Stored},
+        policy::ETCD_NAMESPACE,
         transaction::{Compare, Operation, Put, Relation, ScopeField, ScopeSettings},
     },
 };
@@ -390,6 +391,9 @@ pub fn clear(view: &View, name: Option<&str>) -> Result<Option<Write>> {
         if let Some(History { limits, .. }) = kept {
             operations.extend(history::begin(namespace.values(), limits, None));
             operations.extend(history::begin(namespace.attributes(), limits, None));
+            if namespace.name == ETCD_NAMESPACE {
+                operations.push(Operation::IndexKeys { scope: namespace.values() });
+            }
         }
         for index in &mut namespace.indexes {
             operations.extend(index.create(&namespace.name, &mut scopes, true)?);

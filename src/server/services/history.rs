@@ -65,7 +65,11 @@ impl handlers::History for History {
         self.serve(request, intent, |Opened { call, actor, target, request }| async move {
             node.require(features::HISTORY, call.deadline).await?;
             let limits = request.limits.unwrap_or_default().into();
-            call.change(node, request.attempt, |view| history::keep(view, &actor, &target, limits)).await
+            let keep = |view: &View| match is_etcd(&target) && meshstore_etcd::history::on_disk(view)?.is_none() {
+                true => meshstore_etcd::history::begin(view, limits),
+                false => history::keep(view, &actor, &target, limits),
+            };
+            call.change(node, request.attempt, keep).await
         })
         .await
     }

@@ -32,11 +32,12 @@ impl ScopeId {
         Self { keyspace, scope }
     }
 
-    /// The scopes with data that the core derives from the records of this scope (older versions and references). They are
+    /// The scopes with data that the core derives from the records of this scope (older versions, references, keys). They are
     /// dropped together with it.
     pub fn derived(self) -> impl Iterator<Item = Self> {
-        let scopes = [keyspace::HISTORY, keyspace::REFERRERS, keyspace::CHANGES, keyspace::REPLACEMENTS]
-            .map(|keyspace| Self::new(keyspace, self.scope));
+        let scopes =
+            [keyspace::HISTORY, keyspace::REFERRERS, keyspace::CHANGES, keyspace::REPLACEMENTS, keyspace::KEYS]
+                .map(|keyspace| Self::new(keyspace, self.scope));
         let has_derived = self.keyspace <= keyspace::LAST_RECORD && self.scope >= keyspace::FIRST_DYNAMIC_SCOPE;
         scopes.into_iter().filter(move |_| has_derived)
     }

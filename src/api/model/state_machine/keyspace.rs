@@ -142,6 +142,8 @@ pub const QUEUE_LENGTHS: Keyspace = 0xE5;
 pub const CHANGES: Keyspace = 0xE6;
 /// [`CHANGES`] by key: `escaped key | revision u64 BE` -> the revision that wrote the replaced record. Written only by the core.
 pub const REPLACEMENTS: Keyspace = 0xE7;
+/// The key index of the scope with the same number: `key` -> the revision that created the record. Written only by the core.
+pub const KEYS: Keyspace = 0xE8;
 
 /// The scope of a keyspace that has no scopes.
 pub const NO_SCOPE: u32 = 0;

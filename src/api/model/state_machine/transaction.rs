@@ -308,6 +308,11 @@ pub enum Operation {
         /// Its numbers.
         origin: Origin,
     },
+    /// Gives a created scope an index of its keys, for as long as it exists. Skipped if it had records before this transaction.
+    IndexKeys {
+        /// The scope of the records.
+        scope: ScopeId,
+    },
 }
 
 /// When a record was created and written, and how often.
@@ -364,6 +369,7 @@ impl Operation {
             | Self::Range { .. }
             | Self::KeepChanges { .. }
             | Self::DropChanges { .. }
+            | Self::IndexKeys { .. }
             | Self::RaiseLimits { .. }
             | Self::RaiseRevision { .. }
             | Self::Referrers { .. } => false,

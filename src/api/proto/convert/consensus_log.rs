@@ -123,6 +123,7 @@ fn operation(operation: &Operation) -> v1::RaftOperation {
         Operation::Get { key } => on_key("get", key, 0),
         Operation::Range { start, .. } => on_key("range", start, 0),
         Operation::Referrers { key, .. } => on_key("referrers", key, 0),
+        Operation::IndexKeys { scope } => on_scope("index_keys", *scope),
         Operation::KeepChanges { scope, .. } => on_scope("keep_changes", *scope),
         Operation::DropChanges { scope, .. } => on_scope("drop_changes", *scope),
         Operation::RaiseLimits { .. } => v1::RaftOperation { kind: "raise_limits".into(), ..Default::default() },

@@ -118,7 +118,7 @@ pub fn has_datetime_fields(view: &View, name: &str) -> Result<bool> {
 }
 
 /// The key of the record that defines a collection.
-pub(super) fn record_key(name: &str) -> Key {
+pub(crate) fn record_key(name: &str) -> Key {
     SCOPE.key(name.as_bytes())
 }
 
@@ -143,7 +143,7 @@ impl Collection {
     }
 
     /// Decodes the record of a collection.
-    pub(super) fn open(view: &View, name: &str, record: Record) -> Result<Self> {
+    pub(crate) fn open(view: &View, name: &str, record: Record) -> Result<Self> {
         let corrupt = |why: String| view.fault(Fault::bug(format!("the collection {name:?} cannot be read: {why}")));
         let CollectionV4 { collection, shape, shapes, next } =
             CollectionV4::decode(&record.value).map_err(|error| corrupt(error.to_string()))?;

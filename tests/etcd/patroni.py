@@ -216,6 +216,8 @@ def prove(store: AbstractContextManager[servers.Cluster], minutes: float, logs: 
             outages = torment(database, minutes)
         except TimeoutError:
             print_ends(log_files(dcs, directory))
+            # Standbys that cannot follow may be the result of this.
+            print(*second_primaries(database.commits), sep="\n")
             raise
         report(outages, database.commits)
         lost = [loss for machine in database.machines for loss in losses(database.commits, machine)]

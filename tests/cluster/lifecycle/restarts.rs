@@ -1,7 +1,7 @@
 //! Nodes that are stopped gracefully and started again.
 
 use meshstore::client::{NamespaceSettings, Set, Value};
-use meshstore_test_support::processes::{Cluster, EAGER, Settings, until};
+use meshstore_test_support::processes::{Cluster, EAGER, Settings, http_get, http_post, until};
 
 use crate::support::{load::Load, verify::prove};
 
@@ -90,4 +90,32 @@ async fn after_a_stop_in_order_and_after_a_kill_the_index_is_counted_and_kept() 
         );
     }
     prove(&cluster, &ledger, BYTES).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_of_etcd_do_not_see_the_state_from_before_a_restart() {
+    let mut cluster = Cluster::start(3, Settings::default()).await;
+    let id = cluster.leader().await;
+    let others: Vec<u64> = (1..=3).filter(|other| *other != id).collect();
+    let address = cluster.node(id).client.clone();
+    let keys = cluster.client().kv("etcd");
+    let read = async || {
+        let answer = http_post(&address, "/v3/kv/range", r#"{"key": "aw==", "serializable": true}"#).await;
+        answer.filter(|(code, _)| *code == 200).map(|(_, body)| body)
+    };
+    keys.set_json("k", &1).await.unwrap();
+    cluster.node(id).kill();
+    keys.set_json("k", &2).await.unwrap();
+
+    others.iter().for_each(|other| cluster.node(*other).kill());
+    cluster.node(id).start();
+    until("the client address", async || http_get(&address, "/livez").await).await;
+    assert_eq!(read().await, None);
+    others.iter().for_each(|other| cluster.node(*other).start());
+    assert!(until("an answer", read).await.contains(r#""version":"2""#));
+
+    // Once it has caught up, it needs no quorum.
+    cluster.node(id).ready().await;
+    others.iter().for_each(|other| cluster.node(*other).kill());
+    assert!(until("an answer without a quorum", read).await.contains(r#""version":"2""#));
 }

@@ -91,6 +91,12 @@ pub(crate) async fn catch_up_to(node: &Node, revision: u64) {
     }
 }
 
+/// Whether the node has been up to date at some time since its start. A member of etcd serves nobody before that, and programs rely
+/// on it: Patroni reads with `serializable`, and takes the lock from the new primary if it is shown its own old key.
+fn has_caught_up(node: &Node) -> bool {
+    node.age_ms() != u64::MAX
+}
+
 /// The handlers.
 struct Etcd {
     node: Arc<Node>,

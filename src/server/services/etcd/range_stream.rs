@@ -59,7 +59,7 @@ impl Etcd {
         let (call, request) = Call::open(request).await?;
         range::check(&request)?;
         call.reserve_answer(2 * (CHUNK_BYTES + self.state.settings.request_bytes)).await?;
-        let view = self.view(&call, request.serializable).await?;
+        let view = self.range_view(&call, &request).await?;
         if !chunks::serve(&view, &request)? {
             return Err(Status::unimplemented(
                 "RangeStream cannot sort, or read the past without a history; use Range",

@@ -24,7 +24,7 @@ use meshstore_node::Node;
 use prost::Message as _;
 use tokio::{sync::RwLockWriteGuard, time::Instant};
 
-use super::{Etcd, InChunks};
+use super::{Etcd, InChunks, has_caught_up};
 use crate::{
     door::{call::Call, load_limits::Part},
     execution::{Caller, Decision, DependsOn, Done, blocking, change_depending},
@@ -52,7 +52,7 @@ impl Etcd {
     ) -> Result<wire::RangeResponse> {
         let max = max_answer_bytes(call);
         let mut budgets = RANGE_BUDGETS.into_iter().filter(|bytes| *bytes < max);
-        let mut view = self.view(call, request.serializable).await?;
+        let mut view = self.range_view(call, request).await?;
         let mut bytes = budgets.next().unwrap_or(max);
         call.reserve_answer(MEMORY_FACTOR * bytes).await?;
         loop {
@@ -74,8 +74,12 @@ impl Etcd {
             call.memory.count(Part::Answer, 0);
             bytes = budgets.next().unwrap_or(max);
             call.reserve_answer(MEMORY_FACTOR * bytes).await?;
-            view = Box::pin(self.view(call, request.serializable)).await?;
+            view = Box::pin(self.range_view(call, request)).await?;
         }
+    }
+
+    pub(super) async fn range_view(&self, call: &Call, request: &wire::RangeRequest) -> Result<View> {
+        self.view(call, request.serializable && has_caught_up(&self.node)).await
     }
 
     /// The view for a read. A "serializable" one takes what this node has, however old that is; it waits only a moment

@@ -175,6 +175,10 @@ impl WatchStream {
             self.watches.refuse(DENIED, self.node.revision());
             return Ok(());
         }
+        if matches!(request, RequestUnion::CreateRequest(_)) && !super::has_caught_up(&self.node) {
+            // Otherwise a watch from now on would report old changes.
+            Box::pin(self.node.can_be_read()).await?;
+        }
         if matches!(&request, RequestUnion::CreateRequest(create) if create.start_revision > 0) {
             // A compaction that this node has acknowledged may have removed the start.
             self.state.catch_up(&self.node).await;

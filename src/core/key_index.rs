@@ -29,13 +29,13 @@ pub fn scope(records: ScopeId) -> ScopeId {
     ScopeId::new(keyspace::KEYS, records.scope)
 }
 
-/// The value of a key's entry. Frozen. These compare like their revisions.
+/// The value of a key's entry. Frozen. It is big-endian, so values sort by revision.
 pub(crate) fn value(create_revision: u64) -> Bytes {
     Bytes::copy_from_slice(&create_revision.to_be_bytes())
 }
 
 /// The number of records of a scope with keys in `start..end` (`None`: to the last). It reads the records only if the index has no
-/// keys from `start` on.
+/// keys from `start` on, or if the view is older than the history.
 pub fn count(view: &View, records: ScopeId, start: &[u8], end: Option<&[u8]>) -> Result<u64> {
     let present = view.present().unwrap_or(view);
     if present.pairs(scope(records), start, None, 1)?.is_empty() {

@@ -199,11 +199,14 @@ async fn a_time_before_a_swap_is_not_looked_up_in_the_other_history() {
     let client = nodes.ready().await;
     client.kv("other").set_json("k", &1).await.unwrap();
     keep(&client, "namespace:other").await;
-    // This namespace alone is created for its history.
+    // Unlike other namespaces, `etcd` need not exist yet.
     let history = keep(&client, "namespace:etcd").await;
     client.kv("etcd").set_json("k", &2).await.unwrap();
     let written = history.all_changes("k").await.unwrap().remove(0);
-    tokio::time::sleep(Duration::from_millis(5)).await;
+    // The swap must fall into a later millisecond of the leader's clock.
+    while history.all_changes("k").await.unwrap()[0].at_ms <= written.at_ms {
+        client.kv("etcd").set_json("k", &3).await.unwrap();
+    }
     client.namespaces().swap("etcd", "other").await.unwrap();
     assert!(history.show().await.unwrap().oldest_revision > written.revision);
     assert!(matches!(history.revision_at(written.at_ms).await, Err(Error::InvalidArgument { .. })));

@@ -8,7 +8,7 @@ use crate::{base::Base, key_index, scope::is_permanent};
 impl<B: Base> Overlay<'_, B> {
     pub(crate) fn index_keys(&mut self, scope: ScopeId) -> Result<OperationResult, Abort> {
         let records = self.scope(scope).filter(|_| is_record_keyspace(scope.keyspace) && !is_permanent(scope));
-        // The account is that before this transaction.
+        // The count does not include this transaction's writes.
         if records.ok_or(Refusal::NoSuchScope(scope))?.account.count > 0 || self.has_key_index(scope) {
             return Ok(OperationResult::Changed(false));
         }

@@ -167,7 +167,7 @@ impl History {
                 _ => at_most = middle - 1,
             }
         }
-        // Unlike the first such revision, the last cannot be taken for one that a restore has lost.
+        // `found` shows the same state, but after a restore `may_be_lost` could refuse it.
         Ok(Some(self.first_change_from(view, found + 1)?.map_or(view.revision(), |next| next.revision - 1)))
     }
 }

@@ -225,8 +225,8 @@ pub fn revision_at(view: &View, actor: &Actor, target: &HistoryTarget, at_ms: u6
     // Attributes or the definition may have changed again sooner than the keys.
     for scope in location.attributes.into_iter().chain(definitions_of(location.records)) {
         if let Some(history) = History::of(view, scope)? {
-            revision =
-                revision.min(history.revision_at(view, at_ms)?.unwrap_or(history.start.revision.saturating_sub(1)));
+            let before_start = history.start.revision.saturating_sub(1);
+            revision = revision.min(history.revision_at(view, at_ms)?.unwrap_or(before_start));
         }
     }
     Ok(revision.max(kept.start.revision))

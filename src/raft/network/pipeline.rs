@@ -263,7 +263,7 @@ async fn open<D>(connection: &mut PeerConnection<D>, input: Input, option: RPCOp
         answers,
         last_response_at: Instant::now(),
         ttl: option.soft_ttl(),
-        _open: open,
+        open,
         _input: input,
     })
 }
@@ -276,8 +276,8 @@ struct Incoming<'s, D> {
     /// When the last answer came.
     last_response_at: Instant,
     ttl: Duration,
-    /// When this is dropped nothing more is sent.
-    _open: oneshot::Sender<Infallible>,
+    /// When this is dropped nothing more is sent. It is closed when the request has ended.
+    open: oneshot::Sender<Infallible>,
     _input: Input,
 }
 
@@ -287,6 +287,8 @@ impl<D> Incoming<'_, D> {
         self.pipeline.resume();
         loop {
             let lane = self.connection.append_lane;
+            // Asked first, so that `oldest` misses no append if it is true.
+            let has_sent_all = self.open.is_closed();
             let oldest = self.pipeline.in_flight().sent.front().copied();
             let limit = append_limit(self.ttl, oldest.map_or(0, |sent| sent.bytes));
             // The time for an append starts when the previous one is answered.
@@ -305,6 +307,8 @@ impl<D> Incoming<'_, D> {
                 Err(_) if oldest.is_some() => {
                     return Some((Err(self.connection.on_timeout(lane, RPCTypes::AppendEntries, limit)), false));
                 }
+                // The end of the request or of the answers was lost. Keep-alives do not notice that.
+                Err(_) if has_sent_all => return None,
                 // No append was waiting for an answer.
                 Err(_) => {}
             }

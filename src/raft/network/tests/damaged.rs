@@ -12,7 +12,9 @@ use super::*;
 
 const PREFACE_BYTES: usize = 24;
 const FRAME_HEAD_BYTES: usize = 9;
+const DATA: u8 = 0;
 const HEADERS: u8 = 1;
+const END_STREAM: u8 = 1;
 const INITIAL_WINDOW_SIZE: u8 = 4;
 /// How many calls may fail before one has to succeed: the damaged one, and one that meets the end of its connection.
 const MAX_FAILED_CALLS: usize = 2;
@@ -26,6 +28,8 @@ enum Damage {
     Header { at: usize, length: watch::Sender<usize> },
     /// The node seems to grant each stream a window of no bytes. Its real one is a power of two, so a flipped bit does that.
     NoWindow,
+    /// The flag is cleared that ends the first request.
+    NoEnd,
 }
 
 /// Connections to a node, of which the first is damaged.
@@ -96,6 +100,15 @@ async fn carry(mut near: TcpStream, mut far: TcpStream, damage: Option<Damage>) 
             settings.payload.extend([0, INITIAL_WINDOW_SIZE, 0, 0, 0, 0]);
             settings.write(&mut near).await;
         }
+        Some(Damage::NoEnd) => {
+            let mut frame = Frame::read(&mut near).await;
+            while frame.head[3..5] != [DATA, END_STREAM] {
+                frame.write(&mut far).await;
+                frame = Frame::read(&mut near).await;
+            }
+            frame.head[4] ^= END_STREAM;
+            frame.write(&mut far).await;
+        }
         None => {}
     }
     // Either end may break it off.
@@ -165,4 +178,17 @@ async fn reads_leave_a_connection_that_answers_pings_and_carries_no_data() {
     let proxy = CorruptingProxy::new(&node, Damage::NoWindow).await;
     let peers = peers(first());
     assert_recovers(async || peers.read_index(2, &proxy.member, Duration::from_secs(1)).await == Ok(42)).await;
+}
+
+/// openraft sends the follower nothing more until the answers end.
+#[tokio::test]
+async fn the_answers_to_appends_end_although_the_end_of_the_request_is_lost() {
+    let node = FakeNode::second().await;
+    let proxy = CorruptingProxy::new(&node, Damage::NoEnd).await;
+    let mut peer = factory(first()).new_client(2, &proxy.member).await;
+    let input = stream::iter([append_of(vec![entry(3)])]);
+    let mut answers = peer.stream_append(input, RPCOption::new(Duration::from_secs(5))).await.unwrap();
+    answers.next().await.unwrap().unwrap().unwrap();
+    let rest = tokio::time::timeout(Duration::from_secs(60), answers.next()).await;
+    assert!(rest.expect("the answers do not end").is_none());
 }

@@ -83,6 +83,14 @@ def fetch(address: str, path: str, body: str | None = None) -> bytes | None:
         connection.close()
 
 
+class CommandError(RuntimeError):
+    """A command of meshstore has failed."""
+
+    def __init__(self, message: str, exit_code: int) -> None:
+        super().__init__(message)
+        self.exit_code = exit_code
+
+
 @dataclass
 class Node:
     """One server. `client` and `peer` are HOST:PORT, and `health` is the address and path that tell if it is ready."""
@@ -167,7 +175,7 @@ class Cluster:
             [self.program, *arguments], cwd=self.directory, env=env, capture_output=True, text=True, check=False
         )
         if done.returncode != 0:
-            raise RuntimeError(f"meshstore {' '.join(arguments)}: {done.stderr}")
+            raise CommandError(f"meshstore {' '.join(arguments)}: {done.stderr}", done.returncode)
         return done.stdout
 
     def start(self) -> None:

@@ -10,9 +10,10 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from kube.control_plane import ControlPlane
-from servers import Cluster, fetch, restart, until
+from servers import Cluster, CommandError, fetch, restart, until
 
 REPLICAS = 20
+EXIT_KEYS_DIFFER = 5
 
 
 def expect(what: str, found: object, expected: object) -> None:
@@ -188,15 +189,26 @@ def start_with_large_secrets(kube: ControlPlane) -> None:
     expect("the secrets", kube.names(path), names)
 
 
+def _import(target: Cluster, *arguments: str) -> bool:
+    """Whether both sides are equal afterwards. They are not if a key was written, or a lease has ended, meanwhile."""
+    try:
+        target.run("etcd", "import", *arguments)
+    except CommandError as error:
+        if error.exit_code != EXIT_KEYS_DIFFER:
+            raise
+        return False
+    return True
+
+
 def move(kube: ControlPlane, target: Cluster) -> None:
     """The controllers keep running, and resume their watches at revisions of the old store."""
     source = kube.store.nodes[0]
     for _ in range(2_000):
         fetch(source.client, "/v3/kv/put", '{"key": "Lw=="}')
     controllers(kube)
-    target.run("etcd", "import", source.client)
+    _import(target, source.client)
     kube.kill("kube-apiserver")
-    target.run("etcd", "import", source.client, "--delete")
+    until("an import that leaves no difference", lambda: _import(target, source.client, "--delete"))
     source.kill()
     kube.store = target
     kube.start_api_server()

@@ -46,7 +46,7 @@ fn needs_a_missing_program() {
 fn a_failed_part_fails_the_run_and_the_others_still_run() {
     let Run { is_green, output } = run("", &["fails_midway passes", "gives_no_reason", "loses_its_lane"]);
     assert!(!is_green && output.ends_with("1 passed, 3 failed, 0 skipped\n"), "{output}");
-    assert!(output.contains("the cause"), "{output}");
+    assert!(output.split_once("== summary").unwrap().1.contains("the cause"), "{output}");
 }
 
 #[test]

@@ -130,7 +130,8 @@ pub async fn regress() {
         .await;
         runs += 1;
         println!("{}: {found}", report.line());
-        failures.extend(report.failure());
+        // Printed at once, since a run that takes too long is killed.
+        failures.extend(report.failure().inspect(|failure| println!("{failure}")));
     }
     println!("{runs} schedules that once found a bug, {} failed", failures.len());
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));

@@ -96,7 +96,11 @@ summarise() {
         printf '%-14s %-11s %7s %9s\n' "$part" "$(verdict "$part")" "$(minutes "$seconds")" "$(minutes "$processor")"
         case $(verdict "$part") in
         passed) passed=$((passed + 1)) ;;
-        FAILED) failed=$((failed + 1)) ;;
+        FAILED)
+            failed=$((failed + 1))
+            # For readers who see only the end of a long log.
+            grep -as . "$results/$part.log" | tail -n 3 | cut -c 1-400 | sed 's/^/    /' || true
+            ;;
         esac
         while read -r reason; do
             if [ "${CI:-}" = true ] && ! grep -qxEf <(grep -v '^#' "$1") <<<"$part: $reason"; then

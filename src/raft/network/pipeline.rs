@@ -287,7 +287,7 @@ impl<D> Incoming<'_, D> {
         self.pipeline.resume();
         loop {
             let lane = self.connection.append_lane;
-            // Asked first, so that `oldest` misses no append if it is true.
+            // Read before `oldest`: otherwise a last append could be sent between the two, and be overlooked.
             let has_sent_all = self.open.is_closed();
             let oldest = self.pipeline.in_flight().sent.front().copied();
             let limit = append_limit(self.ttl, oldest.map_or(0, |sent| sent.bytes));

@@ -28,7 +28,7 @@ enum Damage {
     Header { at: usize, length: watch::Sender<usize> },
     /// The node seems to grant each stream a window of no bytes. Its real one is a power of two, so a flipped bit does that.
     NoWindow,
-    /// The flag is cleared that ends the first request.
+    /// The last frame of the first request loses its flag `END_STREAM`.
     NoEnd,
 }
 
@@ -78,17 +78,24 @@ impl Frame {
     }
 }
 
+/// Forwards frames up to the first wanted one, which it returns unsent.
+async fn intercept(from: &mut TcpStream, to: &mut TcpStream, is_wanted: fn(&Frame) -> bool) -> Frame {
+    loop {
+        let frame = Frame::read(from).await;
+        if is_wanted(&frame) {
+            return frame;
+        }
+        frame.write(to).await;
+    }
+}
+
 async fn carry(mut near: TcpStream, mut far: TcpStream, damage: Option<Damage>) {
     let mut preface = [0; PREFACE_BYTES];
     near.read_exact(&mut preface).await.unwrap();
     far.write_all(&preface).await.unwrap();
     match damage {
         Some(Damage::Header { at, length }) => {
-            let mut frame = Frame::read(&mut near).await;
-            while frame.head[3] != HEADERS {
-                frame.write(&mut far).await;
-                frame = Frame::read(&mut near).await;
-            }
+            let mut frame = intercept(&mut near, &mut far, |frame| frame.head[3] == HEADERS).await;
             if let Some(byte) = frame.payload.get_mut(at) {
                 *byte ^= 1 << (at % 8);
             }
@@ -101,11 +108,7 @@ async fn carry(mut near: TcpStream, mut far: TcpStream, damage: Option<Damage>) 
             settings.write(&mut near).await;
         }
         Some(Damage::NoEnd) => {
-            let mut frame = Frame::read(&mut near).await;
-            while frame.head[3..5] != [DATA, END_STREAM] {
-                frame.write(&mut far).await;
-                frame = Frame::read(&mut near).await;
-            }
+            let mut frame = intercept(&mut near, &mut far, |frame| frame.head[3..5] == [DATA, END_STREAM]).await;
             frame.head[4] ^= END_STREAM;
             frame.write(&mut far).await;
         }

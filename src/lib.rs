@@ -6,7 +6,9 @@
 pub use meshstore_api::{Error, Result, error, limits, model, proto, telemetry};
 #[cfg(feature = "cli")]
 pub use meshstore_cli as cli;
-pub use meshstore_client::{self as client, Client, repositories as registry, storage as contract, storage::Storage};
+pub use meshstore_client::{
+    self as client, Client, repositories as registry, storage as contract, storage::Storage, testing,
+};
 #[cfg(feature = "server")]
 pub use meshstore_core as state;
 #[cfg(feature = "server")]

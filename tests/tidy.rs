@@ -25,10 +25,20 @@ const HOMES: &[(&str, &[&str])] = &[
     ("sled", &["src/store/index/sled"]),
     ("bincode", &["src/store/codec.rs"]),
     // The command line reads the files of its user, and writes those for TLS. The configuration reads its own file. sled opens its
-    // files itself.
+    // files itself. `dev`, its reports and its fixture are no part of a node.
     (
         "std::fs",
-        &["src/platform/", "src/cli/", "src/main.rs", "src/store/index/sled", "src/api/build.rs", "src/etcd/build.rs"],
+        &[
+            "src/platform/",
+            "src/cli/",
+            "src/dev/",
+            "src/check/report/",
+            "src/client/testing.rs",
+            "src/main.rs",
+            "src/store/index/sled",
+            "src/api/build.rs",
+            "src/etcd/build.rs",
+        ],
     ),
     ("object_store", &["src/server/backup/bucket.rs", "src/server/backup/location.rs"]),
     ("age", &["src/server/backup/encryption.rs"]),

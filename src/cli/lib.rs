@@ -12,6 +12,7 @@ mod failure;
 mod input;
 mod output;
 mod session;
+mod signals;
 mod traces;
 
 use std::{
@@ -25,9 +26,9 @@ use opentelemetry::trace::FutureExt;
 
 use self::{
     commands::{
-        audit, backup, bench, broker, completions, config, data, doc, doctor, election, etcd, follow, history, init,
-        kv, lease, lock, log, mailbox, manual, member, mesh, message, node_state, policy, recover, registry, route,
-        security, serve, state, status, studio, txn, verify, watch,
+        audit, backup, bench, broker, completions, config, data, dev, doc, doctor, election, etcd, follow, history,
+        init, kv, lease, lock, log, mailbox, manual, member, mesh, message, node_state, policy, recover, registry,
+        route, security, serve, state, status, studio, txn, verify, watch,
     },
     failure::Failure,
     input::{
@@ -74,6 +75,8 @@ struct Cli {
 enum Command {
     /// Run a node
     Serve(serve::Serve),
+    /// Run a cluster on this machine, and inject faults into it
+    Dev(dev::Dev),
     /// Write cluster.toml and certificates for a new cluster
     Init(init::Init),
     /// Show the nodes: roles, log positions, members and record counts
@@ -223,6 +226,7 @@ fn run(cli: Cli, name: String) -> Result<(), Failure> {
     let Cli { options, command } = cli;
     let command = match command {
         Command::Serve(serve) => return serve.run(),
+        Command::Dev(dev) => return dev.run(&options),
         Command::Follow(follow) => return follow.run(),
         Command::Recover(recover) => return recover.run(options.json),
         Command::Verify(verify) => return verify.run(options.json),
@@ -257,6 +261,7 @@ async fn run_with_session(command: Command, session: &Session) -> Result<(), Fai
     match command {
         // `run` has dealt with these. They are listed so that the compiler asks where a new command belongs.
         Command::Serve(_)
+        | Command::Dev(_)
         | Command::Follow(_)
         | Command::Recover(_)
         | Command::Verify(_)

@@ -45,6 +45,7 @@
 //! | leases, locks, leader election | [`Client::leases`], [`Client::lock`], [`Client::election`] | `coordination/` |
 //! | members, backups, RBAC, audit | [`Client::cluster`], [`Client::policy`], [`Client::audit`] | `admin/` |
 //! | data contracts | [`repositories`] | `repositories/` |
+//! | your tests, on real nodes with faults | [`testing`] | `testing.rs` |
 //!
 //! # Errors
 //!
@@ -61,6 +62,7 @@
 pub mod connection_string;
 pub mod repositories;
 pub mod storage;
+pub mod testing;
 pub mod transaction;
 
 mod admin;

@@ -59,6 +59,7 @@ use crate::{
         authenticate::Authenticate,
         authorise::Authorise,
         call_metrics::{CallMetrics, MetricsLayer},
+        drop_answers::{DropAnswersLayer, DropsAnswer},
         forward::{self, Forward, ForwardLayer, LeaderView},
         load_limits::{LimitLayer, LoadLimits},
         logins::Logins,
@@ -89,6 +90,28 @@ pub fn run(config: Config) -> Result<(), Fault> {
 
 /// Runs a node, as [`run`] does, in the given environment. `when_ready` is called when the node is ready for the first time.
 pub fn run_in(environment: Environment, config: Config, when_ready: WhenReady) -> Result<(), Fault> {
+    run_with_hooks(environment, config, Hooks::default(), when_ready)
+}
+
+/// How `meshstore dev` and tests reach into a node, beyond its environment. A node in production has none of these.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct Hooks {
+    /// Sees what is applied, and may hold it up.
+    pub observer: Option<Arc<dyn Observer>>,
+    /// Is asked after each write of a client whether its answer is lost.
+    pub drops_answer: Option<DropsAnswer>,
+    /// The URL of the supervisor, which the console's buttons for faults call.
+    pub supervisor_url: Option<String>,
+}
+
+/// Runs a node, as [`run_in`] does, with hooks.
+pub fn run_with_hooks(
+    environment: Environment,
+    config: Config,
+    hooks: Hooks,
+    when_ready: WhenReady,
+) -> Result<(), Fault> {
     net::raise_file_limit();
     let runtime = |name: &str, threads: usize| {
         tokio::runtime::Builder::new_multi_thread()
@@ -106,7 +129,7 @@ pub fn run_in(environment: Environment, config: Config, when_ready: WhenReady) -
         stop_signal().await;
         supervisor::notify_stopping();
     };
-    let result = clients.block_on(serve_with(http, environment, config, None, raft.handle().clone(), stop));
+    let result = clients.block_on(serve_with(http, environment, config, hooks, raft.handle().clone(), stop));
     clients.shutdown_timeout(Duration::from_secs(1));
     raft.shutdown_timeout(Duration::from_secs(1));
     result
@@ -136,14 +159,14 @@ pub async fn serve(
     raft: Handle,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Fault> {
-    serve_with(Http::new(), environment, config, observer, raft, stop).await
+    serve_with(Http::new(), environment, config, Hooks { observer, ..Hooks::default() }, raft, stop).await
 }
 
 async fn serve_with(
     http: Http,
     environment: Environment,
     config: Config,
-    observer: Option<Arc<dyn Observer>>,
+    hooks: Hooks,
     raft: Handle,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Fault> {
@@ -177,7 +200,7 @@ async fn serve_with(
     let forwarded = forwarded_calls(state.clone(), Arc::clone(&networks), Arc::clone(calls.load_limits()));
     let parts = meshstore_node::Parts {
         environment: networks.peers.clone(),
-        observer,
+        observer: hooks.observer,
         faults: faults.clone(),
         calls: Box::new(forwarded),
     };
@@ -198,8 +221,10 @@ async fn serve_with(
     background.spawn(transactions.run(running.node.clone()));
     background.spawn(trail.clone().run(running.node.clone()));
     let (drain, drained) = watch::channel(false);
-    let (clients, api) = serve_clients(&networks, &config, &running.node, &calls, state, drained).await?;
-    let console = Arc::new(Console::new(&config, api, networks.security.clone(), environment.clock.random()));
+    let (clients, api) =
+        serve_clients(&networks, &config, &running.node, &calls, state, hooks.drops_answer, drained).await?;
+    let secret = environment.clock.random();
+    let console = Arc::new(Console::new(&config, api, networks.security.clone(), secret, hooks.supervisor_url));
     background.spawn(Arc::clone(&console).follow_members(running.node.clone()));
     http.set_serving(&running.node, edges::http::MetricSources { calls, backups }, console);
     let fault = tokio::select! {
@@ -312,6 +337,7 @@ async fn serve_clients(
     node: &Node,
     calls: &Arc<CallMetrics>,
     state: services::ServiceState,
+    drops_answer: Option<DropsAnswer>,
     mut drain: watch::Receiver<bool>,
 ) -> Result<(JoinHandle<()>, Api), Fault> {
     let address = config.node.client.to_string();
@@ -324,6 +350,7 @@ async fn serve_clients(
     let forwarding = forwarding(node);
     // The layers for every call, whether separate or multiplexed.
     let per_call_layers = ServiceBuilder::new()
+        .layer(DropAnswersLayer(drops_answer.clone()))
         .layer(Authorise::new(Some(networks.authority(node))))
         .layer(LimitLayer(Arc::clone(calls.load_limits())))
         .layer(Trace)
@@ -350,7 +377,8 @@ async fn serve_clients(
         // A dropped sender means that the node has ended, too.
         let _ = drain.wait_for(|drain| *drain).await;
     };
-    let server = listener::serve(listener, Api::new(etcd.layer(api.clone())), max_strangers, stop);
+    let options = listener::Options { max_strangers, can_hang_up: drops_answer.is_some() };
+    let server = listener::serve(listener, Api::new(etcd.layer(api.clone())), options, stop);
     tracing::info!(%address, tls = networks.security.is_some(), "serving clients");
     let serving = tokio::spawn(async move {
         tokio::select! {

@@ -10,12 +10,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use meshstore_test_support::workloads;
+use meshstore_check::workloads;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use super::{
-    nemesis::Nemesis,
-    report,
+    nemesis::{self, Nemesis},
     run::{
         Plan, available, {self},
     },
@@ -92,10 +91,10 @@ pub async fn run() {
         let report = run::run(&plan).await;
         answered += report.answered();
         faults += report.faults.len();
-        eprintln!("{} of {runs}: {}", number + 1, report.line());
-        let _ = writeln!(summary, "- [{}]({}/report.md)", report.line(), plan.name());
+        eprintln!("{} of {runs}: {}", number + 1, plan.line(&report));
+        let _ = writeln!(summary, "- [{}]({}/report.html)", plan.line(&report), plan.name());
         fs::write(out().join("summary.md"), &summary).unwrap();
-        failures.extend(report.failure());
+        failures.extend(plan.failure(&report));
     }
     println!("{runs} runs, {faults} faults, {answered} answered calls, {} failed", failures.len());
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
@@ -117,7 +116,7 @@ pub async fn regress() {
             meshstore_test_support::skip(&format!("schedule {seed}: the fault {}", skipped.join("; ")));
             continue;
         }
-        let report = run::run(&Plan {
+        let plan = Plan {
             seed: seed.parse().unwrap(),
             seconds: seconds.parse().unwrap(),
             nodes: nodes.parse().unwrap(),
@@ -126,12 +125,12 @@ pub async fn regress() {
             injects_all: false,
             other_binary: None,
             out: out(),
-        })
-        .await;
+        };
+        let report = run::run(&plan).await;
         runs += 1;
-        println!("{}: {found}", report.line());
+        println!("{}: {found}", plan.line(&report));
         // Printed at once, since a run that takes too long is killed.
-        failures.extend(report.failure().inspect(|failure| println!("{failure}")));
+        failures.extend(plan.failure(&report).inspect(|failure| println!("{failure}")));
     }
     println!("{runs} schedules that once found a bug, {} failed", failures.len());
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
@@ -140,7 +139,7 @@ pub async fn regress() {
 /// Prints the workloads and faults to choose from.
 pub fn list() {
     let kinds: Vec<&str> = workloads::all().iter().map(|workload| workload.name()).collect();
-    println!("workloads: {}\nnemeses:\n{}", kinds.join(", "), report::list());
+    println!("workloads: {}\nnemeses:\n{}", kinds.join(", "), nemesis::list());
     let (_, skipped) = available(&[], text("MESHSTORE_OTHER_BINARY").is_some());
     for why in skipped {
         println!("not here: {why}");

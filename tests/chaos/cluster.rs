@@ -46,8 +46,8 @@ pub struct Settings {
     pub network: bool,
     /// Gives each node a volume.
     pub volumes: Option<FileSystem>,
-    /// Gives each node a clock of its own.
-    pub clocks: bool,
+    /// Starts the nodes as `meshstore dev` does, with faults inside them.
+    pub inner_faults: bool,
     /// Additional lines for the sections `[storage]` and `[raft]`.
     pub storage: &'static str,
     pub raft: &'static str,
@@ -59,7 +59,7 @@ impl Settings {
     pub fn plain(nodes: u64) -> Self {
         let storage = "flush_mib = 1\nflush_after_s = 2\nreserve_mib = 16\n";
         let raft = "keep_entries = 2000\n";
-        Self { nodes, network: false, volumes: None, clocks: false, storage, raft, seed: 0 }
+        Self { nodes, network: false, volumes: None, inner_faults: false, storage, raft, seed: 0 }
     }
 }
 
@@ -102,11 +102,7 @@ impl Cluster {
             text += &node.listed();
             node.volume = volume;
             node.enter = network.as_ref().map(|network| network.enter(id as usize)).unwrap_or_default();
-            if settings.clocks {
-                let clock = directory.path().join(format!("node-{id}.clock"));
-                fs::write(&clock, "+0\n").unwrap();
-                node.clock = Some(clock);
-            }
+            node.faults = settings.inner_faults.then(Default::default);
             nodes.push(node);
         }
         fs::write(&toml, text).unwrap();
@@ -146,7 +142,7 @@ impl Cluster {
 
     /// Sends SIGKILL to these nodes at once.
     pub fn kill(&mut self, ids: &[u64]) {
-        for node in self.nodes.iter().filter(|node| ids.contains(&node.id)) {
+        for node in self.nodes.iter_mut().filter(|node| ids.contains(&node.id)) {
             node.signal(Signal::KILL);
         }
         for node in self.nodes.iter_mut().filter(|node| ids.contains(&node.id)) {
@@ -156,7 +152,7 @@ impl Cluster {
 
     /// Cuts the power of these nodes: unsynced data is lost. They do not run afterwards.
     pub fn cut_power(&mut self, ids: &[u64], frozen: bool) -> Result<(), String> {
-        for node in self.nodes.iter().filter(|node| ids.contains(&node.id)) {
+        for node in self.nodes.iter_mut().filter(|node| ids.contains(&node.id)) {
             // Frozen nodes cannot answer anyone in the time between the power cuts.
             if frozen {
                 node.signal(Signal::STOP);
@@ -246,33 +242,7 @@ impl Cluster {
 
     /// Waits until all nodes have applied the whole log, and compares their states by hash.
     pub async fn settle(&self) -> Result<Vec<Status>, String> {
-        let mut last = Vec::new();
-        let settled = within(LIMIT, async || {
-            let mut statuses = Vec::new();
-            for node in &self.nodes {
-                statuses.push(node.status(true).await?);
-            }
-            last = statuses.clone();
-            let one = &statuses[0];
-            let caught_up = |status: &Status| {
-                (status.applied_index, status.last_log_index) == (one.last_log_index, one.last_log_index)
-                    && status.leader_id == one.leader_id
-            };
-            statuses.iter().all(caught_up).then_some(statuses.clone())
-        })
-        .await;
-        let Some(statuses) = settled else {
-            let told: Vec<String> = last.iter().map(brief).collect();
-            return Err(format!("the nodes do not agree after {LIMIT:?}: {}", told.join("; ")));
-        };
-        let differs = |status: &&Status| {
-            let one = &statuses[0];
-            (status.revision, &status.state_hash, &status.keyspaces) != (one.revision, &one.state_hash, &one.keyspaces)
-        };
-        match statuses.iter().find(differs) {
-            None => Ok(statuses),
-            Some(other) => Err(format!("replicas differ: {} and {}", brief(&statuses[0]), brief(other))),
-        }
+        meshstore_check::run::compare_replicas(&self.endpoints()).await
     }
 
     /// Lines in the nodes' logs that no fault can explain.
@@ -289,20 +259,6 @@ impl Cluster {
         }
         found
     }
-}
-
-fn brief(status: &Status) -> String {
-    format!(
-        "node {} ({}, term {}, leader {}, log {}, applied {}, revision {}, hash {})",
-        status.node_id,
-        status.role,
-        status.term,
-        status.leader_id,
-        status.last_log_index,
-        status.applied_index,
-        status.revision,
-        status.state_hash
-    )
 }
 
 /// Copies a directory with everything in it.

@@ -1,6 +1,7 @@
 //! Measures how long writes pause when the leader is killed, shut down, or transfers its leadership. It prints the results, and
 //! fails only if data is lost.
 
+use meshstore_check::report::quantile;
 use std::{
     path::Path,
     time::{Duration, Instant},
@@ -9,7 +10,6 @@ use std::{
 use super::{
     cluster::{Cluster, LIMIT, Settings, fresh, within},
     network::Link,
-    report::share,
     writers::{Writers, check_all},
 };
 
@@ -82,7 +82,7 @@ async fn round_of(cluster: &mut Cluster, writers: &mut Writers, loss: Loss) -> D
 fn line(what: &str, mut all: Vec<Duration>) -> String {
     all.sort();
     let ns: Vec<u64> = all.iter().map(|pause| pause.as_nanos() as u64).collect();
-    let of = |part: f64| share(&ns, part).unwrap_or_default() as f64 / 1e6;
+    let of = |part: f64| quantile(&ns, part).unwrap_or_default() as f64 / 1e6;
     format!(
         "{what}, {} rounds: median {:.0} ms, p95 {:.0} ms, longest {:.0} ms, shortest {:.0} ms",
         all.len(),

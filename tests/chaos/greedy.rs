@@ -9,13 +9,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use meshstore_check::report::quantile;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use super::{
-    cluster::{Cluster, LIMIT, Settings, fresh},
-    report::share,
-};
+use super::cluster::{Cluster, LIMIT, Settings, fresh};
 
 const DOCUMENTS: u64 = 30_000;
 const COUNTS: usize = 64;
@@ -88,7 +86,7 @@ async fn calls(cluster: &Cluster, when: &str) -> String {
     }
     let line = |what: &str, mut times: Vec<u64>| {
         times.sort_unstable();
-        let ms = |part| share(&times, part).unwrap_or_default() as f64 / 1e6;
+        let ms = |part| quantile(&times, part).unwrap_or_default() as f64 / 1e6;
         format!("{what} {:.1}/{:.1}/{:.1} ms ({})", ms(0.5), ms(0.99), ms(1.0), times.len())
     };
     format!(

@@ -14,12 +14,10 @@ use meshstore::{
     Client,
     client::{Set, Value},
 };
+use meshstore_check::report::quantile;
 use tokio::{sync::watch, task::JoinSet};
 
-use super::{
-    cluster::{Cluster, Settings, fresh, within},
-    report::share,
-};
+use super::cluster::{Cluster, Settings, fresh, within};
 
 /// Number of values in each write of the initial data.
 const AT_ONCE: u64 = 500;
@@ -62,7 +60,7 @@ pub async fn measure(records: u64, out: &Path) {
     let meanwhile = writes(&client, joined).await;
     let took = began.elapsed();
     println!("{}", line("writes while a third joins", &meanwhile));
-    let p99 = |all: &[u64]| share(all, 0.99).unwrap_or_default() as f64;
+    let p99 = |all: &[u64]| quantile(all, 0.99).unwrap_or_default() as f64;
     println!(
         "it votes {:.1} s after its start; p99 is {:.2} times the ordinary",
         took.as_secs_f64(),
@@ -120,6 +118,6 @@ async fn writes(client: &Client, until: impl Future<Output = ()>) -> Vec<u64> {
 }
 
 fn line(what: &str, all: &[u64]) -> String {
-    let ms = |part: f64| share(all, part).unwrap_or_default() as f64 / 1e6;
+    let ms = |part: f64| quantile(all, part).unwrap_or_default() as f64 / 1e6;
     format!("{what}: {} writes, p50 {:.2} ms, p99 {:.2} ms, longest {:.0} ms", all.len(), ms(0.5), ms(0.99), ms(1.0))
 }

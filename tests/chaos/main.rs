@@ -1,8 +1,8 @@
 //! Chaos tests with real processes: `meshstore serve` in network namespaces and on volumes of its own, under every fault that can
 //! be caused on one machine, while the histories of workloads are recorded and checked.
 //!
-//! `run` makes one run: a cluster (`cluster`, `node`, `network`, `volume`), workloads (`tests/support/workloads`), faults chosen
-//! by a seed (`nemesis`), checkers (`tests/support/history`), and a report (`report`, `chart`). `cycles` has many short lives
+//! `run` makes one run: a cluster (`cluster`, `node`, `network`, `volume`), faults chosen by a seed (`nemesis`), and
+//! the workloads, checkers and report of `meshstore dev check` (`src/check`). `cycles` has many short lives
 //! that end in a kill, a power cut or damaged files; `failover`, `greedy` and `joining` measure. The tests that are not ignored
 //! are short samples of this. The ignored ones are started by `scripts/chaos`, `scripts/failover` and others, which pass their
 //! options in `CHAOS_*`.
@@ -22,7 +22,6 @@
 )]
 
 mod campaign;
-mod chart;
 mod cluster;
 mod cycles;
 mod damage;
@@ -32,7 +31,6 @@ mod joining;
 mod nemesis;
 mod network;
 mod node;
-mod report;
 mod run;
 mod tools;
 mod volume;
@@ -57,8 +55,8 @@ async fn short_history(seed: u64, nodes: u64, workloads: &[&str], nemeses: &[&st
     let out = out().join("slice");
     let plan = Plan { seed, seconds: SHORT, nodes, workloads, nemeses, injects_all: true, other_binary: None, out };
     let report = run::run(&plan).await;
-    println!("{}", report.line());
-    if let Some(failure) = report.failure() {
+    println!("{}", plan.line(&report));
+    if let Some(failure) = plan.failure(&report) {
         panic!("{failure}");
     }
     assert!(report.answered() > 0, "a history in which nothing is answered proves nothing");

@@ -11,6 +11,7 @@ use std::{
 };
 
 use meshstore::{Client, client::Status};
+use meshstore_dev::{NodeFaults, Process};
 use meshstore_test_support::{
     ports::listed,
     processes::{binary, http_get},
@@ -38,15 +39,14 @@ pub struct Node {
     /// The command prefix that enters its namespace; empty if it has none.
     pub enter: Vec<String>,
     pub volume: Option<Volume>,
-    /// The file from which libfaketime takes this node's time.
-    pub clock: Option<PathBuf>,
+    /// The faults inside it, as `meshstore dev` makes them; `None` if it runs as in production.
+    pub faults: Option<NodeFaults>,
     /// Whether a current fault may end the process, which must then say why.
     pub may_end: bool,
     pub log: PathBuf,
     /// Offset in the log at which the current process began.
     pub began: usize,
-    pub process: Option<Child>,
-    pub paused: bool,
+    process: Option<Process>,
     tracer: Option<Child>,
     group: Option<PathBuf>,
 }
@@ -66,12 +66,11 @@ impl Node {
             binary: binary(),
             enter: Vec::new(),
             volume: None,
-            clock: None,
+            faults: None,
             may_end: false,
             log,
             began: 0,
             process: None,
-            paused: false,
             tracer: None,
             group: None,
         }
@@ -94,17 +93,17 @@ impl Node {
         for (name, _) in std::env::vars().filter(|(name, _)| is_setting(name)) {
             command.env_remove(name);
         }
-        if let (Some(file), Some(library)) = (&self.clock, meshstore_test_support::faketime::library()) {
-            command.env("LD_PRELOAD", library).env("FAKETIME_TIMESTAMP_FILE", file);
-            command.env("FAKETIME_NO_CACHE", "1").env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
-        }
         command.args(["serve", "--insecure", "--log-level", "info,openraft=warn", "--node", &self.id.to_string()]);
         command.arg("--config").arg(&self.toml).arg("--data").arg(&self.data);
         if !self.join.is_empty() {
             command.args(["--join", &self.join.join(",")]);
         }
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        self.process = Some(command.spawn().unwrap());
+        command.stdout(Stdio::null()).stderr(log);
+        let process = match &self.faults {
+            Some(faults) => Process::spawn_with_faults(command, faults.clone(), None),
+            None => Process::spawn(command),
+        };
+        self.process = Some(process.unwrap());
         self.may_end = false;
     }
 
@@ -114,27 +113,31 @@ impl Node {
 
     /// Whether it runs and is not paused.
     pub fn serves(&self) -> bool {
-        self.runs() && !self.paused
+        self.process.as_ref().is_some_and(|process| !process.is_paused())
     }
 
     pub fn pid(&self) -> Option<u32> {
-        self.process.as_ref().map(Child::id)
+        self.process.as_ref().map(Process::id)
     }
 
-    pub fn signal(&self, signal: Signal) {
+    pub fn signal(&mut self, signal: Signal) {
+        if let Some(process) = &mut self.process {
+            process.signal(signal);
+        }
+    }
+
+    /// Changes the faults inside it, if it takes any.
+    pub fn change_faults(&mut self, change: impl FnOnce(&mut NodeFaults)) {
+        let Some(faults) = &mut self.faults else { return };
+        change(faults);
         if let Some(process) = &self.process {
-            // The process may have ended already.
-            let _ = kill_process(Pid::from_child(process), signal);
+            process.set_faults(faults.clone());
         }
     }
 
     /// Sends SIGKILL, if it runs.
     pub fn kill(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            let _ = process.kill();
-            process.wait().unwrap();
-        }
-        self.paused = false;
+        self.process = None;
         self.detach();
     }
 
@@ -154,9 +157,8 @@ impl Node {
 
     /// Waits until the process has ended. Returns whether it ended cleanly, or `None` if it still runs.
     pub async fn exit(&mut self, limit: Duration) -> Option<bool> {
-        let ended = super::cluster::within(limit, async || self.process.as_mut()?.try_wait().unwrap()).await?;
+        let ended = super::cluster::within(limit, async || self.process.as_mut()?.exit_status()).await?;
         self.process = None;
-        self.paused = false;
         self.detach();
         // Before a starting node handles signals, SIGTERM ends it like any other program.
         Some(ended.success() || ended.signal() == Some(Signal::TERM.as_raw()))
@@ -164,10 +166,9 @@ impl Node {
 
     /// Whether the process has ended by itself. If so, the node no longer counts as running.
     pub fn has_ended(&mut self) -> bool {
-        let ended = self.process.as_mut().is_some_and(|process| process.try_wait().unwrap().is_some());
+        let ended = self.process.as_mut().is_some_and(|process| process.exit_status().is_some());
         if ended {
             self.process = None;
-            self.paused = false;
             self.detach();
         }
         ended
@@ -176,40 +177,22 @@ impl Node {
     /// Sends SIGSTOP: the process stands still, and its connections stay open.
     pub fn pause(&mut self) {
         self.signal(Signal::STOP);
-        self.paused = true;
     }
 
     /// Sends SIGCONT.
     pub fn resume(&mut self) {
-        if self.paused {
+        if !self.serves() {
             self.signal(Signal::CONT);
-            self.paused = false;
         }
     }
 
     /// Changes the results of system calls of this process. `calls` and `what` are in the syntax of strace's option `inject`.
     pub fn inject(&mut self, calls: &str, what: &str) {
-        if let Some(pid) = self.pid() {
-            self.trace(&["-f", "-p", &pid.to_string()], calls, what);
-        }
-    }
-
-    /// Changes the results of system calls of the thread with this name only. Returns whether there is such a thread.
-    pub fn inject_into_thread(&mut self, name: &str, calls: &str, what: &str) -> bool {
-        let Some(threads) = self.pid().and_then(|pid| fs::read_dir(format!("/proc/{pid}/task")).ok()) else {
-            return false;
-        };
-        let has_name = |thread: &Path| fs::read_to_string(thread.join("comm")).is_ok_and(|comm| comm.trim() == name);
-        let Some(thread) = threads.flatten().find(|thread| has_name(&thread.path())) else { return false };
-        self.trace(&["-p", &thread.file_name().to_string_lossy()], calls, what);
-        true
-    }
-
-    fn trace(&mut self, whom: &[&str], calls: &str, what: &str) {
+        let Some(pid) = self.pid() else { return };
         self.detach();
         let mut command = Command::new("strace");
         command.args(["-qq", "-o", "/dev/null", "-e", &format!("trace={calls}"), "-e"]);
-        command.arg(format!("inject={calls}:{what}")).args(whom);
+        command.arg(format!("inject={calls}:{what}")).args(["-f", "-p", &pid.to_string()]);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         self.tracer = Some(command.spawn().unwrap());
     }

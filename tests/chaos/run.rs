@@ -1,26 +1,22 @@
 //! One run: a cluster, workloads, faults chosen by a seed, and the verdicts of the checkers.
 
-use std::{
-    path::{Path, PathBuf},
-    sync::{Arc, LazyLock},
-    time::{Duration, Instant},
-};
+use std::{fs, path::PathBuf, time::Duration};
 
-use meshstore::Client;
-use meshstore_test_support::workloads::{
-    Seat, Stage, Workload, {self},
+use meshstore::client::ReadMode;
+use meshstore_check::{
+    report::{Fault, Report},
+    run::{Run, now_ns},
+    workloads,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use tokio::task::JoinSet;
-use tonic::transport::{Channel, Endpoint};
 
 use super::{
     cluster::{Cluster, Settings, fresh},
-    nemesis::{ALL, Nemesis, World},
-    report::{
-        Report, {self},
-    },
+    nemesis::{self, ALL, Nemesis, World},
 };
+
+/// Larger histories of valid runs are deleted.
+const KEPT_BYTES: u64 = 16 << 20;
 
 /// The plan of a run. The same plan makes the same choices, but not the same run, since processes and the kernel are not
 /// deterministic.
@@ -38,35 +34,6 @@ pub struct Plan {
     pub other_binary: Option<PathBuf>,
     /// The directory in which the run creates its own.
     pub out: PathBuf,
-}
-
-/// A fault with its times, as given by [`now_ns`].
-#[derive(Clone, Debug)]
-pub struct Fault {
-    pub name: &'static str,
-    pub what: String,
-    pub from_ns: u64,
-    pub until_ns: u64,
-}
-
-/// Number of clients of each workload.
-const CLIENTS: u64 = 6;
-/// Time limits of the clients. Those with a short one often do not learn the outcome of their calls.
-const DEADLINES_MS: [u64; 3] = [3_000, 600, 1_500];
-/// Larger histories of valid runs are deleted.
-const KEPT_BYTES: u64 = 16 << 20;
-/// Longest pause of a client between two calls.
-const PAUSE: Duration = Duration::from_millis(40);
-
-/// Time since the first call of this function.
-pub fn now_ns() -> u64 {
-    static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
-    u64::try_from(BEGAN.elapsed().as_nanos()).unwrap()
-}
-
-fn channel(endpoint: &str) -> Channel {
-    let endpoint = Endpoint::from_shared(format!("http://{endpoint}")).unwrap();
-    endpoint.connect_timeout(Duration::from_secs(1)).connect_lazy()
 }
 
 impl Plan {
@@ -94,10 +61,36 @@ impl Plan {
         settings
     }
 
-    fn chosen(&self) -> Vec<Arc<dyn Workload>> {
-        let all = workloads::all();
-        let of = |name: &String| all.iter().find(|workload| workload.name() == name).cloned();
-        self.workloads.iter().map(|name| of(name).unwrap_or_else(|| panic!("no workload {name}"))).collect()
+    /// The command that makes the same choices again.
+    fn command(&self) -> String {
+        let Self { seed, seconds, nodes, .. } = self;
+        let workloads = self.workloads.join(",");
+        let nemeses = self.nemeses.iter().map(|nemesis| nemesis.name()).collect::<Vec<_>>().join(",");
+        format!(
+            "scripts/chaos --seed {seed} --seconds {seconds} --nodes {nodes} --workload {workloads} --nemesis {nemeses}"
+        )
+    }
+
+    /// Describes its run in one line.
+    pub fn line(&self, report: &Report) -> String {
+        format!(
+            "seed {}, {} nodes, {}: {} answered, {} faults, longest silence {:.1} s: {}",
+            self.seed,
+            self.nodes,
+            self.workloads.join("+"),
+            report.answered(),
+            report.faults.len(),
+            report.longest_silence_s(),
+            if report.verdict().is_valid() { "valid" } else { "FAILED" }
+        )
+    }
+
+    /// Describes why its run failed, if it did.
+    pub fn failure(&self, report: &Report) -> Option<String> {
+        report
+            .verdict()
+            .why()
+            .map(|why| format!("seed {}: {why}\nsee {}", self.seed, self.out.join(self.name()).display()))
     }
 }
 
@@ -107,69 +100,33 @@ pub async fn run(plan: &Plan) -> Report {
     let directory = fresh(plan.out.join(plan.name()));
     let settings = plan.settings(&mut rng);
     let cluster = Cluster::start(&settings, &directory).await;
-    let chosen = plan.chosen();
-    let stage = Stage::new(now_ns, cluster.endpoints(), channel, PAUSE, u64::MAX);
-    for workload in &chosen {
-        prepare(workload, cluster.client(Duration::from_secs(20))).await;
-    }
-    let begin_ns = now_ns();
-    let mut clients = JoinSet::new();
-    for (number, workload) in chosen.iter().enumerate() {
-        for process in 0..CLIENTS {
-            let id = number as u64 * CLIENTS + process;
-            let seat = Seat {
-                client: client(&cluster, process),
-                process,
-                rng: StdRng::seed_from_u64(plan.seed ^ id << 32),
-                stage: stage.clone(),
-            };
-            clients.spawn(workload.clone().work(seat));
-        }
-    }
+    let chosen =
+        plan.workloads.iter().map(|name| workloads::named(name).unwrap_or_else(|| panic!("no workload {name}")));
+    let run = Run::start(chosen.collect(), cluster.endpoints(), ReadMode::Linearizable, plan.seed).await.unwrap();
     let mut world = World::new(cluster, rng, plan.other_binary.clone());
-    let faults = torment(plan, &mut world, begin_ns).await;
-    stage.close();
-    while let Some(ended) = clients.join_next().await {
-        if let Err(error) = ended {
-            world.violations.push(format!("a client met what it never wrote: {error}"));
+    let faults = torment(plan, &mut world).await;
+
+    let volumes = settings.volumes.map_or("none".into(), |kind| format!("{kind:?}"));
+    let setup = format!("{} nodes. Namespaces: {}. Volumes: {volumes}.", plan.nodes, settings.network);
+    let mut report = Report { setup, command: plan.command(), faults, ..run.finish().await.unwrap() };
+    report.violations.extend(world.violations.drain(..).chain(world.cluster.complaints()));
+    report.write(&directory).unwrap();
+    if report.verdict().is_valid() {
+        // Logs of nodes and large histories are kept only for failed runs.
+        for entry in fs::read_dir(directory).unwrap().flatten() {
+            let is_log = entry.path().extension().is_some_and(|extension| extension == "log");
+            if is_log || entry.metadata().is_ok_and(|metadata| metadata.len() > KEPT_BYTES) {
+                let _ = fs::remove_file(entry.path());
+            }
         }
     }
-    for (number, workload) in chosen.iter().enumerate() {
-        let client = world.cluster.client(Duration::from_secs(20));
-        let rng = StdRng::seed_from_u64(plan.seed);
-        let seat = Seat { client, process: 100 + number as u64, rng, stage: stage.clone() };
-        let concluded = tokio::time::timeout(Duration::from_secs(120), workload.clone().conclude(seat)).await;
-        if !matches!(concluded, Ok(Ok(()))) {
-            world.violations.push(format!("{}: the last reads were not answered: {concluded:?}", workload.name()));
-        }
-    }
-    if let Err(error) = world.cluster.settle().await {
-        world.violations.push(error);
-    }
-    world.violations.extend(world.cluster.complaints());
-    conclude(plan, &settings, &chosen, world, faults, begin_ns..now_ns(), &directory)
-}
-
-async fn prepare(workload: &Arc<dyn Workload>, client: Client) {
-    let prepared =
-        super::cluster::within(super::cluster::LIMIT, async || workload.clone().prepare(client.clone()).await.ok());
-    assert!(prepared.await.is_some(), "{} could not be prepared", workload.name());
-}
-
-/// A client for a workload. Every second one asks only one node, even if that is isolated.
-fn client(cluster: &Cluster, process: u64) -> Client {
-    let client = cluster.client(Duration::from_millis(DEADLINES_MS[process as usize % DEADLINES_MS.len()]));
-    if process.is_multiple_of(2) {
-        return client;
-    }
-    let node = &cluster.nodes[(process / 2) as usize % cluster.nodes.len()];
-    client.pin(&node.client).unwrap()
+    report
 }
 
 /// Injects faults one after the other, sometimes two at a time, until the time is over. At the end everything is healed.
-async fn torment(plan: &Plan, world: &mut World, begin_ns: u64) -> Vec<Fault> {
+async fn torment(plan: &Plan, world: &mut World) -> Vec<Fault> {
     let mut faults: Vec<Fault> = Vec::new();
-    let end_ns = begin_ns + plan.seconds * 1_000_000_000;
+    let end_ns = now_ns() + plan.seconds * 1_000_000_000;
     // Longer runs have longer faults.
     let (rest, hold) = if plan.seconds < 20 { (400..1_200, 600..2_000) } else { (1_000..3_000, 1_500..6_000) };
     while now_ns() < end_ns || plan.injects_all && faults.len() < plan.nemeses.len() {
@@ -191,7 +148,7 @@ async fn torment(plan: &Plan, world: &mut World, begin_ns: u64) -> Vec<Fault> {
             if plan.injects_all {
                 println!("{what}");
             }
-            faults.push(Fault { name: nemesis.name(), what, from_ns, until_ns: from_ns });
+            faults.push(Fault { name: nemesis.name().into(), what, from_ns, until_ns: from_ns });
         }
         tokio::time::sleep(Duration::from_millis(world.rng.random_range(hold.clone()))).await;
         world.heal().await;
@@ -203,51 +160,11 @@ async fn torment(plan: &Plan, world: &mut World, begin_ns: u64) -> Vec<Fault> {
     faults
 }
 
-fn conclude(
-    plan: &Plan,
-    settings: &Settings,
-    chosen: &[Arc<dyn Workload>],
-    world: World,
-    faults: Vec<Fault>,
-    period_ns: std::ops::Range<u64>,
-    directory: &Path,
-) -> Report {
-    let mut histories = Vec::new();
-    for workload in chosen {
-        let lines = workload.lines();
-        std::fs::write(directory.join(format!("history-{}.jsonl", workload.name())), &lines).unwrap();
-        histories.push(report::History::new(workload.name(), workload.verdict(), &lines));
-    }
-    let report = Report {
-        plan: plan.clone(),
-        settings: settings.clone(),
-        histories,
-        faults,
-        violations: world.violations,
-        begin_ns: period_ns.start,
-        end_ns: period_ns.end,
-        directory: directory.to_owned(),
-    };
-    report.write();
-    if report.is_valid() {
-        // Logs of nodes and large histories are kept only for failed runs.
-        for node in &world.cluster.nodes {
-            let _ = std::fs::remove_file(&node.log);
-        }
-        for entry in std::fs::read_dir(directory).unwrap().flatten() {
-            if entry.metadata().is_ok_and(|metadata| metadata.len() > KEPT_BYTES) {
-                let _ = std::fs::remove_file(entry.path());
-            }
-        }
-    }
-    report
-}
-
 /// Splits the faults with these names (or all, if there are none) into those that are possible here, and reasons why others are
 /// not.
 pub fn available(names: &[String], other_binary: bool) -> (Vec<Nemesis>, Vec<String>) {
     if let Some(unknown) = names.iter().find(|name| Nemesis::by_name(name).is_none()) {
-        panic!("there is no nemesis {unknown}; there are:\n{}", report::list());
+        panic!("there is no nemesis {unknown}; there are:\n{}", nemesis::list());
     }
     let mut there = Vec::new();
     let mut skipped = Vec::new();

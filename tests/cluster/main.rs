@@ -13,6 +13,7 @@
 //! | `security` | TLS and tokens, invalid input from the network |
 //! | `doors` | the limits of memory, time and credentials at every door |
 //! | `commands` | the command line: first steps, `doctor`, pipes, input files, the runbooks |
+//! | `dev` | `meshstore dev`: each fault, starts and stops, `dev check`, the fixture |
 //! | `transcripts` | every command that the manual shows, with its output |
 //! | `released` | the data, answers, commands and gRPC API of earlier releases |
 //! | `upgrade` | rolling upgrades with mixed versions |
@@ -30,6 +31,7 @@
 mod backups;
 mod broker;
 mod commands;
+mod dev;
 mod disks;
 mod doors;
 mod faults;

@@ -4,7 +4,8 @@
 //! In a `console` block, a line that begins with `$ ` is given to a shell (`> ` continues it). The lines after it are the
 //! expected output of stdout and stderr, and `(exit code N)` if it fails. Values that differ from run to run are replaced by
 //! words in capitals. Comments control the cluster: `<!-- nodes: 3 -->` sets the number of nodes, `<!-- stop -->` stops them,
-//! `<!-- backups -->` gives them a place for backups, and `<!-- scripts/cluster -->` leaves starting them to the page.
+//! `<!-- backups -->` gives them a place for backups, and `<!-- scripts/cluster -->` or `<!-- meshstore dev -->` leaves
+//! starting them to the page.
 //!
 //! After changing the output of a command, run the test with `MESHSTORE_NEW_TRANSCRIPTS=1` to update the pages, and review the
 //! diff.
@@ -70,8 +71,8 @@ fn transcripts() -> Vec<PathBuf> {
 /// One run of a page, with its cluster.
 struct Run {
     cluster: Cluster,
-    /// Whether the page starts the nodes itself.
-    uses_script: bool,
+    /// The command that stops the nodes, if the page starts them itself.
+    stop: Option<&'static str>,
     home: tempfile::TempDir,
     different: Vec<(Regex, &'static str)>,
 }
@@ -83,14 +84,17 @@ impl Run {
         let raft = if text.contains("<!-- backups -->") { place } else { "" };
         let mut cluster = Cluster::new(nodes.unwrap_or(1), Settings { storage: "", raft });
         let home = tempfile::tempdir().unwrap();
-        let uses_script = text.contains("<!-- scripts/cluster -->");
-        if uses_script {
+        let stop = if text.contains("<!-- scripts/cluster -->") {
             symlink(Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts"), home.path().join("scripts")).unwrap();
+            Some("scripts/cluster down")
+        } else if text.contains("<!-- meshstore dev -->") {
+            Some("meshstore dev stop")
         } else {
             cluster.start_all().await;
-        }
+            None
+        };
         let different = DIFFERENT.iter().map(|(pattern, word)| (Regex::new(pattern).unwrap(), *word)).collect();
-        Self { cluster, uses_script, home, different }
+        Self { cluster, stop, home, different }
     }
 
     /// Runs a command in a shell. Returns its output, and the exit code if it fails.
@@ -102,6 +106,8 @@ impl Run {
         shell.env("NODE", &self.cluster.endpoints()[0]).env("no_proxy", "*").env("MESHSTORE_BINARY", binary());
         shell.env("MESHSTORE_CLUSTER_TOML", &self.cluster.nodes[0].toml);
         shell.env("MESHSTORE_CLUSTER_DIR", self.home.path().join(".cluster"));
+        // There `meshstore dev` finds no cluster but the page's.
+        shell.env("TMPDIR", self.home.path()).env_remove("MESHSTORE_DEV_CLUSTER");
         for node in &self.cluster.nodes {
             shell.env(format!("DATA_{}", node.id), &node.data).env(format!("PEER_{}", node.id), &node.peer);
         }
@@ -114,7 +120,7 @@ impl Run {
         for (pattern, word) in &self.different {
             said = pattern.replace_all(&said, *word).into_owned();
         }
-        if self.uses_script {
+        if self.stop.is_some() {
             // Any node may win an election.
             said = Regex::new(r"leader: node \d").unwrap().replace_all(&said, "leader: node N").into_owned();
         }
@@ -160,8 +166,8 @@ impl Run {
 
 impl Drop for Run {
     fn drop(&mut self) {
-        if self.uses_script {
-            self.say("scripts/cluster down");
+        if let Some(stop) = self.stop {
+            self.say(stop);
         }
     }
 }

@@ -24,7 +24,8 @@ use std::{
 };
 
 use indicatif::{ProgressBar, ProgressStyle};
-use meshstore_test_support::{faketime, workloads};
+use meshstore_check::workloads;
+use meshstore_test_support::faketime;
 use serde::{Deserialize, Serialize};
 
 use super::{number, world::Report};

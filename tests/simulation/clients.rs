@@ -13,7 +13,7 @@ use meshstore::{
     Client,
     client::{MemberStatus, Status},
 };
-use meshstore_test_support::workloads::{Seat, Stage, Workload};
+use meshstore_check::workloads::{Seat, Stage, Workload};
 use rand::{SeedableRng, rngs::StdRng};
 use tonic::transport::{Channel, Endpoint};
 

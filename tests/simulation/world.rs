@@ -24,13 +24,11 @@ use meshstore::{
     },
     server,
 };
-use meshstore_test_support::{
+use meshstore_check::{
     history::Verdict,
-    sim_disk::{Loss, SimDisk},
-    workloads::{
-        Stage, Workload, {self},
-    },
+    workloads::{self, Stage, Workload},
 };
+use meshstore_test_support::sim_disk::{Loss, SimDisk};
 use openraft::entry::RaftEntry;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 use tokio::sync::Notify;

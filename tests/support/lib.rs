@@ -13,20 +13,17 @@
 
 pub mod failing_disk;
 pub mod faketime;
-#[cfg(feature = "cluster")]
-pub mod history;
 #[cfg(feature = "raft")]
 pub mod lag;
 #[cfg(feature = "cluster")]
 pub mod nodes;
+#[cfg(feature = "cluster")]
 pub mod ports;
 #[cfg(feature = "cluster")]
 pub mod processes;
 pub mod sim_disk;
 mod skip;
 pub mod state_machine;
-#[cfg(feature = "cluster")]
-pub mod workloads;
 
 use std::path::PathBuf;
 

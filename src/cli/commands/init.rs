@@ -18,7 +18,10 @@ use super::{
     security,
     serve::{FILE, LAST_ID, PORTS, built_in_data_dir},
 };
-use crate::{failure::Failure, output::Output};
+use crate::{
+    failure::Failure,
+    output::{Output, shell_quote},
+};
 
 const LOOPBACK: &str = "127.0.0.1";
 /// The directory of the certificates, beside the file.
@@ -271,15 +274,6 @@ impl Plan {
             let _ = write!(text, "\n  meshstore serve --config {file} --node {} {from}", node.id);
         }
         text
-    }
-}
-
-/// A path as one word of a shell.
-fn shell_quote(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    match text.chars().all(|char| char.is_alphanumeric() || "/._-".contains(char)) {
-        true => text.into_owned(),
-        false => format!("'{}'", text.replace('\'', "'\\''")),
     }
 }
 

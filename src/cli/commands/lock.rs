@@ -3,7 +3,6 @@
 
 use std::{
     ffi::OsString,
-    os::unix::process::ExitStatusExt,
     process::{Child, ExitStatus},
     time::Duration,
 };
@@ -11,10 +10,7 @@ use std::{
 use clap::Args;
 use meshstore_client::{self, LockGuard};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
-use tokio::{
-    signal::unix::{Signal as UnixSignal, SignalKind, signal},
-    time::Instant,
-};
+use tokio::time::Instant;
 
 use super::follow;
 use crate::{
@@ -22,6 +18,7 @@ use crate::{
     input::options::duration,
     output::{self, Output},
     session::Session,
+    signals::{Signals, exit_code, exit_code_of, reaches_child},
 };
 
 pub(super) const ENVIRONMENT_HELP: &str = "\
@@ -132,9 +129,9 @@ async fn run_locked(
     if was_lost {
         return Err(Failure::Unmet(format!("{what} was lost while the command ran")));
     }
-    match status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default()) {
+    match exit_code(status) {
         0 => Ok(released?),
-        code => Err(Failure::Exit(u8::try_from(code).unwrap_or(1))),
+        code => Err(Failure::Exit(code)),
     }
 }
 
@@ -154,7 +151,6 @@ async fn supervise(
         // NOWAIT leaves the child unreaped, so its PID stays safe to signal.
         waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)
     });
-    let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stdin());
     let lost = guard.lost();
     tokio::pin!(lost);
     let mut kill_at = None;
@@ -180,44 +176,9 @@ async fn supervise(
                 send_signal(Signal::KILL);
                 kill_at = Some(Instant::now() + grace.max(Duration::from_secs(1)));
             }
-            // A terminal sends SIGINT and SIGQUIT to the child itself.
-            signal = signals.next() => if !is_terminal || !matches!(signal, Signal::INT | Signal::QUIT) { send_signal(signal) },
+            signal = signals.next() => if !reaches_child(signal) { send_signal(signal) },
         }
     }
-}
-
-/// The signals that ask this process to end.
-pub(super) struct Signals {
-    terminate: UnixSignal,
-    hang_up: UnixSignal,
-    interrupt: UnixSignal,
-    quit: UnixSignal,
-}
-
-impl Signals {
-    pub(super) fn listen() -> Result<Self, Failure> {
-        Ok(Self {
-            terminate: signal(SignalKind::terminate())?,
-            hang_up: signal(SignalKind::hangup())?,
-            interrupt: signal(SignalKind::interrupt())?,
-            quit: signal(SignalKind::quit())?,
-        })
-    }
-
-    /// The next of these signals.
-    pub(super) async fn next(&mut self) -> Signal {
-        tokio::select! {
-            _ = self.terminate.recv() => Signal::TERM,
-            _ = self.hang_up.recv() => Signal::HUP,
-            _ = self.interrupt.recv() => Signal::INT,
-            _ = self.quit.recv() => Signal::QUIT,
-        }
-    }
-}
-
-/// The exit code after a signal, as in shells.
-fn exit_code_of(signal: Signal) -> u8 {
-    u8::try_from(128 + signal.as_raw()).unwrap_or(1)
 }
 
 fn eprint(message: &str) {

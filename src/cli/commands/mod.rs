@@ -10,6 +10,7 @@ pub(crate) mod broker;
 pub(crate) mod completions;
 pub(crate) mod config;
 pub(crate) mod data;
+pub(crate) mod dev;
 pub(crate) mod doc;
 pub(crate) mod doctor;
 pub(crate) mod election;

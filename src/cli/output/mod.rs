@@ -137,6 +137,15 @@ pub(crate) fn fields(fields: &[(&str, String)]) -> String {
     lines.join("\n")
 }
 
+/// A path as one word of a shell.
+pub(crate) fn shell_quote(path: &std::path::Path) -> String {
+    let text = path.to_string_lossy();
+    match text.chars().all(|char| char.is_alphanumeric() || "/._-".contains(char)) {
+        true => text.into_owned(),
+        false => format!("'{}'", text.replace('\'', "'\\''")),
+    }
+}
+
 /// Whether a character controls a terminal, or changes the direction of the text after it.
 fn is_control(char: char) -> bool {
     char.is_control() || matches!(char, '\u{202A}'..='\u{202E}' | '\u{2066}'..='\u{2069}')

@@ -411,6 +411,11 @@ impl Invalid {
     pub fn line(&self) -> Option<usize> {
         self.line
     }
+
+    /// The rule that is broken, without file and line.
+    pub fn rule(&self) -> &str {
+        &self.rule
+    }
 }
 
 impl fmt::Display for Invalid {

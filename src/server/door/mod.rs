@@ -19,6 +19,7 @@ pub mod authenticate;
 pub mod authorise;
 pub mod call;
 pub mod call_metrics;
+pub(crate) mod drop_answers;
 pub mod forward;
 pub mod gate;
 pub mod load_limits;

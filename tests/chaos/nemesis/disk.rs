@@ -44,10 +44,6 @@ pub async fn inject(nemesis: Nemesis, world: &mut World) -> String {
             must("sync", &["-f", world.cluster.node(id).data.to_str().unwrap()]);
             format!("syncs of node {id} do nothing, kill")
         }
-        Nemesis::SlowSync => {
-            trace(world, id, "delay_enter=300000", false);
-            format!("syncs of node {id} take 300 ms more")
-        }
         Nemesis::DiskFull => {
             let leave_kib = [0, 16, 512][world.rng.random_range(0..3)];
             let node = world.cluster.node(id);
@@ -76,24 +72,6 @@ pub async fn inject(nemesis: Nemesis, world: &mut World) -> String {
         Nemesis::Wiped => wiped(world, id).await,
         _ => unreachable!("{nemesis:?} is of another family"),
     }
-}
-
-/// Apply waits while flushes cannot keep up. So the leader's flushes are slowed down, but not its log, and large values are written.
-pub async fn lag_leader(world: &mut World) -> String {
-    const VALUES: usize = 100;
-    const VALUE_BYTES: usize = 256 << 10;
-    let id = world.leader().await;
-    if !world.cluster.node(id).inject_into_thread("storage-flush", "fsync,fdatasync", "delay_enter=100000") {
-        return format!("node {id} does not flush");
-    }
-    let state = world.cluster.client(Duration::from_secs(5)).state();
-    world.ballast.spawn(async move {
-        for number in 0..VALUES {
-            // Other faults may keep it from being written.
-            let _ = state.put(&format!("ballast/{}", number % 8), vec![0; VALUE_BYTES]).await;
-        }
-    });
-    format!("each sync of a flush of node {id} takes 100 ms more")
 }
 
 fn cut(world: &mut World, ids: &[u64]) -> String {
@@ -219,7 +197,6 @@ async fn wiped(world: &mut World, id: u64) -> String {
 }
 
 pub async fn heal(world: &mut World) {
-    world.ballast.shutdown().await;
     for node in &mut world.cluster.nodes {
         if let Some(volume) = &node.volume {
             volume.relieve();

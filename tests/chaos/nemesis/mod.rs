@@ -1,11 +1,12 @@
 //! The faults that are injected into a cluster. Each has a name, may need something of the machine, and can be healed.
 //!
-//! There is a file for each family: `processes`, `network`, `disk`, `copies`, `machine`, `members`. To add a fault, write a
+//! There is a file for each family: `processes`, `network`, `disk`, `copies`, `inner`, `machine`, `members`. To add a fault, write a
 //! variant, a line in [`ALL`], and an arm in [`Nemesis::inject`]. The `heal` of its family undoes it, and must be harmless if
 //! there is nothing to undo.
 
 mod copies;
 mod disk;
+mod inner;
 mod machine;
 mod members;
 mod network;
@@ -13,8 +14,8 @@ mod processes;
 
 use std::{collections::BTreeSet, path::PathBuf};
 
+use meshstore_dev::Links;
 use rand::{Rng, rngs::StdRng};
-use tokio::task::JoinSet;
 
 use super::{
     cluster::{Cluster, Settings},
@@ -66,16 +67,20 @@ pub enum Nemesis {
     ReplaceLeader,
     Transfer,
     Upgrade,
+    DropAnswers,
 }
 
 /// What a fault needs of the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Needs {
     Nothing,
+    /// The faults of `meshstore dev`.
+    Inner,
+    /// Real packets where that is possible, and else the links of `meshstore dev`.
+    Links,
     Network,
     Volumes,
     Tracing,
-    Clocks,
     Groups,
     /// Another build of the program.
     Binary,
@@ -96,36 +101,37 @@ pub const ALL: &[(Nemesis, &str, Needs, &str)] = &[
     (PauseMajority, "pause-majority", Needs::Nothing, "SIGSTOP of a majority"),
     (PowerCutOne, "power", Needs::Volumes, "power cut of one node: unsynced pages are gone"),
     (PowerCutAll, "power-all", Needs::Volumes, "power cut of all nodes at once"),
-    (IsolateOne, "isolate", Needs::Network, "one node is cut off from the others"),
-    (IsolateLeader, "isolate-leader", Needs::Network, "the leader is cut off from the others"),
-    (Halves, "halves", Needs::Network, "a minority is cut off from the majority"),
-    (OneWayIn, "one-way-in", Needs::Network, "one node hears nothing, but is heard"),
-    (OneWayOut, "one-way-out", Needs::Network, "one node is not heard, but hears"),
-    (Ring, "ring", Needs::Network, "each node reaches its two neighbours only"),
-    (Bridge, "bridge", Needs::Network, "two parts that reach each other by one node only"),
-    (CutClients, "cut-clients", Needs::Network, "clients do not reach the leader, its peers do"),
-    (Delay, "delay", Needs::Network, "20 to 80 ms each way"),
+    (IsolateOne, "isolate", Needs::Links, "one node is cut off from the others"),
+    (IsolateLeader, "isolate-leader", Needs::Links, "the leader is cut off from the others"),
+    (Halves, "halves", Needs::Links, "a minority is cut off from the majority"),
+    (OneWayIn, "one-way-in", Needs::Links, "one node hears nothing, but is heard"),
+    (OneWayOut, "one-way-out", Needs::Links, "one node is not heard, but hears"),
+    (Ring, "ring", Needs::Links, "each node reaches its two neighbours only"),
+    (Bridge, "bridge", Needs::Links, "two parts that reach each other by one node only"),
+    (CutClients, "cut-clients", Needs::Links, "clients do not reach the leader, its peers do"),
+    (Delay, "delay", Needs::Links, "20 to 80 ms each way"),
     (Loss, "loss", Needs::Network, "a tenth of all packets is lost"),
     (Duplicates, "duplicates", Needs::Network, "a third of all packets comes twice"),
     (Reorder, "reorder", Needs::Network, "a quarter of all packets is overtaken"),
     (Damage, "damage", Needs::Network, "one packet in fifty is damaged, with a right checksum"),
     (FailingSync, "failing-sync", Needs::Tracing, "fsync and fdatasync of one node fail with EIO"),
     (LyingSync, "lying-sync", Needs::Tracing, "fsync of one node does nothing; then SIGKILL"),
-    (SlowSync, "slow-sync", Needs::Tracing, "each sync of one node takes 300 ms more"),
-    (LeaderLags, "lag-leader", Needs::Tracing, "the leader's flushes are slow, so it applies later than its followers"),
+    (SlowSync, "slow-sync", Needs::Inner, "each sync of one node takes 300 ms more"),
+    (LeaderLags, "lag-leader", Needs::Inner, "the leader applies later than its followers"),
     (DiskFull, "full", Needs::Volumes, "the disk of one node is full"),
     (ReadOnly, "read-only", Needs::Volumes, "the file system of one node takes no more writes"),
     (FlippedBit, "flip", Needs::Nothing, "one bit of a stopped node's files"),
     (Truncated, "truncate", Needs::Nothing, "a stopped node's file loses its end"),
     (Wiped, "wipe", Needs::Nothing, "a stopped node loses its directory"),
     (Copied, "copy", Needs::Nothing, "a copy of a node's directory is started beside it"),
-    (ClockJump, "clock-jump", Needs::Clocks, "the clock of one node jumps by up to a day"),
-    (ClockRate, "clock-rate", Needs::Clocks, "the clock of one node runs up to 5 times as fast, or slower"),
+    (ClockJump, "clock-jump", Needs::Inner, "the clock of one node jumps by up to a day"),
+    (ClockRate, "clock-rate", Needs::Inner, "the clock of one node runs up to 5 times as fast, or slower"),
     (StarvedProcessor, "starve", Needs::Groups, "one node gets a twentieth of a processor"),
     (Replace, "replace", Needs::Nothing, "one node is taken out for good, and a new one joins in its place"),
     (ReplaceLeader, "replace-leader", Needs::Nothing, "the same for the leader"),
     (Transfer, "transfer", Needs::Nothing, "another node is to lead"),
     (Upgrade, "upgrade", Needs::Binary, "one node after the other is started with the other build"),
+    (DropAnswers, "drop-answers", Needs::Inner, "half of all writes are executed without an answer"),
 ];
 
 /// The cluster with the state of its faults.
@@ -142,8 +148,8 @@ pub struct World {
     broken: BTreeSet<u64>,
     /// Nodes that are to be removed; the outcome may be unknown.
     leaving: BTreeSet<u64>,
-    /// Tasks that write large values, to fill memtables.
-    ballast: JoinSet<()>,
+    /// The cuts of the network.
+    links: Links,
 }
 
 impl World {
@@ -158,7 +164,7 @@ impl World {
             aside: Vec::new(),
             broken,
             leaving,
-            ballast: JoinSet::new(),
+            links: Links::default(),
         }
     }
 
@@ -211,6 +217,7 @@ impl World {
     /// Undoes all faults, and waits until all nodes are ready.
     pub async fn heal(&mut self) {
         self.watch();
+        inner::heal(self);
         network::heal(self);
         processes::heal(self);
         machine::heal(self);
@@ -255,7 +262,8 @@ impl Nemesis {
             Needs::Network => Network::missing(),
             Needs::Volumes => Volume::missing(),
             Needs::Tracing => missing(true, &["strace"]),
-            Needs::Clocks => meshstore_test_support::faketime::library().is_none().then(|| "needs libfaketime".into()),
+            Needs::Inner => other_binary.then(|| "the other build may not take the faults of `meshstore dev`".into()),
+            Needs::Links => Network::missing().filter(|_| other_binary),
             Needs::Groups => {
                 let there = std::path::Path::new("/sys/fs/cgroup/cpu/cpu.cfs_quota_us").exists();
                 missing(true, &[]).or((!there).then(|| "needs the cpu controller of cgroups v1".into()))
@@ -271,7 +279,8 @@ impl Nemesis {
             Needs::Volumes if settings.volumes.is_none() => {
                 settings.volumes = Some(super::volume::FileSystem::Ext4);
             }
-            Needs::Clocks => settings.clocks = true,
+            Needs::Links if Network::missing().is_none() => settings.network = true,
+            Needs::Links | Needs::Inner => settings.inner_faults = true,
             _ => {}
         }
     }
@@ -283,12 +292,17 @@ impl Nemesis {
             | PauseMajority | Upgrade => processes::inject(self, world).await,
             IsolateOne | IsolateLeader | Halves | OneWayIn | OneWayOut | Ring | Bridge | CutClients | Delay | Loss
             | Duplicates | Reorder | Damage => network::inject(self, world).await,
-            PowerCutOne | PowerCutAll | FailingSync | LyingSync | SlowSync | DiskFull | ReadOnly | FlippedBit
-            | Truncated | Wiped => disk::inject(self, world).await,
-            LeaderLags => disk::lag_leader(world).await,
+            PowerCutOne | PowerCutAll | FailingSync | LyingSync | DiskFull | ReadOnly | FlippedBit | Truncated
+            | Wiped => disk::inject(self, world).await,
+            SlowSync | LeaderLags | ClockJump | ClockRate | DropAnswers => inner::inject(self, world).await,
             Copied => copies::inject(world).await,
-            ClockJump | ClockRate | StarvedProcessor => machine::inject(self, world),
+            StarvedProcessor => machine::starve(world),
             Replace | ReplaceLeader | Transfer => members::inject(self, world).await,
         }
     }
+}
+
+/// The names of all faults with their descriptions.
+pub fn list() -> String {
+    ALL.iter().map(|(_, name, needs, what)| format!("  {name:<16} {what} [{needs:?}]\n")).collect()
 }

@@ -3,59 +3,90 @@
 
 use std::time::Duration;
 
+use meshstore_dev::{Links, Party};
 use rand::Rng;
 
 use super::{Nemesis, World, processes::names};
-use crate::{
-    cluster::Cluster,
-    network::{Link, Network},
-};
-
-const CUT: Link = Link {
-    cut: true,
-    delay: Duration::ZERO,
-    jitter: Duration::ZERO,
-    loss: 0.0,
-    duplicate: 0.0,
-    reorder: 0.0,
-    damage: 0.0,
-};
+use crate::network::{Link, Network};
 
 pub async fn inject(nemesis: Nemesis, world: &mut World) -> String {
-    let leader = match nemesis {
+    let id = match nemesis {
         Nemesis::IsolateLeader | Nemesis::CutClients => world.leader().await,
         _ => world.any(),
     };
     let minority = world.minority();
-    let seam = world.rng.random_range(0..world.cluster.nodes.len());
-    let cluster = &world.cluster;
-    let Some(network) = &cluster.network else { return "no network to cut".into() };
-    let whole = Link::default();
-    match nemesis {
-        Nemesis::IsolateOne | Nemesis::IsolateLeader => {
-            cut(cluster, network, |from, to| from == leader || to == leader);
-            format!("isolate node {leader}")
+    let mut ids = world.cluster.ids();
+    ids.rotate_left(world.rng.random_range(0..world.cluster.nodes.len()));
+    let one = parties(&[id]);
+    let all = parties(&ids);
+    let links = &mut world.links;
+    let what = match (nemesis, &world.cluster.network) {
+        (Nemesis::IsolateOne | Nemesis::IsolateLeader, _) => {
+            links.cut(&one, &all);
+            format!("isolate node {id}")
         }
-        Nemesis::Halves => {
-            cut(cluster, network, |from, to| minority.contains(&from) != minority.contains(&to));
+        (Nemesis::Halves, _) => {
+            ids.retain(|id| !minority.contains(id));
+            links.cut(&parties(&minority), &parties(&ids));
             format!("cut off {}", names(&minority))
         }
-        Nemesis::OneWayIn => {
-            cut(cluster, network, |_, to| to == leader);
-            format!("nothing to node {leader}")
+        (Nemesis::OneWayIn, _) => {
+            links.cut_one_way(&all, &one);
+            format!("nothing to node {id}")
         }
-        Nemesis::OneWayOut => {
-            cut(cluster, network, |from, _| from == leader);
-            format!("nothing from node {leader}")
+        (Nemesis::OneWayOut, _) => {
+            links.cut_one_way(&one, &all);
+            format!("nothing from node {id}")
         }
-        Nemesis::Ring => ring(cluster, network, seam),
-        Nemesis::Bridge => bridge(cluster, network, seam),
-        Nemesis::CutClients => {
-            let place = cluster.nodes.iter().find(|node| node.id == leader).unwrap().place as usize;
-            network.set(0, place, CUT);
-            network.set(place, 0, CUT);
-            format!("clients do not reach node {leader}")
+        (Nemesis::Ring, _) => {
+            links.ring(&all);
+            "each node reaches its neighbours only".into()
         }
+        (Nemesis::Bridge, _) => {
+            links.bridge(&all);
+            format!("two parts, node {} between them", ids[ids.len() / 2])
+        }
+        (Nemesis::CutClients, _) => {
+            links.cut(&one, &[Party::Clients]);
+            format!("clients do not reach node {id}")
+        }
+        (Nemesis::Delay, None) => {
+            ids.iter().for_each(|id| links.delay(*id, Duration::from_millis(50)));
+            "delay of 50 ms".into()
+        }
+        (_, network) => return spoil_packets(nemesis, network.as_ref().expect("this fault has asked for it")),
+    };
+    enact(world);
+    what
+}
+
+fn parties(ids: &[u64]) -> Vec<Party> {
+    ids.iter().copied().map(Party::Node).collect()
+}
+
+/// Cuts the links in the switch, or without one inside the nodes.
+fn enact(world: &mut World) {
+    let nodes = &mut world.cluster.nodes;
+    let Some(network) = &world.cluster.network else {
+        let peers = nodes.iter().map(|node| (node.id, node.peer.clone())).collect();
+        for node in nodes {
+            let id = node.id;
+            node.change_faults(|faults| world.links.apply(id, &peers, faults));
+        }
+        return;
+    };
+    let place = |party| match party {
+        Party::Node(id) => nodes.iter().find(|node| node.id == id).map(|node| node.place as usize),
+        Party::Clients => Some(0),
+    };
+    for (from, to) in world.links.cuts().filter_map(|(from, to)| place(from).zip(place(to))) {
+        network.set(from, to, Link { cut: true, ..Link::default() });
+    }
+}
+
+fn spoil_packets(nemesis: Nemesis, network: &Network) -> String {
+    let whole = Link::default();
+    match nemesis {
         Nemesis::Delay => {
             let delay = Duration::from_millis(20);
             let jitter = Duration::from_millis(60);
@@ -82,40 +113,8 @@ pub async fn inject(nemesis: Nemesis, world: &mut World) -> String {
     }
 }
 
-fn cut(cluster: &Cluster, network: &Network, apart: impl Fn(u64, u64) -> bool) {
-    for from in &cluster.nodes {
-        for to in cluster.nodes.iter().filter(|to| to.id != from.id && apart(from.id, to.id)) {
-            network.set(from.place as usize, to.place as usize, CUT);
-        }
-    }
-}
-
-/// Each node reaches only its two neighbours. Among three nodes all are neighbours, so one link more is cut, which leaves a
-/// chain.
-fn ring(cluster: &Cluster, network: &Network, seam: usize) -> String {
-    let ids = cluster.ids();
-    let count = ids.len();
-    let place = |id: u64| (ids.iter().position(|other| *other == id).unwrap() + seam) % count;
-    cut(cluster, network, |from, to| {
-        let apart = place(from).abs_diff(place(to));
-        let round = apart == count - 1;
-        apart > 1 && (!round || count == 3)
-    });
-    "each node reaches its neighbours only".into()
-}
-
-/// Two parts that are connected only through one node.
-fn bridge(cluster: &Cluster, network: &Network, seam: usize) -> String {
-    let ids = cluster.ids();
-    let bridge = ids[seam];
-    let others: Vec<u64> = ids.iter().copied().filter(|id| *id != bridge).collect();
-    let left = &others[..others.len() / 2];
-    let part = |id: u64| left.contains(&id);
-    cut(cluster, network, |from, to| from != bridge && to != bridge && part(from) != part(to));
-    format!("two parts, node {bridge} between them")
-}
-
 pub fn heal(world: &mut World) {
+    world.links = Links::default();
     if let Some(network) = &world.cluster.network {
         network.clear();
     }

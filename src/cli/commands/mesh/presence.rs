@@ -12,11 +12,11 @@ use serde_json::{Value, json};
 
 use super::{Attribution, render, status, writer};
 use crate::{
-    commands::lock::Signals,
     failure::Failure,
     input::{self, options::duration},
     output,
     session::Session,
+    signals::Signals,
 };
 
 /// How long `up` asks the cluster why its presence has ended. The reason may be that no node answers.

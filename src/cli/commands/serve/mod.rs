@@ -62,6 +62,9 @@ pub(crate) struct Serve {
     /// so many have moved that none can lead, and no node is left at its old address
     #[arg(long)]
     moved: bool,
+    /// Take faults from `meshstore dev`, whose channel is standard input
+    #[arg(long, hide = true)]
+    supervised: bool,
 }
 
 impl Serve {
@@ -101,7 +104,12 @@ impl Serve {
             }
         };
         let traces = start_traces(&config);
-        let result = meshstore_server::run_in(self.setup.environment(), config, Box::new(when_ready));
+        let result = if self.supervised {
+            let node = meshstore_dev::node::attach(self.setup.environment(), &config)?;
+            meshstore_server::run_with_hooks(node.environment, config, node.hooks, node.when_ready)
+        } else {
+            meshstore_server::run_in(self.setup.environment(), config, Box::new(when_ready))
+        };
         drop(traces);
         match result {
             Err(fault) if fault.asks_for_rebuild() => Err(restart()),

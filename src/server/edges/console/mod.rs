@@ -60,11 +60,19 @@ pub(crate) struct Console {
     /// `None` if the node does not authenticate callers.
     login: Option<Login>,
     api: Api,
+    /// The supervisor, if `meshstore dev` has started this node. The page calls it directly, with a key that no node has.
+    supervisor_url: Option<String>,
 }
 
 impl Console {
     /// Creates the console. `secret` becomes the CSRF token, and must be unguessable.
-    pub(crate) fn new(config: &Config, api: Api, security: Option<Arc<Security>>, secret: u128) -> Self {
+    pub(crate) fn new(
+        config: &Config,
+        api: Api,
+        security: Option<Arc<Security>>,
+        secret: u128,
+        supervisor_url: Option<String>,
+    ) -> Self {
         if let Some(url) = config.console_url(&config.node) {
             tracing::info!(%url, "serving the console");
         }
@@ -77,6 +85,7 @@ impl Console {
             sites: Sites::new(config),
             login: security.map(|security| Login::new(config, security)),
             api,
+            supervisor_url,
         }
     }
 
@@ -101,7 +110,8 @@ impl Console {
         let origin = request.headers().get(ORIGIN).cloned();
         let answered = match self.sites.admit(request.headers()) {
             Ok(members) => self.route(request, connection, &members).await.map(|mut answer| {
-                sites::add_security_headers(&members, answer.headers_mut());
+                let callable = members.iter().map(|(_, url)| url).chain(&self.supervisor_url);
+                sites::add_security_headers(callable, answer.headers_mut());
                 answer
             }),
             Err(error) => Err(error),
@@ -147,6 +157,7 @@ impl Console {
             "authenticates": self.login.is_some(),
             "principal": self.login.as_ref().and_then(|login| login.principal(headers)),
             "requestToken": self.request_token,
+            "supervisorUrl": self.supervisor_url,
             "consoles": consoles.collect::<Vec<_>>(),
         }))
         .into_response()

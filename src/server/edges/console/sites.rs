@@ -102,14 +102,14 @@ pub(super) fn preflight(request: &HeaderMap) -> Response {
     (StatusCode::NO_CONTENT, headers).into_response()
 }
 
-/// Adds the headers that keep the page to its own script and the members' consoles, and out of frames.
-pub(super) fn add_security_headers(members: &[(u64, String)], answer: &mut HeaderMap) {
+/// Adds the headers that keep the page to its own script and the URLs that it may call, and out of frames.
+pub(super) fn add_security_headers<'a>(callable: impl Iterator<Item = &'a String>, answer: &mut HeaderMap) {
     // A policy cannot name an IPv6 address, only its port.
-    let source = |(_, url): &(u64, String)| match (url.split_once('['), url.rsplit_once(']')) {
+    let source = |url: &String| match (url.split_once('['), url.rsplit_once(']')) {
         (Some((scheme, _)), Some((_, port))) => format!(" {scheme}*{port}"),
         _ => format!(" {url}"),
     };
-    let policy = HeaderValue::try_from(POLICY.to_owned() + &members.iter().map(source).collect::<String>());
+    let policy = HeaderValue::try_from(POLICY.to_owned() + &callable.map(source).collect::<String>());
     answer.insert(CONTENT_SECURITY_POLICY, policy.unwrap_or(HeaderValue::from_static(POLICY)));
     answer.insert(X_FRAME_OPTIONS, HeaderValue::from_static("DENY"));
     answer.insert(REFERRER_POLICY, HeaderValue::from_static("same-origin"));

@@ -39,6 +39,7 @@ use super::{GRPC, Messages, Shared, locks, messages, single};
 use crate::{
     door::{
         authenticate::{Credentials, bearer_token},
+        drop_answers::HangUp,
         load_limits::{Memory, Part, frames::Frame},
     },
     edges::multiplex::{self, Framed},
@@ -76,6 +77,7 @@ pub(super) struct Caller {
     /// The headers that are sent with each call of a handler.
     headers: HeaderMap,
     connection: Connection,
+    hang_up: Option<HangUp>,
     /// The time that the client allows.
     time_allowed: Duration,
     timeout: Timeout,
@@ -120,6 +122,7 @@ impl Caller {
             shared,
             headers,
             connection: head.extensions.get().cloned().unwrap_or_default(),
+            hang_up: head.extensions.get().cloned(),
             time_allowed: time_allowed(&head.headers).map_err(|error| errors::status(&error))?,
             timeout: Timeout::start(&head.headers),
             memory: Memory::default(),
@@ -373,6 +376,9 @@ impl Caller {
         *request.version_mut() = Version::HTTP_2;
         *request.headers_mut() = self.headers.clone();
         request.extensions_mut().insert(self.connection.clone());
+        if let Some(hang_up) = &self.hang_up {
+            request.extensions_mut().insert(hang_up.clone());
+        }
         request
     }
 

@@ -114,8 +114,9 @@ impl Http {
             .fallback(console)
             .with_state(watch);
         let api = ServiceExt::<Request<Body>>::map_response(router, |answer: Response| answer.map(Body::new));
+        let options = listener::Options { max_strangers: limits::STRANGERS, can_hang_up: false };
         // Runs until the end of the runtime.
-        tokio::spawn(listener::serve(listener, Api::new(api), limits::STRANGERS, pending::<()>()));
+        tokio::spawn(listener::serve(listener, Api::new(api), options, pending::<()>()));
         Ok(self)
     }
 

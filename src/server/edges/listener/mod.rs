@@ -21,7 +21,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
+use futures_util::{
+    FutureExt as _, TryFutureExt as _,
+    future::{BoxFuture, OptionFuture},
+};
 use http::{Request, Response};
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
@@ -40,7 +43,7 @@ use tower::{BoxError, Service};
 
 use self::joined_writes::JoinedWrites;
 use super::Api;
-use crate::door::load_limits::link::Link;
+use crate::door::{drop_answers::HangUp, load_limits::link::Link};
 
 /// An idle HTTP/2 connection is pinged after this time, and closed if the answer takes longer than [`PING_TIMEOUT`].
 const PING_INTERVAL: Duration = Duration::from_secs(10);
@@ -63,9 +66,15 @@ struct Stranger {
     task: AbortHandle,
 }
 
-/// Serves `api` until `stop` resolves, and then until the open calls have ended. It keeps at most `max_strangers` connections on
-/// which nobody has authenticated.
-pub(crate) async fn serve(mut listener: Box<dyn Listener>, api: Api, max_strangers: usize, stop: impl Future) {
+pub(crate) struct Options {
+    /// The most connections on which nobody has authenticated.
+    pub(crate) max_strangers: usize,
+    /// Whether requests carry a [`HangUp`].
+    pub(crate) can_hang_up: bool,
+}
+
+/// Serves `api` until `stop` resolves, and then until the open calls have ended.
+pub(crate) async fn serve(mut listener: Box<dyn Listener>, api: Api, options: Options, stop: impl Future) {
     let protocols = Arc::new(protocols());
     let draining = watch::Sender::new(false);
     let mut connections = JoinSet::new();
@@ -80,10 +89,11 @@ pub(crate) async fn serve(mut listener: Box<dyn Listener>, api: Api, max_strange
         };
         let connection = io.connect_info();
         let link = Link::new(&connection);
-        let service = ConnectionService { api: api.clone(), connection, link: link.clone() };
+        let hang_up = options.can_hang_up.then(HangUp::default);
+        let service = ConnectionService { api: api.clone(), connection, link: link.clone(), hang_up };
         let task = connections.spawn(serve_connection(io, service, Arc::clone(&protocols), draining.subscribe()));
         strangers.push_back(Stranger { link, task });
-        close_oldest(&mut strangers, max_strangers);
+        close_oldest(&mut strangers, options.max_strangers);
     }
     drop(listener);
     draining.send_replace(true);
@@ -125,6 +135,7 @@ async fn serve_connection(
 ) {
     let remote = io.remote_address();
     let mut close_reason = pin!(watch_for_stall(service.connection.clone(), io.bytes_read()));
+    let hang_up = service.hang_up.clone();
     let io = TokioIo::new(JoinedWrites::new(io));
     let mut serving = pin!(protocols.serve_connection(io, TowerToHyperService::new(service)));
     loop {
@@ -143,6 +154,7 @@ async fn serve_connection(
                 }
                 return;
             }
+            Some(()) = OptionFuture::from(hang_up.as_ref().map(HangUp::requested)) => return,
             Ok(()) = draining.changed() => serving.as_mut().graceful_shutdown(),
         }
     }
@@ -172,6 +184,7 @@ struct ConnectionService {
     api: Api,
     connection: Connection,
     link: Link,
+    hang_up: Option<HangUp>,
 }
 
 impl<B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static> Service<Request<B>>
@@ -188,6 +201,9 @@ impl<B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static> S
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
         request.extensions_mut().insert(self.connection.clone());
         request.extensions_mut().insert(self.link.clone());
+        if let Some(hang_up) = &self.hang_up {
+            request.extensions_mut().insert(hang_up.clone());
+        }
         let answer = self.api.call(request.map(Body::new));
         if self.link.is_authenticated() {
             return answer;

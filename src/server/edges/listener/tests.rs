@@ -86,7 +86,12 @@ async fn a_client_that_never_makes_room_is_cut_off_though_it_answers_pings() {
     let api = Api::new(LimitLayer(Arc::clone(&load_limits)).layer(tower::service_fn(answer)));
     let (ours, theirs) = duplex(1 << 20);
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-    let serving = tokio::spawn(serve(Box::new(SingleConnection(Some(theirs))), api, 1, stopped));
+    let serving = tokio::spawn(serve(
+        Box::new(SingleConnection(Some(theirs))),
+        api,
+        super::Options { max_strangers: 1, can_hang_up: false },
+        stopped,
+    ));
     let mut client = StalledClient(ours);
     client.call(PUT).await;
     let (bytes, pings) = client.until_the_end().await;

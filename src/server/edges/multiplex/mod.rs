@@ -52,7 +52,7 @@ use tonic::{Code, Request, Response, Status, Streaming, body::Body, service::Rou
 use tower::{Service, util::BoxCloneSyncService};
 
 use crate::{
-    door::authenticate::Credentials,
+    door::{authenticate::Credentials, drop_answers::HangUp},
     protocol::{DirectRequest, DirectResponse, FRAME_BYTES, frame_head, methods::MULTIPLEX_PATH},
     services::handlers,
 };
@@ -112,6 +112,7 @@ impl calls_server::Calls for Multiplex {
 struct Caller {
     principal: Option<Principal>,
     connection: Option<Connection>,
+    hang_up: Option<HangUp>,
     credentials: Option<Credentials>,
     authenticated_at: Instant,
 }
@@ -121,6 +122,7 @@ impl Caller {
         Self {
             principal: extensions.get().cloned(),
             connection: extensions.get().cloned(),
+            hang_up: extensions.get().cloned(),
             credentials: extensions.get().cloned(),
             authenticated_at: Instant::now(),
         }
@@ -179,6 +181,9 @@ impl Caller {
         }
         if let Some(connection) = &self.connection {
             extensions.insert(connection.clone());
+        }
+        if let Some(hang_up) = &self.hang_up {
+            extensions.insert(hang_up.clone());
         }
     }
 }

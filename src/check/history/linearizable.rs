@@ -1,0 +1,295 @@
+//! Checks registers for linearizability: for each key there must be an order of its operations that explains every reply, with
+//! each operation between its start and its end. The algorithm is that of Wing and Gong, with Lowe's cache of visited states.
+//!
+//! Keys are checked one by one, since linearizability is a local property. The search builds the order step by step; an operation
+//! can be next if it starts before the first end among the operations not yet placed. Visited states are cached as (set of
+//! operations placed, value). Two rules keep the search small. If an operation has an unknown outcome, but its value was read,
+//! and nobody else writes that value, then it must have taken effect before that read. And the other operations with an unknown
+//! outcome are tried last. The search ends when all operations known to have taken effect are placed.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    fmt,
+};
+
+use serde::Serialize;
+
+use super::{Operation, Problems, Verdict, place};
+
+/// How many states are cached for one key before the search gives up.
+const MEMORY: usize = 2_000_000;
+
+/// Content of a register: nothing, or a number.
+pub type Value = Option<u64>;
+
+/// A call on one key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Call {
+    pub key: u64,
+    pub action: Action,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub enum Action {
+    Read,
+    Write(Value),
+    /// Writes `to` if the value is `from`.
+    Swap {
+        from: Value,
+        to: Value,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub enum Reply {
+    Read(Value),
+    Written,
+    /// Whether the value was `from`, and so was replaced.
+    Swapped(bool),
+}
+
+/// Checks all keys.
+pub fn check(history: &[Operation<Call, Reply>]) -> Verdict {
+    let mut keys: BTreeMap<u64, Vec<&Operation<Call, Reply>>> = BTreeMap::new();
+    for operation in history {
+        keys.entry(operation.call.key).or_default().push(operation);
+    }
+    let mut problems = Problems::default();
+    let mut undecided = Vec::new();
+    for (key, operations) in keys {
+        match check_key(&operations) {
+            Verdict::Valid => {}
+            Verdict::Invalid(why) => problems.add(|| format!("key {key}: {why}")),
+            Verdict::Unknown(why) => undecided.push(format!("key {key}: {why}")),
+        }
+    }
+    match problems.verdict() {
+        Verdict::Valid if !undecided.is_empty() => Verdict::Unknown(undecided.join("\n")),
+        verdict => verdict,
+    }
+}
+
+/// An operation as the search sees it: `begin` and `end` limit when it took effect.
+struct Step<'a> {
+    operation: &'a Operation<Call, Reply>,
+    /// Its reply; `None` if the outcome is unknown.
+    reply: Option<Reply>,
+    begin: u64,
+    end: u64,
+    /// Whether it certainly took effect, and so must be in the order.
+    definite: bool,
+}
+
+impl Step<'_> {
+    /// The value after this operation, if its reply tells.
+    fn leaves(&self) -> Option<Value> {
+        match self.reply? {
+            Reply::Read(value) => Some(value),
+            Reply::Written | Reply::Swapped(_) => writes(self.operation),
+        }
+    }
+
+    /// The value after this operation; `None` if its reply contradicts the value before.
+    fn apply(&self, value: Value) -> Option<Value> {
+        match (self.operation.call.action, self.reply) {
+            (Action::Read, Some(Reply::Read(seen))) => (seen == value).then_some(value),
+            (Action::Write(written), Some(Reply::Written) | None) => Some(written),
+            (Action::Swap { from, to }, Some(Reply::Swapped(swapped))) => {
+                (swapped == (from == value)).then_some(if swapped { to } else { value })
+            }
+            (Action::Swap { from, to }, None) => Some(if from == value { to } else { value }),
+            (Action::Read, _) | (Action::Write(_), _) | (Action::Swap { .. }, _) => None,
+        }
+    }
+}
+
+fn check_key(operations: &[&Operation<Call, Reply>]) -> Verdict {
+    let mut steps: Vec<Step<'_>> = operations.iter().filter_map(|operation| step(operation, operations)).collect();
+    steps.sort_by_key(|step| step.begin);
+    Search::new(&steps).run()
+}
+
+fn step<'a>(operation: &'a Operation<Call, Reply>, all: &[&'a Operation<Call, Reply>]) -> Option<Step<'a>> {
+    let mut step = Step {
+        operation,
+        reply: operation.reply().copied(),
+        begin: operation.earliest(),
+        end: operation.latest(),
+        definite: operation.is_ok(),
+    };
+    if step.definite || !operation.may_have_applied() {
+        return step.definite.then_some(step);
+    }
+    let written = match operation.call.action {
+        Action::Read => return None,
+        Action::Write(written) | Action::Swap { to: written, .. } => written,
+    };
+    let writers = all.iter().filter(|other| other.may_have_applied() && writes(other) == Some(written)).count();
+    let seen = all.iter().filter(|other| sees(other, written)).map(|other| other.latest()).min();
+    if let Some(seen) = seen
+        && writers == 1
+        && written.is_some()
+    {
+        (step.end, step.definite) = (seen, true);
+        // Its value was read, so a swap must have succeeded.
+        step.reply = Some(match operation.call.action {
+            Action::Swap { .. } => Reply::Swapped(true),
+            Action::Read | Action::Write(_) => Reply::Written,
+        });
+    }
+    Some(step)
+}
+
+/// The value that an operation writes, or may have written.
+fn writes(operation: &Operation<Call, Reply>) -> Option<Value> {
+    match (operation.call.action, operation.reply()) {
+        (Action::Write(written), _) => Some(written),
+        (Action::Swap { to, .. }, None | Some(Reply::Swapped(true))) => Some(to),
+        _ => None,
+    }
+}
+
+/// Whether the reply proves that the register held this value.
+fn sees(operation: &Operation<Call, Reply>, value: Value) -> bool {
+    match (operation.call.action, operation.reply()) {
+        (Action::Read, Some(Reply::Read(seen))) => *seen == value,
+        (Action::Swap { from, .. }, Some(Reply::Swapped(true))) => from == value,
+        _ => false,
+    }
+}
+
+/// A node of the search tree: the current value, and the operations that can be next.
+struct Point {
+    value: Value,
+    candidates: Vec<usize>,
+    next: usize,
+    /// The operation that led to this node.
+    taken: Option<usize>,
+}
+
+struct Search<'a> {
+    steps: &'a [Step<'a>],
+    taken: Vec<u64>,
+    /// How many definite operations are not yet placed.
+    left: usize,
+    tried: HashSet<(Box<[u64]>, Value)>,
+    /// The deepest node reached, for the explanation: definite operations left, value, and the candidates that did not fit.
+    furthest: (usize, Value, Vec<usize>),
+}
+
+impl<'a> Search<'a> {
+    fn new(steps: &'a [Step<'a>]) -> Self {
+        let left = steps.iter().filter(|step| step.definite).count();
+        let taken = vec![0; steps.len().div_ceil(64)];
+        Self { steps, taken, left, tried: HashSet::new(), furthest: (usize::MAX, None, Vec::new()) }
+    }
+
+    fn run(mut self) -> Verdict {
+        let mut path = vec![self.point(None, None)];
+        while self.left > 0 {
+            let Some(point) = path.last_mut() else { return Verdict::Invalid(self.explain()) };
+            let Some(candidate) = point.candidates.get(point.next).copied() else {
+                if let Some(taken) = path.pop().and_then(|point| point.taken) {
+                    self.put_back(taken);
+                }
+                continue;
+            };
+            point.next += 1;
+            let Some(value) = self.steps[candidate].apply(point.value) else { continue };
+            self.take(candidate);
+            if self.tried.len() >= MEMORY {
+                return Verdict::Unknown(format!("{} operations, gave up after {MEMORY} states", self.steps.len()));
+            }
+            if self.tried.insert((self.taken.clone().into(), value)) {
+                path.push(self.point(Some(candidate), value));
+            } else {
+                self.put_back(candidate);
+            }
+        }
+        Verdict::Valid
+    }
+
+    fn take(&mut self, step: usize) {
+        self.taken[step / 64] |= 1 << (step % 64);
+        self.left -= usize::from(self.steps[step].definite);
+    }
+
+    fn put_back(&mut self, step: usize) {
+        self.taken[step / 64] &= !(1 << (step % 64));
+        self.left += usize::from(self.steps[step].definite);
+    }
+
+    /// Makes the node for the current state. Candidates start before the first end among the operations not yet placed; definite
+    /// operations come first, then those that end first.
+    fn point(&mut self, taken: Option<usize>, value: Value) -> Point {
+        let mut candidates = Vec::new();
+        let mut first_end = u64::MAX;
+        for (number, step) in self.steps.iter().enumerate() {
+            if self.taken[number / 64] & (1 << (number % 64)) != 0 {
+                continue;
+            }
+            if step.begin > first_end {
+                break;
+            }
+            first_end = first_end.min(step.end);
+            candidates.push(number);
+        }
+        candidates.retain(|candidate| self.steps[*candidate].begin <= first_end);
+        candidates.sort_by_key(|candidate| (!self.steps[*candidate].definite, self.steps[*candidate].end));
+        if self.left < self.furthest.0 {
+            self.furthest = (self.left, value, candidates.clone());
+        }
+        Point { value, candidates, next: 0, taken }
+    }
+
+    fn explain(&self) -> String {
+        if let Some(steps) = stale_read(self.steps) {
+            let lines: String = steps.iter().map(|step| format!("\n    {step}")).collect();
+            return format!("a read returned a value that had been replaced. These ran one after the other:{lines}");
+        }
+        let (left, value, candidates) = &self.furthest;
+        let all = self.steps.iter().filter(|step| step.definite).count();
+        let mut text = format!("no order explains its {all} operations; at best {} of them, ", all - left);
+        text += &format!("after which the value is {} and none of these can be next:", shown(*value));
+        for step in candidates.iter().take(12).map(|candidate| &self.steps[*candidate]) {
+            text += &format!("\n    {step}");
+        }
+        text
+    }
+}
+
+/// The smallest contradiction: three operations, one after the other, that show a value, another value, and the first again,
+/// although that was written only once.
+fn stale_read<'a>(steps: &'a [Step<'a>]) -> Option<[&'a Step<'a>; 3]> {
+    let answered = || steps.iter().filter(|step| step.operation.is_ok());
+    answered().find_map(|read| {
+        let Some(Reply::Read(value @ Some(_))) = read.reply else { return None };
+        let writers = steps.iter().filter(|step| writes(step.operation) == Some(value)).count();
+        let first = answered().filter(|step| step.leaves() == Some(value)).min_by_key(|step| step.end)?;
+        let is_between = |step: &&Step<'_>| first.end < step.begin && step.end < read.begin;
+        let other = answered().filter(is_between).find(|step| step.leaves().is_some_and(|left| left != value))?;
+        (writers == 1).then_some([first, other, read])
+    })
+}
+
+fn shown(value: Value) -> String {
+    value.map_or("nothing".into(), |value| value.to_string())
+}
+
+impl fmt::Display for Step<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let call = match self.operation.call.action {
+            Action::Read => "read".into(),
+            Action::Write(None) => "delete".into(),
+            Action::Write(Some(value)) => format!("write {value}"),
+            Action::Swap { from, to } => format!("swap {} for {}", shown(from), shown(to)),
+        };
+        let reply = match self.operation.reply() {
+            Some(Reply::Read(value)) => shown(*value),
+            Some(Reply::Written | Reply::Swapped(true)) => "done".into(),
+            Some(Reply::Swapped(false)) => "refused".into(),
+            None => "no answer".into(),
+        };
+        write!(f, "{}: {call} -> {reply}", place(self.operation))
+    }
+}

@@ -1,0 +1,20 @@
+//! Tests a cluster from outside, as Jepsen does: [`workloads`] make calls while faults happen, and the checkers of [`history`]
+//! decide whether one correct store could have given those answers.
+//!
+//! `meshstore dev check`, the simulation and the chaos tests all use this crate. It knows nothing of faults or processes. [`run`]
+//! drives the workloads against real nodes, [`report`] makes a page of the result, and [`export`] writes histories for the
+//! checkers of others.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    reason = "a client that reads what nobody wrote panics, and its run reports that as a violation"
+)]
+#![allow(missing_docs, reason = "calls and replies are explained by the text of their module")]
+
+pub mod export;
+pub mod history;
+pub mod report;
+pub mod run;
+pub mod workloads;

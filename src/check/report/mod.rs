@@ -1,0 +1,128 @@
+//! The result of a run, and its files: `report.html`, and the histories.
+
+mod chart;
+mod page;
+
+use std::{fs, io, path::Path, sync::Arc};
+
+use crate::{
+    export::Export,
+    history::{Outcome, Timing, Verdict},
+    workloads::Workload,
+};
+
+/// The name of the page in the directory of a report.
+pub const PAGE: &str = "report.html";
+
+/// What happened in a run. Times are those of [`now_ns`](crate::run::now_ns).
+#[derive(Default)]
+pub struct Report {
+    /// The cluster, in a sentence.
+    pub setup: String,
+    /// The command that makes the same choices again.
+    pub command: String,
+    pub histories: Vec<History>,
+    pub faults: Vec<Fault>,
+    /// What was wrong besides the histories, such as replicas that differ.
+    pub violations: Vec<String>,
+    pub begin_ns: u64,
+    /// When the clients were told to stop.
+    pub end_ns: u64,
+}
+
+/// The history of one workload, checked.
+pub struct History {
+    pub workload: Arc<dyn Workload>,
+    pub verdict: Verdict,
+    calls: Vec<Timing>,
+}
+
+/// A fault that was injected.
+#[derive(Clone, Debug)]
+pub struct Fault {
+    pub name: String,
+    pub what: String,
+    pub from_ns: u64,
+    pub until_ns: u64,
+}
+
+impl History {
+    pub(crate) fn check(workload: Arc<dyn Workload>) -> Self {
+        let calls = workload.histories().iter().flat_map(|history| history.timings()).collect();
+        Self { verdict: workload.verdict(), workload, calls }
+    }
+
+    /// How many calls ended so.
+    pub fn count(&self, outcome: &Outcome<()>) -> usize {
+        self.calls.iter().filter(|call| call.outcome == *outcome).count()
+    }
+
+    /// The latency of answered calls at a quantile from 0 to 1.
+    pub fn latency_ms(&self, part: f64) -> f64 {
+        let mut all: Vec<u64> =
+            self.calls.iter().filter(|call| call.is_ok()).map(|call| call.end_ns - call.start_ns).collect();
+        all.sort_unstable();
+        quantile(&all, part).map_or(0.0, |ns| ns as f64 / 1e6)
+    }
+}
+
+impl Report {
+    /// The verdict on the whole run.
+    pub fn verdict(&self) -> Verdict {
+        let mut contradictions = Vec::new();
+        let mut undecided = Vec::new();
+        for History { workload, verdict, .. } in &self.histories {
+            match verdict {
+                Verdict::Valid => {}
+                Verdict::Invalid(why) => contradictions.push(format!("{}: {why}", workload.name())),
+                Verdict::Unknown(why) => undecided.push(format!("{}: {why}", workload.name())),
+            }
+        }
+        contradictions.extend(self.violations.iter().cloned());
+        if !contradictions.is_empty() {
+            Verdict::Invalid(contradictions.join("\n\n"))
+        } else if !undecided.is_empty() {
+            Verdict::Unknown(undecided.join("\n\n"))
+        } else {
+            Verdict::Valid
+        }
+    }
+
+    pub fn answered(&self) -> usize {
+        self.histories.iter().map(|history| history.count(&Outcome::Ok(()))).sum()
+    }
+
+    /// The longest time in which no call succeeded.
+    pub fn longest_silence_s(&self) -> f64 {
+        let mut ends: Vec<u64> = self.calls().filter(|call| call.is_ok()).map(|call| call.end_ns).collect();
+        ends.extend([self.begin_ns, self.end_ns]);
+        ends.sort_unstable();
+        ends.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default() as f64 / 1e9
+    }
+
+    /// The calls that ended before the clients were told to stop.
+    fn calls(&self) -> impl Iterator<Item = &Timing> {
+        self.histories.iter().flat_map(|history| &history.calls).filter(|call| call.end_ns <= self.end_ns)
+    }
+
+    /// Writes the page and the histories into a directory.
+    pub fn write(&self, directory: &Path) -> io::Result<()> {
+        let write = |export: Export| {
+            let path = directory.join(export.path);
+            path.parent().map_or(Ok(()), fs::create_dir_all)?;
+            fs::write(path, export.text)
+        };
+        write(Export { path: PAGE.into(), text: page::html(self) })?;
+        for History { workload, .. } in &self.histories {
+            write(Export { path: format!("history-{}.jsonl", workload.name()), text: workload.lines() })?;
+            workload.exports().into_iter().try_for_each(write)?;
+        }
+        Ok(())
+    }
+}
+
+/// The value at this quantile (from 0 to 1) of sorted values.
+pub fn quantile(sorted: &[u64], part: f64) -> Option<u64> {
+    let last = sorted.len().checked_sub(1)?;
+    sorted.get(((last as f64) * part).round() as usize).copied()
+}

@@ -1,0 +1,194 @@
+//! Runs workloads against real nodes. The caller injects faults between [`Run::start`] and [`Run::finish`], and heals them.
+
+use std::{
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
+
+use futures_util::future::try_join_all;
+use meshstore_api::Result;
+use meshstore_client::{Client, ReadMode, Status};
+use rand::{SeedableRng, rngs::StdRng};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep, timeout},
+};
+use tonic::transport::{Channel, Endpoint};
+
+use crate::{
+    report::{History, Report},
+    workloads::{Seat, Stage, Workload},
+};
+
+/// Number of clients of each workload.
+const CLIENTS: u64 = 6;
+/// Time limits of the clients. Those with a short one often do not learn the outcome of their calls.
+const DEADLINES_MS: [u64; 3] = [3_000, 600, 1_500];
+/// Time limit of the calls before and after the faults.
+const CALM_DEADLINE: Duration = Duration::from_secs(20);
+/// Longest pause of a client between two calls.
+const PAUSE: Duration = Duration::from_millis(40);
+/// A step that takes longer than this on a healthy cluster counts as a violation.
+const LIMIT: Duration = Duration::from_secs(120);
+/// The process number of the last reads.
+const LAST_READER: u64 = 100;
+
+/// The clock of histories: the time since the first call of this function.
+pub fn now_ns() -> u64 {
+    static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    u64::try_from(BEGAN.elapsed().as_nanos()).unwrap_or(u64::MAX)
+}
+
+/// Clients that are making calls.
+pub struct Run {
+    workloads: Vec<Arc<dyn Workload>>,
+    stage: Arc<Stage>,
+    seed: u64,
+    clients: JoinSet<()>,
+    begin_ns: u64,
+}
+
+impl Run {
+    /// Writes the initial data, and starts the clients. They read in the mode `read`, unless a workload chooses another.
+    pub async fn start(
+        workloads: Vec<Arc<dyn Workload>>,
+        endpoints: Vec<String>,
+        read: ReadMode,
+        seed: u64,
+    ) -> Result<Self> {
+        let stage = Stage::new(now_ns, endpoints, channel, PAUSE, u64::MAX);
+        for workload in &workloads {
+            let client = client(&stage.endpoints, CALM_DEADLINE)?;
+            retry(|| Arc::clone(workload).prepare(client.clone())).await?;
+        }
+        let begin_ns = now_ns();
+        let mut clients = JoinSet::new();
+        for (number, workload) in (0..).zip(&workloads) {
+            for process in 0..CLIENTS {
+                let client = client_of_process(&stage.endpoints, process as usize)?.with_read(read);
+                let rng = StdRng::seed_from_u64(seed ^ (number * CLIENTS + process) << 32);
+                clients.spawn(Arc::clone(workload).work(Seat { client, process, rng, stage: Arc::clone(&stage) }));
+            }
+        }
+        Ok(Self { workloads, stage, seed, clients, begin_ns })
+    }
+
+    /// Stops the clients, makes the last reads, compares the replicas, and checks the histories. The caller adds its faults to the
+    /// report.
+    pub async fn finish(mut self) -> Result<Report> {
+        let end_ns = now_ns();
+        self.stage.close();
+        let mut violations = self.join_clients().await;
+        for workload in &self.workloads {
+            let client = client(&self.stage.endpoints, CALM_DEADLINE)?;
+            let rng = StdRng::seed_from_u64(self.seed);
+            let seat = Seat { client, process: LAST_READER, rng, stage: Arc::clone(&self.stage) };
+            let mut reader = JoinSet::new();
+            reader.spawn(Arc::clone(workload).conclude(seat));
+            let why = match timeout(LIMIT, reader.join_next()).await.ok().flatten() {
+                Some(Ok(Ok(()))) => continue,
+                Some(Ok(Err(error))) => error.to_string(),
+                Some(Err(panic)) => panic.to_string(),
+                None => format!("no answer within {LIMIT:?}"),
+            };
+            violations.push(format!("{}: the last reads failed: {why}", workload.name()));
+        }
+        violations.extend(compare_replicas(&self.stage.endpoints).await.err());
+        Ok(self.check(violations, end_ns).await)
+    }
+
+    /// Checks the histories as they are, for a cluster that has not recovered and so would not answer the last reads.
+    pub async fn abandon(mut self) -> Report {
+        self.clients.shutdown().await;
+        self.check(Vec::new(), now_ns()).await
+    }
+
+    async fn check(self, mut violations: Vec<String>, end_ns: u64) -> Report {
+        // Checking may take long, and the caller may be waiting for Ctrl-C.
+        let checking = tokio::task::spawn_blocking(|| self.workloads.into_iter().map(History::check).collect());
+        let histories = checking.await.unwrap_or_else(|panic| {
+            violations.push(format!("a checker failed: {panic}"));
+            Vec::new()
+        });
+        Report { histories, violations, begin_ns: self.begin_ns, end_ns, ..Report::default() }
+    }
+
+    /// Waits for the last calls of the clients. Returns violations.
+    async fn join_clients(&mut self) -> Vec<String> {
+        let mut violations = Vec::new();
+        loop {
+            match timeout(LIMIT, self.clients.join_next()).await {
+                Ok(Some(Ok(()))) => {}
+                Ok(Some(Err(panic))) => violations.push(format!("a client met what it never wrote: {panic}")),
+                Ok(None) => return violations,
+                Err(_) => {
+                    violations.push(format!("a client has not ended {LIMIT:?} after the last fault"));
+                    self.clients.shutdown().await;
+                }
+            }
+        }
+    }
+}
+
+/// Waits until all nodes have applied the whole log, and compares their states by hash. Errors: how they differ.
+pub async fn compare_replicas(endpoints: &[String]) -> Result<Vec<Status>, String> {
+    let client = client(endpoints, Duration::from_secs(2)).map_err(|error| error.to_string())?;
+    let status = async |endpoint: &String| client.clone().pin(endpoint)?.cluster().status(true).await;
+    let caught_up = || async {
+        let statuses = try_join_all(endpoints.iter().map(&status)).await.map_err(|error| error.to_string())?;
+        let one = &statuses[0];
+        let agrees = |status: &Status| {
+            status.applied_index == one.last_log_index
+                && status.last_log_index == one.last_log_index
+                && status.leader_id == one.leader_id
+        };
+        if statuses.iter().all(agrees) {
+            Ok(statuses)
+        } else {
+            Err(statuses.iter().map(brief).collect::<Vec<_>>().join("; "))
+        }
+    };
+    let statuses = retry(caught_up).await.map_err(|why| format!("the nodes do not agree after {LIMIT:?}: {why}"))?;
+    let one = &statuses[0];
+    let differs = |other: &&Status| {
+        other.revision != one.revision || other.state_hash != one.state_hash || other.keyspaces != one.keyspaces
+    };
+    match statuses.iter().find(differs) {
+        None => Ok(statuses),
+        Some(other) => Err(format!("replicas differ: {} and {}", brief(one), brief(other))),
+    }
+}
+
+fn brief(status: &Status) -> String {
+    let Status { node_id, role, term, leader_id, last_log_index, applied_index, revision, state_hash, .. } = status;
+    format!(
+        "node {node_id} ({role}, term {term}, leader {leader_id}, log {last_log_index}, applied {applied_index}, revision \
+         {revision}, hash {state_hash})"
+    )
+}
+
+/// Repeats an attempt until it succeeds, or [`LIMIT`] is over.
+async fn retry<T, E, F: Future<Output = Result<T, E>>>(attempt: impl Fn() -> F) -> Result<T, E> {
+    let end = Instant::now() + LIMIT;
+    loop {
+        match attempt().await {
+            Err(_) if Instant::now() < end => sleep(Duration::from_millis(20)).await,
+            result => return result,
+        }
+    }
+}
+
+fn client(endpoints: &[String], deadline: Duration) -> Result<Client> {
+    Client::builder().endpoints(endpoints).deadline(deadline).connect_lazy()
+}
+
+/// Every second client asks only one node, even if that is isolated.
+fn client_of_process(endpoints: &[String], process: usize) -> Result<Client> {
+    let client = client(endpoints, Duration::from_millis(DEADLINES_MS[process % DEADLINES_MS.len()]))?;
+    if process.is_multiple_of(2) { Ok(client) } else { client.pin(&endpoints[process / 2 % endpoints.len()]) }
+}
+
+fn channel(endpoint: &str) -> Channel {
+    let endpoint = Endpoint::from_shared(format!("http://{endpoint}")).expect("a client has accepted the address");
+    endpoint.connect_timeout(Duration::from_secs(1)).connect_lazy()
+}

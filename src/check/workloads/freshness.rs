@@ -1,0 +1,102 @@
+//! Reads of all consistency modes, from one node after the other without a pause: none may be older than its mode allows.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use futures_util::future::BoxFuture;
+use meshstore_api::Result;
+use meshstore_client::{Client, PageRequest, ReadMode};
+use rand::Rng;
+
+use super::{Seat, Workload};
+use crate::history::{
+    Recorded, Recorder, Verdict,
+    freshness::{self, Call, Reply},
+};
+
+#[derive(Default)]
+pub(super) struct Freshness {
+    recorder: Recorder<Call, Reply>,
+    acknowledged: AtomicU64,
+}
+
+fn mode(call: &Call) -> ReadMode {
+    match call {
+        Call::Write | Call::Linearizable => ReadMode::Linearizable,
+        Call::AtLeast(revision) => ReadMode::AtLeast(*revision),
+        Call::Stale { max_age_ms } => ReadMode::Stale(Duration::from_millis(*max_age_ms)),
+    }
+}
+
+impl Freshness {
+    async fn write(&self, seat: &Seat) {
+        let state = seat.client.state();
+        let write = async {
+            let written = state.put(&format!("freshness/{}", seat.process), "x").await?;
+            self.acknowledged.fetch_max(written.revision, Ordering::SeqCst);
+            Ok(Some(Reply { revision: written.revision }))
+        };
+        seat.record(&self.recorder, Call::Write, write).await;
+    }
+
+    /// Reads at each node, until one does not answer.
+    async fn read_at_each_node(&self, seat: &mut Seat) {
+        for client in seat.each_node() {
+            let call = match seat.rng.random_range(0..4) {
+                0 => Call::AtLeast(self.acknowledged.load(Ordering::SeqCst)),
+                1 => Call::Stale { max_age_ms: seat.rng.random_range(10..2_000) },
+                _ => Call::Linearizable,
+            };
+            if self.read(seat, client, call).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    async fn read(&self, seat: &Seat, client: Client, call: Call) -> Option<Reply> {
+        let state = client.with_read(mode(&call)).state();
+        let read = async {
+            let page = state.list("freshness/", PageRequest { limit: 1, ..PageRequest::default() }).await?;
+            Ok(Some(Reply { revision: page.revision }))
+        };
+        seat.record(&self.recorder, call, read).await
+    }
+}
+
+impl Workload for Freshness {
+    fn name(&self) -> &'static str {
+        "freshness"
+    }
+
+    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            while seat.next().await {
+                if seat.rng.random_bool(0.4) {
+                    self.write(&seat).await;
+                } else {
+                    self.read_at_each_node(&mut seat).await;
+                }
+            }
+        })
+    }
+
+    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            while self.read(&seat, seat.client.clone(), Call::Linearizable).await.is_none() {}
+            Ok(())
+        })
+    }
+
+    fn verdict(&self) -> Verdict {
+        freshness::check(&self.recorder.history())
+    }
+
+    fn histories(&self) -> Vec<&dyn Recorded> {
+        vec![&self.recorder]
+    }
+}

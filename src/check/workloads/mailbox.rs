@@ -1,0 +1,148 @@
+//! Mailboxes. Clients send packets, forward them one hop and acknowledge them. Some give messages back, some overrun their claims
+//! and acknowledge late, some never do.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use futures_util::future::BoxFuture;
+use meshstore_api::Result;
+use meshstore_client::{Client, Delivery, Mailbox, Message, MessageFilter, ReadMode, Stored, mailbox::OutgoingMessage};
+use rand::Rng;
+
+use super::{Seat, Workload, number};
+use crate::history::{
+    Recorded, Recorder, Verdict,
+    mailbox::{self, Call, Delivered, Letter, Reply, Stage},
+};
+
+const CLAIM_TIME: Duration = Duration::from_millis(400);
+const SENDER: &str = "hop/sender";
+
+#[derive(Default)]
+pub(super) struct Mailboxes {
+    recorder: Recorder<Call, Reply>,
+    packets: AtomicU64,
+}
+
+fn name(stage: Stage) -> &'static str {
+    match stage {
+        Stage::First => "hop/first",
+        Stage::Last => "hop/last",
+    }
+}
+
+fn open(client: &Client, stage: Stage) -> Mailbox {
+    client.mailbox(name(stage)).with_claim_time(CLAIM_TIME)
+}
+
+fn letter(stage: Stage, stored: &Stored<Message>) -> Letter {
+    Letter { stage, packet: number(&stored.value.content), position: stored.mod_revision }
+}
+
+fn delivered(stage: Stage, delivery: &Delivery) -> Delivered {
+    Delivered { letter: letter(stage, delivery.stored()), count: delivery.delivery_count() }
+}
+
+/// Lists the first mailbox before the last, so that a packet that a late attempt forwards in between is not missed.
+async fn list(client: &Client) -> Result<Option<Reply>> {
+    let messages = client.messages().with_read(ReadMode::Linearizable);
+    let mut remaining = Vec::new();
+    for stage in [Stage::First, Stage::Last] {
+        let filter = MessageFilter { to: Some(name(stage).into()), ..MessageFilter::default() };
+        remaining.extend(messages.list_all(filter).await?.iter().map(|stored| letter(stage, stored)));
+    }
+    Ok(Some(Reply::Remaining(remaining)))
+}
+
+impl Mailboxes {
+    /// Every other packet is stored as a plain message, which needs no queues yet.
+    async fn send(&self, seat: &Seat) {
+        let packet = self.packets.fetch_add(1, Ordering::SeqCst);
+        let outgoing = OutgoingMessage::new(SENDER, name(Stage::First), packet.to_string());
+        let send = async {
+            let revision = match packet % 2 {
+                0 => seat.client.messages().store(outgoing.with_id(format!("hop/{packet}")).message).await?.revision,
+                _ => seat.client.mailboxes().send(vec![outgoing]).await?.revision,
+            };
+            Ok(Some(Reply::Done { revision }))
+        };
+        seat.record(&self.recorder, Call::Send { packet }, send).await;
+    }
+
+    async fn consume(&self, seat: &mut Seat, stage: Stage) {
+        let max_messages = seat.rng.random_range(1..4);
+        let wait = Duration::from_millis(seat.rng.random_range(0..100));
+        let mut deliveries = Vec::new();
+        let receive = async {
+            deliveries = open(&seat.client, stage).receive(max_messages, wait).await?;
+            Ok(Some(Reply::Received(deliveries.iter().map(|delivery| delivered(stage, delivery)).collect())))
+        };
+        seat.record(&self.recorder, Call::Receive(stage), receive).await;
+        for delivery in deliveries {
+            match seat.rng.random_range(0..12) {
+                0 => {}
+                1 => self.nack(seat, stage, &delivery).await,
+                2 => {
+                    tokio::time::sleep(CLAIM_TIME.mul_f64(seat.rng.random_range(0.8..2.0))).await;
+                    self.ack(seat, stage, &delivery).await;
+                }
+                _ => self.ack(seat, stage, &delivery).await,
+            }
+        }
+    }
+
+    async fn ack(&self, seat: &Seat, stage: Stage, delivery: &Delivery) {
+        let ack = async {
+            let sent = match stage {
+                Stage::First => delivery.forward(name(Stage::Last), delivery.message().content.clone()).await?,
+                Stage::Last => delivery.ack().await?,
+            };
+            Ok(Some(Reply::Done { revision: sent.revision }))
+        };
+        seat.record(&self.recorder, Call::Ack(delivered(stage, delivery)), ack).await;
+    }
+
+    async fn nack(&self, seat: &mut Seat, stage: Stage, delivery: &Delivery) {
+        let delay = CLAIM_TIME * seat.rng.random_range(0..2);
+        let nack = async { Ok(Some(Reply::Done { revision: delivery.nack(delay).await?.revision })) };
+        seat.record(&self.recorder, Call::Nack(delivered(stage, delivery)), nack).await;
+    }
+}
+
+impl Workload for Mailboxes {
+    fn name(&self) -> &'static str {
+        "mailbox"
+    }
+
+    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            while seat.next().await {
+                match seat.rng.random_range(0..10) {
+                    0..4 => self.send(&seat).await,
+                    4..7 => self.consume(&mut seat, Stage::First).await,
+                    _ => self.consume(&mut seat, Stage::Last).await,
+                }
+            }
+        })
+    }
+
+    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            while seat.record(&self.recorder, Call::List, list(&seat.client)).await.is_none() {}
+            Ok(())
+        })
+    }
+
+    fn verdict(&self) -> Verdict {
+        mailbox::check(&self.recorder.history())
+    }
+
+    fn histories(&self) -> Vec<&dyn Recorded> {
+        vec![&self.recorder]
+    }
+}

@@ -1,0 +1,170 @@
+//! A table with a history. Clients note its states, and later recall them at each node: by reading their revision, or by watching
+//! from one to another. Now and then the oldest are compacted.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures_util::future::BoxFuture;
+use meshstore_api::{Error, Result};
+use meshstore_client::{Changed, Client, Event, HistoryLimits, HistoryTarget, Keys, PageRequest, Target, Watched};
+use rand::Rng;
+
+use super::{Seat, Workload};
+use crate::history::{
+    Recorded, Recorder, Verdict,
+    past::{self, Call, Reply, Values},
+};
+
+const PREFIX: &str = "past/";
+const KEYS: u64 = 12;
+/// A watch goes from one noted state to one of the next so many.
+const WATCHED_STATES: usize = 20;
+const PROGRESS: Duration = Duration::from_millis(50);
+/// A watch of a node that is down never ends by itself.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+struct State {
+    revision: u64,
+    values: Values,
+}
+
+#[derive(Default)]
+pub(super) struct Past {
+    recorder: Recorder<Call, Reply>,
+    noted: Mutex<Vec<State>>,
+}
+
+async fn read(client: Client) -> Result<Option<Reply>> {
+    let page = match client.routes().list(PREFIX, PageRequest::default()).await {
+        Err(Error::ViewTooOld { .. }) => return Ok(Some(Reply::TooOld)),
+        page => page?,
+    };
+    let values = page.items.into_iter().map(|(key, stored)| (key, stored.value.raw().to_owned())).collect();
+    Ok(Some(Reply::State { revision: page.revision, values }))
+}
+
+/// The state that a watch leads to.
+async fn replay(client: Client, from: State, until: u64) -> Result<Reply> {
+    let target = Target::Routes(Keys::Prefix(PREFIX.into()));
+    let mut watch = client.watch(target).after(from.revision).progress(PROGRESS).start().await?;
+    let mut values = from.values;
+    loop {
+        match watch.next().await? {
+            Event::Changes { revision, changes, .. } if revision <= until => {
+                for change in changes {
+                    let Watched::Route(Changed { key, now, before }) = change else { panic!("{change:?}") };
+                    if values.remove(&key) != before.map(|stored| stored.value) {
+                        return Ok(Reply::Gap { revision });
+                    }
+                    values.extend(now.map(|stored| (key, stored.value)));
+                }
+            }
+            Event::Progress { revision } if revision < until => {}
+            Event::Changes { .. } | Event::Progress { .. } => return Ok(Reply::State { revision: until, values }),
+            _ => return Ok(Reply::TooOld),
+        }
+    }
+}
+
+impl Past {
+    async fn write(&self, seat: &mut Seat) {
+        let key = format!("{PREFIX}{}", seat.rng.random_range(0..KEYS));
+        let value = seat.rng.random_bool(0.75).then(|| seat.rng.random::<u32>());
+        let routes = seat.client.routes();
+        let write = async {
+            match value {
+                Some(value) => routes.save(&key, &value).await?,
+                None => routes.delete(&key).await?,
+            };
+            Ok(Some(Reply::Done))
+        };
+        seat.record(&self.recorder, Call::Write, write).await;
+    }
+
+    async fn note(&self, seat: &Seat) {
+        let reply = seat.record(&self.recorder, Call::ReadPresent, read(seat.client.clone())).await;
+        if let Some(Reply::State { revision, values }) = reply {
+            self.noted.lock().unwrap().push(State { revision, values });
+        }
+    }
+
+    async fn compact(&self, seat: &Seat) {
+        let oldest_quarter = |noted: &[State]| noted.get(noted.len() / 4).map(|state| state.revision);
+        let Some(revision) = oldest_quarter(&self.noted.lock().unwrap()) else { return };
+        let history = seat.client.history(&HistoryTarget::Routes);
+        let compact = async { history.compact(revision).await.map(|_| Some(Reply::Done)) };
+        seat.record(&self.recorder, Call::Compact(revision), compact).await;
+    }
+
+    /// A noted state, and a revision that was noted soon after it.
+    fn choose(&self, seat: &mut Seat) -> Option<(State, u64)> {
+        let noted = self.noted.lock().unwrap();
+        let later = noted.get(seat.rng.random_range(0..noted.len().max(1))..)?;
+        Some((later.first()?.clone(), later.iter().take(WATCHED_STATES).map(|state| state.revision).max()?))
+    }
+
+    async fn recall(&self, seat: &mut Seat) {
+        let Some((from, until)) = self.choose(seat) else { return };
+        let call = Call::Recall(from.revision);
+        for client in seat.each_node() {
+            if seat
+                .record(&self.recorder, call.clone(), read(client.clone().at_revision(from.revision)))
+                .await
+                .is_none()
+            {
+                return;
+            }
+            let watched = async {
+                match tokio::time::timeout(WATCH_TIMEOUT, replay(client, from.clone(), until)).await {
+                    Ok(Err(Error::NoLongerCovered { .. })) => Ok(Some(Reply::TooOld)),
+                    replayed => replayed.ok().transpose(),
+                }
+            };
+            seat.record(&self.recorder, call.clone(), watched).await;
+        }
+    }
+}
+
+impl Workload for Past {
+    fn name(&self) -> &'static str {
+        "past"
+    }
+
+    fn prepare(self: Arc<Self>, client: Client) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move { client.history(&HistoryTarget::Routes).keep(HistoryLimits::default()).await.map(drop) })
+    }
+
+    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            while seat.next().await {
+                match seat.rng.random_range(0..100) {
+                    0..60 => self.write(&mut seat).await,
+                    60..85 => self.note(&seat).await,
+                    85..98 => self.recall(&mut seat).await,
+                    _ => self.compact(&seat).await,
+                }
+            }
+        })
+    }
+
+    fn conclude(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            self.note(&seat).await;
+            for _ in 0..5 {
+                self.recall(&mut seat).await;
+            }
+            Ok(())
+        })
+    }
+
+    fn verdict(&self) -> Verdict {
+        past::check(&self.recorder.history())
+    }
+
+    fn histories(&self) -> Vec<&dyn Recorded> {
+        vec![&self.recorder]
+    }
+}

@@ -1,0 +1,165 @@
+//! Presence: more clients than nodes, so they keep replacing each other. Each goes on writing, reporting and renewing after it was
+//! replaced, like a process that has not noticed. They also look at the graph, by reads and in a copy that a watch keeps.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::BoxFuture;
+use meshstore_api::{Error, Result};
+use meshstore_client::{
+    Client, Paths, Presence,
+    presence::{Graph, Link},
+    topology::{JoinPolicy, MeshChange, NodeChange, NodeSpec, Spec},
+};
+use rand::Rng;
+
+use super::{Seat, Workload};
+use crate::history::{
+    Recorded, Recorder, Verdict,
+    presence::{self, Call, Reply, low_bits},
+};
+
+/// The author of the change that creates the mesh, by which other workloads tell it from their own.
+pub(super) const AUTHOR: &str = "presence";
+const MESH: &str = "engines";
+const NODES: u64 = 2;
+/// Short, so that presences also expire.
+const TTL: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct Presences {
+    recorder: Recorder<Call, Reply>,
+}
+
+fn name(node: u64) -> String {
+    format!("engine-{}", node % NODES)
+}
+
+fn written(answer: Result<u64>) -> Result<Option<Reply>> {
+    match answer {
+        Ok(revision) => Ok(Some(Reply::Written { revision })),
+        Err(Error::Fenced { newest, .. }) => Ok(Some(Reply::Fenced { newest })),
+        Err(error) => Err(error),
+    }
+}
+
+fn unless_gone(answer: Result<Reply>) -> Result<Option<Reply>> {
+    match answer {
+        Err(Error::NotFound { .. }) => Ok(Some(Reply::Gone)),
+        answer => answer.map(Some),
+    }
+}
+
+fn observed(graph: &Graph, node: u64) -> Option<Reply> {
+    let id = &graph.node(&name(node))?.id;
+    let token = graph.presences.get(id).map(|presence| presence.token);
+    let reported_by = graph.links.get(id).and_then(|links| links.get(&name(node + 1))?.latency_us);
+    Some(Reply::Observed { revision: graph.revision, token, reported_by })
+}
+
+impl Presences {
+    async fn observe(&self, seat: &Seat, node: u64, copy: Option<&Paths>) -> Option<Reply> {
+        let observe = async {
+            Ok(match copy {
+                Some(paths) => observed(&paths.graph(), node),
+                None => observed(&seat.client.topology().graph(MESH).await?, node),
+            })
+        };
+        seat.record(&self.recorder, Call::Observe { node }, observe).await
+    }
+
+    async fn join(&self, seat: &Seat, node: u64) -> Option<Presence> {
+        let mut joined = None;
+        let join = async {
+            let presence = joined.insert(seat.client.presence(MESH, name(node)).ttl(TTL).state_json("0").join().await?);
+            Ok(Some(Reply::Joined { token: presence.token() }))
+        };
+        seat.record(&self.recorder, Call::Join { node }, join).await;
+        joined
+    }
+
+    /// Joins as a node and acts as it for a while; then leaves, or lets the presence expire.
+    async fn attend(&self, seat: &mut Seat, node: u64) {
+        let Some(presence) = self.join(seat, node).await else { return };
+        let token = presence.token();
+        let leases = seat.client.leases();
+        // The first report of a presence is always stored. Its latency says whose it is.
+        let link = Link { latency_us: Some(low_bits(token)), ..Link::up() };
+        let report = async { written(presence.report_links([(name(node + 1), link)]).await.map(|done| done.revision)) };
+        seat.record(&self.recorder, Call::Write { node, token }, report).await;
+        for _ in 0..seat.rng.random_range(1..6) {
+            if !seat.next().await {
+                return;
+            }
+            if seat.rng.random_bool(0.5) {
+                let state = presence.client().state();
+                let write =
+                    async { written(state.put(&name(node), token.to_string()).await.map(|done| done.revision)) };
+                seat.record(&self.recorder, Call::Write { node, token }, write).await;
+            } else {
+                let renew = async { unless_gone(leases.keep_alive(presence.lease()).await.map(|_| Reply::Renewed)) };
+                seat.record(&self.recorder, Call::Renew { node, token }, renew).await;
+            }
+        }
+        if seat.rng.random_bool(0.5) {
+            let revoke = leases.revoke(presence.lease());
+            let leave = async { unless_gone(revoke.await.map(|done| Reply::Left { revision: done.revision })) };
+            seat.record(&self.recorder, Call::Leave { node, token }, leave).await;
+        }
+    }
+}
+
+impl Workload for Presences {
+    fn name(&self) -> &'static str {
+        "presence"
+    }
+
+    fn prepare(self: Arc<Self>, client: Client) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            let change = NodeChange { ip_address: Some("10.0.0.1".into()), ..NodeChange::default() };
+            let spec = Spec {
+                mesh: MESH.into(),
+                mesh_change: MeshChange { join: Some(JoinPolicy::Open), ..MeshChange::default() },
+                nodes: (0..NODES)
+                    .map(|node| NodeSpec { name: name(node), region: None, change: change.clone() })
+                    .collect(),
+                ..Spec::default()
+            };
+            client.topology().by(AUTHOR, "").apply(spec, None).await.map(drop)
+        })
+    }
+
+    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut copy = None;
+            while seat.next().await {
+                let node = seat.rng.random_range(0..NODES);
+                match seat.rng.random_range(0..4) {
+                    0 => drop(self.observe(&seat, node, None).await),
+                    1 if copy.is_none() => copy = seat.client.topology().follow_paths(&name(node)).await.ok(),
+                    1 => drop(self.observe(&seat, node, copy.as_ref()).await),
+                    _ => self.attend(&mut seat, node).await,
+                }
+            }
+        })
+    }
+
+    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            // Nobody renews a lease any more, so every presence must end.
+            for node in 0..NODES {
+                while !matches!(self.observe(&seat, node, None).await, Some(Reply::Observed { token: None, .. })) {
+                    tokio::time::sleep(TTL / 4).await;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn verdict(&self) -> Verdict {
+        presence::check(&self.recorder.history())
+    }
+
+    fn histories(&self) -> Vec<&dyn Recorded> {
+        vec![&self.recorder]
+    }
+}

@@ -1,0 +1,161 @@
+//! Registers: reads, writes, and compare-and-set of a few live keys. One workload uses our client, and one etcd's API.
+//!
+//! Every write has a unique value. So the revision of a key changes exactly when its value does, and a condition on the revision
+//! acts as a compare-and-set of the value.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+
+use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
+use meshstore_api::{Error, Result};
+use meshstore_client::{Client, Condition, RecordId, Transaction};
+use rand::Rng;
+
+use super::{Seat, Workload, etcd, number};
+use crate::{
+    export::{self, Export},
+    history::{
+        Recorded, Recorder, Verdict,
+        linearizable::{self, Action, Call, Reply, Value},
+    },
+};
+
+/// Keys in use at a time.
+const LIVE: u64 = 5;
+/// Approximate number of operations on a key until another takes its place. More would be too much for the checker.
+const OPERATIONS: u64 = 200;
+
+#[derive(Default)]
+pub(super) struct Register {
+    through_etcd: bool,
+    recorder: Recorder<Call, Reply>,
+    begun: AtomicU64,
+    written: AtomicU64,
+}
+
+fn name(key: u64) -> String {
+    format!("register/{key}")
+}
+
+fn connected(seat: &mut Seat) -> tonic::transport::Channel {
+    (seat.stage.channel)(&seat.somewhere())
+}
+
+async fn read(client: &Client, key: u64) -> Result<(Value, Condition)> {
+    match client.state().get(&name(key)).await {
+        Ok(stored) => Ok((Some(number(&stored.value)), Condition::ModRevision(stored.mod_revision))),
+        Err(Error::NotFound { .. }) => Ok((None, Condition::Missing)),
+        Err(error) => Err(error),
+    }
+}
+
+impl Register {
+    pub(super) fn through_etcd() -> Self {
+        Self { through_etcd: true, ..Self::default() }
+    }
+
+    async fn step(&self, seat: &mut Seat) {
+        let live = self.begun.fetch_add(1, Ordering::SeqCst) / (LIVE * OPERATIONS) * LIVE;
+        let key = live + seat.rng.random_range(0..LIVE);
+        let client = seat.client.clone();
+        let to = self.written.fetch_add(1, Ordering::SeqCst) + 1;
+        match seat.rng.random_range(0..10) {
+            0..2 => drop(self.read(seat, &client, key).await),
+            2..4 => self.read_at_each_node(seat, key).await,
+            choice @ 4..8 if self.through_etcd => {
+                let to = (choice < 7).then_some(to);
+                let write = etcd::write(connected(seat), name(key), to).map_ok(|()| Some(Reply::Written));
+                seat.record(&self.recorder, Call { key, action: Action::Write(to) }, write).await;
+            }
+            _ if self.through_etcd => {
+                let Ok(from) = etcd::read(connected(seat), name(key)).await else { return };
+                let swap = etcd::swap(connected(seat), name(key), from, to).map_ok(|done| Some(Reply::Swapped(done)));
+                seat.record(&self.recorder, Call { key, action: Action::Swap { from, to: Some(to) } }, swap).await;
+            }
+            4..7 => {
+                let write =
+                    async { client.state().put(&name(key), to.to_string()).await.map(|_| Some(Reply::Written)) };
+                let call = Call { key, action: Action::Write(Some(to)) };
+                seat.record(&self.recorder, call, write).await;
+            }
+            7 => {
+                let delete = Transaction::default().delete(RecordId::State(name(key)));
+                let write = async { client.commit(delete).await.map(|_| Some(Reply::Written)) };
+                seat.record(&self.recorder, Call { key, action: Action::Write(None) }, write).await;
+            }
+            _ => {
+                let Ok((from, condition)) = read(&client, key).await else { return };
+                let swap = Transaction::default()
+                    .require(RecordId::State(name(key)), condition)
+                    .put_state(name(key), to.to_string());
+                let swap = async { client.commit(swap).await.map(|done| Some(Reply::Swapped(done.succeeded))) };
+                let call = Call { key, action: Action::Swap { from, to: Some(to) } };
+                seat.record(&self.recorder, call, swap).await;
+            }
+        }
+    }
+
+    /// Reads as often as there are nodes, without a pause, until one does not answer.
+    async fn read_at_each_node(&self, seat: &mut Seat, key: u64) {
+        for client in seat.each_node() {
+            if self.read(seat, &client, key).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    /// Through etcd's API each read goes to a random node, and `client` is not used.
+    async fn read(&self, seat: &mut Seat, client: &Client, key: u64) -> Option<Reply> {
+        let read = match self.through_etcd {
+            true => etcd::read(connected(seat), name(key)).left_future(),
+            false => read(client, key).map_ok(|(value, _)| value).right_future(),
+        };
+        seat.record(&self.recorder, Call { key, action: Action::Read }, read.map_ok(|value| Some(Reply::Read(value))))
+            .await
+    }
+}
+
+impl Workload for Register {
+    fn name(&self) -> &'static str {
+        if self.through_etcd { "etcd" } else { "register" }
+    }
+
+    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            while seat.next().await {
+                self.step(&mut seat).await;
+            }
+        })
+    }
+
+    fn conclude(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            let keys = self.begun.load(Ordering::SeqCst) / (LIVE * OPERATIONS) * LIVE + LIVE;
+            let client = seat.client.clone();
+            for key in 0..keys {
+                while self.read(&mut seat, &client, key).await.is_none() {
+                    // A call at a removed node fails at once, and simulated time passes only while somebody waits.
+                    tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn verdict(&self) -> Verdict {
+        linearizable::check(&self.recorder.history())
+    }
+
+    fn exports(&self) -> Vec<Export> {
+        let history = self.recorder.history();
+        let mut files = export::knossos(self.name(), &history);
+        files.push(export::porcupine(self.name(), &history));
+        files
+    }
+
+    fn histories(&self) -> Vec<&dyn Recorded> {
+        vec![&self.recorder]
+    }
+}

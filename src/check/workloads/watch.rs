@@ -1,0 +1,287 @@
+//! Values that are written several at a time, and watchers of all of them: state values, and values of a namespace.
+//!
+//! Every third client watches both. It reads the current content first, then each change, through all faults. In the end, new
+//! watches resume where the watchers stopped.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures_util::future::{BoxFuture, join};
+use meshstore_api::{Error, Result};
+use meshstore_client::{
+    self as client, Filter, Isolation, Keys, PageRequest, RecordId, Set, Stored, Target, Transaction, Value,
+    WatchBuilder, Watched,
+};
+use rand::{Rng, SeedableRng, rngs::StdRng};
+
+use super::{Seat, Workload, number};
+use crate::history::{
+    Outcome, Recorded, Recorder, Verdict,
+    watch::{self, Call, Change, Event, Reply, Values},
+};
+
+const NAME: &str = "watch";
+const KEYS: u64 = 8;
+/// One in this many clients is a watcher.
+const WATCHERS: u64 = 3;
+/// How often a watcher checks whether it should stop.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// Where the values are stored.
+#[derive(Clone, Copy)]
+enum Home {
+    State,
+    Namespace,
+}
+
+/// The keys of one [`Home`], with the history of their writers and watchers.
+struct WatchedKeys {
+    home: Home,
+    recorder: Recorder<Call, Reply>,
+    /// Stopped watchers, and the revision up to which each knows everything.
+    stopped: Mutex<BTreeMap<u64, u64>>,
+}
+
+pub(super) struct Watch {
+    places: [WatchedKeys; 2],
+}
+
+impl Default for Watch {
+    fn default() -> Self {
+        let place = |home| WatchedKeys { home, recorder: Recorder::default(), stopped: Mutex::default() };
+        Self { places: [Home::State, Home::Namespace].map(place) }
+    }
+}
+
+fn name(key: u64) -> String {
+    format!("{NAME}/{key}")
+}
+
+fn key(name: &str) -> u64 {
+    name.rsplit('/').next().and_then(|key| key.parse().ok()).unwrap_or_else(|| panic!("a key {name:?}"))
+}
+
+fn change(change: Watched) -> Option<Change> {
+    let of_state = |stored: Option<Stored<bytes::Bytes>>| stored.map(|stored| number(&stored.value));
+    let of_value = |entry: Option<client::Entry>| entry.map(|entry| entry.value.parse().expect("a number"));
+    match change {
+        Watched::State(changed) => {
+            Some(Change { key: key(&changed.key), before: of_state(changed.before), now: of_state(changed.now) })
+        }
+        Watched::Value { key: name, now, before } => {
+            Some(Change { key: key(&name), before: of_value(before), now: of_value(now) })
+        }
+        // The first value creates the namespace; that is no change of a value.
+        Watched::Namespace(_) => None,
+        other => panic!("nobody watches this: {other:?}"),
+    }
+}
+
+fn event(event: client::Event) -> Event {
+    match event {
+        client::Event::Content { records, .. } => {
+            let records = records.into_iter().filter_map(change).map(|change| (change.key, change.now.unwrap()));
+            Event::Content(records.collect())
+        }
+        client::Event::Current { revision } => Event::Current(revision),
+        client::Event::Changes { revision, changes, resynced } => {
+            Event::Changes { revision, changes: changes.into_iter().filter_map(change).collect(), resynced }
+        }
+        client::Event::Reset { after, .. } => Event::Reset(after),
+        client::Event::Progress { revision } => Event::Until(revision),
+    }
+}
+
+impl WatchedKeys {
+    fn watching(&self, seat: &Seat) -> WatchBuilder {
+        let target = match self.home {
+            Home::State => Target::State(Keys::Prefix(format!("{NAME}/"))),
+            Home::Namespace => Target::Values { namespace: NAME.into(), keys: Keys::All, attributes: false },
+        };
+        seat.client.watch(target).progress(LOOK)
+    }
+
+    fn record_event(&self, seat: &Seat, watcher: u64, event: Event) {
+        let now = seat.stage.now_ns;
+        let number = self.recorder.invoke(seat.process, Call::Watch(watcher), now());
+        self.recorder.complete(number, Outcome::Ok(Reply::Event(event)), now());
+    }
+
+    async fn watch(&self, seat: &mut Seat) {
+        while seat.next().await {
+            let Ok(mut watch) = self.watching(seat).current().start().await else { continue };
+            let mut until = 0;
+            let mut whole = false;
+            while !seat.stage.closed.load(std::sync::atomic::Ordering::SeqCst) {
+                match tokio::time::timeout(LOOK, watch.next()).await {
+                    // There are many progress events; recording the last is enough.
+                    Ok(Ok(client::Event::Progress { revision })) => until = revision,
+                    Ok(Ok(told)) => {
+                        let told = event(told);
+                        whole = !matches!(told, Event::Reset(_)) && (whole || matches!(told, Event::Current(_)));
+                        self.record_event(seat, seat.process, told);
+                    }
+                    Ok(Err(error)) => panic!("a watch ended: {error}"),
+                    Err(_) => {}
+                }
+            }
+            self.record_event(seat, seat.process, Event::Until(until));
+            // A watch can only be resumed once its initial content, or the difference after a reset, is complete.
+            if whole {
+                self.stopped.lock().unwrap().insert(seat.process, watch.revision());
+            }
+            return;
+        }
+    }
+
+    async fn write(&self, seat: &mut Seat, fresh: &mut u64) {
+        let first = seat.rng.random_range(0..KEYS);
+        let mut write = BTreeMap::new();
+        for key in 0..seat.rng.random_range(1..4) {
+            *fresh += 1;
+            write.insert((first + key) % KEYS, (key == 0 || seat.rng.random_bool(0.7)).then_some(*fresh));
+        }
+        let written = async {
+            let revision = match self.home {
+                Home::State => write_state(&seat.client, &write).await?,
+                Home::Namespace => write_values(&seat.client, &write).await?,
+            };
+            Ok(Some(Reply::Written(revision)))
+        };
+        seat.record(&self.recorder, Call::Write(write.clone()), written).await;
+    }
+
+    /// Reads all values, after the last write. Returns their revision.
+    async fn read(&self, seat: &Seat) -> Option<u64> {
+        let read = async {
+            let (revision, values): (u64, Values) = match self.home {
+                Home::State => read_state(&seat.client).await?,
+                Home::Namespace => match seat.client.kv(NAME).query(Filter::default()).page().await {
+                    // The faults left no write alone, so there is no namespace yet. Nobody writes any more.
+                    Err(Error::NotFound { .. }) => (read_state(&seat.client).await?.0, Values::new()),
+                    page => {
+                        let page = page?;
+                        let value = |entry: &client::Entry| Ok((key(&entry.key), entry.value.parse()?));
+                        (page.revision, page.items.iter().map(value).collect::<Result<_>>()?)
+                    }
+                },
+            };
+            Ok(Some(Reply::Read { revision, values }))
+        };
+        match seat.record(&self.recorder, Call::Read, read).await? {
+            Reply::Read { revision, .. } => Some(revision),
+            _ => None,
+        }
+    }
+
+    /// Resumes a stopped watcher, and records its events up to a revision.
+    async fn resume(&self, seat: &Seat, watcher: u64, after: u64, until: u64) -> Result<()> {
+        let mut watch = match self.watching(seat).after(after).start().await {
+            // The nodes restarted meanwhile and no longer keep these changes. A running watch would have received a reset.
+            Err(Error::NoLongerCovered { .. }) => return Ok(()),
+            started => started?,
+        };
+        while watch.revision() < until {
+            match watch.next().await? {
+                client::Event::Progress { .. } => {}
+                told => self.record_event(seat, watcher, event(told)),
+            }
+        }
+        // Up to `until` there are no further changes of these values.
+        self.record_event(seat, watcher, Event::Until(until));
+        Ok(())
+    }
+
+    async fn conclude(&self, seat: &Seat) -> Result<()> {
+        let until = loop {
+            if let Some(revision) = self.read(seat).await {
+                break revision;
+            }
+        };
+        let stopped = std::mem::take(&mut *self.stopped.lock().unwrap());
+        for (watcher, after) in stopped {
+            if let Err(error) = self.resume(seat, watcher, after, until).await {
+                self.stopped.lock().unwrap().insert(watcher, after);
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+}
+
+type Write = BTreeMap<u64, Option<u64>>;
+
+async fn read_state(client: &client::Client) -> Result<(u64, Values)> {
+    let page = PageRequest { limit: 1_000, ..PageRequest::default() };
+    let page = client.state().list(&format!("{NAME}/"), page).await?;
+    let values = page.items.iter().map(|(name, stored)| (key(name), number(&stored.value)));
+    Ok((page.revision, values.collect()))
+}
+
+async fn write_state(client: &client::Client, write: &Write) -> Result<u64> {
+    let mut transaction = Transaction::default();
+    for (key, value) in write {
+        transaction = match value {
+            Some(value) => transaction.put_state(name(*key), value.to_string()),
+            None => transaction.delete(RecordId::State(name(*key))),
+        };
+    }
+    Ok(client.commit(transaction).await?.revision)
+}
+
+async fn write_values(client: &client::Client, write: &Write) -> Result<u64> {
+    let open = client.begin_interactive(Isolation::Serializable).await?;
+    let values = open.kv(NAME);
+    for (key, value) in write {
+        match value {
+            Some(value) => drop(values.set(Set::new(name(*key), Value::json(value)?)).await?),
+            None => drop(values.delete(&name(*key)).await?),
+        }
+    }
+    Ok(open.commit().await?.revision)
+}
+
+impl Workload for Watch {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let [state, namespace] = &self.places;
+            if seat.process % WATCHERS == 1 {
+                let client = seat.client.clone();
+                let stage = seat.stage.clone();
+                let mut other = Seat { client, stage, rng: StdRng::seed_from_u64(seat.rng.random()), ..seat };
+                join(state.watch(&mut seat), namespace.watch(&mut other)).await;
+                return;
+            }
+            let mut fresh = seat.process << 32;
+            while seat.next().await {
+                let place = if seat.rng.random_bool(0.5) { state } else { namespace };
+                place.write(&mut seat, &mut fresh).await;
+            }
+        })
+    }
+
+    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            for place in &self.places {
+                place.conclude(&seat).await?;
+            }
+            Ok(())
+        })
+    }
+
+    fn verdict(&self) -> Verdict {
+        let verdicts = self.places.iter().map(|place| watch::check(&place.recorder.history()));
+        verdicts.reduce(|first, second| if first.is_valid() { second } else { first }).unwrap()
+    }
+
+    fn histories(&self) -> Vec<&dyn Recorded> {
+        self.places.iter().map(|place| &place.recorder as &dyn Recorded).collect()
+    }
+}

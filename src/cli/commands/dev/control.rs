@@ -1,0 +1,179 @@
+//! The commands of `meshstore dev` that ask the supervisor of a running cluster.
+
+use std::path::Path;
+
+use clap::{Args, Subcommand};
+use meshstore_api::model::millis;
+use meshstore_dev::{Answer, Fault, Request, control};
+use serde_json::json;
+
+use super::{ScheduleArgs, render};
+use crate::{failure::Failure, input::options::duration, output::Output};
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Show the nodes, their faults, and the address of the console
+    #[command(after_help = "Example:\n  meshstore dev status --json")]
+    Status,
+    /// Print the variables by which programs find the cluster
+    #[command(after_help = "Example:\n  eval \"$(meshstore dev env)\"")]
+    Env,
+    /// Wait for a leader that has a majority, and print its id
+    #[command(after_help = "Example:\n  meshstore dev leader")]
+    Leader,
+    /// Cut nodes off from each other, or from the clients
+    #[command(
+        after_help = "One group is cut off from all other nodes. Several are cut off from each other, and whoever is in none \
+        reaches them all. A cut link is silent; what was sent arrives when it is healed.\n\nExamples:\n  \
+        meshstore dev partition leader\n  meshstore dev partition 1,2 3,4,5\n  meshstore dev partition followers leader --one-way\n  \
+        meshstore dev partition clients leader\n  meshstore dev partition ring"
+    )]
+    Partition {
+        /// Ids, leader, follower, followers, all or clients, with commas between them. Or one shape: halves, bridge or ring
+        #[arg(value_name = "GROUP", required = true)]
+        groups: Vec<String>,
+        /// Cut only what the first group sends
+        #[arg(long)]
+        one_way: bool,
+    },
+    /// Kill nodes with SIGKILL; their data stays
+    #[command(after_help = "Example:\n  meshstore dev kill leader")]
+    Kill(Nodes),
+    /// Freeze nodes with SIGSTOP; their connections stay open
+    #[command(after_help = "Example:\n  meshstore dev pause 1,2")]
+    Pause(Nodes),
+    /// Let paused nodes go on
+    #[command(after_help = "Example:\n  meshstore dev resume 1")]
+    Resume(Nodes),
+    /// Start nodes again, one by one; those that run get SIGTERM first
+    #[command(after_help = "Example:\n  meshstore dev restart all")]
+    Restart(Nodes),
+    /// Delay all that nodes send and receive
+    #[command(after_help = "Example:\n  meshstore dev delay all 50ms")]
+    Delay(Delayed),
+    /// Set the wall clock of nodes ahead or back
+    #[command(after_help = "Example:\n  meshstore dev skew leader -10m")]
+    Skew {
+        #[command(flatten)]
+        nodes: Nodes,
+        /// How far, such as 1h or -30s
+        #[arg(value_name = "TIME", value_parser = offset_ms, allow_hyphen_values = true)]
+        ms: i64,
+    },
+    /// Make each sync of nodes take longer
+    #[command(after_help = "Example:\n  meshstore dev slow-disk followers 300ms")]
+    SlowDisk(Delayed),
+    /// Make nodes find their disk full
+    #[command(
+        after_help = "Without a majority that has room, writes are refused; reads and deletes go on. No real disk is \
+        filled.\n\nExample:\n  meshstore dev fill-disk"
+    )]
+    FillDisk(AllByDefault),
+    /// Make nodes apply committed writes late
+    #[command(after_help = "Example:\n  meshstore dev lag followers 2s")]
+    Lag(Delayed),
+    /// Execute writes, and close the connection instead of answering
+    #[command(after_help = "Examples:\n  meshstore dev drop-answers\n  meshstore dev drop-answers leader --percent 20")]
+    DropAnswers {
+        #[command(flatten)]
+        nodes: AllByDefault,
+        /// Share of the answers that is lost
+        #[arg(long, value_name = "N", default_value_t = 100)]
+        percent: u8,
+    },
+    /// Inject and heal faults by a schedule, until `heal`
+    #[command(after_help = "Example:\n  meshstore dev chaos --seed 7 --faults kill,partition")]
+    Chaos(ScheduleArgs),
+    /// End all faults, start what is down, and wait until all is ready
+    #[command(after_help = "Example:\n  meshstore dev heal")]
+    Heal,
+    /// Start one more node, and wait until it is a voter
+    #[command(after_help = "Example:\n  meshstore dev add")]
+    Add {
+        /// Its id, up to 99 [default: the next one]
+        id: Option<u64>,
+    },
+    /// Remove a node from the cluster for good
+    #[command(after_help = "Example:\n  meshstore dev remove leader")]
+    Remove {
+        /// An id, leader or follower
+        node: String,
+    },
+    /// Show the faults and elections so far
+    #[command(after_help = "Example:\n  meshstore dev timeline")]
+    Timeline,
+    /// Stop the cluster, and wait for its end
+    #[command(after_help = "Example:\n  meshstore dev stop")]
+    Stop,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct Nodes {
+    /// Ids, leader, follower, followers or all, with commas between them
+    nodes: String,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct AllByDefault {
+    /// Ids, leader, follower, followers or all, with commas between them
+    #[arg(default_value = "all")]
+    nodes: String,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct Delayed {
+    /// Ids, leader, follower, followers or all, with commas between them
+    nodes: String,
+    /// By how much, up to 1h; 0 ends this fault
+    #[arg(value_name = "TIME", default_value = "100ms", value_parser = |text: &str| duration(text).map(millis))]
+    ms: u64,
+}
+
+fn offset_ms(text: &str) -> Result<i64, String> {
+    let ms = i64::try_from(millis(duration(text.strip_prefix(['+', '-']).unwrap_or(text))?)).unwrap_or(i64::MAX);
+    Ok(if text.starts_with('-') { -ms } else { ms })
+}
+
+impl Command {
+    pub(super) async fn run(self, out: &Output, cluster: Option<&Path>) -> Result<(), Failure> {
+        let print: fn(&Output, Answer) -> Result<(), Failure> = match self {
+            Self::Status => |out, Answer { status, .. }| out.answer(&json!(status), || render::status(&status)),
+            Self::Env => {
+                |out, Answer { status, .. }| out.answer(&json!(status.environment), || render::environment(&status))
+            }
+            Self::Timeline => |out, Answer { status, .. }| {
+                out.answer(&json!({ "timeline": status.timeline }), || render::timeline(&status.timeline))
+            },
+            Self::Leader => |out, Answer { done, nodes, .. }| {
+                out.answer(&json!({ "done": done, "nodes": nodes }), || nodes.iter().map(u64::to_string).collect())
+            },
+            _ => {
+                |out, Answer { done, nodes, .. }| out.answer(&json!({ "done": done, "nodes": nodes }), || done.clone())
+            }
+        };
+        print(out, control::ask(cluster, self.request()).await?)
+    }
+
+    fn request(self) -> Request {
+        Request::Inject(match self {
+            Self::Partition { groups, one_way } => Fault::Partition { groups, one_way },
+            Self::Kill(Nodes { nodes }) => Fault::Kill { nodes },
+            Self::Pause(Nodes { nodes }) => Fault::Pause { nodes },
+            Self::Restart(Nodes { nodes }) => Fault::Restart { nodes },
+            Self::Delay(Delayed { nodes, ms }) => Fault::Delay { nodes, ms },
+            Self::Skew { nodes: Nodes { nodes }, ms } => Fault::Skew { nodes, ms },
+            Self::SlowDisk(Delayed { nodes, ms }) => Fault::SlowDisk { nodes, ms },
+            Self::FillDisk(AllByDefault { nodes }) => Fault::FillDisk { nodes },
+            Self::Lag(Delayed { nodes, ms }) => Fault::Lag { nodes, ms },
+            Self::DropAnswers { nodes: AllByDefault { nodes }, percent } => Fault::DropAnswers { nodes, percent },
+            Self::Status | Self::Env | Self::Timeline => return Request::Status,
+            Self::Leader => return Request::Leader,
+            Self::Resume(Nodes { nodes }) => return Request::Resume { nodes },
+            Self::Chaos(schedule) => return Request::Chaos { seed: schedule.choose_seed(), faults: schedule.faults },
+            Self::Heal => return Request::Heal,
+            Self::Add { id } => return Request::Add { id },
+            Self::Remove { node } => return Request::Remove { node },
+            Self::Stop => return Request::Stop,
+        })
+    }
+}

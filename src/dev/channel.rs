@@ -1,0 +1,82 @@
+//! What a supervisor and a node tell each other, as lines of JSON: the node's faults, always all of them, and the node's state.
+//!
+//! The two may be of different versions, so missing fields have defaults.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+/// The faults inside one node.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub struct NodeFaults {
+    /// The links to other nodes, by their peer address.
+    pub peers: BTreeMap<String, Link>,
+    /// The link to its clients.
+    pub clients: Link,
+    /// How far its wall clock is ahead.
+    pub skew_ms: i64,
+    /// How its wall clock runs away.
+    pub drift: Option<Drift>,
+    /// How much longer each sync takes.
+    pub sync_delay: Duration,
+    /// Whether its disk reports no free space.
+    pub is_disk_full: bool,
+    /// How long committed entries wait before they are applied.
+    pub apply_delay: Duration,
+    /// The share of writes whose answer is lost.
+    pub dropped_answers_percent: u8,
+}
+
+/// A wall clock that runs at another rate.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
+pub struct Drift {
+    /// When it was right, in milliseconds since 1970.
+    pub since_ms: u64,
+    /// How many seconds it advances in one.
+    pub rate: f64,
+}
+
+/// The way between a node and another party.
+#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
+#[serde(default)]
+pub struct Link {
+    pub(crate) cannot_send: bool,
+    pub(crate) cannot_receive: bool,
+    /// In each direction.
+    pub(crate) delay: Duration,
+}
+
+/// From the supervisor to a node.
+#[derive(Clone, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct Order {
+    /// Counts the orders of a process, from 1.
+    pub(crate) number: u64,
+    pub(crate) faults: NodeFaults,
+    pub(crate) supervisor_url: Option<String>,
+}
+
+/// From a node to the supervisor, whenever something in it changes.
+#[derive(Clone, Default, Deserialize, PartialEq, Eq, Serialize)]
+#[serde(default)]
+pub(crate) struct Report {
+    /// The number of the order that is in force. 0 asks for it: the node starts, or has restarted itself.
+    pub(crate) order: u64,
+    /// Whether it answers calls, and has heard from a leader, or as the leader from a quorum, within the last moments.
+    pub(crate) is_ready: bool,
+    pub(crate) term: u64,
+    pub(crate) leader_id: Option<u64>,
+    pub(crate) members: Vec<u64>,
+    pub(crate) voters: Vec<u64>,
+    /// Whether it is short of disk space, or refuses writes because others are.
+    pub(crate) lacks_space: bool,
+}
+
+/// A message as a line.
+pub(crate) fn line(message: &impl Serialize) -> Vec<u8> {
+    // These types have nothing that JSON cannot hold.
+    let mut line = serde_json::to_vec(message).unwrap_or_default();
+    line.push(b'\n');
+    line
+}

@@ -1,0 +1,53 @@
+//! Follows a schedule of faults in the background.
+
+use std::sync::Arc;
+
+use tokio::{task::JoinSet, time::sleep};
+
+use super::{Done, Supervisor};
+use crate::{Error, Result, schedule::Schedule};
+
+/// A schedule that is being followed, until this is dropped.
+pub(super) struct Chaos {
+    pub(super) seed: u64,
+    task: JoinSet<()>,
+}
+
+impl Supervisor {
+    pub(super) fn begin_chaos(self: &Arc<Self>, seed: u64, faults: Vec<String>) -> Result<Done> {
+        let mut state = self.state();
+        if let Some(Chaos { seed, .. }) = state.chaos {
+            return Err(Error::Invalid(format!("chaos with seed {seed} is running; end it with `meshstore dev heal`")));
+        }
+        let choice = if faults.is_empty() { String::new() } else { format!(" --faults {}", faults.join(",")) };
+        let mut task = JoinSet::new();
+        task.spawn(Arc::clone(self).follow(Schedule::new(seed, state.ids(), faults)?));
+        state.chaos = Some(Chaos { seed, task });
+        let what = format!("began the schedule of seed {seed}");
+        state.record(Some(format!("chaos --seed {seed}{choice}")), what.clone());
+        Ok(Done { what, nodes: state.ids() })
+    }
+
+    /// No fault of the schedule is injected after this. The last one is not healed.
+    pub(super) async fn end_chaos(&self) {
+        let chaos = self.state().chaos.take();
+        if let Some(mut chaos) = chaos {
+            chaos.task.shutdown().await;
+        }
+    }
+
+    async fn follow(self: Arc<Self>, schedule: Schedule) {
+        for episode in schedule {
+            sleep(episode.calm).await;
+            for fault in &episode.faults {
+                if let Err(error) = self.inject(fault).await {
+                    self.state().record(None, format!("`{fault}` failed: {error}"));
+                }
+                sleep(episode.hold).await;
+            }
+            if let Err(error) = self.heal().await {
+                self.state().record_problem(format!("the cluster has not recovered: {error}"));
+            }
+        }
+    }
+}

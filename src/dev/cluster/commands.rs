@@ -1,0 +1,139 @@
+//! The commands that the supervisor runs: the nodes, and what an operator would type to set them up.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    path::Path,
+    process::Stdio,
+};
+
+use tokio::process::Command;
+
+use super::Supervisor;
+use crate::{Error, Process, Result, cannot};
+
+/// Variables that are meant for the user's own nodes or transactions.
+const NOT_INHERITED: [&str; 6] = [
+    "MESHSTORE_CLIENT",
+    "MESHSTORE_PEER",
+    "MESHSTORE_HTTP",
+    "MESHSTORE_JOIN",
+    "MESHSTORE_TRANSACTION",
+    "NOTIFY_SOCKET",
+];
+const CREDENTIALS: [&str; 5] =
+    ["MESHSTORE_CA", "MESHSTORE_CERT", "MESHSTORE_KEY", "MESHSTORE_TOKEN", "MESHSTORE_TOKEN_FILE"];
+
+impl Supervisor {
+    /// The variables by which programs find the cluster. Those without a value must be unset, since they are of another cluster.
+    pub(super) fn environment(&self) -> BTreeMap<String, Option<String>> {
+        let mut variables = BTreeMap::new();
+        let has_users_certificates = self.layout.is_given && self.layout.config.tls.is_some();
+        if !has_users_certificates {
+            variables.extend(CREDENTIALS.map(|name| (name.to_owned(), None)));
+        }
+        let mut set = |name: &str, value: String| variables.insert(name.to_owned(), Some(value));
+        set("MESHSTORE_ENDPOINTS", self.state().endpoints().join(","));
+        set("MESHSTORE_DEV_CLUSTER", self.layout.directory.display().to_string());
+        if let Some(tls) = self.layout.tls() {
+            set("MESHSTORE_CA", tls.join("ca.crt").display().to_string());
+            set("MESHSTORE_TOKEN_FILE", tls.join("admin.token").display().to_string());
+        }
+        variables
+    }
+
+    pub(super) fn connect(&self, program: &mut std::process::Command) {
+        for (name, value) in self.environment() {
+            match value {
+                Some(value) => program.env(name, value),
+                None => program.env_remove(name),
+            };
+        }
+    }
+
+    /// Starts those of these nodes that are down, without waiting for them.
+    pub(super) fn start_nodes(&self, ids: &[u64]) -> Result<()> {
+        for &id in ids {
+            let mut serve = self.command().into_std();
+            let mut state = self.state();
+            if state.is_stopping {
+                return Err(Error::Unavailable("the cluster is stopping".into()));
+            }
+            let others = state.members.iter().filter(|(other, _)| **other != id);
+            let peers: Vec<_> = others.map(|(_, other)| other.addresses.peer.clone()).collect();
+            let Some(member) = state.members.get_mut(&id).filter(|member| member.process.is_none()) else { continue };
+            serve.arg("serve").arg("--config").arg(&self.layout.config_file);
+            serve.args(["--node", &id.to_string(), "--data"]).arg(self.layout.data(id));
+            if self.layout.is_added(id) {
+                let addresses = &member.addresses;
+                serve.args(["--client", &addresses.client, "--peer", &addresses.peer, "--http", &addresses.http]);
+                serve.args(peers.iter().flat_map(|peer| ["--join", peer]));
+            }
+            let log = self.layout.log(id);
+            serve
+                .stdout(Stdio::null())
+                .stderr(File::options().create(true).append(true).open(&log).map_err(cannot("write", &log))?);
+            let process = Process::spawn_with_faults(serve, member.faults.clone(), Some(self.url.clone()));
+            member.process = Some(process.map_err(cannot("run", &self.binary))?);
+            member.is_terminating = false;
+            member.crash = None;
+        }
+        Ok(())
+    }
+
+    /// Makes the certificates that these nodes lack, and with the first one the authority and the administrator's token.
+    pub(super) async fn issue_certificates(&self, ids: &[u64]) -> Result<()> {
+        let Some(tls) = self.layout.tls() else { return Ok(()) };
+        for id in ids.iter().filter(|id| !tls.join(format!("node-{id}.crt")).exists()) {
+            let verb = if tls.exists() { "cert" } else { "init" };
+            let node = format!("{id}=127.0.0.1,localhost");
+            self.run(self.command().args(["security", verb, "--node", &node]).arg(&tls), &[]).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes node 1 of a backup.
+    pub(super) async fn restore(&self, backup: &Path) -> Result<()> {
+        let data = self.layout.data(1);
+        let mut restore = self.command();
+        restore.args(["backup", "restore", "--node", "1", "--config"]).arg(&self.layout.config_file);
+        self.run(restore.arg("--data").arg(&data).arg("--").arg(backup), &[]).await.inspect_err(|_| {
+            // Both are new. Left there, they would be taken for a cluster at the next attempt.
+            let _ = fs::remove_dir_all(&data);
+            let _ = fs::remove_file(&self.layout.config_file);
+        })
+    }
+
+    /// Runs `meshstore GROUP apply FILE`.
+    pub(super) async fn apply(&self, group: &str, file: &Path) -> Result<()> {
+        self.run(self.command().args([group, "apply", "--"]).arg(file), &[]).await
+    }
+
+    /// `meshstore`, as the cluster's administrator.
+    pub(super) fn command(&self) -> Command {
+        let mut command = Command::new(&self.binary);
+        for name in NOT_INHERITED {
+            command.env_remove(name);
+        }
+        self.connect(command.as_std_mut());
+        command
+    }
+
+    /// Runs a command to its end. Errors: what it said, unless its exit code is 0 or `tolerated`.
+    pub(super) async fn run(&self, command: &mut Command, tolerated: &[i32]) -> Result<()> {
+        let output =
+            command.stdin(Stdio::null()).kill_on_drop(true).output().await.map_err(cannot("run", &self.binary))?;
+        let said = String::from_utf8_lossy(&[output.stderr, output.stdout].concat())
+            .trim()
+            .trim_start_matches("error: ")
+            .to_owned();
+        match output.status.code() {
+            Some(code) if code == 0 || tolerated.contains(&code) => Ok(()),
+            _ if said.is_empty() => {
+                Err(Error::Failed(format!("{} has ended ({})", self.binary.display(), output.status)))
+            }
+            Some(2) => Err(Error::Invalid(said)),
+            _ => Err(Error::Failed(said)),
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! Injects and heals faults. A fault is in force when its request returns, and lasts until it is healed.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use rustix::process::Signal;
+
+use super::{
+    Done, PATIENCE, Supervisor,
+    selection::{ids_of, named, named_nodes, parties_of},
+    state::{Member, State},
+};
+use crate::{Error, Fault, Links, NodeFaults, Party, Result, request::time};
+
+const MAX_DELAY_MS: u64 = 3_600_000;
+const MAX_SKEW_MS: u64 = 3_650 * 86_400_000;
+/// How long nodes may take to notice that their free space has changed. They measure it every second.
+const SPACE_TIME: Duration = Duration::from_secs(10);
+
+impl Supervisor {
+    pub(super) async fn inject(&self, fault: &Fault) -> Result<Done> {
+        check_limits(fault)?;
+        let nodes = match fault {
+            Fault::Partition { groups, one_way } => return self.partition(fault, groups, *one_way).await,
+            Fault::Kill { nodes }
+            | Fault::Pause { nodes }
+            | Fault::Restart { nodes }
+            | Fault::FillDisk { nodes }
+            | Fault::Delay { nodes, .. }
+            | Fault::Skew { nodes, .. }
+            | Fault::SlowDisk { nodes, .. }
+            | Fault::Lag { nodes, .. }
+            | Fault::DropAnswers { nodes, .. } => nodes,
+        };
+        let ids = self.select(nodes).await?;
+        let what = strike(&mut self.state(), fault, &ids)?;
+        self.enact(fault.to_string(), &what).await?;
+        match fault {
+            Fault::Restart { .. } => self.restart(&ids).await?,
+            Fault::FillDisk { .. } => self.wait_for_space(&ids, true).await,
+            _ => {}
+        }
+        Ok(Done { what, nodes: ids })
+    }
+
+    async fn partition(&self, fault: &Fault, lists: &[String], one_way: bool) -> Result<Done> {
+        let all = parties_of(&self.state().ids());
+        let done = match lists {
+            [shape] if ["halves", "bridge", "ring"].contains(&shape.as_str()) => {
+                cut_shape(&mut self.state().links, shape, &all, one_way)?
+            }
+            _ => {
+                let groups = self.select_groups(lists).await?;
+                cut_groups(&mut self.state().links, groups, &all, one_way)?
+            }
+        };
+        self.enact(fault.to_string(), &done.what).await?;
+        Ok(done)
+    }
+
+    pub(super) async fn resume(&self, nodes: &str) -> Result<Done> {
+        let ids = self.select(nodes).await?;
+        let ids = self.state().running(&ids)?;
+        self.state().signal(&ids, Signal::CONT);
+        let what = format!("resumed {}", named_nodes(&ids));
+        self.enact(format!("resume {nodes}"), &what).await?;
+        Ok(Done { what, nodes: ids })
+    }
+
+    /// Ends all faults, starts the nodes that are down, and waits until all are ready.
+    pub(super) async fn heal(&self) -> Result<Done> {
+        let ids = self.state().ids();
+        self.state().clear_faults();
+        self.state().record(Some("heal".into()), "ended all faults".into());
+        self.wait_until_terminated(&ids).await;
+        self.start_nodes(&ids)?;
+        self.wait_until_ready(&ids).await?;
+        self.wait_for_space(&ids, false).await;
+        Ok(Done { what: "ended all faults; every node is ready".into(), nodes: ids })
+    }
+
+    /// One after the other, as an operator would. Those that are down come first, since the others may need them for a majority.
+    async fn restart(&self, ids: &[u64]) -> Result<()> {
+        let (down, running): (Vec<u64>, Vec<u64>) = ids.iter().partition(|id| !self.state().runs(**id));
+        self.start_nodes(&down)?;
+        self.wait_until_ready(&down).await?;
+        for id in running {
+            self.terminate(&[id]).await;
+            self.start_nodes(&[id])?;
+            self.wait_until_ready(&[id]).await?;
+        }
+        Ok(())
+    }
+
+    /// Stops nodes with SIGTERM.
+    pub(super) async fn terminate(&self, ids: &[u64]) {
+        self.state().each_mut(ids).for_each(|member| member.is_terminating = true);
+        self.state().signal(ids, Signal::TERM);
+        self.state().signal(ids, Signal::CONT);
+        self.wait_until_terminated(ids).await;
+    }
+
+    /// Waits for those of these nodes that have got SIGTERM, and kills them if they take too long.
+    async fn wait_until_terminated(&self, ids: &[u64]) {
+        let lingers = |member: &Member| member.is_terminating && member.process.is_some();
+        self.wait_for(PATIENCE, |state| (!state.each(ids).any(lingers)).then_some(())).await;
+        self.state().each_mut(ids).filter(|member| lingers(member)).for_each(|member| member.process = None);
+    }
+
+    /// Records a change, and waits until every node that is awake has its faults.
+    async fn enact(&self, command: String, what: &str) -> Result<()> {
+        self.state().record(Some(command), what.into());
+        self.state().send_faults();
+        let is_current = |member: &Member| !member.is_awake() || member.report().is_some();
+        let confirmed = self.wait_for(PATIENCE, |state| state.members.values().all(is_current).then_some(())).await;
+        confirmed.ok_or_else(|| {
+            Error::Failed(format!("{what}, but a node has not confirmed it; see `meshstore dev status`"))
+        })
+    }
+
+    /// Gives up without an error: the real disk may be full, too.
+    async fn wait_for_space(&self, ids: &[u64], is_lacking: bool) {
+        let has_noticed =
+            |state: &State| state.each(ids).filter_map(Member::report).all(|report| report.lacks_space == is_lacking);
+        self.wait_for(SPACE_TIME, |state| has_noticed(state).then_some(())).await;
+    }
+}
+
+fn check_limits(fault: &Fault) -> Result<()> {
+    let rule = match *fault {
+        Fault::Delay { ms, .. } | Fault::SlowDisk { ms, .. } | Fault::Lag { ms, .. } if ms > MAX_DELAY_MS => {
+            format!("the time must be at most {}", time(MAX_DELAY_MS))
+        }
+        Fault::Skew { ms, .. } if ms.unsigned_abs() > MAX_SKEW_MS => {
+            format!("the time must be at most {}", time(MAX_SKEW_MS))
+        }
+        Fault::DropAnswers { percent: 101.., .. } => "the percentage must be at most 100".into(),
+        _ => return Ok(()),
+    };
+    Err(Error::Invalid(format!("{}: {rule}", fault.name())))
+}
+
+/// Changes the state for a fault of these nodes, and says what it has done.
+fn strike(state: &mut State, fault: &Fault, ids: &[u64]) -> Result<String> {
+    let nodes = named_nodes(ids);
+    let mut change =
+        |change: &dyn Fn(&mut NodeFaults)| state.each_mut(ids).for_each(|member| change(&mut member.faults));
+    Ok(match *fault {
+        Fault::Kill { .. } => {
+            let ids = state.running(ids)?;
+            state.kill(&ids);
+            format!("killed {}", named_nodes(&ids))
+        }
+        Fault::Pause { .. } => {
+            let ids = state.running(ids)?;
+            state.signal(&ids, Signal::STOP);
+            format!("paused {}", named_nodes(&ids))
+        }
+        Fault::Delay { ms, .. } => {
+            ids.iter().for_each(|id| state.links.delay(*id, Duration::from_millis(ms)));
+            format!("delayed the traffic of {nodes} by {} each way", time(ms))
+        }
+        Fault::Skew { ms, .. } => {
+            change(&|faults| faults.skew_ms = ms);
+            format!("set the clock of {nodes} {}", skew(ms))
+        }
+        Fault::SlowDisk { ms, .. } => {
+            change(&|faults| faults.sync_delay = Duration::from_millis(ms));
+            format!("slowed each sync of {nodes} by {}", time(ms))
+        }
+        Fault::FillDisk { .. } => {
+            change(&|faults| faults.is_disk_full = true);
+            format!("filled the disk of {nodes}")
+        }
+        Fault::Lag { ms, .. } => {
+            change(&|faults| faults.apply_delay = Duration::from_millis(ms));
+            format!("made {nodes} apply writes up to {} late", time(ms))
+        }
+        Fault::DropAnswers { percent, .. } => {
+            change(&|faults| faults.dropped_answers_percent = percent);
+            format!("made {nodes} drop {percent}% of the answers to writes")
+        }
+        // The caller carries these out.
+        Fault::Restart { .. } => format!("restarted {nodes}"),
+        Fault::Partition { .. } => format!("cut off {nodes}"),
+    })
+}
+
+pub(super) fn skew(ms: i64) -> String {
+    format!("{} {}", time(ms.unsigned_abs()), if ms < 0 { "back" } else { "ahead" })
+}
+
+fn cut_shape(links: &mut Links, shape: &str, all: &[Party], one_way: bool) -> Result<Done> {
+    let (smaller_half, larger_half) = all.split_at(all.len() / 2);
+    let what = match shape {
+        "halves" => return cut_groups(links, vec![smaller_half.into(), larger_half.into()], all, one_way),
+        _ if one_way || all.len() < 3 => {
+            return Err(Error::Invalid(format!("a {shape} needs three nodes or more, and cannot be one-way")));
+        }
+        "ring" => {
+            links.ring(all);
+            "cut each node off from all but its neighbours".into()
+        }
+        _ => {
+            links.bridge(all);
+            let (middle, rest) = larger_half.split_at(1);
+            format!("cut {} off from {}; both reach {}", named(smaller_half), named(rest), named(middle))
+        }
+    };
+    Ok(Done { what, nodes: ids_of(all) })
+}
+
+/// Cuts groups from each other; a single one from the other nodes.
+fn cut_groups(links: &mut Links, mut groups: Vec<Vec<Party>>, all: &[Party], one_way: bool) -> Result<Done> {
+    let refuse = |why: &str| Err(Error::Invalid(why.into()));
+    if let [only] = groups.as_slice() {
+        groups.push(all.iter().copied().filter(|node| !only.contains(node)).collect());
+    }
+    let parties = groups.concat();
+    if BTreeSet::from_iter(&parties).len() < parties.len() {
+        return refuse("the groups of a partition overlap; name each node once");
+    }
+    let what = match groups.as_slice() {
+        _ if groups.len() < 2 || groups.iter().any(Vec::is_empty) => {
+            return refuse(
+                "nobody is on the other side of this partition; name two groups, like `1 2,3` or `all clients`",
+            );
+        }
+        [from, to] if one_way => format!("cut the way from {} to {}", named(from), named(to)),
+        _ if one_way => {
+            return refuse("a one-way partition has at most two groups: who sends, and who does not hear it");
+        }
+        [one, other] => format!("cut {} off from {}", named(one), named(other)),
+        _ => format!("cut apart: {}", groups.iter().map(|group| named(group)).collect::<Vec<_>>().join("; ")),
+    };
+    let senders = if one_way { 1 } else { groups.len() };
+    for from in groups.iter().take(senders) {
+        groups.iter().filter(|to| *to != from).for_each(|to| links.cut_one_way(from, to));
+    }
+    Ok(Done { what, nodes: groups.first().map(|first| ids_of(first)).unwrap_or_default() })
+}

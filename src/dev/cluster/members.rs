@@ -1,0 +1,77 @@
+//! Adds and removes nodes.
+
+use super::{
+    Done, PATIENCE, Supervisor,
+    state::{Member, State},
+};
+use crate::{Error, Result, layout::MAX_ID};
+
+/// The exit code of `meshstore member remove` for a node that is no member.
+const NOT_FOUND: i32 = 3;
+
+impl Supervisor {
+    /// Starts a new node, and waits until it is a voter.
+    pub(super) async fn add(&self, id: Option<u64>) -> Result<Done> {
+        self.leader().await?;
+        let id = self.enrol(id)?;
+        if let Err(error) = self.join(id).await {
+            let mut state = self.state();
+            if !state.runs(id) && state.members.get(&id).is_some_and(|member| !member.has_joined) {
+                state.forget(id, &self.layout);
+            }
+            return Err(error);
+        }
+        let what = format!("added node {id}");
+        self.state().record(Some(format!("add {id}")), what.clone());
+        Ok(Done { what, nodes: vec![id] })
+    }
+
+    fn enrol(&self, id: Option<u64>) -> Result<u64> {
+        let mut state = self.state();
+        let is_used = |id: &u64| state.members.contains_key(id) || self.layout.is_removed(*id);
+        let id = id.unwrap_or_else(|| (1..=MAX_ID).rfind(is_used).unwrap_or(0) + 1);
+        if !(1..=MAX_ID).contains(&id) {
+            return Err(Error::Invalid(format!("the id of a new node must be from 1 to {MAX_ID}, not {id}")));
+        }
+        if is_used(&id) {
+            return Err(Error::Invalid(format!(
+                "the cluster has or had a node {id}, and no id is used twice; choose another"
+            )));
+        }
+        let addresses = self.layout.add(id, &mut state.claims)?;
+        state.members.insert(id, Member::new(addresses));
+        state.send_faults();
+        Ok(id)
+    }
+
+    async fn join(&self, id: u64) -> Result<()> {
+        self.issue_certificates(&[id]).await?;
+        self.start_nodes(&[id])?;
+        let outcome = |state: &State| match state.crash_among(&[id]) {
+            Some(crash) => Some(Err(Error::Failed(crash))),
+            None => state.quorum()?.reports.get(&id)?.voters.contains(&id).then_some(Ok(())),
+        };
+        self.wait_for(PATIENCE, outcome).await.unwrap_or_else(|| {
+            let log = self.layout.log(id);
+            Err(Error::Failed(format!("node {id} is no voter yet, and goes on trying; see {}", log.display())))
+        })
+    }
+
+    /// Removes a node from the cluster for good, and ends its process. Its data stays.
+    pub(super) async fn remove(&self, node: &str) -> Result<Done> {
+        let [id] = self.select(node).await?[..] else {
+            return Err(Error::Invalid("nodes are removed one at a time; name one".into()));
+        };
+        self.leader().await?;
+        let set_leaving = |is_leaving| self.state().each_mut(&[id]).for_each(|member| member.is_leaving = is_leaving);
+        set_leaving(true);
+        let removed = self.run(self.command().args(["member", "remove", &id.to_string()]), &[NOT_FOUND]).await;
+        set_leaving(false);
+        // The answer may have been dropped.
+        if self.state().members.contains_key(&id) {
+            removed?;
+        }
+        self.state().forget(id, &self.layout);
+        Ok(Done { what: format!("removed node {id}"), nodes: vec![id] })
+    }
+}

@@ -1,0 +1,228 @@
+//! The supervisor: starts and stops a cluster, and answers requests about it.
+//!
+//! Requests run side by side, so that `heal` never waits for an `add` that a partition holds up. Each changes the [`State`] under one
+//! lock, and then waits without it until the nodes report that the change is in force.
+
+mod chaos;
+mod commands;
+mod faults;
+mod members;
+mod selection;
+mod state;
+mod status;
+
+use std::{
+    net::Ipv4Addr,
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use meshstore_platform::{Clock as _, clock::RealClock};
+use tokio::{
+    net::TcpListener,
+    sync::{Notify, broadcast, oneshot},
+    task::JoinSet,
+    time::{Instant, sleep, timeout},
+};
+
+use self::state::State;
+use crate::{Answer, Error, Event, Options, Request, Result, Status, control, directory::Directory, layout::Layout};
+
+/// How long nodes have to start, stop, join, or catch up.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// How often a request looks whether it is done, and how often the nodes are looked at without one.
+const WAIT_INTERVAL: Duration = Duration::from_millis(5);
+const IDLE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A running cluster. Dropping it kills the nodes, and deletes temporary data.
+pub struct Cluster {
+    supervisor: Arc<Supervisor>,
+    /// Ends the server of requests when dropped.
+    serving: Option<oneshot::Sender<()>>,
+    server: JoinSet<()>,
+    is_kept: bool,
+    _directory: Directory,
+}
+
+pub(crate) struct Supervisor {
+    pub(crate) key: String,
+    url: String,
+    binary: PathBuf,
+    layout: Layout,
+    state: Mutex<State>,
+    stop_requested: Notify,
+}
+
+/// What a request has done.
+#[derive(Default)]
+struct Done {
+    what: String,
+    nodes: Vec<u64>,
+}
+
+impl Cluster {
+    /// Starts the nodes, and waits until all are ready. Requests from other processes wait as long.
+    pub async fn start(options: &Options) -> Result<Self> {
+        let no_port = |error| Error::Failed(format!("cannot listen at 127.0.0.1: {error}"));
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(no_port)?;
+        let url = format!("http://{}", listener.local_addr().map_err(no_port)?);
+        let key = format!("{:032x}", RealClock.random());
+        let directory = Directory::open(options.data.as_deref(), &url, &key)?;
+        let mut claims = Vec::new();
+        let layout = Layout::open(&directory.path, options, &mut claims)?;
+        let state = Mutex::new(State::new(layout.members()?, claims));
+        let binary = options.binary.clone();
+        let supervisor = Arc::new(Supervisor { key, url, binary, layout, state, stop_requested: Notify::new() });
+        let (serving, stopped) = oneshot::channel();
+        let mut cluster = Self {
+            supervisor: Arc::clone(&supervisor),
+            serving: Some(serving),
+            server: JoinSet::new(),
+            is_kept: options.data.is_some(),
+            _directory: directory,
+        };
+        supervisor.bring_up(options).await?;
+        tokio::spawn(Arc::clone(&supervisor).watch());
+        cluster.server.spawn(control::serve(listener, supervisor, async { drop(stopped.await) }));
+        Ok(cluster)
+    }
+
+    /// Carries out a request, and waits until it is in force.
+    pub async fn ask(&self, request: Request) -> Result<Answer> {
+        Arc::clone(&self.supervisor).handle(request).await
+    }
+
+    /// The cluster as it is now.
+    pub fn status(&self) -> Status {
+        self.supervisor.status()
+    }
+
+    /// Empties the timeline of all but problems, and sets its clock.
+    pub fn restart_timeline(&self, now: Duration) {
+        self.supervisor.state().restart_timeline(now);
+    }
+
+    /// The events of the timeline from now on.
+    pub fn events(&self) -> broadcast::Receiver<Event> {
+        self.supervisor.state().events.subscribe()
+    }
+
+    /// Lets a program find the cluster by its environment.
+    pub fn connect(&self, program: &mut std::process::Command) {
+        self.supervisor.connect(program);
+    }
+
+    /// Waits for [`Request::Stop`].
+    pub async fn stop_requested(&self) {
+        self.supervisor.stop_requested.notified().await;
+    }
+
+    /// Stops the cluster. Nodes whose data is kept get SIGTERM first.
+    pub async fn stop(mut self) {
+        self.serving = None;
+        self.supervisor.state().begin_stop();
+        if self.is_kept {
+            let ids = self.supervisor.state().ids();
+            self.supervisor.terminate(&ids).await;
+        }
+        // Lets the answer to the request go out.
+        let _ = timeout(Duration::from_secs(1), self.server.join_next()).await;
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        let mut state = self.supervisor.state();
+        state.begin_stop();
+        let ids = state.ids();
+        state.kill(&ids);
+    }
+}
+
+impl Supervisor {
+    pub(crate) async fn handle(self: Arc<Self>, request: Request) -> Result<Answer> {
+        let Done { what, nodes } = match request {
+            Request::Status => Done::default(),
+            Request::Leader => {
+                let id = self.leader().await?;
+                Done { what: format!("node {id} leads"), nodes: vec![id] }
+            }
+            Request::Inject(fault) => self.inject(&fault).await?,
+            Request::Resume { nodes } => self.resume(&nodes).await?,
+            Request::Heal => {
+                self.end_chaos().await;
+                self.heal().await?
+            }
+            Request::Chaos { seed, faults } => self.begin_chaos(seed, faults)?,
+            Request::Add { id } => self.add(id).await?,
+            Request::Remove { node } => self.remove(&node).await?,
+            Request::Stop => {
+                self.stop_requested.notify_one();
+                Done { what: "the cluster has stopped".into(), nodes: self.state().ids() }
+            }
+        };
+        Ok(Answer { done: what, nodes, status: self.status() })
+    }
+
+    async fn bring_up(&self, options: &Options) -> Result<()> {
+        let ids = self.state().ids();
+        self.issue_certificates(&ids).await?;
+        if let Some(backup) = &options.backup {
+            self.restore(backup).await?;
+        }
+        self.start_nodes(&ids)?;
+        self.wait_until_ready(&ids).await?;
+        if options.backup.is_some() {
+            for _ in 1..options.size() {
+                self.add(None).await?;
+            }
+        }
+        for mesh in &options.meshes {
+            self.apply("mesh", mesh).await?;
+        }
+        for manifest in &options.manifests {
+            self.apply("broker", manifest).await?;
+        }
+        Ok(())
+    }
+
+    /// Keeps the timeline current while nobody asks.
+    async fn watch(self: Arc<Self>) {
+        while !self.state().is_stopping {
+            sleep(IDLE_INTERVAL).await;
+        }
+    }
+
+    /// The state, with what has happened since it was last looked at.
+    fn state(&self) -> MutexGuard<'_, State> {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.observe(&self.layout);
+        state
+    }
+
+    /// Waits until `look` finds something; `None` if it has not within `limit`.
+    async fn wait_for<T>(&self, limit: Duration, look: impl Fn(&State) -> Option<T>) -> Option<T> {
+        let end = Instant::now() + limit;
+        loop {
+            let found = look(&self.state());
+            if found.is_some() || Instant::now() > end {
+                return found;
+            }
+            sleep(WAIT_INTERVAL).await;
+        }
+    }
+
+    /// Waits until these nodes are ready, and follow the same leader. Errors: one has ended, or the time is over.
+    async fn wait_until_ready(&self, ids: &[u64]) -> Result<()> {
+        let outcome = self.wait_for(PATIENCE, |state| match state.crash_among(ids) {
+            Some(crash) => Some(Err(Error::Failed(crash))),
+            None => state.not_ready(ids).is_empty().then_some(Ok(())),
+        });
+        outcome.await.unwrap_or_else(|| {
+            let late = selection::named_nodes(&self.state().not_ready(ids));
+            let logs = self.layout.directory.display();
+            Err(Error::Failed(format!("not ready after {} s: {late}; the logs are in {logs}", PATIENCE.as_secs())))
+        })
+    }
+}

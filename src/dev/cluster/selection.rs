@@ -1,0 +1,92 @@
+//! From words like `leader` or `1,3` to nodes, and back.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use super::Supervisor;
+use crate::{Error, Party, Result};
+
+/// How long an election may take.
+const ELECTION_TIME: Duration = Duration::from_secs(30);
+
+impl Supervisor {
+    /// Waits for a leader. Errors: `Unavailable`, at once if the faults leave no majority.
+    pub(super) async fn leader(&self) -> Result<u64> {
+        let outcome = self.wait_for(ELECTION_TIME, |state| match state.quorum() {
+            Some(quorum) => Some(Ok(quorum.leader)),
+            None if state.chaos.is_some() || state.members.keys().any(|id| state.reaches_majority(*id)) => None,
+            None => Some(Err("no majority of the nodes runs and is connected")),
+        });
+        let outcome = outcome.await.unwrap_or(Err("no election has succeeded"));
+        outcome.map_err(|why| {
+            Error::Unavailable(format!("there is no leader: {why}; name nodes by id, or run `meshstore dev heal`"))
+        })
+    }
+
+    /// The nodes that a list names.
+    pub(super) async fn select(&self, list: &str) -> Result<Vec<u64>> {
+        let parties = self.select_groups(&[list.to_owned()]).await?.concat();
+        if parties.contains(&Party::Clients) {
+            return Err(Error::Invalid("only a partition can name the clients".into()));
+        }
+        Ok(ids_of(&parties))
+    }
+
+    /// The parties that each list names, with the same leader in all.
+    pub(super) async fn select_groups(&self, lists: &[String]) -> Result<Vec<Vec<Party>>> {
+        let has_roles =
+            lists.iter().flat_map(|list| words(list)).any(|word| ["leader", "follower", "followers"].contains(&word));
+        let leader = if has_roles { Some(self.leader().await?) } else { None };
+        let state = self.state();
+        let all = state.ids();
+        let followers: Vec<u64> = all.iter().copied().filter(|id| Some(*id) != leader).collect();
+        let follows = |id: &u64| state.reaches_majority(*id);
+        let resolve = |word: &str| {
+            let ids = match word {
+                "clients" => return Ok(vec![Party::Clients]),
+                "all" => all.clone(),
+                "leader" => Vec::from_iter(leader),
+                "followers" => followers.clone(),
+                "follower" => Vec::from_iter(followers.iter().copied().find(follows)),
+                _ => Vec::from_iter(word.parse().ok().filter(|id| all.contains(id))),
+            };
+            if ids.is_empty() {
+                let known = named_nodes(&all);
+                return Err(Error::Invalid(format!(
+                    "{word:?} names no node: the cluster has {known}. Write ids, leader, follower, followers or all"
+                )));
+            }
+            Ok(parties_of(&ids))
+        };
+        let group = |list: &String| {
+            let parties: Vec<_> = words(list).map(resolve).collect::<Result<_>>()?;
+            Ok(BTreeSet::from_iter(parties.concat()).into_iter().collect())
+        };
+        lists.iter().map(group).collect()
+    }
+}
+
+fn words(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim)
+}
+
+pub(super) fn parties_of(ids: &[u64]) -> Vec<Party> {
+    ids.iter().copied().map(Party::Node).collect()
+}
+
+pub(super) fn ids_of(parties: &[Party]) -> Vec<u64> {
+    parties.iter().filter_map(|party| if let Party::Node(id) = party { Some(*id) } else { None }).collect()
+}
+
+/// `node 2`, or `nodes 1, 3`.
+pub(super) fn named_nodes(ids: &[u64]) -> String {
+    let list: Vec<_> = ids.iter().map(u64::to_string).collect();
+    format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, list.join(", "))
+}
+
+pub(super) fn named(parties: &[Party]) -> String {
+    match (ids_of(parties).as_slice(), parties.contains(&Party::Clients)) {
+        ([], _) => "the clients".into(),
+        (ids, true) => format!("{} and the clients", named_nodes(ids)),
+        (ids, false) => named_nodes(ids),
+    }
+}

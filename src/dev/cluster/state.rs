@@ -1,0 +1,293 @@
+//! What the supervisor knows: its processes, their faults, and the timeline. Nothing here waits for a node.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    fs::File,
+    io::{Read as _, Seek as _, SeekFrom},
+    path::Path,
+    time::Duration,
+};
+
+use meshstore_api::model::millis;
+use rustix::process::Signal;
+use tokio::{sync::broadcast, time::Instant};
+
+use super::{chaos::Chaos, selection::named_nodes};
+use crate::{
+    Error, Event, Links, NodeFaults, Port, Process, Result,
+    channel::Report,
+    layout::{Addresses, Layout},
+};
+
+/// Older events are forgotten.
+const MAX_EVENTS: usize = 5_000;
+
+pub(super) struct Member {
+    pub(super) addresses: Addresses,
+    pub(super) process: Option<Process>,
+    /// They outlast a process.
+    pub(super) faults: NodeFaults,
+    /// Whether its process has got SIGTERM.
+    pub(super) is_terminating: bool,
+    /// Whether its removal was asked for, after which it ends by itself.
+    pub(super) is_leaving: bool,
+    /// How its last process ended, if nobody had asked for that.
+    pub(super) crash: Option<String>,
+    /// Whether a leader has had it as a member.
+    pub(super) has_joined: bool,
+}
+
+impl Member {
+    pub(super) fn new(addresses: Addresses) -> Self {
+        let faults = NodeFaults::default();
+        Self {
+            addresses,
+            process: None,
+            faults,
+            is_terminating: false,
+            is_leaving: false,
+            crash: None,
+            has_joined: false,
+        }
+    }
+
+    pub(super) fn report(&self) -> Option<Report> {
+        self.process.as_ref()?.report()
+    }
+
+    /// Whether it runs, and is not paused.
+    pub(super) fn is_awake(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| !process.is_paused())
+    }
+}
+
+/// A leader that a majority follows and reaches.
+pub(super) struct Quorum {
+    pub(super) leader: u64,
+    term: u64,
+    /// The reports of the leader and of those that follow it.
+    pub(super) reports: BTreeMap<u64, Report>,
+}
+
+pub(super) struct State {
+    pub(super) members: BTreeMap<u64, Member>,
+    pub(super) links: Links,
+    pub(super) claims: Vec<Port>,
+    pub(super) chaos: Option<Chaos>,
+    pub(super) timeline: VecDeque<Event>,
+    pub(super) events: broadcast::Sender<Event>,
+    /// No process is started once this is set.
+    pub(super) is_stopping: bool,
+    started_at: Instant,
+    /// The term and the leader of the last election in the timeline.
+    last_election: (u64, u64),
+}
+
+impl State {
+    pub(super) fn new(members: BTreeMap<u64, Addresses>, mut claims: Vec<Port>) -> Self {
+        claims.extend(members.values().flat_map(Addresses::claim));
+        Self {
+            members: members.into_iter().map(|(id, addresses)| (id, Member::new(addresses))).collect(),
+            links: Links::default(),
+            claims,
+            chaos: None,
+            timeline: VecDeque::new(),
+            events: broadcast::Sender::new(256),
+            is_stopping: false,
+            started_at: Instant::now(),
+            last_election: (0, 0),
+        }
+    }
+
+    pub(super) fn ids(&self) -> Vec<u64> {
+        self.members.keys().copied().collect()
+    }
+
+    pub(super) fn endpoints(&self) -> Vec<String> {
+        self.members.values().map(|member| member.addresses.client.clone()).collect()
+    }
+
+    pub(super) fn runs(&self, id: u64) -> bool {
+        self.members.get(&id).is_some_and(|member| member.process.is_some())
+    }
+
+    /// Those of these nodes that run. Errors: `Invalid` if none does.
+    pub(super) fn running(&self, ids: &[u64]) -> Result<Vec<u64>> {
+        let running: Vec<u64> = ids.iter().copied().filter(|id| self.runs(*id)).collect();
+        if running.is_empty() {
+            return Err(Error::Invalid(format!("not running: {}; see `meshstore dev restart`", named_nodes(ids))));
+        }
+        Ok(running)
+    }
+
+    /// Those of these nodes that are still members.
+    pub(super) fn each(&self, ids: &[u64]) -> impl Iterator<Item = &Member> {
+        ids.iter().filter_map(|id| self.members.get(id))
+    }
+
+    pub(super) fn each_mut(&mut self, ids: &[u64]) -> impl Iterator<Item = &mut Member> {
+        self.members.iter_mut().filter(|(id, _)| ids.contains(id)).map(|(_, member)| member)
+    }
+
+    pub(super) fn signal(&mut self, ids: &[u64], signal: Signal) {
+        self.each_mut(ids).filter_map(|member| member.process.as_mut()).for_each(|process| process.signal(signal));
+    }
+
+    /// Kills all of these before it waits for the first.
+    pub(super) fn kill(&mut self, ids: &[u64]) {
+        self.signal(ids, Signal::KILL);
+        self.each_mut(ids).for_each(|member| member.process = None);
+    }
+
+    /// Sends each node its faults.
+    pub(super) fn send_faults(&mut self) {
+        let peers = self.members.iter().map(|(id, member)| (*id, member.addresses.peer.clone())).collect();
+        for (id, member) in &mut self.members {
+            self.links.apply(*id, &peers, &mut member.faults);
+            if let Some(process) = &member.process {
+                process.set_faults(member.faults.clone());
+            }
+        }
+    }
+
+    /// Ends all faults, except that killed nodes stay down.
+    pub(super) fn clear_faults(&mut self) {
+        self.links = Links::default();
+        self.members.values_mut().for_each(|member| member.faults = NodeFaults::default());
+        self.send_faults();
+        self.signal(&self.ids(), Signal::CONT);
+    }
+
+    pub(super) fn begin_stop(&mut self) {
+        self.is_stopping = true;
+        self.chaos = None;
+        self.clear_faults();
+    }
+
+    /// The leader, if there is one that can commit. One that has just been cut off still believes that it leads, and does not count.
+    pub(super) fn quorum(&self) -> Option<Quorum> {
+        let quorum_of = |(&leader, member): (&u64, &Member)| {
+            let Report { term, voters, .. } = member.report().filter(|report| report.leader_id == Some(leader))?;
+            let reached = self.members.iter().filter(|(id, _)| self.links.connects(leader, **id));
+            let mut reports: BTreeMap<_, _> =
+                reached.filter_map(|(id, member)| Some((*id, member.report()?))).collect();
+            reports.retain(|_, report| report.term == term && report.leader_id == Some(leader));
+            let votes = voters.iter().filter(|id| reports.contains_key(id)).count();
+            (votes > voters.len() / 2).then_some(Quorum { leader, term, reports })
+        };
+        self.members.iter().filter_map(quorum_of).max_by_key(|quorum| quorum.term)
+    }
+
+    /// Whether this node and those that it reaches are a majority.
+    pub(super) fn reaches_majority(&self, id: u64) -> bool {
+        let reached =
+            self.members.iter().filter(|(other, member)| member.is_awake() && self.links.connects(id, **other));
+        self.members.get(&id).is_some_and(Member::is_awake) && reached.count() > self.members.len() / 2
+    }
+
+    /// Those of these nodes that are not ready, although their faults would let them.
+    pub(super) fn not_ready(&self, ids: &[u64]) -> Vec<u64> {
+        let quorum = self.quorum();
+        let is_late = |id: &u64| match &quorum {
+            Some(quorum) => {
+                self.links.connects(*id, quorum.leader) && !quorum.reports.get(id).is_some_and(|report| report.is_ready)
+            }
+            None => true,
+        };
+        ids.iter().copied().filter(|id| self.reaches_majority(*id) && is_late(id)).collect()
+    }
+
+    pub(super) fn crash_among(&self, ids: &[u64]) -> Option<String> {
+        self.each(ids).find_map(|member| member.crash.clone())
+    }
+
+    /// Notices elections, members that were removed, and processes that have ended.
+    pub(super) fn observe(&mut self, layout: &Layout) {
+        if let Some(quorum) = self.quorum().filter(|_| !self.is_stopping) {
+            let election = (quorum.term, quorum.leader);
+            if std::mem::replace(&mut self.last_election, election) != election {
+                self.record(None, format!("node {} leads in term {}", quorum.leader, quorum.term));
+            }
+            self.follow_membership(&quorum, layout);
+        }
+        let mut crashes = Vec::new();
+        for (id, member) in &mut self.members {
+            let Some(status) = member.process.as_mut().and_then(Process::exit_status) else { continue };
+            member.process = None;
+            if !member.is_terminating && !member.is_leaving {
+                member.crash = Some(format!("node {id} has ended ({status}){}", last_words(&layout.log(*id))));
+                crashes.extend(member.crash.clone());
+            }
+        }
+        crashes.into_iter().for_each(|crash| self.record_problem(crash));
+    }
+
+    /// Forgets the nodes that a majority no longer has as members, whoever has removed them.
+    fn follow_membership(&mut self, quorum: &Quorum, layout: &Layout) {
+        let mut removed = Vec::new();
+        for (id, member) in &mut self.members {
+            let mut lists = quorum.reports.iter().filter(|(other, _)| *other != id || *id == quorum.leader);
+            if lists.clone().all(|(_, report)| report.members.contains(id)) {
+                member.has_joined = true;
+            } else if member.has_joined && lists.all(|(_, report)| !report.members.contains(id)) {
+                removed.push(*id);
+            }
+        }
+        for id in removed {
+            self.forget(id, layout);
+        }
+    }
+
+    /// Kills a node that is no member, and never starts it again.
+    pub(super) fn forget(&mut self, id: u64, layout: &Layout) {
+        if self.members.remove(&id).is_some() {
+            self.record(Some(format!("remove {id}")), format!("node {id} is no member any more"));
+            if let Err(error) = layout.mark_removed(id) {
+                self.record_problem(error.to_string());
+            }
+        }
+    }
+
+    pub(super) fn restart_timeline(&mut self, now: Duration) {
+        self.timeline.retain(|event| event.is_problem);
+        self.started_at = Instant::now() - now;
+    }
+
+    fn now_ms(&self) -> u64 {
+        millis(self.started_at.elapsed())
+    }
+
+    pub(super) fn record(&mut self, command: Option<String>, what: String) {
+        self.push(Event { at_ms: self.now_ms(), command, what, is_problem: false });
+    }
+
+    pub(super) fn record_problem(&mut self, what: String) {
+        self.push(Event { at_ms: self.now_ms(), command: None, what, is_problem: true });
+    }
+
+    fn push(&mut self, event: Event) {
+        if self.timeline.len() == MAX_EVENTS {
+            self.timeline.pop_front();
+        }
+        self.timeline.push_back(event.clone());
+        // Nobody may be listening.
+        let _ = self.events.send(event);
+    }
+}
+
+/// The error with which a log ends, after a colon; or nothing.
+fn last_words(log: &Path) -> String {
+    let mut end = Vec::new();
+    if let Ok(mut file) = File::open(log) {
+        // A shorter log is read from its start.
+        let _ = file.seek(SeekFrom::End(-4_096));
+        let _ = file.read_to_end(&mut end);
+    }
+    let end = String::from_utf8_lossy(&end);
+    let error = end
+        .lines()
+        .rev()
+        .take(8)
+        .find_map(|line| line.strip_prefix("error: ").or(line.contains("panicked").then_some(line)));
+    error.map(|error| format!(": {error}")).unwrap_or_default()
+}

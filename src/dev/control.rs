@@ -1,0 +1,92 @@
+//! The way to a supervisor: one POST of JSON to a port of 127.0.0.1.
+//!
+//! It is HTTP so that the console can use it, also while every node is down. Each request has to carry a random key, which stands
+//! only in a file that the supervisor's user alone can read. So other users and web pages reach the port, but can do nothing.
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use axum::{
+    Json, Router,
+    body::Bytes,
+    extract::{DefaultBodyLimit, State},
+    http::{StatusCode, header::ACCESS_CONTROL_ALLOW_ORIGIN},
+    response::{IntoResponse as _, Response},
+    routing::post,
+};
+use serde::{Deserialize, Serialize};
+use tokio::net::TcpListener;
+
+use crate::{Answer, Error, Request, Result, channel, cluster::Supervisor, directory::Announcement};
+
+const MAX_REQUEST_BYTES: usize = 16 << 10;
+/// Longer than a supervisor waits for anything.
+const TIMEOUT: Duration = Duration::from_secs(600);
+
+#[derive(Deserialize, Serialize)]
+struct Envelope {
+    key: String,
+    request: Request,
+}
+
+/// Asks the supervisor of the cluster in `directory`, or else of the user's only cluster. After [`Request::Stop`] it waits until
+/// that has ended.
+pub async fn ask(directory: Option<&Path>, request: Request) -> Result<Answer> {
+    let announcement = Announcement::find(directory)?;
+    let contact = &announcement.contact;
+    let silent = |error| Error::Failed(format!("the supervisor at {} has not answered: {error}", contact.url));
+    let is_stop = matches!(request, Request::Stop);
+    // reqwest wants its TLS set up even for plain text. This fails if it is already.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(TIMEOUT).build().map_err(silent)?;
+    let body = channel::line(&Envelope { key: contact.key.clone(), request });
+    if body.len() > MAX_REQUEST_BYTES {
+        return Err(Error::Invalid(format!("the arguments are longer than {} KiB", MAX_REQUEST_BYTES >> 10)));
+    }
+    let response = client.post(&contact.url).body(body).send().await.map_err(silent)?;
+    let is_done = response.status().is_success();
+    let body = response.bytes().await.map_err(silent)?;
+    let unreadable =
+        |error| Error::Failed(format!("the supervisor's answer cannot be read ({error}); is it of another version?"));
+    if !is_done {
+        return Err(serde_json::from_slice(&body).map_err(unreadable)?);
+    }
+    while is_stop && announcement.is_live() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    serde_json::from_slice(&body).map_err(unreadable)
+}
+
+/// Answers requests until `stop` resolves, and then those that have begun.
+pub(crate) async fn serve(
+    listener: TcpListener,
+    supervisor: Arc<Supervisor>,
+    stop: impl Future<Output = ()> + Send + 'static,
+) {
+    let router = Router::new().route("/", post(answer)).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES));
+    // It never fails: it waits out errors of the listener.
+    let _ = axum::serve(listener, router.with_state(supervisor)).with_graceful_shutdown(stop).await;
+}
+
+async fn answer(State(supervisor): State<Arc<Supervisor>>, body: Bytes) -> Response {
+    let refuse = |code: StatusCode, error: Error| (code, Json(error)).into_response();
+    let response = match serde_json::from_slice(&body) {
+        Err(error) => refuse(StatusCode::BAD_REQUEST, Error::Invalid(format!("the request cannot be read: {error}"))),
+        Ok(Envelope { key, .. }) if !is_same_secret(&key, &supervisor.key) => {
+            let advice =
+                "the key is not this cluster's; open the console at the address that `meshstore dev status` prints";
+            refuse(StatusCode::FORBIDDEN, Error::Invalid(advice.into()))
+        }
+        // In a task, so that a caller who hangs up leaves nothing half done.
+        Ok(Envelope { request, .. }) => match tokio::spawn(supervisor.handle(request)).await {
+            Ok(Ok(answer)) => Json(answer).into_response(),
+            Ok(Err(error)) => refuse(StatusCode::CONFLICT, error),
+            Err(error) => refuse(StatusCode::INTERNAL_SERVER_ERROR, Error::Failed(error.to_string())),
+        },
+    };
+    ([(ACCESS_CONTROL_ALLOW_ORIGIN, "*")], response).into_response()
+}
+
+/// Takes the same time wherever the two differ.
+fn is_same_secret(one: &str, other: &str) -> bool {
+    one.len() == other.len() && one.bytes().zip(other.bytes()).fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
+}

@@ -1,0 +1,149 @@
+//! The directory of a cluster, and how other commands find it.
+//!
+//! The supervisor locks `dev.json` in it, which only its user can read, and which says how to reach it. Each cluster has an entry
+//! `meshstore-dev-*` among the temporary files: its directory, or a link to it. What a killed supervisor leaves there, the next
+//! start or search removes.
+
+use std::{
+    collections::BTreeSet,
+    env,
+    fs::{self, File, Permissions, TryLockError},
+    io::Write as _,
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, symlink},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+use tempfile::{Builder, TempDir, TempPath};
+
+use crate::{Error, Result, cannot, channel};
+
+const PREFIX: &str = "meshstore-dev-";
+const CONTACT: &str = "dev.json";
+
+/// How to reach a supervisor.
+#[derive(Clone, Deserialize, Serialize)]
+pub(crate) struct Contact {
+    pub(crate) url: String,
+    pub(crate) key: String,
+    /// Its directory, if that is to be deleted when it has ended. A copy elsewhere is not.
+    temporary: Option<PathBuf>,
+}
+
+/// The directory of a running cluster. Dropping it removes what is temporary, and then the lock.
+pub(crate) struct Directory {
+    pub(crate) path: PathBuf,
+    _link: Option<TempPath>,
+    _temporary: Option<TempDir>,
+    _lock: File,
+}
+
+impl Directory {
+    /// Opens `kept`, or makes a temporary directory, and announces the supervisor in it.
+    pub(crate) fn open(kept: Option<&Path>, url: &str, key: &str) -> Result<Self> {
+        sweep();
+        let mut temporary = None;
+        let path = match kept {
+            Some(path) => {
+                fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(cannot("create", path))?;
+                path
+            }
+            None => {
+                let made = Builder::new().prefix(PREFIX).permissions(Permissions::from_mode(0o700)).tempdir();
+                temporary.insert(made.map_err(cannot("create a directory in", &env::temp_dir()))?).path()
+            }
+        };
+        let path = path.canonicalize().map_err(cannot("open", path))?;
+        if path.to_str().is_none() {
+            return Err(Error::Invalid(format!(
+                "the path {} is not UTF-8; choose another with --data",
+                path.display()
+            )));
+        }
+        let contact = Contact { url: url.into(), key: key.into(), temporary: kept.is_none().then(|| path.clone()) };
+        let lock = announce(&path, &contact)?;
+        // Without the link, commands need --cluster.
+        let link = kept.and_then(|_| Builder::new().prefix(PREFIX).make(|link| symlink(&path, link)).ok());
+        Ok(Self { path, _link: link.map(|link| link.into_temp_path()), _temporary: temporary, _lock: lock })
+    }
+}
+
+fn announce(directory: &Path, contact: &Contact) -> Result<File> {
+    let path = directory.join(CONTACT);
+    let unwritable = cannot("write", &path);
+    let mut file = File::options().append(true).create(true).mode(0o600).open(&path).map_err(&unwritable)?;
+    // A command that looks for clusters holds the lock for a moment.
+    let is_locked =
+        (0..20).any(|_| file.try_lock().inspect_err(|_| std::thread::sleep(Duration::from_millis(10))).is_ok());
+    if !is_locked {
+        let directory = directory.display();
+        return Err(Error::Failed(format!(
+            "a cluster runs in {directory} already; end it with: meshstore dev stop --cluster {directory}"
+        )));
+    }
+    file.set_permissions(Permissions::from_mode(0o600)).map_err(&unwritable)?;
+    file.set_len(0).and_then(|()| file.write_all(&channel::line(contact))).map_err(&unwritable)?;
+    Ok(file)
+}
+
+/// The announcement of a supervisor, which may have ended.
+pub(crate) struct Announcement {
+    pub(crate) contact: Contact,
+    file: File,
+}
+
+impl Announcement {
+    fn read(directory: &Path) -> Option<Self> {
+        let file = File::open(directory.join(CONTACT)).ok()?;
+        Some(Self { contact: serde_json::from_reader(std::io::BufReader::new(&file)).ok()?, file })
+    }
+
+    /// Whether its supervisor still runs.
+    pub(crate) fn is_live(&self) -> bool {
+        matches!(self.file.try_lock_shared(), Err(TryLockError::WouldBlock))
+    }
+
+    /// Finds the cluster in `directory`, or else the only one of this user.
+    pub(crate) fn find(directory: Option<&Path>) -> Result<Self> {
+        if let Some(directory) = directory {
+            return Self::read(directory).filter(Self::is_live).ok_or_else(|| {
+                Error::Unavailable(format!(
+                    "no cluster of yours runs in {}; check --cluster and MESHSTORE_DEV_CLUSTER, or start one with `meshstore dev`",
+                    directory.display()
+                ))
+            });
+        }
+        let running = sweep();
+        match running.first() {
+            None => Err(Error::Unavailable("no cluster runs; start one with `meshstore dev`".into())),
+            Some(only) if running.len() == 1 => Self::find(Some(only)),
+            Some(_) => {
+                let choices: String = running.iter().map(|path| format!("\n  --cluster {}", path.display())).collect();
+                Err(Error::Invalid(format!("{} clusters run; name one:{choices}", running.len())))
+            }
+        }
+    }
+}
+
+/// Removes what this user's killed supervisors have left. Returns the directories of those that run.
+fn sweep() -> BTreeSet<PathBuf> {
+    let user = rustix::process::geteuid().as_raw();
+    let mut running = BTreeSet::new();
+    for entry in fs::read_dir(env::temp_dir()).into_iter().flatten().flatten() {
+        let is_cluster = entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes());
+        if !is_cluster || !entry.metadata().is_ok_and(|metadata| metadata.uid() == user) {
+            continue;
+        }
+        let path = entry.path();
+        let directory = path.canonicalize().unwrap_or_else(|_| path.clone());
+        // Another command may be removing the same, so errors are ignored.
+        match Announcement::read(&directory) {
+            Some(found) if found.is_live() => drop(running.insert(directory)),
+            found if path.is_symlink() && (found.is_some() || !path.exists()) => drop(fs::remove_file(&path)),
+            Some(found) if found.contact.temporary.as_ref() == Some(&directory) => drop(fs::remove_dir_all(&path)),
+            _ => {}
+        }
+    }
+    running
+}

@@ -1,0 +1,113 @@
+//! The network of a cluster: who cannot reach whom, and whose traffic is late.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use crate::channel::{Link, NodeFaults};
+
+/// One end of a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Party {
+    /// The node with this id.
+    Node(u64),
+    /// All clients.
+    Clients,
+}
+
+/// The faults of the network. They add up.
+#[derive(Clone, Debug, Default)]
+pub struct Links {
+    /// Sender and receiver.
+    cuts: BTreeSet<(Party, Party)>,
+    delays: BTreeMap<u64, Duration>,
+}
+
+impl Links {
+    /// Nothing that `from` sends reaches `to`.
+    pub fn cut_one_way(&mut self, from: &[Party], to: &[Party]) {
+        for from in from {
+            self.cuts.extend(to.iter().filter(|to| *to != from).map(|to| (*from, *to)));
+        }
+    }
+
+    /// Cuts two groups from each other.
+    pub fn cut(&mut self, one: &[Party], other: &[Party]) {
+        self.cut_one_way(one, other);
+        self.cut_one_way(other, one);
+    }
+
+    /// Each node reaches only its two neighbours. Among three nodes all are neighbours, so there the ring is left open.
+    pub fn ring(&mut self, nodes: &[Party]) {
+        for (place, one) in nodes.iter().enumerate() {
+            let closes_ring = place == 0 && nodes.len() > 3;
+            self.cut(&[*one], nodes.get(place + 2..nodes.len() - usize::from(closes_ring)).unwrap_or_default());
+        }
+    }
+
+    /// Two halves that both reach the node in the middle, but not each other.
+    pub fn bridge(&mut self, nodes: &[Party]) {
+        let (left, rest) = nodes.split_at(nodes.len() / 2);
+        self.cut(left, rest.get(1..).unwrap_or_default());
+    }
+
+    /// Delays what a node sends and receives. Between two such nodes the longer delay counts.
+    pub fn delay(&mut self, node: u64, delay: Duration) {
+        self.delays.insert(node, delay);
+    }
+
+    /// The senders and receivers that are cut.
+    pub fn cuts(&self) -> impl Iterator<Item = (Party, Party)> {
+        self.cuts.iter().copied()
+    }
+
+    /// Writes a node's links into its faults. `peers` has the peer address of each node.
+    pub fn apply(&self, node: u64, peers: &BTreeMap<u64, String>, faults: &mut NodeFaults) {
+        faults.clients = self.link(node, Party::Clients);
+        faults.peers = peers.iter().map(|(id, address)| (address.clone(), self.link(node, Party::Node(*id)))).collect();
+    }
+
+    /// Whether two nodes hear each other.
+    pub(crate) fn connects(&self, one: u64, other: u64) -> bool {
+        let link = self.link(one, Party::Node(other));
+        !link.cannot_send && !link.cannot_receive
+    }
+
+    pub(crate) fn link(&self, node: u64, other: Party) -> Link {
+        let delay_of_other = match other {
+            Party::Node(other) => self.delays.get(&other),
+            Party::Clients => None,
+        };
+        Link {
+            cannot_send: self.cuts.contains(&(Party::Node(node), other)),
+            cannot_receive: self.cuts.contains(&(other, Party::Node(node))),
+            delay: self.delays.get(&node).max(delay_of_other).copied().unwrap_or_default(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The pairs among so many nodes that a shape leaves connected.
+    fn connected(nodes: u64, shape: fn(&mut Links, &[Party])) -> String {
+        let mut links = Links::default();
+        shape(&mut links, &(1..=nodes).map(Party::Node).collect::<Vec<_>>());
+        let pairs = (1..=nodes).flat_map(|one| (one + 1..=nodes).map(move |other| (one, other)));
+        let pairs: Vec<_> = pairs
+            .filter(|(one, other)| links.connects(*one, *other))
+            .map(|(one, other)| format!("{one}{other}"))
+            .collect();
+        pairs.join(" ")
+    }
+
+    #[test]
+    fn shapes_leave_the_links_that_they_name() {
+        assert_eq!(connected(5, Links::ring), "12 15 23 34 45");
+        assert_eq!(connected(3, Links::ring), "12 23");
+        assert_eq!(connected(5, Links::bridge), "12 13 23 34 35 45");
+        assert_eq!(connected(3, Links::bridge), "12 23");
+    }
+}

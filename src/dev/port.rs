@@ -1,0 +1,42 @@
+//! Free ports that stay free while their node is down.
+//!
+//! They lie below the range from which the kernel takes ports for outgoing connections. Other clusters keep off them because of a
+//! UDP socket with the same number, a claim that needs no file and ends with its process.
+
+use std::{
+    net::{Ipv4Addr, TcpListener, UdpSocket},
+    ops::Range,
+};
+
+use meshstore_platform::{Clock as _, clock::RealClock};
+
+use crate::{Error, Result};
+
+const RANGE: Range<u16> = 10_000..20_000;
+
+/// A TCP port of 127.0.0.1 that no other cluster chooses while this lives.
+pub struct Port {
+    number: u16,
+    _claim: UdpSocket,
+}
+
+impl Port {
+    /// Claims a random port at which nobody listens.
+    pub fn free() -> Result<Self> {
+        let start = RealClock.random() as usize % RANGE.len();
+        let mut claimed = RANGE.cycle().skip(start).take(RANGE.len()).filter_map(Self::claim);
+        claimed.find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port.number)).is_ok()).ok_or_else(|| {
+            Error::Failed(format!("cannot listen at 127.0.0.1 on any port from {} to {}", RANGE.start, RANGE.end - 1))
+        })
+    }
+
+    /// Claims this port; `None` if somebody has already.
+    pub(crate) fn claim(number: u16) -> Option<Self> {
+        Some(Self { number, _claim: UdpSocket::bind((Ipv4Addr::LOCALHOST, number)).ok()? })
+    }
+
+    /// Its number.
+    pub fn number(&self) -> u16 {
+        self.number
+    }
+}

@@ -1,0 +1,143 @@
+//! What a supervisor is asked, and what it answers.
+//!
+//! `nodes` are named as on the command line: ids, `leader`, `follower`, `followers` or `all`, with commas between them.
+
+#![allow(missing_docs, reason = "`meshstore dev --help` explains the requests")]
+
+use std::{collections::BTreeMap, fmt, path::PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum Request {
+    Status,
+    Leader,
+    Inject(Fault),
+    Resume { nodes: String },
+    Heal,
+    Chaos { seed: u64, faults: Vec<String> },
+    Add { id: Option<u64> },
+    Remove { node: String },
+    Stop,
+}
+
+#[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum Fault {
+    Partition { groups: Vec<String>, one_way: bool },
+    Kill { nodes: String },
+    Pause { nodes: String },
+    Restart { nodes: String },
+    Delay { nodes: String, ms: u64 },
+    Skew { nodes: String, ms: i64 },
+    SlowDisk { nodes: String, ms: u64 },
+    FillDisk { nodes: String },
+    Lag { nodes: String, ms: u64 },
+    DropAnswers { nodes: String, percent: u8 },
+}
+
+impl Fault {
+    /// The names of all faults.
+    pub const NAMES: [&str; 10] =
+        ["partition", "kill", "pause", "restart", "delay", "skew", "slow-disk", "fill-disk", "lag", "drop-answers"];
+
+    /// The name of its command.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Partition { .. } => "partition",
+            Self::Kill { .. } => "kill",
+            Self::Pause { .. } => "pause",
+            Self::Restart { .. } => "restart",
+            Self::Delay { .. } => "delay",
+            Self::Skew { .. } => "skew",
+            Self::SlowDisk { .. } => "slow-disk",
+            Self::FillDisk { .. } => "fill-disk",
+            Self::Lag { .. } => "lag",
+            Self::DropAnswers { .. } => "drop-answers",
+        }
+    }
+}
+
+/// As it is typed after `meshstore dev`.
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ", self.name())?;
+        match self {
+            Self::Partition { groups, one_way } => {
+                write!(f, "{}{}", groups.join(" "), if *one_way { " --one-way" } else { "" })
+            }
+            Self::Kill { nodes } | Self::Pause { nodes } | Self::Restart { nodes } | Self::FillDisk { nodes } => {
+                f.write_str(nodes)
+            }
+            Self::Delay { nodes, ms } | Self::SlowDisk { nodes, ms } | Self::Lag { nodes, ms } => {
+                write!(f, "{nodes} {}", time(*ms))
+            }
+            Self::Skew { nodes, ms } => {
+                write!(f, "{nodes} {}{}", if *ms < 0 { '-' } else { '+' }, time(ms.unsigned_abs()))
+            }
+            Self::DropAnswers { nodes, percent } => write!(f, "{nodes} --percent {percent}"),
+        }
+    }
+}
+
+/// A time in the largest unit that it is a multiple of.
+pub(crate) fn time(ms: u64) -> String {
+    let mut units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")].into_iter();
+    let (unit_ms, unit) = units.find(|(unit_ms, _)| ms > 0 && ms.is_multiple_of(*unit_ms)).unwrap_or((1, "ms"));
+    format!("{}{unit}", ms / unit_ms)
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+pub struct Answer {
+    /// What was done, in a sentence.
+    pub done: String,
+    /// The nodes that the request was about.
+    pub nodes: Vec<u64>,
+    /// The cluster afterwards.
+    pub status: Status,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+pub struct Status {
+    /// Where data and logs are. It names the cluster.
+    pub directory: PathBuf,
+    /// The process of the supervisor.
+    pub pid: u32,
+    pub endpoints: Vec<String>,
+    /// The URL of a console, with the key for its buttons.
+    pub console: Option<String>,
+    /// The variables by which programs find the cluster; those without a value must be unset.
+    pub environment: BTreeMap<String, Option<String>>,
+    pub leader: Option<u64>,
+    /// The seed of the schedule that is running.
+    pub chaos_seed: Option<u64>,
+    pub nodes: Vec<NodeStatus>,
+    pub timeline: Vec<Event>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+pub struct NodeStatus {
+    pub id: u64,
+    /// `leader`, `follower`, `not ready`, `paused` or `down`.
+    pub state: String,
+    pub pid: Option<u32>,
+    pub client: String,
+    pub peer: String,
+    pub http: String,
+    pub log: PathBuf,
+    /// Its faults, in words.
+    pub faults: Vec<String>,
+}
+
+/// Something that was done to the cluster, or happened in it.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct Event {
+    /// Since the start of the supervisor.
+    pub at_ms: u64,
+    /// The command of `meshstore dev` that does this; `None` for what happened by itself, such as an election.
+    pub command: Option<String>,
+    pub what: String,
+    /// Whether no fault explains it, such as a node that has crashed.
+    pub is_problem: bool,
+}

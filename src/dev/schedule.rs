@@ -1,0 +1,145 @@
+//! The faults that a seed stands for.
+//!
+//! A schedule is a series of episodes, each healed before the next. They are dealt like cards, so every kind comes up once in each
+//! round of about half a minute. An episode is short against the default deadline of a client, so that a correct program gets
+//! through. Roles, such as the leader, are looked up only when the fault is injected.
+
+use std::time::Duration;
+
+use rand::{
+    Rng as _, SeedableRng as _,
+    rngs::StdRng,
+    seq::{IndexedRandom as _, SliceRandom as _},
+};
+
+use crate::{Error, Fault, Result};
+
+/// Calm, then faults one after the other. After the last one has been held, all are healed.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Episode {
+    /// The time without faults before it.
+    pub(crate) calm: Duration,
+    /// The faults, which add up.
+    pub(crate) faults: Vec<Fault>,
+    /// The time after each fault.
+    pub(crate) hold: Duration,
+}
+
+/// An endless series of episodes.
+pub(crate) struct Schedule {
+    rng: StdRng,
+    nodes: Vec<u64>,
+    /// The names of the faults to choose from; all if empty.
+    allowed: Vec<String>,
+    round: Vec<Vec<Fault>>,
+}
+
+impl Schedule {
+    /// Errors: `Invalid` if `faults` has an unknown name.
+    pub(crate) fn new(seed: u64, nodes: Vec<u64>, faults: Vec<String>) -> Result<Self> {
+        if let Some(unknown) = faults.iter().find(|name| !Fault::NAMES.contains(&name.as_str())) {
+            return Err(Error::Invalid(format!(
+                "there is no fault {unknown:?}; choose from {}",
+                Fault::NAMES.join(", ")
+            )));
+        }
+        Ok(Self { rng: StdRng::seed_from_u64(seed), nodes, allowed: faults, round: Vec::new() })
+    }
+
+    fn deal(&mut self) {
+        let leader = || "leader".to_owned();
+        let all = || "all".to_owned();
+        let skew_ms = self.rng.random_range(1..=30) * if self.rng.random() { 60_000 } else { -60_000 };
+        self.round = vec![
+            vec![partition(&[if self.nodes.len() > 1 { "leader" } else { "clients" }], false)],
+            vec![self.any_partition()],
+            vec![Fault::Kill { nodes: self.victim() }],
+            // What was acknowledged before it was written is lost this way.
+            vec![Fault::SlowDisk { nodes: all(), ms: 100 }, Fault::Kill { nodes: all() }],
+            vec![Fault::Pause { nodes: self.victim() }],
+            vec![Fault::Restart { nodes: self.victim() }],
+            vec![Fault::Delay { nodes: self.victim(), ms: self.rng.random_range(20..=120) }],
+            vec![Fault::Skew { nodes: self.victim(), ms: skew_ms }],
+            vec![Fault::SlowDisk { nodes: self.victim(), ms: self.rng.random_range(50..=400) }],
+            vec![Fault::FillDisk { nodes: self.victim() }],
+            vec![Fault::Lag { nodes: leader(), ms: self.rng.random_range(50..=300) }],
+            vec![Fault::DropAnswers { nodes: all(), percent: self.rng.random_range(20..=80) }],
+        ];
+        let is_allowed =
+            |fault: &Fault| self.allowed.is_empty() || self.allowed.iter().any(|name| name == fault.name());
+        self.round.iter_mut().for_each(|faults| faults.retain(is_allowed));
+        self.round.retain(|faults| !faults.is_empty());
+        self.round.shuffle(&mut self.rng);
+    }
+
+    /// The leader, or any node.
+    fn victim(&mut self) -> String {
+        let any = self.nodes.choose(&mut self.rng);
+        any.filter(|_| self.rng.random()).map_or("leader".into(), u64::to_string)
+    }
+
+    fn any_partition(&mut self) -> Fault {
+        let shapes = match self.nodes.len() {
+            0..=1 => 2,
+            2 => 4,
+            _ => 7,
+        };
+        match self.rng.random_range(0..shapes) {
+            0 => partition(&["clients", "leader"], false),
+            1 => partition(&["leader", "clients"], true),
+            2 => partition(&["leader", "followers"], true),
+            3 => partition(&["followers", "leader"], true),
+            4 => partition(&["halves"], false),
+            5 => partition(&["bridge"], false),
+            _ => partition(&["ring"], false),
+        }
+    }
+}
+
+fn partition(groups: &[&str], one_way: bool) -> Fault {
+    Fault::Partition { groups: groups.iter().map(ToString::to_string).collect(), one_way }
+}
+
+impl Iterator for Schedule {
+    type Item = Episode;
+
+    fn next(&mut self) -> Option<Episode> {
+        if self.round.is_empty() {
+            self.deal();
+        }
+        let faults = self.round.pop()?;
+        let calm = Duration::from_millis(self.rng.random_range(200..700));
+        let hold = Duration::from_millis(self.rng.random_range(1_200..2_000) / faults.len() as u64);
+        Some(Episode { calm, faults, hold })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    fn round(seed: u64, faults: &[&str]) -> Vec<Episode> {
+        Schedule::new(seed, vec![1, 2, 3], faults.iter().map(ToString::to_string).collect()).unwrap().take(12).collect()
+    }
+
+    fn names(episodes: &[Episode]) -> BTreeSet<&'static str> {
+        episodes.iter().flat_map(|episode| &episode.faults).map(Fault::name).collect()
+    }
+
+    #[test]
+    fn a_seed_gives_the_same_schedule_again() {
+        assert_eq!(round(7, &[]), round(7, &[]));
+        assert_ne!(round(7, &[]), round(8, &[]));
+    }
+
+    #[test]
+    fn a_round_has_every_fault_that_is_allowed_and_no_other() {
+        assert_eq!(names(&round(1, &[])), Fault::NAMES.into());
+        for name in Fault::NAMES {
+            assert_eq!(names(&round(1, &[name])), [name].into());
+        }
+        assert!(Schedule::new(1, vec![1], vec!["flood".into()]).is_err());
+    }
+}

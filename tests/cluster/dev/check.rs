@@ -1,0 +1,42 @@
+//! `meshstore dev check` accepts a correct cluster, and no other.
+
+use std::fs;
+
+use serde_json::Value;
+
+use super::Shell;
+
+#[test]
+fn a_correct_cluster_is_valid() {
+    let shell = Shell::new();
+    let answer: Value =
+        serde_json::from_str(&shell.run("meshstore dev check --seed 1 --duration 10s --json", 0)).unwrap();
+    assert_eq!(answer["verdict"], "valid");
+    assert_ne!(answer["faults"], 0);
+    let names: Vec<_> = answer["workloads"].as_array().unwrap().iter().map(|workload| &workload["name"]).collect();
+    assert_eq!(names, ["register", "append", "held", "lock", "mailbox"]);
+    for (file, content) in [
+        ("report.html", "<svg"),
+        ("history-lock.jsonl", "Acquired"),
+        ("elle/append.edn", ":type :ok, :f :txn"),
+        ("knossos/register-0.edn", ":type :ok, :f :read"),
+        ("porcupine/register.json", "ClientId"),
+    ] {
+        let text = fs::read_to_string(shell.home.path().join("meshstore-check-1").join(file)).unwrap();
+        assert!(text.contains(content), "{file}");
+    }
+    assert_eq!(shell.temporary_files(), 0);
+}
+
+#[test]
+fn stale_reads_of_a_register_are_invalid() {
+    let line = "meshstore dev check --seed 2 --duration 10s --faults partition,lag --workload register --read stale";
+    Shell::new().expect(line, 5, "register: key ");
+}
+
+#[cfg(feature = "sabotage")]
+#[test]
+fn a_cluster_that_executes_retries_again_is_invalid() {
+    let line = "MESHSTORE_SABOTAGE=session-skipped meshstore dev check --seed 2 --duration 8s --faults drop-answers";
+    Shell::new().expect(line, 5, "\ninvalid\n");
+}

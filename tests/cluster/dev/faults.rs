@@ -1,0 +1,188 @@
+//! What a client sees of each fault. A fault that only slows down is given an hour, so that no test measures time.
+
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+    time::Duration,
+};
+
+use meshstore::{
+    Client, Error,
+    client::ReadMode,
+    environment::{Clock, clock::RealClock},
+    testing::Cluster,
+};
+use meshstore_test_support::processes::until;
+
+use super::{start, status};
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+fn patient(cluster: &Cluster) -> Client {
+    cluster.client().with_deadline(Duration::from_secs(60))
+}
+
+fn hasty(client: &Client) -> Client {
+    client.clone().with_deadline(Duration::from_secs(1))
+}
+
+fn at(cluster: &Cluster, node: u64) -> Client {
+    patient(cluster).pin(&cluster.endpoints()[node as usize - 1]).unwrap()
+}
+
+/// Everything that comes back for a POST.
+pub fn post(address: &str, path: &str, body: &str) -> String {
+    let mut stream = TcpStream::connect(address).unwrap();
+    let head = format!(
+        "Host: {address}\r\nConnection: close\r\nContent-Type: application/json\r\nContent-Length: {}",
+        body.len()
+    );
+    stream.write_all(format!("POST {path} HTTP/1.1\r\n{head}\r\n\r\n{body}").as_bytes()).unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    answer
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_is_cut_off_paused_or_killed_is_replaced() {
+    let cluster = start(&[]);
+    let faults: [fn(&Cluster, u64); 3] = [Cluster::partition, Cluster::pause, Cluster::kill];
+    for (round, fault) in faults.into_iter().enumerate() {
+        let old = cluster.leader();
+        fault(&cluster, old);
+        assert_ne!(cluster.leader(), old);
+        patient(&cluster).state().put("round", round.to_string()).await.unwrap();
+        assert!(hasty(&at(&cluster, old)).state().get("round").await.is_err());
+        cluster.heal();
+        assert_eq!(at(&cluster, old).state().get("round").await.unwrap().value, round.to_string());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_partition_outlasts_a_restart() {
+    let cluster = start(&[]);
+    patient(&cluster).state().put("key", "value").await.unwrap();
+    let before = status(&cluster)["nodes"][2]["pid"].clone();
+    cluster.partition(3);
+    cluster.restart(3);
+    assert_ne!(status(&cluster)["nodes"][2]["pid"], before);
+    let alone = at(&cluster, 3);
+    alone.cluster().status(false).await.unwrap();
+    assert!(hasty(&alone).state().get("key").await.is_err());
+    cluster.heal();
+    alone.state().get("key").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_clients_do_not_hear_executes_their_writes() {
+    let cluster = start(&[]);
+    let state = at(&cluster, 1).state();
+    state.put("session", "is open").await.unwrap();
+    cluster.partition_one_way(1, "clients");
+    let write = tokio::spawn(async move { state.put("key", "value").await });
+    let other = at(&cluster, 2).state();
+    until("the write is executed", async || other.get("key").await.ok()).await;
+    assert!(!write.is_finished());
+    cluster.heal();
+    write.await.unwrap().unwrap();
+    assert_eq!(other.get("key").await.unwrap().version, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_links_disks_and_apply_hold_up_writes_until_they_are_healed() {
+    let cluster = start(&["--nodes", "1"]);
+    let client = patient(&cluster);
+    let faults: [fn(&Cluster, u64, Duration); 3] = [Cluster::delay, Cluster::slow_disk, Cluster::lag];
+    for fault in faults {
+        client.state().put("key", "before").await.unwrap();
+        fault(&cluster, 1, HOUR);
+        assert!(hasty(&client).state().put("other", "during").await.unwrap_err().may_have_applied());
+        cluster.heal();
+    }
+    client.state().put("key", "after").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_cut_off_gives_stale_reads() {
+    let cluster = start(&[]);
+    let alone = at(&cluster, 3);
+    alone.state().put("key", "old").await.unwrap();
+    alone.state().get("key").await.unwrap();
+    let stale = alone.with_read(ReadMode::Stale(Duration::from_secs(300))).state();
+    stale.get("key").await.unwrap();
+    cluster.partition_between(3, "1,2");
+    at(&cluster, 1).state().put("key", "new").await.unwrap();
+    assert_eq!(stale.get("key").await.unwrap().value, "old");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_disk_refuses_writes_but_not_deletes() {
+    let cluster = start(&[]);
+    let state = patient(&cluster).state();
+    state.put("key", "value").await.unwrap();
+    cluster.fill_disk("all");
+    assert!(matches!(state.put("more", "value").await, Err(Error::ResourceExhausted { .. })));
+    state.delete("key").await.unwrap();
+    cluster.heal();
+    state.put("more", "value").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_skewed_leader_stamps_its_time() {
+    let cluster = start(&["--nodes", "1"]);
+    cluster.skew("leader", 2 * 86_400_000);
+    let state = patient(&cluster).state();
+    state.put("key", "value").await.unwrap();
+    assert!(state.get("key").await.unwrap().updated_at_ms > RealClock.wall_ms() + 86_400_000);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn answers_are_dropped_at_every_door() {
+    let cluster = start(&["--nodes", "1"]);
+    let node = &cluster.endpoints()[0];
+    cluster.drop_answers("all", 100);
+    assert_eq!(post(node, "/meshstore.v1.Mesh/PutState", r#"{"key": "a", "value": "MQ=="}"#), "");
+    assert!(post(node, "/meshstore.v1.Mesh/GetState", r#"{"key": "a"}"#).contains("MQ=="));
+    assert!(post(node, "/meshstore.v1.Mesh/PutState", r#"{"key": ""}"#).contains("invalid_argument"));
+    assert_eq!(post(node, "/v3/kv/put", r#"{"key": "YQ==", "value": "Mg=="}"#), "");
+    assert!(post(node, "/v3/kv/range", r#"{"key": "YQ=="}"#).contains("Mg=="));
+
+    cluster.drop_answers("all", 30);
+    for (key, streaming) in [("multiplexed", true), ("plain", false)] {
+        let state =
+            cluster.builder().streaming(streaming).deadline(Duration::from_secs(60)).connect_lazy().unwrap().state();
+        for _ in 0..20 {
+            state.put(key, "value").await.unwrap();
+        }
+        assert_eq!(state.get(key).await.unwrap().version, 20);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_come_and_go_under_tls() {
+    let cluster = start(&["--tls"]);
+    patient(&cluster).state().put("key", "value").await.unwrap();
+    let plain = Client::builder().endpoints(cluster.endpoints()).connect_lazy().unwrap();
+    assert!(hasty(&plain).state().get("key").await.is_err());
+    assert_eq!(cluster.add(), 4);
+    cluster.remove("leader");
+    assert_eq!(cluster.endpoints().len(), 3);
+    cluster.kill("all");
+    cluster.heal();
+    assert_eq!(patient(&cluster).state().get("key").await.unwrap().value, "value");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_write_gets_through_chaos_once() {
+    let cluster = start(&[]);
+    let state = patient(&cluster).state();
+    let chaos = cluster.chaos(7);
+    let mut writes = 0;
+    while cluster.run(["timeline"]).matches("ended all faults").count() < 3 {
+        state.put("key", "value").await.unwrap();
+        writes += 1;
+    }
+    drop(chaos);
+    assert!(status(&cluster)["chaos_seed"].is_null());
+    assert_eq!(state.get("key").await.unwrap().version, writes);
+}

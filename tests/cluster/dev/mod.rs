@@ -1,0 +1,71 @@
+//! `meshstore dev`, through the command line and through the fixture of the Rust client.
+
+mod check;
+mod example;
+mod faults;
+mod lifecycle;
+
+use std::{
+    fs,
+    process::{Command, Output},
+};
+
+use meshstore::testing::Cluster;
+use meshstore_test_support::processes::binary;
+use serde_json::Value;
+use tempfile::TempDir;
+
+fn start(options: &[&str]) -> Cluster {
+    Cluster::start_binary(binary(), options)
+}
+
+fn status(cluster: &Cluster) -> Value {
+    serde_json::from_str(&cluster.run(["status", "--json"])).unwrap()
+}
+
+/// A working directory, and temporary files among which no other test's cluster is found.
+struct Shell {
+    home: TempDir,
+    temporary: TempDir,
+}
+
+impl Shell {
+    fn new() -> Self {
+        Self { home: tempfile::tempdir().unwrap(), temporary: tempfile::tempdir().unwrap() }
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let path = format!("{}:{}", binary().parent().unwrap().display(), std::env::var("PATH").unwrap());
+        let mut shell = Command::new("sh");
+        shell.args(["-ec", line]).current_dir(&self.home).env_clear();
+        shell.env("PATH", path).env("TMPDIR", self.temporary.path()).env("PROJECT", env!("CARGO_MANIFEST_DIR"));
+        shell
+    }
+
+    /// Runs a line that must end with this code. Returns standard output, followed by standard error.
+    #[track_caller]
+    fn run(&self, line: &str, code: i32) -> String {
+        let Output { status, stdout, stderr } = self.command(line).output().unwrap();
+        let said = String::from_utf8([stdout, stderr].concat()).unwrap();
+        assert_eq!(status.code(), Some(code), "{line}\n{said}");
+        said
+    }
+
+    #[track_caller]
+    fn expect(&self, line: &str, code: i32, text: &str) {
+        let said = self.run(line, code);
+        assert!(said.contains(text), "{line}\n{said}");
+    }
+
+    fn temporary_files(&self) -> usize {
+        fs::read_dir(&self.temporary).unwrap().count()
+    }
+}
+
+impl Drop for Shell {
+    fn drop(&mut self) {
+        let _ = self
+            .command(r#"for cluster in "$TMPDIR"/*; do meshstore dev stop --cluster "$cluster" || true; done"#)
+            .output();
+    }
+}

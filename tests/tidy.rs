@@ -52,7 +52,18 @@ const HOMES: &[(&str, &[&str])] = &[
     ("std::time::SystemTime", &["src/platform/"]),
     ("std::time::Instant", &["src/platform/"]),
     ("rustix::time", &["src/api/uptime.rs"]),
+    // macOS lacks these, or they mean something else there.
+    ("std::os::linux", &["src/platform/os/"]),
+    ("rustix::fs::fallocate", &["src/platform/os/"]),
+    ("rustix::fs::statfs", &["src/platform/os/"]),
+    ("rustix::fs::fstatfs", &["src/platform/os/"]),
+    ("rustix::process::set_parent_process_death_signal", &["src/platform/os/"]),
 ];
+
+/// Text that ties code to one operating system, in strings, too.
+const SYSTEM_SPECIFIC: &[&str] = &["target_os", "target_vendor", "\"/proc\"", "/proc/", "/sys/", "/dev/shm"];
+/// Where that may stand. The clock is apart because clients use it.
+const SYSTEM_SPECIFIC_HOMES: &[&str] = &["src/platform/os/", "src/api/uptime.rs"];
 
 /// Paths that may not be used in these places, and why.
 const BANNED: &[(&str, &[&str], &str)] = &[
@@ -60,6 +71,8 @@ const BANNED: &[(&str, &[&str], &str)] = &[
     ("tonic", &["src/api/model/"], "the model is plain data"),
     ("tokio", &["src/api/model/"], "the model is plain data"),
     ("tonic", &["src/server/execution/"], "it also serves stores that have no network"),
+    ("rustix::fs::fsync", &["src/"], "on macOS it is not durable, unlike `File::sync_all`"),
+    ("rustix::fs::fdatasync", &["src/"], "macOS lacks it, unlike `File::sync_data`"),
     ("crate::rpc", &["src/server/"], "it only keeps released paths"),
     ("crate::operations", &["src/server/"], "it only keeps released paths"),
 ];
@@ -280,6 +293,22 @@ fn crates_stay_at_home() {
     assert_none_broken(&broken);
 }
 
+/// Compiling for macOS would find neither a path that only Linux has, nor a step that is left out there.
+#[test]
+fn one_module_knows_the_operating_system() {
+    let mut broken = Vec::new();
+    let is_exempt = |path: &str| is_test(path) || SYSTEM_SPECIFIC_HOMES.iter().any(|home| path.starts_with(home));
+    for Source { path, text, .. } in sources().iter().filter(|source| !is_exempt(&source.path)) {
+        let text = without_tests(text);
+        for (line, content) in (1..).zip(text.lines()).filter(|(_, content)| !content.trim().starts_with("//")) {
+            for word in SYSTEM_SPECIFIC.iter().filter(|word| content.contains(**word)) {
+                broken.push(format!("{path}:{line}: `{word}` is at home in src/platform/os/, with a way for macOS"));
+            }
+        }
+    }
+    assert_none_broken(&broken);
+}
+
 #[test]
 fn every_file_is_finished_and_says_what_it_is() {
     let mut broken = Vec::new();
@@ -303,7 +332,7 @@ fn every_place_of_a_rule_exists() {
     let homes = HOMES.iter().flat_map(|(_, places)| *places);
     let banned = BANNED.iter().flat_map(|(_, places, _)| *places);
     let server = SERVER_FOLDERS.iter().map(|folder| format!("src/server/{folder}"));
-    let places = homes.chain(banned).map(ToString::to_string).chain(server);
+    let places = homes.chain(banned).chain(SYSTEM_SPECIFIC_HOMES).map(ToString::to_string).chain(server);
     let gone = places.filter(|place| !sources.iter().any(|source| source.path.starts_with(place)));
     assert_none_broken(
         &gone.map(|place| format!("tests/tidy.rs names {place}, which does not exist")).collect::<Vec<_>>(),

@@ -16,6 +16,7 @@ pub mod clock;
 pub mod disk;
 pub mod executor;
 pub mod net;
+pub mod os;
 pub mod sabotage;
 pub mod timeline;
 

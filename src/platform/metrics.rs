@@ -81,9 +81,7 @@ impl UnderWay {
 
 /// The resident memory of this process, in bytes; `None` if the system does not tell.
 pub fn resident_bytes() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let size = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    size.trim().strip_suffix(" kB")?.parse::<u64>().ok().map(|kib| kib << 10)
+    crate::os::resident_bytes()
 }
 
 /// Builds a text in Prometheus' format. Names are given without `meshstore_`, which is added to all of them.

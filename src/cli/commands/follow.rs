@@ -1,5 +1,5 @@
-//! Starts a user's command so that it does not outlive this process. The hidden command `follow` sets the parent-death signal
-//! (`PR_SET_PDEATHSIG`, Linux only), and then execs the user's command.
+//! Starts a user's command so that it does not outlive this process. The hidden command `follow` asks to be killed with its
+//! parent, and then execs the user's command.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -9,14 +9,13 @@ use std::{
 };
 
 use clap::Args;
+use meshstore_platform::os;
 
 use crate::failure::Failure;
 
 /// A command that is killed when the thread that starts it ends.
 pub(crate) fn command(words: &[impl AsRef<OsStr>]) -> io::Result<Command> {
-    // This path still leads to the program after an upgrade has replaced its file.
-    let program = if cfg!(target_os = "linux") { "/proc/self/exe".into() } else { std::env::current_exe()? };
-    let mut command = Command::new(program);
+    let mut command = Command::new(os::running_program()?);
     command.arg(FOLLOW).arg(std::process::id().to_string()).arg("--").args(words);
     Ok(command)
 }
@@ -37,10 +36,9 @@ impl Follow {
         let Some((program, arguments)) = self.command.split_first() else {
             return Err(Failure::usage("COMMAND is missing"));
         };
-        #[cfg(target_os = "linux")]
-        rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
+        os::die_with_parent()
             .map_err(|error| Failure::Failed(format!("cannot follow process {}: {error}", self.parent)))?;
-        // The parent may have exited before the death signal was set.
+        // The parent may have exited before that.
         let parent = rustix::process::getppid().map(|parent| parent.as_raw_nonzero().get());
         if parent.and_then(|parent| u32::try_from(parent).ok()) != Some(self.parent) {
             return Err(Failure::Failed("meshstore has ended before the command began".into()));

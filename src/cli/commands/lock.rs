@@ -149,7 +149,7 @@ async fn supervise(
     };
     let mut exit = tokio::task::spawn_blocking(move || {
         // NOWAIT leaves the child unreaped, so its PID stays safe to signal.
-        waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)
+        waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT).map(drop)
     });
     let lost = guard.lost();
     tokio::pin!(lost);

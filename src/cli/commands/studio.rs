@@ -37,7 +37,7 @@ impl Studio {
         if self.no_open {
             return Ok(());
         }
-        let usual = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
+        let usual = meshstore_platform::os::URL_OPENER;
         let opener = env::var_os("BROWSER").filter(|name| !name.is_empty()).unwrap_or_else(|| usual.into());
         let mut open = Command::new(&opener);
         if let Err(error) = open.arg(url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn() {

@@ -70,6 +70,9 @@ fn connect(path: &Path, mode: OpenFlags) -> Result<Connection, Fault> {
     let flags = mode | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags(path, flags).map_err(|error| fault("open", path, &error))?;
     connection.busy_timeout(BUSY_TIMEOUT).map_err(|error| fault("open", path, &error))?;
+    // On macOS a plain fsync leaves the data in the drive's cache. Readers need this, too, since the last connection to close
+    // writes a checkpoint. Other systems ignore it.
+    connection.pragma_update(None, "fullfsync", true).map_err(|error| fault("open", path, &error))?;
     Ok(connection)
 }
 
@@ -184,7 +187,7 @@ mod tests {
         assert_eq!(tables, expected);
         let number =
             |name: &str| connection.query_row(&format!("PRAGMA {name}"), [], |row| row.get::<_, i64>(0)).unwrap();
-        let settings = ["application_id", "user_version", "page_size", "synchronous"].map(number);
-        assert_eq!(settings, [0x4D53_5354, 1, 8_192, 2]);
+        let settings = ["application_id", "user_version", "page_size", "synchronous", "fullfsync"].map(number);
+        assert_eq!(settings, [0x4D53_5354, 1, 8_192, 2, 1]);
     }
 }

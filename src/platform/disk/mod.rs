@@ -12,6 +12,8 @@ use std::{
 
 use meshstore_api::error::Fault;
 
+use crate::os;
+
 /// How to open a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
@@ -180,10 +182,10 @@ impl Disk for RealDisk {
         let before = file.metadata()?.len();
         if bytes <= before {
             file.set_len(bytes)?;
-        } else if let Err(error) = rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, bytes) {
+        } else if let Err(error) = os::allocate(&file, bytes) {
             // A part of the space may have been allocated.
             file.set_len(before)?;
-            return Err(error.into());
+            return Err(error);
         }
         // Some file systems release blocks only when the change is on disk.
         file.sync_all()
@@ -236,7 +238,7 @@ impl File for RealFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        // fdatasync also makes a changed length durable, which is all that a reader needs.
+        // fdatasync also makes a changed length durable, which is all that a reader needs. On macOS this is `F_FULLFSYNC`.
         self.0.sync_data()
     }
 

@@ -219,8 +219,9 @@ pub fn accepting(listener: tokio::net::TcpListener, address: &str) -> Box<dyn Li
 /// Raises the limit of open files and connections of this process to the highest value allowed.
 pub fn raise_file_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    if current != maximum
-        && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })
+    let highest = crate::os::highest_file_limit(maximum);
+    if current.unwrap_or(u64::MAX) < highest.unwrap_or(u64::MAX)
+        && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: highest, maximum })
     {
         tracing::warn!(?current, ?maximum, %error, "cannot raise the limit of open files");
     }

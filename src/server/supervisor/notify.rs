@@ -13,6 +13,8 @@ use std::{
     time::Duration,
 };
 
+use meshstore_platform::os;
+
 fn socket_name() -> Option<OsString> {
     env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty())
 }
@@ -48,8 +50,7 @@ fn send_to(name: &OsStr, message: &str) -> io::Result<()> {
 fn address(name: &OsStr) -> io::Result<SocketAddr> {
     match name.as_bytes() {
         [b'/', ..] => SocketAddr::from_pathname(name),
-        #[cfg(target_os = "linux")]
-        [b'@', name @ ..] => <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name),
+        [b'@', name @ ..] => os::abstract_socket(name),
         _ => Err(io::Error::other("it must be an absolute path, or @ and an abstract name; vsock is not supported")),
     }
 }

@@ -8,6 +8,7 @@ use meshstore_platform::{
     Environment, Net,
     config::{Address, Config},
     net::{self, ChannelOptions},
+    os::{self, FileSystem},
     security::{Callers, Security},
 };
 use tokio::time::Instant;
@@ -24,13 +25,6 @@ const SYNCS: u64 = 50;
 const BLOCK: [u8; 4096] = [1; 4096];
 /// Time limit of the disk test and of each connection.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// File systems by the numbers of `statfs`, and why they cannot hold a log.
-const UNSUITABLE_FILE_SYSTEMS: [(u64, &str); 4] = [
-    (0x0102_1994, "is in memory (tmpfs), so a reboot deletes it"),
-    (0x8584_58f6, "is in memory (ramfs), so a reboot deletes it"),
-    (0x794c_7630, "is on an overlay file system, which a container loses when it is removed"),
-    (0x6969, "is on NFS, where syncs are slow and locks may fail"),
-];
 
 /// Errors: `Usage` if the configuration is wrong.
 pub(super) async fn examine(setup: &Setup) -> Result<Vec<Finding>, Failure> {
@@ -135,8 +129,7 @@ fn disk(environment: &Environment, config: &Config) -> io::Result<Vec<Finding>> 
     let name = config.data_dir.display().to_string();
     let directory = nearest_existing(&config.data_dir)?;
     let mut findings = vec![rules::syncs(&name, time_syncs(&directory)?)];
-    let kind = u64::try_from(i128::from(rustix::fs::statfs(&directory)?.f_type)).unwrap_or_default();
-    if let Some((_, why)) = UNSUITABLE_FILE_SYSTEMS.iter().find(|(unfit, _)| *unfit == kind) {
+    if let Some(why) = why_unsuitable(os::file_system(&directory)?) {
         findings.push(
             Finding::ok("disks", format!("{name} {why}")).warning("put the data directory on a local disk or a volume"),
         );
@@ -144,6 +137,17 @@ fn disk(environment: &Environment, config: &Config) -> io::Result<Vec<Finding>> 
     let needed = config.cluster.storage.reserve_bytes + 2 * config.cluster.raft.segment_bytes;
     findings.push(rules::space(&name, environment.disk.available_bytes(&directory)?, needed));
     Ok(findings)
+}
+
+/// Why a file system cannot hold a log.
+fn why_unsuitable(file_system: FileSystem) -> Option<&'static str> {
+    match file_system {
+        FileSystem::Tmpfs => Some("is in memory (tmpfs), so a reboot deletes it"),
+        FileSystem::Ramfs => Some("is in memory (ramfs), so a reboot deletes it"),
+        FileSystem::Overlay => Some("is on an overlay file system, which a container loses when it is removed"),
+        FileSystem::Nfs => Some("is on NFS, where syncs are slow and locks may fail"),
+        _ => None,
+    }
 }
 
 /// Writes as the log does: into blocks that exist already, with `fdatasync`.

@@ -4,7 +4,7 @@
 //!
 //! * Only plain `insert` and `remove`, never a batch or a transaction. Those take a process-wide lock, and reads beside them fall
 //!   to a tenth of their speed.
-//! * Its `flush` never calls fsync. So after it, every file of the directory is synced through descriptors of our own. sled's
+//! * On Linux its `flush` never calls fsync. So after it, every file of the directory is synced through our own descriptors. sled's
 //!   background thread does sync, but only logs a failure. The kernel reports a write error once to each descriptor that was open
 //!   at the time, so one descriptor is kept open here to learn of such errors, too.
 //! * A write that finds no room breaks sled for good, reads included. So before each write, sled's file is given as many blocks
@@ -37,6 +37,7 @@ use std::{
 
 use bytes::Bytes;
 use meshstore_api::error::{Fault, is_disk_full};
+use meshstore_platform::os;
 use sled::{Config, Db, IVec, Mode, Tree};
 
 use self::{
@@ -146,12 +147,7 @@ impl Sled {
     ///
     /// Errors: the disk is full.
     fn preallocate(&self) -> Result<(), Fault> {
-        let allocated = self.data_file.metadata().and_then(|file| {
-            let behind_the_end = rustix::fs::FallocateFlags::KEEP_SIZE;
-            rustix::fs::fallocate(&self.data_file, behind_the_end, file.len(), PREALLOCATE_BYTES)
-                .map_err(std::io::Error::from)
-        });
-        match allocated {
+        match os::allocate_beyond_end(&self.data_file, PREALLOCATE_BYTES) {
             Err(error) if is_disk_full(&error) => Err(Fault::io("writing", &self.directory, &error)),
             // Not every file system supports this. On those, a full disk only shows when sled writes.
             _ => Ok(()),

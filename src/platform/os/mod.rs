@@ -1,0 +1,110 @@
+//! What differs between Linux and macOS. The rest of a node and of the command uses only what both have.
+//!
+//! Linux is for production, macOS for development. `linux.rs` and `macos.rs` have the same items, and each function here says
+//! where macOS does less. Two differences are handled elsewhere:
+//!
+//! * **Syncs.** On macOS `fsync` leaves the data in the drive's cache, and only `F_FULLFSYNC` makes it durable. The standard
+//!   library uses that for both `sync_data` and `sync_all`, so all syncs must go through these two, as those of sled and of backups
+//!   do. SQLite makes its own system calls, and is told by `PRAGMA fullfsync`.
+//! * **The clock that counts sleep** is in [`meshstore_api::uptime`](mod@meshstore_api::uptime), since clients need it, too.
+
+#[cfg(target_os = "linux")]
+mod linux;
+#[cfg(target_os = "macos")]
+mod macos;
+#[cfg(any(target_os = "macos", test))]
+mod orphans;
+
+#[cfg(not(any(target_os = "linux", target_os = "macos")))]
+compile_error!(
+    "a node needs Linux or macOS; for the client alone, depend on meshstore with `default-features = false`"
+);
+
+use std::{
+    fs::File,
+    io,
+    os::unix::net::SocketAddr,
+    path::{Path, PathBuf},
+};
+
+#[cfg(target_os = "linux")]
+use self::linux as system;
+#[cfg(target_os = "macos")]
+use self::macos as system;
+
+/// The program that opens a URL in the user's browser.
+pub const URL_OPENER: &str = system::URL_OPENER;
+
+/// The kinds of file systems that are unfit for a data directory, and all others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FileSystem {
+    /// In memory or swap.
+    Tmpfs,
+    /// In memory.
+    Ramfs,
+    /// The writable layer of a container.
+    Overlay,
+    /// On another machine.
+    Nfs,
+    /// Any other.
+    Other,
+}
+
+/// The kind of file system that holds `path`.
+pub fn file_system(path: &Path) -> io::Result<FileSystem> {
+    system::file_system(path)
+}
+
+/// Extends a shorter file to `length` bytes, and gives it disk blocks for them.
+///
+/// Errors: the disk is full; `Unsupported` if the file system cannot do it.
+pub(crate) fn allocate(file: &File, length: u64) -> io::Result<()> {
+    system::allocate(file, length)
+}
+
+/// Gives a file disk blocks for `bytes` beyond its end, without changing its length. On macOS it only checks that so much is
+/// free, so another program can still take the space.
+///
+/// Errors: the disk is full; `Unsupported` if the file system cannot do it.
+pub fn allocate_beyond_end(file: &File, bytes: u64) -> io::Result<()> {
+    system::allocate_beyond_end(file, bytes)
+}
+
+/// The highest soft limit of open files that the system accepts under a hard limit. `None` means no limit.
+pub(crate) fn highest_file_limit(hard_limit: Option<u64>) -> Option<u64> {
+    system::highest_file_limit(hard_limit)
+}
+
+/// The resident memory of this process, in bytes. `None` on macOS.
+pub(crate) fn resident_bytes() -> Option<u64> {
+    system::resident_bytes()
+}
+
+/// A path by which this process can start its own program. It means nothing to other programs.
+///
+/// On Linux it leads to the running version even after an upgrade has replaced the file; on macOS, to the new one.
+pub fn running_program() -> io::Result<PathBuf> {
+    system::running_program()
+}
+
+/// Like [`running_program`], but the program's own file while that is in place, so that the process keeps its name in `ps`.
+pub fn restart_path() -> io::Result<PathBuf> {
+    system::restart_path()
+}
+
+/// Has this process killed with SIGKILL when its parent ends, also after an `exec`. The parent may have ended already, so the
+/// caller must check afterwards that it still has the parent that it expects.
+///
+/// On Linux the parent is the *thread* that started this process, and the setting belongs to the calling thread: call it on the
+/// main thread. On macOS a helper process looks four times a second.
+pub fn die_with_parent() -> io::Result<()> {
+    system::die_with_parent()
+}
+
+/// The address of a Unix socket that has a name but no file.
+///
+/// Errors: the name is too long; `Unsupported` on macOS.
+pub fn abstract_socket(name: &[u8]) -> io::Result<SocketAddr> {
+    system::abstract_socket(name)
+}

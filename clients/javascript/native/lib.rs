@@ -6,6 +6,8 @@
 //! An error of the store is a value here, a [`Refusal`], which the package turns into an exception of the right class. Nothing
 //! here keeps the process alive, except a call that has not been answered.
 
+#[cfg_attr(not(all(unix, feature = "embedded")), path = "no_embedded.rs")]
+mod embedded;
 mod open;
 mod watch;
 

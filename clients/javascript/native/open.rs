@@ -1,16 +1,14 @@
 //! Opens and closes the backends, and dispatches calls to them.
 
-use std::{fmt::Display, path::PathBuf, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
 use bytes::Bytes;
 use meshstore_api::{Error, Result};
 use meshstore_client::{Builder, Client, Tls, WatchBuilder};
-use meshstore_embedded::{Embedded, Memory, sqlite::Sqlite};
 use napi::bindgen_prelude::Either;
 use napi_derive::napi;
-use tokio::task::spawn_blocking;
 
-use crate::{Refusal, Store, value_or_refusal};
+use crate::{Refusal, Store, embedded::EmbeddedStore, value_or_refusal};
 
 /// The options of `open`. The package has checked that they fit the backend.
 #[napi(object)]
@@ -44,32 +42,33 @@ pub async fn open(settings: Settings) -> Either<Store, Refusal> {
 /// An embedded store, or the client of a cluster.
 #[derive(Clone)]
 pub(crate) enum Backend {
-    Memory(Memory),
-    File(Embedded),
-    Sqlite(Sqlite),
+    Embedded(EmbeddedStore),
     Cluster(Client),
+}
+
+/// The backends that run in this process.
+pub(crate) enum EmbeddedKind {
+    Memory,
+    File,
+    Sqlite,
 }
 
 impl Backend {
     async fn open(settings: Settings) -> Result<Self> {
-        let path = PathBuf::from(settings.path.clone().unwrap_or_default());
-        match settings.backend.as_str() {
-            "memory" => Memory::new().map(Self::Memory).map_err(unavailable),
-            "file" => Embedded::open(&path).await.map(Self::File).map_err(unavailable),
-            "sqlite" => {
-                let opened = spawn_blocking(move || Sqlite::open(&path)).await.map_err(unavailable)?;
-                opened.map(Self::Sqlite).map_err(unavailable)
-            }
-            "cluster" => builder(settings)?.connect().await.map(Self::Cluster),
-            other => Err(Error::invalid("backend", other, "must be memory, file, sqlite or cluster")),
-        }
+        let kind = match settings.backend.as_str() {
+            "memory" => EmbeddedKind::Memory,
+            "file" => EmbeddedKind::File,
+            "sqlite" => EmbeddedKind::Sqlite,
+            "cluster" => return builder(settings)?.connect().await.map(Self::Cluster),
+            other => return Err(Error::invalid("backend", other, "must be memory, file, sqlite or cluster")),
+        };
+        let path = PathBuf::from(settings.path.unwrap_or_default());
+        EmbeddedStore::open(kind, path).await.map(Self::Embedded)
     }
 
     pub(crate) async fn call(&self, path: &str, request: Bytes, transaction: Option<&str>) -> Result<Vec<u8>> {
         match (self, transaction) {
-            (Self::Memory(store), transaction) => store.call_encoded(path, request, transaction).await,
-            (Self::File(store), transaction) => store.call_encoded(path, request, transaction).await,
-            (Self::Sqlite(store), transaction) => store.call_encoded(path, request, transaction).await,
+            (Self::Embedded(store), transaction) => store.call(path, request, transaction).await,
             (Self::Cluster(client), None) => client.call_encoded(path, request).await.map(Vec::from),
             (Self::Cluster(client), Some(id)) => client.inside(id)?.call_encoded(path, request).await.map(Vec::from),
         }
@@ -78,15 +77,13 @@ impl Backend {
     pub(crate) fn watch(&self, request: Bytes) -> Result<WatchBuilder> {
         match self {
             Self::Cluster(client) => client.watch_encoded(request),
-            _ => Err(Error::Refused("only a cluster streams its changes".into())),
+            Self::Embedded(_) => Err(Error::Refused("only a cluster streams its changes".into())),
         }
     }
 
     pub(crate) async fn close(self) -> Result<()> {
         match self {
-            Self::Memory(_) => Ok(()),
-            Self::File(store) => store.close().await.map_err(unavailable),
-            Self::Sqlite(store) => spawn_blocking(move || store.close()).await.map_err(unavailable),
+            Self::Embedded(store) => store.close().await,
             Self::Cluster(client) => {
                 // A session that cannot be closed expires by itself, so the caller has nothing to do about it.
                 let _ = client.close_session().await;
@@ -112,9 +109,4 @@ fn builder(settings: Settings) -> Result<Builder> {
         (Some(tls), None) => builder.tls(tls),
         (None, _) => builder,
     })
-}
-
-/// The error for a store that cannot be opened or closed.
-fn unavailable(fault: impl Display) -> Error {
-    Error::Unavailable { reason: fault.to_string(), leader: None }
 }

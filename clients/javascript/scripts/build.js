@@ -1,5 +1,6 @@
 // Builds the package: code from the protos, JavaScript from TypeScript, and the native module for this machine.
 // MESHSTORE_LIBRARY names a library that cargo has built already; without it, cargo builds one.
+// MESHSTORE_ARCH is the processor of that library, such as arm64, if it is not this machine's.
 
 import { execFileSync } from 'node:child_process';
 import { copyFileSync, existsSync, mkdirSync, rmSync } from 'node:fs';
@@ -9,8 +10,10 @@ import { fileURLToPath } from 'node:url';
 const home = fileURLToPath(new URL('..', import.meta.url));
 
 function run(command, ...parameters) {
+  // On Windows npx is a batch file, which only a shell can run.
+  const shell = process.platform === 'win32';
   // Standard output belongs to `npm pack`, which prints the name of the archive there.
-  execFileSync(command, parameters, { cwd: home, stdio: ['ignore', process.stderr, 'inherit'] });
+  execFileSync(command, parameters, { cwd: home, shell, stdio: ['ignore', process.stderr, 'inherit'] });
 }
 
 function compileLibrary() {
@@ -26,7 +29,8 @@ function compileLibrary() {
     .trim()
     .split('\n')
     .map((line) => JSON.parse(line));
-  return artifacts.findLast(({ target }) => target?.name === 'meshstore_javascript').filenames[0];
+  const { filenames } = artifacts.findLast(({ target }) => target?.name === 'meshstore_javascript');
+  return filenames.find((file) => /\.(so|dylib|dll)$/.test(file));
 }
 
 const given = process.env.MESHSTORE_LIBRARY;
@@ -41,5 +45,6 @@ run('npx', '--no', 'buf', 'generate');
 run('npx', '--no', 'tsc');
 for (const licence of ['LICENSE-APACHE', 'LICENSE-MIT', 'NOTICE'])
   copyFileSync(join(home, '../..', licence), join(home, licence));
+const arch = (given && process.env.MESHSTORE_ARCH) || process.arch;
 mkdirSync(join(home, 'prebuilt'));
-copyFileSync(library, join(home, 'prebuilt', `${process.platform}-${process.arch}.node`));
+copyFileSync(library, join(home, 'prebuilt', `${process.platform}-${arch}.node`));

@@ -14,6 +14,8 @@ import asyncio
 import concurrent.futures
 import functools
 import inspect
+import select
+import threading
 import time
 import types
 import weakref
@@ -114,6 +116,9 @@ class Asyncio:
         await asyncio.sleep(seconds)
 
 
+# How soon `_relay` notices that its loop is closed.
+_RELAY_TIMEOUT_S = 0.5
+
 _mailboxes: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, Mailbox] = weakref.WeakKeyDictionary()
 
 
@@ -121,8 +126,33 @@ def _mailbox_of(loop: asyncio.AbstractEventLoop) -> Mailbox:
     mailbox = _mailboxes.get(loop)
     if mailbox is None:
         mailbox = _mailboxes[loop] = Mailbox()
-        loop.add_reader(mailbox.fileno(), _deliver, mailbox)
+        try:
+            loop.add_reader(mailbox.fileno(), _deliver, mailbox)
+        except NotImplementedError:
+            arguments = (loop, mailbox, mailbox.fileno())
+            threading.Thread(target=_relay, args=arguments, name="meshstore-relay", daemon=True).start()
     return mailbox
+
+
+def _relay(loop: asyncio.AbstractEventLoop, mailbox: Mailbox, descriptor: int) -> None:
+    """Watches the mailbox for a loop without `add_reader`, such as the default one of Windows, until the loop is closed."""
+    # The descriptor stays readable until the loop has collected, so only one delivery is scheduled at a time.
+    idle = threading.Event()
+    idle.set()
+
+    def deliver() -> None:
+        try:
+            _deliver(mailbox)
+        finally:
+            idle.set()
+
+    while not loop.is_closed():
+        if idle.wait(_RELAY_TIMEOUT_S) and select.select([descriptor], [], [], _RELAY_TIMEOUT_S)[0]:
+            idle.clear()
+            try:
+                loop.call_soon_threadsafe(deliver)
+            except RuntimeError:  # The loop was closed meanwhile.
+                return
 
 
 def _start(pending: Pending[R]) -> asyncio.Future[R]:

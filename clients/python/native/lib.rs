@@ -11,6 +11,7 @@ mod mailbox;
 mod message;
 mod pending;
 mod runtime;
+mod socket_pair;
 mod watch;
 
 /// The Rust client of meshstore. Use the package `meshstore`, not this module.

@@ -6,10 +6,6 @@
 use std::{
     collections::HashMap,
     io::{Read, Write},
-    os::{
-        fd::{AsRawFd, RawFd},
-        unix::net::UnixStream,
-    },
     sync::{Arc, Mutex},
 };
 
@@ -21,6 +17,7 @@ use crate::{
     errors,
     pending::{Outcome, Pending},
     runtime::{ProcessLocal, ProcessRuntime, locked},
+    socket_pair::{self, Descriptor, Socket},
 };
 
 /// A future of asyncio, with its value or else its exception.
@@ -39,8 +36,8 @@ pub(crate) struct Mailbox {
 struct CompletionQueue {
     /// By ticket; `None` if the task panicked or was aborted.
     outcomes: Mutex<Vec<(u64, Option<Outcome>)>>,
-    wakeup_writer: UnixStream,
-    wakeup_reader: UnixStream,
+    wakeup_writer: Socket,
+    wakeup_reader: Socket,
 }
 
 /// Delivers an outcome when it is dropped, so that nobody waits forever for a task that has panicked.
@@ -67,7 +64,7 @@ impl Drop for CompletionGuard {
 impl Mailbox {
     #[new]
     fn new() -> PyResult<Self> {
-        let (wakeup_writer, wakeup_reader) = UnixStream::pair()?;
+        let (wakeup_writer, wakeup_reader) = socket_pair::connect()?;
         wakeup_writer.set_nonblocking(true)?;
         wakeup_reader.set_nonblocking(true)?;
         let queue = ProcessRuntime::current()?.bind(Arc::new(CompletionQueue {
@@ -79,8 +76,8 @@ impl Mailbox {
     }
 
     /// The file descriptor that is readable when there is something to collect.
-    fn fileno(&self) -> PyResult<RawFd> {
-        Ok(self.queue.get()?.wakeup_reader.as_raw_fd())
+    fn fileno(&self) -> PyResult<Descriptor> {
+        Ok(socket_pair::descriptor(&self.queue.get()?.wakeup_reader))
     }
 
     /// Begins work for a future, and returns the ticket with which it can be cancelled.

@@ -1,4 +1,5 @@
 """The build backend: maturin builds the wheel, and this adds the `meshstore` command and the licences to it.
+A wheel for Windows has no command, since a node does not run there.
 
 maturin builds either a module or a program, not both. Settings, as `pip wheel -C NAME=VALUE` or in the environment:
 
@@ -12,6 +13,7 @@ import base64
 import hashlib
 import json
 import os
+import platform
 import shutil
 import stat
 import subprocess
@@ -57,14 +59,15 @@ def build_sdist(sdist_directory: str, config_settings: Settings = None) -> str:
     )
 
 
-def add_command(wheel: Path, command: Path) -> None:
-    """Adds a program to a wheel, as the script `meshstore`, with the licences of what it contains."""
+def add_command(wheel: Path, command: Path | None) -> None:
+    """Adds the licences to a wheel, and the program, if there is one, as the script `meshstore`."""
     with zipfile.ZipFile(wheel) as built:
         files = [(entry, built.read(entry)) for entry in built.infolist()]
     [(record, listed)] = [file for file in files if file[0].filename.endswith(".dist-info/RECORD")]
     stem = record.filename.removesuffix(".dist-info/RECORD")
     added = {f"{stem}.dist-info/licenses/{name}": ROOT / source for name, source in LICENCES.items()}
-    added[f"{stem}.data/scripts/meshstore"] = command
+    if command:
+        added[f"{stem}.data/scripts/meshstore"] = command
     with zipfile.ZipFile(wheel, "w") as whole:
         for name, source in added.items():
             content = source.read_bytes()
@@ -79,6 +82,11 @@ def add_command(wheel: Path, command: Path) -> None:
 
 def _build(hook: str, directory: str, settings: Settings, metadata_directory: str | None) -> str:
     build = getattr(_maturin(), hook)
+    name: str
+    if platform.system() == "Windows":
+        name = build(directory, _for_maturin(settings), metadata_directory)
+        add_command(Path(directory, name), None)
+        return name
     command = Path(_setting(settings, "binary") or _build_command(_profile(settings)))
     if not command.is_file():
         raise SystemExit(f"the command {command} does not exist; give its absolute path")
@@ -86,7 +94,7 @@ def _build(hook: str, directory: str, settings: Settings, metadata_directory: st
         copy = shutil.copy(command, scratch)
         if shutil.which("strip"):
             subprocess.run(["strip", copy], check=True)
-        name: str = build(directory, _for_maturin(settings), metadata_directory)
+        name = build(directory, _for_maturin(settings), metadata_directory)
         add_command(Path(directory, name), Path(copy))
     return name
 

@@ -2,7 +2,8 @@
 
 import asyncio
 import inspect
-from contextlib import AsyncExitStack
+import threading
+from contextlib import AsyncExitStack, closing
 from unittest.mock import AsyncMock, MagicMock, create_autospec, patch
 
 import anyio
@@ -29,6 +30,24 @@ async def test_only_the_methods_of_asyncio_are_coroutine_functions(db, adb):
     assert not inspect.iscoroutinefunction(adb.collection)
     for client in (db, adb):
         assert list(inspect.signature(client.namespace().get).parameters) == ["key", "default"]
+
+
+def test_a_loop_without_add_reader_gets_its_answers_as_on_windows(node, name):
+    class Loop(asyncio.SelectorEventLoop):
+        def add_reader(self, *_):
+            raise NotImplementedError
+
+    async def write_and_read():
+        async with aio.connect(node.url) as client:
+            values = client.namespace(name)
+            await asyncio.gather(*(values.put(f"relayed/{n}", n) for n in range(50)))
+            return [await values.get(f"relayed/{n}") for n in range(50)]
+
+    with closing(Loop()) as loop:
+        assert loop.run_until_complete(asyncio.wait_for(write_and_read(), 30)) == list(range(50))
+        [relay] = [thread for thread in threading.enumerate() if thread.name == "meshstore-relay"]
+    relay.join(30)
+    assert not relay.is_alive()
 
 
 async def test_mocks_know_what_is_awaited(db, adb):

@@ -1,0 +1,2 @@
+// What the allocator needs of this header of Apple's SDK, which Zig does not have.
+enum { kCCSuccess = 0 };

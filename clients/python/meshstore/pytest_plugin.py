@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from tempfile import TemporaryDirectory
 
 import pytest
 
 import meshstore
-from meshstore.testing import LocalCluster
+from meshstore.testing import Cluster, LocalCluster
 
 
 @pytest.fixture
@@ -23,3 +24,13 @@ def meshstore_client(meshstore_node: LocalCluster) -> Iterator[meshstore.Client]
     """A blocking client of `meshstore_node`, as the service `test`."""
     with meshstore_node.connect(service="test") as client:
         yield client
+
+
+@pytest.fixture
+def meshstore_cluster() -> Iterator[Cluster]:
+    """Three real, empty nodes for one test, with faults such as `partition` and `chaos`. A failed test shows their timeline."""
+    with Cluster() as cluster:
+        yield cluster
+        # The test may have stopped it.
+        with suppress(RuntimeError):
+            print(cluster.timeline())

@@ -1,23 +1,28 @@
-"""Real nodes for tests, each a process on free ports of the loopback interface."""
+"""Real nodes for tests, with faults: a fixture around `meshstore dev`."""
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import socket
 import subprocess
-import time
-from contextlib import ExitStack, closing, suppress
-from http import HTTPStatus
-from http.client import HTTPConnection, HTTPException
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
+from datetime import timedelta
 from importlib import metadata
 from pathlib import Path
+from typing import Any, TypeVar, Union
 
 import meshstore
 
-__all__ = ["LocalCluster", "command"]
+__all__ = ["Cluster", "LocalCluster", "command"]
 
-_START_TIMEOUT_S = 60
+Nodes = Union[int, str, Iterable[int]]
+"""An id, several, or `"leader"`, `"follower"`, `"followers"` or `"all"`."""
+
+_Self = TypeVar("_Self", bound="Cluster")
+
 # A single node has nobody to wait for, so it may elect itself at once.
 _SINGLE_NODE_CONFIG = "[raft]\nheartbeat_ms = 10\nelection_min_ms = 25\nelection_max_ms = 30\n"
 
@@ -35,33 +40,44 @@ def command() -> str:
     raise FileNotFoundError("the command meshstore was not found; install the wheel, or set MESHSTORE_BINARY")
 
 
-class LocalCluster:
-    """Nodes with their files in a directory. They run during a `with` block."""
+class Cluster:
+    """Nodes on free ports, with temporary data. They run during a `with` block, and never outlive this process.
+
+    A fault is in force when its method returns, and lasts until `heal`. Times are seconds or a `timedelta`. What cannot be done
+    raises `RuntimeError`.
+    """
+
+    directory: Path
+    """Where the nodes' data and logs are."""
 
     def __init__(
-        self, directory: str | os.PathLike[str], *, size: int = 1, engine: str = "memory", config: str = ""
+        self,
+        size: int = 3,
+        *,
+        tls: bool = False,
+        load: Iterable[str | os.PathLike[str]] = (),
+        settings: Mapping[str, object] | None = None,
     ) -> None:
-        """`engine` holds the index: `memory` or `sled`. `config` is added to `cluster.toml`, such as `[limits]`."""
-        if size < 1:
-            raise meshstore.errors.invalid("size", "must be 1 or more")
-        self.directory = Path(directory).resolve()
-        self.directory.mkdir(parents=True, exist_ok=True)
-        self.config_file = self.directory / "cluster.toml"
-        ports = iter(_free_ports(3 * size))
-        self._ports = {id: {name: next(ports) for name in ("client", "peer", "http")} for id in range(1, size + 1)}
-        self._processes: dict[int, subprocess.Popen[bytes]] = {}
-        tables = [f'[cluster]\nname = "test"\n[storage]\nengine = "{engine}"\nreserve_mib = 16\n', config]
-        if size == 1 and "[raft]" not in config:
-            tables.append(_SINGLE_NODE_CONFIG)
-        for id, ports_of_node in self._ports.items():
-            addresses = "".join(f'{name} = "127.0.0.1:{port}"\n' for name, port in ports_of_node.items())
-            tables.append(f"[[node]]\nid = {id}\n{addresses}")
-        self.config_file.write_text("\n".join(tables))
+        """`load` names mesh files, manifests or a backup. `settings` are those of `cluster.toml`: `{"raft.lease_reads": True}`."""
+        if isinstance(load, (str, os.PathLike)):
+            load = [load]
+        self._options = [f"--nodes={size}", *(["--tls"] if tls else [])]
+        self._options += [f"--load={os.fspath(path)}" for path in load]
+        self._options += [f"--set={name}={json.dumps(value, ensure_ascii=False)}" for name, value in (settings or {}).items()]
+        self._environment: dict[str, str] = {}
+        self._supervisor: subprocess.Popen[str] | None = None
+
+    @property
+    def env(self) -> dict[str, str]:
+        """The variables by which another program finds the cluster."""
+        if not self._environment:
+            raise RuntimeError("the cluster has no addresses before it is started")
+        return dict(self._environment)
 
     @property
     def endpoint(self) -> str:
         """`host:port` of each node, with commas between them."""
-        return ",".join(f"127.0.0.1:{ports['client']}" for ports in self._ports.values())
+        return self.env["MESHSTORE_ENDPOINTS"]
 
     @property
     def url(self) -> str:
@@ -69,46 +85,40 @@ class LocalCluster:
         return f"meshstore://{self.endpoint}"
 
     def connect(self, *, service: str = "") -> meshstore.Client:
-        """A client without TLS, whatever credentials the environment has."""
-        return meshstore.connect(self.url, service=service, env={})
+        """A client, whatever credentials the environment has. With `tls=True` it is the administrator."""
+        return meshstore.connect(self.url, service=service, env=self.env)
 
     def start(self) -> None:
-        """Starts the nodes that are not running, and waits until they are ready."""
-        # Variables such as MESHSTORE_NODE are meant for the developer's own nodes.
-        env = {name: value for name, value in os.environ.items() if not name.startswith("MESHSTORE_")}
-        for id in self._ports.keys() - self._processes.keys():
-            arguments = ["--config", str(self.config_file), "--node", str(id), "--data", str(self.directory / str(id))]
-            with self._log(id).open("ab") as log:
-                # In a session of its own, so that Ctrl-C reaches only the tests, which then stop it.
-                self._processes[id] = subprocess.Popen(
-                    [command(), "serve", *arguments],
-                    stdin=subprocess.DEVNULL,
-                    stdout=log,
-                    stderr=log,
-                    env=env,
-                    start_new_session=True,
-                )
-        deadline = time.monotonic() + _START_TIMEOUT_S
-        for id, process in self._processes.items():
-            while not _is_ready(self._ports[id]["http"]):
-                if process.poll() is not None or time.monotonic() > deadline:
-                    raise RuntimeError(
-                        f"node {id} did not start; its log ends with:\n{self._log(id).read_text()[-2000:]}"
-                    )
-                time.sleep(0.01)
-
-    def kill(self, node: int) -> None:
-        """Kills a node. Its data stays, and `start` starts it again."""
-        process = self._processes.pop(node)
-        process.kill()
-        process.wait()
+        """Starts the cluster, or heals it if it runs, and waits until all nodes are ready."""
+        if self._supervisor:
+            self.heal()
+            return
+        self._command = command()
+        # In a session of its own, so that Ctrl-C reaches only the tests, which then stop it.
+        supervisor = self._supervisor = subprocess.Popen(
+            [self._command, "dev", "--json", "--until-stdin", *self._options],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            encoding="utf-8",
+            # Variables such as MESHSTORE_ENGINE are meant for the developer's own nodes.
+            env={name: value for name, value in os.environ.items() if not name.startswith("MESHSTORE_")},
+            start_new_session=True,
+        )
+        line = supervisor.stdout and supervisor.stdout.readline()
+        if not line:
+            self._supervisor = None
+            raise _failure(supervisor.communicate()[1])
+        self._adopt(json.loads(line))
 
     def stop(self) -> None:
         """Kills all nodes."""
-        for node in list(self._processes):
-            self.kill(node)
+        supervisor, self._supervisor = self._supervisor, None
+        if supervisor:
+            # Closing the pipe is not enough if a forked process holds it, too.
+            supervisor.communicate("\n")
 
-    def __enter__(self) -> LocalCluster:
+    def __enter__(self: _Self) -> _Self:
         try:
             self.start()
         except BaseException:
@@ -119,17 +129,154 @@ class LocalCluster:
     def __exit__(self, *_: object) -> None:
         self.stop()
 
-    def _log(self, node: int) -> Path:
-        return self.directory / f"{node}.log"
+    def leader(self) -> int:
+        """Waits for a leader that has a majority, and returns its id."""
+        return int(self._ask("leader")["nodes"][0])
+
+    def partition(self, *groups: Nodes, one_way: bool = False) -> None:
+        """Cuts one group off from all other nodes, or several from each other; with `one_way`, only what the first sends.
+
+        A group may be `"clients"`. Instead of groups it takes a shape: `"halves"`, `"bridge"` or `"ring"`.
+        """
+        self._run("partition", *map(_nodes, groups), *(["--one-way"] if one_way else []))
+
+    def kill(self, node: Nodes) -> None:
+        """Kills a node, or several, with SIGKILL. The data stays."""
+        self._run("kill", _nodes(node))
+
+    def pause(self, nodes: Nodes) -> None:
+        """Freezes nodes with SIGSTOP."""
+        self._run("pause", _nodes(nodes))
+
+    def resume(self, nodes: Nodes) -> None:
+        """Lets paused nodes go on."""
+        self._run("resume", _nodes(nodes))
+
+    def restart(self, nodes: Nodes) -> None:
+        """Starts nodes again, one by one. Those that run are stopped first."""
+        self._run("restart", _nodes(nodes))
+
+    def delay(self, nodes: Nodes, by: float | timedelta) -> None:
+        """Delays all that nodes send and receive."""
+        self._run("delay", _nodes(nodes), _time(by))
+
+    def skew(self, nodes: Nodes, by: float | timedelta) -> None:
+        """Sets the wall clock of nodes ahead, or back if `by` is negative."""
+        self._run("skew", _nodes(nodes), _time(by))
+
+    def slow_disk(self, nodes: Nodes, by: float | timedelta) -> None:
+        """Makes each sync of nodes take longer."""
+        self._run("slow-disk", _nodes(nodes), _time(by))
+
+    def fill_disk(self, nodes: Nodes = "all") -> None:
+        """Makes nodes find their disk full."""
+        self._run("fill-disk", _nodes(nodes))
+
+    def lag(self, nodes: Nodes, by: float | timedelta) -> None:
+        """Makes nodes apply committed writes up to this late."""
+        self._run("lag", _nodes(nodes), _time(by))
+
+    def drop_answers(self, nodes: Nodes = "all", *, percent: int = 100) -> None:
+        """Makes nodes execute writes, and lose this share of the answers."""
+        self._run("drop-answers", _nodes(nodes), f"--percent={percent}")
+
+    def add(self) -> int:
+        """Adds a voter, and returns its id."""
+        added = self._ask("add")
+        self._adopt(self._ask("status"))
+        return int(added["nodes"][0])
+
+    def remove(self, node: int | str) -> None:
+        """Removes a node for good."""
+        self._run("remove", _nodes(node))
+        self._adopt(self._ask("status"))
+
+    def heal(self) -> None:
+        """Ends all faults, starts the nodes that are down, and waits until all are ready."""
+        self._run("heal")
+
+    @contextmanager
+    def chaos(self, seed: int, *, faults: Iterable[str] = ()) -> Iterator[None]:
+        """Injects faults by the schedule of a seed during a `with` block, and then heals. `faults` limits them to these names."""
+        names = faults if isinstance(faults, str) else ",".join(faults)
+        self._run("chaos", f"--seed={seed}", *([f"--faults={names}"] if names else []))
+        try:
+            yield
+        finally:
+            self.heal()
+
+    def timeline(self) -> str:
+        """The faults and elections so far, a line for each."""
+        return self._run("timeline")
+
+    def _adopt(self, status: Mapping[str, Any]) -> None:
+        self.directory = Path(status["directory"])
+        self._environment = {name: value for name, value in status["environment"].items() if value is not None}
+
+    def _ask(self, name: str) -> Any:
+        return json.loads(self._run(name, "--json"))
+
+    def _run(self, *words: str) -> str:
+        if not self._supervisor:
+            raise RuntimeError("the cluster is not running; use it in a `with` block, or call `start`")
+        arguments = [self._command, "dev", f"--cluster={self.directory}", *words]
+        done = subprocess.run(arguments, stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8", check=False)
+        if done.returncode:
+            raise _failure(done.stderr)
+        return done.stdout
+
+
+class LocalCluster(Cluster):
+    """A cluster that keeps its files in a directory, with a `cluster.toml` that you can change before it starts."""
+
+    def __init__(
+        self, directory: str | os.PathLike[str], *, size: int = 1, engine: str = "memory", config: str = ""
+    ) -> None:
+        """`engine` holds the index: `memory` or `sled`. `config` is added to `cluster.toml`, such as `[limits]`."""
+        if size < 1:
+            raise meshstore.errors.invalid("size", "must be 1 or more")
+        super().__init__(size)
+        self.directory = Path(directory).resolve()
+        self.config_file = self.directory / "cluster.toml"
+        self._options = [f"--config={self.config_file}", f"--data={self.directory}"]
+        tables = [f'[cluster]\nname = "test"\n[storage]\nengine = "{engine}"\nreserve_mib = 16\n', config]
+        if size == 1 and "[raft]" not in config:
+            tables.append(_SINGLE_NODE_CONFIG)
+        addresses = (f"127.0.0.1:{port}" for port in _free_ports(3 * size))
+        clients = [next(addresses) for _ in range(size)]
+        for id, client in enumerate(clients, start=1):
+            tables.append(f'[[node]]\nid = {id}\nclient = "{client}"\npeer = "{next(addresses)}"\nhttp = "{next(addresses)}"\n')
+        self.directory.mkdir(parents=True, exist_ok=True)
+        self.config_file.write_text("\n".join(tables))
+        self._environment = {"MESHSTORE_ENDPOINTS": ",".join(clients)}
+        self._size = size
+
+    def start(self) -> None:
+        """Starts the cluster, or heals it if it runs, and waits until all nodes are ready."""
+        # Node 1 has its data in `1` and its log in `1.log`. `meshstore dev` finds them through links.
+        for id in range(1, self._size + 1):
+            (self.directory / str(id)).mkdir(mode=0o700, exist_ok=True)
+            for name in (str(id), f"{id}.log"):
+                with suppress(FileExistsError):
+                    (self.directory / f"node-{name}").symlink_to(name)
+        super().start()
+
+
+def _nodes(nodes: Nodes) -> str:
+    return str(nodes) if isinstance(nodes, (int, str)) else ",".join(map(str, nodes))
+
+
+def _time(time: float | timedelta) -> str:
+    seconds = time.total_seconds() if isinstance(time, timedelta) else time
+    return f"{round(seconds * 1000)}ms"
+
+
+def _failure(stderr: str) -> RuntimeError:
+    with suppress(ValueError):
+        stderr = json.loads(stderr)["error"]["message"]
+    return RuntimeError(f"meshstore dev: {stderr.strip().removeprefix('error: ')}")
 
 
 def _free_ports(count: int) -> list[int]:
     with ExitStack() as sockets:
         return [sockets.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
-
-
-def _is_ready(port: int) -> bool:
-    with suppress(OSError, HTTPException), closing(HTTPConnection("127.0.0.1", port, timeout=2)) as connection:
-        connection.request("GET", "/readyz")
-        return connection.getresponse().status == HTTPStatus.OK
-    return False

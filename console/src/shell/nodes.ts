@@ -14,6 +14,8 @@ export interface ConsoleInfo {
   principal: string | null;
   /** The CSRF token. Every POST must carry it, and other sites cannot read it. */
   requestToken: string;
+  /** The supervisor of `meshstore dev`, if that has started the node. */
+  supervisorUrl?: string | null;
   /** The consoles of all members, this one too. */
   consoles: { nodeId: string; url: string }[];
 }
@@ -103,6 +105,23 @@ export async function refreshCurrentNode(): Promise<void> {
   if (sequence < lastApplied) return;
   lastApplied = sequence;
   if (JSON.stringify(next) !== JSON.stringify(currentNode.value)) currentNode.value = next;
+}
+
+/** Fails over to another node that is ready, for when the current one is cut off from them. Returns whether there was one. */
+export async function switchToReadyNode(from: ConsoleNode): Promise<boolean> {
+  const others = from.consoles.filter(({ url }) => url !== from.url);
+  const ready = others.map(async ({ url }) => {
+    const readiness = await fetch(`${url}/readyz`, { cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT_MS) });
+    const node = readiness.ok && (await fetchNode(url));
+    if (node && hasAccess(node)) return node;
+    throw new Error('not ready, or not logged in');
+  });
+  const next = await Promise.any(ready).catch(() => undefined);
+  if (!next) return false;
+  // A refresh that is under way would switch back.
+  lastApplied = lastStarted + 1;
+  currentNode.value = next;
+  return true;
 }
 
 export async function pollCurrentNode(): Promise<never> {

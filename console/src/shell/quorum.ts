@@ -1,6 +1,6 @@
 // Whether the current node is in contact with a quorum. Without one, reads and writes only time out.
 
-import { currentNode } from './nodes';
+import { currentNode, switchToReadyNode } from './nodes';
 import { Observable } from './observable';
 
 const POLL_INTERVAL_MS = 1_000;
@@ -21,6 +21,7 @@ async function checkQuorum(): Promise<void> {
   const node = currentNode.value;
   // If the node does not answer at all, `main.tsx` shows another notice.
   const isLacking = node?.isReachable === true && (await reportsNoQuorum(node.url).catch(() => false));
+  if (isLacking && (await switchToReadyNode(node))) return;
   if (isLacking !== lacksQuorum.value) lacksQuorum.value = isLacking;
 }
 

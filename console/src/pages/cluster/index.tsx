@@ -13,6 +13,7 @@ import { useObservable } from '../../shell/observable';
 import { useRead } from '../../shell/read';
 import { alarms, type Alarm } from './alarms';
 import { Fact } from './Fact';
+import { Faults } from './Faults';
 import { overview, type Member } from './members';
 import { NodeCard } from './NodeCard';
 import { useProbes } from './probes';
@@ -39,6 +40,7 @@ export function ClusterPage(): JSX.Element {
           <NodeCard key={member.id} member={member} />
         ))}
       </div>
+      {node?.supervisorUrl && <Faults supervisorUrl={node.supervisorUrl} />}
       {activeAlarms.length > 0 && (
         <section class="grid alarms" aria-label="Alarms">
           {activeAlarms.map(({ text, ...alarm }) => (

@@ -56,14 +56,17 @@ export function overview(probes: ReadonlyMap<string, Probe>, memberList: MemberL
     const leaderView = list?.members.find(({ member }) => String(member?.nodeId) === id);
     const isVoter = record?.voter ?? true;
     const isLeader = metrics ? integerMetric(metrics, 'is_leader') === 1n : leaderView?.member?.leader;
+    const role =
+      status?.role ?? (isLeader === undefined ? undefined : isLeader ? 'leader' : isVoter ? 'follower' : 'learner');
+    // A leader that is cut off does not know that another was elected.
+    const isDeposed = role === 'leader' && leader !== undefined && rank(leader) > rank(probe);
     return {
       ...probe,
       id,
       isVoter,
       health: health(probe, leaderView && !leaderView.unreachable, Boolean(memberList.value ?? memberList.error)),
       address: record?.clientAddress,
-      role:
-        status?.role ?? (isLeader === undefined ? undefined : isLeader ? 'leader' : isVoter ? 'follower' : 'learner'),
+      role: isDeposed ? 'former leader' : role,
       version: status?.version ?? (leaderView?.version || undefined),
       log: {
         last: integerMetric(metrics, 'log_last_index') ?? status?.lastLogIndex ?? leaderView?.member?.matchedIndex,

@@ -1,0 +1,54 @@
+"""The fixture passes every fault on. What the faults do is tested with the command."""
+
+import re
+from datetime import timedelta
+
+import pytest
+
+from meshstore.testing import Cluster, LocalCluster
+
+
+def test_every_fault_reaches_the_cluster():
+    with Cluster(tls=True, settings={"storage.engine": "memory"}) as cluster:
+        assert cluster.add() == len(cluster.endpoint.split(",")) == 4
+        cluster.remove(4)
+        old = cluster.leader()
+        cluster.partition(old)
+        assert cluster.leader() != old
+        cluster.partition(1, 2, 3)
+        cluster.partition([1, 2], "clients", one_way=True)
+        for fault in (cluster.pause, cluster.resume, cluster.kill, cluster.fill_disk, cluster.restart):
+            fault(1)
+        for fault in (cluster.delay, cluster.slow_disk, cluster.lag):
+            fault(2, 0.02)
+        cluster.skew(3, -timedelta(minutes=1))
+        cluster.drop_answers(3, percent=50)
+        cluster.heal()
+        with cluster.connect() as db, cluster.chaos(7, faults=["kill", "pause"]):
+            db.with_deadline(60).state.put("greeting", "hello")
+
+        assert (
+            "partition 1 2 3; partition 1,2 clients --one-way; pause 1; resume 1; kill 1; fill-disk 1; restart 1; delay 2 20ms; "
+            "slow-disk 2 20ms; lag 2 20ms; skew 3 -1m; drop-answers 3 --percent 50; heal; chaos --seed 7 --faults kill,pause"
+        ) in "; ".join(re.findall(r" s  (\S.*?)  ", cluster.timeline()))
+        with pytest.raises(RuntimeError, match='"9" names no node'):
+            cluster.kill(9)
+    assert not cluster.directory.exists()
+    with pytest.raises(RuntimeError, match="not running"):
+        cluster.heal()
+
+
+def test_a_cluster_that_cannot_start_says_why():
+    with pytest.raises(RuntimeError, match="meshstore dev: --load nowhere"):
+        Cluster(load=["nowhere"]).start()
+
+
+def test_a_local_cluster_keeps_its_data_and_its_address(tmp_path):
+    node = LocalCluster(tmp_path)
+    url = node.url
+    with node, node.connect() as db:
+        db.state.put("greeting", "hello")
+    assert any((tmp_path / "1").iterdir())
+    assert "serving clients" in (tmp_path / "1.log").read_text()
+    with node, node.connect() as db:
+        assert (node.url, db.state.get("greeting")) == (url, b"hello")

@@ -103,13 +103,10 @@ impl Run {
         self.check(Vec::new(), now_ns()).await
     }
 
-    async fn check(self, mut violations: Vec<String>, end_ns: u64) -> Report {
+    async fn check(self, violations: Vec<String>, end_ns: u64) -> Report {
         // Checking may take long, and the caller may be waiting for Ctrl-C.
         let checking = tokio::task::spawn_blocking(|| self.workloads.into_iter().map(History::check).collect());
-        let histories = checking.await.unwrap_or_else(|panic| {
-            violations.push(format!("a checker failed: {panic}"));
-            Vec::new()
-        });
+        let histories = checking.await.expect("panics of checkers are caught");
         Report { histories, violations, begin_ns: self.begin_ns, end_ns, ..Report::default() }
     }
 

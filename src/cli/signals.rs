@@ -1,10 +1,6 @@
 //! Signals and exit codes, for commands that must clean up or that run a user's program.
 
-use std::{
-    io::{self, IsTerminal as _},
-    os::unix::process::ExitStatusExt as _,
-    process::ExitStatus,
-};
+use std::{os::unix::process::ExitStatusExt as _, process::ExitStatus};
 
 use rustix::process::Signal;
 use tokio::signal::unix::{Signal as UnixSignal, SignalKind, signal};
@@ -59,6 +55,6 @@ pub(crate) fn exit_code(status: ExitStatus) -> u8 {
 }
 
 /// Whether a child has got this signal, too: a terminal sends SIGINT and SIGQUIT to the whole process group.
-pub(crate) fn reaches_child(signal: Signal) -> bool {
-    matches!(signal, Signal::INT | Signal::QUIT) && io::stdin().is_terminal()
+pub(crate) fn reaches_child(signal: Signal, is_at_terminal: bool) -> bool {
+    matches!(signal, Signal::INT | Signal::QUIT) && is_at_terminal
 }

@@ -66,6 +66,7 @@ pub(crate) struct Report {
     /// Whether it answers calls, and has heard from a leader, or as the leader from a quorum, within the last moments.
     pub(crate) is_ready: bool,
     pub(crate) term: u64,
+    /// `None` also from a leader that no quorum answers.
     pub(crate) leader_id: Option<u64>,
     pub(crate) members: Vec<u64>,
     pub(crate) voters: Vec<u64>,

@@ -82,6 +82,12 @@ fn announce(directory: &Path, contact: &Contact) -> Result<File> {
             "a cluster runs in {directory} already; end it with: meshstore dev stop --cluster {directory}"
         )));
     }
+    if file.metadata().map_err(&unwritable)?.len() > 0 && Announcement::read(directory).is_none() {
+        return Err(Error::Invalid(format!(
+            "{} is not a file of `meshstore dev`; choose another directory with --data",
+            path.display()
+        )));
+    }
     file.set_permissions(Permissions::from_mode(0o600)).map_err(&unwritable)?;
     file.set_len(0).and_then(|()| file.write_all(&channel::line(contact))).map_err(&unwritable)?;
     Ok(file)

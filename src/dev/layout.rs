@@ -97,7 +97,7 @@ pub(crate) struct Layout {
     /// The configuration, as its first node reads it.
     pub(crate) config: Config,
     /// Whether the configuration is the user's.
-    pub(crate) is_given: bool,
+    is_given: bool,
 }
 
 impl Layout {
@@ -107,6 +107,9 @@ impl Layout {
         let config_file = options.config.clone().unwrap_or_else(|| generated.clone());
         let exists = generated.exists();
         let refuse = |why: &str| Err(Error::Invalid(format!("{} {why}", directory.display())));
+        if options.tls && has_entries(&directory.join("tls")) && !directory.join("tls/ca.key").exists() {
+            return refuse("has a folder tls without an authority's ca.key; move it away");
+        }
         match (&options.config, exists) {
             (Some(_), true) => return refuse("has a configuration of its own; leave out --config"),
             (None, true) if options.backup.is_some() => {
@@ -163,11 +166,14 @@ impl Layout {
         Ok(members)
     }
 
-    /// Records a new node. Beside nodes at the default ports it takes its default ports, too.
+    /// Records a new node. Beside the user's configuration it takes the default ports of its id, if they are free.
     pub(crate) fn add(&self, id: u64, claims: &mut Vec<Port>) -> Result<Addresses> {
-        let first = &self.config.node;
-        let has_default_ports = u64::from(first.client.port()).checked_sub(first.id) == Some(7_400);
-        let addresses = if has_default_ports { Addresses::by_default(id) } else { Addresses::free(claims)? };
+        let mut addresses = Addresses::by_default(id);
+        let free: Vec<Port> = addresses.claim().filter(|port| self.is_given && port.is_free()).collect();
+        match <[Port; 3]>::try_from(free) {
+            Ok(ports) => claims.extend(ports),
+            Err(_) => addresses = Addresses::free(claims)?,
+        }
         let path = self.file(id, "added");
         fs::write(&path, channel::line(&addresses)).map_err(cannot("write", &path))?;
         Ok(addresses)
@@ -190,6 +196,14 @@ impl Layout {
         self.directory.join(format!("node-{id}"))
     }
 
+    pub(crate) fn has_data(&self, id: u64) -> bool {
+        has_entries(&self.data(id))
+    }
+
+    pub(crate) fn has_users_certificates(&self) -> bool {
+        self.config.tls.is_some() && self.is_given
+    }
+
     pub(crate) fn log(&self, id: u64) -> PathBuf {
         self.file(id, "log")
     }
@@ -202,6 +216,10 @@ impl Layout {
     fn file(&self, id: u64, extension: &str) -> PathBuf {
         self.data(id).with_extension(extension)
     }
+}
+
+fn has_entries(directory: &Path) -> bool {
+    fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some())
 }
 
 fn new_table(options: &Options, claims: &mut Vec<Port>) -> Result<Table> {

@@ -52,6 +52,13 @@ impl Links {
         self.cut(left, rest.get(1..).unwrap_or_default());
     }
 
+    /// Puts a new node on the same side of every partition as another.
+    pub(crate) fn place_beside(&mut self, new: u64, other: u64) {
+        let replace = |party| if party == Party::Node(other) { Party::Node(new) } else { party };
+        let cuts: Vec<_> = self.cuts().map(|(from, to)| (replace(from), replace(to))).collect();
+        self.cuts.extend(cuts);
+    }
+
     /// Delays what a node sends and receives. Between two such nodes the longer delay counts.
     pub fn delay(&mut self, node: u64, delay: Duration) {
         self.delays.insert(node, delay);

@@ -25,7 +25,7 @@ impl Port {
     pub fn free() -> Result<Self> {
         let start = RealClock.random() as usize % RANGE.len();
         let mut claimed = RANGE.cycle().skip(start).take(RANGE.len()).filter_map(Self::claim);
-        claimed.find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port.number)).is_ok()).ok_or_else(|| {
+        claimed.find(Self::is_free).ok_or_else(|| {
             Error::Failed(format!("cannot listen at 127.0.0.1 on any port from {} to {}", RANGE.start, RANGE.end - 1))
         })
     }
@@ -33,6 +33,11 @@ impl Port {
     /// Claims this port; `None` if somebody has already.
     pub(crate) fn claim(number: u16) -> Option<Self> {
         Some(Self { number, _claim: UdpSocket::bind((Ipv4Addr::LOCALHOST, number)).ok()? })
+    }
+
+    /// Whether nobody listens at it.
+    pub(crate) fn is_free(&self) -> bool {
+        TcpListener::bind((Ipv4Addr::LOCALHOST, self.number)).is_ok()
     }
 
     /// Its number.

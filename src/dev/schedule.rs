@@ -55,7 +55,7 @@ impl Schedule {
             vec![self.any_partition()],
             vec![Fault::Kill { nodes: self.victim() }],
             // What was acknowledged before it was written is lost this way.
-            vec![Fault::SlowDisk { nodes: all(), ms: 100 }, Fault::Kill { nodes: all() }],
+            vec![Fault::SlowDisk { nodes: all(), ms: 400 }, Fault::Kill { nodes: all() }],
             vec![Fault::Pause { nodes: self.victim() }],
             vec![Fault::Restart { nodes: self.victim() }],
             vec![Fault::Delay { nodes: self.victim(), ms: self.rng.random_range(20..=120) }],
@@ -130,6 +130,10 @@ mod tests {
 
     #[test]
     fn a_seed_gives_the_same_schedule_again() {
+        // Users keep seeds in their tests, so a new version of `rand` must not change this unnoticed.
+        let faults: Vec<_> =
+            round(7, &[]).iter().take(3).flat_map(|episode| &episode.faults).map(Fault::to_string).collect();
+        assert_eq!(faults, ["partition leader followers --one-way", "kill leader", "slow-disk leader 303ms"]);
         assert_eq!(round(7, &[]), round(7, &[]));
         assert_ne!(round(7, &[]), round(8, &[]));
     }

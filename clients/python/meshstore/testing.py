@@ -58,12 +58,14 @@ class Cluster:
         load: Iterable[str | os.PathLike[str]] = (),
         settings: Mapping[str, object] | None = None,
     ) -> None:
-        """`load` names mesh files, manifests or a backup. `settings` are those of `cluster.toml`: `{"raft.lease_reads": True}`."""
+        """`load` names mesh files, manifests or a backup. `settings` change `cluster.toml`: `{"raft.lease_reads": True}`."""
         if isinstance(load, (str, os.PathLike)):
             load = [load]
         self._options = [f"--nodes={size}", *(["--tls"] if tls else [])]
         self._options += [f"--load={os.fspath(path)}" for path in load]
-        self._options += [f"--set={name}={json.dumps(value, ensure_ascii=False)}" for name, value in (settings or {}).items()]
+        self._options += [
+            f"--set={name}={json.dumps(value, ensure_ascii=False)}" for name, value in (settings or {}).items()
+        ]
         self._environment: dict[str, str] = {}
         self._supervisor: subprocess.Popen[str] | None = None
 
@@ -148,7 +150,7 @@ class Cluster:
         """Freezes nodes with SIGSTOP."""
         self._run("pause", _nodes(nodes))
 
-    def resume(self, nodes: Nodes) -> None:
+    def resume(self, nodes: Nodes = "all") -> None:
         """Lets paused nodes go on."""
         self._run("resume", _nodes(nodes))
 
@@ -245,7 +247,9 @@ class LocalCluster(Cluster):
         addresses = (f"127.0.0.1:{port}" for port in _free_ports(3 * size))
         clients = [next(addresses) for _ in range(size)]
         for id, client in enumerate(clients, start=1):
-            tables.append(f'[[node]]\nid = {id}\nclient = "{client}"\npeer = "{next(addresses)}"\nhttp = "{next(addresses)}"\n')
+            tables.append(
+                f'[[node]]\nid = {id}\nclient = "{client}"\npeer = "{next(addresses)}"\nhttp = "{next(addresses)}"\n'
+            )
         self.directory.mkdir(parents=True, exist_ok=True)
         self.config_file.write_text("\n".join(tables))
         self._environment = {"MESHSTORE_ENDPOINTS": ",".join(clients)}

@@ -17,10 +17,9 @@ def test_the_examples_run(page, meshstore_node, tmp_path):
     assert meshstore_node.connect().state.get("greeting") == b"hello mesh"
 
 
-def test_the_example_of_the_fixture_passes(tmp_path):
-    [example] = [
-        block for block in blocks(PACKAGE / "../../docs/guides/python.md", "python") if "meshstore_node" in block
-    ]
+@pytest.mark.parametrize("page", ["python.md", "faults.md"])
+def test_the_example_of_the_fixture_passes(page, tmp_path):
+    [example] = [block for block in blocks(PACKAGE / "../../docs/guides" / page, "python") if "(meshstore_" in block]
     (tmp_path / "test_example.py").write_text("import meshstore\n" + example)
     pytest_ = [sys.executable, "-m", "pytest", "-p", "meshstore.pytest_plugin"]
     assert "1 passed" in subprocess.check_output(pytest_, cwd=tmp_path, text=True, timeout=60)

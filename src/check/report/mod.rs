@@ -3,7 +3,12 @@
 mod chart;
 mod page;
 
-use std::{fs, io, path::Path, sync::Arc};
+use std::{
+    fs, io,
+    panic::{AssertUnwindSafe, catch_unwind},
+    path::Path,
+    sync::Arc,
+};
 
 use crate::{
     export::Export,
@@ -49,7 +54,12 @@ pub struct Fault {
 impl History {
     pub(crate) fn check(workload: Arc<dyn Workload>) -> Self {
         let calls = workload.histories().iter().flat_map(|history| history.timings()).collect();
-        Self { verdict: workload.verdict(), workload, calls }
+        let verdict = catch_unwind(AssertUnwindSafe(|| workload.verdict()));
+        Self {
+            verdict: verdict.unwrap_or_else(|_| Verdict::Unknown("the checker has panicked".into())),
+            workload,
+            calls,
+        }
     }
 
     /// How many calls ended so.

@@ -151,6 +151,7 @@ async fn supervise(
         // NOWAIT leaves the child unreaped, so its PID stays safe to signal.
         waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT).map(drop)
     });
+    let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stdin());
     let lost = guard.lost();
     tokio::pin!(lost);
     let mut kill_at = None;
@@ -176,7 +177,7 @@ async fn supervise(
                 send_signal(Signal::KILL);
                 kill_at = Some(Instant::now() + grace.max(Duration::from_secs(1)));
             }
-            signal = signals.next() => if !reaches_child(signal) { send_signal(signal) },
+            signal = signals.next() => if !reaches_child(signal, is_terminal) { send_signal(signal) },
         }
     }
 }

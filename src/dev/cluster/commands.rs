@@ -28,8 +28,7 @@ impl Supervisor {
     /// The variables by which programs find the cluster. Those without a value must be unset, since they are of another cluster.
     pub(super) fn environment(&self) -> BTreeMap<String, Option<String>> {
         let mut variables = BTreeMap::new();
-        let has_users_certificates = self.layout.is_given && self.layout.config.tls.is_some();
-        if !has_users_certificates {
+        if !self.layout.has_users_certificates() {
             variables.extend(CREDENTIALS.map(|name| (name.to_owned(), None)));
         }
         let mut set = |name: &str, value: String| variables.insert(name.to_owned(), Some(value));
@@ -85,7 +84,7 @@ impl Supervisor {
     pub(super) async fn issue_certificates(&self, ids: &[u64]) -> Result<()> {
         let Some(tls) = self.layout.tls() else { return Ok(()) };
         for id in ids.iter().filter(|id| !tls.join(format!("node-{id}.crt")).exists()) {
-            let verb = if tls.exists() { "cert" } else { "init" };
+            let verb = if tls.join("ca.crt").exists() { "cert" } else { "init" };
             let node = format!("{id}=127.0.0.1,localhost");
             self.run(self.command().args(["security", verb, "--node", &node]).arg(&tls), &[]).await?;
         }
@@ -102,6 +101,16 @@ impl Supervisor {
             let _ = fs::remove_dir_all(&data);
             let _ = fs::remove_file(&self.layout.config_file);
         })
+    }
+
+    /// Raises the feature level. Otherwise the first lock or mailbox would wait for a node that a test has just killed, since a
+    /// level needs the consent of every member.
+    pub(super) async fn turn_on_features(&self) -> Result<()> {
+        if self.layout.has_users_certificates() {
+            // The supervisor may have no credentials.
+            return Ok(());
+        }
+        self.run(self.command().args(["member", "finish-upgrade", "--timeout", "1m"]), &[]).await
     }
 
     /// Runs `meshstore GROUP apply FILE`.

@@ -19,8 +19,9 @@ const SPACE_TIME: Duration = Duration::from_secs(10);
 impl Supervisor {
     pub(super) async fn inject(&self, fault: &Fault) -> Result<Done> {
         check_limits(fault)?;
-        let nodes = match fault {
-            Fault::Partition { groups, one_way } => return self.partition(fault, groups, *one_way).await,
+        let groups = match fault {
+            Fault::Partition { groups, .. } if shape_of(groups).is_some() => Vec::new(),
+            Fault::Partition { groups, .. } => self.select_groups(groups).await?,
             Fault::Kill { nodes }
             | Fault::Pause { nodes }
             | Fault::Restart { nodes }
@@ -29,10 +30,10 @@ impl Supervisor {
             | Fault::Skew { nodes, .. }
             | Fault::SlowDisk { nodes, .. }
             | Fault::Lag { nodes, .. }
-            | Fault::DropAnswers { nodes, .. } => nodes,
+            | Fault::DropAnswers { nodes, .. } => vec![parties_of(&self.select(nodes).await?)],
         };
-        let ids = self.select(nodes).await?;
-        let what = strike(&mut self.state(), fault, &ids)?;
+        let ids = groups.first().map_or_else(|| self.state().ids(), |first| ids_of(first));
+        let what = strike(&mut self.state(), fault, groups)?;
         self.enact(fault.to_string(), &what).await?;
         match fault {
             Fault::Restart { .. } => self.restart(&ids).await?,
@@ -42,24 +43,16 @@ impl Supervisor {
         Ok(Done { what, nodes: ids })
     }
 
-    async fn partition(&self, fault: &Fault, lists: &[String], one_way: bool) -> Result<Done> {
-        let all = parties_of(&self.state().ids());
-        let done = match lists {
-            [shape] if ["halves", "bridge", "ring"].contains(&shape.as_str()) => {
-                cut_shape(&mut self.state().links, shape, &all, one_way)?
-            }
-            _ => {
-                let groups = self.select_groups(lists).await?;
-                cut_groups(&mut self.state().links, groups, &all, one_way)?
-            }
-        };
-        self.enact(fault.to_string(), &done.what).await?;
-        Ok(done)
-    }
-
     pub(super) async fn resume(&self, nodes: &str) -> Result<Done> {
-        let ids = self.select(nodes).await?;
-        let ids = self.state().running(&ids)?;
+        let selected = self.select(nodes).await?;
+        let mut ids = self.state().running(&selected)?;
+        ids.retain(|id| !self.state().each(&[*id]).any(Member::is_awake));
+        if ids.is_empty() {
+            return Err(Error::Invalid(format!(
+                "not paused: {}; `meshstore dev resume` resumes whichever is",
+                named_nodes(&selected)
+            )));
+        }
         self.state().signal(&ids, Signal::CONT);
         let what = format!("resumed {}", named_nodes(&ids));
         self.enact(format!("resume {nodes}"), &what).await?;
@@ -139,8 +132,9 @@ fn check_limits(fault: &Fault) -> Result<()> {
     Err(Error::Invalid(format!("{}: {rule}", fault.name())))
 }
 
-/// Changes the state for a fault of these nodes, and says what it has done.
-fn strike(state: &mut State, fault: &Fault, ids: &[u64]) -> Result<String> {
+/// Changes the state for a fault of these groups, of which only a partition has several, and says what it has done.
+fn strike(state: &mut State, fault: &Fault, groups: Vec<Vec<Party>>) -> Result<String> {
+    let ids = &ids_of(&groups.concat());
     let nodes = named_nodes(ids);
     let mut change =
         |change: &dyn Fn(&mut NodeFaults)| state.each_mut(ids).for_each(|member| change(&mut member.faults));
@@ -179,17 +173,27 @@ fn strike(state: &mut State, fault: &Fault, ids: &[u64]) -> Result<String> {
             change(&|faults| faults.dropped_answers_percent = percent);
             format!("made {nodes} drop {percent}% of the answers to writes")
         }
-        // The caller carries these out.
+        // The caller carries it out.
         Fault::Restart { .. } => format!("restarted {nodes}"),
-        Fault::Partition { .. } => format!("cut off {nodes}"),
+        Fault::Partition { groups: ref lists, one_way } => {
+            let all = parties_of(&state.ids());
+            match shape_of(lists) {
+                Some(shape) => cut_shape(&mut state.links, shape, &all, one_way)?,
+                None => cut_groups(&mut state.links, groups, &all, one_way)?,
+            }
+        }
     })
 }
 
 pub(super) fn skew(ms: i64) -> String {
-    format!("{} {}", time(ms.unsigned_abs()), if ms < 0 { "back" } else { "ahead" })
+    format!("{} by {}", if ms < 0 { "back" } else { "ahead" }, time(ms.unsigned_abs()))
 }
 
-fn cut_shape(links: &mut Links, shape: &str, all: &[Party], one_way: bool) -> Result<Done> {
+fn shape_of(lists: &[String]) -> Option<&'static str> {
+    ["halves", "bridge", "ring"].into_iter().find(|shape| lists == [*shape])
+}
+
+fn cut_shape(links: &mut Links, shape: &str, all: &[Party], one_way: bool) -> Result<String> {
     let (smaller_half, larger_half) = all.split_at(all.len() / 2);
     let what = match shape {
         "halves" => return cut_groups(links, vec![smaller_half.into(), larger_half.into()], all, one_way),
@@ -206,11 +210,11 @@ fn cut_shape(links: &mut Links, shape: &str, all: &[Party], one_way: bool) -> Re
             format!("cut {} off from {}; both reach {}", named(smaller_half), named(rest), named(middle))
         }
     };
-    Ok(Done { what, nodes: ids_of(all) })
+    Ok(what)
 }
 
 /// Cuts groups from each other; a single one from the other nodes.
-fn cut_groups(links: &mut Links, mut groups: Vec<Vec<Party>>, all: &[Party], one_way: bool) -> Result<Done> {
+fn cut_groups(links: &mut Links, mut groups: Vec<Vec<Party>>, all: &[Party], one_way: bool) -> Result<String> {
     let refuse = |why: &str| Err(Error::Invalid(why.into()));
     if let [only] = groups.as_slice() {
         groups.push(all.iter().copied().filter(|node| !only.contains(node)).collect());
@@ -236,5 +240,5 @@ fn cut_groups(links: &mut Links, mut groups: Vec<Vec<Party>>, all: &[Party], one
     for from in groups.iter().take(senders) {
         groups.iter().filter(|to| *to != from).for_each(|to| links.cut_one_way(from, to));
     }
-    Ok(Done { what, nodes: groups.first().map(|first| ids_of(first)).unwrap_or_default() })
+    Ok(what)
 }

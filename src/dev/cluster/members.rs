@@ -10,10 +10,9 @@ use crate::{Error, Result, layout::MAX_ID};
 const NOT_FOUND: i32 = 3;
 
 impl Supervisor {
-    /// Starts a new node, and waits until it is a voter.
+    /// Starts a new node on the side of the leader, and waits until it is a voter.
     pub(super) async fn add(&self, id: Option<u64>) -> Result<Done> {
-        self.leader().await?;
-        let id = self.enrol(id)?;
+        let id = self.enrol(id, self.leader().await?)?;
         if let Err(error) = self.join(id).await {
             let mut state = self.state();
             if !state.runs(id) && state.members.get(&id).is_some_and(|member| !member.has_joined) {
@@ -26,7 +25,7 @@ impl Supervisor {
         Ok(Done { what, nodes: vec![id] })
     }
 
-    fn enrol(&self, id: Option<u64>) -> Result<u64> {
+    fn enrol(&self, id: Option<u64>, leader: u64) -> Result<u64> {
         let mut state = self.state();
         let is_used = |id: &u64| state.members.contains_key(id) || self.layout.is_removed(*id);
         let id = id.unwrap_or_else(|| (1..=MAX_ID).rfind(is_used).unwrap_or(0) + 1);
@@ -40,6 +39,7 @@ impl Supervisor {
         }
         let addresses = self.layout.add(id, &mut state.claims)?;
         state.members.insert(id, Member::new(addresses));
+        state.links.place_beside(id, leader);
         state.send_faults();
         Ok(id)
     }
@@ -65,12 +65,17 @@ impl Supervisor {
         self.leader().await?;
         let set_leaving = |is_leaving| self.state().each_mut(&[id]).for_each(|member| member.is_leaving = is_leaving);
         set_leaving(true);
-        let removed = self.run(self.command().args(["member", "remove", &id.to_string()]), &[NOT_FOUND]).await;
+        let mut command = self.command();
+        let is_gone = |state: &State| (!state.members.contains_key(&id)).then_some(());
+        let removed = tokio::select! {
+            removed = self.run(command.args(["member", "remove", &id.to_string()]), &[NOT_FOUND]) => removed,
+            // The answer may be dropped.
+            Some(()) = self.wait_for(PATIENCE, is_gone) => Ok(()),
+        };
         set_leaving(false);
-        // The answer may have been dropped.
-        if self.state().members.contains_key(&id) {
-            removed?;
-        }
+        removed.map_err(|error| {
+            Error::Failed(format!("{error}\nA removal is a call of a client, so faults hit it, too."))
+        })?;
         self.state().forget(id, &self.layout);
         Ok(Done { what: format!("removed node {id}"), nodes: vec![id] })
     }

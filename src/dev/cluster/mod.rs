@@ -167,16 +167,28 @@ impl Supervisor {
 
     async fn bring_up(&self, options: &Options) -> Result<()> {
         let ids = self.state().ids();
+        let is_new = !ids.iter().any(|id| self.layout.has_data(*id));
         self.issue_certificates(&ids).await?;
         if let Some(backup) = &options.backup {
             self.restore(backup).await?;
         }
         self.start_nodes(&ids)?;
-        self.wait_until_ready(&ids).await?;
+        let mut starting = ids;
+        while let Err(error) = self.wait_until_ready(&starting).await {
+            // A cluster with data goes on without a broken node, which can then be replaced.
+            let healthy: Vec<u64> = starting.iter().copied().filter(|id| self.state().reaches_majority(*id)).collect();
+            if is_new || healthy.is_empty() || healthy == starting {
+                return Err(error);
+            }
+            starting = healthy;
+        }
         if options.backup.is_some() {
             for _ in 1..options.size() {
                 self.add(None).await?;
             }
+        }
+        if is_new && self.state().members.len() > 1 {
+            self.turn_on_features().await?;
         }
         for mesh in &options.meshes {
             self.apply("mesh", mesh).await?;
@@ -187,7 +199,7 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Keeps the timeline current while nobody asks.
+    /// Keeps the timeline current while nobody asks: each call of [`Self::state`] observes the nodes.
     async fn watch(self: Arc<Self>) {
         while !self.state().is_stopping {
             sleep(IDLE_INTERVAL).await;
@@ -222,7 +234,10 @@ impl Supervisor {
         outcome.await.unwrap_or_else(|| {
             let late = selection::named_nodes(&self.state().not_ready(ids));
             let logs = self.layout.directory.display();
-            Err(Error::Failed(format!("not ready after {} s: {late}; the logs are in {logs}", PATIENCE.as_secs())))
+            Err(Error::Failed(format!(
+                "not ready after {} s: {late}; see the logs in {logs}, which stay only with --data",
+                PATIENCE.as_secs()
+            )))
         })
     }
 }

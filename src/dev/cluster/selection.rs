@@ -18,7 +18,7 @@ impl Supervisor {
         });
         let outcome = outcome.await.unwrap_or(Err("no election has succeeded"));
         outcome.map_err(|why| {
-            Error::Unavailable(format!("there is no leader: {why}; name nodes by id, or run `meshstore dev heal`"))
+            Error::Unavailable(format!("there is no leader: {why}; see `meshstore dev status` and `heal`"))
         })
     }
 
@@ -49,6 +49,9 @@ impl Supervisor {
                 "follower" => Vec::from_iter(followers.iter().copied().find(follows)),
                 _ => Vec::from_iter(word.parse().ok().filter(|id| all.contains(id))),
             };
+            if ids.is_empty() && ["follower", "followers"].contains(&word) {
+                return Err(Error::Invalid("the leader has no follower".into()));
+            }
             if ids.is_empty() {
                 let known = named_nodes(&all);
                 return Err(Error::Invalid(format!(

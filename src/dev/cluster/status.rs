@@ -77,6 +77,10 @@ fn inner_faults(member: &Member) -> Vec<String> {
         .map(|(name, delay)| format!("{name} {}", time(millis(delay))))
         .chain((faults.skew_ms != 0).then(|| format!("clock {}", skew(faults.skew_ms))))
         .chain(faults.is_disk_full.then(|| "full disk".into()))
+        .chain(
+            (!faults.is_disk_full && member.report().is_some_and(|report| report.lacks_space))
+                .then(|| "short of disk space".into()),
+        )
         .chain((percent > 0).then(|| format!("drops {percent}% of answers")))
         .collect()
 }

@@ -14,7 +14,7 @@ use std::{
 };
 
 use meshstore_node::Node;
-use meshstore_platform::{Clock as _, Environment, clock::RealClock, config::Config};
+use meshstore_platform::{Clock as _, Environment, clock::RealClock, config::Config, os};
 use meshstore_server::{Hooks, WhenReady};
 use tokio::sync::watch;
 
@@ -69,8 +69,7 @@ fn open_channel(node: Arc<OnceLock<Node>>, election_timeout: Duration) -> io::Re
     let mut socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     // Fails for a terminal, a pipe or a network connection.
     socket.local_addr()?;
-    #[cfg(target_os = "linux")]
-    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
+    os::die_with_parent()?;
     socket.write_all(&channel::line(&Report::default()))?;
     let mut incoming =
         BufReader::new(socket.try_clone()?).lines().map_while(|line| serde_json::from_str(&line.ok()?).ok());
@@ -111,7 +110,7 @@ fn report(orders: &Orders, node: Option<&Node>, election_timeout: Duration) -> R
         order,
         is_ready: node.check_ready().is_ok() && Duration::from_millis(vitals.age_ms) <= 2 * election_timeout,
         term: status.term,
-        leader_id: status.leader_id,
+        leader_id: status.leader_id.filter(|_| !status.without_quorum),
         members: status.members.iter().map(|member| member.node_id).collect(),
         voters: status.members.iter().filter(|member| member.voter).map(|member| member.node_id).collect(),
         lacks_space: vitals.disk.is_some() || vitals.writes_refused.is_some(),

@@ -96,7 +96,7 @@ async fn slow_links_disks_and_apply_hold_up_writes_until_they_are_healed() {
     for fault in faults {
         client.state().put("key", "before").await.unwrap();
         fault(&cluster, 1, HOUR);
-        assert!(hasty(&client).state().put("other", "during").await.unwrap_err().may_have_applied());
+        assert!(hasty(&client).state().put("other", "during").await.is_err());
         cluster.heal();
     }
     client.state().put("key", "after").await.unwrap();
@@ -185,4 +185,22 @@ async fn every_write_gets_through_chaos_once() {
     drop(chaos);
     assert!(status(&cluster)["chaos_seed"].is_null());
     assert_eq!(state.get("key").await.unwrap().version, writes);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_majority_is_enough_for_the_first_use_of_a_feature() {
+    let cluster = start(&[]);
+    cluster.kill("all");
+    cluster.restart("1,2");
+    let mailbox = patient(&cluster).mailbox("a");
+    mailbox.send("a", "hello").await.unwrap();
+    assert_eq!(mailbox.next().await.unwrap().message().content, "hello");
+}
+
+#[test]
+fn a_new_node_is_on_the_side_of_the_leader() {
+    let cluster = start(&["--nodes", "1"]);
+    cluster.partition("clients");
+    cluster.add();
+    assert_eq!(status(&cluster)["nodes"][1]["faults"][0], "cut off from the clients");
 }

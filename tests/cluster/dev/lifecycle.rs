@@ -76,6 +76,15 @@ fn a_kept_cluster_starts_again_with_its_members_and_ports() {
 }
 
 #[test]
+fn a_kept_cluster_starts_without_a_broken_node() {
+    let shell = Shell::new();
+    shell.run("meshstore dev --data kept -- true; echo garbage > kept/node-2/IDENTITY", 0);
+    shell.expect("meshstore dev --data kept --detach", 0, "warning: node 2 has ended");
+    shell.expect("meshstore dev heal", 1, "IDENTITY");
+    shell.run("meshstore dev remove 2; meshstore dev add; meshstore dev heal", 0);
+}
+
+#[test]
 fn a_mesh_a_manifest_and_a_backup_are_loaded() {
     let shell = Shell::new();
     let files = r#"--load "$PROJECT/examples/data/geant-mesh.yaml" --load "$PROJECT/examples/manifest.yaml""#;
@@ -117,9 +126,12 @@ fn only_the_user_of_the_supervisor_injects_faults() {
 fn wrong_input_is_refused_and_changes_nothing() {
     let shell = Shell::new();
     detached(&shell, "");
+    shell.run("echo mine > dev.json", 0);
     for (line, why) in [
         ("kill 1,4", r#""4" names no node"#),
         ("kill ''", "names no node"),
+        ("resume leader", "not paused"),
+        ("--data .", "dev.json is not a file of"),
         ("pause clients", "only a partition"),
         ("partition all", "nobody is on the other side"),
         ("partition 1,2 2,3", "overlap"),
@@ -143,6 +155,7 @@ fn wrong_input_is_refused_and_changes_nothing() {
     ] {
         shell.expect(&format!("meshstore dev {line}"), 2, why);
     }
+    shell.expect("cat dev.json", 0, "mine");
     shell.expect("meshstore dev --detach --binary false", 1, "has ended");
     assert_eq!(shell.temporary_files(), 1);
     let timeline = shell.run("meshstore dev timeline", 0);

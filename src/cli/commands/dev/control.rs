@@ -44,12 +44,14 @@ pub(super) enum Command {
     Pause(Nodes),
     /// Let paused nodes go on
     #[command(after_help = "Example:\n  meshstore dev resume 1")]
-    Resume(Nodes),
+    Resume(AllByDefault),
     /// Start nodes again, one by one; those that run get SIGTERM first
     #[command(after_help = "Example:\n  meshstore dev restart all")]
     Restart(Nodes),
     /// Delay all that nodes send and receive
-    #[command(after_help = "Example:\n  meshstore dev delay all 50ms")]
+    #[command(
+        after_help = "A delay near the election timeout (300ms) works like a partition.\n\nExample:\n  meshstore dev delay all 50ms"
+    )]
     Delay(Delayed),
     /// Set the wall clock of nodes ahead or back
     #[command(after_help = "Example:\n  meshstore dev skew leader -10m")]
@@ -168,7 +170,7 @@ impl Command {
             Self::DropAnswers { nodes: AllByDefault { nodes }, percent } => Fault::DropAnswers { nodes, percent },
             Self::Status | Self::Env | Self::Timeline => return Request::Status,
             Self::Leader => return Request::Leader,
-            Self::Resume(Nodes { nodes }) => return Request::Resume { nodes },
+            Self::Resume(AllByDefault { nodes }) => return Request::Resume { nodes },
             Self::Chaos(schedule) => return Request::Chaos { seed: schedule.choose_seed(), faults: schedule.faults },
             Self::Heal => return Request::Heal,
             Self::Add { id } => return Request::Add { id },

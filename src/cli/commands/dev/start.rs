@@ -3,17 +3,23 @@
 use std::{
     env,
     ffi::OsString,
+    fs::File,
     io::{self, BufRead as _, BufReader, Read as _},
     path::{Path, PathBuf},
     process::{Command, Stdio},
+    time::Duration,
 };
 
 use clap::Args;
 use futures_util::future::OptionFuture;
 use meshstore_api::model::file_kind::FileKind;
 use meshstore_dev::{Cluster, Options, Request, Status};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::{
+    process::{Pid, Signal, getpgrp, kill_process},
+    termios::tcgetpgrp,
+};
 use serde_json::{Value, json};
+use tokio::time::{Instant, sleep_until};
 
 use super::{NodesArgs, ScheduleArgs, render};
 use crate::{
@@ -26,12 +32,14 @@ use crate::{
 
 /// A larger file is no mesh and no manifest.
 const MAX_TEXT_BYTES: usize = 64 << 20;
+/// How long a program has to end after `meshstore dev stop`.
+const GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Args, Debug, Default, PartialEq)]
 pub(super) struct Start {
     #[command(flatten)]
     nodes: NodesArgs,
-    /// Keep the cluster in this directory, or start the one that is there, on the same ports
+    /// Keep the cluster in this directory, or start the one that is there, with the same ports, settings and TLS
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// Create certificates and an administrator's token, and require them
@@ -117,7 +125,7 @@ fn add_load(options: &mut Options, path: &Path) -> Result<(), Failure> {
     let refuse = |why: &str| Err(Failure::usage(format!("--load {name}: {why}")));
     let is_place = path.is_dir() || name.starts_with("s3://");
     if !is_place && !path.is_file() {
-        return refuse("there is no such file; a pipe cannot be loaded");
+        return refuse(if path.exists() || name == "-" { "a pipe cannot be loaded" } else { "there is no such file" });
     }
     let may_be_text = !is_place && !name.ends_with(".backup");
     match may_be_text.then(|| input::file_text(&name, MAX_TEXT_BYTES)) {
@@ -127,6 +135,9 @@ fn add_load(options: &mut Options, path: &Path) -> Result<(), Failure> {
                 document if document.get("kind").is_some() => options.manifests.push(path.into()),
                 _ => return refuse("is neither a mesh file (with `mesh`), nor a manifest (with `kind`), nor a backup"),
             }
+        }
+        Some(Err(failure)) if [".yaml", ".yml", ".json"].iter().any(|ending| name.ends_with(ending)) => {
+            return Err(failure);
         }
         _ if options.backup.is_some() => return refuse("a cluster starts from one backup only"),
         _ if options.config.is_some() => return refuse("a backup cannot be combined with --config; use --set"),
@@ -171,14 +182,23 @@ async fn run_program(
     let mut program = follow::command(words)?;
     cluster.connect(&mut program);
     let mut child = tokio::process::Command::from(program).spawn()?;
+    let is_at_terminal = File::open("/dev/tty").is_ok_and(|terminal| tcgetpgrp(terminal) == Ok(getpgrp()));
+    let mut kill_at = None;
     let exit = loop {
         let signal = tokio::select! {
             exit = child.wait() => break exit?,
             signal = signals.next() => signal,
-            () = cluster.stop_requested() => Signal::TERM,
+            () = cluster.stop_requested() => {
+                kill_at.get_or_insert(Instant::now() + GRACE);
+                Signal::TERM
+            }
+            Some(()) = OptionFuture::from(kill_at.map(sleep_until)) => {
+                kill_at = None;
+                Signal::KILL
+            }
         };
         if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?))
-            && !signals::reaches_child(signal)
+            && !signals::reaches_child(signal, is_at_terminal)
         {
             // It may end just now. Its id is not reused until it is reaped.
             let _ = kill_process(pid, signal);

@@ -8,10 +8,8 @@ mod welcome;
 
 use std::{
     env,
-    ffi::OsStr,
     io::{self, IsTerminal},
-    os::unix::{ffi::OsStrExt, process::CommandExt},
-    path::{Path, PathBuf},
+    os::unix::process::CommandExt,
     process,
     time::Duration,
 };
@@ -133,26 +131,13 @@ fn restart() -> Failure {
     tracing::warn!(target: LOG_TARGET, "restarting");
     let restart_error = |error: io::Error| Failure::Failed(format!("the node cannot restart itself: {error}"));
     let mut arguments = env::args_os();
-    let program = env::current_exe();
-    match program.map(|program| restart_path(program, Path::new(SELF_EXE))) {
+    match meshstore_platform::os::restart_path() {
         Ok(program) => {
             let name = arguments.next().unwrap_or_else(|| program.clone().into());
             restart_error(process::Command::new(program).arg0(name).args(arguments).exec())
         }
         Err(error) => restart_error(error),
     }
-}
-
-/// The program of this process, even if its file was removed or replaced.
-const SELF_EXE: &str = "/proc/self/exe";
-/// What Linux appends to the path of a running program whose file was deleted.
-const DELETED_SUFFIX: &[u8] = b" (deleted)";
-
-/// The path from which to start the program of this process again: its file, or `running` if that was removed or
-/// replaced. A replaced file is not used, because the operator decides when the new version starts.
-fn restart_path(program: PathBuf, running: &Path) -> PathBuf {
-    let is_gone = |name: &OsStr| name.as_bytes().ends_with(DELETED_SUFFIX);
-    if is_gone(program.as_os_str()) && !program.exists() { running.to_owned() } else { program }
 }
 
 /// These modules log an error for each message that reaches Raft or its state machine while they stop. If that is for a fault, the
@@ -171,20 +156,4 @@ fn start_log(log: &Log) -> Result<(), Failure> {
     let subscriber = subscriber.log_internal_errors(false);
     let started = if log.json { subscriber.json().try_init() } else { subscriber.try_init() };
     started.map_err(|error| Failure::Failed(format!("cannot start the log: {error}")))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_program_whose_file_was_replaced_is_started_from_the_process() {
-        let directory = tempfile::tempdir().unwrap();
-        let running = Path::new("running");
-        let replaced = directory.path().join("meshstore (deleted)");
-        assert_eq!(restart_path(replaced.clone(), running), running);
-        std::fs::write(&replaced, "a program of that name").unwrap();
-        assert_eq!(restart_path(replaced.clone(), running), replaced);
-        assert_eq!(restart_path("/bin/meshstore".into(), running), Path::new("/bin/meshstore"));
-    }
 }

@@ -1,8 +1,12 @@
-"""Prints the licences of the libraries that the command and the native modules contain. Most require that of a binary."""
+"""Prints the licences of the libraries that the command and the native modules contain. Most require that of a binary.
+
+Its argument is the target of Rust that they are built for; the default is this machine.
+"""
 
 import json
 import re
 import subprocess
+import sys
 from collections import defaultdict
 from pathlib import Path
 
@@ -12,8 +16,9 @@ CONSOLE = Path(__file__).parents[1] / "src/server/edges/console/page/licenses.tx
 
 
 def main() -> None:
-    linked = linked_crates()
-    described = json.loads(cargo("metadata", "--format-version=1", "--filter-platform=host-tuple"))["packages"]
+    target = sys.argv[1] if len(sys.argv) > 1 else "host-tuple"
+    linked = linked_crates(target)
+    described = json.loads(cargo("metadata", "--format-version=1", f"--filter-platform={target}"))["packages"]
     crates_by_text: dict[str, list[str]] = defaultdict(list)
     print("Rust crates in meshstore, and their licences\n")
     for crate in sorted(described, key=lambda crate: (crate["name"], crate["version"])):
@@ -29,10 +34,11 @@ def main() -> None:
     print(CONSOLE.read_text(encoding="utf-8"))
 
 
-def linked_crates() -> set[str]:
+def linked_crates(target: str) -> set[str]:
     """Returns each crate as `NAME vVERSION`, without those that only builds and tests use."""
     packages = [f"--package={name}" for name in SHIPPED]
-    tree = cargo("tree", *packages, "--edges=normal,no-proc-macro", "--prefix=none", "--color=never")
+    options = [f"--target={target}", "--edges=normal,no-proc-macro", "--prefix=none", "--color=never"]
+    tree = cargo("tree", *packages, *options)
     return {" ".join(line.split()[:2]) for line in tree.splitlines()}
 
 

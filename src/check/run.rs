@@ -164,7 +164,7 @@ fn brief(status: &Status) -> String {
     )
 }
 
-/// Repeats an attempt until it succeeds, or [`LIMIT`] is over.
+/// Repeats an attempt until it succeeds, or [`LIMIT`] is over. It polls, since nodes do not announce that they have caught up.
 async fn retry<T, E, F: Future<Output = Result<T, E>>>(attempt: impl Fn() -> F) -> Result<T, E> {
     let end = Instant::now() + LIMIT;
     loop {

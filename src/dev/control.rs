@@ -1,7 +1,8 @@
 //! The way to a supervisor: one POST of JSON to a port of 127.0.0.1.
 //!
 //! It is HTTP so that the console can use it, also while every node is down. Each request has to carry a random key, which stands
-//! only in a file that the supervisor's user alone can read. So other users and web pages reach the port, but can do nothing.
+//! in a file that only the supervisor's user can read, and in the console's address. Without it, other users and web pages reach
+//! the port, but can do nothing.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -35,7 +36,7 @@ pub async fn ask(directory: Option<&Path>, request: Request) -> Result<Answer> {
     let contact = &announcement.contact;
     let silent = |error| Error::Failed(format!("the supervisor at {} has not answered: {error}", contact.url));
     let is_stop = matches!(request, Request::Stop);
-    // reqwest wants its TLS set up even for plain text. This fails if it is already.
+    // reqwest wants its TLS set up even for plain text. An error means that it is set up already.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(TIMEOUT).build().map_err(silent)?;
     let body = channel::line(&Envelope { key: contact.key.clone(), request });
@@ -50,6 +51,7 @@ pub async fn ask(directory: Option<&Path>, request: Request) -> Result<Answer> {
     if !is_done {
         return Err(serde_json::from_slice(&body).map_err(unreadable)?);
     }
+    // The supervisor answers before it cleans up. Only the release of its lock shows that it has finished.
     while is_stop && announcement.is_live() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }

@@ -31,8 +31,9 @@ use crate::{Answer, Error, Event, Options, Request, Result, Status, control, dir
 
 /// How long nodes have to start, stop, join, or catch up.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How often a request looks whether it is done, and how often the nodes are looked at without one.
+/// How often a request checks whether it is done. It polls, because the exit of a process wakes no task here.
 const WAIT_INTERVAL: Duration = Duration::from_millis(5);
+/// How often the nodes are polled between requests.
 const IDLE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A running cluster. Dropping it kills the nodes, and deletes temporary data.
@@ -62,7 +63,7 @@ struct Done {
 }
 
 impl Cluster {
-    /// Starts the nodes, and waits until all are ready. Requests from other processes wait as long.
+    /// Starts the nodes, and waits until all are ready. Requests from other processes are answered only after that.
     pub async fn start(options: &Options) -> Result<Self> {
         let no_port = |error| Error::Failed(format!("cannot listen at 127.0.0.1: {error}"));
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(no_port)?;

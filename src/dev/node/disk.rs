@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::Orders;
 
-/// How often a slow sync looks whether it is healed.
+/// A slow sync sleeps in steps of this length, so that `heal` ends a long one early.
 const HEAL_CHECK: Duration = Duration::from_millis(20);
 
 pub(super) struct FaultyDisk {

@@ -36,6 +36,6 @@ fn an_explanation_says_who_when_and_what() {
     let read = recorder.invoke(2, call(Action::Read), 3_000_000);
     recorder.complete(read, Outcome::Ok(Reply::Read(None)), 4_500_000);
     let expected = "INVALID: key 3: no order explains its 2 operations; at best 1 of them, after which the value is \
-                    Some(5) and none of these can be next:\n    Read -> Read(None), process 2 from 3.0 to 4.5 ms";
+                    5 and none of these can be next:\n    process 2 from 3.0 to 4.5 ms: read -> nothing";
     assert_eq!(linearizable::check(&recorder.history()).to_string(), expected);
 }

@@ -93,11 +93,21 @@ impl Report {
             Verdict::Invalid(contradictions.join("\n\n"))
         } else if !undecided.is_empty() {
             Verdict::Unknown(undecided.join("\n\n"))
+        } else if !self.has_answer_before_last_reads() {
+            Verdict::Unknown("no call of a client succeeded, so the run proves nothing; try a longer one".into())
         } else {
             Verdict::Valid
         }
     }
 
+    fn has_answer_before_last_reads(&self) -> bool {
+        self.histories
+            .iter()
+            .flat_map(|history| &history.calls)
+            .any(|call| call.is_ok() && call.start_ns <= self.end_ns)
+    }
+
+    /// The number of calls that succeeded.
     pub fn answered(&self) -> usize {
         self.histories.iter().map(|history| history.count(&Outcome::Ok(()))).sum()
     }
@@ -135,4 +145,22 @@ impl Report {
 pub fn quantile(sorted: &[u64], part: f64) -> Option<u64> {
     let last = sorted.len().checked_sub(1)?;
     sorted.get(((last as f64) * part).round() as usize).copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::workloads;
+
+    #[test]
+    fn a_run_is_valid_only_if_a_client_had_an_answer() {
+        let verdict = |outcome, start_ns| {
+            let calls = vec![Timing { outcome, start_ns, end_ns: start_ns + 20 }];
+            let history = History { workload: workloads::all().remove(0), verdict: Verdict::Valid, calls };
+            Report { histories: vec![history], end_ns: 100, ..Report::default() }.verdict().word()
+        };
+        assert_eq!(verdict(Outcome::Ok(()), 90), "valid");
+        assert_eq!(verdict(Outcome::Unknown, 90), "undecided");
+        assert_eq!(verdict(Outcome::Ok(()), 110), "undecided");
+    }
 }

@@ -19,10 +19,11 @@ const MIN_DECADE: f64 = -1.0;
 /// The top of the latency axis: 10 s.
 const MAX_DECADE: f64 = 4.0;
 
+/// The calls that ended in one stretch of [`SLOT_NS`].
+#[derive(Clone, Default)]
 struct Slot {
-    p50_ms: Option<f64>,
-    p99_ms: Option<f64>,
-    ok: usize,
+    /// Of the calls that succeeded, sorted.
+    latencies_ns: Vec<u64>,
     failed: usize,
 }
 
@@ -59,21 +60,16 @@ pub(super) fn draw(calls: &[Timing], faults: &[Fault], begin_ns: u64, end_ns: u6
 
 fn slots(calls: &[Timing], begin_ns: u64, end_ns: u64) -> Vec<Slot> {
     let count = (end_ns - begin_ns).div_ceil(SLOT_NS).max(1) as usize;
-    let mut latencies: Vec<Vec<u64>> = vec![Vec::new(); count];
-    let mut failed = vec![0; count];
+    let mut slots = vec![Slot::default(); count];
     for call in calls {
-        let slot = ((call.end_ns.saturating_sub(begin_ns) / SLOT_NS) as usize).min(count - 1);
+        let slot = &mut slots[((call.end_ns.saturating_sub(begin_ns) / SLOT_NS) as usize).min(count - 1)];
         match call.is_ok() {
-            true => latencies[slot].push(call.end_ns - call.start_ns),
-            false => failed[slot] += 1,
+            true => slot.latencies_ns.push(call.end_ns - call.start_ns),
+            false => slot.failed += 1,
         }
     }
-    let slot = |(mut all, failed): (Vec<u64>, usize)| {
-        all.sort_unstable();
-        let of = |part: f64| quantile(&all, part).map(|ns| ns as f64 / 1e6);
-        Slot { p50_ms: of(0.5), p99_ms: of(0.99), ok: all.len(), failed }
-    };
-    latencies.into_iter().zip(failed).map(slot).collect()
+    slots.iter_mut().for_each(|slot| slot.latencies_ns.sort_unstable());
+    slots
 }
 
 fn bands(svg: &mut String, faults: &[Fault], x: &impl Fn(u64) -> f64) {
@@ -127,15 +123,14 @@ fn latency_panel(svg: &mut String, slots: &[Slot], x: impl Fn(usize) -> f64) {
             at + 4.0
         );
     }
-    type Of = fn(&Slot) -> Option<f64>;
-    for (colour, of) in [("#8fb8de", (|slot| slot.p99_ms) as Of), ("#1f4e79", |slot| slot.p50_ms)] {
+    for (colour, part) in [("#8fb8de", 0.99), ("#1f4e79", 0.5)] {
         // The line has a gap where nothing was answered.
         let mut path = String::new();
         let mut pen = 'M';
         for (number, slot) in slots.iter().enumerate() {
-            match of(slot) {
-                Some(ms) => {
-                    let _ = write!(path, "{pen}{:.1} {:.1}", x(number), y(ms));
+            match quantile(&slot.latencies_ns, part) {
+                Some(ns) => {
+                    let _ = write!(path, "{pen}{:.1} {:.1}", x(number), y(ns as f64 / 1e6));
                     pen = 'L';
                 }
                 None => pen = 'M',
@@ -151,7 +146,7 @@ fn latency_panel(svg: &mut String, slots: &[Slot], x: impl Fn(usize) -> f64) {
 fn count_panel(svg: &mut String, slots: &[Slot], x: impl Fn(usize) -> f64) {
     let top = TOP + PANEL + GAP;
     frame(svg, top, "calls a second: succeeded (green), failed or unknown (red)");
-    let most = slots.iter().map(|slot| slot.ok + slot.failed).max().unwrap_or(1).max(1);
+    let most = slots.iter().map(|slot| slot.latencies_ns.len() + slot.failed).max().unwrap_or(1).max(1);
     let each_second = 1_000_000_000 / SLOT_NS;
     let _ = writeln!(
         svg,
@@ -164,7 +159,7 @@ fn count_panel(svg: &mut String, slots: &[Slot], x: impl Fn(usize) -> f64) {
     for (number, slot) in slots.iter().enumerate() {
         let from = x(number);
         let width = (x(number + 1) - x(number) - 0.3).max(0.3);
-        let ok = slot.ok as f64 * scale;
+        let ok = slot.latencies_ns.len() as f64 * scale;
         let failed = slot.failed as f64 * scale;
         let bottom = top + PANEL;
         for (colour, at, height) in [("#4f8a5b", bottom - ok, ok), ("#c0392b", bottom - ok - failed, failed)] {

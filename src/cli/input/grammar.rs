@@ -2,7 +2,10 @@
 
 use std::ffi::OsString;
 
-use clap::{ArgMatches, Command, CommandFactory, error::ErrorKind};
+use clap::{
+    ArgMatches, Command, CommandFactory,
+    error::{ContextKind, ErrorKind},
+};
 use meshstore_api::model::lookalike;
 
 use super::{pipe, trailing_options};
@@ -64,11 +67,14 @@ pub(crate) fn name(matches: &ArgMatches) -> String {
     inner.fold("meshstore".into(), |outer, (name, _)| format!("{outer} {name}"))
 }
 
-/// A tip for a mistake that the error does not show: a no-break space in a command that was pasted, or a missing value that was
-/// taken for an option because it begins with `--`.
+/// A tip for a mistake that the error does not show: a no-break space in a command that was pasted, a program without `--`
+/// before it, or a missing value that was taken for an option because it begins with `--`.
 pub(crate) fn usage_tip(error: &clap::Error) -> String {
     if let Some(space) = std::env::args_os().find_map(|argument| lookalike::odd_space_in(&argument.to_string_lossy())) {
         return format!("\n  tip: the command line has {space}\n");
+    }
+    if let Some(word) = stray_program(error) {
+        return format!("\n  tip: there is no command {word:?}; if it is a program to run, put '--' before it\n");
     }
     let typed: Vec<_> = std::env::args_os().skip(1).take_while(|argument| argument != "--").collect();
     let option = typed.last().and_then(|last| last.to_str()).filter(|last| last.starts_with("--"));
@@ -78,6 +84,13 @@ pub(crate) fn usage_tip(error: &clap::Error) -> String {
         }
         _ => String::new(),
     }
+}
+
+/// The unexpected word of a command that takes either a command of its own or `-- PROGRAM`.
+fn stray_program(error: &clap::Error) -> Option<String> {
+    let takes_program = error.get(ContextKind::Usage)?.to_string().contains("[-- <PROGRAM>...] [COMMAND]");
+    let word = error.get(ContextKind::InvalidArg)?.to_string();
+    (error.kind() == ErrorKind::UnknownArgument && takes_program && !word.starts_with('-')).then_some(word)
 }
 
 #[cfg(test)]

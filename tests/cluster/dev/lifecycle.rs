@@ -145,6 +145,7 @@ fn wrong_input_is_refused_and_changes_nothing() {
         ("chaos --faults flood", "possible values"),
         ("--nodes 5 heal", "for starting a cluster"),
         ("heal --read stale", "only to `meshstore dev check`"),
+        ("--chaos pytest", "put '--' before it"),
         ("--seed 7", "pass --chaos"),
         ("--set raft.heartbeat=1", "heartbeat"),
         ("--set nonsense", "like raft.lease_reads=true"),

@@ -35,19 +35,22 @@ pub(super) fn kill_when_orphaned(process: u32, parent: u32) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{BufRead, BufReader};
+    use std::io::{BufRead, BufReader, Write};
 
     use super::*;
 
     #[test]
     fn a_process_lives_as_long_as_its_parent() {
-        let script =
-            "sh -c 'echo $$; sleep 1; echo alive; for _ in $(seq 300); do sleep 0.1; done; echo survived' & wait";
-        let mut parent = Command::new("sh").args(["-c", script]).stdout(Stdio::piped()).spawn().unwrap();
+        // The child echoes its input, which stays open, so only a signal ends it.
+        let mut shell = Command::new("sh");
+        shell.args(["-c", "sh -c 'echo $$; exec cat'; exit"]);
+        let mut parent = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut input = parent.stdin.take().unwrap();
         let mut lines = BufReader::new(parent.stdout.take().unwrap()).lines().map(Result::unwrap);
         let child = lines.next().unwrap().parse().unwrap();
 
         kill_when_orphaned(child, parent.id()).unwrap();
+        writeln!(input, "alive").unwrap();
         assert_eq!(lines.next().as_deref(), Some("alive"));
         // Even a parent that nobody has waited for yet counts as ended.
         parent.kill().unwrap();

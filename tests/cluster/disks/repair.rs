@@ -8,7 +8,7 @@ use std::{
 };
 
 use meshstore_test_support::{
-    processes::{Cluster, EAGER, Settings, until},
+    processes::{Cluster, EAGER, Node, Settings, until},
     skip,
 };
 use rustix::process::{Pid, Signal, kill_process};
@@ -36,11 +36,13 @@ fn files(directory: &Path, ends: &str) -> Vec<PathBuf> {
     paths
 }
 
-/// The first run or base file.
+/// The base files, then the runs.
+fn data_files(storage: &Path) -> Vec<PathBuf> {
+    [files(storage, ".base"), files(storage, ".run")].concat()
+}
+
 fn data_file(storage: &Path) -> PathBuf {
-    let mut found = files(storage, ".base");
-    found.extend(files(storage, ".run"));
-    found.first().unwrap_or_else(|| panic!("no file in {}", storage.display())).clone()
+    data_files(storage).first().unwrap_or_else(|| panic!("no file in {}", storage.display())).clone()
 }
 
 fn flip(path: &Path, at: impl FnOnce(usize) -> usize) {
@@ -50,39 +52,51 @@ fn flip(path: &Path, at: impl FnOnce(usize) -> usize) {
     fs::write(path, bytes).unwrap();
 }
 
+/// A node verifies its files in the background. The others stand still meanwhile, since a snapshot of theirs would replace the
+/// damaged files before they are read.
+async fn start_until_damage_is_found(cluster: &mut Cluster, id: u64) {
+    cluster.nodes.iter_mut().filter(|node| node.id != id).for_each(Node::pause);
+    let node = cluster.node(id);
+    node.start();
+    until("the damage to be found", async || node.log().contains("is damaged at offset").then_some(())).await;
+    cluster.nodes.iter_mut().filter(|node| node.id != id).for_each(Node::resume);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn damaged_storage_is_had_from_a_peer_and_the_node_keeps_its_id() {
     let (mut cluster, mut load) = purged().await;
-    type Damage = fn(&Path) -> PathBuf;
+    type Damage = fn(&Path) -> Vec<PathBuf>;
     let damages: [(&str, bool, Damage); 6] = [
         ("the front of a file", true, |storage| {
             let path = data_file(storage);
             flip(&path, |_| 20);
-            path
+            vec![path]
         }),
-        ("the middle of a file", false, |storage| {
-            let path = data_file(storage);
-            flip(&path, |length| length / 2);
-            path
+        ("the middle of each file", false, |storage| {
+            // After a kill, any one of them may be unfinished work that the start deletes unread.
+            let mut paths = data_files(storage);
+            paths.retain(|path| path.metadata().unwrap().len() > 0);
+            paths.iter().for_each(|path| flip(path, |length| length / 2));
+            paths
         }),
         ("a file that is cut short", true, |storage| {
             let path = data_file(storage);
             let bytes = fs::read(&path).unwrap();
             fs::write(&path, &bytes[..bytes.len() - 1]).unwrap();
-            path
+            vec![path]
         }),
         ("a file that is gone", true, |storage| {
             let path = data_file(storage);
             fs::remove_file(&path).unwrap();
-            path
+            vec![path]
         }),
         ("the manifest", true, |storage| {
             flip(&storage.join("manifest"), |length| length - 1);
-            storage.join("manifest")
+            vec![storage.join("manifest")]
         }),
         ("a manifest that is gone", true, |storage| {
             fs::remove_file(storage.join("manifest")).unwrap();
-            storage.join("manifest")
+            vec![storage.join("manifest")]
         }),
     ];
     for (count, (what, clean, damage)) in (1..).zip(damages) {
@@ -95,15 +109,16 @@ async fn damaged_storage_is_had_from_a_peer_and_the_node_keeps_its_id() {
             node.kill()
         }
         let identity = fs::read(node.data.join("IDENTITY")).unwrap();
-        let path = damage(&node.data.join("storage"));
+        let paths = damage(&node.data.join("storage"));
         load.more(100).await;
+        start_until_damage_is_found(&mut cluster, id).await;
         let node = cluster.node(id);
-        node.start();
+        until(what, async || node.log().contains("the damaged files are set aside").then_some(())).await;
         node.verified().await;
         node.ready().await;
         let log = node.log();
-        let named = format!("{} is damaged at offset ", path.display());
-        assert!(log.contains(&named) && log.contains("the damaged files are set aside"), "{what}: {log}");
+        let is_named = paths.iter().any(|path| log.contains(&format!("{} is damaged at offset ", path.display())));
+        assert!(is_named, "{what}: {log}");
         assert_eq!(fs::read(node.data.join("IDENTITY")).unwrap(), identity, "{what}");
         let aside = (count - 1) / 3 + 1;
         assert!(node.data.join(format!("storage.damaged-{aside}")).is_dir(), "{what}");

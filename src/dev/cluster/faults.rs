@@ -49,7 +49,7 @@ impl Supervisor {
         ids.retain(|id| !self.state().each(&[*id]).any(Member::is_awake));
         if ids.is_empty() {
             return Err(Error::Invalid(format!(
-                "not paused: {}; `meshstore dev resume` resumes whichever is",
+                "not paused: {}; `meshstore dev resume all` resumes every paused node",
                 named_nodes(&selected)
             )));
         }

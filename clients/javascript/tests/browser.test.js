@@ -33,7 +33,7 @@ describe.skipIf(!executablePath)('in Chromium', () => {
   }
 
   test.each(['cluster', 'indexeddb'])('%s answers like the backend memory', async (backend) => {
-    const options = backend === 'cluster' ? { backend, addresses: cluster.addresses } : { backend, name: 'tour' };
+    const options = backend === 'cluster' ? cluster.options : { backend, name: 'tour' };
     // Only IndexedDB evaluates filters with code of its own.
     const extent = { everyComparison: backend === 'indexeddb' };
     const visit = async (given) => window.tour(await window.meshstore.open(given.options), given.extent);
@@ -50,7 +50,7 @@ describe.skipIf(!executablePath)('in Chromium', () => {
       return opening.catch(String);
     };
     expect(await inNewTab(attempts, cluster.addresses, foreign)).toMatch(/^Unavailable: .*\[cors\]/);
-    const storage = await open({ backend: 'cluster', addresses: cluster.addresses });
+    const storage = await open(cluster.options);
     expect(await storage.has('planted')).toEqual({ success: true, exists: false });
     await storage.close();
   });
@@ -67,7 +67,7 @@ describe.skipIf(!executablePath)('in Chromium', () => {
       return [refusal, change.value, (await values.getEntry('k')).info.principal];
     };
     const options = {
-      backend: 'cluster',
+      ...secure.options,
       addresses: [`https://${secure.addresses[0]}`],
       token: secure.read('tls/admin.token'),
     };
@@ -76,8 +76,8 @@ describe.skipIf(!executablePath)('in Chromium', () => {
   });
 
   test('a page waits for a message, and passes it on', async () => {
-    const visit = async (addresses) => {
-      const storage = await window.meshstore.open({ backend: 'cluster', addresses });
+    const visit = async (options) => {
+      const storage = await window.meshstore.open(options);
       const waiting = storage.mailbox('last').next();
       await storage.mailbox('first').send('page', 'hello');
       for await (const delivery of storage.mailbox('page')) {
@@ -87,7 +87,7 @@ describe.skipIf(!executablePath)('in Chromium', () => {
       const { from, content } = (await waiting).message;
       return [from, new TextDecoder().decode(content), (await storage.mailbox('page').status()).depth];
     };
-    expect(await inNewTab(visit, cluster.addresses)).toEqual(['page', 'hello', 0]);
+    expect(await inNewTab(visit, cluster.options)).toEqual(['page', 'hello', 0]);
   });
 
   test('IndexedDB keeps its data, and loses no update of two tabs', async () => {

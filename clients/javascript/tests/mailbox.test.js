@@ -13,7 +13,7 @@ const to = (name, contents) => contents.map((content) => ({ to: name, content })
 
 describe.each(Object.keys(CLIENTS))('%s', (client) => {
   let cluster, storage, sender;
-  const connect = (options) => CLIENTS[client]({ backend: 'cluster', addresses: cluster.addresses, ...options });
+  const connect = (options) => CLIENTS[client]({ ...cluster.options, ...options });
   beforeAll(async () => {
     cluster = await Cluster.start();
     storage = await connect();

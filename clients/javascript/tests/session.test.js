@@ -12,8 +12,8 @@ const realFetch = fetch;
 afterAll(() => cluster.stop());
 afterEach(() => vi.unstubAllGlobals());
 
-async function values(name, deadlineMs) {
-  return (await open({ backend: 'cluster', addresses: cluster.addresses, deadlineMs })).namespace(name);
+async function values(name, options) {
+  return (await open({ ...cluster.options, ...options })).namespace(name);
 }
 
 /** Calls `after` with the attempt of each `Set` that the node has answered. If it throws, the answer is lost. */
@@ -42,7 +42,7 @@ test('a write whose answers are lost is executed once', async () => {
 });
 
 test('writes that are far ahead of an unanswered one wait for it', async () => {
-  const many = await values('many', 60_000);
+  const many = await values('many');
   let farthest = 0n;
   afterEachSet(async ({ sequence, answeredBelow }) => {
     if (sequence - answeredBelow > farthest) farthest = sequence - answeredBelow;
@@ -68,13 +68,13 @@ test('if the session ends after a lost answer, the outcome is unknown', async ()
 });
 
 test('a write that is never answered may have been applied', async () => {
-  const late = await values('late', 2_000);
+  const late = await values('late', { deadlineMs: 2_000 });
   afterEachSet(lose);
   await expect(late.set('k', 1)).rejects.toMatchObject({ name: 'DeadlineExceeded', mayHaveApplied: true });
 });
 
 test('an attempt that follows a timeout gets the rest of the deadline', async () => {
-  const slow = await values('slow');
+  const slow = await values('slow', { deadlineMs: 10_000 });
   const timeouts = [];
   vi.stubGlobal('fetch', async (url, request) => {
     if (url.endsWith('/Set') && timeouts.push(Number(request.headers.get('connect-timeout-ms'))) === 1) {

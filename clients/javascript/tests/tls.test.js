@@ -14,7 +14,7 @@ const cluster = await Cluster.start({
 });
 afterAll(() => cluster.stop());
 
-const base = { backend: 'cluster', addresses: cluster.addresses, tls: { ca: cluster.read('tls/ca.crt') } };
+const base = { ...cluster.options, tls: { ca: cluster.read('tls/ca.crt') } };
 const everything = (value) => inspect(value, { depth: null, showHidden: true });
 
 test('a service has its own collections, and nothing that was not granted', async () => {

@@ -27,7 +27,7 @@ test.for([
   ['a browser', browser, 'b2'],
 ])('calls from %s are traced below the current span', async ([, { open }, byte]) => {
   const span = new AsyncLocalStorage();
-  const options = { backend: 'cluster', addresses: cluster.addresses };
+  const { options } = cluster;
   const tracestate = () => `vendor=${byte},long=${'x'.repeat(250)},longer=${'x'.repeat(256)}`;
   const storage = await open({ ...options, traceparent: () => span.getStore(), tracestate });
   const values = storage.namespace('traced');

@@ -15,8 +15,8 @@ const BACKENDS = {
   memory: () => open({ backend: 'memory' }),
   file: ({ path }) => open({ backend: 'file', path }),
   sqlite: ({ path }) => open({ backend: 'sqlite', path }),
-  native: ({ addresses }) => open({ backend: 'cluster', addresses, service: 'shop' }),
-  connect: ({ addresses }) => openOverConnect({ backend: 'cluster', addresses, service: 'shop' }),
+  native: ({ cluster }) => open({ ...cluster.options, service: 'shop' }),
+  connect: ({ cluster }) => openOverConnect({ ...cluster.options, service: 'shop' }),
 };
 
 /** Declares the tests of `suite` for each backend. They share one new store, which `suite` gets as a function. */
@@ -26,7 +26,7 @@ export function onBackends(suite, names = Object.keys(BACKENDS)) {
     beforeAll(async () => {
       home = scratch();
       cluster = name in CLIENTS ? await Cluster.start() : undefined;
-      storage = await BACKENDS[name]({ path: join(home.path, 'data'), addresses: cluster?.addresses });
+      storage = await BACKENDS[name]({ path: join(home.path, 'data'), cluster });
     });
     afterAll(async () => {
       await storage?.close();

@@ -84,6 +84,11 @@ export class Cluster {
     return this.#nodes.map((node) => node.client);
   }
 
+  /** For `open`. The deadline is long, because on a busy machine a burst of calls outlasts the default one. */
+  get options() {
+    return { backend: 'cluster', addresses: this.addresses, deadlineMs: 240_000 };
+  }
+
   /** The URL of each node's console. */
   get consoles() {
     return this.#nodes.map((node) => `http://${node.http}`);

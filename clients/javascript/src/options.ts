@@ -45,10 +45,15 @@ export interface ClusterOptions {
   tracestate?: () => string | undefined;
 }
 
+interface EmbeddedOptions {
+  /** The service whose collections are meant by names without a dot. */
+  service?: string;
+}
+
 /** Node.js has `memory`, `file`, `sqlite` and `cluster`. Browsers have `indexeddb` and `cluster`. */
 export type Options =
-  | { backend: 'memory' }
-  | { backend: 'file' | 'sqlite'; path: string }
+  | ({ backend: 'memory' } & EmbeddedOptions)
+  | ({ backend: 'file' | 'sqlite'; path: string } & EmbeddedOptions)
   | { backend: 'indexeddb'; name?: string }
   | ClusterOptions;
 
@@ -110,15 +115,17 @@ function cluster(given: unknown): ClusterOptions {
   return { ...options, backend: 'cluster' };
 }
 
+const EMBEDDED = { backend: unchecked, service: nonEmptyText };
+
 function onDisk(backend: 'file' | 'sqlite'): (given: unknown) => Options {
-  return (given) => ({
-    backend,
-    path: required(members(given, { backend: unchecked, path: nonEmptyText }).path, 'path'),
-  });
+  return (given) => {
+    const options = members(given, { ...EMBEDDED, path: nonEmptyText });
+    return { ...options, backend, path: required(options.path, 'path') };
+  };
 }
 
 const readerOf = oneOf<(given: unknown) => Options>({
-  memory: (given) => ({ ...members(given, { backend: unchecked }), backend: 'memory' }),
+  memory: (given) => ({ ...members(given, EMBEDDED), backend: 'memory' }),
   file: onDisk('file'),
   sqlite: onDisk('sqlite'),
   indexeddb: (given) => ({ ...members(given, { backend: unchecked, name: nonEmptyText }), backend: 'indexeddb' }),

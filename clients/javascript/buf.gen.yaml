@@ -5,6 +5,7 @@ inputs:
     paths:
       - ../../proto/meshstore/v1/broker.proto
       - ../../proto/meshstore/v1/cluster.proto
+      - ../../proto/meshstore/v1/lease.proto
       - ../../proto/meshstore/v1/mailbox.proto
       - ../../proto/meshstore/v1/storage.proto
       - ../../proto/meshstore/v1/watch.proto

@@ -1,11 +1,13 @@
-// Builds the package: code from the protos, JavaScript from TypeScript, and the native module for this machine.
+// Builds the package: code from the protos, ES modules and CommonJS from TypeScript, and the native module for this machine.
 // MESHSTORE_LIBRARY names a library that cargo has built already; without it, cargo builds one.
 // MESHSTORE_ARCH is the processor of that library, such as arm64, if it is not this machine's.
 
 import { execFileSync } from 'node:child_process';
-import { copyFileSync, existsSync, mkdirSync, rmSync } from 'node:fs';
+import { copyFileSync, existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
+
+import { buildSync } from 'esbuild';
 
 const home = fileURLToPath(new URL('..', import.meta.url));
 
@@ -33,6 +35,22 @@ function compileLibrary() {
   return filenames.find((file) => /\.(so|dylib|dll)$/.test(file));
 }
 
+/** Converts the ES modules in `dist` file by file, to `dist/cjs`. */
+function convertToCommonJs() {
+  const dist = join(home, 'dist');
+  const files = readdirSync(dist, { recursive: true });
+  buildSync({
+    absWorkingDir: dist,
+    entryPoints: files.filter((file) => file.endsWith('.js')),
+    outdir: 'cjs',
+    format: 'cjs',
+    platform: 'node',
+    define: { 'import.meta.url': '__filename' },
+  });
+  for (const file of files) if (file.endsWith('.d.ts')) copyFileSync(join(dist, file), join(dist, 'cjs', file));
+  writeFileSync(join(dist, 'cjs/package.json'), JSON.stringify({ type: 'commonjs', sideEffects: false }));
+}
+
 const given = process.env.MESHSTORE_LIBRARY;
 const library = given ? resolve(process.env.INIT_CWD ?? '.', given) : compileLibrary();
 if (!existsSync(library)) {
@@ -43,6 +61,7 @@ if (!existsSync(library)) {
 for (const built of ['dist', 'prebuilt']) rmSync(join(home, built), { recursive: true, force: true });
 run('npx', '--no', 'buf', 'generate');
 run('npx', '--no', 'tsc');
+convertToCommonJs();
 for (const licence of ['LICENSE-APACHE', 'LICENSE-MIT', 'NOTICE'])
   copyFileSync(join(home, '../..', licence), join(home, licence));
 const arch = (given && process.env.MESHSTORE_ARCH) || process.arch;

@@ -1,6 +1,8 @@
 // The `{ success, ... }` answers of the storage contract.
 
-import { MeshstoreError, refused } from './errors.js';
+import { Aborted, MeshstoreError, refused } from './errors.js';
+import { serializable } from './serializable.js';
+import type { Abortable } from './types.js';
 
 /** The fields of `Result` after a success. After a failure the error, and the fields that the contract demands all the same. */
 export type Answer<Result, Empty = object> =
@@ -19,10 +21,21 @@ export interface BatchAnswer {
 }
 
 /** Runs a call that throws, and wraps its result or its `MeshstoreError`. Other errors, as of a caller's getter, are rethrown. */
-export async function answer<Result, Empty>(call: () => Promise<Result>, empty: Empty): Promise<Answer<Result, Empty>> {
+export async function answer<Result, Empty>(
+  call: () => Promise<Result>,
+  empty: Empty,
+  options?: Abortable | null,
+): Promise<Answer<Result, Empty>> {
+  const signal = options?.signal;
+  const wasAborted = signal?.aborted;
   try {
-    return { success: true, ...(await call()) };
-  } catch (error) {
+    return serializable({ success: true, ...(await call()) });
+  } catch (thrown) {
+    let error = thrown;
+    if (signal?.aborted && thrown === signal.reason) {
+      const details = { may_have_applied: String(!wasAborted) };
+      error = Object.assign(new Aborted('the call was aborted by its signal', details), { cause: thrown });
+    }
     if (!(error instanceof MeshstoreError)) throw error;
     return { success: false, ...empty, error } as Answer<Result, Empty>;
   }
@@ -32,10 +45,10 @@ export async function answer<Result, Empty>(call: () => Promise<Result>, empty: 
 export function batchAnswer(outcome: Answer<{ keys: { key: string; error?: string }[] }>, given: unknown): BatchAnswer {
   if (!outcome.success) {
     const { error } = outcome;
-    const results = new Map(keysOf(given).map((key) => [key, { success: false as const, error }]));
+    const results = serializable(new Map(keysOf(given).map((key) => [key, { success: false as const, error }])));
     return { success: false, results, errors: [error], error };
   }
-  const results = new Map<string, KeyAnswer>();
+  const results = serializable(new Map<string, KeyAnswer>());
   for (const { key, error } of outcome.keys) {
     results.set(key, error === undefined ? { success: true } : { success: false, error: refused(error) });
   }

@@ -11,7 +11,9 @@ import {
 } from '@bufbuild/protobuf';
 
 import { refused, Unavailable } from './errors.js';
+import type { Fence } from './generated/meshstore/v1/common_pb.js';
 import type { WatchRequest, WatchResponse } from './generated/meshstore/v1/watch_pb.js';
+import { abortable, onAbort, throwIfAborted, type Signals } from './waiting.js';
 import { WriteTracker } from './writes.js';
 
 /** What a backend can do besides values, namespaces, metadata and queries. */
@@ -22,11 +24,30 @@ export interface Abilities {
   watch: boolean;
   collections: boolean;
   mailboxes: boolean;
+  /** Locks and leases. */
+  locks: boolean;
+  /** Values with a time to live. */
+  ttl: boolean;
   durable: boolean;
 }
 
 /** The most items that a node puts on a page. */
 export const PAGE_LIMIT = 1_000;
+
+/** What only some calls have. */
+export interface CallControl {
+  /** Nobody waits for the answer any more. A backend that retries makes no further attempt; others may ignore it. */
+  signal?: AbortSignal;
+  /** A write is refused unless this lock is held. Only with `abilities.locks`. */
+  fence?: Fence;
+}
+
+/** What a call inherits from its handle. */
+export interface CallContext {
+  transactionId?: string;
+  signals?: Signals;
+  fence?: Fence;
+}
 
 export interface Backend {
   readonly name: string;
@@ -39,6 +60,7 @@ export interface Backend {
     method: DescMethodUnary<I, O>,
     request: MessageShape<I>,
     transactionId?: string,
+    control?: CallControl,
   ): Promise<MessageShape<O>>;
 
   /** Streams `started`, and then each change once and in order, until the signal ends it. Absent without `abilities.watch`. */
@@ -53,71 +75,60 @@ export class Connection {
   readonly backend: Backend;
   readonly writes = new WriteTracker();
   readonly #calls = new Set<Promise<unknown>>();
-  readonly #watches = new Set<AbortController>();
-  readonly #interrupts = new Set<() => void>();
-  #closing: Promise<void> | undefined;
+  readonly #closing = new AbortController();
+  #closed: Promise<void> | undefined;
 
   constructor(backend: Backend) {
     this.backend = backend;
   }
 
   get isClosed(): boolean {
-    return this.#closing !== undefined;
+    return this.#closed !== undefined;
+  }
+
+  /** Is aborted by `close`, which still waits for the calls that its listeners make. */
+  get closing(): AbortSignal {
+    return this.#closing.signal;
   }
 
   async call<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
-    transactionId?: string,
+    { transactionId, signals, fence }: CallContext = {},
   ): Promise<MessageShape<O>> {
     this.#checkOpen();
     if (transactionId !== undefined) this.need('transactions');
-    const answer = this.backend.call(method, create(method.input, request), transactionId);
-    this.#calls.add(answer);
-    try {
-      return await answer;
-    } finally {
-      this.#calls.delete(answer);
-    }
+    const send = (signal?: AbortSignal): Promise<MessageShape<O>> =>
+      this.#track(this.backend.call(method, create(method.input, request), transactionId, { signal, fence }));
+    return signals ? abortable(signals, send) : send();
   }
 
   /**
-   * Makes a call whose caller stops waiting with the signal, or when the store is closed. A backend cannot take a call back, so
-   * its late result goes to `undo`, for which `close` waits.
+   * Makes a call whose caller stops waiting with a signal, or when the store is closed. The call runs to its end, and its
+   * late result goes to `undo`, for which `close` waits.
    */
   interruptible<R>(
     call: () => Promise<R>,
-    { signal, undo }: { signal?: AbortSignal; undo: (result: R) => Promise<void> },
+    { signals, undo }: { signals: Signals; undo: (result: R) => Promise<void> },
   ): Promise<R> {
     return new Promise((resolve, reject) => {
       this.#checkOpen();
-      signal?.throwIfAborted();
+      throwIfAborted(signals);
       let isInterrupted = false;
-      const interrupt = (): void => {
+      const stopListening = onAbort([...signals, this.closing], (reason) => {
         isInterrupted = true;
-        reject(signal?.aborted ? signal.reason : closed());
-      };
-      signal?.addEventListener('abort', interrupt);
-      this.#interrupts.add(interrupt);
-      const work: Promise<void> = call()
-        .then((result) => (isInterrupted ? undo(result) : resolve(result)))
-        .catch(reject)
-        .finally(() => {
-          signal?.removeEventListener('abort', interrupt);
-          this.#interrupts.delete(interrupt);
-          this.#calls.delete(work);
-        });
-      this.#calls.add(work);
+        reject(reason);
+      });
+      const work = call().then((result) => (isInterrupted ? undo(result) : resolve(result)));
+      this.#track(work).catch(reject).finally(stopListening);
     });
   }
 
-  /** Starts a watch, which ends when `stop` is aborted: by the caller, or by `close`. */
-  watch(request: WatchRequest, stop: AbortController): AsyncGenerator<WatchResponse, void> {
+  /** Starts a watch, which ends with the signal. */
+  watch(request: WatchRequest, signal: AbortSignal): AsyncGenerator<WatchResponse, void> {
     this.#checkOpen();
     if (!this.backend.watch) throw this.#unsupported('watch');
-    this.#watches.add(stop);
-    stop.signal.addEventListener('abort', () => this.#watches.delete(stop));
-    return this.backend.watch(request, stop.signal);
+    return this.backend.watch(request, signal);
   }
 
   /** Throws `Refused` unless the backend has this capability. */
@@ -126,10 +137,14 @@ export class Connection {
   }
 
   close(): Promise<void> {
-    for (const watch of this.#watches) watch.abort();
-    for (const interrupt of this.#interrupts) interrupt();
-    this.#closing ??= Promise.allSettled(this.#calls).then(() => this.backend.close());
-    return this.#closing;
+    this.#closing.abort(closed());
+    this.#closed ??= Promise.allSettled(this.#calls).then(() => this.backend.close());
+    return this.#closed;
+  }
+
+  #track<R>(call: Promise<R>): Promise<R> {
+    this.#calls.add(call);
+    return call.finally(() => this.#calls.delete(call));
   }
 
   #unsupported(ability: keyof Abilities): Error {
@@ -137,7 +152,7 @@ export class Connection {
   }
 
   #checkOpen(): void {
-    if (this.#closing) throw closed();
+    if (this.isClosed) throw closed();
   }
 }
 

@@ -1,122 +1,58 @@
-// JSON documents in a collection of a cluster, with filters and updates in the notation of MongoDB.
+// JSON documents in a collection, with filters and updates in the notation of MongoDB.
 
-import { expected, invalid, unlessMissing } from './errors.js';
+import { inBatches } from './batches.js';
+import { bulkStep, runSteps, type BulkOperation, type BulkResult } from './bulk.js';
+import * as declarations from './declarations.js';
+import type { CollectionInfo, Declaration, GrantOptions, Permission } from './declarations.js';
+import type {
+  ChangeOptions,
+  DistinctValue,
+  DocumentEntry,
+  DocumentFilter,
+  FindAndUpdateOptions,
+  FindOptions,
+  Found,
+  InBatchesOptions,
+  Projection,
+  Stored,
+  Update,
+  Updated,
+  UpdateOptions,
+} from './documents.js';
+import { expected, unlessMissing } from './errors.js';
 import { Broker } from './generated/meshstore/v1/broker_pb.js';
-import { between, flag, listOf, members, nonEmptyText, required, text, uint64, type Check } from './input.js';
-import { jsonObject, type JsonText } from './json.js';
-import { pages, type PageRequest } from './pages.js';
-import * as requests from './requests.js';
+import { flag, listOf, nonEmptyText, positive, text, uint32, uint64 } from './input.js';
+import { filterJson, jsonObject, updateJson, type JsonText } from './json.js';
+import { pages, resultsOf, type PageRequest } from './pages.js';
+import { LINEARIZABLE, modification, projection, sort, type CollectionName } from './requests.js';
 import * as results from './results.js';
 import type { Scope } from './scope.js';
-import type { Page, Sort } from './types.js';
+import { serializable } from './serializable.js';
+import { Transactions } from './transactions.js';
+import type { Abortable, Page, Results } from './types.js';
 import { changeOf, Watch, WATCH, type WatchOptions } from './watch.js';
 
 const { method } = Broker;
+const FIND_ONE = { sort, projection, related: listOf(text), skip: uint64 };
+const DELETE_ONE = { ifRevision: uint64 };
+const UPDATE_ONE = { ifRevision: uint64, upsert: flag };
 
-/** A document as it is stored: it always has an id. */
-export type Stored<T> = T & { _id: string };
-
-type ValueOrItem<V> = V extends readonly (infer Item)[] ? Item | V : V;
-
-/** Conditions on a field of the type `V`. */
-export type Comparison<V> = { [Name in '$eq' | '$ne' | '$gt' | '$gte' | '$lt' | '$lte']?: ValueOrItem<V> | null } & {
-  [Name in '$in' | '$nin' | '$all']?: readonly (ValueOrItem<V> | null)[];
-} & {
-  $exists?: boolean;
-  $type?: string | readonly string[];
-  $mod?: readonly [number, number];
-  $regex?: string;
-  $options?: string;
-  $size?: number;
-  $startsWith?: string;
-  $contains?: unknown;
-  $elemMatch?: object;
-  $not?: Comparison<V>;
-};
-
-/** Paths into members, like `address.city`. Their types are not checked. */
-type Paths = { [path: `${string}.${string}`]: unknown };
-
-/** Selects documents; `{}` selects all. */
-export type DocumentFilter<T> = Paths & {
-  [Field in keyof Stored<T>]?: ValueOrItem<Stored<T>[Field]> | Comparison<Stored<T>[Field]> | null;
-} & { [Name in '$and' | '$or' | '$nor']?: readonly DocumentFilter<T>[] } & {
-  $not?: DocumentFilter<T>;
-  $text?: { $search: string };
-  $comment?: string;
-};
-
-type Fields<T, V> = Paths & { [Field in keyof T]?: V };
-
-/** Either new values of fields, or operators. */
-export type Update<T> =
-  | (Partial<T> & Paths)
-  | ({ [Name in '$set' | '$setOnInsert' | '$min' | '$max']?: Partial<T> & Paths } & {
-      [Name in '$inc' | '$mul' | '$pop']?: Fields<T, number>;
-    } & {
-      [Name in '$unset' | '$rename' | '$currentDate' | '$push' | '$addToSet' | '$pull' | '$pullAll']?: Fields<
-        T,
-        unknown
-      >;
-    });
-
-export interface DocumentEntry<T> {
-  document: Stored<T>;
-  /** The revision that last wrote the document, for `ifRevision`. */
-  revision: bigint;
-  version: number;
-  createdAt: Date;
-  updatedAt: Date;
-}
-
-export interface Declaration {
-  description?: string;
-  /** The rules that documents must fit, like `{ fields: { email: { type: 'string', required: true } } }`. */
-  schema?: object;
-  /** Indexes to add. */
-  indexes?: readonly { fields: Sort; name?: string; unique?: boolean }[];
-}
-
-export interface FindOptions {
-  sort?: Sort;
-  /** Default: all. */
-  limit?: number;
-  skip?: number;
-}
-
-export interface ChangeOptions {
-  /** Changes at most so many documents, in the order of their ids. Default: all. */
-  limit?: number;
-  /** Throws `ConditionFailed` unless this revision last wrote each of the documents. */
+/** The checked options of an update or a deletion. */
+interface CheckedChange {
+  scope: Scope;
+  limit?: bigint;
   ifRevision?: bigint;
+  upsert?: boolean;
 }
-
-export interface Updated {
-  revision: bigint;
-  matched: number;
-  modified: number;
-  /** The id of the document that `upsert` has inserted. */
-  upsertedId?: string;
-}
-
-/** A limit. 0 is refused: on the wire it means all, which is not what a caller who has computed it wants. */
-const positive: Check<bigint> = (value, argument) => BigInt(between(1, Number.MAX_SAFE_INTEGER)(value, argument));
-
-const CHANGE = { limit: positive, ifRevision: uint64 };
-
-const filterJson: Check<string> = (value, argument) => {
-  if (value === undefined) throw invalid(argument, 'must be given; {} selects all documents');
-  return jsonObject(value, argument);
-};
 
 /** A collection of documents of the type `T`. `meshstore data typescript` generates such types from the schemas. */
 export class Collection<T extends object = Record<string, unknown>> {
   readonly name: string;
   readonly #scope: Scope;
-  readonly #collection: { service: string; collection: string };
+  readonly #collection: CollectionName;
 
   /** @internal */
-  constructor(scope: Scope, { service, collection }: { service: string; collection: string }) {
+  constructor(scope: Scope, { service, collection }: CollectionName) {
     scope.connection.need('collections');
     this.name = nonEmptyText(collection, 'collection');
     this.#scope = scope;
@@ -126,81 +62,145 @@ export class Collection<T extends object = Record<string, unknown>> {
   /** Creates the collection, or changes what is given. Returns whether it is new. */
   declare(options: Declaration = {}): Promise<boolean> {
     return this.#scope.write(async () => {
-      const index = (given: unknown, argument: string): object => {
-        const checked = members(given, { fields: requests.sort, name: text, unique: flag }, argument);
-        return { ...checked, fields: required(checked.fields, `${argument}.fields`) };
-      };
-      const checks = { description: text, schema: jsonObject, indexes: listOf(index) };
-      const { description, schema, indexes } = members(options, checks);
-      const request = { ...this.#collection, description, schemaJson: schema, indexes: indexes && { indexes } };
-      return (await this.#scope.call(method.requestCollection, request)).created;
+      const { scope, description, schema, schemaHint, indexes, ...limits } = this.#scope.forCall(
+        options,
+        declarations.DECLARATION,
+      );
+      const { created } = await scope.call(method.requestCollection, {
+        ...this.#collection,
+        description,
+        schemaJson: schema,
+        schemaHintJson: schemaHint,
+        indexes: indexes && { indexes },
+        settings: await this.#completeLimits(scope, limits),
+      });
+      return created;
+    });
+  }
+
+  /** The schema, indexes, limits and size of the collection. */
+  async show(options: Abortable = {}): Promise<CollectionInfo> {
+    const { collection } = await this.#scope.until(options).call(method.showCollection, this.#collection);
+    return declarations.collectionInfo(expected(collection), this.#scope.parse);
+  }
+
+  /** Drops the collection with all its documents. */
+  drop(options: Abortable = {}): Promise<void> {
+    return this.#scope.write(async () => {
+      await this.#scope.until(options).call(method.dropCollection, this.#collection);
     });
   }
 
   /** Inserts a document, and returns its id. Throws `AlreadyExists` if the id or a unique value is taken. */
-  insert(document: T | JsonText): Promise<string> {
+  insert(document: T | JsonText, options: Abortable = {}): Promise<string> {
     return this.#scope.write(async () => {
-      return expected((await this.#insert([jsonObject(document, 'document')]))[0]);
+      return expected((await this.#insert([jsonObject(document, 'document')], options))[0]);
     });
   }
 
-  /** Inserts 1 to 1,024 documents, all or none, and returns their ids. */
-  insertMany(documents: readonly (T | JsonText)[]): Promise<string[]> {
+  /** Inserts up to 1,024 documents, all or none, and returns their ids. */
+  insertMany(documents: readonly (T | JsonText)[], options: Abortable = {}): Promise<string[]> {
     return this.#scope.write(async () => {
-      return this.#insert(listOf(jsonObject)(documents, 'documents'));
+      return this.#insert(listOf(jsonObject)(documents, 'documents'), options);
     });
   }
 
   /** Reads a document. Throws `NotFound` if there is none. */
-  async get(id: string): Promise<Stored<T>> {
-    return (await this.getEntry(id)).document;
+  async get(id: string, options: Abortable = {}): Promise<Stored<T>> {
+    return (await this.getEntry(id, options)).document;
   }
 
   /** Reads a document, or returns `undefined` if there is none. */
-  tryGet(id: string): Promise<Stored<T> | undefined> {
-    return unlessMissing(this.get(id));
+  tryGet(id: string, options: Abortable = {}): Promise<Stored<T> | undefined> {
+    return unlessMissing(this.get(id, options));
   }
 
   /** Reads a document with its revision and times. */
-  async getEntry(id: string): Promise<DocumentEntry<T>> {
-    const answer = await this.#scope.call(method.getDocument, { ...this.#collection, id: text(id, 'id') });
+  async getEntry(id: string, options: Abortable = {}): Promise<DocumentEntry<T>> {
+    const answer = await this.#scope
+      .until(options)
+      .call(method.getDocument, { ...this.#collection, id: text(id, 'id') });
     const { json, revision, version, createdAtMs, updatedAtMs } = expected(answer.document);
     const times = { createdAt: results.date(createdAtMs), updatedAt: results.date(updatedAtMs) };
-    return { document: this.#scope.parse(json), revision, version: Number(version), ...times };
+    return serializable({ document: this.#scope.parse<Stored<T>>(json), revision, version: Number(version), ...times });
   }
 
-  /** Yields the matching documents of all pages, at one revision. Pages are read as the loop needs them. */
-  async *find(filter: DocumentFilter<T>, options: FindOptions = {}): AsyncGenerator<Stored<T>, void> {
-    const { sort, limit, skip } = members(options, { sort: requests.sort, limit: requests.RANGE.limit, skip: uint64 });
-    const request = { ...this.#collection, filterJson: filterJson(filter, 'filter'), sort };
-    const read = async ({ offset, ...page }: PageRequest): Promise<Page<{ json: string }>> => {
-      const answer = await this.#scope.call(method.find, { ...request, ...page, skip: offset });
-      return results.page(answer.documents, answer);
-    };
-    for await (const documents of pages(read, { pageLimit: this.#scope.pageLimit, limit, offset: skip })) {
-      for (const { json } of documents) yield this.#scope.parse<Stored<T>>(json);
-    }
+  /** The matching documents of all pages, at one revision. */
+  find<const P extends Projection<T> | undefined = undefined, R extends string = never>(
+    filter: DocumentFilter<T>,
+    options: FindOptions<P, R> = {},
+  ): Results<Found<T, P, R>> {
+    return resultsOf(() => {
+      const { scope, limit, skip, ...rest } = this.#scope.forCall(options, { ...FIND_ONE, limit: uint32 });
+      const request = { ...this.#collection, filterJson: filterJson(filter, 'filter'), ...rest };
+      const read = async ({ offset, ...page }: PageRequest): Promise<Page<Found<T, P, R>>> => {
+        const answer = await scope.call(method.find, { ...request, ...page, skip: offset });
+        const documents = answer.documents.map(({ json }) => scope.parse<Found<T, P, R>>(json));
+        return results.page(documents, answer);
+      };
+      return pages(read, { pageLimit: scope.pageLimit, limit, offset: skip });
+    });
   }
 
-  async count(filter: DocumentFilter<T>): Promise<number> {
+  /** The first matching document, or `undefined` if there is none. */
+  async findOne<const P extends Projection<T> | undefined = undefined, R extends string = never>(
+    filter: DocumentFilter<T>,
+    options: Omit<FindOptions<P, R>, 'limit'> = {},
+  ): Promise<Found<T, P, R> | undefined> {
+    this.#scope.forCall(options, FIND_ONE);
+    return (await this.find<P, R>(filter, { ...options, limit: 1 }).toArray())[0];
+  }
+
+  async count(filter: DocumentFilter<T>, options: Abortable = {}): Promise<number> {
     const request = { ...this.#collection, filterJson: filterJson(filter, 'filter') };
-    return Number((await this.#scope.call(method.countDocuments, request)).count);
+    return Number((await this.#scope.until(options).call(method.countDocuments, request)).count);
   }
 
-  /** Changes all matching documents at one revision. With `upsert`, inserts one if none matches. */
-  update(
+  /** The different values of a field in the matching documents, in their order; at most 10,000. */
+  async distinct<Field extends (keyof Stored<T> & string) | `${string}.${string}`>(
+    field: Field,
+    filter: DocumentFilter<T>,
+    options: Abortable = {},
+  ): Promise<DistinctValue<Stored<T>, Field>[]> {
+    const request = { ...this.#collection, field: text(field, 'field'), filterJson: filterJson(filter, 'filter') };
+    const answer = await this.#scope.until(options).call(method.distinct, request);
+    return answer.valuesJson.map((json) => this.#scope.parse(json));
+  }
+
+  /** Changes all matching documents at one revision; at most 4,000. */
+  update(filter: DocumentFilter<T>, update: Update<T>, options: UpdateOptions = {}): Promise<Updated> {
+    return this.#scope.write(async () => {
+      return this.#update(filter, update, this.#scope.forCall(options, { ...UPDATE_ONE, limit: positive }));
+    });
+  }
+
+  /** Changes the first matching document, in the order of the ids. */
+  updateOne(
     filter: DocumentFilter<T>,
     update: Update<T>,
-    options: ChangeOptions & { upsert?: boolean } = {},
+    options: Omit<UpdateOptions, 'limit'> = {},
   ): Promise<Updated> {
     return this.#scope.write(async () => {
-      const { revision, matched, modified, upsertedId } = await this.#scope.call(method.update, {
-        ...this.#collection,
-        filterJson: filterJson(filter, 'filter'),
-        updateJson: jsonObject(update, 'update'),
-        ...members(options, { ...CHANGE, upsert: flag }),
+      return this.#update(filter, update, { ...this.#scope.forCall(options, UPDATE_ONE), limit: 1n });
+    });
+  }
+
+  /** Changes the first matching document, and returns it as it is now; `undefined` if there is none. */
+  findAndUpdate<const P extends Projection<T> | undefined = undefined>(
+    filter: DocumentFilter<T>,
+    update: Update<T>,
+    options: FindAndUpdateOptions<P> = {},
+  ): Promise<Found<T, P> | undefined> {
+    return this.#scope.write(async () => {
+      const { scope, upsert, ...rest } = this.#scope.forCall(options, {
+        ...UPDATE_ONE,
+        sort,
+        projection,
+        before: flag,
       });
-      return { revision, matched: Number(matched), modified: Number(modified), ...(upsertedId && { upsertedId }) };
+      const request = { ...this.#collection, ...modification({ filter, update, upsert }), ...rest };
+      const answer = await scope.call(method.findAndUpdate, request);
+      return answer.document && scope.parse<Found<T, P>>(answer.document.json);
     });
   }
 
@@ -208,37 +208,139 @@ export class Collection<T extends object = Record<string, unknown>> {
   replace(
     id: string,
     document: T | JsonText,
-    options: { upsert?: boolean; ifRevision?: bigint } = {},
+    options: { upsert?: boolean; ifRevision?: bigint } & Abortable = {},
   ): Promise<bigint> {
     return this.#scope.write(async () => {
+      const { scope, ...rest } = this.#scope.forCall(options, UPDATE_ONE);
       const content = { id: text(id, 'id'), documentJson: jsonObject(document, 'document') };
-      const request = { ...this.#collection, ...content, ...members(options, { upsert: flag, ifRevision: uint64 }) };
-      return (await this.#scope.call(method.replace, request)).revision;
+      return (await scope.call(method.replace, { ...this.#collection, ...content, ...rest })).revision;
     });
   }
 
-  /** Deletes all matching documents at one revision, and returns their number. */
+  /** Deletes all matching documents at one revision, at most 4,000, and returns their number. */
   delete(filter: DocumentFilter<T>, options: ChangeOptions = {}): Promise<number> {
     return this.#scope.write(async () => {
-      const request = { ...this.#collection, filterJson: filterJson(filter, 'filter'), ...members(options, CHANGE) };
-      return Number((await this.#scope.call(method.deleteDocuments, request)).deleted);
+      return this.#delete(filter, this.#scope.forCall(options, { ...DELETE_ONE, limit: positive }));
     });
+  }
+
+  /** Deletes the first matching document, in the order of the ids, and returns whether there was one. */
+  deleteOne(filter: DocumentFilter<T>, options: Omit<ChangeOptions, 'limit'> = {}): Promise<boolean> {
+    return this.#scope.write(async () => {
+      return (await this.#delete(filter, { ...this.#scope.forCall(options, DELETE_ONE), limit: 1n })) > 0;
+    });
+  }
+
+  /** Makes inserts, updates and deletions in their order, all or none. `details.operation` of an error is the one that failed. */
+  bulkWrite(operations: readonly BulkOperation<T>[], options: Abortable = {}): Promise<BulkResult> {
+    const { transactionId: outer } = this.#scope.settings;
+    // In the caller's transaction every error blocks the commit, which would write the operations before it.
+    return this.#scope.connection.writes.trackStrictly(outer, async () => {
+      const scope = this.#scope.until(options);
+      const steps = listOf(bulkStep)(operations, 'operations');
+      if (outer !== undefined || steps.length === 0) return runSteps(steps, scope, this.#collection);
+      return new Transactions(scope).run(({ transactionId }) =>
+        runSteps(steps, scope.with({ transactionId }), this.#collection),
+      );
+    });
+  }
+
+  /** Changes any number of documents, each once, but not atomically. `details.after` of an error says how far it got. */
+  updateInBatches(
+    filter: DocumentFilter<T>,
+    update: Update<T>,
+    options: InBatchesOptions = {},
+  ): Promise<Pick<Updated, 'matched' | 'modified'>> {
+    return this.#scope.write(async () => {
+      const { scope, after = '' } = this.#scope.forCall(options, { after: text });
+      const request = { ...this.#collection, updateJson: updateJson(update, 'update') };
+      return inBatches(scope, {
+        collection: this.#collection,
+        filter,
+        after,
+        change: (batch) => scope.call(method.update, { ...request, filterJson: batch }),
+      });
+    });
+  }
+
+  /** Deletes any number of documents, but not atomically, and returns their number. */
+  deleteInBatches(filter: DocumentFilter<T>, options: InBatchesOptions = {}): Promise<number> {
+    return this.#scope.write(async () => {
+      const { scope, after = '' } = this.#scope.forCall(options, { after: text });
+      const { modified } = await inBatches(scope, {
+        collection: this.#collection,
+        filter,
+        after,
+        change: async (batch) => {
+          const { deleted } = await scope.call(method.deleteDocuments, { ...this.#collection, filterJson: batch });
+          return { matched: deleted, modified: deleted };
+        },
+      });
+      return modified;
+    });
+  }
+
+  /** Lets another service use the collection. It replaces an earlier grant. Only on a cluster. */
+  grant(service: string, permission: Permission, options: GrantOptions = {}): Promise<void> {
+    return this.#scope.write(async () => {
+      const { scope, ...terms } = this.#scope.forCall(options, { reason: text, ttlMs: positive });
+      await scope.call(method.grantAccess, {
+        ...this.#collection,
+        targetService: nonEmptyText(service, 'service'),
+        permission: declarations.permission(permission, 'permission'),
+        ...terms,
+      });
+    });
+  }
+
+  /** Ends the grant of a service, and returns whether it had one. */
+  async revoke(service: string, options: Abortable = {}): Promise<boolean> {
+    const revoking = this.#scope.write(async () => {
+      const request = { ...this.#collection, targetService: nonEmptyText(service, 'service') };
+      return this.#scope.until(options).call(method.revokeAccess, request);
+    });
+    return (await unlessMissing(revoking, 'grant')) !== undefined;
   }
 
   /** Streams the changes of matching documents; `key` is the id. A document that stops matching appears as deleted. */
   watch(filter: DocumentFilter<T>, options: WatchOptions = {}): Watch<Stored<T>> {
-    return new Watch(this.#scope.watching(), {
+    const { scope, ...start } = this.#scope.forCall(options, WATCH);
+    return new Watch(scope, {
       what: { case: 'documents', value: { ...this.#collection, filterJson: filterJson(filter, 'filter') } },
       convert: (change, revision) => {
         if (change.case !== 'document') return undefined;
         const { id: key, now, before } = change.value;
-        return changeOf({ key, now, before, revision }, ({ json }) => this.#scope.parse<Stored<T>>(json));
+        return changeOf({ key, now, before, revision }, ({ json }) => scope.parse<Stored<T>>(json));
       },
-      ...members(options, WATCH),
+      ...start,
     });
   }
 
-  async #insert(documentsJson: string[]): Promise<string[]> {
-    return (await this.#scope.call(method.insert, { ...this.#collection, documentsJson })).results.map(({ id }) => id);
+  /** A request has all limits or none, so those that are not given are filled in with the present ones. */
+  async #completeLimits(scope: Scope, limits: object): Promise<object | undefined> {
+    if (Object.keys(limits).length === 0) return undefined;
+    const present = await unlessMissing(scope.call(method.showCollection, { ...this.#collection, read: LINEARIZABLE }));
+    return { ...present?.collection?.settings, ...limits };
+  }
+
+  async #insert(documentsJson: string[], options: Abortable): Promise<string[]> {
+    const answer = await this.#scope.until(options).call(method.insert, { ...this.#collection, documentsJson });
+    return answer.results.map(({ id }) => id);
+  }
+
+  async #update(filter: unknown, update: unknown, { scope, upsert, ...rest }: CheckedChange): Promise<Updated> {
+    const request = { ...this.#collection, ...modification({ filter, update, upsert }), ...rest };
+    const { revision, matched, modified, upsertedId } = await scope.call(method.update, request);
+    return serializable({
+      revision,
+      matched: Number(matched),
+      modified: Number(modified),
+      ...(upsertedId && { upsertedId }),
+    });
+  }
+
+  async #delete(filter: unknown, { scope, ...rest }: CheckedChange): Promise<number> {
+    const request = { ...this.#collection, filterJson: filterJson(filter, 'filter'), ...rest };
+    return Number((await scope.call(method.deleteDocuments, request)).deleted);
   }
 }

@@ -7,6 +7,18 @@ import { BadRequestSchema, ErrorInfoSchema, ResourceInfoSchema } from './generat
 /** The parts of an error, for programs: `field`, `rule`, `kind`, `name`, `retry_after_ms` and others. */
 export type Details = Readonly<Record<string, string>>;
 
+/** What an insert or an update has found taken. */
+export interface Duplicate {
+  /** `service.collection`. */
+  collection: string;
+  /** The fields of the unique index, or `_id`. */
+  fields: string[];
+  /** The value of each field. Absent if they are very long. */
+  values?: unknown[];
+}
+
+const BRAND = Symbol.for('meshstore.MeshstoreError');
+
 /** The base class of all errors of this package. */
 export class MeshstoreError extends Error {
   readonly details: Details;
@@ -14,11 +26,29 @@ export class MeshstoreError extends Error {
   constructor(message: string, details: Details = {}) {
     super(message);
     this.details = details;
+    // So that `JSON.stringify` writes it.
+    Object.defineProperty(this, 'message', { enumerable: true });
   }
 
   /** Whether the write may have been made although the call failed. */
   get mayHaveApplied(): boolean {
     return false;
+  }
+
+  /** @internal */
+  get [BRAND](): true {
+    return true;
+  }
+
+  /**
+   * @internal
+   * A program may hold several copies of this package, which share a store: one imported and one required, or one in each bundle.
+   * So the errors of another copy count, too.
+   */
+  static override [Symbol.hasInstance](value: unknown): boolean {
+    if (Function.prototype[Symbol.hasInstance].call(this, value)) return true;
+    if (typeof value !== 'object' || value === null || !(BRAND in value)) return false;
+    return this === MeshstoreError || NAMES.get(this) === (value as MeshstoreError).name;
   }
 }
 
@@ -35,6 +65,16 @@ export class NotFound extends MeshstoreError {
 /** The key, the name, or a value that must be unique is taken. */
 export class AlreadyExists extends MeshstoreError {
   override readonly name = 'AlreadyExists';
+  /** Only for documents. */
+  declare readonly duplicate?: Duplicate;
+
+  constructor(message: string, details: Details = {}) {
+    super(message, details);
+    const { collection, fields, values } = details;
+    if (collection && fields) {
+      this.duplicate = { collection, fields: JSON.parse(fields), ...(values && { values: JSON.parse(values) }) };
+    }
+  }
 }
 
 /** The condition of the write is false. Read again, then decide. */
@@ -111,6 +151,20 @@ export class OutcomeUnknown extends MeshstoreError {
   }
 }
 
+/** The lock or the lease is no longer yours. Stop the work that it protected. */
+export class LockLost extends MeshstoreError {
+  override readonly name = 'LockLost';
+}
+
+/** The error in a `{ success }` answer whose signal was aborted. `cause` is the signal's reason, which the other calls throw. */
+export class Aborted extends MeshstoreError {
+  override readonly name = 'Aborted';
+
+  override get mayHaveApplied(): boolean {
+    return this.details['may_have_applied'] !== 'false';
+  }
+}
+
 export const LONGEST_DEADLINE_MS = 300_000;
 
 /** The classes by `ErrorInfo.reason`. All other reasons become `OutcomeUnknown`. */
@@ -130,7 +184,11 @@ const CLASSES = new Map<string, typeof MeshstoreError>([
   ['TOO_STALE', Unavailable],
   ['TOO_BUSY', QuotaExceeded],
   ['DEADLINE_EXCEEDED', DeadlineExceeded],
+  ['FENCED', LockLost],
 ]);
+
+/** A minifier renames the classes, so their names are taken from instances. */
+const NAMES = new Map([...CLASSES.values(), OutcomeUnknown, Aborted].map((Class) => [Class, new Class('').name]));
 
 /** Makes the error that a store has sent, from its message and its encoded details by type name. */
 export function fromStatus(message: string, encoded: Iterable<readonly [string, Uint8Array]>): MeshstoreError {
@@ -163,18 +221,27 @@ export function refused(text: string): Refused {
   return new Refused(`refused: ${text}`, { text });
 }
 
+/** An error of the same class that says more. Other errors than ours stay as they are. */
+export function withContext(error: unknown, context: string, details: Details): unknown {
+  if (!(error instanceof MeshstoreError)) return error;
+  return new (error.constructor as typeof MeshstoreError)(`${error.message}; ${context}`, {
+    ...error.details,
+    ...details,
+  });
+}
+
 /** Unwraps a field that every response must have. Throws `OutcomeUnknown` if it is missing. */
 export function expected<T>(field: T | undefined): T {
   if (field === undefined) throw new OutcomeUnknown('unexpected answer: a required field is missing');
   return field;
 }
 
-/** The result of a read, or `undefined` if what it reads does not exist. */
-export async function unlessMissing<T>(reading: Promise<T>): Promise<T | undefined> {
+/** The result of a read, or `undefined` if what it reads does not exist. With `kind`, only such a thing may be missing. */
+export async function unlessMissing<T>(reading: Promise<T>, kind?: string): Promise<T | undefined> {
   try {
     return await reading;
   } catch (error) {
-    if (error instanceof NotFound) return undefined;
+    if (error instanceof NotFound && (kind === undefined || error.details['kind'] === kind)) return undefined;
     throw error;
   }
 }

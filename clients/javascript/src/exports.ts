@@ -1,11 +1,13 @@
 // What the entries for Node.js and for browsers export besides `open`.
 
 export {
+  Aborted,
   AlreadyExists,
   ConditionFailed,
   Conflict,
   DeadlineExceeded,
   InvalidArgument,
+  LockLost,
   MeshstoreError,
   NoLongerCovered,
   NotFound,
@@ -21,7 +23,14 @@ export {
 export { JsonText } from './json.js';
 
 export type { Answer, BatchAnswer, KeyAnswer } from './answers.js';
-export type * from './collection.js';
+export type { BulkOperation, BulkResult } from './bulk.js';
+export type { Collection } from './collection.js';
+export type * from './collections.js';
+export type { CollectionInfo, Declaration, DocumentIndex, GrantOptions, Permission } from './declarations.js';
+export type * from './documents.js';
+export type { Duplicate } from './errors.js';
+export type { Lease } from './leases.js';
+export type * from './locks.js';
 export type * from './mailbox.js';
 export type { Namespace, WatchKeysOptions } from './namespace.js';
 export type { Namespaces } from './namespaces.js';

@@ -8,7 +8,7 @@ import { invalid } from './errors.js';
 /** Returns the value as a `T`, or throws `InvalidArgument` that names the argument. */
 export type Check<T> = (value: unknown, argument: string) => T;
 
-type Checked<Checks> = { [Name in keyof Checks]?: Checks[Name] extends Check<infer T> ? T : never };
+export type Checked<Checks> = { [Name in keyof Checks]?: Checks[Name] extends Check<infer T> ? T : never };
 
 /** Names the type of a value, without showing its content. */
 export function kindOf(value: unknown): string {
@@ -50,6 +50,13 @@ export const headerValue: Check<string> = (value, argument) => {
   return given;
 };
 
+/** A string stands for its UTF-8. */
+export function bytes(value: unknown, argument: string): Uint8Array {
+  if (isBytes(value)) return value;
+  if (typeof value === 'string') return new TextEncoder().encode(text(value, argument));
+  throw invalid(argument, `must be a Uint8Array or a string, not ${kindOf(value)}`);
+}
+
 export const flag: Check<boolean> = (value, argument) => {
   if (typeof value !== 'boolean') throw invalid(argument, `must be true or false, not ${kindOf(value)}`);
   return value;
@@ -64,6 +71,10 @@ export function between(min: number, max: number): Check<number> {
 
 export const uint32: Check<number> = between(0, 2 ** 32 - 1);
 
+/** A limit or a duration. 0 is refused: on the wire it means none, which is not what a caller who has computed it wants. */
+export const positive: Check<bigint> = (value, argument) =>
+  BigInt(between(1, Number.MAX_SAFE_INTEGER)(value, argument));
+
 export const uint64: Check<bigint> = (value, argument) => {
   const whole = typeof value === 'number' && Number.isSafeInteger(value) ? BigInt(value) : value;
   if (typeof whole === 'bigint' && BigInt.asUintN(64, whole) === whole) return whole;
@@ -73,6 +84,11 @@ export const uint64: Check<bigint> = (value, argument) => {
 export const signal: Check<AbortSignal> = (value, argument) => {
   if (value instanceof AbortSignal) return value;
   throw invalid(argument, `must be an AbortSignal, not ${kindOf(value)}`);
+};
+
+export const callback: Check<unknown> = (value, argument) => {
+  if (typeof value !== 'function') throw invalid(argument, `must be a function, not ${kindOf(value)}`);
+  return value;
 };
 
 /** Leaves the check to the function that gets the value next. */

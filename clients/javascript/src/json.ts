@@ -1,10 +1,13 @@
 // Writes values as JSON, and refuses those that `JSON.stringify` would change or drop silently.
 
+import { dateJson, isDate } from './dates.js';
 import { invalid } from './errors.js';
 import { isPlainObject, kindOf, text, type Check } from './input.js';
 
 /** The deepest nesting that a store takes. */
 const MAX_DEPTH = 64;
+
+const BRAND = Symbol.for('meshstore.JsonText');
 
 /**
  * A JSON text that is stored and read byte for byte, for example because it has numbers beyond 2^53. It can stand for a whole
@@ -16,32 +19,72 @@ export class JsonText {
   constructor(json: string) {
     this.text = text(json, 'text');
   }
+
+  /** @internal */
+  get [BRAND](): true {
+    return true;
+  }
+
+  /** @internal Like errors, texts from another copy of this package count, too. */
+  static [Symbol.hasInstance](value: unknown): boolean {
+    if (this !== JsonText) return Function.prototype[Symbol.hasInstance].call(this, value);
+    return typeof value === 'object' && value !== null && BRAND in value;
+  }
 }
 
-/** Converts a value to JSON. The error names the type and the place of the first part that JSON does not have. */
-export const json: Check<string> = (value, argument) => {
-  if (value instanceof JsonText) return value.text;
-  const violation = findViolation(value, []);
-  if (violation) throw invalid(argument + violation.path, violation.rule);
-  return JSON.stringify(value);
-};
+/**
+ * Converts a value to JSON, without the members that are `undefined`. The error names the type and the place of the first part
+ * that JSON does not have.
+ */
+export const json: Check<string> = (value, argument) => encode(value, argument, 'data');
 
 /** Like `json`, for what must be an object. */
-export const jsonObject: Check<string> = (value, argument) => {
-  if (value instanceof JsonText || isPlainObject(value)) return json(value, argument);
-  throw invalid(argument, `must be an object, not ${kindOf(value)}`);
+export const jsonObject: Check<string> = (value, argument) => json(anObject(value, argument), argument);
+
+/** A filter in MongoDB's notation. It may hold a `RegExp`, but no `undefined`: without that member it would select more. */
+export const filterJson: Check<string> = (value, argument) => {
+  if (value === undefined) throw invalid(argument, 'must be given; {} selects all documents');
+  return encode(anObject(value, argument), argument, 'filter');
 };
+
+/** An update in MongoDB's notation: data, except that `$pull` holds filters. */
+export const updateJson: Check<string> = (value, argument) => encode(anObject(value, argument), argument, 'update');
+
+type Notation = 'data' | 'filter' | 'update';
+
+/** The state of a walk through a value. */
+interface Walk {
+  parents: object[];
+  /** Whether `JSON.stringify` can write all that was seen. It is several times as fast as `stringify`. */
+  isPlain: boolean;
+}
 
 interface Violation {
   path: string;
   rule: string;
 }
 
-function findViolation(value: unknown, parents: object[]): Violation | undefined {
+function anObject(value: unknown, argument: string): object {
+  if (value instanceof JsonText || isPlainObject(value)) return value;
+  throw invalid(argument, `must be an object, not ${kindOf(value)}`);
+}
+
+function encode(value: unknown, argument: string, notation: Notation): string {
+  if (value instanceof JsonText) return value.text;
+  const walk: Walk = { parents: [], isPlain: true };
+  const violation = findViolation(value, notation, walk);
+  if (violation) throw invalid(argument + violation.path, violation.rule);
+  return walk.isPlain ? JSON.stringify(value) : stringify(value);
+}
+
+function findViolation(value: unknown, notation: Notation, walk: Walk): Violation | undefined {
   if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value)) return;
   if (!Array.isArray(value) && !isPlainObject(value)) {
-    return { path: '', rule: `is ${kindOf(value)}, which JSON does not have; ${adviceFor(value)}` };
+    walk.isPlain = false;
+    const rule = brokenRule(value, notation);
+    return rule === undefined ? undefined : { path: '', rule };
   }
+  const { parents } = walk;
   if (parents.includes(value)) return { path: '', rule: 'contains itself, which JSON cannot express' };
   if (parents.length === MAX_DEPTH) return { path: '', rule: `is nested more than ${MAX_DEPTH} levels deep` };
   if (Object.getOwnPropertySymbols(value).some((key) => Object.prototype.propertyIsEnumerable.call(value, key))) {
@@ -49,11 +92,46 @@ function findViolation(value: unknown, parents: object[]): Violation | undefined
   }
   parents.push(value);
   for (const [key, member] of Array.isArray(value) ? value.entries() : Object.entries(value)) {
-    const violation = findViolation(member, parents);
+    if (member === undefined && typeof key === 'string' && notation !== 'filter') continue;
+    const violation = findViolation(member, notation === 'update' && key === '$pull' ? 'filter' : notation, walk);
     if (violation) return { path: pathSegment(key) + violation.path, rule: violation.rule };
   }
   parents.pop();
   return undefined;
+}
+
+/** Why a value that is not JSON cannot be written; `undefined` if it can. */
+function brokenRule(value: unknown, notation: Notation): string | undefined {
+  if (isDate(value)) {
+    const year = value.getUTCFullYear();
+    return year >= 1 && year <= 9999 ? undefined : 'must be a valid Date in the years 1 to 9999';
+  }
+  if (notation === 'filter' && isRegExp(value)) {
+    return /[vy]/.test(value.flags) ? 'must be a RegExp without the flags v and y' : undefined;
+  }
+  if (notation === 'filter' && value === undefined) {
+    return 'is undefined; leave the condition out to select more, or use null to select a missing field';
+  }
+  return `is ${kindOf(value)}, which JSON does not have; ${adviceFor(value)}`;
+}
+
+/** Writes a value that has no violation. */
+function stringify(value: unknown): string {
+  if (typeof value !== 'object' || value === null) return JSON.stringify(value);
+  if (Array.isArray(value)) return `[${value.map(stringify).join(',')}]`;
+  if (isDate(value)) return dateJson(value);
+  if (isRegExp(value)) {
+    // The store always matches Unicode, and the other flags do not change whether a text matches.
+    return JSON.stringify({
+      $regularExpression: { pattern: value.source, options: value.flags.replace(/[^ims]/g, '') },
+    });
+  }
+  const defined = Object.entries(value).filter(([, member]) => member !== undefined);
+  return `{${defined.map(([name, member]) => `${JSON.stringify(name)}:${stringify(member)}`).join(',')}}`;
+}
+
+function isRegExp(value: unknown): value is RegExp {
+  return Object.prototype.toString.call(value) === '[object RegExp]';
 }
 
 function pathSegment(key: string | number): string {
@@ -62,7 +140,6 @@ function pathSegment(key: string | number): string {
 
 function adviceFor(value: unknown): string {
   if (value === undefined) return 'leave it out, or use null';
-  if (value instanceof Date) return 'store its toISOString()';
   if (typeof value === 'bigint') return 'store it as a string, or the whole value as a JsonText';
-  return 'convert it to plain objects, arrays, strings, finite numbers, booleans or null';
+  return 'convert it to plain objects, arrays, strings, finite numbers, booleans, dates or null';
 }

@@ -2,7 +2,6 @@
 
 import { create } from '@bufbuild/protobuf';
 
-import type { Connection } from './backend.js';
 import { expected, invalid } from './errors.js';
 import {
   Mailbox as Service,
@@ -15,19 +14,24 @@ import {
 import type { GetMessageResponse } from './generated/meshstore/v1/mesh_pb.js';
 import {
   between,
-  isBytes,
+  bytes,
   kindOf,
   listOf,
   members,
   nonEmptyText,
   oneOf,
+  positive,
   required,
   signal,
   text,
   uint32,
-  type Check,
 } from './input.js';
-import { pages } from './pages.js';
+import type { Lease } from './leases.js';
+import { pages, resultsOf } from './pages.js';
+import { lease, LINEARIZABLE } from './requests.js';
+import type { Scope } from './scope.js';
+import { serializable } from './serializable.js';
+import type { Abortable, Results } from './types.js';
 import { changeOf, Watch, WATCH, type WatchOptions } from './watch.js';
 
 const { method } = Service;
@@ -78,6 +82,11 @@ export interface MailboxOptions {
   claimMs?: number;
 }
 
+export interface ConsumerOptions extends MailboxOptions {
+  /** Claims also end when this lease does. */
+  lease?: Lease | bigint;
+}
+
 export interface ReceiveOptions {
   /** How long to wait for a message. Default: for as long as there is none. */
   waitMs?: number;
@@ -85,12 +94,12 @@ export interface ReceiveOptions {
   signal?: AbortSignal;
 }
 
-export interface AckOptions {
+export interface AckOptions extends Abortable {
   /** Messages that are sent in the same transaction. */
   send?: readonly OutgoingMessage[];
 }
 
-export interface NackOptions {
+export interface NackOptions extends Abortable {
   /** The messages are not delivered for so long. Later ones pass them. */
   delayMs?: number;
   /** Is shown with those that become dead letters. */
@@ -139,7 +148,6 @@ export interface WatchMessagesOptions extends WatchOptions {
 }
 
 const nonNegative = between(0, Number.MAX_SAFE_INTEGER);
-const positive: Check<bigint> = (value, argument) => BigInt(between(1, Number.MAX_SAFE_INTEGER)(value, argument));
 const SEND = { dedupKey: text, id: text };
 const SETTINGS = {
   maxMessages: positive,
@@ -152,39 +160,41 @@ const SETTINGS = {
 
 /** All mailboxes of a cluster. */
 export class Mailboxes {
-  readonly #connection: Connection;
+  readonly #scope: Scope;
 
   /** @internal */
-  constructor(connection: Connection) {
-    connection.need('mailboxes');
-    this.#connection = connection;
+  constructor(scope: Scope) {
+    scope.connection.need('mailboxes');
+    this.#scope = scope;
   }
 
   /** The mailboxes that have messages, ordered by name, at one revision. */
-  async *list(options: { prefix?: string } = {}): AsyncGenerator<MailboxStatus, void> {
-    const { prefix } = members(options, { prefix: text });
-    const all = pages(async (page) => {
-      const { mailboxes, nextCursor, header } = await this.#connection.call(method.list, { prefix, page });
-      return { items: mailboxes.map(statusOf), nextCursor, revision: expected(header).revision };
-    }, this.#connection.backend);
-    for await (const items of all) yield* items;
+  list(options: { prefix?: string } & Abortable = {}): Results<MailboxStatus> {
+    return resultsOf(() => {
+      const { scope, prefix } = this.#scope.forCall(options, { prefix: text });
+      return pages(async (page) => {
+        const { mailboxes, nextCursor } = await scope.call(method.list, { prefix, page });
+        return { items: mailboxes.map(statusOf), nextCursor };
+      }, scope);
+    });
   }
 
   /** Replaces the settings of all mailboxes that have none of their own, and returns the revision. */
-  async configure(settings: MailboxSettings): Promise<bigint> {
-    return (await this.#connection.call(method.configure, { settings: members(settings, SETTINGS) })).revision;
+  async configure(settings: MailboxSettings, options: Abortable = {}): Promise<bigint> {
+    return (await this.#scope.until(options).call(method.configure, { settings: members(settings, SETTINGS) }))
+      .revision;
   }
 
   /** The settings of all mailboxes that have none of their own. */
-  async settings(): Promise<MailboxSettings> {
-    return settingsOf(expected((await this.#connection.call(method.show, {})).settings));
+  async settings(options: Abortable = {}): Promise<MailboxSettings> {
+    return settingsOf(expected((await this.#scope.until(options).call(method.show, {})).settings));
   }
 
   /** The messages to a receiver, from a sender, or both, as they arrive and go. A watch claims nothing. */
   watch(options: WatchMessagesOptions): Watch<Message> {
     const { to, from, ...start } = members(options, { ...WATCH, to: nonEmptyText, from: nonEmptyText });
     if (to === undefined && from === undefined) throw invalid('to', 'must be given, unless from is');
-    return new Watch(this.#connection, {
+    return new Watch(this.#scope, {
       ...start,
       what: { case: 'mailbox', value: { to, from } },
       convert: ({ case: kind, value }, revision) =>
@@ -200,26 +210,29 @@ export class Mailboxes {
  */
 export class Mailbox implements AsyncIterable<Delivery> {
   readonly name: string;
-  readonly #connection: Connection;
-  readonly #claimMs: bigint | undefined;
+  readonly #scope: Scope;
+  readonly #claiming: { claimMs?: bigint; lease?: bigint };
 
   /** @internal */
-  constructor(connection: Connection, name: string, options: MailboxOptions) {
-    connection.need('mailboxes');
+  constructor(scope: Scope, name: string, options: ConsumerOptions) {
+    scope.connection.need('mailboxes');
     this.name = nonEmptyText(name, 'mailbox');
-    this.#connection = connection;
-    this.#claimMs = members(options, { claimMs: positive }).claimMs;
+    this.#scope = scope;
+    this.#claiming = members(options, { claimMs: positive, lease });
   }
 
   /** Sends a message from this mailbox's owner to another. Throws `QuotaExceeded` if that is full and refuses senders. */
-  async send(to: string, content: Uint8Array | string, options: SendOptions = {}): Promise<Sent> {
-    const message = { ...members(options, SEND), to: nonEmptyText(to, 'to'), content: bytes(content, 'content') };
-    return expected((await this.sendMany([message]))[0]);
+  async send(to: string, content: Uint8Array | string, options: SendOptions & Abortable = {}): Promise<Sent> {
+    const { signal: stop, ...rest } = members(options, { ...SEND, signal });
+    const message = { ...rest, to: nonEmptyText(to, 'to'), content: bytes(content, 'content') };
+    return expected((await this.sendMany([message], { signal: stop }))[0]);
   }
 
   /** Sends 1 to 1,000 messages from this mailbox's owner, all or none, in this order. */
-  async sendMany(messages: readonly OutgoingMessage[]): Promise<Sent[]> {
-    return sentOf(await this.#connection.call(method.send, { messages: this.#outgoing(messages, 'messages') }));
+  async sendMany(messages: readonly OutgoingMessage[], options: Abortable = {}): Promise<Sent[]> {
+    return sentOf(
+      await this.#scope.until(options).call(method.send, { messages: this.#outgoing(messages, 'messages') }),
+    );
   }
 
   /** Claims the next message; `undefined` if none comes within `waitMs`. */
@@ -246,7 +259,7 @@ export class Mailbox implements AsyncIterable<Delivery> {
     try {
       for (;;) yield* await this.receive(1, checked);
     } catch (error) {
-      if (!checked.signal?.aborted && !this.#connection.isClosed) throw error;
+      if (!checked.signal?.aborted && !this.#scope.connection.isClosed) throw error;
     }
   }
 
@@ -256,57 +269,63 @@ export class Mailbox implements AsyncIterable<Delivery> {
 
   /** Deletes 1 to 1,000 claimed messages, and sends those of `send`, all in one transaction. */
   async ack(deliveries: readonly Delivery[], options: AckOptions = {}): Promise<Acknowledged> {
-    const { send } = members(options, { send: (value, argument) => this.#outgoing(value, argument) });
-    const answer = await this.#connection.call(method.ack, { ...this.#claims(deliveries), send });
-    return { revision: answer.revision, sent: sentOf(answer) };
+    const { scope, send } = this.#scope.forCall(options, {
+      send: (value, argument) => this.#outgoing(value, argument),
+    });
+    const answer = await scope.call(method.ack, { ...this.#claims(deliveries), send });
+    return serializable({ revision: answer.revision, sent: sentOf(answer) });
   }
 
   /** Gives claimed messages back, to be delivered again, and returns the revision. */
   async nack(deliveries: readonly Delivery[], options: NackOptions = {}): Promise<bigint> {
-    const { delayMs = 0, reason } = members(options, { delayMs: nonNegative, reason: text });
+    const { scope, delayMs = 0, reason } = this.#scope.forCall(options, { delayMs: nonNegative, reason: text });
     const request = { ...this.#claims(deliveries), delayMs: BigInt(delayMs), reason };
-    return (await this.#connection.call(method.nack, request)).revision;
+    return (await scope.call(method.nack, request)).revision;
   }
 
   /** Makes claimed messages dead letters, and returns the revision. */
-  async reject(deliveries: readonly Delivery[], reason: string): Promise<bigint> {
+  async reject(deliveries: readonly Delivery[], reason: string, options: Abortable = {}): Promise<bigint> {
     const request = { ...this.#claims(deliveries), deadLetter: true, reason: text(reason, 'reason') };
-    return (await this.#connection.call(method.nack, request)).revision;
+    return (await this.#scope.until(options).call(method.nack, request)).revision;
   }
 
   /** Lets claims last for `claimMs` from now; without it, as long as a new claim would. Returns the revision. */
-  async extend(deliveries: readonly Delivery[], options: MailboxOptions = {}): Promise<bigint> {
-    const { claimMs = this.#claimMs } = members(options, { claimMs: positive });
-    return (await this.#connection.call(method.extend, { ...this.#claims(deliveries), claimMs })).revision;
+  async extend(deliveries: readonly Delivery[], options: MailboxOptions & Abortable = {}): Promise<bigint> {
+    const { scope, claimMs = this.#claiming.claimMs } = this.#scope.forCall(options, { claimMs: positive });
+    return (await scope.call(method.extend, { ...this.#claims(deliveries), claimMs })).revision;
   }
 
   /** The dead letters, in the order of their arrival, at one revision. */
-  async *deadLetters(): AsyncGenerator<DeadLetter, void> {
-    const all = pages(async (page) => {
-      const answer = await this.#connection.call(method.listDeadLetters, { mailbox: this.name, page });
-      return { items: answer.deadLetters, nextCursor: answer.nextCursor, revision: expected(answer.header).revision };
-    }, this.#connection.backend);
-    for await (const letters of all) {
-      for (const letter of letters) {
-        yield { message: messageOf(letter), deliveryCount: letter.deliveryCount, reason: letter.reason };
-      }
-    }
+  deadLetters(options: Abortable = {}): Results<DeadLetter> {
+    return resultsOf(() => {
+      const scope = this.#scope.until(options);
+      return pages(async (page) => {
+        const { deadLetters, nextCursor } = await scope.call(method.listDeadLetters, { mailbox: this.name, page });
+        const items = deadLetters.map((letter) => ({
+          message: messageOf(letter),
+          deliveryCount: letter.deliveryCount,
+          reason: letter.reason,
+        }));
+        return { items, nextCursor };
+      }, scope);
+    });
   }
 
   /** Puts up to 1,000 dead letters back into the queue, all or none, and returns their number. */
-  async redrive(ids: readonly string[]): Promise<number> {
+  async redrive(ids: readonly string[], options: Abortable = {}): Promise<number> {
     const checked = listOf(text)(ids, 'ids');
-    return checked.length === 0 ? 0 : this.#redrive(checked);
+    return checked.length === 0 ? 0 : this.#redrive(checked, options);
   }
 
   /** Puts all dead letters back, in as many transactions as that takes, and returns their number. */
-  async redriveAll(): Promise<number> {
+  async redriveAll(options: Abortable = {}): Promise<number> {
     // Consumers may reject them again at once, so this cannot go on until none is left.
-    const read = { mode: { case: 'linearizable', value: true } } as const;
-    const { deadLetters } = expected((await this.#connection.call(method.show, { mailbox: this.name, read })).status);
+    const { deadLetters } = expected(
+      (await this.#scope.until(options).call(method.show, { mailbox: this.name, read: LINEARIZABLE })).status,
+    );
     let total = 0;
     while (total < deadLetters) {
-      const count = await this.#redrive([]);
+      const count = await this.#redrive([], options);
       if (count === 0) break;
       total += count;
     }
@@ -314,41 +333,41 @@ export class Mailbox implements AsyncIterable<Delivery> {
   }
 
   /** Replaces the settings of the mailbox, and returns the revision. */
-  async configure(settings: MailboxSettings): Promise<bigint> {
+  async configure(settings: MailboxSettings, options: Abortable = {}): Promise<bigint> {
     const request = { mailbox: this.name, settings: members(settings, SETTINGS) };
-    return (await this.#connection.call(method.configure, request)).revision;
+    return (await this.#scope.until(options).call(method.configure, request)).revision;
   }
 
   /** The settings that apply: the mailbox's own, or else those of all mailboxes. */
-  async settings(): Promise<MailboxSettings> {
-    return settingsOf(expected((await this.#connection.call(method.show, { mailbox: this.name })).settings));
+  async settings(options: Abortable = {}): Promise<MailboxSettings> {
+    return settingsOf(expected((await this.#scope.until(options).call(method.show, { mailbox: this.name })).settings));
   }
 
   /** How many messages the mailbox has, and how old they are. */
-  async status(): Promise<MailboxStatus> {
-    return statusOf(expected((await this.#connection.call(method.show, { mailbox: this.name })).status));
+  async status(options: Abortable = {}): Promise<MailboxStatus> {
+    return statusOf(expected((await this.#scope.until(options).call(method.show, { mailbox: this.name })).status));
   }
 
   /** Makes one call, which may return empty before `waitMs` is over. Its retries have the same `requestId`. */
   async #poll(maxMessages: number, waitMs: number, stop: AbortSignal | undefined): Promise<DeliveryMessage[]> {
     const mailbox = this.name;
     const [requestId] = crypto.getRandomValues(new BigUint64Array(1));
-    const request = { mailbox, maxMessages, waitMs: BigInt(waitMs), claimMs: this.#claimMs, requestId };
-    const answer = await this.#connection.interruptible(() => this.#connection.call(method.receive, request), {
-      signal: stop,
+    const request = { mailbox, maxMessages, waitMs: BigInt(waitMs), ...this.#claiming, requestId };
+    const answer = await this.#scope.connection.interruptible(() => this.#scope.call(method.receive, request), {
+      signals: stop ? [stop] : [],
       undo: async ({ deliveries }) => {
         if (deliveries.length === 0) return;
         const claims = deliveries.map(({ message, token }) => ({ id: message?.id, token }));
         const nack = create(method.nack.input, { mailbox, claims, reason: 'the consumer had stopped waiting' });
         // Directly on the backend, since the store may be closing.
-        await this.#connection.backend.call(method.nack, nack);
+        await this.#scope.connection.backend.call(method.nack, nack);
       },
     });
     return answer.deliveries;
   }
 
-  async #redrive(ids: string[]): Promise<number> {
-    return Number((await this.#connection.call(method.redrive, { mailbox: this.name, ids })).count);
+  async #redrive(ids: string[], options: Abortable): Promise<number> {
+    return Number((await this.#scope.until(options).call(method.redrive, { mailbox: this.name, ids })).count);
   }
 
   #claims(deliveries: unknown): { mailbox: string; claims: Claim[] } {
@@ -385,7 +404,7 @@ export class Delivery {
     this.message = messageOf(fields);
     this.deliveryCount = fields.deliveryCount;
     this.claimMs = Number(fields.claimMs);
-    this.claim = { id: this.message.id, token: fields.token };
+    this.claim = serializable({ id: this.message.id, token: fields.token });
     this.#mailbox = mailbox;
   }
 
@@ -395,9 +414,10 @@ export class Delivery {
   }
 
   /** Deletes the message and sends another in the same transaction, so that the hop happens exactly once. */
-  async forward(to: string, content: Uint8Array | string, options: SendOptions = {}): Promise<Sent> {
-    const message = { ...members(options, SEND), to: nonEmptyText(to, 'to'), content: bytes(content, 'content') };
-    return expected((await this.ack({ send: [message] })).sent[0]);
+  async forward(to: string, content: Uint8Array | string, options: SendOptions & Abortable = {}): Promise<Sent> {
+    const { signal: stop, ...rest } = members(options, { ...SEND, signal });
+    const message = { ...rest, to: nonEmptyText(to, 'to'), content: bytes(content, 'content') };
+    return expected((await this.ack({ send: [message], signal: stop })).sent[0]);
   }
 
   /** Gives the message back, to be delivered again. */
@@ -406,20 +426,14 @@ export class Delivery {
   }
 
   /** Makes the message a dead letter. */
-  reject(reason: string): Promise<bigint> {
-    return this.#mailbox.reject([this], reason);
+  reject(reason: string, options: Abortable = {}): Promise<bigint> {
+    return this.#mailbox.reject([this], reason, options);
   }
 
   /** Lets the claim last for `claimMs` from now; without it, as long as a new claim would. */
-  extend(options: MailboxOptions = {}): Promise<bigint> {
+  extend(options: MailboxOptions & Abortable = {}): Promise<bigint> {
     return this.#mailbox.extend([this], options);
   }
-}
-
-function bytes(value: unknown, argument: string): Uint8Array {
-  if (isBytes(value)) return value;
-  if (typeof value === 'string') return new TextEncoder().encode(text(value, argument));
-  throw invalid(argument, `must be a Uint8Array or a string, not ${kindOf(value)}`);
 }
 
 function claimOf(value: unknown, argument: string): Claim {
@@ -431,11 +445,11 @@ function messageOf(stored: Pick<GetMessageResponse, 'message' | 'version'>): Mes
   const { id, from, to, content, large, timestamp } = expected(stored.message);
   const arrivedAt = new Date(Number(expected(stored.version).updatedAtMs));
   // A copy, so that it is a plain `Uint8Array` on every backend, and does not keep the whole answer in memory.
-  return { id, from, to, ...(!large && { content: new Uint8Array(content) }), timestamp, arrivedAt };
+  return serializable({ id, from, to, ...(!large && { content: new Uint8Array(content) }), timestamp, arrivedAt });
 }
 
 function sentOf({ sent, revision }: { sent: SentMessage[]; revision: bigint }): Sent[] {
-  return sent.map(({ id, duplicate }) => ({ id, duplicate, revision }));
+  return sent.map(({ id, duplicate }) => serializable({ id, duplicate, revision }));
 }
 
 function statusOf(status: StatusMessage): MailboxStatus {

@@ -3,17 +3,18 @@
 import { expected, invalid, unlessMissing } from './errors.js';
 import { Storage as Service, type StorageQueryResponse } from './generated/meshstore/v1/storage_pb.js';
 import { NamespaceChange_Kind, type WatchChange } from './generated/meshstore/v1/watch_pb.js';
-import { flag, listOf, members, nonEmptyText, text, uint64 } from './input.js';
+import { flag, listOf, members, nonEmptyText, signal, text, uint64 } from './input.js';
 import { jsonObject, type JsonText } from './json.js';
 import { allPages, type PageRequest } from './pages.js';
 import * as requests from './requests.js';
 import * as results from './results.js';
 import type { Scope } from './scope.js';
+import { serializable } from './serializable.js';
 import type * as t from './types.js';
 import { changeOf, Watch, WATCH, type Change, type WatchOptions } from './watch.js';
 
 const { method } = Service;
-const { condition, RANGE, SET } = requests;
+const { condition, RANGE, SET, SET_MANY } = requests;
 const LIST = { pattern: text, ...RANGE };
 const QUERY = { sort: requests.sort, includeMetadata: flag, ...RANGE };
 
@@ -40,47 +41,49 @@ export class Namespace<T = unknown> {
   }
 
   /** Reads a value. Throws `NotFound` if there is none. */
-  async get(key: string): Promise<T> {
-    const { entry } = await this.#scope.call(method.get, this.#keyRequest(key));
+  async get(key: string, options: t.Abortable = {}): Promise<T> {
+    const { entry } = await this.#scope.until(options).call(method.get, this.#keyRequest(key));
     return results.value(entry, this.#scope.parse);
   }
 
   /** Reads a value, or returns `undefined` if there is none. */
-  tryGet(key: string): Promise<T | undefined> {
-    return unlessMissing(this.get(key));
+  tryGet(key: string, options: t.Abortable = {}): Promise<T | undefined> {
+    return unlessMissing(this.get(key, options));
   }
 
   /** Reads a value with its version, times and revisions. */
   async getEntry(key: string, options: t.GetOptions = {}): Promise<t.Entry<T>> {
-    const checked = members(options, { includeMetadata: flag, asOfRevision: uint64 });
-    const { entry } = await this.#scope.call(method.get, { ...this.#keyRequest(key), ...checked });
+    const { scope, ...checked } = this.#scope.forCall(options, { includeMetadata: flag, asOfRevision: uint64 });
+    const { entry } = await scope.call(method.get, { ...this.#keyRequest(key), ...checked });
     return results.entry(expected(entry), this.#scope.parse);
   }
 
   /** Creates or overwrites a value. Throws `AlreadyExists` or `ConditionFailed` if the options forbid that. */
   set(key: string, value: T | JsonText, options: t.SetOptions = {}): Promise<t.Saved> {
     return this.#scope.write(async () => {
-      const { metadata: metadataJson, ...rules } = members(options, SET);
+      const { scope, metadata: metadataJson, ...rules } = this.#scope.forCall(options, SET);
       const set = { key: text(key, 'key'), value: requests.value(value, 'value'), metadataJson, ...rules };
-      return results.saved(await this.#scope.call(method.set, { namespace: this.name, set }));
+      this.#checkLifetime(set);
+      return results.saved(await scope.call(method.set, { namespace: this.name, set }));
     });
   }
 
   /** Deletes a value, and returns whether it existed. */
   delete(key: string, options: t.ConditionOptions = {}): Promise<boolean> {
     return this.#scope.write(async () => {
-      return (await this.#scope.call(method.delete, { ...this.#keyRequest(key), ...members(options, { condition }) }))
-        .deleted;
+      const { scope, ...checked } = this.#scope.forCall(options, { condition });
+      return (await scope.call(method.delete, { ...this.#keyRequest(key), ...checked })).deleted;
     });
   }
 
-  async has(key: string): Promise<boolean> {
-    return (await this.#scope.call(method.has, this.#keyRequest(key))).exists;
+  async has(key: string, options: t.Abortable = {}): Promise<boolean> {
+    return (await this.#scope.until(options).call(method.has, this.#keyRequest(key))).exists;
   }
 
   /** Reads up to 1,000 values at one revision. Keys without a value are left out. */
-  async getMany(keys: readonly string[]): Promise<Map<string, T>> {
-    return new Map((await this.getEntries(keys)).entries.map(({ key, value }) => [key, value]));
+  async getMany(keys: readonly string[], options: t.Abortable = {}): Promise<Map<string, T>> {
+    const { entries } = await this.getEntries(keys, members(options, { signal }));
+    return serializable(new Map(entries.map(({ key, value }) => [key, value])));
   }
 
   /** Like `getMany`, with versions, times and revisions. */
@@ -88,8 +91,11 @@ export class Namespace<T = unknown> {
     keys: readonly string[],
     options: t.GetManyOptions = {},
   ): Promise<{ entries: t.Entry<T>[]; missing: string[] }> {
-    const { includeMetadata, revision } = members(options, { includeMetadata: flag, revision: uint64 });
-    const { entries, missing } = await this.#scope.call(method.getMany, {
+    const { scope, includeMetadata, revision } = this.#scope.forCall(options, {
+      includeMetadata: flag,
+      revision: uint64,
+    });
+    const { entries, missing } = await scope.call(method.getMany, {
       namespace: this.name,
       keys: listOf(text)(keys, 'keys'),
       includeMetadata,
@@ -101,13 +107,15 @@ export class Namespace<T = unknown> {
   /** Writes 1 to 1,024 values at one revision. */
   setMany(entries: readonly t.SetEntry<T | JsonText>[], options: t.SetManyOptions = {}): Promise<t.SetResult[]> {
     return this.#scope.write(async () => {
-      const { metadata, overwrite, perKey } = members(options, { metadata: jsonObject, overwrite: flag, perKey: flag });
+      const { scope, metadata, overwrite, lease, perKey } = this.#scope.forCall(options, { ...SET_MANY, perKey: flag });
       const sets = listOf(requests.setEntry)(entries, 'entries');
       for (const set of sets) {
         set.metadataJson ??= metadata;
         set.overwrite ??= overwrite;
+        set.lease ||= lease ?? 0n;
+        this.#checkLifetime(set);
       }
-      const answer = await this.#scope.call(method.setMany, { namespace: this.name, sets, perKey });
+      const answer = await scope.call(method.setMany, { namespace: this.name, sets, perKey });
       return answer.results.map(({ key, version, error }) => ({
         key,
         version: Number(version),
@@ -119,12 +127,13 @@ export class Namespace<T = unknown> {
   /** Deletes 1 to 1,024 values at one revision. */
   deleteMany(keys: readonly t.Deletion[], options: t.BatchOptions = {}): Promise<t.DeleteResult[]> {
     return this.#scope.write(async () => {
+      const { scope, ...checked } = this.#scope.forCall(options, { perKey: flag });
       const deletions = listOf(requests.deletion)(keys, 'keys');
-      const answer = await this.#scope.call(method.deleteMany, {
+      const answer = await scope.call(method.deleteMany, {
         namespace: this.name,
         keys: deletions.map((deletion) => deletion.key),
         conditions: deletions.map((deletion) => deletion.condition ?? {}),
-        ...members(options, { perKey: flag }),
+        ...checked,
       });
       return answer.results.map(({ key, deleted, error }) => ({ key, deleted, ...(error && { error }) }));
     });
@@ -132,24 +141,28 @@ export class Namespace<T = unknown> {
 
   /** The keys of all pages, at one revision, ordered by their bytes. */
   async list(options: t.ListOptions = {}): Promise<string[]> {
-    const { pattern, ...range } = members(options, LIST);
-    return allPages((page) => this.listPage({ pattern, ...page }), { pageLimit: this.#scope.pageLimit, ...range });
+    const { limit, offset, ...rest } = members(options, { ...LIST, signal });
+    return allPages((page) => this.listPage({ ...rest, ...page }), { pageLimit: this.#scope.pageLimit, limit, offset });
   }
 
   /** One page of `list`. With `keepRevision`, `getEntries` can read at its revision for some seconds. */
   async listPage(options: t.ListOptions & t.Cursor & { keepRevision?: boolean } = {}): Promise<t.Page<string>> {
-    const { keepRevision: keep, ...request } = members(options, { ...LIST, cursor: text, keepRevision: flag });
+    const {
+      scope,
+      keepRevision: keep,
+      ...request
+    } = this.#scope.forCall(options, { ...LIST, cursor: text, keepRevision: flag });
     const read = keep ? { keep } : undefined;
-    const answer = await this.#scope.call(method.list, { namespace: this.name, read, ...request });
+    const answer = await scope.call(method.list, { namespace: this.name, read, ...request });
     return results.page(answer.keys, answer);
   }
 
   /** The matching values of all pages, at one revision. */
   async query(filter: t.Filter, options: t.QueryOptions = {}): Promise<t.Entry<T>[]> {
-    const { limit, offset, ...rest } = members(options, QUERY);
+    const { scope, limit, offset, ...rest } = this.#scope.forCall(options, QUERY);
     const request = { namespace: this.name, filter: requests.filter(filter, 'filter'), ...rest };
     const read = async (page: PageRequest): Promise<t.Page<t.Entry<T>>> => {
-      const answer = await this.#scope.call(method.query, { ...request, ...page });
+      const answer = await scope.call(method.query, { ...request, ...page });
       return results.page(this.#entries(answer), answer);
     };
     return allPages(read, { pageLimit: this.#scope.pageLimit, limit, offset });
@@ -173,13 +186,15 @@ export class Namespace<T = unknown> {
   }
 
   /** Counts all values, or those that match. */
-  async count(filter?: t.Filter): Promise<number> {
+  async count(filter?: t.Filter, options: t.Abortable = {}): Promise<number> {
     const checked = filter === undefined ? undefined : requests.filter(filter, 'filter');
-    return Number((await this.#scope.call(method.count, { namespace: this.name, filter: checked })).count);
+    return Number(
+      (await this.#scope.until(options).call(method.count, { namespace: this.name, filter: checked })).count,
+    );
   }
 
-  async getMetadata(key: string): Promise<{ metadata: t.Metadata; info: t.Info }> {
-    const answer = await this.#scope.call(method.getMetadata, this.#keyRequest(key));
+  async getMetadata(key: string, options: t.Abortable = {}): Promise<{ metadata: t.Metadata; info: t.Info }> {
+    const answer = await this.#scope.until(options).call(method.getMetadata, this.#keyRequest(key));
     const { metadata, info } = results.metadataAndInfo(expected(answer.metadata), this.#scope.parse);
     return { metadata: expected(metadata), info };
   }
@@ -187,20 +202,23 @@ export class Namespace<T = unknown> {
   /** Merges or replaces the metadata of a value, and returns the revision of the change. */
   setMetadata(key: string, metadata: t.Metadata | JsonText, options: t.SetMetadataOptions = {}): Promise<bigint> {
     return this.#scope.write(async () => {
-      const { merge, ifMetadataRevision } = members(options, { merge: flag, ifMetadataRevision: uint64 });
+      const { scope, merge, ifMetadataRevision } = this.#scope.forCall(options, {
+        merge: flag,
+        ifMetadataRevision: uint64,
+      });
       const metadataJson = jsonObject(metadata, 'metadata');
       const request = { ...this.#keyRequest(key), metadataJson, merge, ifAttributesRevision: ifMetadataRevision };
-      return (await this.#scope.call(method.setMetadata, request)).revision;
+      return (await scope.call(method.setMetadata, request)).revision;
     });
   }
 
   /** The versions of a value that the namespace keeps, the newest first. */
-  async history(key: string): Promise<t.Version<T>[]> {
+  async history(key: string, options: t.Abortable = {}): Promise<t.Version<T>[]> {
     this.#scope.connection.need('history');
     const versions: t.Version<T>[] = [];
     let before: bigint | undefined;
     do {
-      const answer = await this.#scope.call(method.history, { ...this.#keyRequest(key), before });
+      const answer = await this.#scope.until(options).call(method.history, { ...this.#keyRequest(key), before });
       versions.push(...answer.versions.map((version) => results.version<T>(version, this.#scope.parse)));
       before = answer.moreBefore;
     } while (before !== undefined);
@@ -210,42 +228,47 @@ export class Namespace<T = unknown> {
   /** Writes a value and its metadata again as they were at a revision. */
   restore(key: string, revision: bigint, options: t.ConditionOptions = {}): Promise<t.Saved> {
     return this.#scope.write(async () => {
+      const { scope, ...checked } = this.#scope.forCall(options, { condition });
       this.#scope.connection.need('history');
       const request = {
         ...this.#keyRequest(key),
         asOfRevision: uint64(revision, 'revision'),
-        ...members(options, { condition }),
+        ...checked,
       };
-      return results.saved(await this.#scope.call(method.restore, request));
+      return results.saved(await scope.call(method.restore, request));
     });
   }
 
   /** Deletes all values, and returns the revision of the change. The namespace stays. */
-  clear(): Promise<bigint> {
+  clear(options: t.Abortable = {}): Promise<bigint> {
     return this.#scope.write(async () => {
-      return (await this.#scope.call(method.clear, { namespace: this.name })).revision;
+      return (await this.#scope.until(options).call(method.clear, { namespace: this.name })).revision;
     });
   }
 
   /** Creates an index on 1 to 4 fields, which is built in the background. Returns the revision of the change. */
-  createIndex(index: string, fields: t.Sort): Promise<bigint> {
+  createIndex(index: string, fields: t.Sort, options: t.Abortable = {}): Promise<bigint> {
     return this.#scope.write(async () => {
       this.#scope.connection.need('indexes');
       const request = { namespace: this.name, name: text(index, 'name'), fields: requests.sort(fields, 'fields') };
-      return (await this.#scope.call(method.createIndex, request)).revision;
+      return (await this.#scope.until(options).call(method.createIndex, request)).revision;
     });
   }
 
-  dropIndex(index: string): Promise<bigint> {
+  dropIndex(index: string, options: t.Abortable = {}): Promise<bigint> {
     return this.#scope.write(async () => {
       this.#scope.connection.need('indexes');
-      return (await this.#scope.call(method.dropIndex, { namespace: this.name, name: text(index, 'name') })).revision;
+      return (
+        await this.#scope.until(options).call(method.dropIndex, { namespace: this.name, name: text(index, 'name') })
+      ).revision;
     });
   }
 
-  async listIndexes(): Promise<t.Index[]> {
+  async listIndexes(options: t.Abortable = {}): Promise<t.Index[]> {
     this.#scope.connection.need('indexes');
-    return (await this.#scope.call(method.listIndexes, { namespace: this.name })).indexes.map(results.index);
+    return (await this.#scope.until(options).call(method.listIndexes, { namespace: this.name })).indexes.map(
+      results.index,
+    );
   }
 
   /** Streams the changes of values, in the order of their revisions. */
@@ -254,11 +277,15 @@ export class Namespace<T = unknown> {
     if (key !== undefined && prefix !== undefined) throw invalid('prefix', 'cannot be combined with key');
     const byKey = key === undefined ? undefined : { keys: { case: 'key' as const, value: key } };
     const keys = prefix ? { keys: { case: 'prefix' as const, value: prefix } } : byKey;
-    return new Watch(this.#scope.watching(), {
+    return new Watch(this.#scope, {
       what: { case: 'values', value: { namespace: this.name, keys } },
       convert: (change, revision) => this.#change(change, revision),
       ...start,
     });
+  }
+
+  #checkLifetime({ lease }: { lease?: bigint }): void {
+    if (lease) this.#scope.connection.need('locks');
   }
 
   #keyRequest(key: string): { namespace: string; key: string } {
@@ -266,8 +293,13 @@ export class Namespace<T = unknown> {
   }
 
   #query(filter: t.Filter, options: object, { explain }: { explain: boolean }): Promise<StorageQueryResponse> {
-    const request = { filter: requests.filter(filter, 'filter'), ...members(options, { ...QUERY, cursor: text }) };
-    return this.#scope.call(method.query, { namespace: this.name, explain, ...request });
+    const { scope, ...rest } = this.#scope.forCall(options, { ...QUERY, cursor: text });
+    return scope.call(method.query, {
+      namespace: this.name,
+      filter: requests.filter(filter, 'filter'),
+      explain,
+      ...rest,
+    });
   }
 
   #entries({ entries }: StorageQueryResponse): t.Entry<T>[] {

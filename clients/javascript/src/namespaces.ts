@@ -2,12 +2,12 @@
 
 import { expected } from './errors.js';
 import { Storage as Service } from './generated/meshstore/v1/storage_pb.js';
-import { between, flag, members, nonEmptyText, text, uint32, uint64 } from './input.js';
+import { between, flag, members, nonEmptyText, signal, text, uint32, uint64 } from './input.js';
 import { jsonObject } from './json.js';
 import { allPages } from './pages.js';
 import * as results from './results.js';
 import type { Scope } from './scope.js';
-import type { Cursor, NamespaceInfo, NamespaceSettings, Page, Status } from './types.js';
+import type { Abortable, Cursor, NamespaceInfo, NamespaceSettings, Page, Status } from './types.js';
 
 const { method } = Service;
 const SETTINGS = { metadata: jsonObject, history: uint32, maxEntries: uint64, maxBytes: uint64 };
@@ -21,59 +21,67 @@ export class Namespaces {
     this.#scope = scope;
   }
 
-  create(namespace: string, options: NamespaceSettings = {}): Promise<bigint> {
+  create(namespace: string, options: NamespaceSettings & Abortable = {}): Promise<bigint> {
     return this.#scope.write(async () => {
-      const { metadata: metadataJson, ...settings } = members(options, SETTINGS);
+      const { scope, metadata: metadataJson, ...settings } = this.#scope.forCall(options, SETTINGS);
       if (settings.history) this.#scope.connection.need('history');
       const request = { name: nonEmptyText(namespace, 'namespace'), metadataJson, settings };
-      return (await this.#scope.call(method.createNamespace, request)).revision;
+      return (await scope.call(method.createNamespace, request)).revision;
     });
   }
 
   /** Changes the settings that are given. Lower limits apply only to later writes. */
-  modify(namespace: string, options: NamespaceSettings): Promise<bigint> {
+  modify(namespace: string, options: NamespaceSettings & Abortable): Promise<bigint> {
     return this.#scope.write(async () => {
-      const { metadata: metadataJson, ...settings } = members(options, SETTINGS);
+      const { scope, metadata: metadataJson, ...settings } = this.#scope.forCall(options, SETTINGS);
       if (settings.history) this.#scope.connection.need('history');
       const request = { name: nonEmptyText(namespace, 'namespace'), metadataJson, ...settings };
-      return (await this.#scope.call(method.modifyNamespace, request)).revision;
+      return (await scope.call(method.modifyNamespace, request)).revision;
     });
   }
 
   /** Deletes a namespace. Throws `Refused` if it holds values, unless `recursive` is set. */
-  delete(namespace: string, options: { recursive?: boolean } = {}): Promise<bigint> {
+  delete(namespace: string, options: { recursive?: boolean } & Abortable = {}): Promise<bigint> {
     return this.#scope.write(async () => {
-      const request = { name: nonEmptyText(namespace, 'namespace'), ...members(options, { recursive: flag }) };
-      return (await this.#scope.call(method.deleteNamespace, request)).revision;
+      const { scope, ...checked } = this.#scope.forCall(options, { recursive: flag });
+      const request = { name: nonEmptyText(namespace, 'namespace'), ...checked };
+      return (await scope.call(method.deleteNamespace, request)).revision;
     });
   }
 
-  async show(namespace: string): Promise<NamespaceInfo> {
-    const answer = await this.#scope.call(method.showNamespace, { name: nonEmptyText(namespace, 'namespace') });
+  async show(namespace: string, options: Abortable = {}): Promise<NamespaceInfo> {
+    const answer = await this.#scope
+      .until(options)
+      .call(method.showNamespace, { name: nonEmptyText(namespace, 'namespace') });
     return results.namespace(expected(answer.namespace), this.#scope.parse);
   }
 
   /** All namespaces, in the order of their names. */
-  list(): Promise<NamespaceInfo[]> {
-    return allPages(({ limit, cursor }) => this.listPage({ limit, cursor }), { pageLimit: this.#scope.pageLimit });
+  async list(options: Abortable = {}): Promise<NamespaceInfo[]> {
+    const checked = members(options, { signal });
+    return allPages(({ limit, cursor }) => this.listPage({ ...checked, limit, cursor }), {
+      pageLimit: this.#scope.pageLimit,
+    });
   }
 
-  async listPage(options: Cursor & { limit?: number } = {}): Promise<Page<NamespaceInfo>> {
-    const page = members(options, { limit: between(1, this.#scope.pageLimit), cursor: text });
-    const answer = await this.#scope.call(method.listNamespaces, { page });
+  async listPage(options: Cursor & Abortable & { limit?: number } = {}): Promise<Page<NamespaceInfo>> {
+    const { scope, ...page } = this.#scope.forCall(options, { limit: between(1, this.#scope.pageLimit), cursor: text });
+    const answer = await scope.call(method.listNamespaces, { page });
     const items = answer.namespaces.map((namespace) => results.namespace(namespace, this.#scope.parse));
     return results.page(items, answer);
   }
 
   /** Deletes the values of all namespaces. The namespaces stay. */
-  clearAll(): Promise<bigint> {
+  clearAll(options: Abortable = {}): Promise<bigint> {
     return this.#scope.write(async () => {
-      return (await this.#scope.call(method.clear, {})).revision;
+      return (await this.#scope.until(options).call(method.clear, {})).revision;
     });
   }
 
-  async status(): Promise<Status> {
-    const { healthy, entries, bytes, namespaces, capacity } = await this.#scope.call(method.getStatus, {});
+  async status(options: Abortable = {}): Promise<Status> {
+    const { healthy, entries, bytes, namespaces, capacity } = await this.#scope
+      .until(options)
+      .call(method.getStatus, {});
     const status = { healthy, size: Number(entries), bytes: Number(bytes), namespaces: Number(namespaces) };
     return capacity > 0n ? { ...status, capacity: Number(capacity) } : status;
   }

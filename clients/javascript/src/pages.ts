@@ -1,6 +1,6 @@
 // Cursor pagination: iterates over the pages of a list.
 
-import type { Page } from './types.js';
+import type { Page, Results } from './types.js';
 
 export interface PageRequest {
   limit: number;
@@ -16,7 +16,7 @@ interface PagingOptions {
   offset?: bigint;
 }
 
-type Read<T> = (request: PageRequest) => Promise<Page<T>>;
+type Read<T> = (request: PageRequest) => Promise<Omit<Page<T>, 'revision'>>;
 
 /** Yields the items of each page. A page may be shorter than its limit, so only the cursor says whether it is the last. */
 export async function* pages<T>(
@@ -37,4 +37,18 @@ export async function allPages<T>(read: Read<T>, options: PagingOptions): Promis
   const all: T[][] = [];
   for await (const items of pages(read, options)) all.push(items);
   return all.flat();
+}
+
+/** The items of all pages, one by one. Nothing happens, and no argument is checked, before the first is asked for. */
+export function resultsOf<T>(start: () => AsyncIterable<T[]>): Results<T> {
+  async function* flatten(): AsyncGenerator<T, void> {
+    for await (const page of start()) yield* page;
+  }
+  const items = flatten();
+  const toArray = async (): Promise<T[]> => {
+    const all: T[] = [];
+    for await (const item of items) all.push(item);
+    return all;
+  };
+  return Object.assign(items, { toArray });
 }

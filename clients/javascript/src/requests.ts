@@ -2,13 +2,36 @@
 
 import { create } from '@bufbuild/protobuf';
 
+import { isDate } from './dates.js';
 import { invalid } from './errors.js';
 import * as v1 from './generated/meshstore/v1/storage_pb.js';
-import { flag, isBytes, listOf, members, oneOf, required, text, uint32, uint64, type Check } from './input.js';
-import { json, jsonObject } from './json.js';
+import {
+  flag,
+  isBytes,
+  isPlainObject,
+  listOf,
+  members,
+  object,
+  oneOf,
+  required,
+  text,
+  uint32,
+  uint64,
+  type Check,
+} from './input.js';
+import { filterJson, json, jsonObject, updateJson } from './json.js';
 
 /** The store refuses filters that are half as deep. This bound only stops those that contain themselves. */
 const FILTER_DEPTH = 32;
+
+/** For a read on which a write depends, whatever the client's read mode is. */
+export const LINEARIZABLE = { mode: { case: 'linearizable', value: true } } as const;
+
+/** How a request names a collection. */
+export interface CollectionName {
+  service: string;
+  collection: string;
+}
 
 const operator = oneOf({
   eq: v1.FilterOperator.EQ,
@@ -70,10 +93,25 @@ const sortField: Check<v1.SortField> = (given, argument) => {
   return create(v1.SortFieldSchema, { field: required(field, `${argument}.field`), descending: order });
 };
 
-export const sort: Check<v1.SortField[]> = (given, argument) =>
-  Array.isArray(given) ? listOf(sortField)(given, argument) : [sortField(given, argument)];
+/** `{ field: -1 }` sorts by a field of that name, and `{ field: 'age' }` by `age`. */
+export const sort: Check<v1.SortField[]> = (given, argument) => {
+  if (Array.isArray(given)) return listOf(sortField)(given, argument);
+  if (!isPlainObject(given) || typeof given['field'] === 'string') return [sortField(given, argument)];
+  return Object.entries(given).map(([field, direction]) => {
+    if (direction !== 1 && direction !== -1) throw invalid(`${argument}.${field}`, 'must be 1 or -1');
+    return create(v1.SortFieldSchema, { field: text(field, argument), descending: direction === -1 });
+  });
+};
 
-export const SET = { metadata: jsonObject, overwrite: flag, condition };
+/** A lease, or its id. */
+export const lease: Check<bigint> = (given, argument) => {
+  const id = typeof given === 'object' && given !== null && 'id' in given ? given.id : given;
+  if (typeof id !== 'bigint' || id === 0n) throw invalid(argument, 'must be a lease, or its id as a bigint');
+  return uint64(id, argument);
+};
+
+export const SET_MANY = { metadata: jsonObject, overwrite: flag, lease };
+export const SET = { ...SET_MANY, condition };
 export const RANGE = { limit: uint32, offset: uint64 };
 
 export const setEntry: Check<v1.SetValue> = (given, argument) => {
@@ -84,6 +122,7 @@ export const setEntry: Check<v1.SetValue> = (given, argument) => {
     metadataJson: entry.metadata,
     overwrite: entry.overwrite,
     condition: entry.condition,
+    lease: entry.lease,
   });
 };
 
@@ -92,3 +131,45 @@ export const deletion: Check<{ key: string; condition?: v1.WriteCondition }> = (
   const entry = members(given, { key: text, condition }, argument);
   return { key: required(entry.key, `${argument}.key`), condition: entry.condition };
 };
+
+export const projection: Check<{ include: string[]; exclude: string[] }> = (given, argument) => {
+  const include: string[] = [];
+  const exclude: string[] = [];
+  for (const [field, choice] of Object.entries(object(given, argument))) {
+    if (choice === 1 || choice === true) include.push(field);
+    else if (choice === 0 || choice === false) exclude.push(field);
+    else throw invalid(`${argument}.${field}`, 'must be 1, 0, true or false');
+  }
+  return { include, exclude };
+};
+
+/** The filter and the update of a change to documents. `prefix` goes before their names in an error. */
+export function modification(
+  given: { filter?: unknown; update?: unknown; upsert?: boolean },
+  prefix = '',
+): { filterJson: string; updateJson: string; upsert?: boolean } {
+  const { upsert } = given;
+  const checked = {
+    filterJson: filterJson(given.filter, `${prefix}filter`),
+    updateJson: updateJson(given.update, `${prefix}update`),
+    upsert,
+  };
+  const completed = upsert && withDatesOfFilter(given.update, given.filter);
+  return completed ? { ...checked, updateJson: json(completed, 'update') } : checked;
+}
+
+/** An upsert that sets the dates of its filter itself, if there are any. The store would copy them as plain strings. */
+function withDatesOfFilter(update: unknown, conditions: unknown): object | undefined {
+  if (!isPlainObject(update) || !isPlainObject(conditions)) return undefined;
+  const operators = Object.keys(update).some((name) => name.startsWith('$')) ? update : { $set: update };
+  const written = Object.values(operators).flatMap((fields) => Object.keys(fields ?? {}));
+  const taken = ['_id', ...written, ...Object.values(operators['$rename'] ?? {})];
+  const isFree = (path: string): boolean =>
+    !taken.some((other) => `${path}.`.startsWith(`${other}.`) || `${other}.`.startsWith(`${path}.`));
+  const dates = Object.entries(conditions).filter(([path, wanted]) => isDate(wanted) && isFree(path));
+  if (dates.length === 0) return undefined;
+  return {
+    ...operators,
+    $setOnInsert: { ...object(operators['$setOnInsert'] ?? {}, 'update.$setOnInsert'), ...Object.fromEntries(dates) },
+  };
+}

@@ -1,16 +1,32 @@
 // Converts parts of answers to what callers get.
 
+import { parseWithDates } from './dates.js';
 import { expected } from './errors.js';
 import type { ReadHeader, Version as WireVersion } from './generated/meshstore/v1/common_pb.js';
 import type * as v1 from './generated/meshstore/v1/storage_pb.js';
 import { JsonText } from './json.js';
-import type { Entry, Explanation, Index, Info, Metadata, NamespaceInfo, Page, Saved, Version } from './types.js';
+import { serializable } from './serializable.js';
+import type {
+  Entry,
+  Explanation,
+  Index,
+  Info,
+  Metadata,
+  NamespaceInfo,
+  Page,
+  Saved,
+  ScopeOptions,
+  Version,
+} from './types.js';
 
 /** Reads a stored JSON text. Its type is what the caller has declared. */
 export type Parse = <T>(json: string) => T;
 
-export function parser(raw = false): Parse {
-  return <T>(json: string): T => (raw ? new JsonText(json) : JSON.parse(json)) as T;
+export function parser({ raw, dates }: ScopeOptions): Parse {
+  return <T>(json: string): T => {
+    if (raw) return new JsonText(json) as T;
+    return (dates === 'none' ? JSON.parse(json) : parseWithDates(json)) as T;
+  };
 }
 
 export function value<T>(wire: v1.StorageEntry | undefined, parse: Parse): T {
@@ -20,25 +36,33 @@ export function value<T>(wire: v1.StorageEntry | undefined, parse: Parse): T {
 }
 
 export function entry<T>(stored: v1.StorageEntry, parse: Parse): Entry<T> {
-  return { key: stored.key, value: value(stored, parse), ...metadataAndInfo(expected(stored.metadata), parse) };
+  return serializable({
+    key: stored.key,
+    value: value(stored, parse),
+    ...metadataAndInfo(expected(stored.metadata), parse),
+  });
 }
 
 export function metadataAndInfo(stored: v1.StorageMetadata, parse: Parse): { metadata?: Metadata; info: Info } {
-  const info = { ...times(stored), metadataRevision: stored.attributesRevision, principal: stored.principal };
+  const info = serializable({
+    ...times(stored),
+    metadataRevision: stored.attributesRevision,
+    principal: stored.principal,
+  });
   return stored.attributesJson === undefined ? { info } : { metadata: parse(stored.attributesJson), info };
 }
 
 export function version<T>({ version: stored }: v1.StorageVersion, parse: Parse): Version<T> {
-  if (stored.case !== 'deletion') return { deleted: false, ...entry<T>(expected(stored.value), parse) };
-  return { deleted: true, revision: stored.value.revision, deletedAt: date(stored.value.deletedAtMs) };
+  if (stored.case !== 'deletion') return serializable({ deleted: false, ...entry<T>(expected(stored.value), parse) });
+  return serializable({ deleted: true, revision: stored.value.revision, deletedAt: date(stored.value.deletedAtMs) });
 }
 
 export function saved(answer: v1.StorageSetResponse): Saved {
-  return { revision: answer.revision, version: Number(answer.version) };
+  return serializable({ revision: answer.revision, version: Number(answer.version) });
 }
 
 export function page<T>(items: T[], { header, nextCursor }: { header?: ReadHeader; nextCursor: string }): Page<T> {
-  return { items, revision: expected(header).revision, ...(nextCursor && { nextCursor }) };
+  return serializable({ items, revision: expected(header).revision, ...(nextCursor && { nextCursor }) });
 }
 
 export function explanation(plan: v1.QueryExplanation): Explanation {
@@ -74,7 +98,7 @@ export function namespace(stored: v1.NamespaceInfo, parse: Parse): NamespaceInfo
     entries: Number(stored.entries),
     bytes: Number(stored.bytes),
     indexes: stored.indexes.map(index),
-    info: times(expected(stored.version)),
+    info: serializable(times(expected(stored.version))),
   };
 }
 

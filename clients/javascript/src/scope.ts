@@ -1,46 +1,78 @@
-// What all calls of a handle share: the store, the transaction, and how JSON is read.
+// What all calls of a handle share: the store, the transaction, the signals, the lock, and how JSON is read.
 
 import type { DescMessage, DescMethodUnary, MessageInitShape, MessageShape } from '@bufbuild/protobuf';
 
-import type { Connection } from './backend.js';
+import type { CallContext, Connection } from './backend.js';
 import { refused } from './errors.js';
-import { flag, headerValue, members } from './input.js';
+import { flag, headerValue, members, oneOf, signal, type Check, type Checked } from './input.js';
 import { parser, type Parse } from './results.js';
-import type { ScopeOptions } from './types.js';
+import type { Abortable, Dates, ScopeOptions } from './types.js';
+import type { Signals } from './waiting.js';
 
 export const transactionId = headerValue;
 
+const dates = oneOf<Dates>({ written: 'written', none: 'none' });
+
+type Settings = CallContext & Pick<ScopeOptions, 'raw' | 'dates'>;
+
 export class Scope {
   readonly connection: Connection;
+  readonly settings: Readonly<Settings>;
   readonly parse: Parse;
-  readonly #transactionId: string | undefined;
 
-  constructor(connection: Connection, options: ScopeOptions) {
-    const checked = members(options, { transactionId, raw: flag });
+  constructor(connection: Connection, settings: Settings = {}) {
     this.connection = connection;
-    this.parse = parser(checked.raw);
-    this.#transactionId = checked.transactionId;
+    this.settings = settings;
+    this.parse = parser(settings);
   }
 
   get pageLimit(): number {
     return this.connection.backend.pageLimit;
   }
 
+  get signals(): Signals {
+    return this.settings.signals ?? [];
+  }
+
+  with(settings: Settings): Scope {
+    return new Scope(this.connection, { ...this.settings, ...settings });
+  }
+
+  /** Checks the options of a new handle, and returns its scope. */
+  forHandle(options: ScopeOptions): Scope {
+    const { scope, ...settings } = this.forCall(options, { transactionId, raw: flag, dates });
+    return scope.with(settings);
+  }
+
+  /** Checks the options of a call. Every call takes a `signal` besides those of `checks`: it becomes part of `scope`. */
+  forCall<Checks extends Record<string, Check<unknown>>>(
+    options: unknown,
+    checks: Checks,
+  ): Checked<Checks> & { scope: Scope } {
+    const { signal: stop, ...checked } = members(options, { ...checks, signal }) as Abortable;
+    const scope = stop ? this.with({ signals: [...this.signals, stop] }) : this;
+    return { ...(checked as Checked<Checks>), scope };
+  }
+
+  /** The scope of a call whose only option is `signal`. */
+  until(options: Abortable): Scope {
+    return this.forCall(options, {}).scope;
+  }
+
   call<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
   ): Promise<MessageShape<O>> {
-    return this.connection.call(method, request, this.#transactionId);
+    return this.connection.call(method, request, this.settings);
   }
 
   /** Runs a write, including the validation of its arguments. In a transaction a failure is recorded, and blocks the commit. */
   write<R>(write: () => Promise<R>): Promise<R> {
-    return this.connection.writes.trackThrowing(this.#transactionId, write);
+    return this.connection.writes.trackThrowing(this.settings.transactionId, write);
   }
 
-  /** The connection for a watch, which sees only what is committed. */
-  watching(): Connection {
-    if (this.#transactionId !== undefined) throw refused('a watch cannot be part of a transaction');
-    return this.connection;
+  /** Throws `Refused` in a transaction. */
+  forbidTransaction(what: string): void {
+    if (this.settings.transactionId !== undefined) throw refused(`${what} cannot be part of a transaction`);
   }
 }

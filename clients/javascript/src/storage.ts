@@ -1,19 +1,23 @@
 // An open store. The API has two forms: the methods here, which return `{ success, ... }` as the storage contract demands,
-// and the handles from `namespace`, `namespaces`, `collection`, `mailbox` and `transactions`, which throw (the "throwing form").
+// and the handles from `namespace`, `namespaces`, `collection`, `transactions` and others, which throw (the "throwing form").
 //
 // Each method of this facade calls the throwing form, and wraps its result or its error in an answer.
 
 import { answer, batchAnswer, type Answer, type BatchAnswer } from './answers.js';
 import { Connection, type Backend } from './backend.js';
 import { Collection } from './collection.js';
+import { Collections } from './collections.js';
 import { type MeshstoreError, notFound } from './errors.js';
-import { unchecked, members, object, text } from './input.js';
+import { unchecked, members, nonEmptyText, object, text } from './input.js';
 import type { JsonText } from './json.js';
-import { Mailbox, Mailboxes, type MailboxOptions } from './mailbox.js';
+import { Lease } from './leases.js';
+import { Lock, type LockOptions } from './locks.js';
+import { Mailbox, Mailboxes, type ConsumerOptions } from './mailbox.js';
 import { Namespace } from './namespace.js';
 import { Namespaces } from './namespaces.js';
 import { publicConfig, type Config, type Options } from './options.js';
 import { Scope } from './scope.js';
+import { serializable } from './serializable.js';
 import { Transactions } from './transactions.js';
 import type * as t from './types.js';
 
@@ -37,6 +41,8 @@ export class Storage {
   readonly supportsWatch: boolean;
   readonly supportsCollections: boolean;
   readonly supportsMailboxes: boolean;
+  /** Locks and leases. */
+  readonly supportsLocks: boolean;
   /** Whether acknowledged writes survive the end of the process. */
   readonly isDurable: boolean;
   /** The backend. Its methods are internal. */
@@ -46,53 +52,82 @@ export class Storage {
   /** The throwing form of `beginTransaction`, `commit` and `rollback`. */
   readonly transactions: Transactions;
 
-  readonly #connection: Connection;
+  readonly #scope: Scope;
+  readonly #options: Options;
   readonly #service: string;
 
   /** @internal */
-  constructor(backend: Backend, options: Options) {
-    this.#connection = new Connection(backend);
-    this.#service = (options.backend === 'cluster' && options.service) || '';
+  constructor(backend: Backend, options: Options, scope = new Scope(new Connection(backend))) {
+    this.#scope = scope;
+    this.#options = options;
+    this.#service = ('service' in options && options.service) || '';
     this.supportsTransactions = backend.abilities.transactions;
     this.supportsIndexes = backend.abilities.indexes;
     this.supportsHistory = backend.abilities.history;
     this.supportsWatch = backend.abilities.watch;
     this.supportsCollections = backend.abilities.collections;
     this.supportsMailboxes = backend.abilities.mailboxes;
+    this.supportsLocks = backend.abilities.locks;
     this.isDurable = backend.abilities.durable;
     this._storageBackend = backend;
     this._config = publicConfig(options);
-    this.transactions = new Transactions(this.#connection);
+    this.transactions = new Transactions(this.#scope);
   }
 
   /** The throwing, typed form of the calls for the values of a namespace. */
   namespace<T = unknown>(name = 'default', options: t.ScopeOptions = {}): Namespace<T> {
-    return new Namespace(new Scope(this.#connection, options), name);
+    return new Namespace(this.#scope.forHandle(options), name);
   }
 
   /** The throwing form of the calls for namespaces. */
   namespaces(options: t.ScopeOptions = {}): Namespaces {
-    return new Namespaces(new Scope(this.#connection, options));
+    return new Namespaces(this.#scope.forHandle(options));
   }
 
   /** A collection of documents: `service.collection`, or the name alone for one of your service. Only on a cluster. */
   collection<T extends object = Record<string, unknown>>(name: string, options: t.ScopeOptions = {}): Collection<T> {
-    return new Collection(new Scope(this.#connection, options), { service: this.#service, collection: name });
+    return new Collection(this.#scope.forHandle(options), { service: this.#service, collection: name });
+  }
+
+  /** Lists collections, and declares those of a manifest. */
+  collections(): Collections {
+    return new Collections(this.#scope, this.#service);
+  }
+
+  /** This store, with the collections of another service. Closing one closes both. */
+  asService(service: string): Storage {
+    const options = { ...this.#options, service: nonEmptyText(service, 'service') };
+    return new Storage(this.#scope.connection.backend, options, this.#scope);
+  }
+
+  /** A distributed lock. Only on a cluster. */
+  lock(name: string, options: LockOptions = {}): Lock {
+    return new Lock(
+      this.#scope,
+      name,
+      options,
+      (fenced) => new Storage(fenced.connection.backend, this.#options, fenced),
+    );
+  }
+
+  /** Grants a lease, and keeps it alive. If this process dies, it ends after `ttlMs`, at least 1,000. Only on a cluster. */
+  async lease(ttlMs: number, options: t.Abortable = {}): Promise<Lease> {
+    return Lease.grant(this.#scope.until(options), ttlMs);
   }
 
   /** The messages to one receiver, as a work queue. It need not be created. Only on a cluster. */
-  mailbox(name: string, options: MailboxOptions = {}): Mailbox {
-    return new Mailbox(this.#connection, name, options);
+  mailbox(name: string, options: ConsumerOptions = {}): Mailbox {
+    return new Mailbox(this.#scope, name, options);
   }
 
   /** Lists and watches mailboxes, and configures those without settings of their own. Only on a cluster. */
   mailboxes(): Mailboxes {
-    return new Mailboxes(this.#connection);
+    return new Mailboxes(this.#scope);
   }
 
-  /** Interrupts watches and receives, waits for the calls in progress, and closes files or the session. Later calls fail. */
+  /** Ends watches and waits, releases locks and leases, lets other calls finish, and closes files or the session. */
   close(): Promise<void> {
-    return this.#connection.close();
+    return this.#scope.connection.close();
   }
 
   /** Reads a value. A key without one is a failure with `NotFound`. */
@@ -100,11 +135,15 @@ export class Storage {
     key: string,
     options: CallOptions & t.GetOptions = {},
   ): Promise<Answer<{ data: T; metadata?: t.Metadata; info: t.Info }>> {
-    return answer(async () => {
-      const [values, rest] = this.#splitOptions<T, t.GetOptions>(options);
-      const { value: data, metadata, info } = await values.getEntry(key, rest);
-      return { data, ...(metadata && { metadata }), info };
-    }, {});
+    return answer(
+      async () => {
+        const [values, rest] = this.#splitOptions<T, t.GetOptions>(options);
+        const { value: data, metadata, info } = await values.getEntry(key, rest);
+        return { data, ...(metadata && { metadata }), info };
+      },
+      {},
+      options,
+    );
   }
 
   set(key: string, value: unknown, options: CallOptions & t.SetOptions = {}): Promise<Answer<t.Saved>> {
@@ -117,7 +156,7 @@ export class Storage {
   }
 
   has(key: string, options: CallOptions = {}): Promise<Answer<{ exists: boolean }, { exists: boolean }>> {
-    return answer(async () => ({ exists: await this.#namespaceOf(options).has(key) }), { exists: false });
+    return answer(async () => ({ exists: await this.#namespaceOf(options).has(key) }), { exists: false }, options);
   }
 
   /** Reads up to 1,000 values at one revision. Keys without a value are in `errors`, and the call is still a success. */
@@ -128,14 +167,17 @@ export class Storage {
     const read = async (): Promise<Values<T>> => {
       const [values, rest] = this.#splitOptions<T, t.GetManyOptions>(options);
       const { entries, missing } = await values.getEntries(keys, rest);
-      const found: Values<T> = { data: new Map(entries.map(({ key, value }) => [key, value])) };
-      if (rest.includeMetadata) found.metadata = new Map(entries.map(({ key, metadata = {} }) => [key, metadata]));
+      const found: Values<T> = { data: serializable(new Map(entries.map(({ key, value }) => [key, value]))) };
+      if (rest.includeMetadata)
+        found.metadata = serializable(new Map(entries.map(({ key, metadata = {} }) => [key, metadata])));
       if (missing.length > 0) {
-        found.errors = new Map(missing.map((key) => [key, notFound('value', `${key} in namespace ${values.name}`)]));
+        found.errors = serializable(
+          new Map(missing.map((key) => [key, notFound('value', `${key} in namespace ${values.name}`)])),
+        );
       }
       return found;
     };
-    return answer(read, { data: new Map<string, T>() });
+    return answer(read, { data: new Map<string, T>() }, options);
   }
 
   /** Writes 1 to 1,024 values at one revision: all or none, or with `perKey` those that can be written. */
@@ -159,7 +201,7 @@ export class Storage {
       const [values, rest] = this.#splitOptions<unknown, t.ListOptions>(options);
       return { keys: await values.list(rest) };
     };
-    return answer(read, { keys: [] as string[] });
+    return answer(read, { keys: [] as string[] }, options);
   }
 
   query<T = unknown>(
@@ -170,7 +212,7 @@ export class Storage {
       const [values, rest] = this.#splitOptions<T, t.QueryOptions>(options);
       return { results: await values.query(filter, rest) };
     };
-    return answer(read, { results: [] as t.Entry<T>[] });
+    return answer(read, { results: [] as t.Entry<T>[] }, options);
   }
 
   count(options: CallOptions & { filter?: t.Filter } = {}): Promise<Answer<{ count: number }, { count: number }>> {
@@ -179,12 +221,12 @@ export class Storage {
       members(rest, { filter: unchecked });
       return { count: await values.count(rest.filter) };
     };
-    return answer(read, { count: 0 });
+    return answer(read, { count: 0 }, options);
   }
 
   createNamespace(
     name: string,
-    options: t.NamespaceSettings & Pick<CallOptions, 'transactionId'> = {},
+    options: t.NamespaceSettings & Pick<CallOptions, 'transactionId' | 'signal'> = {},
   ): Promise<Answer<{ revision: bigint }>> {
     return this.#answerWrite(options, async () => {
       object(options, 'options');
@@ -193,40 +235,46 @@ export class Storage {
     });
   }
 
-  deleteNamespace(name: string, options: { recursive?: boolean } = {}): Promise<Answer<{ revision: bigint }>> {
+  deleteNamespace(
+    name: string,
+    options: { recursive?: boolean } & t.Abortable = {},
+  ): Promise<Answer<{ revision: bigint }>> {
     return this.#answerWrite(options, async () => ({ revision: await this.namespaces().delete(name, options) }));
   }
 
-  listNamespaces(
-    options: Record<string, never> = {},
-  ): Promise<Answer<{ namespaces: string[] }, { namespaces: string[] }>> {
+  listNamespaces(options: t.Abortable = {}): Promise<Answer<{ namespaces: string[] }, { namespaces: string[] }>> {
     const read = async (): Promise<{ namespaces: string[] }> => {
-      members(options, {});
-      return { namespaces: (await this.namespaces().list()).map(({ name }) => name) };
+      return { namespaces: (await this.namespaces().list(options)).map(({ name }) => name) };
     };
-    return answer(read, { namespaces: [] as string[] });
+    return answer(read, { namespaces: [] as string[] }, options);
   }
 
   beginTransaction(options: t.TransactionOptions = {}): Promise<Answer<t.Begun>> {
-    return answer(() => this.transactions.begin(options), {});
+    return answer(() => this.transactions.begin(options), {}, options);
   }
 
   /** Commits a transaction. If one of its writes has failed, rolls it back instead, unless `despiteFailures` is set. */
-  commit(transactionId: string, options: { despiteFailures?: boolean } = {}): Promise<Answer<{ revision: bigint }>> {
-    return answer(async () => ({ revision: await this.transactions.commit(transactionId, options) }), {});
+  commit(
+    transactionId: string,
+    options: { despiteFailures?: boolean } & t.Abortable = {},
+  ): Promise<Answer<{ revision: bigint }>> {
+    return answer(async () => ({ revision: await this.transactions.commit(transactionId, options) }), {}, options);
   }
 
-  rollback(transactionId: string, options: Record<string, never> = {}): Promise<Answer<object>> {
-    return answer(async () => {
-      members(options, {});
-      await this.transactions.rollback(transactionId);
-      return {};
-    }, {});
+  rollback(transactionId: string, options: t.Abortable = {}): Promise<Answer<object>> {
+    return answer(
+      async () => {
+        await this.transactions.rollback(transactionId, options);
+        return {};
+      },
+      {},
+      options,
+    );
   }
 
   /** Reads the metadata that callers have set, and in `info` what the store knows. */
   getMetadata(key: string, options: CallOptions = {}): Promise<Answer<{ metadata: t.Metadata; info: t.Info }>> {
-    return answer(() => this.#namespaceOf(options).getMetadata(key), {});
+    return answer(() => this.#namespaceOf(options).getMetadata(key), {}, options);
   }
 
   setMetadata(
@@ -238,28 +286,28 @@ export class Storage {
   }
 
   /** Deletes the values of one namespace, or without the option those of all namespaces. */
-  clear(options: { namespace?: string } = {}): Promise<Answer<{ revision: bigint }>> {
+  clear(options: { namespace?: string } & t.Abortable = {}): Promise<Answer<{ revision: bigint }>> {
     return this.#answerWrite(options, async () => {
-      members(options, { namespace: unchecked });
+      members(options, { namespace: unchecked, signal: unchecked });
+      const { signal } = options;
       // `{ namespace: undefined }` is most likely a variable that was not set, and must not cost all data.
       const target = 'namespace' in options ? this.namespace(text(options.namespace, 'namespace')) : undefined;
-      return { revision: await (target ? target.clear() : this.namespaces().clearAll()) };
+      return { revision: await (target ? target.clear({ signal }) : this.namespaces().clearAll({ signal })) };
     });
   }
 
-  getStatus(options: Record<string, never> = {}): Promise<Answer<{ status: t.Status }, { status: Partial<t.Status> }>> {
+  getStatus(options: t.Abortable = {}): Promise<Answer<{ status: t.Status }, { status: Partial<t.Status> }>> {
     const read = async (): Promise<{ status: t.Status }> => {
-      members(options, {});
-      return { status: await this.namespaces().status() };
+      return { status: await this.namespaces().status(options) };
     };
-    return answer(read, { status: { healthy: false } });
+    return answer(read, { status: { healthy: false } }, options);
   }
 
   /** Splits options into the namespace that they name, and the rest. */
   #splitOptions<T, Rest>(options: CallOptions & Rest): [Namespace<T>, Rest] {
     object(options, 'options');
-    const { namespace, transactionId, raw, ...rest } = options;
-    return [this.namespace<T>(namespace, { transactionId, raw }), rest as Rest];
+    const { namespace, transactionId, raw, dates, signal, ...rest } = options;
+    return [this.namespace<T>(namespace, { transactionId, raw, dates, signal }), rest as Rest];
   }
 
   /** The namespace of a call that has no further options. */
@@ -279,6 +327,6 @@ export class Storage {
   /** Also used by calls that take no `transactionId`: if one is passed anyway, the call fails, and that must block the commit. */
   #answerWrite<Result>(options: object | null, write: () => Promise<Result>): Promise<Answer<Result>> {
     const transactionId = (options as CallOptions | null)?.transactionId;
-    return answer(() => this.#connection.writes.trackAnswering(transactionId, write), {});
+    return answer(() => this.#scope.connection.writes.trackStrictly(transactionId, write), {}, options);
   }
 }

@@ -1,40 +1,38 @@
 // Interactive transactions: begin, commit, rollback and retries, with errors as exceptions.
 
-import type { Connection } from './backend.js';
 import { refused, TransactionAborted } from './errors.js';
 import { Isolation, Storage as Service } from './generated/meshstore/v1/storage_pb.js';
-import { between, flag, members, oneOf } from './input.js';
-import { transactionId } from './scope.js';
-import type { Begun, TransactionOptions } from './types.js';
+import { callback, flag, oneOf, positive } from './input.js';
+import { transactionId, type Scope } from './scope.js';
+import { serializable } from './serializable.js';
+import type { Abortable, Begun, RunOptions, TransactionOptions } from './types.js';
+import { abortable, backoffMs, sleep, throwIfAborted } from './waiting.js';
 
 const { method } = Service;
 
-/** How often `run` begins a transaction before it gives up. */
-const MAX_ATTEMPTS = 10;
-/** The longest wait before the second attempt, in milliseconds. It doubles with each further one. */
-const FIRST_WAIT_MS = 4;
+const RUN_DEADLINE_MS = 30_000;
 
 const isolation = oneOf({
   serializable: Isolation.SERIALIZABLE,
   'read-committed': Isolation.READ_COMMITTED,
   'read-uncommitted': Isolation.READ_UNCOMMITTED,
 });
+const BEGIN = { isolation, timeoutMs: positive };
 
 /** The transactions of a store. Calls become part of one by the option `transactionId`. */
 export class Transactions {
-  readonly #connection: Connection;
+  readonly #scope: Scope;
 
   /** @internal */
-  constructor(connection: Connection) {
-    this.#connection = connection;
+  constructor(scope: Scope) {
+    this.#scope = scope;
   }
 
   async begin(options: TransactionOptions = {}): Promise<Begun> {
-    this.#connection.need('transactions');
-    const checked = members(options, { isolation, timeoutMs: between(1, Number.MAX_SAFE_INTEGER) });
-    const request = { isolation: checked.isolation, timeoutMs: BigInt(checked.timeoutMs ?? 0) };
-    const { transaction, revision, expiresInMs } = await this.#connection.call(method.beginTransaction, request);
-    return { transactionId: transaction, revision, expiresInMs: Number(expiresInMs) };
+    this.#scope.connection.need('transactions');
+    const { scope, ...request } = this.#scope.forCall(options, BEGIN);
+    const { transaction, revision, expiresInMs } = await scope.call(method.beginTransaction, request);
+    return serializable({ transactionId: transaction, revision, expiresInMs: Number(expiresInMs) });
   }
 
   /**
@@ -43,48 +41,61 @@ export class Transactions {
    * If one of its writes has failed, rolls it back and throws `Refused`, unless `despiteFailures` is set. A write that threw
    * `AlreadyExists`, `ConditionFailed` or `NotFound` does not count, nor do the keys that `perKey` leaves out.
    */
-  async commit(id: string, options: { despiteFailures?: boolean } = {}): Promise<bigint> {
-    this.#connection.need('transactions');
+  async commit(id: string, options: { despiteFailures?: boolean } & Abortable = {}): Promise<bigint> {
+    this.#scope.connection.need('transactions');
     const transaction = transactionId(id, 'transactionId');
-    const { despiteFailures } = members(options, { despiteFailures: flag });
-    const { failure, hasUnmetCondition } = await this.#connection.writes.outcome(id);
+    const { scope, despiteFailures } = this.#scope.forCall(options, { despiteFailures: flag });
+    const { failure, hasUnmetCondition } = await abortable(scope.signals, () => scope.connection.writes.outcome(id));
     if (failure && !despiteFailures) {
       // If the transaction was aborted, this throws the reason, and `run` begins again.
-      await this.rollback(id);
+      await this.rollback(id, { signal: options.signal });
       const reason = failure.error instanceof Error ? failure.error.message : String(failure.error);
       throw refused(`the transaction was not committed, because one of its writes has failed: ${reason}`);
     }
     // A node also knows the refusals of other clients in the transaction, but counts unmet conditions among them.
     const despiteRefusals = despiteFailures || hasUnmetCondition;
-    const { revision } = await this.#connection.call(method.commit, { transaction, despiteRefusals });
-    this.#connection.writes.forget(id);
+    const { revision } = await scope.call(method.commit, { transaction, despiteRefusals });
+    this.#scope.connection.writes.forget(id);
     return revision;
   }
 
-  async rollback(id: string): Promise<void> {
-    this.#connection.need('transactions');
-    await this.#connection.call(method.rollback, { transaction: transactionId(id, 'transactionId') });
-    this.#connection.writes.forget(id);
+  async rollback(id: string, options: Abortable = {}): Promise<void> {
+    this.#scope.connection.need('transactions');
+    await this.#scope.until(options).call(method.rollback, { transaction: transactionId(id, 'transactionId') });
+    this.#scope.connection.writes.forget(id);
   }
 
   /**
    * Runs `body` in a transaction, commits it, and returns what `body` returned. If `body` throws, or one of its writes has
-   * failed (see `commit`), nothing is written. If the transaction is aborted, `body` runs again, up to 10 times in all; so it
-   * must have no other effects.
+   * failed (see `commit`), nothing is written. If the transaction is aborted, `body` runs again after a pause, until the
+   * deadline; so it must have no other effects. Its argument is the options for the calls in the transaction.
    */
-  async run<R>(body: (scope: { transactionId: string }) => Promise<R>, options: TransactionOptions = {}): Promise<R> {
-    for (let attempt = 1; ; attempt += 1) {
-      const { transactionId: id } = await this.begin(options);
+  async run<R>(
+    body: (scope: { transactionId: string } & Abortable) => Promise<R>,
+    options: RunOptions = {},
+  ): Promise<R> {
+    callback(body, 'body');
+    const { signals } = this.#scope.forCall(options, { ...BEGIN, deadlineMs: positive }).scope;
+    const { deadlineMs = Math.max(RUN_DEADLINE_MS, options.timeoutMs ?? 0), ...beginning } = options;
+    const { signal } = options;
+    // Commit and rollback are not aborted, so that a signal's reason always means that nothing was written.
+    const ending = new Transactions(this.#scope.with({ signals: undefined }));
+    const deadlineAt = performance.now() + deadlineMs;
+    for (let failures = 0; ; failures += 1) {
+      const { transactionId: id } = await this.begin(beginning);
       try {
-        const result = await body({ transactionId: id });
-        await this.commit(id);
+        const result = await body({ transactionId: id, ...(signal && { signal }) });
+        throwIfAborted(signals);
+        await ending.commit(id);
         return result;
       } catch (error) {
         // The first error is the one that matters. A transaction that cannot be rolled back ends by its timeout.
-        await this.rollback(id).catch(() => undefined);
-        if (!(error instanceof TransactionAborted) || attempt === MAX_ATTEMPTS) throw error;
+        const rollback = ending.rollback(id).catch(() => undefined);
+        if (!signals.some(({ aborted }) => aborted)) await rollback;
+        const pauseMs = backoffMs(failures);
+        if (!(error instanceof TransactionAborted) || performance.now() + pauseMs >= deadlineAt) throw error;
+        await sleep(pauseMs, signals);
       }
-      await new Promise((resolve) => setTimeout(resolve, Math.random() * FIRST_WAIT_MS * 2 ** (attempt - 1)));
     }
   }
 }

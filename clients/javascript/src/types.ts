@@ -1,6 +1,7 @@
 // The arguments and results of calls for values and namespaces.
 
 import type { JsonText } from './json.js';
+import type { Lease } from './leases.js';
 
 /** The attributes that callers attach to a value or a namespace: any JSON object. */
 export type Metadata = Record<string, unknown>;
@@ -57,52 +58,75 @@ export interface SortField {
   order?: 'asc' | 'desc';
 }
 
-export type Sort = SortField | readonly SortField[];
+/** `{ field: 'age', order: 'desc' }`, several of those, or `{ age: -1, name: 1 }` as in MongoDB. */
+export type Sort = SortField | readonly SortField[] | Readonly<Record<string, 1 | -1>>;
 
-export interface ScopeOptions {
+export interface Abortable {
+  /** Ends the wait for the answer, and the retries. A write that was sent may still be applied. */
+  signal?: AbortSignal | undefined;
+}
+
+/** Items for `for await`, which are read as the loop needs them. */
+export interface Results<T> extends AsyncGenerator<T, void> {
+  /** Reads all that are left. */
+  toArray(): Promise<T[]>;
+}
+
+/** What is read as a `Date`: that which was `written` as one, or `none`. */
+export type Dates = 'written' | 'none';
+
+export interface ScopeOptions extends Abortable {
   /** Makes the calls part of this transaction. */
   transactionId?: string | undefined;
   /** Returns JSON values and metadata as `JsonText`, instead of parsing them. */
   raw?: boolean;
+  /** Default: `written`. */
+  dates?: Dates;
 }
 
-export interface GetOptions {
+export interface GetOptions extends Abortable {
   includeMetadata?: boolean;
   /** Reads the version that was current at this revision, if the namespace keeps it. */
   asOfRevision?: bigint;
 }
 
-export interface GetManyOptions {
+export interface GetManyOptions extends Abortable {
   includeMetadata?: boolean;
   /** Reads at the revision of a page that was listed with `keepRevision` some seconds ago. */
   revision?: bigint;
 }
 
-export interface ConditionOptions {
+export interface ConditionOptions extends Abortable {
   condition?: Condition;
 }
 
-export interface SetOptions extends ConditionOptions {
+export interface SetOptions extends ValueOptions, ConditionOptions {}
+
+/** How a value is written. */
+export interface ValueOptions {
   /** Is merged into the metadata that the value has. */
   metadata?: Metadata | JsonText;
   /** Default: true. */
   overwrite?: boolean;
+  /** The value is deleted when this lease ends. Only on a cluster. */
+  lease?: Lease | bigint;
 }
 
 /** One of several values to write. What it says wins over the options of the call. */
-export interface SetEntry<T> extends SetOptions {
+export interface SetEntry<T> extends ValueOptions {
   key: string;
   value: T;
+  condition?: Condition;
 }
 
-export interface BatchOptions {
+export interface BatchOptions extends Abortable {
   /** Changes the keys that can be changed, and returns an error for each of the others. Default: all or none. */
   perKey?: boolean;
 }
 
-export interface SetManyOptions extends BatchOptions, Omit<SetOptions, 'condition'> {}
+export interface SetManyOptions extends BatchOptions, ValueOptions {}
 
-export type Deletion = string | ({ key: string } & ConditionOptions);
+export type Deletion = string | { key: string; condition?: Condition };
 
 export interface SetResult {
   key: string;
@@ -118,7 +142,7 @@ export interface DeleteResult {
   error?: string;
 }
 
-export interface Range {
+export interface Range extends Abortable {
   /** Default: all, or 100 on a page. */
   limit?: number;
   offset?: number | bigint;
@@ -159,7 +183,7 @@ export interface Explanation {
   building: string[];
 }
 
-export interface SetMetadataOptions {
+export interface SetMetadataOptions extends Abortable {
   /** Whether members that are not named stay. Default: true. */
   merge?: boolean;
   /** Writes only if this is the `metadataRevision` of the value. */
@@ -204,11 +228,16 @@ export interface Status {
   capacity?: number;
 }
 
-export interface TransactionOptions {
+export interface TransactionOptions extends Abortable {
   /** Default: `serializable`. */
   isolation?: 'serializable' | 'read-committed' | 'read-uncommitted';
   /** The transaction is aborted after this time, at most 300,000. Default: 30,000. */
   timeoutMs?: number;
+}
+
+export interface RunOptions extends TransactionOptions {
+  /** No further attempt begins after this time. Default: 30,000, or `timeoutMs` if that is longer. */
+  deadlineMs?: number;
 }
 
 export interface Begun {

@@ -2,7 +2,6 @@
 
 import { create, type MessageInitShape } from '@bufbuild/protobuf';
 
-import type { Connection } from './backend.js';
 import { invalid } from './errors.js';
 import {
   WatchRequestSchema,
@@ -11,6 +10,9 @@ import {
   type WatchResponse,
 } from './generated/meshstore/v1/watch_pb.js';
 import { flag, signal, uint64 } from './input.js';
+import type { Scope } from './scope.js';
+import { serializable } from './serializable.js';
+import { onAbort } from './waiting.js';
 
 /**
  * A change of a value or a document. `previous` is absent if there was none, or if the watch had to catch up by comparing.
@@ -46,11 +48,13 @@ export class Watch<T> implements AsyncIterable<Change<T>> {
   readonly #changes: AsyncGenerator<Change<T>, void>;
 
   /** @internal */
-  constructor(connection: Connection, source: Source<T>) {
+  constructor(scope: Scope, source: Source<T>) {
+    scope.forbidTransaction('a watch');
+    const { connection, signals } = scope.until({ signal: source.signal });
     const request = create(WatchRequestSchema, { what: source.what, start: startOf(source) });
-    const messages = connection.watch(request, this.#stop);
-    source.signal?.addEventListener('abort', () => this.close(), { signal: this.#stop.signal });
-    if (source.signal?.aborted) this.close();
+    const messages = connection.watch(request, this.#stop.signal);
+    const stopListening = onAbort([...signals, connection.closing], () => this.close());
+    onAbort([this.#stop.signal], stopListening);
     this.started = messages.next().then(() => undefined);
     this.started.catch(() => this.close());
     this.#changes = this.#read(messages, source.convert);
@@ -80,7 +84,7 @@ export class Watch<T> implements AsyncIterable<Change<T>> {
         for (const { change } of told.case === 'content' ? told.value.records : told.value.changes) {
           if (this.#stop.signal.aborted) return;
           const converted = convert(change, told.value.revision);
-          if (converted) yield converted;
+          if (converted) yield serializable(converted);
         }
       }
     } finally {

@@ -33,8 +33,8 @@ export class WriteTracker {
     return this.#track(transactionId, write, isUnmetCondition);
   }
 
-  /** Makes a write of the `{ success }` form. Its error is easy to overlook, so every error counts as a failure. */
-  trackAnswering<R>(transactionId: string | undefined, write: () => Promise<R>): Promise<R> {
+  /** Makes a write whose every error counts as a failure, as in the `{ success }` form, where it is easy to overlook. */
+  trackStrictly<R>(transactionId: string | undefined, write: () => Promise<R>): Promise<R> {
     return this.#track(transactionId, write, () => false);
   }
 

@@ -44,7 +44,7 @@ onBackends((store) => {
       () => notes.delete(),
       () => notes.delete({ owner: undefined }),
       () => notes.delete({}, { limit: 0 }),
-      () => notes.insert({ text: new Date() }),
+      () => notes.insert({ text: new Map() }),
       () => notes.insert({}),
     ];
     for (const call of calls) await expect(call()).rejects.toThrow(InvalidArgument);

@@ -108,7 +108,7 @@ onBackends((store, backend) => {
   });
 
   const FAILING = {
-    'answers that its value is no JSON': (storage, scope) => storage.set('credit', new Date(), scope),
+    'answers that its value is no JSON': (storage, scope) => storage.set('credit', new Map(), scope),
     'answers that its key is taken': (storage, scope) => storage.set('debit', 1, { ...scope, overwrite: false }),
     'answers that an option is unknown': (storage, scope) => storage.set('credit', 1, { ...scope, overwite: true }),
     'throws, and is ignored': (storage, scope) => Promise.allSettled([storage.namespace('default', scope).set('', 1)]),

@@ -2,7 +2,7 @@
 
 import { fromBinary } from '@bufbuild/protobuf';
 import { open } from 'meshstore/browser';
-import { afterAll, afterEach, expect, test, vi } from 'vitest';
+import { afterAll, afterEach, expect, onTestFinished, test, vi } from 'vitest';
 
 import { StorageSetRequestSchema } from '../dist/generated/meshstore/v1/storage_pb.js';
 import { Cluster, until } from './support/cluster.js';
@@ -73,16 +73,62 @@ test('a write that is never answered may have been applied', async () => {
   await expect(late.set('k', 1)).rejects.toMatchObject({ name: 'DeadlineExceeded', mayHaveApplied: true });
 });
 
-test('an attempt that follows a timeout gets the rest of the deadline', async () => {
-  const slow = await values('slow', { deadlineMs: 10_000 });
-  const timeouts = [];
+test('an attempt that gets no answer is sent again, although later calls get theirs', async () => {
+  const silent = await values('silent');
+  let attempts = 0;
   vi.stubGlobal('fetch', async (url, request) => {
-    if (url.endsWith('/Set') && timeouts.push(Number(request.headers.get('connect-timeout-ms'))) === 1) {
+    if (url.endsWith('/Set') && ++attempts === 1) {
       await new Promise((resolve) => request.signal.addEventListener('abort', resolve));
     }
     return realFetch(url, request);
   });
-  await slow.set('k', 1);
-  expect(timeouts[0]).toBe(2_500);
-  expect(timeouts[1]).not.toBe(5_000);
+  await Promise.all([silent.set('k', 1), until('the value', () => silent.tryGet('k'))]);
+  expect((await silent.getEntry('k')).info.version).toBe(1);
+});
+
+/**
+ * Makes writes, and holds back their answers until all have arrived. `deliver` gets a function for each that passes it on.
+ * Only `deliver` lets time pass for the client. Returns the number of requests that the client has given up.
+ */
+async function givenUp(count, deliver) {
+  const burst = await values('burst');
+  vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] });
+  onTestFinished(() => vi.useRealTimers());
+  const held = new Map();
+  let aborted = 0;
+  vi.stubGlobal('fetch', async (url, request) => {
+    const answer = await realFetch(url, request);
+    if (url.endsWith('/Set') && held.size < count) {
+      await new Promise((pass) => held.set(fromBinary(StorageSetRequestSchema, request.body).set.key, pass));
+    }
+    if (request.signal.aborted) aborted += 1;
+    return answer;
+  });
+  const writes = Array.from({ length: count }, (_, n) => burst.set(`k${n}`, n));
+  await until('all answers', () => held.size === count);
+  await deliver(writes.map((write, n) => () => Promise.all([held.get(`k${n}`)(), write])));
+  return aborted;
+}
+
+test('a process that was too busy to read the answers sends nothing again', async () => {
+  const afterBlocking = async (answers) => {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3_000);
+    // An interval that is overdue fires once.
+    await vi.advanceTimersToNextTimerAsync();
+    await Promise.all(answers.map((pass) => pass()));
+  };
+  expect(await givenUp(20, afterBlocking)).toBe(0);
+});
+
+test.each([
+  { pauseMs: 1_000, expected: 0 },
+  { pauseMs: 3_000, expected: 20 },
+])('with an answer every $pauseMs ms, $expected of 20 queued writes are sent again', async ({ pauseMs, expected }) => {
+  const oneByOne = async (answers) => {
+    for (const pass of answers) {
+      vi.advanceTimersByTime(pauseMs);
+      await pass();
+    }
+  };
+  expect(await givenUp(20, oneByOne)).toBe(expected);
 });

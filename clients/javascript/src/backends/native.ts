@@ -2,9 +2,10 @@
 
 import { fromBinary, toBinary, type DescMessage, type DescMethodUnary, type MessageShape } from '@bufbuild/protobuf';
 
-import { PAGE_LIMIT, type Abilities, type Backend } from '../backend.js';
+import { PAGE_LIMIT, type Abilities, type Backend, type CallControl } from '../backend.js';
 import { fromStatus } from '../errors.js';
 import { StatusSchema } from '../generated/google/rpc/details_pb.js';
+import { FenceSchema } from '../generated/meshstore/v1/common_pb.js';
 import {
   WatchRequestSchema,
   WatchResponseSchema,
@@ -12,7 +13,7 @@ import {
   type WatchResponse,
 } from '../generated/meshstore/v1/watch_pb.js';
 import type { ClusterOptions, Options } from '../options.js';
-import { addon, type NativeStore, type Refusal } from './addon.js';
+import { addon, type NativeCallControl, type NativeStore, type Refusal } from './addon.js';
 
 export async function openNative(options: Options): Promise<Backend> {
   const settings = options.backend === 'cluster' ? { ...options, ...options.tls } : options;
@@ -37,6 +38,8 @@ class NativeBackend implements Backend {
       watch: isCluster,
       collections: isCluster,
       mailboxes: isCluster,
+      locks: isCluster,
+      ttl: true,
       durable: options.backend !== 'memory',
     };
     this.#store = store;
@@ -48,10 +51,18 @@ class NativeBackend implements Backend {
     method: DescMethodUnary<I, O>,
     request: MessageShape<I>,
     transactionId?: string,
+    control?: CallControl,
   ): Promise<MessageShape<O>> {
     const path = `/${method.parent.typeName}/${method.name}`;
     const encoded = toBinary(method.input, request);
-    const answer = await this.#store.call(path, encoded, transactionId, this.#traceparent?.(), this.#tracestate?.());
+    const answer = await this.#store.call(
+      path,
+      encoded,
+      transactionId,
+      this.#traceparent?.(),
+      this.#tracestate?.(),
+      nativeControl(control),
+    );
     return fromBinary(method.output, unwrap(answer));
   }
 
@@ -65,6 +76,13 @@ class NativeBackend implements Backend {
   async close(): Promise<void> {
     unwrap(await this.#store.close());
   }
+}
+
+function nativeControl({ signal, fence }: CallControl = {}): NativeCallControl | undefined {
+  if (!signal && !fence) return undefined;
+  const control = new (addon().CallControl)(fence && toBinary(FenceSchema, fence));
+  signal?.addEventListener('abort', () => control.abort());
+  return control;
 }
 
 /** Returns an answer of the native module, or throws it if it is an error. */

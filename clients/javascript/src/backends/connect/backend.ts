@@ -2,7 +2,7 @@
 
 import { toBinary, type DescMessage, type DescMethodUnary, type MessageShape } from '@bufbuild/protobuf';
 
-import { PAGE_LIMIT, type Backend } from '../../backend.js';
+import { PAGE_LIMIT, type Backend, type CallControl } from '../../backend.js';
 import { DeadlineExceeded, invalid, Unavailable } from '../../errors.js';
 import { Cluster, Session as Sessions } from '../../generated/meshstore/v1/cluster_pb.js';
 import type { WatchRequest, WatchResponse } from '../../generated/meshstore/v1/watch_pb.js';
@@ -25,6 +25,8 @@ export class ConnectBackend implements Backend {
     watch: true,
     collections: true,
     mailboxes: true,
+    locks: true,
+    ttl: true,
     durable: true,
   };
   readonly pageLimit = PAGE_LIMIT;
@@ -55,11 +57,12 @@ export class ConnectBackend implements Backend {
     method: DescMethodUnary<I, O>,
     request: MessageShape<I>,
     transactionId?: string,
+    control?: CallControl,
   ): Promise<MessageShape<O>> {
     const bytes = toBinary(method.input, request).length;
     if (bytes > MAX_REQUEST_BYTES)
       throw invalid('request', `must be at most ${MAX_REQUEST_BYTES} bytes (it has ${bytes})`);
-    const call = this.#nodes.begin({ writes: 'attempt' in method.input.field, transactionId });
+    const call = this.#nodes.begin({ writes: 'attempt' in method.input.field, transactionId, ...control });
     if (!call.writes) return this.#nodes.send(method, () => request, call);
     for (let sessions = 1; ; sessions += 1) {
       const opening = (this.#session ??= this.#openSession(call));

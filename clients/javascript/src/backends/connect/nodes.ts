@@ -2,10 +2,17 @@
 //
 // Followers forward writes, so the leader need not be found. Calls stay with one node until it fails, then go to the next.
 
-import type { DescMessage, DescMethodUnary, MessageInitShape, MessageShape } from '@bufbuild/protobuf';
-import { Code, ConnectError, type Transport } from '@connectrpc/connect';
+import {
+  getOption,
+  type DescMessage,
+  type DescMethodUnary,
+  type MessageInitShape,
+  type MessageShape,
+} from '@bufbuild/protobuf';
+import { Code, ConnectError, encodeBinaryHeader, type Transport } from '@connectrpc/connect';
 import { createConnectTransport } from '@connectrpc/connect-web';
 
+import type { CallControl } from '../../backend.js';
 import {
   Conflict,
   DeadlineExceeded,
@@ -19,21 +26,26 @@ import {
   Unauthenticated,
   Unavailable,
 } from '../../errors.js';
+import { FenceSchema } from '../../generated/meshstore/v1/common_pb.js';
+import { call as callOptions, CallOptions_Permission as Permission } from '../../generated/meshstore/v1/options_pb.js';
 import type { ClusterOptions } from '../../options.js';
+import { backoffMs, onAbort, sleep } from '../../waiting.js';
+import { Patience } from './patience.js';
 
 const DEADLINE_MS = 10_000;
-/** Timeout of the first attempt, so that a silent node does not use up the deadline. It doubles after each slow failure. */
-const FIRST_ATTEMPT_MS = 2_500;
-const FIRST_WAIT_MS = 20;
-const LONGEST_WAIT_MS = 1_000;
+/** How long a node may be silent at the first attempt, so that it does not use up the deadline. It doubles each time. */
+const FIRST_SILENCE_MS = 2_500;
+/** The same for calls that wait for an event, which a node holds back for up to 3 seconds. */
+const FIRST_SILENCE_OF_WAITS_MS = 4_000;
 
 export interface Node {
   url: string;
   transport: Transport;
+  patience: Patience;
 }
 
 /** The progress of one call, over all its attempts. */
-export interface Call {
+export interface Call extends CallControl {
   /** By `performance.now()`. */
   deadlineAt: number;
   /** Whether the call changes data. */
@@ -90,7 +102,7 @@ export class Nodes {
     };
   }
 
-  begin(kind: Pick<Call, 'writes' | 'transactionId'> = { writes: false }): Call {
+  begin(kind: Omit<Call, 'deadlineAt' | 'mayHaveApplied'> = { writes: false }): Call {
     return { deadlineAt: performance.now() + this.deadlineMs, mayHaveApplied: false, ...kind };
   }
 
@@ -101,23 +113,36 @@ export class Nodes {
     call: Call,
   ): Promise<MessageShape<O>> {
     const headers = this.headers(call.transactionId);
-    let attemptMs = FIRST_ATTEMPT_MS;
+    const { leader, needs, waits } = getOption(method, callOptions);
+    // Nodes refuse a fence on all other calls.
+    if (call.fence && leader && needs >= Permission.WRITE) {
+      headers['meshstore-fence-bin'] = encodeBinaryHeader(call.fence, FenceSchema);
+    }
+    let silences = 0;
     for (let failures = 0; ; failures += 1) {
+      call.signal?.throwIfAborted();
       const node = this.current;
-      const sentAt = performance.now();
-      const leftMs = call.deadlineAt - sentAt;
-      // Once an attempt has timed out, one that leaves too little time for a longer one gets all that is left.
-      const isLast = attemptMs > FIRST_ATTEMPT_MS && leftMs < 2 * attemptMs;
-      const timeoutMs = Math.max(1, Math.ceil(isLast ? leftMs : Math.min(attemptMs, leftMs)));
+      const leftMs = Math.max(1, Math.ceil(call.deadlineAt - performance.now()));
+      const silenceMs = (waits ? FIRST_SILENCE_OF_WAITS_MS : FIRST_SILENCE_MS) * 2 ** silences;
+      // Once an attempt was given up, one that leaves too little time for a longer one gets all that is left.
+      const isLast = silences > 0 && leftMs < 2 * silenceMs;
+      const attempt = new AbortController();
+      const stopListening = onAbort(signalsOf(call), (reason) => attempt.abort(reason));
       try {
-        return (await node.transport.unary(method, undefined, timeoutMs, headers, request())).message;
+        const answer = await node.patience.watch(attempt, isLast ? Infinity : silenceMs, () =>
+          node.transport.unary(method, attempt.signal, leftMs, headers, request()),
+        );
+        return answer.message;
       } catch (thrown) {
+        call.signal?.throwIfAborted();
         const error = errorAt(node, thrown);
         if (!isTransient(error)) throw finalError(error, call);
         call.mayHaveApplied ||= call.writes && error.mayHaveApplied;
-        if (performance.now() - sentAt > attemptMs / 2) attemptMs *= 2;
+        if (attempt.signal.aborted) silences += 1;
         if (!(error instanceof Conflict || error instanceof QuotaExceeded)) this.failOverFrom(node);
         await this.#waitForNextAttempt(error, call, failures);
+      } finally {
+        stopListening();
       }
     }
   }
@@ -130,7 +155,7 @@ export class Nodes {
   async #waitForNextAttempt(error: MeshstoreError, call: Call, failures: number): Promise<void> {
     const leftMs = call.deadlineAt - performance.now();
     const waitMs = error instanceof QuotaExceeded ? error.retryAfterMs : backoffMs(failures);
-    if (waitMs < leftMs) return sleep(waitMs);
+    if (waitMs < leftMs) return sleep(waitMs, signalsOf(call));
     if (error instanceof QuotaExceeded && (!call.mayHaveApplied || waitMs === Infinity)) throw error;
     throw this.deadlineExceeded(call, `an answer; the last attempt ended with: ${error.message}`);
   }
@@ -160,12 +185,8 @@ export function isSessionExpired(error: unknown): boolean {
   return error instanceof MeshstoreError && error.details['reason'] === 'SESSION_EXPIRED';
 }
 
-export function backoffMs(failures: number): number {
-  return Math.min(FIRST_WAIT_MS * 2 ** failures, LONGEST_WAIT_MS) * (0.5 + Math.random() / 2);
-}
-
-export function sleep(ms: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, ms));
+function signalsOf({ signal }: Call): AbortSignal[] {
+  return signal ? [signal] : [];
 }
 
 /** These errors are raised before deduplication, so they do not tell whether an earlier attempt was applied. */
@@ -180,5 +201,5 @@ function nodeAt(address: string, index: number): Node {
   if (!/^https?:\/\//.test(url) || !URL.canParse(url)) {
     throw invalid(`addresses[${index}]`, 'must be host:port, or begin with http:// or https://');
   }
-  return { url, transport: createConnectTransport({ baseUrl: url, useBinaryFormat: true }) };
+  return { url, transport: createConnectTransport({ baseUrl: url, useBinaryFormat: true }), patience: new Patience() };
 }

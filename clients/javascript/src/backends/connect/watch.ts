@@ -7,7 +7,8 @@ import { createClient } from '@connectrpc/connect';
 
 import { NoLongerCovered, QuotaExceeded, Unavailable, ViewTooOld, type MeshstoreError } from '../../errors.js';
 import { Watch, type WatchRequest, type WatchResponse } from '../../generated/meshstore/v1/watch_pb.js';
-import { backoffMs, errorAt, isTransient, sleep, type Node, type Nodes } from './nodes.js';
+import { backoffMs, sleep } from '../../waiting.js';
+import { errorAt, isTransient, type Node, type Nodes } from './nodes.js';
 
 /** How often the node is asked to report its progress. */
 const PROGRESS_MS = 1_000;

@@ -24,6 +24,8 @@ export class IndexedDbBackend implements Backend {
     watch: false,
     collections: false,
     mailboxes: false,
+    locks: false,
+    ttl: false,
     durable: true,
   };
   /** A whole list fits on one page, so that it shows one revision. */

@@ -1,0 +1,54 @@
+// A `Date` in JSON.
+//
+// It is stored as the plain string that schemas, filters, indexes and other languages expect. Its type is in its spelling, which
+// stores keep byte for byte: the first hyphen is escaped, as in "2026\u002d01-31T12:00:00.000000Z". No encoder spells a string
+// like that, so one that only looks like a date stays a string. The Python client spells a `datetime` the same way.
+
+const HYPHEN = String.raw`\u002d`;
+/** A whole string that is no member's name. A quote that follows no backslash and precedes a digit can only open a string. */
+const MARKED = /(?<!\\)"\d{4}\\u002d\d\d-\d\dT[\d:.]+Z"(?!\s*:)/g;
+const RFC_3339 = /^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d)(?:\.(\d{1,3})(\d*))?(Z|[+-]\d\d:\d\d)$/i;
+
+/** The digits beyond milliseconds of dates that were read. Without them such a date would not find its own document. */
+const FINER_DIGITS = new WeakMap<Date, { timeMs: number; digits: string }>();
+
+/** Also true for a date from another realm, such as a frame or a test runner. */
+export function isDate(value: unknown): value is Date {
+  return Object.prototype.toString.call(value) === '[object Date]';
+}
+
+/** One zone and one length, so that dates are also in order where they are compared as strings. */
+export function dateJson(date: Date): string {
+  const finer = FINER_DIGITS.get(date);
+  const digits = finer?.timeMs === date.getTime() ? finer.digits : '';
+  return `"${date.toISOString().slice(0, -1).replace('-', HYPHEN)}${digits.padEnd(3, '0')}Z"`;
+}
+
+/** Reads JSON, with a `Date` wherever one was written. */
+export function parseWithDates(json: string): unknown {
+  const value: unknown = JSON.parse(json);
+  // The parser does not show escapes. So it reads the text again, with null in the place of each date.
+  return json.includes(HYPHEN) ? reviveMarked(value, JSON.parse(json.replace(MARKED, 'null'))) : value;
+}
+
+function reviveMarked(value: unknown, masked: unknown): unknown {
+  if (typeof value === 'string' && masked === null) return toDate(value);
+  if (hasMembers(value) && hasMembers(masked)) {
+    for (const name of Object.keys(value)) value[name] = reviveMarked(value[name], masked[name]);
+  }
+  return value;
+}
+
+function hasMembers(value: unknown): value is Record<string, unknown> {
+  return typeof value === 'object' && value !== null;
+}
+
+/** A text that is no point in time stays as it is. */
+function toDate(text: string): Date | string {
+  const [, day, time, milliseconds = '', digits = '', zone] = RFC_3339.exec(text) ?? [];
+  if (zone === undefined) return text;
+  const date = new Date(`${day}T${time}.${milliseconds.padEnd(3, '0')}${zone.toUpperCase()}`);
+  if (Number.isNaN(date.getTime())) return text;
+  if (Number(digits) > 0) FINER_DIGITS.set(date, { timeMs: date.getTime(), digits });
+  return date;
+}

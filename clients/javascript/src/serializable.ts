@@ -1,0 +1,17 @@
+// Lets `JSON.stringify` write results. By itself it throws at a `bigint`, and writes a `Map` as `{}`.
+
+const TO_JSON: PropertyDescriptor = { value: toJSON, configurable: true, writable: true };
+
+/**
+ * Gives an object or a `Map` a `toJSON` for its own members. It is not enumerable, so that the result still compares, prints
+ * and clones as plain data.
+ */
+export function serializable<const T extends object>(result: T): T {
+  return Object.defineProperty(result, 'toJSON', TO_JSON);
+}
+
+/** A `bigint` becomes a string, as in the HTTP API. */
+function toJSON(this: object): object {
+  const members: [string, unknown][] = this instanceof Map ? [...this] : Object.entries(this);
+  return Object.fromEntries(members.map(([name, value]) => [name, typeof value === 'bigint' ? String(value) : value]));
+}

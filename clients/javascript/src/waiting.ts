@@ -1,0 +1,64 @@
+// Pauses, and waiting that an `AbortSignal` ends.
+
+/** The signals of a call: that of its handle, and its own. Each of them ends it. */
+export type Signals = readonly AbortSignal[];
+
+/** A longer timer would fire at once. */
+export const LONGEST_TIMER_MS = 2 ** 31 - 1;
+
+/** A signal gets one listener for all its calls, since Node.js warns of a leak at the eleventh. */
+const CALLBACKS = new WeakMap<AbortSignal, Set<(reason: unknown) => void>>();
+
+/** Calls back when the first signal is aborted, or at once if one is already. Returns a function that stops listening. */
+export function onAbort(signals: Signals, callback: (reason: unknown) => void): () => void {
+  const stopListening = (): void => signals.forEach((signal) => CALLBACKS.get(signal)?.delete(once));
+  const once = (reason: unknown): void => {
+    stopListening();
+    callback(reason);
+  };
+  const aborted = signals.find((signal) => signal.aborted);
+  if (aborted) callback(aborted.reason);
+  else for (const signal of signals) callbacksOf(signal).add(once);
+  return stopListening;
+}
+
+export function throwIfAborted(signals: Signals): void {
+  for (const signal of signals) signal.throwIfAborted();
+}
+
+/** Starts `work` unless a signal is aborted, and throws the reason as soon as one is. `work` is told by a signal of its own. */
+export function abortable<R>(signals: Signals, work: (signal: AbortSignal) => Promise<R>): Promise<R> {
+  return new Promise((resolve, reject) => {
+    throwIfAborted(signals);
+    const controller = new AbortController();
+    const working = work(controller.signal);
+    const stopListening = onAbort(signals, (reason) => {
+      reject(reason);
+      controller.abort(reason);
+    });
+    working.then(resolve, reject).finally(stopListening);
+  });
+}
+
+export function sleep(ms: number, signals: Signals = []): Promise<void> {
+  return abortable(signals, (signal) => {
+    return new Promise((resolve) => {
+      const timer = setTimeout(resolve, ms);
+      signal.addEventListener('abort', () => clearTimeout(timer));
+    });
+  });
+}
+
+/** The pause after so many failures in a row. It doubles from 20 ms to a second, and is random so that rivals spread out. */
+export function backoffMs(failures: number): number {
+  return Math.min(20 * 2 ** failures, 1_000) * (0.5 + Math.random() / 2);
+}
+
+function callbacksOf(signal: AbortSignal): Set<(reason: unknown) => void> {
+  const known = CALLBACKS.get(signal);
+  if (known) return known;
+  const callbacks = new Set<(reason: unknown) => void>();
+  CALLBACKS.set(signal, callbacks);
+  signal.addEventListener('abort', () => callbacks.forEach((callback) => callback(signal.reason)));
+  return callbacks;
+}

@@ -25,6 +25,7 @@ except ImportError as error:
 from . import _client, _connecting, _documents, _engine, _locks, _mailbox, _paths, _results, _values, _watch
 from . import aio as aio
 from ._arguments import text
+from ._connector import Connector
 from ._contract import Contract
 from ._documents import Index, Updated
 from ._engine import LinkReport, ReportedLinks
@@ -33,7 +34,7 @@ from ._link import Link
 from ._locks import Holder
 from ._mailbox import Committed, DeadLetter, MailboxSettings, MailboxStatus, Outgoing, Sent, Writes
 from ._mesh import Message
-from ._modes import Blocking
+from ._modes import Blocking, block_on
 from ._results import Entry
 from ._watch import Change
 from .errors import (
@@ -152,6 +153,7 @@ def connect(
     `service` owns the collections that are named without a dot. With TLS give `ca`, and `token`, `token_file`, or `cert`
     and `key`. `env` replaces `os.environ` as the source of what is not given.
     """
-    settings = _connecting.settings(url, credentials, env)
+    target = _connecting.target(url, credentials, env)
     service = text("service", service)
-    return _client.Client(Link(Blocking(), _native.Connection.open(settings).wait(), service))
+    connection = block_on(_native.Connection.open(target.settings()))
+    return _client.Client(Link(Blocking(), Connector(target, connection), service))

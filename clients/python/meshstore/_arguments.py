@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import timedelta
-from typing import TypeVar, Union
+from typing import TYPE_CHECKING, TypeVar, Union
 
-from ._link import Fields
 from .errors import invalid, wrong_type
+
+if TYPE_CHECKING:
+    from ._link import Fields
 
 T = TypeVar("T")
 

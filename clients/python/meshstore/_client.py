@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
 import dataclasses
 import inspect
-import random
-import time
 from collections.abc import Awaitable, Coroutine, Mapping
 from contextlib import suppress
-from typing import Any, Callable, Literal, TypeVar, overload
+from typing import Any, Callable, TypeVar, overload
 
-from . import _json, _mesh, _native, _typed
-from ._arguments import Seconds, milliseconds, positive_milliseconds, text
+from . import _json, _mesh, _typed
+from ._arguments import Seconds, positive_milliseconds, text
 from ._documents import Collection
 from ._engine import EngineRequest
 from ._link import Fields, Handle, Link
@@ -23,13 +20,12 @@ from ._modes import Asyncio, Blocking, M, Scope, operation
 from ._repositories import Registry
 from ._results import Pages
 from ._topology import Topology
+from ._transactions import Attempt, Isolation, transact
 from ._values import Namespace
-from ._writes import WriteTracker, write_operation
-from .errors import Error, TransactionAborted, invalid, wrong_type
+from ._writes import write_operation
+from .errors import Error, invalid, wrong_type
 
 T = TypeVar("T")
-
-Isolation = Literal["serializable", "read_committed"]
 
 _MAX_DEADLINE_MS = 300_000
 _CLOSE_TIMEOUT_MS = 2_000
@@ -97,63 +93,31 @@ class Data(Handle[M]):
 class Transaction(Data[M]):
     """Reads and writes that take effect together, or not at all. Others see nothing of them before the commit."""
 
-    revision: int | None = None
-    """The revision that contains the writes, once they are committed."""
+    @property
+    def revision(self) -> int | None:
+        """The revision that contains the writes, once they are committed."""
+        return None if self._link.writes is None else self._link.writes.revision
 
 
 class TransactionRequest(Scope[M, Transaction[M]]):
     """A transaction that `with` begins, and commits unless the block raises an exception or one of its writes has failed."""
 
     def __init__(self, link: Link[M], isolation: Isolation, timeout: Seconds, *, despite_failures: bool) -> None:
-        if isolation not in ("serializable", "read_committed"):
-            raise invalid("isolation", "must be serializable or read_committed")
-        self._link = link
         self._mode = link.mode
-        self._request = {
-            "isolation": f"ISOLATION_{isolation.upper()}",
-            "timeout_ms": positive_milliseconds("timeout", timeout),
-        }
-        self._despite_failures = despite_failures
-        self._writes = WriteTracker()
+        self._attempt = Attempt(link, isolation, timeout, despite_failures=despite_failures)
         self._used = False
 
     async def _enter(self) -> Transaction[M]:
         if self._used:
             raise invalid("transaction", "has been used; call client.transaction() for each `with`")
         self._used = True
-        begin = self._link.prepare("Storage/BeginTransaction", self._request)
-        started = await self._mode.acquire(begin, undo=lambda response: self._rollback(response["transaction"]))
-        self._id: str = started["transaction"]
-        self._transaction = Transaction(self._link.inside(self._id, self._writes))
-        return self._transaction
+        return Transaction(await self._attempt.begin())
 
     async def _exit(self, *, failed: bool) -> None:
         if failed:
-            await self._rollback_quietly()
-            return
-        try:
-            if not self._despite_failures:
-                self._writes.check()
-        except Error:
-            await self._rollback_quietly()
-            raise
-        try:
-            # The node also counts unmet conditions as refusals. The block has handled those.
-            request = {"transaction": self._id, "despite_refusals": True}
-            self._transaction.revision = await self._link.write("Storage/Commit", request)
-        except asyncio.CancelledError:
-            # The commit may not have been sent. If it was, the rollback changes nothing.
-            await self._rollback_quietly()
-            raise
-
-    async def _rollback_quietly(self) -> None:
-        # Do not mask the exception that is propagating; the timeout ends the transaction anyway.
-        with suppress(Error):
-            await self._mode.finish(self._rollback(self._id))
-
-    def _rollback(self, id: str) -> _native.Pending[Fields]:
-        """Prepares a rollback. It uses the native connection directly, so that it works after the client was closed."""
-        return self._link.native.call("Storage/Rollback", {"transaction": id})
+            await self._attempt.roll_back()
+        else:
+            await self._attempt.commit()
 
 
 class Store(Data[M]):
@@ -215,30 +179,14 @@ class Store(Data[M]):
     @operation  # type: ignore[misc, operator]
     async def transact(self, body: Callable[[Any], object], *, timeout: Seconds = 30) -> Any:
         """Runs `body` in a serializable transaction, and retries it after each abort until `timeout`. Returns its result."""
-        deadline = time.monotonic() + milliseconds("timeout", timeout) / 1000
-        backoff_s = 0.005
-        while True:
-            try:
-                return await self._attempt(body, self.transaction(timeout=timeout))
-            except TransactionAborted:
-                backoff_s = min(2 * backoff_s, 0.5)
-                if time.monotonic() + backoff_s >= deadline:
-                    raise
-            await self._mode.sleep(random.uniform(0, backoff_s))
 
-    async def _attempt(self, body: Callable[[Any], object], request: TransactionRequest[M]) -> object:
-        transaction = await request._enter()
-        try:
-            result = body(transaction)
+        async def run(inside: Link[M]) -> object:
+            result = body(Transaction(inside))
             if inspect.isawaitable(result) != isinstance(self._mode, Asyncio):
                 raise invalid("body", "must be an async function with meshstore.aio, and an ordinary one without")
-            if inspect.isawaitable(result):
-                result = await result
-        except BaseException:
-            await request._exit(failed=True)
-            raise
-        await request._exit(failed=False)
-        return result
+            return await result if inspect.isawaitable(result) else result
+
+        return await transact(self._link, run, timeout)
 
     @property
     def registry(self) -> Registry[M]:
@@ -274,7 +222,7 @@ class Store(Data[M]):
         ms = positive_milliseconds("deadline", deadline)
         if not 0 < ms <= _MAX_DEADLINE_MS:
             raise invalid("deadline", "must be from 1 ms to 5 minutes")
-        return Store(self._link.with_connection(self._link.connection.with_deadline(ms)))
+        return Store(dataclasses.replace(self._link, deadline_ms=ms))
 
     def as_service(self, service: str) -> Store[M]:
         """Returns a handle on this connection that uses collections on behalf of another service."""
@@ -282,11 +230,11 @@ class Store(Data[M]):
 
 
 class Client(Store[M], Scope[M, "Client[M]"]):
-    """A connection to a cluster. Threads, tasks and event loops can share it."""
+    """A connection to a cluster. Threads, greenlets, tasks and event loops can share it. It survives `fork` and pickling."""
 
     @operation
     async def close(self) -> None:
-        """Ends the watches, releases the locks, leases and engines, and closes the session."""
+        """Ends the watches, releases the locks, leases and engines, and closes the session: all of this process only."""
         await self._exit(failed=False)
 
     async def _enter(self) -> Client[M]:
@@ -294,8 +242,8 @@ class Client(Store[M], Scope[M, "Client[M]"]):
 
     async def _exit(self, *, failed: bool) -> None:
         resources = self._link.resources
-        resources.closed = True
-        # Errors are ignored: leases and the session expire by themselves. A forked child must not release its parent's.
+        self._link.connector.closed = True
+        # Errors are ignored: leases and the session expire by themselves.
         with suppress(Error):
             for watch in list(resources.watches):
                 watch.close()
@@ -303,8 +251,9 @@ class Client(Store[M], Scope[M, "Client[M]"]):
             releases = [guard.release() for guard in list(resources.guards)]
             resources.guards.clear()
             await self._mode.finish(*releases)
-            await self._mode.finish(self._link.native.with_deadline(_CLOSE_TIMEOUT_MS).close_session())
+            if connection := self._link.connector.own_connection():
+                await self._mode.finish(connection.with_deadline(_CLOSE_TIMEOUT_MS).close_session())
 
     def __repr__(self) -> str:
         service = f" of {self._link.service!r}" if self._link.service else ""
-        return f"<meshstore client{service}, {'closed' if self._link.resources.closed else 'open'}>"
+        return f"<meshstore client{service}, {'closed' if self._link.closed else 'open'}>"

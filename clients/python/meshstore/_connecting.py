@@ -6,17 +6,19 @@ import os
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from multiprocessing.reduction import ForkingPickler
 from pathlib import Path
-from typing import TypedDict, Union
+from typing import Any, TypedDict, Union
 
 from ._arguments import text
-from .errors import invalid, wrong_type
+from .errors import UnsupportedType, invalid, wrong_type
 
 Pem = Union[str, "os.PathLike[str]", bytes]
 """The path of a file, or its content as bytes."""
 
 _SCHEME = "meshstore://"
 _SECRET = re.compile(r"@|mst_[^_]+_|[?&](token|password)", re.IGNORECASE)
+_SECRET_FILES = ("key", "token_file")
 _VARIABLES = ("ca", "cert", "key", "token", "token_file")
 
 
@@ -40,7 +42,56 @@ class Settings:
     token: str | None = field(repr=False)
 
 
-def settings(url: str | None, credentials: Credentials, env: Mapping[str, str] | None = None) -> Settings:
+class Target:
+    """A cluster, and where the credentials for it are.
+
+    Pickles end up in queues, caches and files. So that of a target names files and variables, and holds no secret.
+    """
+
+    def __init__(self, url: str, sources: Mapping[str, object], token_is_in_environment: bool) -> None:
+        self._url = url
+        self._sources = sources
+        self._token_is_in_environment = token_is_in_environment
+        self._settings: Settings | None = None
+
+    def settings(self) -> Settings:
+        """Reads the credentials. They are kept, since a forked worker may have given up the right to read their files."""
+        if self._settings is None:
+            given = dict(self._sources)
+            if self._token_is_in_environment:
+                given["token"] = os.environ.get("MESHSTORE_TOKEN")
+                if not given["token"]:
+                    raise invalid("token", "this client takes it from MESHSTORE_TOKEN; set that in this process, too")
+            self._settings = Settings(
+                url=self._url,
+                ca=_read("ca", given["ca"]) if given else None,
+                identity=(_read("cert", given["cert"]), _read("key", given["key"])) if "cert" in given else None,
+                token=_token(given.get("token"), given.get("token_file")),
+            )
+            self._sources = {name: _absolute(name, source) for name, source in self._sources.items()}
+        return self._settings
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        for name, source in self._sources.items():
+            if name == "token" or (name in _SECRET_FILES and isinstance(source, bytes)):
+                instead = "the path of the key" if name == "key" else "the path of a token_file, or MESHSTORE_TOKEN"
+                raise invalid(
+                    name, f"is a secret, and is not put into a pickle; connect with {instead}", UnsupportedType
+                )
+        return self._reduce_with_secrets()
+
+    def _reduce_with_secrets(self) -> tuple[Any, ...]:
+        return Target, (self._url, self._sources, self._token_is_in_environment)
+
+    def __deepcopy__(self, memo: object) -> Target:
+        return self
+
+
+# What multiprocessing pickles is not stored, and goes to the program's own workers.
+ForkingPickler.register(Target, Target._reduce_with_secrets)
+
+
+def target(url: str | None, credentials: Credentials, env: Mapping[str, str] | None = None) -> Target:
     env = os.environ if env is None else env
     for name in credentials.keys() - set(_VARIABLES):
         raise invalid(name, f"is not an argument; credentials are {', '.join(_VARIABLES)}")
@@ -51,12 +102,16 @@ def settings(url: str | None, credentials: Credentials, env: Mapping[str, str] |
         raise invalid("ca", "is required with a token or a certificate, since they are sent only over TLS")
     if ("cert" in given) != ("key" in given):
         raise invalid("key" if "cert" in given else "cert", "is missing; give both cert and key")
-    return Settings(
-        url=_url(env.get("MESHSTORE_ENDPOINTS") or "127.0.0.1" if url is None else url),
-        ca=_read("ca", given["ca"]) if given else None,
-        identity=(_read("cert", given["cert"]), _read("key", given["key"])) if "cert" in given else None,
-        token=_token(given.get("token"), given.get("token_file")),
-    )
+    token_is_in_environment = "token" in given and credentials.get("token") is None and env is os.environ
+    if token_is_in_environment:
+        del given["token"]
+    url = _url(env.get("MESHSTORE_ENDPOINTS") or "127.0.0.1" if url is None else url)
+    return Target(url, given, token_is_in_environment)
+
+
+def _absolute(name: str, source: object) -> object:
+    """Makes a path mean the same file in a process with another working directory."""
+    return Path(source).absolute() if name != "token" and isinstance(source, (str, os.PathLike)) else source
 
 
 def _url(url: str) -> str:
@@ -89,5 +144,5 @@ def _read(name: str, source: object) -> bytes:
     except (OSError, ValueError) as error:
         reason = getattr(error, "strerror", None) or "this is no path"
     # Outside of the handler, so that the original error, which shows the path, is not attached: it may be the secret itself.
-    is_secret = name in ("key", "token_file") or _SECRET.search(str(source)) or "-----" in str(source)
+    is_secret = name in _SECRET_FILES or _SECRET.search(str(source)) or "-----" in str(source)
     raise invalid(name, f"the file {'' if is_secret else f'{source} '}cannot be read: {reason}")

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import threading
 import time
+from collections import deque
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -17,10 +18,11 @@ from . import _json, _native
 from ._arguments import Seconds, microseconds, non_negative, positive_milliseconds, text, timeout_ms
 from ._graph import Metric, checked_metric
 from ._link import Fields, Link
-from ._locks import Lease
+from ._locks import Lease, release_oldest
 from ._mailbox import Delivery, Mailbox, Outgoing, Sent
 from ._modes import M, Scope, Stream, operation
 from ._paths import GraphFollower, Paths
+from ._process import ProcessLocal
 from .errors import Closed, DeadlineExceeded, Error, LockLost, NotFound, Unavailable, invalid, wrong_type
 
 if TYPE_CHECKING:
@@ -57,7 +59,7 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
         from ._client import Store  # noqa: PLC0415 (a store has engines, and an engine has a store)
 
         super().__init__(link, guard)
-        fenced = link.with_connection(guard.fenced())
+        fenced = link.pin(guard.fenced())
         self.name = name
         """The name of the node, and of its mailbox."""
         self.token = guard.token
@@ -164,7 +166,7 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
                     await self._mode.finish(self._guard.release())
                 break
             except Closed:
-                if not self._link.resources.closed:
+                if not self._link.closed:
                     raise
                 return None
             except Unavailable:
@@ -211,7 +213,7 @@ class EngineRequest(Scope[M, Engine[M]]):
         # Checked now, so that a mistake does not replace a running engine first.
         positive_milliseconds("claim_time", claim_time)
         self._claim_time = claim_time
-        self._entered: Engine[M] | None = None
+        self._entered: ProcessLocal[deque[Engine[M]]] = ProcessLocal(deque)
 
     @operation
     async def join(self) -> Engine[M]:
@@ -221,21 +223,20 @@ class EngineRequest(Scope[M, Engine[M]]):
     async def _join(self) -> Engine[M]:
         joining = self._link.connection.join(self._mesh, self._node, self._ttl_ms, self._state_json)
         guard = await self._mode.acquire(joining, undo=_native.LeaseGuard.release)
-        if self._link.resources.closed:
+        if self._link.closed:
             await self._mode.finish(guard.release())
             raise Closed(f"the client was closed while the engine {self._node} joined")
         return Engine(self._link, guard, self._node, self._claim_time)
 
     async def _enter(self) -> Engine[M]:
-        if self._entered is not None:
+        entered = self._entered.get()
+        if entered:
             raise invalid("engine", "is in use by another `with`; call client.engine() for each")
-        self._entered = await self._join()
-        return self._entered
+        entered.append(await self._join())
+        return entered[-1]
 
     async def _exit(self, *, failed: bool) -> None:
-        engine, self._entered = self._entered, None
-        if engine is not None:
-            await engine._release(quietly=failed)
+        await release_oldest(self._entered.get(), quietly=failed)
 
 
 def _link_fields(peer: str, report: LinkReport) -> Fields:

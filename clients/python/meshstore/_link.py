@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import sys
-import weakref
 from collections.abc import Awaitable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from typing import Any, Generic
 
 from . import _native
+from ._connector import Connector, Resources
 from ._modes import M, ModeAware
 from ._writes import WriteTracker
-from .errors import Closed, NotFound
+from .errors import Closed, NotFound, UnsupportedType
 
 Fields = dict[str, Any]
 """A protobuf message, by the names of its fields."""
@@ -32,38 +32,53 @@ def _trace_headers() -> dict[str, str]:
     }
 
 
-@dataclass
-class Resources:
-    """The leases, locks and watches of a client and its derived handles. Closing the client releases them."""
-
-    closed: bool = False
-    # Strong references: a lock must not be released because a variable went out of scope.
-    guards: set[_native.LeaseGuard] = field(default_factory=set)
-    watches: weakref.WeakSet[Any] = field(default_factory=weakref.WeakSet)
-
-
 @dataclass(frozen=True)
 class Link(Generic[M]):
-    """A native connection with its mode (blocking or asyncio), the calling service, and any transaction."""
+    """The way to a client's connection, with its mode (blocking or asyncio), the calling service, and any transaction."""
 
     mode: M
-    native: _native.Connection
+    connector: Connector
     service: str
-    resources: Resources = field(default_factory=Resources)
+    deadline_ms: int | None = None
+    pinned: _native.Connection | None = None
+    """Set for what belongs to one process, such as a transaction or a lock. In a forked child it raises `Closed`."""
     writes: WriteTracker | None = None
     """Set inside a transaction."""
 
     @property
+    def closed(self) -> bool:
+        return self.connector.closed
+
+    @property
+    def resources(self) -> Resources:
+        return self.connector.resources.get()
+
+    @property
+    def native(self) -> _native.Connection:
+        """The connection, even if the client is closed."""
+        native = self.pinned or self.connector.connection()
+        return native if self.deadline_ms is None else native.with_deadline(self.deadline_ms)
+
+    @property
     def connection(self) -> _native.Connection:
-        if self.resources.closed:
+        if self.closed:
             raise Closed("the client is closed; connect again")
         return self.native
 
-    def with_connection(self, native: _native.Connection) -> Link[M]:
-        return replace(self, native=native)
+    def pin(self, native: _native.Connection | None = None) -> Link[M]:
+        """A link that stays with the given connection, or else with that of this process."""
+        return replace(self, pinned=native or self.native)
 
     def inside(self, transaction: str, writes: WriteTracker) -> Link[M]:
-        return replace(self, native=self.connection.inside(transaction), writes=writes)
+        return replace(self, pinned=self.connection.inside(transaction), writes=writes)
+
+    def __getstate__(self) -> dict[str, Any]:
+        if self.pinned is not None:
+            raise UnsupportedType(
+                "a transaction, held lock, lease, engine or watch belongs to its process, so neither it nor its handles "
+                "can be pickled; pass the client instead"
+            )
+        return vars(self)
 
     def prepare(self, method: str, request: Fields) -> _native.Pending[Fields]:
         """A call that has not been made yet."""

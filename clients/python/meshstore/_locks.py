@@ -6,24 +6,27 @@ from collections import deque
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from . import _native
 from ._arguments import Seconds, data, milliseconds, text, timeout_ms
 from ._link import Handle, Link
 from ._modes import M, Scope, operation
+from ._process import ProcessLocal
 from ._results import datetime_from_ms
 from .errors import Closed, DeadlineExceeded, Error, invalid
 
 if TYPE_CHECKING:
     from ._client import Store
 
+L = TypeVar("L", bound="Lease[Any]")
+
 
 class Lease(Handle[M]):
     """A lease that is kept alive until it is released. Keys that are written with `lease=` are deleted when it ends."""
 
     def __init__(self, link: Link[M], guard: _native.LeaseGuard) -> None:
-        super().__init__(link)
+        super().__init__(link.pin())
         self._guard = guard
         self.id = guard.lease
         link.resources.guards.add(guard)
@@ -57,6 +60,12 @@ def lease_id(lease: Lease[M] | int | None) -> int | None:
     return lease.id if isinstance(lease, Lease) else lease
 
 
+async def release_oldest(entered: deque[L], *, quietly: bool) -> None:
+    """Ends a `with` block. A child that was forked within the block has entered none, and releases nothing."""
+    if entered:
+        await entered.popleft()._release(quietly=quietly)
+
+
 class LeaseRequest(Scope[M, Lease[M]]):
     """A lease that is granted by `with`, or by `acquire`."""
 
@@ -64,7 +73,7 @@ class LeaseRequest(Scope[M, Lease[M]]):
         self._link = link
         self._mode = link.mode
         self._ttl_ms = milliseconds("ttl", ttl)
-        self._entered: deque[Lease[M]] = deque()
+        self._entered: ProcessLocal[deque[Lease[M]]] = ProcessLocal(deque)
 
     @operation
     async def acquire(self) -> Lease[M]:
@@ -76,13 +85,14 @@ class LeaseRequest(Scope[M, Lease[M]]):
         return Lease(self._link, guard)
 
     async def _enter(self) -> Lease[M]:
-        if self._entered:
+        entered = self._entered.get()
+        if entered:
             raise invalid("lease", "is in use by another `with`; call client.lease() for each")
-        self._entered.append(await self._grant())
-        return self._entered[-1]
+        entered.append(await self._grant())
+        return entered[-1]
 
     async def _exit(self, *, failed: bool) -> None:
-        await self._entered.popleft()._release(quietly=failed)
+        await release_oldest(self._entered.get(), quietly=failed)
 
 
 class HeldLock(Lease[M]):
@@ -94,7 +104,7 @@ class HeldLock(Lease[M]):
         super().__init__(link, guard)
         self.token = guard.token
         """The fencing token, which is greater than those of all earlier holders."""
-        self.client: Store[M] = Store(link.with_connection(guard.fenced()))
+        self.client: Store[M] = Store(link.pin(guard.fenced()))
         """A client whose writes raise `LockLost` once the lock is no longer yours. Make the protected writes through it."""
 
 
@@ -121,7 +131,7 @@ class Lock(Scope[M, HeldLock[M]]):
         self._wait_ms = timeout_ms(timeout)
         # One entry for each open `with`; threads may share this object. There are several only if the older holders have
         # lost the lock. An exit releases the oldest, so that a former holder never releases the current one's lock.
-        self._entered: deque[HeldLock[M]] = deque()
+        self._entered: ProcessLocal[deque[HeldLock[M]]] = ProcessLocal(deque)
 
     @operation
     async def acquire(self) -> HeldLock[M]:
@@ -141,7 +151,7 @@ class Lock(Scope[M, HeldLock[M]]):
 
     async def _take(self, *, wait_ms: int) -> HeldLock[M] | None:
         guard = await self._mode.wait(self._link.connection.lock(self.name, self._value, self._ttl_ms, wait_ms))
-        if guard is not None and self._link.resources.closed:
+        if guard is not None and self._link.closed:
             await self._mode.finish(guard.release())
             raise Closed(f"the client was closed while it waited for the lock {self.name}")
         return None if guard is None else HeldLock(self._link, guard)
@@ -154,8 +164,8 @@ class Lock(Scope[M, HeldLock[M]]):
 
     async def _enter(self) -> HeldLock[M]:
         held = await self._acquire()
-        self._entered.append(held)
+        self._entered.get().append(held)
         return held
 
     async def _exit(self, *, failed: bool) -> None:
-        await self._entered.popleft()._release(quietly=failed)
+        await release_oldest(self._entered.get(), quietly=failed)

@@ -265,7 +265,7 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
         try:
             return (await self._receive(1, timeout_ms(None)))[0]
         except Closed:
-            if self._link.resources.closed:
+            if self._link.closed:
                 raise StopAsyncIteration from None
             raise
 

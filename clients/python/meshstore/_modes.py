@@ -22,13 +22,22 @@ import weakref
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, Callable, Generic, Protocol, TypeVar, cast, overload
 
+from ._completion import deliver
+from ._gevent import hub_calls
 from ._native import Mailbox, Pending
+from ._process import ProcessLocal
 
 if TYPE_CHECKING:
     from ._link import Link
 
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
+
+
+def block_on(pending: Pending[R]) -> R:
+    """Runs a native call, and blocks the thread meanwhile; under gevent only the greenlet."""
+    calls = hub_calls()
+    return pending.wait() if calls is None else calls.wait(pending)
 
 
 class Blocking:
@@ -45,16 +54,16 @@ class Blocking:
 
     @staticmethod
     async def wait(pending: Pending[R]) -> R:
-        return pending.wait()
+        return block_on(pending)
 
     @staticmethod
     async def acquire(pending: Pending[R], undo: Callable[[R], Pending[Any]]) -> R:
-        return pending.wait()
+        return block_on(pending)
 
     @staticmethod
     async def finish(*pendings: Pending[Any]) -> None:
         for pending in pendings:
-            pending.wait()
+            block_on(pending)
 
     @staticmethod
     async def wait_for_thread(future: concurrent.futures.Future[None], seconds: float) -> None:
@@ -119,15 +128,16 @@ class Asyncio:
 # How soon `_relay` notices that its loop is closed.
 _RELAY_TIMEOUT_S = 0.5
 
-_mailboxes: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, Mailbox] = weakref.WeakKeyDictionary()
+_mailboxes: ProcessLocal[weakref.WeakKeyDictionary[object, Mailbox]] = ProcessLocal(weakref.WeakKeyDictionary)
 
 
 def _mailbox_of(loop: asyncio.AbstractEventLoop) -> Mailbox:
-    mailbox = _mailboxes.get(loop)
+    by_loop = _mailboxes.get()
+    mailbox = by_loop.get(loop)
     if mailbox is None:
-        mailbox = _mailboxes[loop] = Mailbox()
+        mailbox = by_loop[loop] = Mailbox()
         try:
-            loop.add_reader(mailbox.fileno(), _deliver, mailbox)
+            loop.add_reader(mailbox.fileno(), deliver, mailbox)
         except NotImplementedError:
             arguments = (loop, mailbox, mailbox.fileno())
             threading.Thread(target=_relay, args=arguments, name="meshstore-relay", daemon=True).start()
@@ -140,9 +150,9 @@ def _relay(loop: asyncio.AbstractEventLoop, mailbox: Mailbox, descriptor: int) -
     idle = threading.Event()
     idle.set()
 
-    def deliver() -> None:
+    def deliver_once() -> None:
         try:
-            _deliver(mailbox)
+            deliver(mailbox)
         finally:
             idle.set()
 
@@ -150,7 +160,7 @@ def _relay(loop: asyncio.AbstractEventLoop, mailbox: Mailbox, descriptor: int) -
         if idle.wait(_RELAY_TIMEOUT_S) and select.select([descriptor], [], [], _RELAY_TIMEOUT_S)[0]:
             idle.clear()
             try:
-                loop.call_soon_threadsafe(deliver)
+                loop.call_soon_threadsafe(deliver_once)
             except RuntimeError:  # The loop was closed meanwhile.
                 return
 
@@ -161,16 +171,6 @@ def _start(pending: Pending[R]) -> asyncio.Future[R]:
     future: asyncio.Future[R] = loop.create_future()
     _mailbox_of(loop).start(pending, future)
     return future
-
-
-def _deliver(mailbox: Mailbox) -> None:
-    for future, value, error in mailbox.collect():
-        if future.cancelled():
-            continue
-        if error is None:
-            future.set_result(value)
-        else:
-            future.set_exception(error)
 
 
 M = TypeVar("M", bound="Blocking | Asyncio")
@@ -187,12 +187,22 @@ class ModeAware(Generic[M]):
             is_asyncio = link is not None and isinstance(link.mode, Asyncio)
             return super().__new__(asyncio_class(cls) if is_asyncio else cls)
 
+    def __reduce__(self) -> tuple[object, ...]:
+        # pickle finds classes by their names, and an asyncio class has that of the class from which it was made.
+        cls = type(self)
+        is_asyncio = "_is_asyncio" in vars(cls)
+        return _empty_instance, (cls.__bases__[0] if is_asyncio else cls, is_asyncio), vars(self)
+
     def _require(self, mode: type[Blocking | Asyncio], statement: str) -> None:
         """Refuses `with` and `for` in asyncio, and their `async` forms without it."""
         if not isinstance(self._mode, mode):
             if mode is Blocking:
                 raise TypeError(f"this client is one of meshstore.aio; write `async {statement}`")
             raise TypeError(f"this client blocks; write `{statement}`, or connect with meshstore.aio")
+
+
+def _empty_instance(cls: type, is_asyncio: bool) -> object:
+    return object.__new__(asyncio_class(cls) if is_asyncio else cls)
 
 
 if TYPE_CHECKING:

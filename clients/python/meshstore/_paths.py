@@ -6,6 +6,7 @@ shows one revision: a transaction is applied as a whole, and a resync is collect
 
 from __future__ import annotations
 
+import os
 import threading
 from concurrent.futures import Future
 
@@ -13,7 +14,7 @@ from . import _native
 from ._arguments import FOREVER_MS, Seconds, text, timeout_ms
 from ._graph import FoundPaths, Graph, Metric, Path, checked_metric
 from ._link import Fields, Handle, Link
-from ._modes import Asyncio, Blocking, M, operation
+from ._modes import Asyncio, Blocking, M, block_on, operation
 from .errors import Closed
 
 
@@ -22,6 +23,7 @@ class GraphFollower:
 
     def __init__(self, connection: _native.Connection, node: str) -> None:
         self._connection = connection
+        self._pid = os.getpid()
         self._empty = Graph(node, 0, {})
         self.graph = self._empty
         """Empty, and at revision 0, until the whole graph has arrived."""
@@ -34,6 +36,8 @@ class GraphFollower:
 
     async def wait(self, mode: Blocking | Asyncio, after: int, wait_ms: int) -> bool:
         """Waits until the graph is newer than a revision, and returns whether that happened in time."""
+        if self._pid != os.getpid():
+            raise Closed(f"the paths of {self._empty.source} follow changes only in the process that has joined")
         waiter: Future[None] = Future()
         with self._lock:
             must_wait = self.graph.revision <= after and self.error is None
@@ -67,10 +71,10 @@ class GraphFollower:
 
     def _run(self) -> None:
         try:
-            node = self._connection.call("Topology/ShowNode", {"node_name": self._empty.source}).wait()["node"]
+            node = block_on(self._connection.call("Topology/ShowNode", {"node_name": self._empty.source}))["node"]
             request = {"graph": {"mesh_id": node["mesh_id"]}, "current": True}
             while self.error is None:
-                self._stream = self._connection.watch(request).wait()
+                self._stream = block_on(self._connection.watch(request))
                 self._follow(self._stream)
                 self._stream.close()
         except Exception as error:
@@ -83,7 +87,7 @@ class GraphFollower:
         while self.error is None:
             event = stream.take()
             if event is None:
-                stream.ready(FOREVER_MS).wait()
+                block_on(stream.ready(FOREVER_MS))
                 continue
             kind, revision, changes = event
             if kind == "reset":

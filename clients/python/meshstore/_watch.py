@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Generator
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Callable, Generic, Literal, TypeVar
@@ -13,7 +14,7 @@ from . import _native
 from ._arguments import Seconds, timeout_ms
 from ._link import Fields, Link
 from ._modes import Asyncio, Blocking, M, Scope, Stream, operation
-from .errors import invalid
+from .errors import Closed, invalid
 
 T = TypeVar("T")
 
@@ -78,13 +79,16 @@ class Watch(Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
         """Ends the watch, and every loop over it. Any thread may call it."""
         self._closed = True
         if self._stream is not None:
-            self._stream.close()
+            # In a forked child the stream is that of the parent, and goes on.
+            with suppress(Closed):
+                self._stream.close()
 
     def __await__(self: Watch[Asyncio, T]) -> Generator[Any, None, Watch[Asyncio, T]]:
         return self._enter().__await__()
 
     async def _start(self) -> _native.Watch:
         if self._stream is None:
+            self._link = self._link.pin()
             started = await self._mode.wait(self._link.connection.watch(self._request))
             self._stream = started
             if self._closed:

@@ -34,6 +34,8 @@ class WriteTracker:
     def __init__(self) -> None:
         self._failure: BaseException | None = None
         self._in_flight: set[object] = set()
+        self.revision: int | None = None
+        """The revision that contains the writes, once they are committed."""
 
     @contextmanager
     def tracking(self) -> Iterator[None]:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from . import _client, _connecting, _documents, _engine, _locks, _mailbox, _native, _paths, _results, _values, _watch
 from ._arguments import text
+from ._connector import Connector
 from ._contract import Contract
 from ._documents import Index, Updated
 from ._engine import LinkReport, ReportedLinks
@@ -150,14 +151,15 @@ def connect(
     **credentials: Unpack[_connecting.Credentials],
 ) -> Connecting:
     """Like `meshstore.connect`, for `await` or `async with`."""
-    return Connecting(_connecting.settings(url, credentials, env), text("service", service))
+    return Connecting(_connecting.target(url, credentials, env), text("service", service))
 
 
 class Connecting:
     """A client that `await` or `async with` connects."""
 
-    def __init__(self, settings: _connecting.Settings, service: str) -> None:
-        self._settings = settings
+    def __init__(self, target: _connecting.Target, service: str) -> None:
+        self._target = target
+        self._settings = target.settings()
         self._service = service
 
     def __await__(self) -> Generator[Any, None, Client]:
@@ -165,8 +167,12 @@ class Connecting:
 
     async def __aenter__(self) -> Client:
         connection = await Asyncio.wait(_native.Connection.open(self._settings))
-        self._client = _client.Client(Link(Asyncio(), connection, self._service))
+        self._client = _client.Client(Link(Asyncio(), Connector(self._target, connection), self._service))
         return self._client
+
+    def __reduce__(self) -> tuple[object, ...]:
+        # Without the settings, which hold the secrets.
+        return Connecting, (self._target, self._service)
 
     async def __aexit__(self, *_: object) -> None:
         await self._client.close()

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from . import _connecting, _native, aio, errors
 from ._arguments import Sort, as_list, text
+from ._connector import Connector
 from ._documents import Filter, Index, Permission
 from ._link import Link
 from ._modes import Asyncio
@@ -44,8 +45,9 @@ class AOLDataClient:
     ) -> None:
         """`aol_core_endpoint` is `host:port`, several of them with commas, or a `meshstore://` URL."""
         with _translate_errors(""):
-            connection = _native.Connection.lazy(_connecting.settings(aol_core_endpoint, credentials))
-            self._client = aio.Client(Link(Asyncio(), connection, text("service_name", service_name)))
+            target = _connecting.target(aol_core_endpoint, credentials)
+            connector = Connector(target, _native.Connection.lazy(target.settings()))
+            self._client = aio.Client(Link(Asyncio(), connector, text("service_name", service_name)))
         self.aol_core_endpoint = aol_core_endpoint
         self.service_name = service_name
         self._calls = self._client.with_deadline(_TIMEOUT_S)

@@ -96,7 +96,7 @@ class OutcomeUnknown(Error):
 
 
 class Closed(Error):
-    """The client was closed, or it belongs to the parent of this process. Connect again."""
+    """The client was closed, or the transaction, lock, lease or watch belongs to the parent of this process. Open another."""
 
 
 def invalid(field: str, rule: str, kind: type[InvalidArgument] = InvalidArgument) -> InvalidArgument:

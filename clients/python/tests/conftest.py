@@ -2,6 +2,9 @@
 
 import itertools
 import os
+import subprocess
+import sys
+import textwrap
 
 import pytest
 
@@ -51,3 +54,35 @@ def things(db):
 @pytest.fixture
 def values(db, name):
     return db.namespace(name)
+
+
+@pytest.fixture
+def python(node, name, tmp_path):
+    processes = []
+
+    def start(code, *, first=""):
+        # The handler is set because a shell ignores SIGINT in its background jobs.
+        prelude = "import asyncio, os, signal, threading, meshstore\n"
+        prelude += f"signal.signal(signal.SIGINT, signal.default_int_handler)\nurl, name = {node.url!r}, {name!r}\n"
+        command = [sys.executable, "-c", first + prelude + textwrap.dedent(code)]
+        processes.append(subprocess.Popen(command, cwd=tmp_path, stdout=-1, stderr=-1, text=True))
+        return processes[-1]
+
+    yield start
+    for process in processes:
+        process.kill()
+        process.communicate()
+
+
+@pytest.fixture
+def run(python):
+    """Runs a program that must succeed, and returns the words that it has printed."""
+
+    def run(code, *, first=""):
+        process = python(code, first=first)
+        output, errors = process.communicate(timeout=120)
+        assert process.returncode == 0, errors
+        assert "Traceback" not in errors, errors
+        return output.split()
+
+    return run

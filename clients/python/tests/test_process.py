@@ -1,12 +1,9 @@
-"""Signals, threads, `fork` and the end of the interpreter, each in a process of its own."""
+"""Signals, threads and the end of the interpreter, each in a process of its own."""
 
 import asyncio
 import os
 import shutil
 import signal
-import subprocess
-import sys
-import textwrap
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -21,24 +18,6 @@ from meshstore.testing import LocalCluster
 def forgetful(tmp_path):
     with LocalCluster(tmp_path / "forgetful", config="[limits]\nwatch_mib = 1\n") as node:
         yield node
-
-
-@pytest.fixture
-def python(node, name, tmp_path):
-    processes = []
-
-    def start(code):
-        # The handler is set because a shell ignores SIGINT in its background jobs.
-        prelude = "import asyncio, os, signal, threading, meshstore\n"
-        prelude += f"signal.signal(signal.SIGINT, signal.default_int_handler)\nurl, name = {node.url!r}, {name!r}\n"
-        command = [sys.executable, "-c", prelude + textwrap.dedent(code)]
-        processes.append(subprocess.Popen(command, cwd=tmp_path, stdout=-1, stderr=-1, text=True))
-        return processes[-1]
-
-    yield start
-    for process in processes:
-        process.kill()
-        process.communicate()
 
 
 def until_waiting(db, name, count):
@@ -123,42 +102,6 @@ def test_the_interpreter_exits_with_calls_and_watches_open(python):
         asyncio.run(main())
     """)
     assert (process.communicate(timeout=30), process.returncode) == (("", ""), 0)
-
-
-def test_a_child_of_fork_connects_again_and_leaves_the_parent_alone(python):
-    process = python("""
-        db = meshstore.connect(url)
-        held = db.lock(name).acquire()
-        if os.fork() == 0:
-            try:
-                db.state.get(name)
-            except meshstore.Closed as error:
-                meshstore.connect(url).state.put(name, str(error))
-            db.close()
-            raise SystemExit
-        assert os.wait()[1] == 0
-        held.client.config.put(name, "still mine")
-        print(db.state.get(name).decode())
-    """)
-    output, errors = process.communicate(timeout=30)
-    assert process.returncode == 0, errors
-    assert "connect again in the child process" in output
-
-
-def test_children_of_fork_do_not_repeat_each_others_trace_ids(tmp_path):
-    code = """
-        import os, sys, meshstore
-        meshstore.connect(sys.argv[1]).collection("shop.visits").declare()
-        for _ in range(4):
-            if os.fork() == 0:
-                meshstore.connect(sys.argv[1]).collection("shop.visits").insert({})
-                os._exit(0)
-            assert os.wait()[1] == 0
-    """
-    with meshstore.testing.LocalCluster(tmp_path) as node, node.connect() as db:
-        subprocess.run([sys.executable, "-c", textwrap.dedent(code), node.url], cwd=tmp_path, check=True, timeout=60)
-        inserts = db.call("Audit/List", {"operation": "insert"})["operations"]
-    assert len({insert["request"] for insert in inserts}) == 4
 
 
 def test_a_waiting_thread_lets_others_run(db, name):

@@ -1,0 +1,63 @@
+"""Gives a client a connection in each process that uses it.
+
+A client gets into another process by `fork` or in a pickle. There it connects at its first call, has a session of its own, and
+knows nothing of the locks, leases and watches that it has elsewhere.
+"""
+
+from __future__ import annotations
+
+import functools
+import os
+import weakref
+from dataclasses import dataclass, field
+from typing import Any
+
+from . import _native
+from ._connecting import Settings, Target
+from ._process import ProcessLocal
+
+
+@dataclass
+class Resources:
+    """What a client and its handles have open in one process. Closing the client releases it."""
+
+    connection: _native.Connection | None = None
+    # Strong references: a lock must not be released because a variable went out of scope.
+    guards: set[_native.LeaseGuard] = field(default_factory=set)
+    watches: weakref.WeakSet[Any] = field(default_factory=weakref.WeakSet)
+
+
+class Connector:
+    """What all handles of one client share."""
+
+    def __init__(self, target: Target, connection: _native.Connection | None) -> None:
+        """`connection` is None for a copy from a pickle."""
+        self._target = target
+        self._is_copy = connection is None
+        self.closed = False
+        self.resources = ProcessLocal(Resources)
+        self.resources.get().connection = connection
+
+    def connection(self) -> _native.Connection:
+        """The connection of this process."""
+        resources = self.resources.get()
+        if resources.connection is None:
+            settings = self._target.settings()
+            if self._is_copy:
+                resources.connection = _shared_connection(settings, os.getpid())
+            else:
+                resources.connection = _native.Connection.lazy(settings)
+        return resources.connection
+
+    def own_connection(self) -> _native.Connection | None:
+        """The connection of this process, if there is one that no other client uses."""
+        return None if self._is_copy else self.resources.get().connection
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return Connector, (self._target, None), {"closed": self.closed}
+
+
+@functools.lru_cache(maxsize=16)
+def _shared_connection(settings: Settings, pid: int) -> _native.Connection:
+    """A worker of a pool gets a new copy of a client with each task. They share a connection, or sessions would pile up."""
+    return _native.Connection.lazy(settings)

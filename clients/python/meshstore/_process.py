@@ -1,0 +1,28 @@
+"""State that a process must not share with the children that it forks, nor with those that get it in a pickle."""
+
+from __future__ import annotations
+
+import os
+from typing import Callable, Generic, TypeVar
+
+T = TypeVar("T")
+
+
+class ProcessLocal(Generic[T]):
+    """A value that each process creates for itself when it first needs it.
+
+    It goes by the process id, because servers that fork in C do not run the hooks of `os.register_at_fork`. It takes no lock,
+    which a child could inherit in its locked state; so threads may race to create the value, and all get that of the winner.
+    """
+
+    def __init__(self, create: Callable[[], T]) -> None:
+        self._create = create
+        self._by_pid: dict[int, T] = {}
+
+    def get(self) -> T:
+        pid = os.getpid()
+        value = self._by_pid.get(pid)
+        return self._by_pid.setdefault(pid, self._create()) if value is None else value
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return ProcessLocal, (self._create,)

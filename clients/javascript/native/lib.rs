@@ -6,6 +6,7 @@
 //! An error of the store is a value here, a [`Refusal`], which the package turns into an exception of the right class. Nothing
 //! here keeps the process alive, except a call that has not been answered.
 
+mod control;
 #[cfg_attr(not(all(unix, feature = "embedded")), path = "no_embedded.rs")]
 mod embedded;
 mod open;
@@ -23,6 +24,7 @@ use napi_derive::napi;
 
 use self::open::Backend;
 pub use self::{
+    control::CallControl,
     open::{Settings, open},
     watch::Watcher,
 };
@@ -47,6 +49,7 @@ pub struct Store {
 impl Store {
     /// Makes a unary call, in a transaction and within the caller's span if these are given.
     #[napi]
+    #[allow(clippy::too_many_arguments, reason = "an object of options would be read member by member, in every call")]
     pub fn call<'env>(
         &self,
         env: &'env Env,
@@ -55,10 +58,13 @@ impl Store {
         transaction: Option<String>,
         traceparent: Option<String>,
         tracestate: Option<String>,
+        control: Option<&CallControl>,
     ) -> napi::Result<PromiseRaw<'env, Either<Buffer, Refusal>>> {
         let backend = self.backend();
         let request = Bytes::copy_from_slice(request);
-        let response = async move { backend?.call(&path, request, transaction.as_deref()).await };
+        let control = control.cloned().unwrap_or_default();
+        let call = |backend: Backend| async move { backend.call(&path, request, transaction.as_deref()).await };
+        let response = async move { control.run(backend?, call).await };
         let response = telemetry::within_headers(traceparent.as_deref(), tracestate.as_deref(), response);
         env.spawn_future(async move { Ok(value_or_refusal(response.await.map(Buffer::from))) })
     }

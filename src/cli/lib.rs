@@ -3,16 +3,19 @@
 //! `commands/` has a module for each command. `input/` parses the command line and reads values from arguments, files and
 //! standard input. `output/` prints results as text or JSON, and writes files. `session.rs` gives a command its
 //! [`Client`](meshstore_client::Client), `failure.rs` has messages, hints and exit codes, and `traces/` exports spans.
+//! `csv/` reads and writes tables.
 //!
 //! Invariants: standard output carries answers only, standard error everything else; a closed standard
 //! output ends the command quietly; the exit code says what kind of failure it was.
 
 mod commands;
+mod csv;
 mod failure;
 mod input;
 mod output;
 mod session;
 mod signals;
+mod syntax;
 mod traces;
 
 use std::{
@@ -21,7 +24,7 @@ use std::{
     process::ExitCode,
 };
 
-use clap::{FromArgMatches, Parser, Subcommand};
+use clap::{ArgMatches, FromArgMatches, Parser, Subcommand};
 use opentelemetry::trace::FutureExt;
 
 use self::{
@@ -35,6 +38,7 @@ use self::{
         grammar,
         options::{Options, TRANSACTION, Transactional},
     },
+    output::{Output, lists::TableFormat},
     session::Session,
     traces::Traces,
 };
@@ -201,9 +205,9 @@ pub fn main() -> ExitCode {
     // Detected before parsing, so that usage errors are reported in JSON, too.
     let json = std::env::args_os().skip(1).take_while(|argument| argument != "--").any(|argument| argument == "--json");
     let matches = grammar::parse(std::env::args_os());
-    let parsed = matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, grammar::name(&matches))));
+    let parsed = matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
     let result = match parsed {
-        Ok((cli, name)) => run(cli, name),
+        Ok((cli, matches)) => run(cli, &matches),
         Err(error) if !error.use_stderr() => {
             // Help or version. A failure to print cannot be reported anywhere.
             let _ = error.print();
@@ -222,8 +226,13 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn run(cli: Cli, name: String) -> Result<(), Failure> {
-    let Cli { options, command } = cli;
+fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
+    let Cli { mut options, command } = cli;
+    let name = grammar::name(matches);
+    options.table = TableFormat::chosen(matches, &name);
+    if options.json && options.table.is_some() {
+        return Err(Failure::usage("choose one of --json, --csv and --tsv"));
+    }
     let command = match command {
         Command::Serve(serve) => return serve.run(),
         Command::Dev(dev) => return dev.run(&options),
@@ -233,7 +242,7 @@ fn run(cli: Cli, name: String) -> Result<(), Failure> {
         Command::Completions { shell } => return completions::run(shell),
         Command::Manual { dir } => return manual::run(&dir, options.json),
         Command::Init(init) => return init.run(options.json),
-        Command::Security(security) => return security.run(options.json),
+        Command::Security(security) => return security.run(Output::chosen(&options)),
         other => other,
     };
     let transaction = command.transaction()?;

@@ -16,7 +16,7 @@ pub(crate) struct Session {
 
 impl Session {
     pub(crate) fn new(options: Options, transaction: Option<String>) -> Self {
-        let out = Output { json: options.json, in_transaction: transaction.is_some() };
+        let out = Output { in_transaction: transaction.is_some(), ..Output::chosen(&options) };
         Self { options, out, client: OnceLock::new(), transaction }
     }
 

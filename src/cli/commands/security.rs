@@ -168,8 +168,7 @@ impl Client {
 }
 
 impl Command {
-    pub(crate) fn run(self, json: bool) -> Result<(), Failure> {
-        let out = Output::new(json);
+    pub(crate) fn run(self, out: Output) -> Result<(), Failure> {
         let now_ms = Environment::real().clock.wall_ms();
         match self {
             Self::Init { dir, config, node, validity } => init(&out, &dir, &config, node, validity, now_ms),

@@ -9,7 +9,7 @@ use clap::{
 use meshstore_api::model::lookalike;
 
 use super::{pipe, trailing_options};
-use crate::Cli;
+use crate::{Cli, output::lists};
 
 /// The names that people know from shells, `etcdctl` and `consul`, and the commands for which they stand. In each group a name
 /// goes to the first of these commands that exists, unless the group has a command of that name.
@@ -21,9 +21,9 @@ const ALIASES: [(&str, &[&str]); 5] = [
     ("put", &["set", "save", "store"]),
 ];
 
-/// All commands, with their aliases.
+/// All commands, with their aliases and the options for tables.
 pub(crate) fn command() -> Command {
-    with_aliases(Cli::command())
+    with_aliases(lists::with_table_options(Cli::command(), "meshstore"))
 }
 
 fn with_aliases(mut group: Command) -> Command {

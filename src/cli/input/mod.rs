@@ -5,30 +5,27 @@
 
 pub(crate) mod at;
 pub(crate) mod condition;
+pub(crate) mod documents;
 pub(crate) mod grammar;
 pub(crate) mod keys;
+mod mongosh;
 pub(crate) mod options;
 pub(crate) mod paging;
 pub(crate) mod pipe;
+pub(crate) mod projection;
 pub(crate) mod sort_order;
 pub(crate) mod trailing_options;
 
 use std::{
     fmt::Display,
     fs::File,
-    io::{BufRead, BufReader, Cursor, IsTerminal, Read},
+    io::{BufRead, IsTerminal, Read},
     path::Path,
 };
 
 use meshstore_api::{
-    limits,
-    model::{
-        file_kind::FileKind,
-        json::describe_error_in,
-        text_file::{
-            Utf8, Values, {self},
-        },
-    },
+    Error, limits,
+    model::{file_kind::FileKind, json::describe_error_in, text_file},
 };
 use meshstore_domain::yaml;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -149,45 +146,19 @@ pub(crate) fn json(argument: &str) -> Result<String, Failure> {
     Err(Failure::usage(format!("{escaped} is not JSON: {why}")))
 }
 
-/// JSON values that are read one after the other.
-pub(crate) type Source = Values<BufReader<Utf8<Box<dyn Read>>>>;
-
-/// Opens the documents of an argument as a stream, and returns their total size in bytes if it is known. `max` limits the
-/// bytes of each document.
-pub(crate) fn open_documents(argument: &str, max: usize) -> Result<(Source, Option<u64>), Failure> {
-    let (mut reader, bytes): (Box<dyn Read>, _) = match file_argument(argument)? {
-        Some("-") => (Box::new(std::io::stdin().lock()), None),
-        Some(path) => {
-            let file = File::open(path).map_err(|error| unreadable(path, &error))?;
-            // The size of a pipe is not known.
-            let bytes = file.metadata().ok().filter(std::fs::Metadata::is_file).map(|file| file.len());
-            (Box::new(file), bytes)
-        }
-        None if Path::new(argument).is_file() => return Err(missing_at_sign(argument)),
-        None => {
-            let bytes = literal(argument).as_bytes().to_vec();
-            let length = bytes.len() as u64;
-            (Box::new(Cursor::new(bytes)), Some(length))
-        }
-    };
-    let mut head = Vec::new();
-    reader
-        .by_ref()
-        .take(text_file::BEGINNING_BYTES)
-        .read_to_end(&mut head)
-        .map_err(|error| unreadable(argument, &error))?;
-    check_documents(argument, &text_file::beginning(head.as_slice()))?;
-    let reader: Box<dyn Read> = Box::new(Cursor::new(head).chain(reader));
-    Ok((Values::new(BufReader::new(Utf8::new(reader)), max), bytes))
+/// The JSON of an argument in the notation of mongosh. `what` names it in errors, such as `filter`.
+pub(crate) fn mongosh(what: &str, argument: &str) -> Result<String, Failure> {
+    let path = file_argument(argument)?;
+    mongosh::to_json(&object(argument)?).map_err(|why| invalid_notation(what, path, &why))
 }
 
-/// Refuses a file of documents whose text, or the beginning of it, is YAML or TOML. Any JSON object may be a document.
-pub(crate) fn check_documents(argument: &str, text: &str) -> Result<(), Failure> {
-    let Some(path) = file_argument(argument)? else { return Ok(()) };
-    if text.trim().is_empty() || text.trim_start().trim_start_matches('[').trim_start().starts_with('{') {
-        return Ok(());
+/// The kind of error with which a node refuses malformed JSON.
+fn invalid_notation(what: &str, path: Option<&str>, why: &str) -> Failure {
+    let failure = Failure::from(Error::invalid(what, "", why));
+    match path {
+        Some(path) => failure.in_file(path),
+        None => failure,
     }
-    FileKind::Documents.mistaken(text).map_or(Ok(()), |why| Err(Failure::usage(why).in_file(path)))
 }
 
 /// Deserializes the value of an argument, in YAML or JSON. Errors name the file, the line and the field path.

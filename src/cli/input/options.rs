@@ -17,7 +17,7 @@ use meshstore_platform::{Clock, clock::RealClock};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::pipe;
-use crate::{failure::Failure, session::Session};
+use crate::{failure::Failure, output::lists::TableFormat, session::Session};
 
 /// The environment variable with the token itself, for systems without files. There is no flag for it, because
 /// everybody on the machine could read that.
@@ -44,6 +44,9 @@ pub(crate) struct Options {
     /// Print the answer as one JSON value, and errors as JSON on standard error
     #[arg(long, global = true, help_heading = "Global options")]
     pub(crate) json: bool,
+    /// From `--csv` or `--tsv`, which only commands that print lists have.
+    #[arg(skip)]
+    pub(crate) table: Option<TableFormat>,
     /// How fresh reads must be: linearizable, stale[:AGE] (at most AGE old; 5s if omitted), or at-least:REVISION
     /// [default: linearizable]
     #[arg(long, global = true, value_name = "MODE", value_parser = read_mode, help_heading = "Global options")]

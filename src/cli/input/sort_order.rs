@@ -1,9 +1,10 @@
-//! Parses the sort orders of `--sort` and of index definitions: `item, -at`, `at desc`, `at:desc`, `{"at": -1}`.
+//! Parses the sort orders of `--sort` and of index definitions: `item, -at`, `at desc`, `at:desc`, `{at: -1}`.
 
 use meshstore_client::SortField;
 use serde_json::Value as Json;
 
-use crate::failure::Failure;
+use super::mongosh;
+use crate::{failure::Failure, syntax::members};
 
 /// Words for an order, and whether it is descending.
 const ORDERS: [(&str, bool); 6] =
@@ -16,7 +17,7 @@ const REJECTED_ORDERS: [&str; 7] = ["down", "up", "reverse", "reversed", "dsc", 
 /// text is no order.
 pub(crate) fn parse_fields(text: &str) -> Result<Vec<SortField>, Failure> {
     if text.trim_start().starts_with(['{', '[']) {
-        return parse_json(text).ok_or_else(|| invalid_order(text));
+        return mongosh::to_json(text).ok().and_then(|json| parse_json(&json)).ok_or_else(|| invalid_order(text));
     }
     text.split(',').map(str::trim).filter(|field| !field.is_empty()).map(field).collect()
 }
@@ -64,9 +65,8 @@ fn parse_json(text: &str) -> Option<Vec<SortField>> {
         };
         Some(SortField { field: field.to_owned(), descending })
     };
-    if text.trim_start().starts_with('{') {
-        let OrderedMembers(members) = serde_json::from_str(text).ok()?;
-        return members.iter().map(|(field, order)| convert(field, order)).collect();
+    if let Some(members) = members(text) {
+        return members.iter().map(|(field, order)| convert(field, &order.parse().ok()?)).collect();
     }
     let items: Vec<Json> = serde_json::from_str(text).ok()?;
     let item = |item: &Json| match item {
@@ -78,29 +78,6 @@ fn parse_json(text: &str) -> Option<Vec<SortField>> {
         _ => None,
     };
     items.iter().map(item).collect()
-}
-
-/// The members of an object, in their original order.
-struct OrderedMembers(Vec<(String, Json)>);
-
-impl<'de> serde::Deserialize<'de> for OrderedMembers {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Members;
-        impl<'de> serde::de::Visitor<'de> for Members {
-            type Value = OrderedMembers;
-            fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str("an object")
-            }
-            fn visit_map<A: serde::de::MapAccess<'de>>(self, mut members: A) -> Result<OrderedMembers, A::Error> {
-                let mut all = Vec::new();
-                while let Some(member) = members.next_entry()? {
-                    all.push(member);
-                }
-                Ok(OrderedMembers(all))
-            }
-        }
-        deserializer.deserialize_map(Members)
-    }
 }
 
 /// The text form of an order.

@@ -1,8 +1,9 @@
-//! Prints every answer in one of two forms: text for people, or one JSON value for programs.
+//! Prints every answer as text for people, or as one JSON value for programs; lists also as CSV or TSV.
 
 pub(crate) mod atomic_file;
 pub(crate) mod digits;
 pub(crate) mod explain;
+pub(crate) mod lists;
 pub(crate) mod ownership;
 pub(crate) mod progress;
 
@@ -17,21 +18,28 @@ use meshstore_api::model::isolation::UNCOMMITTED;
 use meshstore_client::{Json, Stored, Written};
 use serde_json::{Map, Value, json};
 
-use crate::failure::Failure;
+use self::lists::{DocumentPrinter, TableFormat};
+use crate::{failure::Failure, input::options::Options};
 
 /// Longest value that a table shows, in characters.
 const MAX_CELL_CHARS: usize = 80;
 
-/// The output of a command, as text or JSON.
+/// The output of a command, as text, JSON or a table.
 pub(crate) struct Output {
     pub(crate) json: bool,
+    pub(crate) table: Option<TableFormat>,
     /// Whether the command runs in a transaction, so that its writes take effect only at the commit.
     pub(crate) in_transaction: bool,
 }
 
 impl Output {
     pub(crate) fn new(json: bool) -> Self {
-        Self { json, in_transaction: false }
+        Self { json, table: None, in_transaction: false }
+    }
+
+    /// The output that the options choose.
+    pub(crate) fn chosen(options: &Options) -> Self {
+        Self { table: options.table, ..Self::new(options.json) }
     }
 
     /// Writes exactly these bytes.
@@ -63,9 +71,17 @@ impl Output {
         Ok(stdout.flush()?)
     }
 
-    /// Writes the JSON value, or the text, as the user has chosen.
+    /// Writes the JSON value, the list in it as a table, or the text, as the user has chosen.
     pub(crate) fn answer(&self, json: &Value, text: impl FnOnce() -> String) -> Result<(), Failure> {
-        self.line(&if self.json { json.to_string() } else { text() })
+        match self.table {
+            Some(table) => table.print(self, json),
+            None => self.line(&if self.json { json.to_string() } else { text() }),
+        }
+    }
+
+    /// Begins to write documents themselves, without their metadata.
+    pub(crate) fn documents(&self) -> DocumentPrinter {
+        DocumentPrinter::new(self.table)
     }
 
     /// Writes the result of a write.
@@ -89,11 +105,16 @@ impl Output {
         self.answer(&json, || {
             let mut text = if rows.is_empty() { "none".into() } else { table(columns, rows) };
             if !next_cursor.is_empty() {
-                text.push_str(&format!("\n\nmore with --cursor {next_cursor} (or all with --all)"));
+                text.push_str(&format!("\n\n{}", more(&next_cursor)));
             }
             text
         })
     }
+}
+
+/// The line below a page that is not the last.
+pub(crate) fn more(cursor: &str) -> String {
+    format!("more with --cursor {cursor} (or all with --all)")
 }
 
 /// A list, both as JSON and as rows of a table.

@@ -95,14 +95,15 @@ impl Command {
                     }
                 }
                 let mut all = Vec::new();
+                let mut printer = session.out.documents();
                 for entry in &found {
                     let text = documents(&entry.archive.name, collection.read_archive(entry).await?, key.as_ref())?;
                     match session.out.json {
                         true => all.extend(text.lines().map(parsed)),
-                        false => session.out.raw(text.as_bytes())?,
+                        false => text.lines().try_for_each(|line| printer.print(line))?,
                     }
                 }
-                if session.out.json { session.out.line(&json!(all).to_string()) } else { Ok(()) }
+                if session.out.json { session.out.line(&json!(all).to_string()) } else { Ok(printer.finish()?) }
             }
         }
     }

@@ -82,7 +82,7 @@ impl NodesArgs {
 impl Dev {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         self.refuse_what_does_not_apply(options)?;
-        let out = Output::new(options.json);
+        let out = Output::chosen(options);
         let mut runtime = match self.command {
             Some(Command::Check(_)) => tokio::runtime::Builder::new_multi_thread(),
             _ => tokio::runtime::Builder::new_current_thread(),

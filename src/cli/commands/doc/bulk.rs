@@ -1,10 +1,7 @@
 //! Many documents at once: printed line by line, changed and deleted in batches.
 
 use indicatif::ProgressBar;
-use meshstore_api::{
-    limits,
-    model::{json::one_line, text_file::Unreadable},
-};
+use meshstore_api::{limits, model::text_file::Unreadable};
 use meshstore_client::{BatchError, BatchProgress, Find};
 use serde_json::json;
 
@@ -35,7 +32,7 @@ impl From<Option<u32>> for Limit {
     }
 }
 
-/// Prints the JSON of documents, one per line, page by page.
+/// Prints documents as JSON lines or as a table.
 pub(super) async fn write(session: &Session, query: Find, limit: Limit) -> Result<(), Failure> {
     let max = match limit {
         Limit::All => usize::MAX,
@@ -45,20 +42,21 @@ pub(super) async fn write(session: &Session, query: Find, limit: Limit) -> Resul
     let page_size = u32::try_from(max.min(limits::PAGE_MAX)).unwrap_or(u32::MAX);
     let mut pages = query.limit(page_size).pages();
     let mut remaining = max;
+    let mut has_more = false;
+    let mut printer = session.out.documents();
     while let Some(page) = pages.next().await? {
-        let lines: String =
-            page.items.iter().take(remaining).map(|document| format!("{}\n", one_line(&document.json))).collect();
-        session.out.raw(lines.as_bytes())?;
+        page.items.iter().take(remaining).try_for_each(|document| printer.print(&document.json))?;
+        has_more = page.items.len() > remaining || !page.next_cursor.is_empty();
         remaining = remaining.saturating_sub(page.items.len());
         if remaining == 0 {
-            if matches!(limit, Limit::Default) && !page.next_cursor.is_empty() {
-                let note = format!(
-                    "only the first {PAGE} documents are shown: use --all for all, or --limit for another number"
-                );
-                session.out.note(&note);
-            }
             break;
         }
+    }
+    printer.finish()?;
+    if has_more && matches!(limit, Limit::Default) {
+        let note =
+            format!("only the first {PAGE} documents are shown: use --all for all, or --limit for another number");
+        session.out.note(&note);
     }
     Ok(())
 }

@@ -2,76 +2,122 @@
 //!
 //! With `--lines` there may be more documents than fit into memory. So a batch of them is read, sent, reported and forgotten
 //! before the next one is read. A mistake in the input is therefore found only after earlier batches were inserted, and the error
-//! says how many.
+//! says how many. A table is sent in the same way, but all its cells are checked first.
 
 use std::io::{self, Write};
 
+use clap::Args;
 use indicatif::ProgressBar;
-use meshstore_api::{
-    Error, limits,
-    model::text_file::{Unreadable, Values},
-};
+use meshstore_api::{Error, limits};
 use meshstore_client::{Documents, batches::parts};
 
 use super::{bulk::counter, insert_report::Report};
-use crate::{failure::Failure, input, output::progress, session::Session};
+use crate::{
+    csv,
+    failure::Failure,
+    input::documents::{DocumentInput, Source},
+    output::progress,
+    session::Session,
+    syntax::is_json,
+};
 
 /// How many bytes of documents are read before they are sent.
 const BATCH_BYTES: usize = limits::PAGE_BYTES;
 
-/// Inserts the documents of the arguments: all or none of them; with `lines` any number, in parts, each of which is inserted
-/// completely or not at all; with `each` as many as possible.
-pub(super) async fn insert(
-    session: &Session,
-    documents: &Documents,
-    arguments: Vec<String>,
+#[derive(Args, Debug)]
+#[group(skip)]
+pub(super) struct Insert {
+    /// Objects, or @FILE with JSON, CSV or TSV. Each may have its ID as `_id`; otherwise one is generated
+    #[arg(required = true, value_name = "DOCUMENT")]
+    documents: Vec<String>,
+    /// Insert any number of documents, in parts; for files with one document per line
+    #[arg(long)]
     lines: bool,
+    /// Insert as many as possible, and report why the others were refused; exits with 5 if there are any
+    #[arg(long)]
     each: bool,
-) -> Result<(), Failure> {
-    let mut report = Report::new(io::stdout(), session.out.json);
-    if !lines {
-        let texts = arguments.iter().map(|argument| texts(argument)).collect::<Result<Vec<_>, _>>()?.concat();
+    /// Print the documents as they are read, one per line, and insert nothing
+    #[arg(long, conflicts_with_all = ["each", "json"])]
+    dry_run: bool,
+    #[command(flatten)]
+    table: csv::ReadOptions,
+}
+
+impl Insert {
+    pub(super) async fn run(self, session: &Session, service: &str, collection: &str) -> Result<(), Failure> {
+        let documents = session.writer()?.broker(service).collection(collection);
+        let inputs = self.documents.iter().map(|argument| DocumentInput::open(argument, &self.table));
+        let inputs = inputs.collect::<Result<Vec<_>, _>>()?;
+        let has_table = inputs.iter().any(|input| input.is_table);
+        if !self.lines && !has_table {
+            return self.insert_together(session, &documents, inputs).await;
+        }
+        let schema = match has_table {
+            // A schema cannot be read within a transaction.
+            true => session.plain_client()?.broker(service).collection(collection).show().await?.schema,
+            false => String::new(),
+        };
+        let declared = csv::declared_types(&schema);
+        let json_bytes = inputs.iter().map(|input| input.bytes.filter(|_| !input.is_table)).sum();
+        let sources = inputs.into_iter().map(|input| input.into_source(&declared, &self.table, &session.out));
+        let input = Input { arguments: &self.documents, sources: sources.collect::<Result<_, _>>()?, file: 0 };
+        if self.dry_run {
+            return print_all(session, input);
+        }
+        let bar = progress_bar(json_bytes);
+        let mut report = Report::new(io::stdout(), session.out.json);
+        let inserted = insert_all(&documents, self.each, input, &mut report, &bar).await;
+        bar.finish_and_clear();
+        match inserted {
+            Ok(()) => report.end(),
+            Err(failure) => Err(report.abort(failure)),
+        }
+    }
+
+    async fn insert_together(
+        &self,
+        session: &Session,
+        documents: &Documents,
+        inputs: Vec<DocumentInput<'_>>,
+    ) -> Result<(), Failure> {
+        let texts = inputs.into_iter().map(|input| input.read_all(self.each)).collect::<Result<Vec<_>, _>>()?.concat();
         if texts.iter().all(|text| text.trim().is_empty()) {
             return Err(nothing_to_insert());
         }
-        report.add(&documents.insert_texts(texts, each).await?);
-        return report.end();
-    }
-    let sources = arguments.iter().map(|argument| input::open_documents(argument, limits::VALUE_BYTES));
-    let sources = sources.collect::<Result<Vec<_>, _>>()?;
-    let bar = match sources.iter().map(|(_, bytes)| *bytes).sum::<Option<u64>>() {
-        Some(bytes) => {
-            let bar = ProgressBar::new(bytes).with_prefix("documents");
-            bar.set_style(progress::style("{prefix:>14} [{bar:30}] {bytes}/{total_bytes} {eta} {msg}"));
-            bar
+        if texts.len() > limits::CHANGES {
+            let rule = format!("at most {} documents can be inserted together: pass --lines for more", limits::CHANGES);
+            return Err(Failure::usage(rule));
         }
-        None => counter(),
-    };
-    let input =
-        Input { arguments: &arguments, sources: sources.into_iter().map(|(values, _)| values).collect(), file: 0 };
-    let inserted = insert_all(documents, each, input, &mut report, &bar).await;
-    bar.finish_and_clear();
-    match inserted {
-        Ok(()) => report.end(),
-        Err(failure) => Err(report.abort(failure)),
+        if self.dry_run {
+            let mut printer = session.out.documents();
+            texts.iter().try_for_each(|text| printer.print(text))?;
+            return Ok(printer.finish()?);
+        }
+        let mut report = Report::new(io::stdout(), session.out.json);
+        report.add(&documents.insert_texts(texts, self.each).await?);
+        report.end()
     }
 }
 
-/// The documents of an argument: one, several in sequence, or an array of them.
-fn texts(argument: &str) -> Result<Vec<String>, Failure> {
-    let text = input::object(argument)?;
-    input::check_documents(argument, &text)?;
-    let mut values = Values::new(text.as_bytes(), limits::VALUE_BYTES);
-    let mut texts = Vec::new();
-    while let Some((_, text)) = values.next_value()? {
-        texts.push(text.to_owned());
+fn progress_bar(total_bytes: Option<u64>) -> ProgressBar {
+    let Some(bytes) = total_bytes else { return counter() };
+    let style = progress::style("{prefix:>14} [{bar:30}] {bytes}/{total_bytes} {eta} {msg}");
+    ProgressBar::new(bytes).with_prefix("documents").with_style(style)
+}
+
+fn print_all(session: &Session, mut input: Input<'_>) -> Result<(), Failure> {
+    let mut printer = session.out.documents();
+    let mut batch = input.first()?;
+    while !batch.texts.is_empty() {
+        for (text, location) in batch.texts.iter().zip(batch.locations) {
+            if !text.starts_with('{') || !is_json(text) {
+                return Err(Failure::usage(format!("{}: is not a JSON object", location.describe(input.arguments))));
+            }
+            printer.print(text)?;
+        }
+        batch = input.next()?;
     }
-    if texts.len() > limits::CHANGES {
-        let rule = format!("at most {} documents can be inserted together: pass --lines for more", limits::CHANGES);
-        return Err(Failure::usage(rule));
-    }
-    // An argument without any document is sent as it is, so that the error says what is wrong with it.
-    Ok(if texts.is_empty() { vec![text] } else { texts })
+    Ok(printer.finish()?)
 }
 
 fn nothing_to_insert() -> Failure {
@@ -99,7 +145,7 @@ impl Location {
 /// The documents of all arguments, which are read batch by batch.
 struct Input<'a> {
     arguments: &'a [String],
-    sources: Vec<input::Source>,
+    sources: Vec<Source>,
     /// The source that is being read.
     file: usize,
 }
@@ -113,19 +159,24 @@ struct Batch {
 }
 
 impl Input<'_> {
+    /// The first batch. Errors: also `Usage` if there is no document.
+    fn first(&mut self) -> Result<Batch, Failure> {
+        Some(self.next()?).filter(|batch| !batch.texts.is_empty()).ok_or_else(nothing_to_insert)
+    }
+
     /// The next batch, which is empty after the last document. Errors: `Usage`, with the line; the documents before it in the
     /// same batch are dropped.
     fn next(&mut self) -> Result<Batch, Failure> {
         let mut batch = Batch::default();
         while let Some(source) = self.sources.get_mut(self.file) {
             let file = self.file;
-            let in_file = |error: Unreadable| match self.arguments.get(file).and_then(|path| path.strip_prefix('@')) {
-                Some(path) => Failure::from(error).in_file(path),
-                None => error.into(),
+            let in_file = |failure: Failure| match self.arguments.get(file).and_then(|path| path.strip_prefix('@')) {
+                Some(path) => failure.in_file(path),
+                None => failure,
             };
-            while let Some((line, text)) = source.next_value().map_err(in_file)? {
+            while let Some((line, text)) = source.next_document().map_err(in_file)? {
                 batch.bytes += text.len() + 1;
-                batch.texts.push(text.to_owned());
+                batch.texts.push(text);
                 batch.locations.push(Location { file, line });
                 if batch.bytes >= BATCH_BYTES {
                     return Ok(batch);
@@ -145,10 +196,7 @@ async fn insert_all<W: Write>(
     bar: &ProgressBar,
 ) -> Result<(), Failure> {
     let by_bytes = bar.length().is_some();
-    let mut batch = input.next()?;
-    if batch.texts.is_empty() {
-        return Err(nothing_to_insert());
-    }
+    let mut batch = input.first()?;
     while !batch.texts.is_empty() {
         let mut locations = batch.locations.as_slice();
         for part in parts(&batch.texts) {
@@ -194,9 +242,7 @@ async fn insert_part<W: Write>(
 
 #[cfg(test)]
 mod tests {
-    use std::io::{BufReader, Read};
-
-    use meshstore_api::model::text_file::Utf8;
+    use std::io::Read;
 
     use super::*;
 
@@ -220,9 +266,8 @@ mod tests {
         }
     }
 
-    fn source(from: impl Read + 'static) -> input::Source {
-        let from: Box<dyn Read> = Box::new(from);
-        Values::new(BufReader::new(Utf8::new(from)), limits::VALUE_BYTES)
+    fn source(from: impl Read + 'static) -> Source {
+        Source::json(Box::new(from))
     }
 
     #[test]

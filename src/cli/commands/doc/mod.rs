@@ -15,6 +15,7 @@ use crate::{
         at::At,
         options::TransactionArgs,
         paging::{Listing, fetch_listing},
+        projection::{ProjectionArgs, name},
         sort_order::parse_fields,
     },
     output::{self, List, explain, time},
@@ -23,11 +24,12 @@ use crate::{
 
 const HELP: &str = "\
 COLLECTION is SERVICE.COLLECTION, or only COLLECTION for one that belongs to your service (see --service). \
-DOCUMENT, FILTER and UPDATE are JSON; they can also be read from a file with @FILE, or from standard input with -.
+DOCUMENT, FILTER and UPDATE are JSON, or written as in mongosh; they can also be read from a file with @FILE, or from standard input with -.
 
 Filters have the syntax of MongoDB:
   {\"status\": \"open\", \"price\": {\"$gte\": 10}, \"name\": {\"$regex\": \"^A\"}}
   {\"$or\": [{\"tags\": \"new\"}, {\"count\": 0}]}
+  {name: /^ford/i, at: {$gte: ISODate('2026-01-01')}}
 
 Full-text search needs a text index, and returns the best matches first:
   {\"$text\": {\"$search\": \"coffee \\\"dark roast\\\" -milk espre*\"}}";
@@ -51,25 +53,6 @@ struct CollectionArg {
     collection: String,
 }
 
-/// Selects fields of the result.
-#[derive(Args, Clone, Debug)]
-struct Projection {
-    /// Show only these fields and the ID; separate several with commas
-    #[arg(long, value_name = "FIELDS", value_delimiter = ',', value_parser = name)]
-    only: Vec<String>,
-    /// Show all fields except these
-    #[arg(long, value_name = "FIELDS", value_delimiter = ',', value_parser = name)]
-    without: Vec<String>,
-}
-
-/// One name of a comma-separated list; spaces around it are removed.
-fn name(text: &str) -> Result<String, &'static str> {
-    match text.trim() {
-        text if text.starts_with(['{', '[', '"']) => Err("separate the names with commas, like item,at"),
-        text => Ok(text.into()),
-    }
-}
-
 /// Options for changes that are too large for one transaction.
 #[derive(Args, Clone, Debug)]
 struct Batches {
@@ -84,27 +67,25 @@ struct Batches {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Insert documents; several are inserted together or not at all
-    #[command(after_help = "\
-            With --lines the documents are inserted in parts of up to 1000 documents and 1 MiB, each completely or \
-            not at all. This also reads the output of `meshstore doc find --all --raw`.\n\n\
+    /// Insert documents from JSON, CSV or TSV
+    #[command(
+        visible_alias = "import",
+        after_help = "\
+            Several documents are inserted together or not at all. With --lines, and from CSV and TSV, they are \
+            inserted in parts of up to 1000 documents and 1 MiB, each completely or not at all. This reads the output of \
+            mongoexport, and that of `meshstore doc find` with --raw, --csv or --tsv.\n\n\
             Examples:\n  \
             meshstore doc insert shop.orders '{\"item\": \"tea\", \"count\": 2}'\n  \
             meshstore doc insert shop.orders @order.json\n  \
             jq -c '.[]' orders.json | meshstore doc insert shop.orders --lines -\n  \
-            meshstore doc insert shop.orders --lines @orders.jsonl")]
+            meshstore doc insert shop.orders --lines @orders.jsonl\n  \
+            meshstore doc insert shop.orders @orders.csv --type zip=string --dry-run"
+    )]
     Insert {
         #[command(flatten)]
         target: CollectionArg,
-        /// JSON objects. Each may have its ID as the string `_id`; otherwise one is generated
-        #[arg(required = true, value_name = "DOCUMENT")]
-        documents: Vec<String>,
-        /// Insert any number of documents, in parts; for files with one document per line
-        #[arg(long)]
-        lines: bool,
-        /// Insert as many as possible, and report why the others were refused; exits with 5 if there are any
-        #[arg(long)]
-        each: bool,
+        #[command(flatten)]
+        insert: insert::Insert,
     },
     /// Show a document by its ID
     #[command(after_help = "Example:\n  meshstore doc get shop.orders 01KB2M --only item,count")]
@@ -114,7 +95,7 @@ enum Command {
         /// ID of the document
         id: String,
         #[command(flatten)]
-        projection: Projection,
+        projection: ProjectionArgs,
         /// Print only the document's JSON
         #[arg(long, conflicts_with = "json")]
         raw: bool,
@@ -129,6 +110,7 @@ enum Command {
             meshstore doc find shop.orders '{\"item\": \"tea\"}' --sort -count --limit 10\n  \
             meshstore doc find shop.orders '{\"count\": {\"$gt\": 1}}' --only item --raw\n  \
             meshstore doc find shop.orders --all --raw > orders.jsonl\n  \
+            meshstore doc find shop.orders --all --csv > orders.csv\n  \
             meshstore doc find shop.orders '{\"item\": \"tea\"}' --explain")]
     Find {
         #[command(flatten)]
@@ -137,7 +119,7 @@ enum Command {
         #[arg(default_value = "", hide_default_value = true)]
         filter: String,
         #[command(flatten)]
-        projection: Projection,
+        projection: ProjectionArgs,
         /// Fields to sort by, such as item,-at; a minus or `desc` means descending order [default: by ID]
         #[arg(long, value_name = "FIELDS", default_value = "", hide_default_value = true, allow_hyphen_values = true)]
         sort: String,
@@ -292,10 +274,9 @@ impl Doc {
         let write =
             |target: CollectionArg| Ok::<_, Failure>(session.writer()?.broker(&service).collection(target.collection));
         match command {
-            Command::Insert { target, documents, lines, each } => {
-                insert::insert(session, &write(target)?, documents, lines, each).await
-            }
+            Command::Insert { target, insert } => insert.run(session, &service, &target.collection).await,
             Command::Get { target, id, projection, raw, at } => {
+                let projection = projection.fields()?;
                 let document = read_at(target, at).await?.get_fields(&id, projection.only, projection.without).await?;
                 match raw {
                     true => session.out.line(&document.json),
@@ -303,14 +284,15 @@ impl Doc {
                 }
             }
             Command::Find { target, filter, projection, sort, related, limit, skip, cursor, all, explain, raw, at } => {
+                let projection = projection.fields()?;
                 let query = read_at(target, at)
                     .await?
-                    .find_text(input::object(&filter)?)
+                    .find_text(input::mongosh("filter", &filter)?)
                     .only(projection.only)
                     .without(projection.without);
                 let query = query.sort(parse_fields(&sort)?).with_related(related);
                 let from = query.clone().skip(skip).cursor(cursor.unwrap_or_default());
-                if raw {
+                if raw || session.out.table.is_some() {
                     return bulk::write(session, from, if all { bulk::Limit::All } else { limit.into() }).await;
                 }
                 let page = from.limit(limit.unwrap_or(bulk::PAGE));
@@ -324,24 +306,25 @@ impl Doc {
                 session.out.list(&["id", "document", "changed", "owner"], List { items, rows, next_cursor, revision })
             }
             Command::Count { target, filter, at } => {
-                let count = read_at(target, at).await?.count_text(input::object(&filter)?).await?;
+                let count = read_at(target, at).await?.count_text(input::mongosh("filter", &filter)?).await?;
                 session.out.answer(&json!({ "count": count }), || count.to_string())
             }
             Command::Distinct { target, field, filter, at } => {
-                let values = read_at(target, at).await?.distinct_text(&field, input::object(&filter)?).await?;
+                let values =
+                    read_at(target, at).await?.distinct_text(&field, input::mongosh("filter", &filter)?).await?;
                 let parsed: Vec<Json> = values.iter().map(|value| output::parsed(value)).collect();
                 session.out.answer(&json!({ "values": parsed }), || output::visible(&values.join("\n")).into_owned())
             }
             Command::Update { target, filter, update, upsert, limit, if_revision, batches } => {
-                let filter = input::object(&filter)?;
-                let update = input::object(&update)?;
+                let filter = input::mongosh("filter", &filter)?;
+                let update = input::mongosh("update", &update)?;
                 let new_id = String::new();
                 let modification = Modification { filter, update, upsert, new_id, limit, if_revision };
                 self::update(session, &write(target)?, modification, batches).await
             }
             Command::FindAndUpdate { target, filter, update, sort, upsert, before } => {
-                let filter = input::object(&filter)?;
-                let update = input::object(&update)?;
+                let filter = input::mongosh("filter", &filter)?;
+                let update = input::mongosh("update", &update)?;
                 let modification = Modification { filter, update, upsert, ..Modification::default() };
                 let request = FindAndUpdate { modification, sort: parse_fields(&sort)?, before };
                 match write(target)?.find_and_update(request).await? {
@@ -350,11 +333,11 @@ impl Doc {
                 }
             }
             Command::Replace { target, id, document, upsert, if_revision } => {
-                let document = input::object(&input::or_stdin(document)?)?;
+                let document = input::mongosh("document", &input::or_stdin(document)?)?;
                 session.out.written(write(target)?.replace_json(&id, document, if_revision, upsert).await?)
             }
             Command::Delete { target, filter, limit, if_revision, batches } => {
-                delete(session, &write(target)?, input::object(&filter)?, limit, if_revision, batches).await
+                delete(session, &write(target)?, input::mongosh("filter", &filter)?, limit, if_revision, batches).await
             }
         }
     }

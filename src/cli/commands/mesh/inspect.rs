@@ -151,7 +151,7 @@ async fn history(
             text.push("no changes".into());
         }
         if !next_cursor.is_empty() {
-            text.push(format!("\nmore with --cursor {next_cursor} (or all with --all)"));
+            text.push(format!("\n{}", output::more(&next_cursor)));
         }
         text.join("\n")
     })

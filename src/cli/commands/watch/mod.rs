@@ -207,7 +207,7 @@ impl Command {
             Self::Config(keyed) => keyed.into_parts(Target::Config, &session.out),
             Self::Documents { collection, filter, service, first, mut args } => {
                 let (collection, filter) = arguments_of_documents(collection, filter, &mut args.command);
-                let filter = input::object(&filter)?;
+                let filter = input::mongosh("filter", &filter)?;
                 (Target::Documents { service, collection, filter }, Some(first), args)
             }
             Self::Topology { args } => (Target::Topology, None, args),

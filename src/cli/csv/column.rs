@@ -1,0 +1,258 @@
+//! The type of a column, and the values of its cells.
+//!
+//! A column without a declared type is text unless all its cells are numbers, booleans or JSON. So one `01234` keeps all
+//! postal codes text, and one `13/02/2026` tells how to read the other dates.
+
+use std::collections::BTreeMap;
+
+use clap::ValueEnum;
+use serde_json::Value;
+
+use super::{
+    dates::{self, DateOrder},
+    escape,
+    numbers::{self, DecimalMark},
+    options::ReadOptions,
+    shown,
+};
+use crate::syntax::quote;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Type {
+    /// Each cell is what it looks like.
+    Any,
+    #[value(alias = "uuid")]
+    String,
+    Integer,
+    #[value(alias = "decimal")]
+    Number,
+    Boolean,
+    Date,
+    Datetime,
+    Object,
+    Array,
+}
+
+/// The types of fields, by their paths.
+pub(crate) type Types = BTreeMap<String, Type>;
+
+const TRUE: [&str; 7] = ["true", "t", "yes", "1", "wahr", "vrai", "verdadero"];
+const FALSE: [&str; 7] = ["false", "f", "no", "0", "falsch", "faux", "falso"];
+
+/// The types in the schema of a collection, which is empty if there is none.
+pub(crate) fn declared_types(schema: &str) -> Types {
+    let schema: Value = serde_json::from_str(schema).unwrap_or_default();
+    let declared = |rules: &Value| {
+        let named = rules.get("type").and_then(Value::as_str).and_then(|name| Type::from_str(name, false).ok());
+        let choices = rules.get("enum").and_then(Value::as_array);
+        match named.unwrap_or(Type::Any) {
+            Type::Any if choices.is_some_and(|choices| choices.iter().all(Value::is_string)) => Type::String,
+            named => named,
+        }
+    };
+    let fields = schema.get("fields").and_then(Value::as_object).into_iter().flatten();
+    fields.map(|(path, rules)| (path.clone(), declared(rules))).chain([("_id".into(), Type::String)]).collect()
+}
+
+/// A cell that a message points to.
+struct Example {
+    line: u64,
+    text: String,
+}
+
+/// What the cells of a column tell about a convention, such as the decimal mark.
+struct Evidence<T> {
+    /// The convention of the first cell that can be read in only one way.
+    proven: Option<T>,
+    /// The first cell that has two meanings.
+    ambiguous: Option<Example>,
+}
+
+impl<T: Copy + PartialEq> Evidence<T> {
+    fn new() -> Self {
+        Self { proven: None, ambiguous: None }
+    }
+
+    /// Reads a cell by both conventions. Returns whether it can be read like the cells before it.
+    fn weigh<V: PartialEq>(&mut self, line: u64, text: &str, choices: [T; 2], parse: fn(&str, T) -> Option<V>) -> bool {
+        if let Some(proven) = self.proven {
+            return parse(text, proven).is_some();
+        }
+        let [first, second] = choices;
+        match choices.map(|choice| parse(text, choice)) {
+            [None, None] => return false,
+            [Some(_), None] => self.proven = Some(first),
+            [None, Some(_)] => self.proven = Some(second),
+            [one, other] if one != other && self.ambiguous.is_none() => {
+                self.ambiguous = Some(Example { line, text: text.into() });
+            }
+            _ => {}
+        }
+        true
+    }
+}
+
+pub(super) struct Column {
+    /// The position of its cells in the rows.
+    pub(super) index: usize,
+    pub(super) name: String,
+    pub(super) path: Vec<String>,
+    kind: Type,
+    decimal: Evidence<DecimalMark>,
+    dates: Evidence<DateOrder>,
+    utc_offset: Option<String>,
+    /// How many cells are numbers, booleans or JSON.
+    literals: usize,
+    texts: usize,
+    first_text: Option<Example>,
+}
+
+impl Column {
+    pub(super) fn new(index: usize, name: String, kind: Type, options: &ReadOptions) -> Self {
+        Self {
+            index,
+            path: escape::split_path(&name),
+            name,
+            kind,
+            decimal: Evidence { proven: options.decimal, ..Evidence::new() },
+            dates: Evidence { proven: options.dates, ..Evidence::new() },
+            utc_offset: options.utc_offset.clone(),
+            literals: 0,
+            texts: 0,
+            first_text: None,
+        }
+    }
+
+    /// Looks at a cell. All are seen before any is converted.
+    pub(super) fn observe(&mut self, line: u64, cell: &str) {
+        let text = cell.trim();
+        if matches!(text, "" | "null") || cell.starts_with('\'') {
+            return;
+        }
+        let mut weigh_number =
+            || self.decimal.weigh(line, text, [DecimalMark::Point, DecimalMark::Comma], numbers::parse);
+        match self.kind {
+            Type::Integer | Type::Number => {
+                weigh_number();
+            }
+            Type::Date | Type::Datetime => {
+                self.dates.weigh(line, text, [DateOrder::DayFirst, DateOrder::MonthFirst], dates::parse);
+            }
+            Type::Any if escape::literal(text).is_some() || !numbers::looks_like_code(text) && weigh_number() => {
+                self.literals += 1;
+            }
+            Type::Any => {
+                self.texts += 1;
+                self.first_text.get_or_insert_with(|| Example { line, text: text.into() });
+            }
+            _ => {}
+        }
+    }
+
+    /// Decides the types and conventions of all columns. What the others agree on holds for one that does not tell.
+    pub(super) fn decide_all(columns: &mut [Self], separator: char, notes: &mut Vec<String>) -> Result<(), String> {
+        notes.extend(columns.iter_mut().filter_map(Self::decide_type));
+        let decimal = unanimous(columns.iter().filter_map(|column| column.decimal.proven));
+        let dates = unanimous(columns.iter().filter_map(|column| column.dates.proven));
+        for column in columns {
+            column.decimal.proven = column.decimal.proven.or(decimal);
+            column.dates.proven = column.dates.proven.or(dates);
+            notes.extend(column.assume_decimal_mark(separator)?);
+            if let Evidence { proven: None, ambiguous: Some(Example { line, text }) } = &column.dates {
+                let why = "may have the day or the month first: pass --dates day-first or --dates month-first";
+                return Err(column.describe(*line, text, why));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a note if the column becomes text, but looks like something else.
+    fn decide_type(&mut self) -> Option<String> {
+        if self.kind != Type::Any || self.texts == 0 && self.literals > 0 {
+            return None;
+        }
+        self.kind = Type::String;
+        self.decimal = Evidence::new();
+        let Example { line, text } = self.first_text.as_ref()?;
+        let why = if self.literals >= self.texts {
+            "makes the whole column text"
+        } else if dates::looks_local(text) {
+            "looks like a date, but stays text"
+        } else if numbers::looks_like_amount(text) {
+            "looks like an amount, but stays text"
+        } else {
+            return None;
+        };
+        Some(self.describe(*line, text, &format!("{why}; a schema or --type sets the type")))
+    }
+
+    /// If no cell tells, `1,234` is a fraction between semicolons, and `1.234` is one elsewhere.
+    fn assume_decimal_mark(&mut self, separator: char) -> Result<Option<String>, String> {
+        let Evidence { proven: None, ambiguous: Some(Example { line, text }) } = &self.decimal else { return Ok(None) };
+        let mark = if text.contains(',') { DecimalMark::Comma } else { DecimalMark::Point };
+        if (mark == DecimalMark::Comma) != (separator == ';') || self.kind == Type::Integer {
+            let why = "may be a fraction or thousands: pass --decimal point or --decimal comma";
+            return Err(self.describe(*line, text, why));
+        }
+        let note =
+            self.describe(*line, text, "is read as a fraction, not as thousands; --decimal names the decimal mark");
+        self.decimal.proven = Some(mark);
+        Ok((separator != ',').then_some(note))
+    }
+
+    /// The JSON of a cell; `None` if it is empty.
+    pub(super) fn value(&self, line: u64, cell: &str) -> Result<Option<String>, String> {
+        let cell = escape::unmark_inside(cell);
+        match cell.trim() {
+            "" => Ok(None),
+            "null" => Ok(Some("null".into())),
+            _ => self.convert(&cell).map(Some).map_err(|why| self.describe(line, &cell, why)),
+        }
+    }
+
+    fn convert(&self, cell: &str) -> Result<String, &'static str> {
+        let text = escape::unmark(cell).trim();
+        let number = || match self.decimal.proven.unwrap_or_default() {
+            mark @ DecimalMark::Point => numbers::parse(text, mark).ok_or("is not a number like -1234.5"),
+            mark @ DecimalMark::Comma => numbers::parse(text, mark).ok_or("is not a number like -1234,5"),
+        };
+        let moment = || dates::parse(text, self.dates.proven.unwrap_or(DateOrder::DayFirst));
+        let json = |bracket: char| escape::literal(text).filter(|json| json.starts_with(bracket)).map(String::from);
+        match self.kind {
+            Type::Any => match cell.strip_prefix('\'') {
+                Some(text) => Ok(quote(text)),
+                None => escape::literal(text).map_or_else(number, |json| Ok(json.into())),
+            },
+            Type::String => Ok(quote(escape::unmark(cell))),
+            Type::Number => number(),
+            Type::Integer => {
+                number().ok().filter(|json| numbers::is_whole(json)).ok_or("is not a whole number with all its digits")
+            }
+            Type::Boolean => match text.to_lowercase().as_str() {
+                word if TRUE.contains(&word) => Ok("true".into()),
+                word if FALSE.contains(&word) => Ok("false".into()),
+                _ => Err("is neither true nor false"),
+            },
+            Type::Date => {
+                let day = moment().filter(|moment| moment.time == dates::MIDNIGHT);
+                Ok(quote(&day.ok_or("is not a date like 2026-01-31")?.date))
+            }
+            Type::Datetime => {
+                let moment = moment().ok_or("is not a time like 2026-01-31 12:00:00")?;
+                let offset = moment.offset.as_ref().or(self.utc_offset.as_ref());
+                let offset = offset.ok_or("has no time zone: pass --utc-offset, such as +01:00, or Z for UTC")?;
+                Ok(format!("\"{}T{}{offset}\"", moment.date, moment.time))
+            }
+            Type::Object => json('{').ok_or("is not a JSON object"),
+            Type::Array => json('[').ok_or("is not a JSON list like [\"a\", \"b\"]"),
+        }
+    }
+
+    pub(super) fn describe(&self, line: u64, cell: &str, why: &str) -> String {
+        format!("line {line}, column {}: {} {why}", shown(&self.name), shown(cell))
+    }
+}
+
+fn unanimous<T: PartialEq>(mut votes: impl Iterator<Item = T>) -> Option<T> {
+    votes.next().filter(|first| votes.all(|vote| vote == *first))
+}

@@ -1,0 +1,45 @@
+//! From the bytes of a table to its text.
+
+use encoding_rs::{Encoding, WINDOWS_1252};
+use meshstore_api::model::text_file;
+
+use super::shown;
+
+/// Refuses the files of Excel, LibreOffice and Numbers, by their first bytes.
+pub(crate) fn refuse_workbook(head: &[u8]) -> Result<(), String> {
+    if head.starts_with(b"PK\x03\x04") || head.starts_with(b"\xd0\xcf\x11\xe0") {
+        return Err(
+            "is a workbook or another archive, not text: in the spreadsheet, choose File > Save As (or Export, \
+                    or Download) and the format CSV UTF-8"
+                .into(),
+        );
+    }
+    Ok(())
+}
+
+pub(super) fn decode(
+    bytes: Vec<u8>,
+    encoding: Option<&'static Encoding>,
+    notes: &mut Vec<String>,
+) -> Result<String, String> {
+    refuse_workbook(&bytes)?;
+    if let Some(encoding) = encoding {
+        let (text, used, is_malformed) = encoding.decode(&bytes);
+        return if is_malformed { Err(format!("is not in the encoding {}", used.name())) } else { Ok(text.into()) };
+    }
+    if std::str::from_utf8(&bytes).is_ok() || !looks_western(&bytes) {
+        return text_file::text(bytes).map_err(|why| format!("{why}, or name its encoding with --encoding"));
+    }
+    let (text, _) = WINDOWS_1252.decode_without_bom_handling(&bytes);
+    let mut words = text.split(|char: char| char.is_ascii() && !char.is_ascii_alphabetic());
+    let sample = shown(words.find(|word| !word.is_ascii()).unwrap_or_default());
+    notes.push(format!("is not UTF-8, and is read as windows-1252; if {sample} is wrong, pass --encoding"));
+    Ok(text.into())
+}
+
+/// Whether bytes look like what Excel saves in Western Europe and the Americas. Other scripts have long runs outside ASCII.
+fn looks_western(bytes: &[u8]) -> bool {
+    let is_unassigned = |byte: &u8| matches!(byte, 0 | 0x81 | 0x8d | 0x8f | 0x90 | 0x9d);
+    let is_foreign = |run: &[u8]| run.len() > 2 || matches!(run, [0xc2 | 0xc3, 0x80..=0xbf]);
+    !bytes.iter().any(is_unassigned) && !bytes.split(u8::is_ascii).any(is_foreign)
+}

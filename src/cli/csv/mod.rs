@@ -1,0 +1,36 @@
+//! CSV and TSV, as spreadsheets save and open them.
+//!
+//! On the way in, `encoding` makes text of a file, `records` cuts it into cells, `layout` finds the separator and the header,
+//! `column` decides the type of each column from all its cells, and `read` makes the documents. What had to be assumed becomes
+//! a note; what cannot be decided is refused with the option that decides it. `write` is the way out, and `escape` has the
+//! marks by which the documents that it writes are read back with the same values.
+//!
+//! The console has the same modules, and `tests/notations/tables.json` holds both to the same answers.
+
+mod column;
+mod dates;
+mod encoding;
+mod escape;
+mod layout;
+mod numbers;
+mod options;
+mod read;
+mod records;
+#[cfg(test)]
+mod tests;
+mod write;
+
+pub(crate) use self::{
+    column::{Types, declared_types},
+    encoding::refuse_workbook,
+    layout::looks_like_table,
+    numbers::DecimalMark,
+    options::ReadOptions,
+    read::Reader,
+    write::{Dialect, Writer},
+};
+
+/// A cell or a name in a message.
+fn shown(text: &str) -> String {
+    format!("\"{}\"", crate::output::cell(&crate::output::visible(text)))
+}

@@ -1,0 +1,56 @@
+//! Numbers as spreadsheets write them: `1234.5`, `1,234.5`, `1.234,5`, `1 234,5`, `1.2E+03`. All digits are kept.
+
+use clap::ValueEnum;
+
+use crate::syntax::pattern;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum DecimalMark {
+    #[default]
+    Point,
+    Comma,
+}
+
+/// Whether a spreadsheet may take a text for a number. True of all that [`parse`] accepts.
+pub(super) fn looks_numeric(text: &str) -> bool {
+    pattern!(r"^[-+−]?[.,]?[0-9][0-9.,'’ \u{a0}\u{202f}]*([eE][-+]?[0-9]+)?$").is_match(text)
+}
+
+/// Whether digits are more likely a code than an amount: `007`, `+4930123`, `555 123 456`, `10.100.200.250`.
+pub(super) fn looks_like_code(text: &str) -> bool {
+    pattern!(r"^(-?0[0-9].*|\+[0-9]+|\+?[0-9]+( [0-9]+)+|[0-9]+(\.[0-9]+){3})$").is_match(text)
+}
+
+/// Whether a text is a number with a currency, a percent sign or a short unit.
+pub(super) fn looks_like_amount(text: &str) -> bool {
+    pattern!(r"^-?([$€£¥]\s?-?[0-9][0-9.,]*|[0-9][0-9.,]*(\s?[$€£¥%]|\s[a-zA-Z]{1,3}))$").is_match(text)
+}
+
+/// The JSON of a number.
+pub(super) fn parse(text: &str, mark: DecimalMark) -> Option<String> {
+    if !looks_numeric(text) {
+        return None;
+    }
+    let sign = if text.starts_with(['-', '−']) { "-" } else { "" };
+    let unsigned = text.trim_start_matches(['-', '−', '+']);
+    let (mantissa, exponent) = unsigned.split_at(unsigned.find(['e', 'E']).unwrap_or(unsigned.len()));
+    let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+    let (whole, fraction) = match mantissa.split_once(if mark == DecimalMark::Point { '.' } else { ',' }) {
+        Some((_, fraction)) if fraction.is_empty() || !is_digits(fraction) => return None,
+        Some((whole, fraction)) => (whole, format!(".{fraction}")),
+        None => (mantissa, String::new()),
+    };
+    // In India the groups before the last have two digits.
+    let grouped = pattern!(r"^[1-9][0-9]{0,2}(([^0-9][0-9]{3})+|(,[0-9]{2})+,[0-9]{3})$");
+    let is_grouped = || exponent.is_empty() && grouped.is_match(whole);
+    if !is_digits(whole) && !is_grouped() {
+        return None;
+    }
+    let digits: String = whole.trim_start_matches('0').chars().filter(char::is_ascii_digit).collect();
+    Some([sign, if digits.is_empty() { "0" } else { &digits }, &fraction, exponent].concat())
+}
+
+/// Whether a JSON number is whole. One with an exponent is not taken as that: spreadsheets write it when they drop digits.
+pub(super) fn is_whole(json: &str) -> bool {
+    pattern!(r"^-?[0-9]+(\.0+)?$").is_match(json)
+}

@@ -1,0 +1,139 @@
+//! The documents of an argument: JSON, the notation of mongosh, or the rows of a table.
+
+use std::{
+    fs::File,
+    io::{BufReader, Cursor, Read},
+    path::Path,
+};
+
+use meshstore_api::{
+    limits,
+    model::{
+        file_kind::FileKind,
+        text_file::{self, Utf8, Values},
+    },
+};
+
+use super::{file_argument, mongosh, object, read, unreadable};
+use crate::{csv, failure::Failure, output::Output, syntax::pattern};
+
+/// Largest table, in bytes. It is held in memory, since the type of a column depends on all its cells.
+const TABLE_BYTES: usize = 512 << 20;
+
+/// An argument whose beginning has been read.
+pub(crate) struct DocumentInput<'a> {
+    /// `None` if the argument itself has the documents.
+    path: Option<&'a str>,
+    reader: Box<dyn Read>,
+    /// Unknown for a pipe.
+    pub(crate) bytes: Option<u64>,
+    pub(crate) is_table: bool,
+}
+
+/// Documents that are read one after the other.
+pub(crate) enum Source {
+    Json(Values<BufReader<Utf8<Box<dyn Read>>>>),
+    Table(csv::Reader),
+}
+
+impl<'a> DocumentInput<'a> {
+    /// Errors: `Usage` if it is recognisably another kind of file, or JSON with options for tables.
+    pub(crate) fn open(argument: &'a str, options: &csv::ReadOptions) -> Result<Self, Failure> {
+        let path = file_argument(argument)?;
+        let mut bytes = None;
+        let mut reader: Box<dyn Read> = match path {
+            Some("-") => Box::new(std::io::stdin()),
+            Some(path) => {
+                let file = File::open(path).map_err(|error| unreadable(path, &error))?;
+                bytes = file.metadata().ok().filter(std::fs::Metadata::is_file).map(|file| file.len());
+                Box::new(file)
+            }
+            None => Box::new(Cursor::new(object(argument)?)),
+        };
+        let mut head = Vec::new();
+        let read = reader.by_ref().take(text_file::BEGINNING_BYTES).read_to_end(&mut head);
+        read.map_err(|error| unreadable(path.unwrap_or_default(), &error))?;
+        let has_options = *options != csv::ReadOptions::default();
+        let is_table = match path {
+            Some(path) => is_table(path, &head, has_options).map_err(|why| Failure::usage(why).in_file(path))?,
+            None => false,
+        };
+        if has_options && !is_table {
+            return Err(Failure::usage("the options for CSV and TSV do not apply to JSON: leave them out"));
+        }
+        Ok(Self { path, reader: Box::new(Cursor::new(head).chain(reader)), bytes, is_table })
+    }
+
+    /// All documents of an input that is no table: one, several in sequence, or an array of them. With `each`, malformed ones
+    /// are returned as they are, so that they are refused one by one.
+    pub(crate) fn read_all(self, each: bool) -> Result<Vec<String>, Failure> {
+        let path = self.path.unwrap_or("the argument");
+        let text = text_file::text(read(path, self.reader, limits::VALUE_BYTES)?);
+        let text = text.map_err(|why| Failure::usage(why).in_file(path))?;
+        let text = match mongosh::sequence_to_json(&text) {
+            Ok(json) => json,
+            Err(_) if each => text,
+            Err(why) => return Err(super::invalid_notation("document", self.path, &why)),
+        };
+        let mut source = Source::json(Box::new(Cursor::new(text.clone())));
+        let mut texts = Vec::new();
+        while let Some((_, text)) = source.next_document()? {
+            texts.push(text);
+        }
+        // An argument without any document is sent as it is, so that the error says what is wrong with it.
+        Ok(if texts.is_empty() { vec![text] } else { texts })
+    }
+
+    /// Checks a table as a whole, and prints what was assumed about it.
+    pub(crate) fn into_source(
+        self,
+        declared: &csv::Types,
+        options: &csv::ReadOptions,
+        out: &Output,
+    ) -> Result<Source, Failure> {
+        let Some(path) = self.path.filter(|_| self.is_table) else { return Ok(Source::json(self.reader)) };
+        let table = csv::Reader::new(read(path, self.reader, TABLE_BYTES)?, declared, options);
+        let table = table.map_err(|why| Failure::usage(why).in_file(path))?;
+        for note in &table.notes {
+            let note = format!("{}: {note}", super::name(path));
+            out.note(&if out.json { serde_json::json!({ "note": note }).to_string() } else { format!("note: {note}") });
+        }
+        Ok(Source::Table(table))
+    }
+}
+
+/// Tells a table from JSON, by the name and the beginning of a file. Errors: it is something else.
+fn is_table(path: &str, head: &[u8], has_table_options: bool) -> Result<bool, String> {
+    csv::refuse_workbook(head)?;
+    let text = text_file::beginning(head);
+    if text.trim().is_empty() || text.trim_start().trim_start_matches('[').trim_start().starts_with('{') {
+        return Ok(false);
+    }
+    let extension = Path::new(path).extension().unwrap_or_default().to_string_lossy().to_lowercase();
+    let is_our_table = pattern!(r"^_id[,;\t\r\n]").is_match(&text);
+    if has_table_options || ["csv", "tsv"].contains(&extension.as_str()) || is_our_table {
+        return Ok(true);
+    }
+    let has_json = text.lines().any(|line| line.trim_start().starts_with(['{', '[']));
+    match FileKind::Documents.mistaken(&text) {
+        Some(why) if !text.starts_with("sep=") => Err(why),
+        _ => Ok(!has_json && csv::looks_like_table(&text)),
+    }
+}
+
+impl Source {
+    pub(crate) fn json(reader: Box<dyn Read>) -> Self {
+        Self::Json(Values::new(BufReader::new(Utf8::new(reader)), limits::VALUE_BYTES))
+    }
+
+    /// The next document, and the line in which it begins; `None` after the last.
+    pub(crate) fn next_document(&mut self) -> Result<Option<(u64, String)>, Failure> {
+        match self {
+            // The node refuses a malformed document like any other, so `--each` goes on after it.
+            Self::Json(values) => Ok(values
+                .next_value()?
+                .map(|(line, text)| (line, mongosh::to_json(text).unwrap_or_else(|_| text.into())))),
+            Self::Table(table) => table.next_document().map_err(Failure::Usage),
+        }
+    }
+}

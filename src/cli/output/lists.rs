@@ -1,0 +1,175 @@
+//! `--csv` and `--tsv`: which commands have them, and how the list in their JSON answer becomes a table.
+
+use std::io::{self, IsTerminal, Write};
+
+use clap::{ArgMatches, Args, Command, FromArgMatches};
+use meshstore_api::model::json::one_line;
+use serde_json::{Map, Value, json};
+
+use super::{Output, digits, time, visible};
+use crate::{
+    csv::{DecimalMark, Dialect, Writer},
+    failure::Failure,
+    syntax::quote,
+};
+
+/// Options that choose another output.
+const OTHER_FORMATS: [&str; 4] = ["raw", "explain", "keys", "null"];
+/// Members that identify an item. They are the first columns.
+const FIRST_COLUMNS: [&str; 6] = ["key", "id", "node_id", "name", "index", "value"];
+
+/// Where the JSON answer of a command has its list, as a JSON Pointer; `None` if it prints no list.
+fn list_pointer(command: &str) -> Option<&'static str> {
+    Some(match command.strip_prefix("meshstore ")? {
+        "backup list" | "data archive read" | "policy quota list" | "policy role list" | "registry search" => "",
+        "broker validate" | "data validate" => "/misfits",
+        "data status" => "/migrations",
+        "dev timeline" => "/timeline",
+        "doc distinct" => "/values",
+        "member list" => "/members",
+        "mesh converged" => "/nodes",
+        "mesh path" => "/paths",
+        "broker grants pending"
+        | "doc aggregate"
+        | "doc find"
+        | "kv get-many"
+        | "kv history"
+        | "kv query"
+        | "mailbox dead-letters"
+        | "mesh history"
+        | "mesh nodes"
+        | "registry schemas"
+        | "registry versions" => "/items",
+        other if other.ends_with(" list") => "/items",
+        _ => return None,
+    })
+}
+
+// No doc comment: clap would make it the description of each command.
+#[derive(Args)]
+struct TableArgs {
+    /// Print the list as CSV, for spreadsheets
+    #[arg(long, group = "table")]
+    csv: bool,
+    /// Print the list as tab-separated values
+    #[arg(long, group = "table")]
+    tsv: bool,
+    /// Decimal mark in CSV and TSV; with `comma`, CSV has semicolons between its cells [default: point]
+    #[arg(long, value_name = "MARK", requires = "table")]
+    decimal: Option<DecimalMark>,
+}
+
+/// Adds the options to all commands that print a list. `name` is the full name of `command`.
+pub(crate) fn with_table_options(command: Command, name: &str) -> Command {
+    if list_pointer(name).is_none() {
+        return command.mut_subcommands(|inner| {
+            let name = format!("{name} {}", inner.get_name());
+            with_table_options(inner, &name)
+        });
+    }
+    let others =
+        command.get_arguments().filter(|option| OTHER_FORMATS.contains(&option.get_long().unwrap_or_default()));
+    let others: Vec<_> = others.map(|option| option.get_id().clone()).collect();
+    TableArgs::augment_args(command)
+        .mut_arg("csv", |option| option.conflicts_with_all(&others))
+        .mut_arg("tsv", |option| option.conflicts_with_all(&others))
+}
+
+/// The table that the user has asked for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TableFormat {
+    dialect: Dialect,
+    list_pointer: &'static str,
+}
+
+impl TableFormat {
+    /// Reads the options of the command with this full name.
+    pub(crate) fn chosen(matches: &ArgMatches, name: &str) -> Option<Self> {
+        let list_pointer = list_pointer(name)?;
+        let innermost = std::iter::successors(Some(matches), |outer| Some(outer.subcommand()?.1)).last()?;
+        let TableArgs { csv, tsv, decimal } = TableArgs::from_arg_matches(innermost).ok()?;
+        let decimal = decimal.unwrap_or_default();
+        let separator = match decimal {
+            _ if tsv => '\t',
+            DecimalMark::Point => ',',
+            DecimalMark::Comma => ';',
+        };
+        (csv || tsv).then_some(Self { dialect: Dialect { separator, decimal }, list_pointer })
+    }
+
+    /// Prints the list in an answer, and says on standard error what it lacks.
+    pub(super) fn print(self, out: &Output, answer: &Value) -> Result<(), Failure> {
+        let items = answer.pointer(self.list_pointer).and_then(Value::as_array);
+        let items = items.ok_or_else(|| Failure::usage("this answer is not a list: leave out --csv and --tsv"))?;
+        let mut printer = out.documents();
+        for item in items {
+            let row = match item {
+                _ if self.list_pointer == "/values" => json!({ "value": item }).to_string(),
+                Value::Object(members) => row(members),
+                key => json!({ "key": key }).to_string(),
+            };
+            printer.print(&digits::restore_numbers(&row))?;
+        }
+        printer.finish()?;
+        if let Some(cursor) = answer.get("next_cursor").and_then(Value::as_str).filter(|cursor| !cursor.is_empty()) {
+            out.note(&super::more(cursor));
+        }
+        if let Some(total) = answer.get("total").and_then(Value::as_u64).filter(|total| *total > items.len() as u64) {
+            out.note(&format!("{} of {total}; the others with --offset", items.len()));
+        }
+        for name in ["missing", "unreachable"] {
+            if let Some(list) = answer.get(name).filter(|list| list.get(0).is_some()) {
+                out.note(&visible(&format!("{name}: {list}")));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// An item as a row, with times that people can read.
+fn row(members: &Map<String, Value>) -> String {
+    let mut members: Vec<_> = members.iter().collect();
+    members.sort_by_key(|(name, _)| FIRST_COLUMNS.iter().position(|first| first == name).unwrap_or(usize::MAX));
+    let member = |(name, value): (&String, &Value)| match name.strip_suffix("_ms") {
+        Some(stem) if stem == "at" || stem.ends_with("_at") => {
+            format!("{}:{}", quote(stem), Value::from(value.as_u64().filter(|ms| *ms > 0).map(time)))
+        }
+        _ => format!("{}:{value}", quote(name)),
+    };
+    format!("{{{}}}", members.into_iter().map(member).collect::<Vec<_>>().join(","))
+}
+
+/// Prints any number of JSON objects: as a table if the user has asked for one, or else one on each line.
+pub(crate) enum DocumentPrinter {
+    Lines(io::BufWriter<io::Stdout>),
+    Table(Writer),
+}
+
+impl DocumentPrinter {
+    pub(super) fn new(table: Option<TableFormat>) -> Self {
+        match table {
+            Some(format) => Self::Table(Writer::new(format.dialect)),
+            None => Self::Lines(io::BufWriter::new(io::stdout())),
+        }
+    }
+
+    pub(crate) fn print(&mut self, object: &str) -> io::Result<()> {
+        match self {
+            Self::Lines(out) => writeln!(out, "{}", one_line(object)),
+            Self::Table(writer) => writer.add(object),
+        }
+    }
+
+    pub(crate) fn finish(self) -> io::Result<()> {
+        match self {
+            Self::Lines(mut out) => out.flush(),
+            // Unlike JSON, a table has no escapes for characters that control a terminal.
+            Self::Table(writer) if io::stdout().is_terminal() => {
+                let mut table = Vec::new();
+                writer.finish(&mut table)?;
+                write!(io::stdout(), "{}", visible(&String::from_utf8_lossy(&table)))
+            }
+            Self::Table(writer) => writer.finish(io::stdout().lock()),
+        }
+    }
+}

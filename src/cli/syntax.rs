@@ -1,0 +1,59 @@
+//! What the readers and writers of notations share: compiled patterns, and JSON as text, which keeps digits and order.
+
+use std::fmt;
+
+use serde::{
+    Deserializer,
+    de::{IgnoredAny, MapAccess, Visitor},
+};
+use serde_json::{Value, value::RawValue};
+
+/// A regular expression that is compiled at its first use.
+macro_rules! pattern {
+    ($source:expr) => {{
+        static PATTERN: std::sync::LazyLock<regex::Regex> =
+            std::sync::LazyLock::new(|| $crate::syntax::compile($source));
+        &*PATTERN
+    }};
+}
+pub(crate) use pattern;
+
+#[expect(clippy::expect_used, reason = "patterns are constants of the program")]
+pub(crate) fn compile(source: &'static str) -> regex::Regex {
+    regex::Regex::new(source).expect("a valid pattern")
+}
+
+/// The text of a group; empty if it took no part in the match.
+pub(crate) fn group<'t>(captures: &regex::Captures<'t>, index: usize) -> &'t str {
+    captures.get(index).map_or("", |group| group.as_str())
+}
+
+pub(crate) fn is_json(text: &str) -> bool {
+    serde_json::from_str::<IgnoredAny>(text).is_ok()
+}
+
+/// A text as a JSON string.
+pub(crate) fn quote(text: &str) -> String {
+    Value::from(text).to_string()
+}
+
+/// The names and JSON texts of the members of an object, in their order; `None` for any other text.
+pub(crate) fn members(json: &str) -> Option<Vec<(String, &str)>> {
+    struct Members;
+    impl<'t> Visitor<'t> for Members {
+        type Value = Vec<(String, &'t str)>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("an object")
+        }
+
+        fn visit_map<A: MapAccess<'t>>(self, mut members: A) -> Result<Self::Value, A::Error> {
+            let mut all = Vec::new();
+            while let Some((name, value)) = members.next_entry::<String, &RawValue>()? {
+                all.push((name, value.get()));
+            }
+            Ok(all)
+        }
+    }
+    serde_json::Deserializer::from_str(json).deserialize_map(Members).ok()
+}

@@ -67,6 +67,8 @@ pub const QUERIES_PER_PRINCIPAL: usize = 16;
 pub const SORT_FIELDS: usize = 8;
 /// Most bytes of keys that a query sorts in memory.
 pub const SORT_BYTES: usize = 16 << 20;
+/// Most bytes that the groups and sorts of an aggregation pipeline keep in memory.
+pub const AGGREGATION_BYTES: usize = 48 << 20;
 /// Most bytes in which a node keeps the matches of text searches for frequent words.
 pub const SEARCH_CACHE_BYTES: usize = 32 << 20;
 /// Most indexes of a namespace.
@@ -178,6 +180,8 @@ pub const SESSION_TTL_MIN_MS: u64 = 1_000;
 pub const SESSION_TTL_MAX_MS: u64 = 86_400_000;
 /// Most open sessions of a principal with restricted access, so that some are left for others.
 pub const SESSIONS_PER_PRINCIPAL: usize = 2_500;
+/// Longest time to live of a value or a document, in milliseconds of log time: ten years.
+pub const TTL_MAX_MS: u64 = 315_360_000_000;
 /// Shortest time to live of a lease, in milliseconds of log time.
 pub const LEASE_TTL_MIN_MS: u64 = 1_000;
 /// Longest time to live of a lease, in milliseconds of log time.

@@ -101,6 +101,7 @@ pub use meshstore_api::{
             DeclaredCollection, Document, DocumentQuery, FindAndUpdate, FoundDocuments, Grant, IndexSpec, IndexState,
             Inserted, Modification, Modified, Permission, RequestState, RequestedAccess, TextIndex,
         },
+        duplicate::Duplicate,
         filter::{Comparison, Filter, Operator},
         history::{HistoryLimits, HistoryStatus, HistoryTarget, PastChange},
         insight::{

@@ -44,7 +44,10 @@ pub mod yaml;
 pub use self::AffectedCollection as Reached;
 #[doc(hidden)] // Released name.
 pub use self::WriteResult as Decided;
-use documents::write::{HIDDEN_DOCUMENT, document_id};
+use documents::{
+    index::{UniqueIndex, duplicate_error},
+    write::{HIDDEN_DOCUMENT, document_id},
+};
 pub use list::page_limit;
 use meshstore_api::{
     Error, Result,
@@ -92,8 +95,8 @@ pub struct Meaning {
     failed_compare_error: Option<Error>,
     /// The error if a scope has no room for the write.
     scope_full_error: Option<Error>,
-    /// Scopes of unique indexes on documents, each with the index's name for error messages.
-    taken: Vec<(u32, String)>,
+    /// The unique indexes of the collections that are written.
+    taken: Vec<UniqueIndex>,
     /// Scopes of documents whose ids the caller may not see. Refusals leave these ids out.
     hidden: Vec<u32>,
     /// The scope of the documents that the caller deletes. The ids of the deleted documents are visible even if the scope is
@@ -198,12 +201,16 @@ impl Meaning {
     }
 
     fn refusal_error(&self, refusal: &Refusal) -> Error {
-        if let Refusal::UniqueTaken { scope, owner, .. } = refusal
-            && let Some((_, label)) = self.taken.iter().find(|(taken, _)| taken == scope)
+        if let Refusal::UniqueTaken { scope, entry, owner } = refusal
+            && self.taken.iter().any(|index| index.scope == *scope)
         {
-            return documents::write::duplicate_entry(
+            // A deletion may change documents that the caller cannot read.
+            let entry = self.deleted_from.is_none().then_some(entry.as_ref());
+            return duplicate_error(
+                &self.taken,
+                *scope,
+                entry,
                 self.visible_id(owner).as_deref().unwrap_or(HIDDEN_DOCUMENT),
-                label,
             );
         }
         let are_documents = |keys: [&Key; 2]| keys.iter().all(|key| key.scope().keyspace == keyspace::DOCUMENTS);

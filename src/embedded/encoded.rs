@@ -9,10 +9,10 @@ use meshstore_api::{
     with_storage_calls,
 };
 use meshstore_client::storage::transport::{Transport, query_full_page};
-use meshstore_server::protocol::methods;
+use meshstore_server::{protocol::methods, services::documents::in_process::InProcess};
 use prost::Message;
 
-use crate::storage::{Backend, Store};
+use crate::storage::{Backend, SEARCHES, Store, deadline};
 
 /// Calls that only a cluster admits to a transaction. In the trait `Storage` they take none.
 const TRANSACTIONAL_IN_CLUSTERS: [&str; 4] = [
@@ -26,7 +26,7 @@ impl<B: Backend> Store<B> {
     /// Makes the call with this path, for example `/meshstore.v1.Storage/Get`, in the given transaction if there is one. Takes
     /// and returns encoded protobuf messages.
     ///
-    /// Errors: `Refused` if the call is not of the service `Storage`, or cannot be part of a transaction; `InvalidArgument` if
+    /// Errors: `Refused` if the call is not about values, collections or documents, or cannot be part of a transaction; `InvalidArgument` if
     /// the request cannot be decoded; those of the call.
     pub async fn call_encoded(&self, path: &str, request: Bytes, transaction: Option<&str>) -> Result<Vec<u8>> {
         if transaction.is_some() && !is_transactional(path) {
@@ -62,18 +62,31 @@ impl<B: Backend> Store<B> {
             ($($kind:ident $name:ident($request:ident) -> $response:ident, $path:literal;)*) => {
                 match path {
                     $($path => Ok(self.call(transaction, decode::<v1::$request>(request)?).await?.encode_to_vec()),)*
-                    _ => Err(Error::Refused("this call needs the backend cluster".into())),
+                    _ => self.call_broker(path, request, transaction).await,
                 }
             };
         }
         with_storage_calls!(match_path)
     }
+
+    async fn call_broker(&self, path: &str, request: Bytes, transaction: Option<&str>) -> Result<Vec<u8>> {
+        let Self { transactions, principal, .. } = self;
+        let call = InProcess {
+            store: self.core(),
+            transactions,
+            searches: &SEARCHES,
+            principal,
+            transaction,
+            deadline: deadline(),
+        };
+        let is_write = methods::method(path).is_some_and(|method| method.is_leaders);
+        let write = self.failed_writes.begin(transaction.filter(|_| is_write), "a write of documents");
+        write.finish(call.call_encoded(path, request).await)
+    }
 }
 
 fn is_transactional(path: &str) -> bool {
-    path.starts_with("/meshstore.v1.Storage/")
-        && !TRANSACTIONAL_IN_CLUSTERS.contains(&path)
-        && methods::method(path).is_some_and(|method| method.is_transactional)
+    !TRANSACTIONAL_IN_CLUSTERS.contains(&path) && methods::method(path).is_some_and(|method| method.is_transactional)
 }
 
 fn decode<M: Message + Default>(request: Bytes) -> Result<M> {

@@ -87,6 +87,12 @@ impl Memory {
         Self::open(&Environment::real())
     }
 
+    /// Creates an empty store for at most so many values, in all namespaces together. A write beyond that fails with
+    /// `ResourceExhausted`. Errors: as for [`new`](Self::new).
+    pub fn with_capacity(values: u64) -> Result<Self, Fault> {
+        Self::new().inspect(|store| store.core().limit_values(values))
+    }
+
     fn open(environment: &Environment) -> Result<Self, Fault> {
         let empty = LastCommit { table: Arc::new(Memtable::default()), revision: 0 };
         let last_commit = Arc::new(Mutex::new(empty));

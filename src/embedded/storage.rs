@@ -67,7 +67,7 @@ pub struct Store<B> {
     pub(super) backend: B,
     /// The author of the writes.
     pub(super) principal: Principal,
-    failed_writes: Arc<FailedWrites>,
+    pub(super) failed_writes: Arc<FailedWrites>,
 }
 
 impl<B: Backend> Store<B> {

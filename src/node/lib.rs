@@ -65,6 +65,7 @@ pub use watch::{
     Consumers, Group, Hub, NextChanges, Piece, Queue, Queues, WatchCounts, Watcher, is_from_earlier_epoch,
 };
 pub use write::{
+    ids::IdGenerator,
     proposer::check_encoded,
     request::{Permit, Request},
 };

@@ -181,6 +181,7 @@ fn operations() -> Vec<Operation> {
             origin: Origin { create_revision: 2, mod_revision: 300, version: 5 },
         },
         Operation::IndexKeys { scope: ScopeId::new(0x41, 1_024) },
+        Operation::PutUntil { key: k(b"a"), put: Put::value("v"), expires_at_ms: 70_000 },
     ]
 }
 
@@ -203,6 +204,7 @@ fn operation_name(operation: &Operation) -> &'static str {
         Operation::RaiseRevision { .. } => "raise_revision",
         Operation::Import { .. } => "import",
         Operation::IndexKeys { .. } => "index_keys",
+        Operation::PutUntil { .. } => "put_until",
     }
 }
 

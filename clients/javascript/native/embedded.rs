@@ -17,9 +17,13 @@ pub(crate) enum EmbeddedStore {
 }
 
 impl EmbeddedStore {
-    pub(crate) async fn open(kind: EmbeddedKind, path: PathBuf) -> Result<Self> {
+    pub(crate) async fn open(kind: EmbeddedKind, path: PathBuf, capacity: Option<u32>) -> Result<Self> {
         match kind {
-            EmbeddedKind::Memory => Memory::new().map(Self::Memory).map_err(unavailable),
+            EmbeddedKind::Memory => capacity
+                .map(u64::from)
+                .map_or_else(Memory::new, Memory::with_capacity)
+                .map(Self::Memory)
+                .map_err(unavailable),
             EmbeddedKind::File => Embedded::open(&path).await.map(Self::File).map_err(unavailable),
             EmbeddedKind::Sqlite => {
                 let opened = spawn_blocking(move || Sqlite::open(&path)).await.map_err(unavailable)?;

@@ -11,7 +11,7 @@ use crate::open::EmbeddedKind;
 pub(crate) enum EmbeddedStore {}
 
 impl EmbeddedStore {
-    pub(crate) async fn open(_kind: EmbeddedKind, _path: PathBuf) -> Result<Self> {
+    pub(crate) async fn open(_kind: EmbeddedKind, _path: PathBuf, _capacity: Option<u32>) -> Result<Self> {
         let needed = if cfg!(unix) { "a native module built with the feature `embedded`" } else { "Linux or macOS" };
         Err(Error::Refused(format!("the backends memory, file and sqlite need {needed}; use the backend cluster")))
     }

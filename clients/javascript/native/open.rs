@@ -17,6 +17,8 @@ pub struct Settings {
     pub backend: String,
     /// The data directory, or the SQLite file.
     pub path: Option<String>,
+    /// The most values of a store in memory.
+    pub capacity: Option<u32>,
     /// A connection string.
     pub url: Option<String>,
     /// The addresses of nodes, instead of a connection string.
@@ -63,7 +65,7 @@ impl Backend {
             other => return Err(Error::invalid("backend", other, "must be memory, file, sqlite or cluster")),
         };
         let path = PathBuf::from(settings.path.unwrap_or_default());
-        EmbeddedStore::open(kind, path).await.map(Self::Embedded)
+        EmbeddedStore::open(kind, path, settings.capacity).await.map(Self::Embedded)
     }
 
     pub(crate) async fn call(&self, path: &str, request: Bytes, transaction: Option<&str>) -> Result<Vec<u8>> {

@@ -28,7 +28,8 @@ impl From<Failure> for PyErr {
             Error::InvalidArgument { field, .. } => exception.setattr("field", field),
             Error::NotFound { kind, name } | Error::AlreadyExists { kind, name } => {
                 exception.setattr("kind", kind)?;
-                exception.setattr("name", name)
+                exception.setattr("name", name)?;
+                describe_duplicate(&error, exception)
             }
             Error::ResourceExhausted { retry_after_ms, .. } if !error.is_full() => {
                 exception.setattr("retry_after", *retry_after_ms as f64 / 1_000.0)
@@ -36,6 +37,15 @@ impl From<Failure> for PyErr {
             _ => Ok(()),
         })
     }
+}
+
+/// Sets the attributes of `DuplicateKey`, if the error is about a duplicate in a collection.
+fn describe_duplicate(error: &Error, exception: &Bound<'_, PyAny>) -> PyResult<()> {
+    let Some(duplicate) = error.duplicate() else { return Ok(()) };
+    let values_json = format!("[{}]", duplicate.values.join(","));
+    exception.setattr("collection", duplicate.collection)?;
+    exception.setattr("fields", duplicate.fields)?;
+    exception.setattr("values", exception.py().import("json")?.call_method1("loads", (values_json,))?)
 }
 
 fn exception_class(error: &Error) -> &'static str {
@@ -76,7 +86,8 @@ pub(crate) fn wrong_type(field: &str, expected: &str, given: &Bound<'_, PyAny>) 
 
 /// The exception for the use of something that was inherited through `fork`.
 pub(crate) fn used_after_fork() -> PyErr {
-    let text = "this client was connected before the process was forked; connect again in the child process";
+    let text = "this transaction, lock, lease, engine or watch belongs to the parent of this forked process; \
+                open another with the client";
     new_exception("Closed", text, |_| Ok(()))
 }
 

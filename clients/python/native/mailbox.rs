@@ -1,4 +1,4 @@
-//! A completion queue that delivers the outcomes of calls to an asyncio event loop (the self-pipe trick).
+//! A completion queue that delivers the outcomes of calls to an event loop of asyncio or gevent (the self-pipe trick).
 //!
 //! The runtime puts outcomes into a list, and makes a socket readable, which the loop watches. So one wake-up of the loop
 //! delivers all outcomes that have arrived meanwhile, and the runtime never waits for the GIL.
@@ -20,7 +20,7 @@ use crate::{
     socket_pair::{self, Descriptor, Socket},
 };
 
-/// A future of asyncio, with its value or else its exception.
+/// A future of the loop, with its value or else its exception.
 type Delivery = (Py<PyAny>, Option<Py<PyAny>>, Option<Py<PyAny>>);
 
 /// The calls that one event loop waits for.
@@ -30,6 +30,8 @@ pub(crate) struct Mailbox {
     /// By ticket: the future that waits, and the task that works for it.
     waiting: HashMap<u64, (Py<PyAny>, AbortHandle)>,
     last_ticket: u64,
+    /// The tasks whose outcomes have not been taken yet, cancelled ones included.
+    uncollected: usize,
 }
 
 /// The outcomes that the event loop has yet to collect, and the socket pair that wakes it.
@@ -72,7 +74,7 @@ impl Mailbox {
             wakeup_writer,
             wakeup_reader,
         }));
-        Ok(Self { queue, waiting: HashMap::new(), last_ticket: 0 })
+        Ok(Self { queue, waiting: HashMap::new(), last_ticket: 0, uncollected: 0 })
     }
 
     /// The file descriptor that is readable when there is something to collect.
@@ -84,6 +86,7 @@ impl Mailbox {
     fn start(&mut self, pending: &Pending, future: Py<PyAny>) -> PyResult<u64> {
         self.last_ticket += 1;
         let completion = CompletionGuard { queue: self.queue.get()?.clone(), ticket: self.last_ticket, outcome: None };
+        self.uncollected += 1;
         let mut work = pending.take()?;
         let task = self.queue.runtime.tokio.spawn(async move {
             let mut completion = completion;
@@ -102,6 +105,11 @@ impl Mailbox {
         {
             task.abort();
         }
+    }
+
+    /// Whether no outcome is left to collect. That of a cancelled call counts: it may be a lock, which must be dropped.
+    fn is_idle(&self) -> bool {
+        self.uncollected == 0
     }
 
     /// Takes the outcomes that have arrived.
@@ -126,6 +134,7 @@ impl Mailbox {
         // The socket is emptied first: an outcome that arrives after the list was taken makes it readable again.
         let _ = (&queue.wakeup_reader).read(&mut [0; 64]);
         let outcomes = std::mem::take(&mut *locked(&queue.outcomes));
+        self.uncollected -= outcomes.len();
         let awaited = |(ticket, outcome)| self.waiting.remove(&ticket).map(|(future, _)| (future, outcome));
         Ok(outcomes.into_iter().filter_map(awaited).collect())
     }

@@ -1,4 +1,4 @@
-//! A Rust future as a Python object. A thread blocks on it, or a mailbox runs it for asyncio.
+//! A Rust future as a Python object. A thread blocks on it, or a mailbox runs it for an event loop.
 
 use std::{pin::Pin, sync::Mutex, time::Duration};
 

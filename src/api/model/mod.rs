@@ -23,7 +23,7 @@ mod storage;
 
 pub use call::{isolation, kind, read, session, trace};
 pub use coordination::{history, lease, watch};
-pub use documents::{declaration, document, insight, migration, schema};
+pub use documents::{declaration, document, duplicate, insight, migration, schema};
 pub use formats::{file_kind, json, lookalike, stored_json, text, text_file};
 pub use meshes::{consensus_log, mailbox, mesh, paths, presence, topology};
 pub use numbers::{digits, finite};

@@ -14,7 +14,7 @@ use tonic_types::{ErrorDetails, ErrorInfo, StatusExt};
 
 use crate::{
     Error,
-    model::{kind, text::shortened},
+    model::{duplicate::Duplicate, kind, text::shortened},
 };
 
 /// The `ErrorInfo` domain of all statuses that nodes make.
@@ -26,6 +26,9 @@ pub const CA: &str = "ca";
 pub const ENDPOINT: &str = "endpoint";
 /// The advice for a client at the wrong one of a node's ports.
 const CALL_CLIENT_ADDRESS: &str = "call the node's client address (by default port 7401 of node 1)";
+/// Why a node is unavailable for a call that it does not have.
+pub const UNKNOWN_CALL: &str =
+    "the node does not know this call: it runs an older meshstore, or is not a meshstore node";
 /// The retry delay if an overloaded server names none, in milliseconds.
 const RETRY_AFTER_MS: u64 = 100;
 /// Longest status message, in bytes.
@@ -96,7 +99,9 @@ fn code_reason_and_fields(error: &Error) -> (Code, &'static str, Vec<(&'static s
             (Code::InvalidArgument, reason::INVALID_ARGUMENT, vec![("value", value.clone())])
         }
         Error::NotFound { .. } => (Code::NotFound, reason::NOT_FOUND, vec![]),
-        Error::AlreadyExists { .. } => (Code::AlreadyExists, reason::ALREADY_EXISTS, vec![]),
+        Error::AlreadyExists { .. } => {
+            (Code::AlreadyExists, reason::ALREADY_EXISTS, error.duplicate().map(duplicate_fields).unwrap_or_default())
+        }
         Error::Refused(why) => (Code::FailedPrecondition, reason::REFUSED, vec![("text", why.clone())]),
         Error::Conflict(on) => (Code::Aborted, reason::CONFLICT, vec![("text", on.clone())]),
         Error::ConditionFailed(what) => (Code::Aborted, reason::CONDITION_FAILED, vec![("text", what.clone())]),
@@ -144,6 +149,16 @@ fn code_reason_and_fields(error: &Error) -> (Code, &'static str, Vec<(&'static s
         Error::TransactionAborted(why) => (Code::Aborted, reason::TRANSACTION_ABORTED, vec![("text", why.clone())]),
         Error::Unexpected(what) => (Code::Internal, reason::UNEXPECTED, vec![("text", what.clone())]),
     }
+}
+
+fn duplicate_fields(Duplicate { collection, fields, values }: Duplicate) -> Vec<(&'static str, String)> {
+    let mut all = vec![("collection", collection), ("fields", serde_json::Value::from(fields).to_string())];
+    if !values.is_empty() {
+        all.push(("values", format!("[{}]", values.join(","))));
+    }
+    // A list that was shortened would not be JSON.
+    all.retain(|(_, text)| text.len() <= DETAIL_BYTES);
+    all
 }
 
 /// Converts a status to an error.
@@ -249,11 +264,7 @@ fn from_transport(status: &Status) -> Error {
         Code::PermissionDenied if sent_by_server => Error::PermissionDenied(text),
         Code::Unauthenticated if sent_by_server => Error::Unauthenticated(text),
         // Another node may know the call, for example during a rolling upgrade, or if this endpoint is not a node.
-        Code::Unimplemented => {
-            let reason =
-                "the node does not know this call: it runs an older meshstore, or is not a meshstore node".into();
-            Error::Unavailable { reason, leader: None }
-        }
+        Code::Unimplemented => Error::Unavailable { reason: UNKNOWN_CALL.into(), leader: None },
         _ => Error::Unknown(text),
     }
 }

@@ -6,7 +6,7 @@
 //! The list of calls is generated from `storage.proto` (`calls.rs`), so a new call needs no change here.
 
 use super::v1;
-use crate::Result;
+use crate::{Error, Result};
 
 include!(concat!(env!("OUT_DIR"), "/storage_calls.rs"));
 
@@ -36,10 +36,13 @@ macro_rules! is_write {
 
 macro_rules! define_service {
     ($($kind:ident $name:ident($request:ident) -> $response:ident, $path:literal;)*) => {
-        /// Answers one call of the service `Storage`. The calls are documented in `storage.proto`.
+        /// Answers one call of the service `Storage`. The calls are documented in `storage.proto`. Those that an
+        /// implementation does not have are refused.
         pub trait StorageService: Send + Sized {$(
             #[doc = concat!("`", $path, "`.")]
-            fn $name(self, request: v1::$request) -> impl Future<Output = Result<v1::$response>> + Send;
+            fn $name(self, _request: v1::$request) -> impl Future<Output = Result<v1::$response>> + Send {
+                async { Err(Error::Refused(concat!("this backend does not support ", stringify!($name)).into())) }
+            }
         )*}
 
         $(impl StorageRequest for v1::$request {

@@ -4,6 +4,7 @@
 //! and reads and writes documents. The other files add queries, grants, batches, retention, migrations and typed access.
 
 mod access;
+mod aggregate;
 pub mod batches;
 pub(crate) mod broker;
 pub(crate) mod cache;
@@ -232,7 +233,7 @@ impl Documents {
 
     /// Inserts those documents that can be inserted, and returns an id or an error for each.
     ///
-    /// Errors: `InvalidArgument` if there are no documents, or more than 1,024; `NotFound` if the collection does not exist;
+    /// Errors: `InvalidArgument` if there are more than 1,024 documents; `NotFound` if the collection does not exist;
     /// `PermissionDenied`; `ResourceExhausted` if the collection is full; `Refused` if another write took a unique value at the
     /// same time. Nothing was inserted in these cases.
     pub async fn insert_each<T: Serialize>(&self, documents: impl IntoIterator<Item = T>) -> Result<Vec<Inserted>> {

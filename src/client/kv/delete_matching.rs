@@ -28,7 +28,7 @@ impl Kv {
     /// # }
     /// ```
     ///
-    /// Errors: `InvalidArgument` if the pattern is invalid or empty; `NotFound` if the namespace does not exist; `Refused` if a
+    /// Errors: `InvalidArgument` if the pattern is invalid or empty; `Refused` if a
     /// key that matches is not UTF-8.
     pub async fn delete_matching(&self, pattern: &str) -> Result<u64> {
         parse_pattern(pattern)?;

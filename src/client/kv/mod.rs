@@ -6,6 +6,8 @@
 mod delete_matching;
 pub(crate) mod query;
 
+use std::time::Duration;
+
 use meshstore_api::{
     Result,
     model::{
@@ -17,13 +19,13 @@ use meshstore_api::{
     },
     proto::{convert::expected, v1},
 };
-use serde::Serialize;
+use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     Client, Page, PageRequest, ReadMode, Written, pages,
     storage::{
-        DeleteManyOptions, DeleteOptions, GetManyOptions, GetOptions, ListOptions, Remote, RestoreOptions, Storage,
-        transport::set_value,
+        DeleteManyOptions, DeleteOptions, GetManyOptions, GetOptions, IncrementOptions, ListOptions, Remote,
+        RestoreOptions, Storage, transport::set_value,
     },
 };
 
@@ -55,7 +57,7 @@ impl Kv {
 
     /// Reads a value, with its attributes.
     ///
-    /// Errors: `NotFound` if the value or the namespace does not exist; `TooStale` if no node is as fresh as the read mode
+    /// Errors: `NotFound` if the value does not exist; `TooStale` if no node is as fresh as the read mode
     /// demands.
     pub async fn get(&self, key: &str) -> Result<Entry> {
         let request = v1::StorageGetRequest {
@@ -81,8 +83,17 @@ impl Kv {
     /// `AlreadyExists` if the value exists and must not be overwritten; `ConditionFailed` if the condition does not hold;
     /// `ResourceExhausted` if the namespace is full.
     pub async fn set(&self, set: Set) -> Result<Saved> {
+        self.write_value(set, None).await
+    }
+
+    /// Like [`set`](Self::set), for a value that is deleted after `ttl`. A later write without one makes it stay.
+    pub async fn set_expiring(&self, set: Set, ttl: Duration) -> Result<Saved> {
+        self.write_value(set, Some(ttl)).await
+    }
+
+    async fn write_value(&self, set: Set, ttl: Option<Duration>) -> Result<Saved> {
         let namespace = self.namespace.clone();
-        let set = Some(set_value(&self.storage, set));
+        let set = Some(set_value(&self.storage, set, ttl));
         let request = v1::StorageSetRequest { attempt: None, namespace, set };
         Ok(self.client().execute(request).await?.into())
     }
@@ -93,9 +104,26 @@ impl Kv {
         self.set(Set::new(key, value)).await
     }
 
-    /// Deletes a value, and returns whether it existed.
+    /// Adds to a number, exactly and atomically, and returns the sum. A missing value counts as 0, and is created with the time to
+    /// live `ttl`; an existing one expires when it would have.
     ///
-    /// Errors: `NotFound` if there is no such namespace.
+    /// Errors: `InvalidArgument`; `Refused` if the value is not a number; `Unexpected` if the sum was written, but is no `N`.
+    pub async fn increment<N: Serialize + DeserializeOwned>(
+        &self,
+        key: &str,
+        by: N,
+        ttl: Option<Duration>,
+    ) -> Result<N> {
+        let by = self.client().serialize_for_write("by", &by)?;
+        self.storage.increment(key, &by, IncrementOptions { ttl, ..self.name().into() }).await?.parse()
+    }
+
+    /// How long a value still has; `None` if it does not exist, or does not expire.
+    pub async fn time_to_live(&self, key: &str) -> Result<Option<Duration>> {
+        Ok(self.storage.time_to_live(vec![key.into()], self.name().into()).await?.remove(key))
+    }
+
+    /// Deletes a value, and returns whether it existed.
     pub async fn delete(&self, key: &str) -> Result<bool> {
         self.storage.delete(key, self.name().into()).await
     }
@@ -108,8 +136,6 @@ impl Kv {
     }
 
     /// Whether a value exists.
-    ///
-    /// Errors: `NotFound` if there is no such namespace.
     pub async fn has(&self, key: &str) -> Result<bool> {
         self.storage.has(key, self.name().into()).await
     }
@@ -137,14 +163,12 @@ impl Kv {
     /// Writes several values: all or none, or with `per_key` those that can be written.
     async fn write_values(&self, sets: Vec<Set>, per_key: bool) -> Result<Vec<SetResult>> {
         let namespace = self.namespace.clone();
-        let sets = sets.into_iter().map(|set| set_value(&self.storage, set)).collect();
+        let sets = sets.into_iter().map(|set| set_value(&self.storage, set, None)).collect();
         let request = v1::StorageSetManyRequest { attempt: None, namespace, sets, per_key };
         Ok(self.client().execute(request).await?.results.into_iter().map(Into::into).collect())
     }
 
     /// Deletes up to 1,024 values at one revision. Returns each key, and whether it existed.
-    ///
-    /// Errors: `NotFound` if there is no such namespace.
     pub async fn delete_many(&self, keys: Vec<String>) -> Result<Vec<(String, bool)>> {
         let results = self.delete_many_as(keys.into_iter().map(Into::into).collect(), false).await?;
         Ok(results.into_iter().map(|result| (result.key, result.deleted)).collect())
@@ -158,14 +182,14 @@ impl Kv {
 
     /// Deletes several values: all or none, or with `per_key` those whose conditions hold.
     ///
-    /// Errors: `NotFound` if there is no such namespace; without `per_key` `ConditionFailed` if a condition does not hold.
+    /// Errors: without `per_key` `ConditionFailed` if a condition does not hold.
     pub async fn delete_many_as(&self, deletions: Vec<Deletion>, per_key: bool) -> Result<Vec<DeleteResult>> {
         self.storage.delete_many(deletions, DeleteManyOptions { per_key, ..self.name().into() }).await
     }
 
     /// A page of keys, in order.
     ///
-    /// Errors: `NotFound` if the namespace does not exist; `InvalidArgument` if the pattern or the cursor is invalid.
+    /// Errors: `InvalidArgument` if the pattern or the cursor is invalid.
     pub async fn list(&self, filter: KeyFilter) -> Result<Page<String>> {
         let KeyFilter { pattern, limit, offset, cursor } = filter;
         self.storage.list(ListOptions { pattern, limit, offset, cursor, ..self.name().into() }).await
@@ -182,8 +206,6 @@ impl Kv {
     }
 
     /// The number of values in the namespace.
-    ///
-    /// Errors: `NotFound` if there is no such namespace.
     pub async fn count(&self) -> Result<u64> {
         self.storage.count(self.name().into()).await
     }

@@ -64,7 +64,7 @@ impl Kv {
 
     /// Counts the values that match a filter. If no index can be used, all values are read.
     ///
-    /// Errors: `NotFound` if the namespace does not exist; `InvalidArgument` if the filter is invalid.
+    /// Errors: `InvalidArgument` if the filter is invalid.
     pub async fn count_where(&self, filter: Filter) -> Result<u64> {
         self.storage.count(CountOptions { filter: Some(filter), ..self.name().into() }).await
     }
@@ -72,8 +72,8 @@ impl Kv {
     /// Creates an index on fields of the values. It is built in the background, and queries use it once it is complete; see
     /// [`indexes`](Self::indexes).
     ///
-    /// Errors: `InvalidArgument` if a field is invalid, or there are more than 4; `AlreadyExists`; `NotFound` if the namespace
-    /// does not exist; `Refused` if it already has 16 indexes, or a node of the cluster is too old to support them.
+    /// Errors: `InvalidArgument` if a field is invalid, or there are more than 4; `AlreadyExists`;
+    /// `Refused` if it already has 16 indexes, or a node of the cluster is too old to support them.
     pub async fn create_index(&self, name: &str, index_fields: Vec<SortField>) -> Result<Written> {
         let namespace = self.name().to_owned();
         let name = name.to_owned();
@@ -92,8 +92,6 @@ impl Kv {
     }
 
     /// The indexes of the namespace, in the order in which they were created.
-    ///
-    /// Errors: `NotFound` if there is no such namespace.
     pub async fn indexes(&self) -> Result<Vec<Index>> {
         self.storage.list_indexes(self.name()).await
     }
@@ -137,7 +135,7 @@ impl KvQuery {
     /// Runs the query and returns a page of values with their attributes. The page is filled up to its limit if there are
     /// enough values. Later pages are read at the revision of the first.
     ///
-    /// Errors: `NotFound` if the namespace does not exist; `InvalidArgument` if the filter, a field, the limit or the cursor is
+    /// Errors: `InvalidArgument` if the filter, a field, the limit or the cursor is
     /// invalid; `Refused` if the values to be sorted need too much memory; `ViewTooOld` if the revision of an earlier page can
     /// no longer be read.
     pub async fn page(self) -> Result<Page<Entry>> {

@@ -39,12 +39,14 @@ pub mod transport;
 mod typed;
 mod walk;
 
+use std::{collections::BTreeMap, time::Duration};
+
 pub use meshstore_api::model::{
     filter::{Filter, Operator},
     isolation::{Isolation, TransactionStart},
     kv::{
-        DeleteResult, Deletion, Entry, Metadata, Namespace, NamespaceChange, NamespaceSettings, Saved, SetResult,
-        StorageStatus, Value, Version,
+        DeleteResult, Deletion, Entry, Expiring, Metadata, Namespace, NamespaceChange, NamespaceSettings, Saved,
+        SetResult, StorageStatus, Value, Version,
     },
     mesh::{Condition, Page, PageRequest},
     query::{Access, Explanation, Found, Index, SortField},
@@ -65,8 +67,8 @@ pub use self::{
 /// A key-value store with namespaces.
 ///
 /// * **A namespace** is created by the first write to it, or by [`create_namespace`](Self::create_namespace). `default` always
-///   exists, and is used if no namespace is named. Names are not empty, and contain none of `/ : *`, except in the form
-///   `principal://{id}`.
+///   exists, and is used if no namespace is named. One that does not exist is empty. Names contain no `*`, and `/` or `:` only
+///   after `principal://`.
 /// * **A value** is a JSON text, which is stored byte for byte, or bytes. It has at most 1 MiB, and its key at most 1,024
 ///   bytes. Keys are ordered by their bytes.
 /// * **Every write** is atomic and creates one revision. It is visible when it is acknowledged, and also durable if the backend
@@ -85,7 +87,7 @@ pub trait Storage: Send + Sync + 'static {
 
     /// Reads a value. With `include_metadata` also its attributes, and with `as_of_revision` as it was at that revision.
     ///
-    /// Errors: `NotFound` if the value or the namespace does not exist; `InvalidArgument` if the namespace no longer keeps that
+    /// Errors: `NotFound` if the value does not exist; `InvalidArgument` if the namespace no longer keeps that
     /// version.
     async fn get(&self, key: &str, options: GetOptions) -> Result<Entry>;
 
@@ -97,17 +99,15 @@ pub trait Storage: Send + Sync + 'static {
 
     /// Deletes a value and its metadata, and returns whether it existed.
     ///
-    /// Errors: `NotFound` if the namespace does not exist; `ConditionFailed`.
+    /// Errors: `ConditionFailed`.
     async fn delete(&self, key: &str, options: DeleteOptions) -> Result<bool>;
 
     /// Whether a value exists.
-    ///
-    /// Errors: `NotFound` if the namespace does not exist.
     async fn has(&self, key: &str, options: HasOptions) -> Result<bool>;
 
     /// Reads up to 1,000 values at one revision. Returns the values that exist, and the keys of those that do not.
     ///
-    /// Errors: `NotFound` if the namespace does not exist; `InvalidArgument` if there are too many keys, or the values are too
+    /// Errors: `InvalidArgument` if there are too many keys, or the values are too
     /// large in total (3 MiB); `ViewTooOld` if the requested revision can no longer be read.
     async fn get_many(&self, keys: Vec<String>, options: GetManyOptions) -> Result<(Vec<Entry>, Vec<String>)>;
 
@@ -117,24 +117,51 @@ pub trait Storage: Send + Sync + 'static {
     /// Errors: as for [`set`](Self::set).
     async fn set_many(&self, entries: Vec<SetEntry>, options: SetManyOptions) -> Result<Vec<SetResult>>;
 
+    /// Like [`set_many`](Self::set_many), for values that may have a time to live. A later write without one makes a value stay.
+    ///
+    /// Errors: as for [`set`](Self::set); `Refused` if the backend cannot expire values.
+    async fn set_expiring(&self, entries: Vec<Expiring<SetEntry>>, options: SetManyOptions) -> Result<Vec<SetResult>> {
+        if entries.iter().any(|entry| entry.ttl.is_some()) {
+            return Err(Error::Refused("this backend does not support a time to live".into()));
+        }
+        self.set_many(entries.into_iter().map(|entry| entry.write).collect(), options).await
+    }
+
+    /// How long those of up to 1,000 values still have that expire.
+    async fn time_to_live(
+        &self,
+        _keys: Vec<String>,
+        _options: TimeToLiveOptions,
+    ) -> Result<BTreeMap<String, Duration>> {
+        Ok(BTreeMap::new())
+    }
+
+    /// Adds a JSON number to a value, exactly and atomically, and returns the sum. A missing value counts as 0. The value keeps
+    /// its attributes, its lease, and the time at which it expires.
+    ///
+    /// Errors: `InvalidArgument`; `Refused` if the value is not a number, or the backend cannot increment.
+    async fn increment(&self, _key: &str, _by: &str, _options: IncrementOptions) -> Result<Value> {
+        Err(Error::Refused("this backend does not support increments".into()))
+    }
+
     /// Deletes up to 1,024 values at one revision: all or none, or with `per_key` those whose conditions hold. A plain key also
     /// converts to a [`Deletion`].
     ///
-    /// Errors: `NotFound` if the namespace does not exist; `ConditionFailed` if a condition does not hold and `per_key` is
+    /// Errors: `ConditionFailed` if a condition does not hold and `per_key` is
     /// false.
     async fn delete_many(&self, deletions: Vec<Deletion>, options: DeleteManyOptions) -> Result<Vec<DeleteResult>>;
 
     /// A page of the keys that match a pattern, in order. All pages of a list are read at one revision, which stays readable
     /// for some seconds after each page.
     ///
-    /// Errors: `NotFound` if the namespace does not exist; `InvalidArgument` if the pattern, the limit or the cursor is
+    /// Errors: `InvalidArgument` if the pattern, the limit or the cursor is
     /// invalid; `ViewTooOld` if too much time passed since the last page.
     async fn list(&self, options: ListOptions) -> Result<Page<String>>;
 
     /// A page of the values that match a filter. All pages of a query are read at one revision, which stays readable for some
     /// seconds after each page.
     ///
-    /// Errors: `NotFound` if the namespace does not exist; `InvalidArgument` if the filter, a field, the limit or the cursor is
+    /// Errors: `InvalidArgument` if the filter, a field, the limit or the cursor is
     /// invalid; `Refused` if the values to be sorted need too much memory; `ViewTooOld` if too much time passed since the last
     /// page.
     async fn query(&self, filter: Filter, options: QueryOptions) -> Result<Page<Entry>>;
@@ -151,8 +178,8 @@ pub trait Storage: Send + Sync + 'static {
     /// already contains values, the index is built in the background; [`list_indexes`](Self::list_indexes) shows when it is
     /// complete and used by queries.
     ///
-    /// Errors: `InvalidArgument` if a field is invalid, or there are more than 4; `AlreadyExists`; `NotFound` if the namespace
-    /// does not exist; `Refused` if it already has 16 indexes, or the backend does not support indexes.
+    /// Errors: `InvalidArgument` if a field is invalid, or there are more than 4; `AlreadyExists`;
+    /// `Refused` if it already has 16 indexes, or the backend does not support indexes.
     async fn create_index(&self, _namespace: &str, _name: &str, _fields: Vec<SortField>) -> Result<u64> {
         Err(no_indexes())
     }
@@ -166,14 +193,14 @@ pub trait Storage: Send + Sync + 'static {
 
     /// The indexes of a namespace, in the order in which they were created.
     ///
-    /// Errors: `NotFound` if the namespace does not exist; `Refused` if the backend does not support indexes.
+    /// Errors: `Refused` if the backend does not support indexes.
     async fn list_indexes(&self, _namespace: &str) -> Result<Vec<Index>> {
         Err(no_indexes())
     }
 
     /// Counts the values of a namespace, or those that match a filter.
     ///
-    /// Errors: `NotFound` if the namespace does not exist; `InvalidArgument` if the filter is invalid.
+    /// Errors: `InvalidArgument` if the filter is invalid.
     async fn count(&self, options: CountOptions) -> Result<u64>;
 
     /// Creates a namespace, and returns the revision of the change.

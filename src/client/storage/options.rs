@@ -55,6 +55,8 @@ in_a_namespace!(
     SetMetadataOptions,
     HistoryOptions,
     RestoreOptions,
+    IncrementOptions,
+    TimeToLiveOptions,
 );
 
 /// The options of [`get`](super::Storage::get).
@@ -189,6 +191,28 @@ impl SetManyOptions {
         };
         entries.into_iter().map(set).collect()
     }
+}
+
+/// The options of [`increment`](super::Storage::increment).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct IncrementOptions {
+    /// The namespace of the value.
+    pub namespace: String,
+    /// The time to live of the value if this call creates it.
+    pub ttl: Option<Duration>,
+    /// The id of the transaction that the call is part of, if any.
+    pub transaction: Option<String>,
+}
+
+/// The options of [`time_to_live`](super::Storage::time_to_live).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TimeToLiveOptions {
+    /// The namespace of the values.
+    pub namespace: String,
+    /// As in [`GetManyOptions`].
+    pub revision: Option<u64>,
+    /// The id of the transaction that the call is part of, if any.
+    pub transaction: Option<String>,
 }
 
 /// The options of [`delete_many`](super::Storage::delete_many).

@@ -4,6 +4,8 @@
 //! [`Remote`](super::Remote) sends the request to a cluster. A store in the process passes it to the same handlers as a value,
 //! without encoding it. So a backend has no code for individual calls, and cannot give one a meaning of its own.
 
+use std::{collections::BTreeMap, time::Duration};
+
 use meshstore_api::{
     Error, Result, limits,
     model::{kv::Set, millis},
@@ -11,8 +13,9 @@ use meshstore_api::{
 };
 
 use super::{
-    DeleteResult, Deletion, Entry, Filter, Found, Index, Metadata, Namespace, NamespaceChange, Page, PageRequest,
-    Saved, SetResult, SortField, Storage, StorageStatus, TransactionStart, Value, Version, async_trait, options::*,
+    DeleteResult, Deletion, Entry, Expiring, Filter, Found, Index, Metadata, Namespace, NamespaceChange, Page,
+    PageRequest, Saved, SetResult, SortField, Storage, StorageStatus, TransactionStart, Value, Version, async_trait,
+    options::*,
 };
 use crate::pages;
 
@@ -72,7 +75,7 @@ impl<T: Transport> Storage for T {
     async fn set(&self, key: &str, value: Value, mut options: SetOptions) -> Result<Saved> {
         let transaction = options.transaction.take();
         let (namespace, set) = options.set(key, value);
-        let request = v1::StorageSetRequest { attempt: None, namespace, set: Some(set_value(self, set)) };
+        let request = v1::StorageSetRequest { attempt: None, namespace, set: Some(set_value(self, set, None)) };
         Ok(self.call(transaction.as_deref(), request).await?.into())
     }
 
@@ -99,10 +102,36 @@ impl<T: Transport> Storage for T {
     }
 
     async fn set_many(&self, entries: Vec<SetEntry>, options: SetManyOptions) -> Result<Vec<SetResult>> {
-        let sets = options.sets(entries).into_iter().map(|set| set_value(self, set)).collect();
+        self.set_expiring(entries.into_iter().map(Expiring::never).collect(), options).await
+    }
+
+    async fn set_expiring(&self, entries: Vec<Expiring<SetEntry>>, options: SetManyOptions) -> Result<Vec<SetResult>> {
+        let (entries, ttls): (_, Vec<_>) = entries.into_iter().map(|Expiring { write, ttl }| (write, ttl)).unzip();
+        let sets = options.sets(entries).into_iter().zip(ttls).map(|(set, ttl)| set_value(self, set, ttl)).collect();
         let SetManyOptions { namespace, per_key, transaction, .. } = options;
         let request = v1::StorageSetManyRequest { attempt: None, namespace, sets, per_key };
         Ok(fields(self.call(transaction.as_deref(), request).await?.results))
+    }
+
+    async fn time_to_live(&self, keys: Vec<String>, options: TimeToLiveOptions) -> Result<BTreeMap<String, Duration>> {
+        let TimeToLiveOptions { namespace, revision, transaction } = options;
+        let read = revision.is_some().then(|| keep_readable(revision));
+        let response =
+            self.call(transaction.as_deref(), v1::StorageTimeToLiveRequest { read, namespace, keys }).await?;
+        let expiring = response.values.into_iter().filter(|value| value.remaining_ms > 0);
+        Ok(expiring.map(|value| (value.key, Duration::from_millis(value.remaining_ms))).collect())
+    }
+
+    async fn increment(&self, key: &str, by: &str, options: IncrementOptions) -> Result<Value> {
+        let IncrementOptions { namespace, ttl, transaction } = options;
+        let request = v1::StorageIncrementRequest {
+            attempt: None,
+            namespace,
+            key: key.into(),
+            by_json: by.into(),
+            ttl_ms: ttl_ms(ttl),
+        };
+        Ok(Value::Json(self.call(transaction.as_deref(), request).await?.value_json))
     }
 
     async fn delete_many(&self, deletions: Vec<Deletion>, options: DeleteManyOptions) -> Result<Vec<DeleteResult>> {
@@ -313,8 +342,13 @@ async fn read_history(transport: &impl Transport, key: &str, options: &HistoryOp
 }
 
 /// Converts a write for a request. Without a lease of its own it gets the transport's.
-pub(crate) fn set_value(transport: &impl Transport, set: Set) -> v1::SetValue {
-    Set { lease: set.lease.or(transport.lease()), ..set }.into()
+pub(crate) fn set_value(transport: &impl Transport, set: Set, ttl: Option<Duration>) -> v1::SetValue {
+    v1::SetValue { ttl_ms: ttl_ms(ttl), ..Set { lease: set.lease.or(transport.lease()), ..set }.into() }
+}
+
+/// At least 1 if there is one, because 0 would keep the value.
+fn ttl_ms(ttl: Option<Duration>) -> u64 {
+    ttl.map_or(0, |ttl| millis(ttl).max(1))
 }
 
 /// Options to read at `revision` if one is given, and to keep the revision that was read available for the next request.

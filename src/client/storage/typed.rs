@@ -92,7 +92,7 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
 
     /// Reads a value.
     ///
-    /// Errors: `NotFound` if the value or the namespace does not exist; `Unexpected` if the value does not have the shape of a
+    /// Errors: `NotFound` if the value does not exist; `Unexpected` if the value does not have the shape of a
     /// `T`, with the place of the mistake.
     pub async fn get(&self, key: &str) -> Result<TypedEntry<T>> {
         let entry = self.storage.get(key, GetOptions::from(self.namespace.as_str())).await?;
@@ -134,15 +134,13 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
     }
 
     /// Deletes a value, and returns whether it existed.
-    ///
-    /// Errors: `NotFound` if the namespace does not exist.
     pub async fn delete(&self, key: &str) -> Result<bool> {
         self.storage.delete(key, self.namespace.as_str().into()).await
     }
 
     /// All values whose keys match a pattern, in the order of their keys, at one revision. They must fit into memory.
     ///
-    /// Errors: `NotFound` if the namespace does not exist; `Unexpected` if a value does not have the shape of a `T`, with the
+    /// Errors: `Unexpected` if a value does not have the shape of a `T`, with the
     /// place of the mistake.
     pub async fn list(&self, pattern: &str) -> Result<Vec<TypedEntry<T>>> {
         let mut attempts = 1;

@@ -3,11 +3,11 @@
 //! It lists a page of keys, and then reads their values at the revision of the list. How many values fit into one answer is
 //! found by trying: a part that is too large is halved, and after each success the next part is twice as large.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use meshstore_api::{Error, Result, limits};
+use meshstore_api::{Error, Result, limits, proto::status::UNKNOWN_CALL};
 
-use super::{Entry, GetManyOptions, ListOptions, Page, Storage};
+use super::{Entry, Expiring, GetManyOptions, ListOptions, Page, SetEntry, Storage, TimeToLiveOptions};
 
 /// The number of values in the first part.
 const FIRST_PART_LEN: usize = 128;
@@ -22,6 +22,8 @@ pub(super) struct Walk<'a> {
     keys: VecDeque<String>,
     is_last_page: bool,
     part_len: usize,
+    /// False once the nodes have turned out to be too old for a time to live.
+    may_expire: bool,
 }
 
 impl<'a> Walk<'a> {
@@ -42,8 +44,18 @@ impl<'a> Walk<'a> {
             keys: VecDeque::new(),
             is_last_page: false,
             part_len: FIRST_PART_LEN,
+            may_expire: true,
         };
         walk.list_next_page().await?;
+        Ok(walk)
+    }
+
+    /// Starts with all keys of a namespace. Errors: `NotFound` if it does not exist, since its name is then likely to be wrong.
+    pub(super) async fn whole(storage: &'a dyn Storage, namespace: &str, include_metadata: bool) -> Result<Self> {
+        let walk = Self::begin(storage, namespace, "", include_metadata).await?;
+        if walk.keys.is_empty() {
+            storage.show_namespace(namespace).await?;
+        }
         Ok(walk)
     }
 
@@ -88,6 +100,28 @@ impl<'a> Walk<'a> {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Like [`next`](Self::next), as the writes that make the same values elsewhere.
+    pub(super) async fn next_writes(&mut self) -> Result<Option<Vec<Expiring<SetEntry>>>> {
+        let Some(entries) = self.next().await? else { return Ok(None) };
+        let mut remaining = BTreeMap::new();
+        if self.may_expire {
+            let options = TimeToLiveOptions { revision: Some(self.revision), ..self.list.namespace.as_str().into() };
+            match self.storage.time_to_live(entries.iter().map(|entry| entry.key.clone()).collect(), options).await {
+                Err(error) if error.to_string().contains(UNKNOWN_CALL) => self.may_expire = false,
+                answer => remaining = answer?,
+            }
+        }
+        let write = |Entry { key, value, metadata }| {
+            // Revision 0 means that the attributes were never set.
+            let attributes = metadata.attributes.filter(|_| metadata.attributes_revision > 0);
+            Expiring {
+                ttl: remaining.remove(&key),
+                write: SetEntry { metadata: attributes, ..SetEntry::new(key, value) },
+            }
+        };
+        Ok(Some(entries.into_iter().map(write).collect()))
     }
 
     async fn list_next_page(&mut self) -> Result<()> {

@@ -27,11 +27,13 @@ impl<B: Base> Overlay<'_, B> {
     }
 
     fn dispatch(&mut self, operation: &Operation, log_time_ms: u64) -> Result<OperationResult, Abort> {
+        let expiry = |put: &Put| put.ttl_ms.map(|ttl_ms| log_time_ms.saturating_add(ttl_ms));
         match operation {
-            Operation::Put { key, put } => self.put(key.clone(), put, None, log_time_ms),
+            Operation::Put { key, put } => self.put(key.clone(), put, None, expiry(put)),
+            Operation::PutUntil { key, put, expires_at_ms } => self.put(key.clone(), put, None, Some(*expires_at_ms)),
             Operation::PutStamped { prefix, put } => {
                 let stamped = self.stamped_key(prefix);
-                self.put(stamped, put, None, log_time_ms)
+                self.put(stamped, put, None, expiry(put))
             }
             Operation::Add { key, delta, min, max } => self.add(key, *delta, *min, *max),
             Operation::Delete { key } => {
@@ -74,7 +76,7 @@ impl<B: Base> Overlay<'_, B> {
             Operation::Import { key, origin, .. } if !origin.is_before(self.revision) => {
                 Err(Refusal::NotWritable(key.clone()).into())
             }
-            Operation::Import { key, put, origin } => self.put(key.clone(), put, Some(*origin), log_time_ms),
+            Operation::Import { key, put, origin } => self.put(key.clone(), put, Some(*origin), expiry(put)),
         }
     }
 
@@ -102,7 +104,7 @@ impl<B: Base> Overlay<'_, B> {
         record_key: Key,
         put: &Put,
         origin: Option<Origin>,
-        log_time_ms: u64,
+        expires_at_ms: Option<u64>,
     ) -> Result<OperationResult, Abort> {
         let old = self.writable_record(&record_key)?;
         let Origin { create_revision, mod_revision, version } = origin.unwrap_or_else(|| Origin {
@@ -117,7 +119,7 @@ impl<B: Base> Overlay<'_, B> {
             version,
             created_at_ms: old.as_ref().map_or(self.wall_ms, |old| old.created_at_ms),
             updated_at_ms: self.wall_ms,
-            expires_at_ms: put.ttl_ms.map(|ttl| log_time_ms.saturating_add(ttl)),
+            expires_at_ms,
             entries: put.entries.clone(),
             references: put.references.clone(),
         };

@@ -21,7 +21,7 @@ pub(super) fn affected_scopes(base: &PendingBase<'_>, operations: &[Operation]) 
     let mut to_delete = VecDeque::new();
     for operation in operations {
         match operation {
-            Operation::Put { key, put } => {
+            Operation::Put { key, put } | Operation::PutUntil { key, put, .. } => {
                 add_record_scopes(key, &put.entries, &put.references, &mut found);
                 if let Some(old) = base.record(key)? {
                     add_record_scopes(key, &old.entries, &old.references, &mut found);

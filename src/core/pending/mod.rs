@@ -61,7 +61,7 @@ pub struct CommittedState<'a> {
 /// The pending writes, and the pairs that they result in.
 #[derive(Clone, Debug)]
 pub struct Pending {
-    /// The last write of each key: a `Put` or a `Delete`.
+    /// The last write of each key: a put or a deletion.
     writes: BTreeMap<Key, Operation>,
     /// `PutStamped` operations, whose keys will contain the revision of the commit, in order.
     stamped: Vec<Operation>,
@@ -224,6 +224,7 @@ impl Pending {
             matches!(
                 operation,
                 Operation::Put { .. }
+                    | Operation::PutUntil { .. }
                     | Operation::PutStamped { .. }
                     | Operation::Delete { .. }
                     | Operation::SetScope { .. }
@@ -371,7 +372,9 @@ impl Pending {
     /// Whether an operation writes a key again, or changes a scope in which records may already be written.
     fn overwrites(&self, operation: &Operation) -> bool {
         match operation {
-            Operation::Put { key, .. } | Operation::Delete { key } => self.writes(key),
+            Operation::Put { key, .. } | Operation::PutUntil { key, .. } | Operation::Delete { key } => {
+                self.writes(key)
+            }
             Operation::SetScope { scope, .. } => {
                 self.scopes.contains_key(&(scope.scope, scope.keyspace)) || self.writes_in(*scope)
             }
@@ -382,7 +385,9 @@ impl Pending {
     fn record_writes(&mut self, operations: &[Operation], removed: Vec<Key>) {
         for operation in operations {
             match operation {
-                Operation::Put { key, .. } | Operation::Delete { key } => self.write(key.clone(), operation.clone()),
+                Operation::Put { key, .. } | Operation::PutUntil { key, .. } | Operation::Delete { key } => {
+                    self.write(key.clone(), operation.clone())
+                }
                 Operation::PutStamped { .. } => {
                     self.bytes += codec::payload_len(operation);
                     self.stamped.push(operation.clone());

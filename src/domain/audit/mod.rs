@@ -63,7 +63,7 @@ pub(super) fn record(entries: Vec<Entry>) -> Operation {
 /// How many documents, collections and values a transaction changes.
 pub(super) fn count_changes(operations: &[Operation]) -> u64 {
     let is_change = |operation: &&Operation| match operation {
-        Operation::Put { key, .. } | Operation::Delete { key } => {
+        Operation::Put { key, .. } | Operation::PutUntil { key, .. } | Operation::Delete { key } => {
             matches!(key.scope().keyspace, keyspace::DOCUMENTS | keyspace::COLLECTIONS | keyspace::VALUES)
         }
         _ => false,

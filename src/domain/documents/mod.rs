@@ -7,7 +7,7 @@
 //! * [`collection`] defines collections, [`access`] who may use them, [`index`] their indexes, and [`text`] full-text
 //!   indexes.
 //! * A filter is a [`filter::Matcher`], which is evaluated on the values that a [`json::path`] finds. [`read`] makes pages of the
-//!   documents that match.
+//!   documents that match, and [`aggregate`] computes others from them.
 //! * [`mod@write`] inserts, changes and deletes documents; an [`update::Update`] says how one is changed.
 //! * [`watch::DocumentWatch`] reports changes to watchers.
 //! * [`retention`] deletes documents by age, [`collection::growth`] records how collections have grown, and [`read::query_shape`] groups
@@ -25,6 +25,7 @@
 //! applied, it is refused and retried on a newer view.
 
 pub mod access;
+pub mod aggregate;
 pub mod collection;
 mod compat;
 mod filter;
@@ -53,6 +54,7 @@ use meshstore_api::{
 use meshstore_store::codec::{self, DecodeError, Kind};
 use serde::{Deserialize, Serialize};
 
+pub use self::schema::generated::has_application_rules;
 #[doc(hidden)] // Released name.
 pub use self::{
     access::requests,

@@ -50,7 +50,7 @@ impl DocumentWatch {
         let name = actor.full_name(name)?;
         let record = collection::record_key(&name);
         let grant = actor.service().map(|service| access::grant_key(&name, service));
-        Ok(Self { matcher: Matcher::parse_without_text(filter)?, actor, name, record, grant, collection: None })
+        Ok(Self { matcher: Matcher::parse(filter)?.without_text()?, actor, name, record, grant, collection: None })
     }
 
     /// Checks that the actor may read what it watches. Errors: `NotFound`; `PermissionDenied`.

@@ -9,9 +9,11 @@
 //! ([`mod@write`]). That way a refusal can name the key, its version or the limit, and a write that lost a race is decided again.
 //! [`read`] has the reads; [`query`] finds values by their content, with the help of [`index`].
 //!
-//! A write creates the namespace that it names. Overwriting replaces the value and merges the attributes. Deleting a missing key
-//! is no error, reading it is. Keys are ordered by their bytes.
+//! A write creates the namespace that it names, and to a read a missing one is empty. Overwriting replaces the value and merges
+//! the attributes. Deleting a missing key is no error, reading it is. Keys are ordered by their bytes.
 
+pub mod counter;
+pub mod expiry;
 pub mod index;
 pub mod namespace;
 pub mod query;
@@ -28,7 +30,7 @@ use meshstore_api::{
     limits,
     model::{
         Key, Record, kind,
-        kv::{Entry, Metadata, Value},
+        kv::{DEFAULT_NAMESPACE, Entry, Metadata, Value},
         mesh::Condition,
         transaction::Compare,
     },
@@ -133,7 +135,7 @@ fn check_value(value: &Value) -> Result<()> {
 
 /// The name of a value in messages.
 fn display_name(namespace: &str, key: &str) -> String {
-    format!("{key} in namespace {namespace}")
+    format!("{key} in namespace {}", if namespace.is_empty() { DEFAULT_NAMESPACE } else { namespace })
 }
 
 fn missing(namespace: &str, key: &str) -> Error {

@@ -8,14 +8,15 @@ use meshstore_api::{
     error::Fault,
     limits,
     model::{
-        Key, Record, ScopeId,
+        Key, Principal, Record, ScopeId,
+        document::Permission,
         glob::Glob,
         key::prefix_end,
         keyspace::{self, NO_SCOPE},
         kind,
         kv::{self, DEFAULT_NAMESPACE, NamespaceChange, NamespaceSettings},
         mesh::{Page, PageRequest, Stored},
-        policy::ETCD_NAMESPACE,
+        policy::{ETCD_NAMESPACE, Resource, Rule, Surface},
         transaction::{Compare, Operation, Put, Relation, ScopeField, ScopeSettings},
     },
 };
@@ -87,8 +88,13 @@ pub fn check_name(name: &str) -> Result<&str> {
     }
     check::check_length("namespace", name.len(), limits::ID_BYTES)?;
     let rest = name.strip_prefix(PRINCIPAL_PREFIX).unwrap_or(name);
-    if rest.is_empty() || rest.contains(['/', ':', '*']) || rest.chars().any(char::is_control) {
-        let rule = "must not contain / : * or control characters, except in the form principal://{id}";
+    let is_principals = rest.len() < name.len();
+    if rest.is_empty()
+        || rest.contains('*')
+        || rest.chars().any(char::is_control)
+        || !is_principals && rest.contains(['/', ':'])
+    {
+        let rule = "must not contain * or control characters, and / or : only after principal://";
         return Err(Error::invalid("namespace", name, rule));
     }
     if rest.trim().is_empty() {
@@ -97,9 +103,25 @@ pub fn check_name(name: &str) -> Result<&str> {
     Ok(name)
 }
 
-/// The name of a namespace. `None` stands for the default one before its first write.
-pub(super) fn name_of(namespace: Option<&Namespace>) -> &str {
-    namespace.map_or(DEFAULT_NAMESPACE, |namespace| &namespace.name)
+/// What a principal may do without a grant: write `principal://ID` and `principal://ID/namespace/*`. `ID` is its full name, such as
+/// `person/ada`, or its bare name. That is a service's, unless it has an `@`, so that no namespace has two owners.
+pub fn own_rules(principal: &Principal) -> Vec<Rule> {
+    let bare_name = match principal {
+        Principal::Service(name) if !name.contains('@') && !["service", "person"].contains(&name.as_str()) => {
+            Some(name)
+        }
+        Principal::Person(name) if name.contains('@') => Some(name),
+        Principal::Service(_) | Principal::Person(_) => None,
+        Principal::Node(_) | Principal::Anonymous => return vec![],
+    };
+    let resources = |id: String| {
+        [
+            Resource::one(Surface::Namespaces, &format!("{PRINCIPAL_PREFIX}{id}")),
+            Resource::beginning(Surface::Namespaces, &format!("{PRINCIPAL_PREFIX}{id}/namespace/")),
+        ]
+    };
+    let ids = [principal.to_string()].into_iter().chain(bare_name.cloned());
+    ids.flat_map(resources).map(|resource| Rule { permission: Permission::Write, resource }).collect()
 }
 
 pub(super) fn record_key(name: &str) -> Key {

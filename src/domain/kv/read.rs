@@ -19,7 +19,7 @@ use meshstore_core::{
 
 use super::{
     check_key, decode, missing,
-    namespace::{Namespace, check_name, name_of},
+    namespace::{Namespace, check_name},
     with_attributes,
 };
 #[allow(deprecated, reason = "keeps the released paths")]
@@ -39,8 +39,8 @@ pub fn get_entry(view: &View, namespace: &str, key: &str, attributes: bool, as_o
     // Uncommitted writes of a transaction belong to no revision.
     let committed = as_of.map(|_| view.committed());
     let view = committed.as_ref().unwrap_or(view);
-    let found = Namespace::existing(view, namespace)?;
-    let not_found = || missing(name_of(found.as_ref()), key);
+    let found = Namespace::find(view, namespace)?;
+    let not_found = || missing(namespace, key);
     let namespace = found.as_ref().ok_or_else(not_found)?;
     if let Some(revision) = as_of.filter(|revision| *revision <= view.revision())
         && History::of(view, namespace.values())?.is_some_and(|history| history.start.revision <= revision)
@@ -143,8 +143,8 @@ pub fn history(
     before: Option<u64>,
 ) -> Result<(Vec<kv::Version>, Option<u64>)> {
     check_key(key)?;
-    let found = Namespace::existing(view, namespace)?;
-    let not_found = || missing(name_of(found.as_ref()), key);
+    let found = Namespace::find(view, namespace)?;
+    let not_found = || missing(namespace, key);
     let namespace = found.as_ref().ok_or_else(not_found)?;
     let record_key = namespace.value_key(key);
     let current = view.record(&record_key)?.map(Version::Record);
@@ -176,15 +176,15 @@ pub fn metadata(view: &View, namespace: &str, key: &str) -> Result<Metadata> {
     get_entry(view, namespace, key, true, None).map(|entry| entry.metadata)
 }
 
-/// Whether a value exists. Errors: `InvalidArgument`; `NotFound` for the namespace.
+/// Whether a value exists. Errors: `InvalidArgument`.
 pub fn has(view: &View, namespace: &str, key: &str) -> Result<bool> {
     check_key(key)?;
-    let Some(namespace) = Namespace::existing(view, namespace)? else { return Ok(false) };
+    let Some(namespace) = Namespace::find(view, namespace)? else { return Ok(false) };
     Ok(view.record(&namespace.value_key(key))?.is_some())
 }
 
 /// Reads several values. Also returns the keys that have none. Errors: `InvalidArgument`, also if the values are too large for
-/// one answer; `NotFound` for the namespace.
+/// one answer.
 pub fn get_many(
     view: &View,
     namespace: &str,
@@ -195,7 +195,7 @@ pub fn get_many(
     for key in &keys {
         check_key(key)?;
     }
-    let Some(found) = Namespace::existing(view, namespace)? else { return Ok((vec![], keys)) };
+    let Some(found) = Namespace::find(view, namespace)? else { return Ok((vec![], keys)) };
     let mut entries = Vec::new();
     let mut not_found = Vec::new();
     let mut bytes = 0;
@@ -220,9 +220,9 @@ pub fn get_many(
     Ok((entries, not_found))
 }
 
-/// The scope of a namespace's values; `None` if the default namespace was never written. Errors: `InvalidArgument`, `NotFound`.
+/// The scope of a namespace's values; `None` if it was never written. Errors: `InvalidArgument`.
 pub fn values_of(view: &View, namespace: &str) -> Result<Option<ScopeId>> {
-    Ok(Namespace::existing(view, namespace)?.map(|namespace| namespace.values()))
+    Ok(Namespace::find(view, namespace)?.map(|namespace| namespace.values()))
 }
 
 /// Counts the values of a scope by reading them.
@@ -276,10 +276,10 @@ impl List {
         self.pager.revision()
     }
 
-    /// Reads the page. Errors: `NotFound` for the namespace; `InvalidArgument` for a cursor that this store did not make.
+    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make.
     pub fn read(&self, view: &View) -> Result<Page<String>> {
         let empty = Page { items: vec![], next_cursor: String::new(), revision: view.revision() };
-        let Some(namespace) = Namespace::existing(view, &self.namespace)? else { return Ok(empty) };
+        let Some(namespace) = Namespace::find(view, &self.namespace)? else { return Ok(empty) };
         if self.zero_limit {
             return Ok(empty);
         }

@@ -6,16 +6,17 @@ use meshstore_api::{
     Error, Result, limits,
     model::{
         Key, OperationResult, Outcome, Record, Reference, ReferenceMode, keyspace, kind,
-        kv::{DeleteResult, Deletion, Set, SetResult},
+        kv::{DeleteResult, Deletion, Expiring, Set, SetResult},
         mesh::Condition,
+        millis,
         transaction::{Compare, Operation, Put},
     },
 };
 use meshstore_core::View;
 
 use super::{
-    check_key, check_value, decode_attributes, display_name, encode, holds, index, missing,
-    namespace::{Creation, Namespace, for_writing, name_of},
+    check_key, check_value, decode_attributes, display_name, encode, expiry, holds, index, missing,
+    namespace::{Creation, Namespace, for_writing},
     read, unchanged,
 };
 #[allow(deprecated, reason = "keeps the released paths")]
@@ -37,15 +38,26 @@ pub struct Sets {
 /// Writes values: all or none, or with `per_key` those that can be written. Errors: `InvalidArgument`; without `per_key` also
 /// `AlreadyExists` and `ConditionFailed`.
 pub fn set(view: &View, principal: &str, namespace: &str, sets: Vec<Set>, per_key: bool) -> Result<Sets> {
-    check::check_some("sets", sets.len(), limits::CHANGES)?;
+    set_expiring(view, principal, namespace, sets.into_iter().map(Expiring::never).collect(), per_key)
+}
+
+/// Like [`set`], for values that may have a time to live.
+pub fn set_expiring(
+    view: &View,
+    principal: &str,
+    namespace: &str,
+    sets: Vec<Expiring<Set>>,
+    per_key: bool,
+) -> Result<Sets> {
+    check::check_count("sets", sets.len(), limits::CHANGES)?;
     let Creation { namespace, mut guards, mut operations } = for_writing(view, namespace)?;
     let mut keys = Vec::new();
     let mut has_writes = false;
     let mut bytes = 0;
     let mut attached = Attachments::default();
-    for set in last_of_each(sets, |set| &set.key) {
-        let name = set.key.clone();
-        bytes += name.len() + set.value.len();
+    for set in last_of_each(sets, |set| &set.write.key) {
+        let name = set.write.key.clone();
+        bytes += name.len() + set.write.value.len();
         match prepare_set(view, principal, &namespace, set) {
             Ok(prepared) => {
                 has_writes = true;
@@ -98,10 +110,18 @@ struct PreparedSet {
     bytes: usize,
 }
 
-fn prepare_set(view: &View, principal: &str, namespace: &Namespace, set: Set) -> Result<PreparedSet> {
-    let Set { key: name, value, attributes, overwrite, condition, lease } = set;
+fn prepare_set(view: &View, principal: &str, namespace: &Namespace, set: Expiring<Set>) -> Result<PreparedSet> {
+    let Set { key: name, value, attributes, overwrite, condition, lease } = set.write;
     check_key(&name)?;
     check_value(&value)?;
+    let ttl_ms = set.ttl.map(|ttl| expiry::check_ttl(millis(ttl))).transpose()?;
+    if ttl_ms.is_some() && lease.is_some() {
+        return Err(Error::invalid(
+            "ttl_ms",
+            "",
+            "must be left out with a lease, which decides when the value is deleted",
+        ));
+    }
     let key = namespace.value_key(&name);
     let mut prepared = PreparedSet { guards: vec![], operations: vec![], attached: Attachments::default(), bytes: 0 };
     if !overwrite || condition.is_some() {
@@ -109,13 +129,13 @@ fn prepare_set(view: &View, principal: &str, namespace: &Namespace, set: Set) ->
         if !overwrite && record.is_some() {
             return Err(Error::AlreadyExists { kind: kind::VALUE, name: display_name(namespace.name(), &name) });
         }
-        check_condition(Some(namespace), &name, condition, record.as_ref())?;
+        check_condition(namespace.name(), &name, condition, record.as_ref())?;
         prepared.guards.push(unchanged(&key, record.as_ref()));
     }
     let entries = index::entries(namespace, &value);
     prepared.bytes += entries.iter().map(|entry| entry.key.len()).sum::<usize>();
     let length = value.len();
-    let mut put = Put { entries, ..Put::value(encode(value, principal)) };
+    let mut put = Put { entries, ttl_ms, ..Put::value(encode(value, principal)) };
     if let Some(lease) = lease {
         prepared.attached.attach(lease, "value", length, &mut put)?;
     }
@@ -130,18 +150,13 @@ fn prepare_set(view: &View, principal: &str, namespace: &Namespace, set: Set) ->
     Ok(prepared)
 }
 
-fn check_condition(
-    namespace: Option<&Namespace>,
-    name: &str,
-    condition: Option<Condition>,
-    record: Option<&Record>,
-) -> Result<()> {
+fn check_condition(namespace: &str, name: &str, condition: Option<Condition>, record: Option<&Record>) -> Result<()> {
     match condition {
         Some(condition) if !holds(condition, record) => {
             let found = record.map_or("does not exist".into(), |record| {
                 format!("has version {}, revision {}", record.version, record.mod_revision)
             });
-            Err(Error::ConditionFailed(format!("{} (it {found})", display_name(name_of(namespace), name))))
+            Err(Error::ConditionFailed(format!("{} (it {found})", display_name(namespace, name))))
         }
         _ => Ok(()),
     }
@@ -230,19 +245,19 @@ pub struct Deletes {
 
 /// Deletes values in one transaction: all or none, or with `per_key` those that can be deleted. Missing keys are no error.
 ///
-/// Errors: `InvalidArgument`; `NotFound` for the namespace; without `per_key` also `ConditionFailed`.
+/// Errors: `InvalidArgument`; without `per_key` also `ConditionFailed`.
 pub fn delete(view: &View, namespace: &str, deletions: Vec<Deletion>, per_key: bool) -> Result<Deletes> {
-    check::check_some("keys", deletions.len(), limits::CHANGES)?;
+    check::check_count("keys", deletions.len(), limits::CHANGES)?;
     let deletions = distinct(deletions);
     if let Some(invalid) = deletions.iter().find_map(|deletion| check_key(&deletion.key).err()).filter(|_| !per_key) {
         return Err(invalid);
     }
-    let found = Namespace::existing(view, namespace)?;
+    let found = Namespace::find(view, namespace)?;
     let mut guards: Vec<Compare> = found.iter().map(Namespace::guard).collect();
     let mut keys = Vec::new();
     let mut operations = Vec::new();
     for Deletion { key: name, condition } in deletions {
-        let refused = match check_deletion(view, found.as_ref(), &name, condition, &mut guards) {
+        let refused = match check_deletion(view, namespace, found.as_ref(), &name, condition, &mut guards) {
             Err(error @ (Error::InvalidArgument { .. } | Error::ConditionFailed(_))) if per_key => Some(error),
             checked => checked.map(|()| None)?,
         };
@@ -262,7 +277,8 @@ pub fn delete(view: &View, namespace: &str, deletions: Vec<Deletion>, per_key: b
 /// `ConditionFailed`.
 fn check_deletion(
     view: &View,
-    namespace: Option<&Namespace>,
+    namespace: &str,
+    found: Option<&Namespace>,
     name: &str,
     condition: Option<Condition>,
     guards: &mut Vec<Compare>,
@@ -271,7 +287,7 @@ fn check_deletion(
     if condition.is_none() {
         return Ok(());
     }
-    let key = namespace.map(|namespace| namespace.value_key(name));
+    let key = found.map(|namespace| namespace.value_key(name));
     let record = key.as_ref().map(|key| view.record(key)).transpose()?.flatten();
     guards.extend(key.map(|key| unchanged(&key, record.as_ref())));
     check_condition(namespace, name, condition, record.as_ref())
@@ -331,8 +347,8 @@ pub fn update_attributes(
 ) -> Result<Write> {
     check_key(name)?;
     json::check_object("metadata", attributes, limits::ATTRIBUTES_BYTES)?;
-    let found = Namespace::existing(view, namespace)?;
-    let not_found = || missing(name_of(found.as_ref()), name);
+    let found = Namespace::find(view, namespace)?;
+    let not_found = || missing(namespace, name);
     let namespace = found.as_ref().ok_or_else(not_found)?;
     let key = namespace.value_key(name);
     if view.record(&key)?.is_none() {
@@ -362,12 +378,12 @@ pub fn restore_version(
     condition: Option<Condition>,
 ) -> Result<Write> {
     let entry = read::get_entry(view, namespace, name, true, Some(revision))?;
-    let namespace = Namespace::existing(view, namespace)?.ok_or_else(|| missing(namespace, name))?;
+    let namespace = Namespace::find(view, namespace)?.ok_or_else(|| missing(namespace, name))?;
     let key = namespace.value_key(name);
     let mut guards = vec![namespace.guard()];
     if condition.is_some() {
         let record = view.record(&key)?;
-        check_condition(Some(&namespace), name, condition, record.as_ref())?;
+        check_condition(namespace.name(), name, condition, record.as_ref())?;
         guards.push(unchanged(&key, record.as_ref()));
     }
     let entries = index::entries(&namespace, &entry.value);

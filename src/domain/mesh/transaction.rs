@@ -17,12 +17,7 @@ use meshstore_api::{
 use meshstore_core::constants::UNCHANGED_KEYS;
 
 use super::{config, message, node_state, route, state};
-use crate::{
-    Write,
-    check::{check_count, check_some},
-    consensus_log,
-    lease::Attachments,
-};
+use crate::{Write, check::check_count, consensus_log, lease::Attachments};
 
 /// Most records in all the lists that a transaction requires to be unchanged.
 const MAX_LISTED_RECORDS: u64 = 100_000;
@@ -30,12 +25,6 @@ const MAX_LISTED_RECORDS: u64 = 100_000;
 /// Makes all changes if all preconditions hold and all given lists are unchanged. Errors: `InvalidArgument` with the place of the
 /// mistake.
 pub fn write(transaction: Transaction) -> Result<Write> {
-    check_some("changes", transaction.changes.len(), limits::CHANGES)?;
-    write_or_nothing(transaction)
-}
-
-/// Like [`write`], for a transaction that may have no changes because it is a part of a larger one.
-pub(super) fn write_or_nothing(transaction: Transaction) -> Result<Write> {
     let Transaction { preconditions, unchanged, changes } = transaction;
     check_count("preconditions", preconditions.len() + unchanged.len(), limits::COMPARES)?;
     check_count("changes", changes.len(), limits::CHANGES)?;

@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use super::{Reporter, cascade};
 use crate::{
     Write,
-    check::{check_name, check_some},
+    check::{check_count, check_name},
     topology::{item, read::node_named},
 };
 
@@ -117,7 +117,7 @@ pub fn report(view: &View, reporter: &Reporter, reported: &Links) -> Result<Repo
 }
 
 fn check(reporter: &Reporter, reported: &Links) -> Result<()> {
-    check_some("links", reported.len(), limits::LINK_REPORTS)?;
+    check_count("links", reported.len(), limits::LINK_REPORTS)?;
     for (peer, link) in reported {
         check_name("links.peer", peer, limits::ID_BYTES)?;
         if *peer == reporter.node {

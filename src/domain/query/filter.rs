@@ -9,7 +9,11 @@ use meshstore_api::{
 };
 use serde_json::value::RawValue;
 
-use super::{Document, Field, value::Value};
+use super::{
+    Document, Field,
+    value::Value,
+    walk::{FoundValue, filter_values},
+};
 use crate::json;
 
 /// Comparing with so many operands of a list costs about as much as reading a small value.
@@ -27,6 +31,8 @@ enum Node {
     Any(Vec<Node>),
     Not(Box<Node>),
     Test(Test),
+    /// See [`Filter::LikeMongodb`]. Its check is no negation.
+    LikeMongodb(Test),
 }
 
 /// A condition on a field. It is false if the field is missing.
@@ -68,12 +74,18 @@ impl Matcher {
 
     /// Whether a document matches the filter.
     pub fn matches(&self, document: &Document<'_>) -> bool {
-        self.holds(&|Test { field, check }| field.value_in(document).is_some_and(|found| check.holds(&found)))
+        let is_true = |Test { field, check }: &Test| field.value_in(document).is_some_and(|found| check.holds(&found));
+        self.root.holds(&is_true, &|test| test.holds_like_mongodb(document))
     }
 
     /// Whether the filter holds if `is_true` decides its conditions.
     pub fn holds(&self, is_true: &impl Fn(&Test) -> bool) -> bool {
-        self.root.holds(is_true)
+        self.root.holds(is_true, is_true)
+    }
+
+    /// Like [`holds`](Self::holds), if `like_mongodb` decides the conditions that compare as MongoDB does.
+    pub(crate) fn holds_with(&self, is_true: &impl Fn(&Test) -> bool, like_mongodb: &impl Fn(&Test) -> bool) -> bool {
+        self.root.holds(is_true, like_mongodb)
     }
 
     /// The fields of all conditions.
@@ -86,7 +98,14 @@ impl Matcher {
     /// The conditions that hold for every matching document, from which indexes can be chosen.
     pub fn conjuncts(&self) -> Vec<&Test> {
         let mut tests = Vec::new();
-        self.root.conjuncts(&mut tests);
+        self.root.conjuncts(&mut tests, &mut Vec::new());
+        tests
+    }
+
+    /// Further such conditions, which hold only for documents that have no list on the path of their field.
+    pub(crate) fn conjuncts_without_lists(&self) -> Vec<&Test> {
+        let mut tests = Vec::new();
+        self.root.conjuncts(&mut Vec::new(), &mut tests);
         tests
     }
 
@@ -102,12 +121,13 @@ impl Matcher {
 }
 
 impl Node {
-    fn holds(&self, is_true: &impl Fn(&Test) -> bool) -> bool {
+    fn holds(&self, is_true: &impl Fn(&Test) -> bool, like_mongodb: &impl Fn(&Test) -> bool) -> bool {
         match self {
-            Self::All(nodes) => nodes.iter().all(|node| node.holds(is_true)),
-            Self::Any(nodes) => nodes.iter().any(|node| node.holds(is_true)),
-            Self::Not(node) => !node.holds(is_true),
+            Self::All(nodes) => nodes.iter().all(|node| node.holds(is_true, like_mongodb)),
+            Self::Any(nodes) => nodes.iter().any(|node| node.holds(is_true, like_mongodb)),
+            Self::Not(node) => !node.holds(is_true, like_mongodb),
             Self::Test(test) => is_true(test),
+            Self::LikeMongodb(test) => like_mongodb(test),
         }
     }
 
@@ -115,8 +135,10 @@ impl Node {
         match self {
             Self::All(nodes) | Self::Any(nodes) => nodes.iter().map(Self::cost).sum(),
             Self::Not(node) => node.cost(),
-            Self::Test(Test { check: Check::In(list) | Check::NotIn(list), .. }) => 1 + list.len() / OPERANDS_PER_COST,
-            Self::Test(_) => 1,
+            Self::Test(test) | Self::LikeMongodb(test) => match &test.check {
+                Check::In(list) | Check::NotIn(list) => 1 + list.len() / OPERANDS_PER_COST,
+                _ => 1,
+            },
         }
     }
 
@@ -124,16 +146,37 @@ impl Node {
         match self {
             Self::All(nodes) | Self::Any(nodes) => nodes.iter().for_each(|node| node.fields(into)),
             Self::Not(node) => node.fields(into),
-            Self::Test(test) => into.push(&test.field),
+            Self::Test(test) | Self::LikeMongodb(test) => into.push(&test.field),
         }
     }
 
-    fn conjuncts<'a>(&'a self, into: &mut Vec<&'a Test>) {
+    fn conjuncts<'a>(&'a self, into: &mut Vec<&'a Test>, without_lists: &mut Vec<&'a Test>) {
         match self {
-            Self::All(nodes) => nodes.iter().for_each(|node| node.conjuncts(into)),
+            Self::All(nodes) => nodes.iter().for_each(|node| node.conjuncts(into, without_lists)),
             Self::Test(test) => into.push(test),
-            Self::Any(_) | Self::Not(_) => {}
+            Self::LikeMongodb(test) if !test.check.holds(&Value::Null) => without_lists.push(test),
+            Self::Any(_) | Self::Not(_) | Self::LikeMongodb(_) => {}
         }
+    }
+}
+
+impl Test {
+    fn holds_like_mongodb(&self, document: &Document<'_>) -> bool {
+        let found = match (&self.field, document) {
+            (Field::Value(path), Document { value: Some(text), .. })
+            | (Field::Attributes(path), Document { attributes: Some(text), .. })
+                if !path.is_empty() =>
+            {
+                filter_values(text, path)
+            }
+            (Field::Value(path), Document { value: None, .. }) if path.is_empty() => return false,
+            (field, _) => vec![FoundValue::expanded(field.value_in(document))],
+        };
+        found.iter().any(|found| match (&found.value, &self.check) {
+            (None, check) => check.holds(&Value::Null),
+            (Some(value), check @ Check::Contains(_)) => check.holds(value),
+            (Some(_), check) => found.meets(&|value| check.holds(value)),
+        })
     }
 }
 
@@ -186,6 +229,17 @@ fn compile_node(filter: &Filter, location: &str) -> Result<Node> {
         Filter::Any(filters) => Node::Any(list("or", filters)?),
         Filter::Not(filter) => Node::Not(Box::new(compile_node(filter, &format!("{location}.not"))?)),
         Filter::Field(comparison) => Node::Test(compile_test(comparison, location)?),
+        Filter::LikeMongodb(comparison) => {
+            let Test { field, check } = compile_test(comparison, location)?;
+            let negation = |field, check| Node::Not(Box::new(Node::LikeMongodb(Test { field, check })));
+            match check {
+                // A key is never missing, and no list.
+                check if field == Field::Key => Node::Test(Test { field, check }),
+                Check::NotEqual(value) => negation(field, Check::Equal(value)),
+                Check::NotIn(values) => negation(field, Check::In(values)),
+                check => Node::LikeMongodb(Test { field, check }),
+            }
+        }
     })
 }
 

@@ -3,6 +3,8 @@
 //! To skip a value, its strings and brackets are enough: the text was checked when it was stored. This takes a fraction of the time
 //! of a parser, which looks at every number and every escape.
 
+use std::{borrow::Cow, iter};
+
 use super::value::{Segment, decode_string};
 
 const LOW_BITS: u64 = u64::from_ne_bytes([1; 8]);
@@ -10,7 +12,16 @@ const HIGH_BITS: u64 = u64::from_ne_bytes([0x80; 8]);
 
 /// A JSON text. The private functions take and return byte offsets in it; their `None` means that the text is malformed.
 #[derive(Clone, Copy)]
-pub(super) struct JsonScanner<'a>(pub(super) &'a str);
+pub(crate) struct JsonScanner<'a>(pub(crate) &'a str);
+
+/// A member of an object, with its value as JSON text.
+pub(crate) struct Member<'a> {
+    pub(crate) name: Cow<'a, str>,
+    pub(crate) value: &'a str,
+}
+
+/// Room for so many members is allocated at once.
+const TYPICAL_MEMBERS: usize = 16;
 
 /// The start and end offsets of a value in the text.
 type Span = (usize, usize);
@@ -35,6 +46,47 @@ impl<'a> JsonScanner<'a> {
     pub(super) fn find(self, path: &[Segment]) -> Option<&'a str> {
         let (begin, end) = self.find_in_value(self.skip_whitespace(0), path)?.found?;
         self.0.get(begin..end)
+    }
+
+    /// The members of an object, in their order; none if the text is no object.
+    pub(crate) fn members(self) -> Vec<Member<'a>> {
+        let mut members = Vec::with_capacity(TYPICAL_MEMBERS);
+        members.extend(self.items(b'{', move |at| {
+            let StringEnd { quote, has_escapes } = self.string_end(at)?;
+            let name = match has_escapes {
+                false => self.0.get(at + 1..quote)?.into(),
+                true => String::from_utf8_lossy(&decode_string(self.0.get(at..=quote)?)?).into_owned().into(),
+            };
+            let colon = self.skip_whitespace(quote + 1);
+            let (value, end) = self.value(self.skip_whitespace(colon + 1))?;
+            Some((Member { name, value }, end))
+        }));
+        members
+    }
+
+    /// The elements of a list; none if the text is no list.
+    pub(crate) fn elements(self) -> impl Iterator<Item = &'a str> {
+        self.items(b'[', move |at| self.value(at))
+    }
+
+    /// The items between the commas after an opening bracket. `read` returns the item at an offset, and its end.
+    fn items<T>(self, bracket: u8, read: impl Fn(usize) -> Option<(T, usize)>) -> impl Iterator<Item = T> {
+        let mut at = 0;
+        iter::from_fn(move || {
+            let separator = self.skip_whitespace(at);
+            if self.byte(separator)? != if at == 0 { bracket } else { b',' } {
+                return None;
+            }
+            let (item, end) = read(self.skip_whitespace(separator + 1))?;
+            at = end;
+            Some(item)
+        })
+    }
+
+    /// The value that begins at `at`, and its end.
+    fn value(self, at: usize) -> Option<(&'a str, usize)> {
+        let end = self.value_end(at)?;
+        Some((self.0.get(at..end)?, end))
     }
 
     fn byte(self, at: usize) -> Option<u8> {

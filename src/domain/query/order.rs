@@ -218,7 +218,7 @@ fn invert(bytes: &mut [u8], begin: usize) {
 }
 
 /// Appends the ascending encoding of a value. Returns whether it was cut.
-fn encode(value: &Value<'_>, max_length: Option<usize>, into: &mut Vec<u8>) -> bool {
+pub(crate) fn encode(value: &Value<'_>, max_length: Option<usize>, into: &mut Vec<u8>) -> bool {
     match value {
         Value::Null => into.push(NULL),
         Value::Bool(false) => into.push(FALSE),

@@ -27,7 +27,7 @@ const MAX_READ_BATCH: usize = 128;
 const READ_BATCH_BYTES: usize = 1 << 20;
 /// The view is checked whenever the filter has gone through so many bytes. A check reads the clock, which costs a good part of what
 /// a small record does.
-const BYTES_PER_CHECK: usize = 8 << 10;
+pub(crate) const BYTES_PER_CHECK: usize = 8 << 10;
 /// What a record or an entry counts for that besides its bytes.
 const EXAMINE_OVERHEAD_BYTES: usize = 128;
 /// Length of the hash of the sort fields in a cursor.
@@ -119,8 +119,13 @@ impl<'r, S: Searchable> Executor<'r, S> {
     }
 
     /// Calls `visit` for each matching record, in any order, until it returns false.
-    pub(crate) fn visit(&mut self, plan: &Plan<'_>, mut visit: impl FnMut(Key, Record) -> Result<bool>) -> Result<()> {
+    pub(crate) fn visit(&mut self, plan: &Plan<'_>, visit: impl FnMut(Key, Record) -> Result<bool>) -> Result<()> {
         self.reads_entries = true;
+        self.scan(plan, visit)
+    }
+
+    /// Like [`visit`](Self::visit), but the records may lack their index entries.
+    pub(crate) fn scan(&mut self, plan: &Plan<'_>, mut visit: impl FnMut(Key, Record) -> Result<bool>) -> Result<()> {
         self.for_each_candidate(plan, None, |executor, key, record| {
             if !executor.examine(&key, &record)? {
                 return Ok(true);
@@ -302,6 +307,19 @@ impl<'r, S: Searchable> Executor<'r, S> {
                     }
                     batch_size = self.next_batch_size(read, largest);
                 }
+            }
+            Plan::KeyList(keys) => {
+                let from = from.unwrap_or_default();
+                for key in keys.iter().filter(|key| key.as_ref() >= from.as_slice()) {
+                    self.explanation.keys_examined += 1;
+                    let key = self.source.records().key(key);
+                    if let Some(record) = self.view.record(&key)?
+                        && !visit(self, key, record)?
+                    {
+                        break;
+                    }
+                }
+                Ok(())
             }
             Plan::IndexLookup(_, keys) | Plan::Candidates(Candidates { keys, .. }) => {
                 let from = from.unwrap_or_default();

@@ -38,7 +38,7 @@ use meshstore_core::View;
 pub(super) use self::{
     count::count,
     entry_filter::IndexedFields,
-    execute::Executor,
+    execute::{BYTES_PER_CHECK, Executor},
     plan::{Candidates, ENTRIES, Plan, Span, plan, plan_count},
 };
 use super::{

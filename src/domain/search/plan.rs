@@ -9,11 +9,13 @@
 //!
 //! The first of these that applies is chosen:
 //! 1. an index that narrows the search and has the requested order: reading stops as soon as the page is full;
-//! 2. a single key, if the filter names it;
+//! 2. single keys, if the filter names them;
 //! 3. the index that narrows the search most, unless its ranges hold more than [`limits::INDEX_PICKED`] entries, or the filter
 //!    narrows the keys and the index has only bounds to offer;
 //! 4. an index that has the requested order, if there are sort fields and the filter does not narrow the keys;
 //! 5. the range of keys.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -54,6 +56,10 @@ impl Span {
         self.start.is_empty() && self.end.is_none()
     }
 
+    pub(crate) fn has_entries(&self, view: &View, index: &SearchIndex) -> Result<bool> {
+        Ok(!view.entries(index.scope, &self.start, self.end.as_deref(), 1)?.is_empty())
+    }
+
     /// The positions of all records that have exactly this entry.
     pub(crate) fn exactly(entry: &[u8]) -> Self {
         let mut start = Vec::with_capacity(entry.len() + 8);
@@ -74,6 +80,8 @@ impl Span {
 pub(crate) enum Plan<'a> {
     /// Records in a range of keys.
     Keys(Span),
+    /// The records with these keys, which are sorted, as far as they exist.
+    KeyList(Vec<Bytes>),
     /// Records found by an index, in order of their keys.
     IndexLookup(IndexPath<'a>, Vec<Bytes>),
     /// Records in the order of an index, which is the requested one.
@@ -140,6 +148,9 @@ pub(crate) fn plan<'a>(
     if let Some(path) = take_first(&mut paths, &|path| path.ordered && path.constrained_fields > 0) {
         return Ok((Plan::Ordered(path), 0));
     }
+    if let Some(keys) = listed_keys(tests) {
+        return Ok((Plan::KeyList(keys), 0));
+    }
     let keys = key_range(tests);
     let is_single_key = keys.end.as_ref().is_some_and(|end| *end == successor(&keys.start));
     let has_key_bounds = !keys.is_all();
@@ -178,7 +189,7 @@ impl Plan<'_> {
     pub(crate) fn access(&self) -> Access {
         match self {
             Self::Keys(span) if span.is_all() => Access::Scan,
-            Self::Keys(_) => Access::Keys,
+            Self::Keys(_) | Self::KeyList(_) => Access::Keys,
             Self::IndexLookup(path, _) => path.access(false),
             Self::Ordered(path) => path.access(path.ordered),
             Self::Candidates(candidates) => Access::Index {
@@ -291,6 +302,19 @@ impl<'a> IndexPath<'a> {
         Ok(Some(keys))
     }
 
+    /// Whether a record that it leads to may have one of these values in the last field of the index.
+    pub(crate) fn may_end_with(&self, view: &View, tests: &[&Test], values: Vec<Value<'static>>) -> Result<bool> {
+        let Some(last) = self.index.by.last() else { return Ok(false) };
+        let probe = Test { field: last.field.clone(), check: Check::In(values) };
+        let others = tests.iter().copied().filter(|test| test.field != last.field);
+        for span in Self::new(self.index, &others.chain([&probe]).collect::<Vec<_>>(), None).spans {
+            if span.has_entries(view, self.index)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// The position of a record's entry, if all records in the ranges have the same entry.
     pub(super) fn position(&self, key: &Key) -> Option<Vec<u8>> {
         let entry = self.common_entry.as_ref()?;
@@ -385,7 +409,17 @@ fn bounds<'t>(
 
 /// Whether the conditions restrict the range of keys.
 pub(super) fn narrows_keys(tests: &[&Test]) -> bool {
-    !key_range(tests).is_all()
+    !key_range(tests).is_all() || listed_keys(tests).is_some()
+}
+
+/// The keys of which a matching record has one, sorted; `None` if the filter has no such list.
+fn listed_keys(tests: &[&Test]) -> Option<Vec<Bytes>> {
+    let values = tests.iter().find_map(|test| match test {
+        Test { field: Field::Key, check: Check::In(values) } => Some(values),
+        _ => None,
+    })?;
+    let key = |value: &Value<'_>| if let Value::Text(key) = value { Some(Bytes::copy_from_slice(key)) } else { None };
+    Some(values.iter().filter_map(key).collect::<BTreeSet<_>>().into_iter().collect())
 }
 
 /// The range of keys that contains all matching records.
@@ -402,14 +436,6 @@ fn key_range(tests: &[&Test]) -> Span {
             Check::Relates(Relation::Less, Value::Text(key)) => (vec![], Some(key.to_vec())),
             Check::Relates(Relation::LessOrEqual, Value::Text(key)) => (vec![], Some(successor(key))),
             Check::StartsWith(prefix) => (prefix.clone(), prefix_end(prefix).map(Vec::from)),
-            Check::In(keys) => {
-                let text = |key: &Value<'_>| if let Value::Text(key) = key { Some(key.to_vec()) } else { None };
-                let keys: Vec<Vec<u8>> = keys.iter().filter_map(text).collect();
-                // If the list has no texts, the range is empty.
-                let min = keys.iter().min().cloned();
-                let greatest = keys.iter().max();
-                (min.unwrap_or_default(), Some(greatest.map_or_else(Vec::new, |key| successor(key))))
-            }
             _ => continue,
         };
         span.start = span.start.max(start);

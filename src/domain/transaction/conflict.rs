@@ -17,7 +17,12 @@ use meshstore_core::{Pending, View, pending::CommittedState};
 
 use crate::{
     Meaning,
-    documents::{access, collection::Collection, index},
+    documents::{
+        access,
+        collection::Collection,
+        index::{UniqueIndex, duplicate_error},
+        write::{HIDDEN_DOCUMENT, document_id},
+    },
     kv::namespace::Namespace,
     list::successor,
     refusal,
@@ -53,21 +58,21 @@ pub fn commit_error(view: &View, principal: &str, guards: &[Compare], refusal: &
         }
         _ => None,
     };
+    let is_visible = |key: &Key| collections.get(&key.scope()).is_some_and(|found| !found.has_owner_field());
     let involved = match refusal {
-        Refusal::UniqueTaken { owner, .. } => vec![owner],
+        Refusal::UniqueTaken { scope, entry, owner } if owner.scope().keyspace == keyspace::DOCUMENTS => {
+            let indexes: Vec<_> = collections.values().flat_map(UniqueIndex::all_of).collect();
+            return Ok(match is_visible(owner) {
+                true => duplicate_error(&indexes, *scope, Some(entry), &document_id(owner)),
+                false => duplicate_error(&indexes, *scope, None, HIDDEN_DOCUMENT),
+            });
+        }
         Refusal::Restricted { key, referrer } => vec![key, referrer],
         Refusal::MissingReference { referrer, missing } => vec![referrer, missing],
         _ => vec![],
     };
-    let is_visible = |key: &Key| collections.get(&key.scope()).is_some_and(|found| !found.has_owner_field());
     let hidden = involved.into_iter().filter(|key| !is_visible(key)).map(|key| key.scope().scope).collect();
-    let mut taken: Vec<(u32, String)> = collections.values().flat_map(index::unique_labels).collect();
-    if let Refusal::UniqueTaken { scope, owner, .. } = refusal
-        && owner.scope().keyspace == keyspace::DOCUMENTS
-    {
-        taken.push((*scope, "unique index of its collection".into()));
-    }
-    Ok(full.unwrap_or_else(|| Meaning { taken, hidden, ..Meaning::default() }.refusal_error(refusal)))
+    Ok(full.unwrap_or_else(|| Meaning { hidden, ..Meaning::default() }.refusal_error(refusal)))
 }
 
 /// The namespaces and collections that a transaction has used, as far as its client may know them.

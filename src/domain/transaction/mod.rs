@@ -436,7 +436,7 @@ impl Transaction {
 
     fn check_count(&self, operations: &[Operation], new_guards: &GuardSet) -> Result<()> {
         let keys = operations.iter().filter_map(|operation| match operation {
-            Operation::Put { key, .. } | Operation::Delete { key } => Some(key),
+            Operation::Put { key, .. } | Operation::PutUntil { key, .. } | Operation::Delete { key } => Some(key),
             _ => None,
         });
         let records = self.pending.len() + keys.filter(|key| !self.pending.writes(key)).count();

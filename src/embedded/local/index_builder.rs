@@ -1,4 +1,4 @@
-//! Index backfill: builds the indexes of namespaces that already contain values, in small parts between other writes.
+//! Index backfill: builds the indexes of namespaces and collections that are not empty, in small parts between other writes.
 
 use std::time::Duration;
 
@@ -13,7 +13,6 @@ use meshstore_core::{
     Meta,
     sweep::{Step, Sweep, SweepContext},
 };
-use meshstore_domain::kv::index::build::Build;
 use tokio::sync::oneshot::Receiver;
 
 use super::{Local, STORE_PRINCIPAL, queue::QueuedProposal};
@@ -26,13 +25,13 @@ const RETRY_WAIT: Duration = Duration::from_secs(1);
 
 /// The progress of the builds: the next part to write, and the outcome of the last one.
 #[derive(Default)]
-pub(super) struct IndexBuilder {
-    build: Build,
+pub(super) struct IndexBuilder<B> {
+    build: B,
     part: Option<QueuedProposal>,
     outcome: Option<Receiver<Result<Outcome>>>,
 }
 
-impl IndexBuilder {
+impl<B: Sweep> IndexBuilder<B> {
     /// Takes the next part, to be written with the next batch.
     pub(super) fn take_part(&mut self) -> Option<QueuedProposal> {
         self.part.take()

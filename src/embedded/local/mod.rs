@@ -14,12 +14,13 @@
 //! **Log time** follows the monotonic clock while the store is open, and continues from its last value when the store is opened
 //! again. Expiry is lazy: a read first expires what is due. So no timer is needed, and a store that is not used does nothing.
 //!
-//! **Indexes** of a namespace that already contains values are built by the writer thread, one part with each batch. If the
+//! **Indexes** on existing values or documents are built by the writer thread, one part with each batch. If the
 //! store is closed in the meantime, the build continues when it is opened again.
 //!
 //! **A fault** (a disk that cannot be read or synced, or damaged data) stops the store: every later call fails with the reason.
 //! A full disk is the exception: the batch is rolled back, and its callers may try again.
 
+mod capacity;
 mod index_builder;
 mod queue;
 mod writer;
@@ -48,13 +49,13 @@ use meshstore_core::{
     scope::{Account, Scope},
     view::Source,
 };
-use meshstore_node::{PagedViews, Request, check_size};
+use meshstore_node::{IdGenerator, PagedViews, Request, check_size};
 use meshstore_platform::Clock;
 use meshstore_server::execution::{Core, transactions::Home};
 use tokio::time::Instant;
 
-use self::queue::Queue;
 pub use self::writer::{Handle, start};
+use self::{capacity::Capacity, queue::Queue};
 use super::storage::Stamps;
 
 /// How long callers should wait after a failure for lack of space or views, in milliseconds.
@@ -119,6 +120,8 @@ pub struct Local {
     open_snapshots: Arc<OpenSnapshots>,
     first_fault: Arc<OnceLock<Fault>>,
     scope_turn: tokio::sync::Mutex<()>,
+    ids: IdGenerator,
+    capacity: OnceLock<Capacity>,
 }
 
 /// The open snapshots by revision. While one is open, further views of its revision can share it, although it is no longer the
@@ -342,6 +345,7 @@ impl Core for Local {
     async fn propose(&self, request: Request, deadline: Instant) -> Result<Outcome> {
         let Request { principal, attempt, guards, transaction, permit: _ } = request;
         check_size(&transaction)?;
+        let _turn = self.check_capacity(&transaction, deadline).await?;
         // A store in the process has no permissions, so `permit` need not become a guard.
         let action = Action::Transact(transaction);
         self.submit(Proposal { principal, call: attempt.map(Call::from), guards, action }, deadline).await
@@ -395,6 +399,18 @@ impl Home for Local {
 
     fn id_parts(&self) -> (u64, u128) {
         (self.clock.wall_ms(), self.clock.random())
+    }
+
+    fn next_id_parts(&self) -> (u64, u128) {
+        self.ids.next(self.clock.wall_ms(), self.clock.random())
+    }
+
+    fn log_time_ms(&self) -> u64 {
+        self.now_ms()
+    }
+
+    fn capacity(&self) -> Option<u64> {
+        self.capacity.get().map(|capacity| capacity.max_values)
     }
 
     fn scopes(&self, ids: &[ScopeId]) -> (u32, Vec<Option<Scope>>) {

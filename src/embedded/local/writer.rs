@@ -11,6 +11,7 @@ use std::{
 
 use meshstore_api::{Error, error::Fault, model::proposal::Batch};
 use meshstore_core::{Applied, Change, Meta, State};
+use meshstore_domain::{documents, kv};
 use meshstore_platform::Environment;
 
 use super::{Keeper, Local, RETRY_AFTER_MS, Reader, index_builder::IndexBuilder, queue::QueuedProposal, stopped};
@@ -88,6 +89,8 @@ pub fn start(
         open_snapshots: Default::default(),
         first_fault: Arc::new(OnceLock::new()),
         scope_turn: Default::default(),
+        ids: Default::default(),
+        capacity: OnceLock::new(),
     });
     let shared = Arc::clone(&local);
     let body = move || {
@@ -106,13 +109,14 @@ pub fn start(
 
 /// Writes batches until the queue is closed and empty.
 fn write_all(local: &Local, keeper: &mut impl Keeper) -> Result<(), Fault> {
-    let mut index_builder = IndexBuilder::default();
+    let mut value_indexes = IndexBuilder::<kv::index::build::Build>::default();
+    let mut document_indexes = IndexBuilder::<documents::index::Build>::default();
     let mut wait = Duration::ZERO;
     // While there is space to reclaim or an index to build, `wait` is zero: a part of that work alternates with a batch of
     // writes.
     while let Some(mut batch) = local.queue.pop_batch(wait) {
-        // First in the batch, since it was prepared from the state before the other proposals.
-        batch.splice(..0, index_builder.take_part());
+        // First in the batch, since they were prepared from the state before the other proposals.
+        batch.splice(..0, value_indexes.take_part().into_iter().chain(document_indexes.take_part()));
         if !batch.is_empty() {
             write(local, keeper, batch)?;
         }
@@ -121,7 +125,7 @@ fn write_all(local: &Local, keeper: &mut impl Keeper) -> Result<(), Fault> {
         if keeper.is_held_up() {
             local.end_views(local.state().meta().revision);
         }
-        wait = index_builder.prepare_next(local);
+        wait = value_indexes.prepare_next(local).min(document_indexes.prepare_next(local));
         if has_more_garbage {
             wait = Duration::ZERO;
         }

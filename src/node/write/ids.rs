@@ -8,12 +8,12 @@ const RANDOM_MASK: u128 = (1 << 79) - 1;
 
 /// The time and the number of the last id.
 #[derive(Default)]
-pub(crate) struct IdGenerator(Mutex<(u64, u128)>);
+pub struct IdGenerator(Mutex<(u64, u128)>);
 
 impl IdGenerator {
     /// The next id, from the time of day and random bits. If the clock goes back, the last time is used until the clock has
     /// passed it.
-    pub(crate) fn next(&self, wall_ms: u64, random: u128) -> (u64, u128) {
+    pub fn next(&self, wall_ms: u64, random: u128) -> (u64, u128) {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *last = if wall_ms > last.0 { (wall_ms, random & RANDOM_MASK) } else { (last.0, last.1 + 1) };
         *last

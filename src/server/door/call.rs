@@ -377,6 +377,18 @@ impl Call {
         view: View,
         search: impl Fn(&View) -> Result<T> + Send + 'static,
     ) -> Result<T> {
+        self.search_within(limits::SORT_BYTES, executor, searches, view, search).await
+    }
+
+    /// Like [`search`](Self::search), for one that keeps up to `working_bytes` besides its answer.
+    pub(crate) async fn search_within<T: Send + 'static>(
+        &self,
+        working_bytes: usize,
+        executor: &dyn Executor,
+        searches: &Searches,
+        view: View,
+        search: impl Fn(&View) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
         self.reserve_answer(INLINE_SEARCH_BYTES).await?;
         if let Some(found) = try_inline(&view, &search) {
             return found;
@@ -384,7 +396,7 @@ impl Call {
         // A search holds nothing while it waits for its turn.
         self.memory.count(Part::Answer, 0);
         let turn = searches.begin(Purpose::Read, &self.principal, self.deadline).await?;
-        self.reserve_answer(limits::SORT_BYTES + limits::ANSWER_BYTES).await?;
+        self.reserve_answer(working_bytes + limits::ANSWER_BYTES).await?;
         let found = turn.finish(executor, view, search).await;
         self.memory.count(Part::Answer, limits::ANSWER_BYTES);
         found

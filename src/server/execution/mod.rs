@@ -340,7 +340,8 @@ pub(crate) async fn change_depending<C: Core, T>(
                 // Whoever has the turn is about to make this decision obsolete.
                 Err(_) => {
                     drop(decision);
-                    awaited_turn = Some(wait_for_scope_turn(lock, deadline).await?);
+                    let others = "other calls to create or delete their namespaces, collections or indexes";
+                    awaited_turn = Some(wait_for_turn(lock, others, deadline).await?);
                     continue;
                 }
             },
@@ -391,11 +392,11 @@ pub(crate) async fn change_depending<C: Core, T>(
 }
 
 /// Errors: `DeadlineExceeded`.
-async fn wait_for_scope_turn(lock: &Mutex<()>, deadline: Instant) -> Result<MutexGuard<'_, ()>> {
+async fn wait_for_turn<'l>(lock: &'l Mutex<()>, waiting_for: &str, deadline: Instant) -> Result<MutexGuard<'l, ()>> {
     let budget = deadline.saturating_duration_since(Instant::now());
     timeout_at(deadline, lock.lock()).await.map_err(|_| Error::DeadlineExceeded {
         deadline_ms: u64::try_from(budget.as_millis()).unwrap_or(u64::MAX),
-        waiting_for: "other calls to create or delete their namespaces, collections or indexes".into(),
+        waiting_for: waiting_for.into(),
         may_have_applied: false,
     })
 }

@@ -29,7 +29,7 @@ use meshstore_api::{
 use meshstore_core::View;
 use meshstore_domain::{
     documents::access,
-    kv::raw,
+    kv::{namespace, raw},
     lease,
     policy::{self, quota, users},
 };
@@ -143,10 +143,11 @@ impl Authority {
         let view = self.node.local_view()?;
         let is_login_required = users::is_login_required(&view)?;
         let is_root = matches!(principal, Principal::Service(name) if name == users::ROOT);
-        let rules = match !self.has_tls && (is_root || !is_login_required) {
+        let mut rules = match !self.has_tls && (is_root || !is_login_required) {
             true => vec![Rule { permission: Permission::Admin, resource: Resource::everything() }],
             false => policy::effective_rules(&view, principal)?.into_iter().map(|held| held.rule).collect(),
         };
+        rules.extend(namespace::own_rules(principal));
         let lacks_login = is_login_required && !principal.is_known();
         let calls_per_second = quota::for_principal(&view, principal)?.map_or(0, |quota| quota.calls_per_second);
         let caller = Arc::new(CallerRules { rules, calls_per_second, lacks_login });
@@ -410,6 +411,8 @@ pub fn explain(view: &View, principal: &Principal, needed: &Rule) -> Result<Poli
     if let Principal::Service(service) = principal {
         held.extend(access::service_permissions(view, service, &needed.resource)?);
     }
+    let own = namespace::own_rules(principal).into_iter().filter(|rule| rule.covers(needed));
+    held.extend(own.map(|rule| EffectiveRule { rule, through: "owner".into(), to: principal.to_string() }));
     let rules = held.iter().map(|held| held.rule.clone()).collect();
     let lacks_login = !principal.is_known() && users::is_login_required(view)?;
     let allowed = CallerRules { rules, calls_per_second: 0, lacks_login }.allow(needed);

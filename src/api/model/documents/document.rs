@@ -6,9 +6,23 @@ use crate::{
     Error, Result,
     model::{
         query::{Explanation, SortField},
+        schema::TypedField,
         stored_json,
     },
 };
+
+/// A page of the results of an aggregation pipeline.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AggregatedPage {
+    /// The results, as JSON objects.
+    pub documents: Vec<String>,
+    /// The cursor of the next page; empty if this is the last.
+    pub next_cursor: String,
+    /// How the documents were found that went into the pipeline.
+    pub explanation: Explanation,
+    /// The fields of the results that have a declared type.
+    pub typed_fields: Vec<TypedField>,
+}
 
 /// The declaration of a collection by its owner.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -2,6 +2,7 @@
 
 pub mod declaration;
 pub mod document;
+pub mod duplicate;
 pub mod insight;
 pub mod migration;
 pub mod schema;

@@ -83,6 +83,43 @@ pub enum FieldType {
     Date,
     /// A string such as `2026-12-20T12:00:00Z`.
     Datetime,
+    /// A number that clients read with all its digits.
+    Decimal,
+    /// A string such as `123e4567-e89b-42d3-a456-426614174000`, in lower case.
+    Uuid,
+}
+
+/// A field whose type JSON does not have: a date, a datetime, a decimal or a UUID.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TypedField {
+    /// The names that lead to the field. A list on the way, or at the end, stands for each of its elements.
+    pub path: Vec<String>,
+    /// Its type.
+    pub kind: FieldType,
+}
+
+impl TypedField {
+    /// The field as seen from inside a member; `None` if it is elsewhere.
+    pub fn within(&self, member: &str) -> Option<Self> {
+        let (_, rest) = self.path.split_first().filter(|(first, _)| *first == member)?;
+        Some(Self { path: rest.to_vec(), kind: self.kind })
+    }
+
+    /// The field as seen from an object that has its document as a member.
+    #[must_use]
+    pub fn under(mut self, member: &str) -> Self {
+        self.path.insert(0, member.into());
+        self
+    }
+}
+
+/// A default that the store makes for each document.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GeneratedDefault {
+    /// `now`, for a date or a datetime: when the document is inserted, in UTC.
+    Now,
+    /// `random`, for a UUID: one of version 4.
+    Random,
 }
 
 /// What happens to a document when another, to which it refers, is deleted.
@@ -149,6 +186,17 @@ pub struct FieldRules {
     /// What happens to this document when the one to which it refers is deleted.
     #[serde(skip_serializing_if = "is_default")]
     pub on_delete: OnDelete,
+}
+
+impl FieldRules {
+    /// What the default stands for, unless it is a constant. No constant of these types is spelled so.
+    pub fn generated_default(&self) -> Option<GeneratedDefault> {
+        match (self.kind, self.default.as_ref()?.as_str()?) {
+            (FieldType::Date | FieldType::Datetime, "now") => Some(GeneratedDefault::Now),
+            (FieldType::Uuid, "random") => Some(GeneratedDefault::Random),
+            _ => None,
+        }
+    }
 }
 
 /// A condition on the whole document: either `that` or `filter`.

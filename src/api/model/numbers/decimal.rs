@@ -135,6 +135,30 @@ impl Decimal {
         (exponent.abs() < MAX_EXPONENT).then_some(Self { negative: self.negative != other.negative, exponent, digits })
     }
 
+    /// The quotient, rounded half away from zero to at most so many digits; `None` if the divisor is 0.
+    pub fn divided_by(&self, divisor: u64, precision: usize) -> Option<Self> {
+        let mut remainder = 0u128;
+        let mut digits = Vec::new();
+        // A quotient begins with at most as many zeros as the divisor has digits.
+        let places = divisor.checked_ilog10()? as usize + 1 + precision + 1;
+        for digit in self.digits.iter().copied().chain(std::iter::repeat(0)).take(places) {
+            remainder = remainder * 10 + u128::from(digit);
+            digits.push(u8::try_from(remainder / u128::from(divisor)).ok()?);
+            remainder %= u128::from(divisor);
+        }
+        let exponent = self.exponent - i64::try_from(trim_zeros(&mut digits)).ok()?;
+        if digits.is_empty() {
+            return Some(Self::ZERO);
+        }
+        let rounds_up = digits.get(precision).is_some_and(|next| *next >= 5);
+        digits.truncate(precision);
+        trim_zeros(&mut digits);
+        let truncated = Self { negative: self.negative, exponent, digits };
+        let last_place =
+            Self { negative: self.negative, exponent: exponent + 1 - i64::try_from(precision).ok()?, digits: vec![1] };
+        if rounds_up { truncated.plus(&last_place) } else { Some(truncated) }
+    }
+
     /// Whether it has no fraction.
     pub fn is_whole(&self) -> bool {
         self.exponent >= self.digits.len() as i64

@@ -40,7 +40,7 @@ impl Entry {
 }
 
 /// The names of all operations that are recorded.
-pub const OPERATIONS: [&str; 63] = [
+pub const OPERATIONS: [&str; 64] = [
     "declare",
     "drop",
     "swap",
@@ -52,6 +52,7 @@ pub const OPERATIONS: [&str; 63] = [
     "get",
     "find",
     "count",
+    "aggregate",
     "distinct",
     "update",
     "find-and-update",

@@ -31,6 +31,7 @@ pub const LEVELS: &[(u32, &str)] = &[
     (ETCD, "etcd's API"),
     (ENGINES, "mailboxes and presence"),
     (HISTORY, "history, large deletions and users"),
+    (APPLICATIONS, "expiring values, generated defaults, and the types uuid and decimal"),
 ];
 /// Messages with large content, and retention rules for messages.
 pub const LARGE_MESSAGES: u32 = 2;
@@ -70,8 +71,10 @@ pub const ENGINES: u32 = 18;
 /// Histories of scopes, transactions and expiries with raised limits, imports that keep revisions, users, rules for ranges of
 /// etcd's keys, and announced members.
 pub const HISTORY: u32 = 19;
+/// Values with a time to live, writes that keep it, and schemas with generated defaults or the types `uuid` and `decimal`.
+pub const APPLICATIONS: u32 = 20;
 /// The highest level that this program supports.
-pub const LEVEL: u32 = HISTORY;
+pub const LEVEL: u32 = APPLICATIONS;
 
 /// A short description of what a level introduced.
 pub fn describe_level(level: u32) -> &'static str {

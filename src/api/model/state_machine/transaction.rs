@@ -313,6 +313,15 @@ pub enum Operation {
         /// The scope of the records.
         scope: ScopeId,
     },
+    /// Like `Put`, for a record that expires at a given time, whenever the operation is applied.
+    PutUntil {
+        /// The key.
+        key: Key,
+        /// The new contents of the record. Its `ttl_ms` is ignored.
+        put: Put,
+        /// The log time at which it expires, in milliseconds.
+        expires_at_ms: u64,
+    },
 }
 
 /// When a record was created and written, and how often.
@@ -357,6 +366,7 @@ impl Operation {
             // Compacting a history is a way to make room.
             Self::Put { key, .. } if matches!(key.scope().keyspace, keyspace::HISTORIES | keyspace::ETCD) => false,
             Self::Put { .. }
+            | Self::PutUntil { .. }
             | Self::Import { .. }
             | Self::PutStamped { .. }
             | Self::Add { .. }

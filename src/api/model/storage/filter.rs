@@ -30,6 +30,9 @@ pub enum Filter {
     Not(Box<Filter>),
     /// A condition on a field.
     Field(Comparison),
+    /// A condition that means what it does in MongoDB: a missing field equals null, `Ne` and `Nin` negate `Eq` and `In`, paths lead
+    /// through lists, and a list matches if one of its elements does. Its JSON form has `"likeMongodb": true`.
+    LikeMongodb(Comparison),
 }
 
 impl Default for Filter {
@@ -202,7 +205,7 @@ impl Filter {
         match self {
             Self::All(filters) | Self::Any(filters) => sum(filters),
             Self::Not(filter) => filter.count(depth + 1),
-            Self::Field(_) => Ok(1),
+            Self::Field(_) | Self::LikeMongodb(_) => Ok(1),
         }
     }
 
@@ -250,9 +253,11 @@ impl Filter {
                 filter.write(into);
                 into.push('}');
             }
-            Self::Field(Comparison { field, operator, operand }) => {
+            Self::Field(comparison) | Self::LikeMongodb(comparison) => {
+                let Comparison { field, operator, operand } = comparison;
+                let flag = if matches!(self, Self::Field(_)) { "" } else { r#","likeMongodb":true"# };
                 let field = serde_json::Value::from(field.as_str());
-                into.push_str(&format!("{{\"field\":{field},\"operator\":\"{operator}\",\"value\":{operand}}}"));
+                into.push_str(&format!("{{\"field\":{field},\"operator\":\"{operator}\",\"value\":{operand}{flag}}}"));
             }
         }
     }
@@ -301,7 +306,12 @@ fn parse_object(raw: &RawValue, path: &str, depth: usize) -> Result<Filter> {
         let operator = text("operator")?;
         let operator = operator.parse().map_err(|rule| Error::invalid(member_path("operator"), &operator, rule))?;
         let operand = members.remove("value").ok_or_else(|| Error::invalid(member_path("value"), "", MEMBERS))?;
-        Filter::Field(Comparison { field, operator, operand: operand.get().to_owned() })
+        let comparison = Comparison { field, operator, operand: operand.get().to_owned() };
+        match members.remove("likeMongodb").map(RawValue::get) {
+            None | Some("false") => Filter::Field(comparison),
+            Some("true") => Filter::LikeMongodb(comparison),
+            Some(other) => return Err(Error::invalid(member_path("likeMongodb"), other, "must be true or false")),
+        }
     };
     match members.pop_first() {
         Some((unknown, _)) => Err(Error::invalid(member_path(&unknown), "", MEMBERS)),

@@ -1,5 +1,7 @@
 //! The storage contract's values and namespaces, as clients and layers use them.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -102,6 +104,22 @@ pub struct Set {
     pub condition: Option<Condition>,
     /// The lease to attach the value to. `None` detaches it from any lease.
     pub lease: Option<u64>,
+}
+
+/// The write of a value that may have a time to live.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Expiring<W> {
+    /// The write.
+    pub write: W,
+    /// The value is deleted so long after the write, at most ten years. `None`: it stays.
+    pub ttl: Option<Duration>,
+}
+
+impl<W> Expiring<W> {
+    /// The write of a value that stays.
+    pub fn never(write: W) -> Self {
+        Self { write, ttl: None }
+    }
 }
 
 /// The result of writing a value.

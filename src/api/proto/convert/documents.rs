@@ -11,7 +11,7 @@ use crate::{
         },
         mesh::Page,
         query::Explanation,
-        schema::Misfit,
+        schema::{Misfit, TypedField},
     },
 };
 
@@ -108,7 +108,13 @@ impl v1::FindResponse {
     pub fn new(header: v1::ReadHeader, found: FoundDocuments, explain: bool) -> Self {
         let FoundDocuments { documents, next_cursor, explanation } = found;
         let explanation = explain.then(|| explanation.into());
-        Self { header: Some(header), documents: list::convert(documents), next_cursor, explanation }
+        Self {
+            header: Some(header),
+            documents: list::convert(documents),
+            next_cursor,
+            explanation,
+            typed_fields: vec![],
+        }
     }
 }
 
@@ -116,7 +122,7 @@ impl TryFrom<v1::FindResponse> for Page<Document> {
     type Error = Error;
 
     fn try_from(response: v1::FindResponse) -> Result<Self> {
-        let v1::FindResponse { header, documents, next_cursor, explanation: _ } = response;
+        let v1::FindResponse { header, documents, next_cursor, .. } = response;
         Ok(Self { items: list::convert(documents), next_cursor, revision: expected("header", header)?.revision })
     }
 }
@@ -131,7 +137,16 @@ impl TryFrom<v1::FindResponse> for FoundDocuments {
     }
 }
 
-read_response!(GetDocumentResponse, Document, |document| Self { document: Some(document.into()) });
+impl From<TypedField> for v1::TypedField {
+    fn from(TypedField { path, kind }: TypedField) -> Self {
+        Self { path, r#type: serde_json::json!(kind).as_str().unwrap_or_default().into() }
+    }
+}
+
+read_response!(GetDocumentResponse, Document, |document| Self {
+    document: Some(document.into()),
+    typed_fields: vec![]
+});
 convert_page!(ListGrantsResponse, grants, Grant, decode_page_items_first);
 convert_page!(ListCollectionsResponse, collections, Collection, decode_page_items_first);
 convert_enum!(Permission <=> v1::Permission { Read, Write, Admin });

@@ -12,8 +12,8 @@ use crate::{
     model::{
         isolation::{Isolation, TransactionStart},
         kv::{
-            DeleteResult, Deletion, Entry, KeyFilter, Metadata, Namespace, NamespaceChange, NamespaceSettings, Saved,
-            Set, SetResult, StorageStatus, Value, Version,
+            DeleteResult, Deletion, Entry, Expiring, KeyFilter, Metadata, Namespace, NamespaceChange,
+            NamespaceSettings, Saved, Set, SetResult, StorageStatus, Value, Version,
         },
         mesh::Condition,
     },
@@ -88,7 +88,15 @@ impl From<Set> for v1::SetValue {
         let Set { key, value, attributes: metadata_json, overwrite, condition, lease } = set;
         let condition = condition.map(Into::into);
         let lease = lease.unwrap_or_default();
-        Self { key, value: Some(value.into()), metadata_json, overwrite: Some(overwrite), condition, lease }
+        Self { key, value: Some(value.into()), metadata_json, overwrite: Some(overwrite), condition, lease, ttl_ms: 0 }
+    }
+}
+
+impl TryFrom<v1::SetValue> for Expiring<Set> {
+    type Error = Error;
+
+    fn try_from(set: v1::SetValue) -> Result<Self> {
+        Ok(Self { ttl: (set.ttl_ms > 0).then(|| Duration::from_millis(set.ttl_ms)), write: set.try_into()? })
     }
 }
 
@@ -96,7 +104,15 @@ impl TryFrom<v1::SetValue> for Set {
     type Error = Error;
 
     fn try_from(set: v1::SetValue) -> Result<Self> {
-        let v1::SetValue { key, value: wire, metadata_json: attributes, overwrite, condition: only_if, lease } = set;
+        let v1::SetValue {
+            key,
+            value: wire,
+            metadata_json: attributes,
+            overwrite,
+            condition: only_if,
+            lease,
+            ttl_ms: _,
+        } = set;
         Ok(Self {
             key,
             value: required("value", value(wire))?,

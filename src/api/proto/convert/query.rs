@@ -19,13 +19,15 @@ convert_enum!(Operator <=> FilterOperator { Eq, Ne, Gt, Gte, Lt, Lte, Contains, 
 impl From<Filter> for v1::Filter {
     fn from(filter: Filter) -> Self {
         let list = |filters: Vec<Filter>| v1::FilterList { filters: list::convert(filters) };
+        let like_mongodb = matches!(filter, Filter::LikeMongodb(_));
         let filter = match filter {
             Filter::All(filters) => filter::Filter::All(list(filters)),
             Filter::Any(filters) => filter::Filter::Any(list(filters)),
             Filter::Not(filter) => filter::Filter::Not(Box::new((*filter).into())),
-            Filter::Field(Comparison { field, operator, operand: value_json }) => {
+            Filter::Field(comparison) | Filter::LikeMongodb(comparison) => {
+                let Comparison { field, operator, operand: value_json } = comparison;
                 let operator = FilterOperator::from(operator).into();
-                filter::Filter::Field(v1::FieldCondition { field, operator, value_json })
+                filter::Filter::Field(v1::FieldCondition { field, operator, value_json, like_mongodb })
             }
         };
         Self { filter: Some(filter) }
@@ -48,7 +50,7 @@ fn decode_filter(wire: v1::Filter, path: &str) -> Result<Filter> {
         filter::Filter::All(filters) => Filter::All(list("and", filters)?),
         filter::Filter::Any(filters) => Filter::Any(list("or", filters)?),
         filter::Filter::Not(filter) => Filter::Not(Box::new(decode_filter(*filter, &format!("{path}.not"))?)),
-        filter::Filter::Field(v1::FieldCondition { field, operator: wire, value_json: operand }) => {
+        filter::Filter::Field(v1::FieldCondition { field, operator: wire, value_json: operand, like_mongodb }) => {
             let unknown = || {
                 Error::invalid(
                     format!("{path}.operator"),
@@ -56,7 +58,8 @@ fn decode_filter(wire: v1::Filter, path: &str) -> Result<Filter> {
                     "must be an operator that this node supports",
                 )
             };
-            Filter::Field(Comparison { field, operator: Operator::from_wire(wire).ok_or_else(unknown)?, operand })
+            let comparison = Comparison { field, operator: Operator::from_wire(wire).ok_or_else(unknown)?, operand };
+            if like_mongodb { Filter::LikeMongodb(comparison) } else { Filter::Field(comparison) }
         }
     })
 }
@@ -154,7 +157,8 @@ mod tests {
 
     #[test]
     fn what_says_nothing_is_refused_with_its_place() {
-        let unknown = v1::FieldCondition { field: "a".into(), operator: 99, value_json: "1".into() };
+        let unknown =
+            v1::FieldCondition { field: "a".into(), operator: 99, value_json: "1".into(), like_mongodb: false };
         let unknown = v1::Filter { filter: Some(filter::Filter::Field(unknown)) };
         for (inner, path) in [(v1::Filter { filter: None }, "filter.or[0]"), (unknown, "filter.or[0].operator")] {
             let list = v1::FilterList { filters: vec![inner] };

@@ -49,8 +49,8 @@ pub async fn compare_namespaces(
     to: &dyn Storage,
     to_namespace: &str,
 ) -> Result<Difference> {
-    let mut first = Walk::begin(from, from_namespace, "", false).await?;
-    let mut second = Walk::begin(to, to_namespace, "", false).await?;
+    let mut first = Walk::whole(from, from_namespace, false).await?;
+    let mut second = Walk::whole(to, to_namespace, false).await?;
     compare_parts(async || values(&mut first).await, async || values(&mut second).await).await
 }
 

@@ -25,11 +25,11 @@ pub async fn export(
     sink: &mut (dyn Write + Send),
     progress: OnProgress<'_>,
 ) -> Result<Exported, Failure> {
-    let mut walk = Walk::begin(storage, namespace, "", true).await?;
+    let mut walk = Walk::whole(storage, namespace, true).await?;
     let revision = walk.revision();
     let mut current = Progress { done: 0, of: storage.count(CountOptions::from(namespace)).await? };
     writeln!(sink, "{}", line::head(namespace, revision))?;
-    while let Some(entries) = walk.next().await? {
+    while let Some(entries) = walk.next_writes().await? {
         for entry in &entries {
             writeln!(sink, "{}", line::value(entry))?;
         }

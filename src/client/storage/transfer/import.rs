@@ -19,7 +19,7 @@ use super::{
     Failure, OnProgress, Progress,
     line::{self, ParsedLine},
 };
-use crate::storage::{CountOptions, Entry, SetEntry, SetManyOptions, SetResult, Storage, walk::Walk};
+use crate::storage::{CountOptions, Expiring, SetEntry, SetManyOptions, SetResult, Storage, walk::Walk};
 
 /// The maximum number of values in a batch.
 const BATCH_VALUES: usize = 512;
@@ -96,15 +96,14 @@ pub async fn copy_namespace(
     if_exists: IfExists,
     progress: OnProgress<'_>,
 ) -> Result<Imported, Failure> {
-    let mut walk = Walk::begin(from, from_namespace, "", true).await?;
+    let mut walk = Walk::whole(from, from_namespace, true).await?;
     let total = from.count(CountOptions::from(from_namespace)).await?;
     let mut writer = Writer::new(to, to_namespace, if_exists, total);
     let mut number = 0;
-    while let Some(entries) = walk.next().await? {
-        for Entry { key, value, metadata } in entries {
+    while let Some(entries) = walk.next_writes().await? {
+        for entry in entries {
             number += 1;
-            let attributes = metadata.attributes.filter(|_| metadata.attributes_revision > 0);
-            writer.add(number, SetEntry { metadata: attributes, ..SetEntry::new(key, value) }).await?;
+            writer.add(number, entry).await?;
         }
         progress(writer.progress);
     }
@@ -146,7 +145,7 @@ fn check(source: &mut impl BufRead) -> Result<u64, Failure> {
                 return Err(invalid(number, &what));
             }
             ParsedLine::End(_) => ended = true,
-            ParsedLine::Value(entry) if is_export => {
+            ParsedLine::Value(Expiring { write: entry, .. }) if is_export => {
                 if previous_key.as_ref().is_some_and(|previous_key| *previous_key >= entry.key) {
                     let what = "the keys of an export must be in ascending order, and this one is not; to import a \
                                 file that you have edited, remove its first and last line";
@@ -155,7 +154,7 @@ fn check(source: &mut impl BufRead) -> Result<u64, Failure> {
                 previous_key = Some(entry.key);
                 values += 1;
             }
-            ParsedLine::Value(entry) => {
+            ParsedLine::Value(Expiring { write: entry, .. }) => {
                 if let Some(first) = seen.insert(entry.key, number) {
                     return Err(invalid(number, &format!("this key is also in line {first}")));
                 }
@@ -189,7 +188,7 @@ struct Writer<'a> {
     namespace: &'a str,
     if_exists: IfExists,
     /// The values that are not written yet, each with its line number.
-    batch: Vec<(u64, SetEntry)>,
+    batch: Vec<(u64, Expiring<SetEntry>)>,
     bytes: usize,
     imported: Imported,
     progress: Progress,
@@ -201,8 +200,9 @@ impl<'a> Writer<'a> {
         Self { storage, namespace, if_exists, batch: vec![], bytes: 0, imported: Imported::default(), progress }
     }
 
-    async fn add(&mut self, number: u64, entry: SetEntry) -> Result<(), Failure> {
-        self.bytes += entry.key.len() + entry.value.len() + entry.metadata.as_ref().map_or(0, String::len);
+    async fn add(&mut self, number: u64, entry: Expiring<SetEntry>) -> Result<(), Failure> {
+        let SetEntry { key, value, metadata, .. } = &entry.write;
+        self.bytes += key.len() + value.len() + metadata.as_ref().map_or(0, String::len);
         self.batch.push((number, entry));
         if self.batch.len() >= BATCH_VALUES || self.bytes >= BATCH_BYTES { self.write().await } else { Ok(()) }
     }
@@ -219,7 +219,7 @@ impl<'a> Writer<'a> {
         }
         self.bytes = 0;
         let (numbers, entries): (Vec<_>, Vec<_>) = std::mem::take(&mut self.batch).into_iter().unzip();
-        let lines: HashMap<String, u64> = entries.iter().map(|entry| entry.key.clone()).zip(numbers).collect();
+        let lines: HashMap<String, u64> = entries.iter().map(|entry| entry.write.key.clone()).zip(numbers).collect();
         let options = SetManyOptions {
             namespace: self.namespace.into(),
             metadata: None,
@@ -229,11 +229,11 @@ impl<'a> Writer<'a> {
             per_key: self.if_exists != IfExists::Fail,
             transaction: None,
         };
-        let written = self.storage.set_many(entries.clone(), options.clone()).await;
+        let written = self.storage.set_expiring(entries.clone(), options.clone()).await;
         let mut results = written.map_err(|error| self.batch_failure(error, &lines))?;
         if results.iter().any(|result| result.error == SetResult::LOST) {
             // The batch was executed, but its results were lost. Writing it again has the same effect, and returns them.
-            let again = self.storage.set_many(entries, options).await;
+            let again = self.storage.set_expiring(entries, options).await;
             results = again.map_err(|error| self.batch_failure(error, &lines))?;
         }
         let mut first_failure = None;

@@ -1,5 +1,7 @@
 //! The format of export files: one JSON object per line.
 
+use std::time::Duration;
+
 use base64::{Engine, engine::general_purpose::STANDARD};
 use meshstore_api::{
     limits,
@@ -8,7 +10,7 @@ use meshstore_api::{
 use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 use serde_json::value::RawValue;
 
-use super::super::{Entry, SetEntry, Value};
+use super::super::{Expiring, SetEntry, Value};
 
 /// The version of the format that is written, and the latest that can be read.
 const FORMAT: u32 = 1;
@@ -42,6 +44,7 @@ struct Line<'a> {
     #[serde(borrow)]
     metadata: Option<&'a RawValue>,
     metadata_json: Option<String>,
+    ttl_ms: Option<u64>,
 }
 
 /// Deserializes a member that is present, even if it is `null`.
@@ -52,7 +55,7 @@ fn present<'de: 'a, 'a, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
 /// The kinds of lines.
 pub(super) enum ParsedLine {
     Head,
-    Value(SetEntry),
+    Value(Expiring<SetEntry>),
     End(End),
 }
 
@@ -67,15 +70,17 @@ pub(super) fn end(values: u64) -> String {
 }
 
 /// Writes the line of a value.
-pub(super) fn value(entry: &Entry) -> String {
+pub(super) fn value(Expiring { write: entry, ttl }: &Expiring<SetEntry>) -> String {
     let mut line = format!("{{\"key\":{}", to_json(&entry.key));
     match &entry.value {
         Value::Json(json) => push_member(&mut line, "value", "json", json),
         Value::Bytes(bytes) => line.push_str(&format!(",\"bytes\":\"{}\"", STANDARD.encode(bytes))),
     }
-    // Revision 0 means that the attributes were never set.
-    if let Some(attributes) = entry.metadata.attributes.as_ref().filter(|_| entry.metadata.attributes_revision > 0) {
+    if let Some(attributes) = &entry.metadata {
         push_member(&mut line, "metadata", "metadata_json", attributes);
+    }
+    if let Some(ttl) = ttl {
+        line.push_str(&format!(",\"ttl_ms\":{}", ttl.as_millis()));
     }
     line.push('}');
     line
@@ -131,7 +136,8 @@ pub(super) fn parse(line: &str) -> Result<ParsedLine, ParseError> {
     if starts_with("\"end\"") {
         return serde_json::from_str(line).map(ParsedLine::End).map_err(parse_error);
     }
-    let Line { key, value, json, bytes, metadata, metadata_json } = serde_json::from_str(line).map_err(parse_error)?;
+    let Line { key, value, json, bytes, metadata, metadata_json, ttl_ms } =
+        serde_json::from_str(line).map_err(parse_error)?;
     let value = match (value, json, bytes) {
         (Some(value), None, None) => Value::Json(value.get().to_owned()),
         (None, Some(json), None) => Value::Json(valid_json("json", json)?),
@@ -149,7 +155,11 @@ pub(super) fn parse(line: &str) -> Result<ParsedLine, ParseError> {
         }
     };
     check(&key, &value, metadata.as_deref())?;
-    Ok(ParsedLine::Value(SetEntry { metadata, ..SetEntry::new(key, value) }))
+    if ttl_ms.is_some_and(|ttl_ms| !(1..=limits::TTL_MAX_MS).contains(&ttl_ms)) {
+        return Err(format!("ttl_ms must be from 1 to {}", limits::TTL_MAX_MS).into());
+    }
+    let write = SetEntry { metadata, ..SetEntry::new(key, value) };
+    Ok(ParsedLine::Value(Expiring { write, ttl: ttl_ms.map(Duration::from_millis) }))
 }
 
 fn valid_json(member: &str, json: String) -> Result<String, String> {

@@ -13,8 +13,8 @@
 //! repeated: values that were already written are written again with the same result, or skipped. Files that are written by
 //! hand may omit the header and trailer lines of an export.
 //!
-//! **What is included**: values and their attributes. Times, version numbers and older versions are managed by the store, and
-//! start anew.
+//! **What is included**: values, their attributes, and as `ttl_ms` the time that an expiring one still had. Times, version
+//! numbers and older versions are managed by the store, and start anew.
 
 mod compare;
 mod export;

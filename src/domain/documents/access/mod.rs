@@ -31,10 +31,13 @@ use serde::{Deserialize, Serialize};
 pub use self::owner_permission as owned;
 #[doc(hidden)] // Released name.
 pub use self::service_permissions as held;
-use super::collection::{self, Collection};
 #[expect(deprecated, reason = "keeps the released paths")]
 #[doc(hidden)] // Released name.
 pub use super::compat::revoke;
+use super::{
+    collection::{self, Collection},
+    schema::generated::Stamp,
+};
 use crate::{
     Write, check,
     list::{Pager, Range, records},
@@ -92,6 +95,7 @@ pub struct Actor {
     principal: String,
     /// Whether the cluster's rules allow the call, whoever owns the collection.
     by_rule: bool,
+    stamp: Option<Stamp>,
 }
 
 impl Actor {
@@ -108,18 +112,29 @@ impl Actor {
             (_, requested) => Some(requested),
         };
         let service = service.map(|service| collection::check_name_part("service", service).map(str::to_owned));
-        Ok(Self { service: service.transpose()?, principal: text, by_rule: false })
+        Ok(Self { service: service.transpose()?, principal: text, by_rule: false, stamp: None })
     }
 
     /// The actor for the store's internal data, which is kept in the collections of `service`.
     pub(crate) fn internal(service: &str) -> Self {
-        Self { service: Some(service.into()), principal: service.into(), by_rule: true }
+        Self { service: Some(service.into()), principal: service.into(), by_rule: true, stamp: None }
     }
 
     /// Marks the call as allowed by the cluster's rules, so that it needs neither ownership nor a grant.
     #[must_use]
     pub fn by_rule(self) -> Self {
         Self { by_rule: true, ..self }
+    }
+
+    /// Gives the call the time, in milliseconds since 1970, and the secret random number from which the defaults `now` and `random`
+    /// are made.
+    #[must_use]
+    pub fn stamped(self, wall_ms: u64, random: u128) -> Self {
+        Self { stamp: Some(Stamp { wall_ms, random }), ..self }
+    }
+
+    pub(super) fn stamp(&self) -> Option<Stamp> {
+        self.stamp
     }
 
     /// The service whose ownership and grants decide what is allowed; `None` if the actor needs neither.

@@ -17,7 +17,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use meshstore_api::{
     Error, Result,
     error::Fault,
-    limits,
+    limits::{self, TTL_MAX_MS},
     model::{
         Key, Record, Reference, ReferenceMode, ScopeId,
         document::{self, CollectionSettings, IndexSpec, IndexState, Permission},
@@ -25,7 +25,7 @@ use meshstore_api::{
         keyspace::{self, NO_SCOPE},
         kind,
         mesh::{Page, PageRequest},
-        schema::Misfit,
+        schema::{Misfit, TypedField},
         transaction::{Compare, Operation, Put, ScopeSettings},
     },
 };
@@ -68,8 +68,6 @@ const MAX_NAME_PART_BYTES: usize = 128;
 const MAX_DESCRIPTION_BYTES: usize = 4 << 10;
 /// Longest schema hint, in bytes of JSON.
 const MAX_HINT_BYTES: usize = 64 << 10;
-/// Longest time to live of documents, in milliseconds: ten years.
-const TTL_MAX_MS: u64 = 315_360_000_000;
 /// Shortest time to live of documents, in milliseconds.
 const TTL_MIN_MS: u64 = 1_000;
 
@@ -192,6 +190,11 @@ impl Collection {
     /// The fields that hold [datetimes](super::json::datetime).
     pub(super) fn datetimes(&self) -> &[Vec<Segment>] {
         self.schema().map_or(&[], Schema::datetimes)
+    }
+
+    /// The fields whose declared types JSON does not have.
+    pub(super) fn typed_fields(&self) -> &[TypedField] {
+        self.schema().map_or(&[], Schema::typed_fields)
     }
 
     /// The fields that refer to documents.

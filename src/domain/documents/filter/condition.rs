@@ -137,13 +137,7 @@ impl Operand {
 impl Condition {
     /// Whether it holds for the values that were found under a path. `is_datetime`: the field holds datetimes.
     pub(super) fn matches(&self, found: &[FoundValue<'_>], is_datetime: bool) -> bool {
-        let any = |matches: &dyn Fn(&Value<'_>) -> bool| {
-            found.iter().any(|FoundValue { value, expands_lists }| {
-                value
-                    .as_ref()
-                    .is_some_and(|value| matches(value) || *expands_lists && elements(value).iter().any(matches))
-            })
-        };
+        let any = |matches: &dyn Fn(&Value<'_>) -> bool| found.iter().any(|found| found.meets(matches));
         let any_unexpanded =
             |matches: &dyn Fn(&Value<'_>) -> bool| found.iter().any(|found| found.value.as_ref().is_some_and(matches));
         let is_missing = || found.iter().any(|found| found.value.is_none());

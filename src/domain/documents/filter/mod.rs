@@ -18,6 +18,7 @@
 mod condition;
 mod covered;
 mod dates;
+mod ids;
 mod index_conditions;
 mod parse;
 mod positional;
@@ -68,6 +69,20 @@ pub(super) fn members<'a>(location: &str, text: &'a str) -> Result<BTreeMap<Stri
 impl Matcher {
     /// Parses a filter from JSON; an empty text matches everything. Errors: `InvalidArgument` naming the location.
     pub(super) fn parse(text: &str) -> Result<Self> {
+        Self::parse_stored(text)?.with_ids_as_text()
+    }
+
+    /// Parses the filter of an index, a check or a migration. Its meaning must never change, so its ids are taken as they are.
+    pub(super) fn parse_stored(text: &str) -> Result<Self> {
+        Self::parse_by(Parser::new(true), text)
+    }
+
+    /// Parses a filter for objects that have no built-in fields.
+    pub(super) fn parse_for_objects(text: &str) -> Result<Self> {
+        Self::parse_by(Parser::new(true).without_builtin_fields(), text)
+    }
+
+    fn parse_by(mut parser: Parser, text: &str) -> Result<Self> {
         if text.len() > limits::FILTER_BYTES {
             let rule = format!("must be at most {} bytes long, is {}", limits::FILTER_BYTES, text.len());
             return Err(Error::invalid("filter", "", rule));
@@ -76,17 +91,15 @@ impl Matcher {
             return Ok(Self { root: Node::All(vec![]), text: None });
         }
         json::check("filter", text)?;
-        let mut parser = Parser::new(true);
         let root = parser.filter(text, "filter")?;
         Ok(Self { root, text: parser.text })
     }
 
-    /// Parses a filter that must not use `$text`. Errors: `InvalidArgument`.
-    pub(super) fn parse_without_text(text: &str) -> Result<Self> {
-        let matcher = Self::parse(text)?;
-        match matcher.text {
+    /// Errors: `InvalidArgument` if the filter uses `$text`.
+    pub(super) fn without_text(self) -> Result<Self> {
+        match self.text {
             Some(_) => Err(Error::invalid("filter.$text", "", "can only be used to search stored documents")),
-            None => Ok(matcher),
+            None => Ok(self),
         }
     }
 
@@ -97,6 +110,11 @@ impl Matcher {
             node => vec![node],
         });
         Self { root: Node::All(nodes.collect()), text: self.text.or(other.text) }
+    }
+
+    /// Whether it has no conditions.
+    pub(super) fn is_empty(&self) -> bool {
+        self.text.is_none() && matches!(&self.root, Node::All(nodes) if nodes.is_empty())
     }
 
     /// The search for `$text`.
@@ -134,8 +152,8 @@ impl Matcher {
 
     /// Whether every document that it matches is also matched by `other`. False if that is not evident.
     pub(super) fn implies(&self, other: &Self) -> bool {
-        let Node::All(mine) = &self.root else { return false };
-        let Node::All(theirs) = &other.root else { return false };
+        let mine = self.root.conjunction();
+        let theirs = other.root.conjunction();
         // Compared as they were written: a query that wants to use a partial index repeats the index's filter.
         theirs.iter().all(|node| mine.iter().any(|own| format!("{own:?}") == format!("{node:?}")))
     }
@@ -157,6 +175,14 @@ impl Matcher {
 }
 
 impl Node {
+    /// The nodes that must all hold, however they are grouped.
+    fn conjunction(&self) -> Vec<&Self> {
+        match self {
+            Self::All(nodes) => nodes.iter().flat_map(Self::conjunction).collect(),
+            node => vec![node],
+        }
+    }
+
     fn matches(&self, document: &Document<'_>) -> bool {
         match self {
             Self::All(nodes) => nodes.iter().all(|node| node.matches(document)),

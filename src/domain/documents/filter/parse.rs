@@ -31,6 +31,13 @@ pub(super) const MAX_PATTERN_BYTES: usize = 1_024;
 const MAX_REGEX_BYTES: usize = 256 << 10;
 /// Maximum number of regular expressions in a filter.
 const MAX_REGEXES: usize = 8;
+/// How Extended JSON writes `/^a/i`: `{"$regularExpression": {"pattern": "^a", "options": "i"}}`.
+const REGEX_LITERAL: &str = "$regularExpression";
+
+/// The pattern and the options of a value that is a regular expression.
+fn regex_literal(text: &str) -> Option<&str> {
+    extended::only_member(text).filter(|(name, _)| name == REGEX_LITERAL).map(|(_, literal)| literal)
+}
 
 /// Whether a JSON object consists of operators: one of its members begins with `$`.
 fn is_operators(members: &BTreeMap<String, &RawValue>) -> bool {
@@ -112,6 +119,10 @@ impl Parser {
         // An update may have many filters of elements, so each gets one regular expression only.
         let regexes = if for_documents { 0 } else { MAX_REGEXES - 1 };
         Self { conditions: 0, regexes, for_documents, text: None }
+    }
+
+    pub(super) fn without_builtin_fields(self) -> Self {
+        Self { for_documents: false, ..self }
     }
 
     fn count_condition(&mut self, location: &str) -> Result<()> {
@@ -209,13 +220,6 @@ impl Parser {
     ) -> Result<Condition> {
         let text = raw.get();
         let relates = |relation| operand(location, text).map(|operand| Condition::Relates(relation, operand));
-        let one_of = || {
-            items(location, text)?
-                .iter()
-                .map(|item| operand(location, item.get()))
-                .collect::<Result<_>>()
-                .map(Condition::In)
-        };
         let check = |operator| query::filter::check(operator, text, location);
         match name {
             "$eq" => operand(location, text).map(Condition::Equal),
@@ -224,23 +228,19 @@ impl Parser {
             "$gte" => relates(Relation::GreaterOrEqual),
             "$lt" => relates(Relation::Less),
             "$lte" => relates(Relation::LessOrEqual),
-            "$in" => one_of(),
-            "$nin" => one_of().map(|one_of| Condition::Not(vec![one_of])),
+            "$in" => self.one_of(text, location),
+            "$nin" => self.one_of(text, location).map(|one_of| Condition::Not(vec![one_of])),
             "$all" => self.all(text, location),
             "$startsWith" => match check(Operator::StartsWith)? {
                 Check::StartsWith(prefix) => Ok(Condition::StartsWith(prefix)),
                 other => Ok(Condition::Contains(other)),
             },
             "$contains" => check(Operator::Contains).map(Condition::Contains),
-            "$regex" if self.regexes == MAX_REGEXES => Err(Error::invalid(
-                location,
-                "",
-                format!("a filter may have at most {MAX_REGEXES} regular expressions"),
-            )),
-            "$regex" => {
-                self.regexes += 1;
-                parse_regex(text, options.map(RawValue::get), location).map(Condition::Matches)
-            }
+            "$regex" => match regex_literal(text) {
+                Some(literal) => self.regex_literal(literal, options.map(RawValue::get), location),
+                None => self.regex(text, options.map(RawValue::get), location),
+            },
+            REGEX_LITERAL => self.regex_literal(text, None, location),
             "$exists" => match operand(location, text)?.value {
                 Value::Bool(exists) => Ok(Condition::Exists(exists)),
                 Value::Number(number) => Ok(Condition::Exists(number.digits() > 0)),
@@ -266,6 +266,44 @@ impl Parser {
         }
     }
 
+    fn regex(&mut self, pattern: &str, options: Option<&str>, location: &str) -> Result<Condition> {
+        if self.regexes == MAX_REGEXES {
+            return Err(Error::invalid(
+                location,
+                "",
+                format!("a filter may have at most {MAX_REGEXES} regular expressions"),
+            ));
+        }
+        self.regexes += 1;
+        parse_regex(pattern, options, location).map(Condition::Matches)
+    }
+
+    /// The operand of `$regularExpression`. `options` replace its own.
+    fn regex_literal(&mut self, text: &str, options: Option<&str>, location: &str) -> Result<Condition> {
+        let parts = members(location, text)?;
+        let part = |name| parts.get(name).map(|raw| raw.get());
+        let pattern = part("pattern").ok_or_else(|| Error::invalid(location, text, "must have a pattern"))?;
+        self.regex(pattern, options.or(part("options")), location)
+    }
+
+    /// `$in`: the value is equal to one of these, or matches one that is a regular expression.
+    fn one_of(&mut self, text: &str, location: &str) -> Result<Condition> {
+        let mut operands = Vec::new();
+        let mut mismatches = Vec::new();
+        for item in items(location, text)?.into_iter().map(RawValue::get) {
+            match regex_literal(item) {
+                Some(literal) => mismatches.push(Condition::Not(vec![self.regex_literal(literal, None, location)?])),
+                None => operands.push(operand(location, item)?),
+            }
+        }
+        if mismatches.is_empty() {
+            return Ok(Condition::In(operands));
+        }
+        // One of them holds if not all of them fail.
+        mismatches.push(Condition::Not(vec![Condition::In(operands)]));
+        Ok(Condition::Not(mismatches))
+    }
+
     /// `$all`: the list must contain each of these values, and for each `$elemMatch` an element that matches it.
     fn all(&mut self, text: &str, location: &str) -> Result<Condition> {
         let mut conditions = Vec::new();
@@ -280,7 +318,10 @@ impl Parser {
                     self.count_condition(&location)?;
                     Condition::Element(self.element(element.get(), &format!("{location}.$elemMatch"))?)
                 }
-                None => Condition::Equal(operand(&location, item.get())?),
+                None => match regex_literal(item.get()) {
+                    Some(literal) => self.regex_literal(literal, None, &location)?,
+                    None => Condition::Equal(operand(&location, item.get())?),
+                },
             });
         }
         // Nothing matches an empty `$all`.

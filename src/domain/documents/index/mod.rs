@@ -34,6 +34,7 @@ mod changes;
 mod definition;
 pub(super) mod key;
 mod spec;
+mod unique;
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -54,6 +55,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::build::Build;
 use self::definition::IndexedField;
+pub(crate) use self::unique::{UniqueIndex, duplicate_error};
 pub(super) use self::{
     changes::{MigrationIndexes, Plan, plan_migration},
     definition::{Definition, IndexRules},
@@ -127,7 +129,7 @@ impl Index {
         let datetimes = datetimes.map(|field| path::segments("field", field.name())).collect::<Result<_>>()?;
         let filter = match definition.filter.as_str() {
             "" => None,
-            filter => Some(Matcher::parse(filter)?),
+            filter => Some(Matcher::parse_stored(filter)?),
         };
         let text = texts.iter().find(|text| text.scope == definition.scope).map(TextIndexer::open).transpose()?;
         Ok(Self { definition, fields, datetimes, filter, text })
@@ -250,11 +252,6 @@ impl Index {
             (true, None) => IndexState::Ready,
         };
         Ok(CollectionIndex { spec: self.spec(), state, built })
-    }
-
-    /// The name of the index in messages.
-    fn label(&self, collection: &str) -> String {
-        format!("unique index {} of {collection}", self.definition.name)
     }
 
     /// Adds the entries of a document to those that it has in other indexes. Errors: `InvalidArgument` if they are too many,
@@ -428,12 +425,6 @@ pub(super) fn entries(indexes: &[Index], document: &Document<'_>) -> Result<Vec<
     let mut entries = Vec::new();
     indexes.iter().try_for_each(|index| index.add_entries(document, &mut entries))?;
     Ok(entries)
-}
-
-/// The scopes of a collection's unique indexes, each with its name for duplicate errors.
-pub(crate) fn unique_labels(collection: &Collection) -> Vec<(u32, String)> {
-    let unique = collection.all_indexes().filter(|index| index.definition.unique > 0);
-    unique.map(|index| (index.definition.unique, index.label(collection.name()))).collect()
 }
 
 /// The indexes that the query planner can choose from.

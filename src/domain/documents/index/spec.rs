@@ -51,7 +51,7 @@ fn normalize(spec: &IndexSpec, position: usize) -> Result<IndexSpec> {
     if filter.len() > MAX_FILTER_BYTES {
         return Err(invalid(format!("must be at most {MAX_FILTER_BYTES} bytes long, is {}", filter.len())));
     }
-    if !Matcher::parse(filter).map_err(|error| prefix_error(&location, error))?.suits_partial_index() {
+    if !Matcher::parse_stored(filter).map_err(|error| prefix_error(&location, error))?.suits_partial_index() {
         return Err(invalid("must test only the content of the documents, without $regex and $text".into()));
     }
     let text_index =

@@ -18,7 +18,7 @@ use super::tree::Tree;
 use crate::query::value::Value;
 
 /// The position of a value's type in the order.
-fn type_rank(value: &Value<'_>) -> u8 {
+pub(crate) fn type_rank(value: &Value<'_>) -> u8 {
     match value {
         Value::Null => 0,
         Value::Number(_) => 1,

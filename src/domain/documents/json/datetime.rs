@@ -19,6 +19,21 @@ pub(crate) fn parse(text: &str) -> Option<OffsetDateTime> {
         .filter(|instant| (0..=9_999).contains(&instant.year()))
 }
 
+/// Like [`parse`], but the offset may have any form that [`parse_offset`] reads.
+pub(crate) fn parse_any_offset(text: &str) -> Option<OffsetDateTime> {
+    parse(text).or_else(|| {
+        let (local, offset) = text.split_at(text.rfind(['+', '-'])?);
+        Some(parse(&format!("{local}Z"))?.replace_offset(parse_offset(offset)?))
+    })
+}
+
+/// Parses `+01:30`, `+0130` or `+01`.
+pub(crate) fn parse_offset(text: &str) -> Option<UtcOffset> {
+    let (hours, minutes) = text.split_at_checked(3)?;
+    let minutes = if minutes.is_empty() { "00" } else { minutes.strip_prefix(':').unwrap_or(minutes) };
+    Some(OffsetDateTime::parse(&format!("2000-01-01T00:00:00{hours}:{minutes}"), &Rfc3339).ok()?.offset())
+}
+
 /// The error message for a string that is not a datetime.
 pub(crate) const EXPECTED_DATETIME: &str = "must be a time with its zone: 2026-09-01T10:00:00Z";
 /// The error message for a string that is neither a datetime nor a prefix of one.

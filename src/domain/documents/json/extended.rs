@@ -7,7 +7,8 @@
 //! ```
 //!
 //! Documents, filters and updates that come in with such values get plain ones instead. Other objects with a `$` name, like
-//! `{"$ref": ...}` in a JSON Schema, stay as they were sent.
+//! `{"$ref": ...}` in a JSON Schema, stay as they were sent. In a document so do NaN, the infinities, and dates outside of the
+//! years 0 to 9999.
 
 use std::borrow::Cow;
 
@@ -50,7 +51,7 @@ fn is_number(text: &str) -> bool {
 }
 
 /// The only member of an object, if its name begins with `$`.
-fn only_member(text: &str) -> Option<(String, &str)> {
+pub(crate) fn only_member(text: &str) -> Option<(String, &str)> {
     if !text.starts_with('{') || !text.get(1..)?.trim_start().starts_with("\"$") {
         return None;
     }
@@ -79,7 +80,7 @@ pub(crate) fn convert_value(location: &str, text: &str) -> Result<Option<String>
             Some(id) => Ok(Some(serde_json::Value::from(id).to_string())),
             None => invalid("must be a string"),
         },
-        DATE => match parse_date(inner) {
+        DATE => match parse_unix_ms(inner).and_then(datetime::from_unix_ms) {
             Some(date) => Ok(Some(format!("\"{date}\""))),
             None => invalid("must be a time with its zone (2025-11-22T00:00:00Z), or milliseconds since 1970"),
         },
@@ -93,10 +94,10 @@ pub(crate) fn convert_value(location: &str, text: &str) -> Result<Option<String>
     }
 }
 
-fn parse_date(inner: &str) -> Option<String> {
-    let ms = match inner.as_bytes().first()? {
+fn parse_unix_ms(inner: &str) -> Option<i64> {
+    Some(match inner.as_bytes().first()? {
         b'"' => {
-            let instant = datetime::parse(&serde_json::from_str::<String>(inner).ok()?)?;
+            let instant = datetime::parse_any_offset(&serde_json::from_str::<String>(inner).ok()?)?;
             i64::try_from(instant.unix_timestamp_nanos().div_euclid(1_000_000)).ok()?
         }
         b'{' => {
@@ -105,23 +106,47 @@ fn parse_date(inner: &str) -> Option<String> {
             serde_json::from_str::<String>(ms).ok()?.parse().ok()?
         }
         _ => inner.parse().ok()?,
-    };
-    datetime::from_unix_ms(ms)
+    })
 }
 
 /// Replaces every Extended JSON object in a text by its plain value, and leaves the rest unchanged. The text must be valid
 /// JSON. Errors: `InvalidArgument` naming the location.
 pub(crate) fn to_plain_json<'t>(location: &str, text: &'t str) -> Result<Cow<'t, str>> {
+    replace_values(location, text, convert_value)
+}
+
+/// Like [`to_plain_json`], for a document. Values that have no plain form stay as they are.
+pub(crate) fn to_plain_document(text: &str) -> Result<Cow<'_, str>> {
+    replace_values("document", text, |location, text| match convert_value(location, text) {
+        Err(_) if is_beyond_json(text) => Ok(Some(text.into())),
+        converted => converted,
+    })
+}
+
+/// Whether a value that cannot be converted is one that MongoDB has, and no mistake.
+fn is_beyond_json(text: &str) -> bool {
+    only_member(text).is_some_and(|(name, inner)| match name.as_str() {
+        "$numberDouble" | "$numberDecimal" => [r#""NaN""#, r#""Infinity""#, r#""-Infinity""#].contains(&inner),
+        DATE => parse_unix_ms(inner).is_some(),
+        _ => false,
+    })
+}
+
+fn replace_values<'t>(
+    location: &str,
+    text: &'t str,
+    convert: fn(&str, &str) -> Result<Option<String>>,
+) -> Result<Cow<'t, str>> {
     if !text.contains("\"$") {
         return Ok(Cow::Borrowed(text));
     }
     let text = text.trim();
-    if let Some(value) = convert_value(location, text)? {
+    if let Some(value) = convert(location, text)? {
         return Ok(Cow::Owned(value));
     }
     let mut changed = false;
     let mut append = |location: &str, value: &'t str, into: &mut String| -> Result<()> {
-        let value = to_plain_json(location, value)?;
+        let value = replace_values(location, value, convert)?;
         changed |= matches!(value, Cow::Owned(_));
         into.push_str(&value);
         Ok(())

@@ -20,9 +20,11 @@ use meshstore_api::{Error, Result, limits};
 use serde_json::value::RawValue;
 
 use super::datetime;
+pub(crate) use crate::query::walk::{FoundValue, elements, filter_values};
 use crate::query::{
     Field,
     decimal::Decimal,
+    json_scanner::{JsonScanner, Member},
     value::{self, Segment, Value},
 };
 
@@ -284,9 +286,7 @@ pub(crate) fn paired_values<'a>(text: &'a str, left: &[Segment], right: &[Segmen
 /// Follows a path through a text, and calls `emit` with each value; `None` where an object lacks the member.
 struct ValueWalk<F> {
     emit: F,
-    /// Visited places: the position in the text, and how much of the path was left there. A number in a path leads to the
-    /// same element twice, once by its position and once as an object of the list. Without this, the work would double on
-    /// every level.
+    /// Visited places, as in the [walk of filters](crate::query::walk).
     visited: HashSet<(usize, usize)>,
 }
 
@@ -324,10 +324,27 @@ impl<F> ValueWalk<F> {
     }
 }
 
-/// The elements of a value that is a list.
-pub(crate) fn elements<'v>(value: &'v Value<'_>) -> Vec<Value<'v>> {
-    let Value::List(text) = value else { return Vec::new() };
-    Value::elements(text).unwrap_or_default().into_iter().flatten().collect()
+/// The id that a number or an object stands for: its JSON text, without spaces. `None` for other values.
+pub(crate) fn id_text(value: &Value<'_>) -> Option<String> {
+    match value {
+        Value::Number(number) => Some(number.to_json()),
+        Value::Object(text) => Some(compact(text)),
+        _ => None,
+    }
+}
+
+fn compact(text: &str) -> String {
+    let member = |member: &Member<'_>| format!("{}:{}", serde_json::Value::from(&*member.name), compact(member.value));
+    match Value::read(text) {
+        Some(Value::Object(_)) => {
+            format!("{{{}}}", JsonScanner(text).members().iter().map(member).collect::<Vec<_>>().join(","))
+        }
+        Some(Value::List(_)) => {
+            format!("[{}]", JsonScanner(text).elements().map(compact).collect::<Vec<_>>().join(","))
+        }
+        Some(scalar) => to_json(&scalar),
+        None => text.into(),
+    }
 }
 
 /// A value as JSON text.
@@ -341,35 +358,6 @@ pub(crate) fn to_json(value: &Value<'_>) -> String {
     }
 }
 
-/// A value that a filter finds.
-#[derive(Clone, Debug)]
-pub(crate) struct FoundValue<'a> {
-    /// `None`: the value is missing.
-    pub(crate) value: Option<Value<'a>>,
-    /// Whether the elements of a list are examined as well. They are not if the path has selected the list by its number in
-    /// another.
-    pub(crate) expands_lists: bool,
-}
-
-impl<'a> FoundValue<'a> {
-    /// A value whose elements are examined as well.
-    fn expanded(value: Option<Value<'a>>) -> Self {
-        Self { value, expands_lists: true }
-    }
-
-    /// A value whose elements are not examined.
-    pub(crate) fn unexpanded(value: Value<'a>) -> Self {
-        Self { value: Some(value), expands_lists: false }
-    }
-}
-
-/// The values that a filter finds under a path of an object.
-pub(crate) fn filter_values<'a>(text: &'a str, path: &[Segment]) -> Vec<FoundValue<'a>> {
-    let mut walk = FilterWalk { found: Vec::new(), visited: HashSet::new() };
-    walk.object(text, path);
-    walk.found
-}
-
 /// The first list on the path, or at its end, and how many names lead there; `None`: there is none.
 pub(crate) fn first_list<'a>(text: &'a str, path: &[Segment]) -> Option<(usize, &'a str)> {
     let mut text = text;
@@ -379,55 +367,6 @@ pub(crate) fn first_list<'a>(text: &'a str, path: &[Segment]) -> Option<(usize, 
         depth += 1;
     }
     text.trim_start().starts_with('[').then_some((depth, text))
-}
-
-/// Follows a path through a text, as MongoDB's filters do.
-struct FilterWalk<'a> {
-    found: Vec<FoundValue<'a>>,
-    /// Visited places, as in [`ValueWalk`].
-    visited: HashSet<(usize, usize)>,
-}
-
-impl<'a> FilterWalk<'a> {
-    fn object(&mut self, text: &'a str, path: &[Segment]) {
-        let Some((first, rest)) = path.split_first() else { return };
-        let Some(member) = value::find(text, std::slice::from_ref(first)) else {
-            return self.found.push(FoundValue::expanded(None));
-        };
-        match member.trim_start().as_bytes().first() {
-            _ if rest.is_empty() => self.found.push(FoundValue::expanded(Value::read(member))),
-            Some(b'{') => self.object(member, rest),
-            Some(b'[') => self.list(member, rest),
-            _ => self.found.push(FoundValue::expanded(None)),
-        }
-    }
-
-    fn list(&mut self, text: &'a str, path: &[Segment]) {
-        let Some((first, rest)) = path.split_first() else { return };
-        let elements: Vec<&'a RawValue> = serde_json::from_str(text).unwrap_or_default();
-        for (position, element) in elements.into_iter().map(RawValue::get).enumerate() {
-            if element.starts_with('{') {
-                self.object_once(element, path);
-            }
-            if first.element() != Some(position) {
-                continue;
-            }
-            match element.as_bytes().first() {
-                _ if rest.is_empty() => {
-                    self.found.push(FoundValue { value: Value::read(element), expands_lists: false })
-                }
-                Some(b'{') => self.object_once(element, rest),
-                Some(b'[') => self.list(element, rest),
-                _ => {}
-            }
-        }
-    }
-
-    fn object_once(&mut self, text: &'a str, path: &[Segment]) {
-        if self.visited.insert((text.as_ptr() as usize, path.len())) {
-            self.object(text, path);
-        }
-    }
 }
 
 #[cfg(test)]

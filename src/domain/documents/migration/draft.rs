@@ -8,7 +8,7 @@ use meshstore_api::{
         json::parsed,
         migration::{NewCollection, Planned, Using, WrittenIndex},
         query::SortField,
-        schema::{CollectionSchema, FieldRules, FieldType, Rule},
+        schema::{CollectionSchema, FieldRules, FieldType, GeneratedDefault, Rule},
     },
 };
 use serde_json::{Number, Value};
@@ -20,6 +20,7 @@ use crate::{
         filter::Matcher,
         index::{auto_name, check_all},
         json::extended::EXACT_NUMBER,
+        schema::generated::Stamp,
         shape::{Rules, Step},
     },
     query::decimal::Decimal,
@@ -186,7 +187,7 @@ impl Draft {
         let datetimes = fields_of_type(&[FieldType::Datetime]);
         let mut filter = filter.clone();
         if context.rules == Rules::MongoDb {
-            let matcher = Matcher::parse(&context.digits.written(&filter)?)?;
+            let matcher = Matcher::parse_stored(&context.digits.written(&filter)?)?;
             matcher.check_dates(|path| dates.contains(&&path.to_string()))?;
             filter = mark_datetimes(&filter, &|name| datetimes.iter().any(|datetime| *datetime == name));
         }
@@ -275,14 +276,28 @@ impl Draft {
     }
 
     /// Adds a field. Returns whether that is a breaking change: the field is required, and gets no value.
-    pub(super) fn add_field(&mut self, field: &str, rules: &FieldRules, using: Option<&Using>) -> Result<bool> {
+    pub(super) fn add_field(
+        &mut self,
+        field: &str,
+        rules: &FieldRules,
+        using: Option<&Using>,
+        stamp: Option<Stamp>,
+    ) -> Result<bool> {
         let schema = self.schema.get_or_insert_default();
         if schema.fields.insert(field.into(), rules.clone()).is_some() {
             return Err(Error::Refused(format!("{} already has a field {field}", self.name)));
         }
-        let using = using.cloned().or_else(|| rules.default.clone().map(Using::Value));
-        let breaking = rules.required && using.is_none();
-        self.steps.extend(using.map(|using| Step::Fill { field: field.into(), using }));
+        let fill = |using| Step::Fill { field: field.into(), using };
+        let step = match (using, rules.generated_default()) {
+            (Some(using), _) => Some(fill(using.clone())),
+            (None, Some(GeneratedDefault::Now)) => Some(fill(Using::Value(Stamp::required(stamp)?.now(rules.kind)))),
+            (None, Some(GeneratedDefault::Random)) => {
+                Some(Step::FillUuid { field: field.into(), seed: Stamp::required(stamp)?.seed(field) })
+            }
+            (None, None) => rules.default.clone().map(Using::Value).map(fill),
+        };
+        let breaking = rules.required && step.is_none();
+        self.steps.extend(step);
         Ok(breaking)
     }
 

@@ -71,6 +71,7 @@ impl Draft {
         let creates_field = |step: &Step| match step {
             Step::Rename { to: created, .. }
             | Step::Fill { field: created, .. }
+            | Step::FillUuid { field: created, .. }
             | Step::Change { field: created, .. } => is_within(created, field) || is_within(field, created),
             Step::Update { .. } => true,
             Step::Drop { .. } => false,

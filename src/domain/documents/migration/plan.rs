@@ -110,7 +110,7 @@ impl Plan {
             }
             Change::AddField { collection, field, rules, using } => {
                 let draft = self.checked_draft(view, actor, collection, None, using.as_ref())?;
-                let breaking = draft.add_field(field, rules, using.as_ref())?;
+                let breaking = draft.add_field(field, rules, using.as_ref(), actor.stamp())?;
                 Planned { change: format!("{collection}: gets the field {field}"), breaking }
             }
             Change::RenameField { collection, from, to } => {

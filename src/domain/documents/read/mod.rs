@@ -19,7 +19,7 @@ use meshstore_api::{
         document::{self, DocumentQuery, FoundDocuments, Permission},
         keyspace, kind,
         query::{Explanation, SortField},
-        schema::Misfit,
+        schema::{Misfit, TypedField},
     },
 };
 use meshstore_core::View;
@@ -42,7 +42,12 @@ use super::{
 use crate::{
     check,
     list::{fingerprint, successor},
-    query::{Field, order::By, value::Segment},
+    query::{
+        Field,
+        filter::Test,
+        order::By,
+        value::{Segment, Value},
+    },
     search::{self, Executor, IndexedFields, Paging, Plan, ResultPage, SearchIndex, Searchable, plan, plan_count},
 };
 
@@ -171,8 +176,23 @@ impl Search {
     }
 }
 
+/// The fields of a collection's documents whose declared types JSON does not have, also in the documents of the relations that a
+/// find follows. Errors: `InvalidArgument`; `NotFound`; `PermissionDenied`.
+pub fn typed_fields(view: &View, actor: &Actor, name: &str, related: &[String]) -> Result<Vec<TypedField>> {
+    let collection = open_readable(view, actor, &actor.full_name(name)?)?;
+    let related = Related::new(view, actor, &collection, related)?;
+    Ok(collection.typed_fields().iter().cloned().chain(related.iter().flat_map(Related::typed_fields)).collect())
+}
+
+/// Like [`typed_fields`], within the values of a field.
+pub fn typed_fields_within(view: &View, actor: &Actor, name: &str, field: &str) -> Result<Vec<TypedField>> {
+    let path = path::segments("field", field)?;
+    let within = |field: TypedField| path.iter().try_fold(field, |field, segment| field.within(segment.name()));
+    Ok(typed_fields(view, actor, name, &[])?.into_iter().filter_map(within).collect())
+}
+
 /// A collection that the actor may read. Errors: `NotFound`; `PermissionDenied`.
-fn open_readable(view: &View, actor: &Actor, name: &str) -> Result<Arc<Collection>> {
+pub(super) fn open_readable(view: &View, actor: &Actor, name: &str) -> Result<Arc<Collection>> {
     access::check(view, actor, name, Permission::Read)?;
     Collection::shared(view, name)
 }
@@ -235,6 +255,11 @@ impl<'s> Documents<'s> {
         if let Some(found) = self.page_by_text(view, paging)? {
             return Ok(found);
         }
+        self.with_plan(view, |plan, _, explanation| self.run(view, paging, explanation, plan))
+    }
+
+    /// Plans a search without `$text`. `run` gets the plan, the conditions by which it was chosen, and its statistics so far.
+    fn with_plan<T>(&self, view: &View, run: impl FnOnce(&Plan<'_>, &[&Test], Explanation) -> Result<T>) -> Result<T> {
         let datetimes = self.collection.datetimes();
         let conjuncts = self.matcher.conjuncts(datetimes);
         let conjuncts: Vec<_> = conjuncts.iter().collect();
@@ -247,8 +272,7 @@ impl<'s> Documents<'s> {
             sort.as_deref().unwrap_or_default(),
         )?;
         let (plan, keys_examined) = plan(view, &indexes, &conjuncts, sort.as_deref())?;
-        let explanation = Explanation { access: plan.access(), keys_examined, building, ..Explanation::default() };
-        self.run(view, paging, explanation, &plan)
+        run(&plan, &conjuncts, Explanation { access: plan.access(), keys_examined, building, ..Explanation::default() })
     }
 
     /// Executes a plan for one page, and reports its statistics to the view.
@@ -272,14 +296,63 @@ impl<'s> Documents<'s> {
     /// Calls `visit` with each document that matches, in any order, until it returns false.
     pub(super) fn visit(&self, view: &View, mut visit: impl FnMut(Key, Record) -> Result<bool>) -> Result<()> {
         self.matcher.check_dates(|path| self.collection.holds_dates(path))?;
-        if self.visit_by_text(view, &mut visit)? {
+        if self.visit_by_text(view, &mut visit)?.is_some() {
             return Ok(());
         }
-        let conjuncts = self.matcher.conjuncts(self.collection.datetimes());
-        let conjuncts: Vec<_> = conjuncts.iter().collect();
-        let indexes = index::usable_indexes(view, self.collection, self.matcher, &conjuncts, &[])?.ready;
-        let (plan, keys_examined) = plan(view, &indexes, &conjuncts, Some(&[]))?;
-        self.run_unpaged(view, &plan, keys_examined, |executor| executor.visit(&plan, visit))
+        self.with_plan(view, |plan, _, explanation| {
+            self.run_unpaged(view, explanation, |executor| executor.visit(plan, visit))
+        })
+    }
+
+    /// Like [`visit`](Self::visit), for a caller that changes nothing: the records may lack their index entries. Without an order
+    /// they come by their ids.
+    pub(super) fn scan(&self, view: &View, mut visit: impl FnMut(Key, Record) -> Result<bool>) -> Result<Explanation> {
+        if let Some(explanation) = self.visit_by_text(view, &mut visit)? {
+            return Ok(explanation);
+        }
+        self.with_plan(view, |plan, _, explanation| {
+            self.run_unpaged(view, explanation, |executor| {
+                executor.scan(plan, visit).map(|()| executor.explanation().clone())
+            })
+        })
+    }
+
+    /// Calls `visit` with the first documents in MongoDB's order, if an index has them ready. `None`, without a call, if none has.
+    pub(super) fn visit_first(
+        &self,
+        view: &View,
+        count: u64,
+        mut visit: impl FnMut(Key, Record) -> Result<bool>,
+    ) -> Result<Option<Explanation>> {
+        if self.text.is_some() || self.order.by.len() != 1 || count > limits::PAGE_MAX as u64 {
+            return Ok(None);
+        }
+        self.with_plan(view, |plan, conjuncts, explanation| {
+            // Indexes order these differently.
+            let misplaced = vec![Value::Bool(false), Value::Bool(true), Value::Object("{}".into())];
+            if !matches!(plan, Plan::Ordered(path) if !path.may_end_with(view, conjuncts, misplaced.clone())?) {
+                return Ok(None);
+            }
+            let only_ids = Projection::parse(&[path::ID.into()], &[])?;
+            let paging = Paging::new(count.try_into().ok(), 0, "", 0, true)?;
+            let page = Documents { projection: &only_ids, window: Window::default(), ..*self }.run(
+                view,
+                &paging,
+                explanation,
+                plan,
+            )?;
+            if (page.items.len() as u64) < count && !page.next_cursor.is_empty() {
+                return Ok(None);
+            }
+            for document in page.items {
+                let key = self.collection.key(&document.id);
+                let record = view.record(&key)?.ok_or_else(|| not_found(self.collection, &document.id))?;
+                if !visit(key, record)? {
+                    break;
+                }
+            }
+            Ok(Some(page.explanation))
+        })
     }
 
     /// The number of documents that match.
@@ -290,7 +363,7 @@ impl<'s> Documents<'s> {
             count += 1;
             Ok(true)
         };
-        if self.visit_by_text(view, &mut add)? {
+        if self.visit_by_text(view, &mut add)?.is_some() {
             return Ok(count);
         }
         let conjuncts = self.matcher.conjuncts(self.collection.datetimes());
@@ -301,19 +374,18 @@ impl<'s> Documents<'s> {
             return Ok(count);
         }
         let (plan, keys_examined) = plan_count(view, &indexes, &conjuncts)?;
-        self.run_unpaged(view, &plan, keys_examined, |executor| executor.count(&plan))
+        let explanation = Explanation { access: plan.access(), keys_examined, ..Explanation::default() };
+        self.run_unpaged(view, explanation, |executor| executor.count(&plan))
     }
 
-    /// Executes a plan to its end, and reports its statistics to the view. `keys_examined`: by the planner.
+    /// Executes a plan to its end, and reports its statistics to the view.
     fn run_unpaged<T>(
         &self,
         view: &View,
-        plan: &Plan<'_>,
-        keys_examined: u64,
+        explanation: Explanation,
         run: impl FnOnce(&mut Executor<'_, Self>) -> Result<T>,
     ) -> Result<T> {
         let paging = Paging::all();
-        let explanation = Explanation { access: plan.access(), keys_examined, ..Explanation::default() };
         let mut executor = Executor::new(self, view, &paging, explanation);
         let result = run(&mut executor);
         view.searched(self.collection.name(), executor.explanation());
@@ -342,7 +414,7 @@ impl Searchable for Documents<'_> {
     }
 
     fn matches(&self, view: &View, key: &Key, record: &Record) -> Result<bool> {
-        Ok(self.is_match(&self.collection.decode(view, key, record)?.document(record)))
+        Ok(self.matcher.is_empty() || self.is_match(&self.collection.decode(view, key, record)?.document(record)))
     }
 
     fn sort_key_if_match(&self, view: &View, key: &Key, record: &Record) -> Result<Option<Vec<u8>>> {

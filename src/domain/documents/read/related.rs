@@ -11,6 +11,7 @@ use meshstore_api::{
     model::{
         Key,
         document::{Document, Permission},
+        schema::TypedField,
     },
 };
 use meshstore_core::View;
@@ -187,6 +188,13 @@ impl<'q> Related<'q> {
     ) -> Result<Option<Self>> {
         let joins = names.iter().map(|name| resolve_join(view, actor, collection, name)).collect::<Result<Vec<_>>>()?;
         Ok(Some(Self(joins)).filter(|related| !related.0.is_empty()))
+    }
+
+    /// The typed fields of the related documents.
+    pub(super) fn typed_fields(&self) -> impl Iterator<Item = TypedField> {
+        self.0.iter().flat_map(|join| {
+            join.other.typed_fields().iter().map(|field| field.clone().under(join.name).under("_related"))
+        })
     }
 
     /// The value of `_related` for a document, as JSON; `text` is the whole document. Errors: `Refused` if it is too large

@@ -110,18 +110,18 @@ impl Documents<'_> {
         }
     }
 
-    /// Calls `visit` with each document that matches a query with `$text`, until it returns false. Returns whether the query
-    /// has one.
+    /// Calls `visit` with each document that matches a query with `$text`, until it returns false. `None` if the query
+    /// has none.
     pub(super) fn visit_by_text(
         &self,
         view: &View,
         mut visit: impl FnMut(Key, Record) -> Result<bool>,
-    ) -> Result<bool> {
-        let Some(result) = self.search_text(view)? else { return Ok(false) };
+    ) -> Result<Option<Explanation>> {
+        let Some(result) = self.search_text(view)? else { return Ok(None) };
         let paging = Paging::all();
         let empty_plan = result.plan(&[], false);
         let mut executor = Executor::new(self, view, &paging, result.explanation(&empty_plan));
-        let mut visit_all = || -> Result<bool> {
+        let mut visit_all = || -> Result<()> {
             let mut after = None;
             let mut has_more = true;
             while has_more {
@@ -134,11 +134,11 @@ impl Documents<'_> {
                 has_more &= hits.len() == VISIT_BATCH;
                 after = hits.last().map(|last| last.key.clone());
             }
-            Ok(true)
+            Ok(())
         };
         let visited = visit_all();
         view.searched(self.collection.name(), executor.explanation());
-        visited
+        visited.map(|()| Some(executor.explanation().clone()))
     }
 }
 

@@ -109,8 +109,9 @@ impl Check {
         let location = format!("schema.checks[{position}]");
         let (text, kind) = match (that.as_str(), filter) {
             ("", Some(_)) => {
-                let matcher =
-                    Matcher::parse_without_text(filter_json).map_err(|error| prefix_error(&location, error))?;
+                let matcher = Matcher::parse_stored(filter_json)
+                    .and_then(Matcher::without_text)
+                    .map_err(|error| prefix_error(&location, error))?;
                 (filter_json.to_owned(), CheckKind::Filter(matcher))
             }
             (that, None) if !that.is_empty() => {
@@ -355,14 +356,21 @@ impl Schema {
     fn check_constant(&self, path: &Path, operator: Operator, constant: &Value<'_>) -> Result<(), String> {
         let kind = self.declared.fields.get(&path.to_string()).map_or(FieldType::Any, |rules| rules.kind);
         let type_matches = match constant {
-            Value::Number(_) => matches!(kind, FieldType::Any | FieldType::Integer | FieldType::Number),
+            Value::Number(_) => {
+                matches!(kind, FieldType::Any | FieldType::Integer | FieldType::Number | FieldType::Decimal)
+            }
             Value::Bool(_) => matches!(kind, FieldType::Any | FieldType::Boolean),
-            _ => matches!(kind, FieldType::Any | FieldType::String | FieldType::Date | FieldType::Datetime),
+            _ => matches!(
+                kind,
+                FieldType::Any | FieldType::String | FieldType::Date | FieldType::Datetime | FieldType::Uuid
+            ),
         };
         let hint = match (constant, kind) {
             (Value::Number(_) | Value::Bool(_), FieldType::String) => ": write a string in quotes",
             (Value::Number(_), FieldType::Date | FieldType::Datetime) => ": write a date as 2026-01-31",
-            (Value::Text(_), FieldType::Integer | FieldType::Number) => ": write a number without quotes",
+            (Value::Text(_), FieldType::Integer | FieldType::Number | FieldType::Decimal) => {
+                ": write a number without quotes"
+            }
             _ => "",
         };
         if !type_matches {

@@ -63,7 +63,7 @@ impl Schema {
         }
         let is_unique = rules.unique || self.declared.primary_key == name;
         let rule = "must be left out: the field is unique, so only one document could have the default";
-        (is_unique && rules.default.is_some()).then(|| ("default", rule.into()))
+        (is_unique && rules.default.is_some() && rules.generated_default().is_none()).then(|| ("default", rule.into()))
     }
 
     /// Checks that documents can have the field that is the primary key or names the owner.
@@ -88,7 +88,7 @@ impl Schema {
 
 /// Finds a rule that does not apply to the field's type, or that another of its rules excludes.
 fn inapplicable_rule(rules: &FieldRules) -> Option<Contradiction> {
-    use FieldType::{Any, Array, Boolean, Date, Datetime, Integer, Number, Object, String};
+    use FieldType::{Any, Array, Boolean, Date, Datetime, Decimal, Integer, Number, Object, String, Uuid};
     let FieldRules { kind, references, on_delete, required, .. } = rules;
     let only_for = |kinds: &[FieldType], keywords: &[(&'static str, bool)], type_name: &str| {
         let (name, _) = keywords.iter().find(|(_, is_set)| *is_set && *kind != Any && !kinds.contains(kind))?;
@@ -111,8 +111,8 @@ fn inapplicable_rule(rules: &FieldRules) -> Option<Contradiction> {
         ("items", rules.items.is_some()),
     ];
     let refers = !references.is_empty();
-    only_for(&[Integer, Number], &numbers, "numbers")
-        .or_else(|| only_for(&[String, Date, Datetime], &texts, "texts"))
+    only_for(&[Integer, Number, Decimal], &numbers, "numbers")
+        .or_else(|| only_for(&[String, Date, Datetime, Uuid], &texts, "texts"))
         .or_else(|| only_for(&[Array], &lists, "lists"))
         .or_else(|| {
             (refers && matches!(kind, Boolean | Object | Date | Datetime)).then(|| {
@@ -151,7 +151,7 @@ fn invalid_listed_value(rules: &FieldRules, field: &Field) -> Option<Contradicti
         let value = value::read(text).ok().filter(|value| !value.is_null())?;
         field.violation(&value, text)
     };
-    if let Some(why) = field.rule_json("default").and_then(violation) {
+    if let Some(why) = field.rule_json("default").filter(|_| rules.generated_default().is_none()).and_then(violation) {
         return Some(("default", why));
     }
     if rules.values.as_ref()?.is_empty() {

@@ -10,6 +10,7 @@
 pub(super) mod cache;
 mod checks;
 mod contradictions;
+pub(super) mod generated;
 mod number_rules;
 mod relation;
 mod rules;
@@ -27,7 +28,7 @@ use meshstore_api::{
         json::parsed,
         keyspace,
         query::SortField,
-        schema::{CollectionSchema, FieldRules, FieldType, Level, Misfit, OnDelete},
+        schema::{CollectionSchema, FieldRules, FieldType, GeneratedDefault, Level, Misfit, OnDelete, TypedField},
     },
 };
 use serde_json::Value;
@@ -36,7 +37,7 @@ pub(super) use self::relation::{
     DeletionEffects, NulledReferrer, StoredRelation, cascade_set, deletion_effects, direct_referrers,
     referring_collections, relations_scope, update_relation_records,
 };
-use self::{cache::ParseCache, checks::Check, rules::Field};
+use self::{cache::ParseCache, checks::Check, generated::Stamp, rules::Field};
 use super::json::{
     path::{self, Document, Metadata, Path},
     tree::Tree,
@@ -65,6 +66,7 @@ pub(super) struct Schema {
     datetimes: Vec<Vec<Segment>>,
     /// The fields that hold dates without a time.
     dates: Vec<Vec<Segment>>,
+    typed_fields: Vec<TypedField>,
 }
 
 static SCHEMAS: ParseCache<Schema> = ParseCache::new();
@@ -133,11 +135,23 @@ impl Schema {
         let checks = checks.collect::<Result<_>>()?;
         let fields_of_type = |kind: FieldType| {
             let fields = declared.fields.iter().filter(|(_, rules)| rules.kind == kind);
-            fields.map(|(name, _)| path::segments("schema.fields", name)).collect::<Result<_>>()
+            fields.map(|(name, _)| path::segments("schema.fields", name)).collect::<Result<Vec<_>>>()
         };
         let datetimes = fields_of_type(FieldType::Datetime)?;
         let dates = fields_of_type(FieldType::Date)?;
-        Ok(Self { text: text.into(), fields, checks, datetimes, dates, declared })
+        let mut typed_fields = Vec::new();
+        for kind in [FieldType::Datetime, FieldType::Date, FieldType::Decimal, FieldType::Uuid] {
+            for path in fields_of_type(kind)? {
+                typed_fields
+                    .push(TypedField { path: path.iter().map(|segment| segment.name().into()).collect(), kind });
+            }
+        }
+        Ok(Self { text: text.into(), fields, checks, datetimes, dates, typed_fields, declared })
+    }
+
+    /// The fields whose types JSON does not have.
+    pub(super) fn typed_fields(&self) -> &[TypedField] {
+        &self.typed_fields
     }
 
     /// The JSON that was declared.
@@ -196,37 +210,44 @@ impl Schema {
         })
     }
 
-    /// Adds the default values to a new document. Errors: `InvalidArgument` if the primary key has no usable value.
-    pub(super) fn apply_defaults(&self, text: &str) -> Result<DocumentWithDefaults> {
+    /// Adds the default values to a new document. `generated_id` tells it from the other documents of its call. Errors:
+    /// `InvalidArgument` if the primary key has no usable value.
+    pub(super) fn apply_defaults(
+        &self,
+        text: &str,
+        stamp: Option<Stamp>,
+        generated_id: &str,
+    ) -> Result<DocumentWithDefaults> {
         let CollectionSchema { level, primary_key, fields, .. } = &self.declared;
-        let defaults: Vec<(&String, &Value)> =
-            fields.iter().filter_map(|(name, rules)| Some((name, rules.default.as_ref()?))).collect();
-        if *level == Level::Off || (primary_key.is_empty() && defaults.is_empty()) {
+        if *level == Level::Off || (primary_key.is_empty() && fields.values().all(|rules| rules.default.is_none())) {
             return Ok(DocumentWithDefaults { text: text.into(), id: None });
         }
         // Text that cannot be parsed is refused later, when the document is checked.
         let Ok(document) = value::read(text) else { return Ok(DocumentWithDefaults { text: text.into(), id: None }) };
-        let id = match primary_key.as_str() {
-            "" => None,
-            key => {
-                let default = || defaults.iter().find(|(name, _)| *name == key).map(|(_, value)| *value);
-                Some(self.id_from_primary_key(rules::find(&document, key).or_else(default))?)
-            }
-        };
         let mut tree = Tree::text(text);
-        let mut missing = defaults.into_iter().filter(|(name, _)| rules::find(&document, name).is_none()).peekable();
-        if missing.peek().is_none() {
-            return Ok(DocumentWithDefaults { text: text.into(), id });
-        }
-        for (name, value) in missing {
+        let mut default_key = None;
+        for ((name, rules), field) in fields.iter().zip(&self.fields) {
+            let Some(default) = rules.default.as_ref().filter(|_| rules::find(&document, name).is_none()) else {
+                continue;
+            };
+            let json = match rules.generated_default() {
+                Some(GeneratedDefault::Now) => Stamp::required(stamp)?.now(rules.kind).to_string(),
+                Some(GeneratedDefault::Random) => {
+                    generated::uuid(&Stamp::required(stamp)?.seed(name), generated_id).to_string()
+                }
+                None => field.rule_json("default").map_or_else(|| default.to_string(), str::to_owned),
+            };
+            if name == primary_key {
+                default_key = Some(value_of(&json));
+            }
             let invalid =
                 |why| Error::invalid(format!("document.{name}"), "", format!("cannot be set to its default: {why}"));
-            let field = self.fields.iter().find(|field| field.name == *name);
-            let default_json =
-                field.and_then(|field| field.rule_json("default")).map_or_else(|| value.to_string(), str::to_owned);
-            *tree.get_or_create_through_null(&path::segments("schema", name)?).map_err(invalid)? =
-                Tree::text(default_json);
+            *tree.get_or_create_through_null(&path::segments("schema", name)?).map_err(invalid)? = Tree::text(json);
         }
+        let id = match primary_key.as_str() {
+            "" => None,
+            key => Some(self.id_from_primary_key(rules::find(&document, key).or(default_key.as_ref()))?),
+        };
         Ok(DocumentWithDefaults { text: tree.to_text(), id })
     }
 

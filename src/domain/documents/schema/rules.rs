@@ -34,8 +34,7 @@ pub(super) struct Field {
     text: String,
     required: bool,
     unique: bool,
-    /// Whether it holds datetimes.
-    is_datetime: bool,
+    kind: FieldType,
     validator: Validator,
     number_rules: NumberRules,
 }
@@ -57,6 +56,11 @@ fn json_schema(rules: &FieldRules) -> Value {
         FieldType::Date | FieldType::Datetime => {
             put("type", "string".into());
             put("format", if *kind == FieldType::Date { "date".into() } else { "date-time".into() });
+        }
+        FieldType::Decimal => put("type", "number".into()),
+        FieldType::Uuid => {
+            put("type", "string".into());
+            put("format", "uuid".into());
         }
         kind => put("type", json!(kind)),
     }
@@ -116,11 +120,12 @@ impl Field {
             text: text.into(),
             required: rules.required,
             unique: rules.unique,
-            is_datetime: rules.kind == FieldType::Datetime,
+            kind: rules.kind,
             validator,
             number_rules: NumberRules::read(text),
         };
-        match rules.default.as_ref().and_then(|default| field.validator_error(default)) {
+        let constant = rules.default.as_ref().filter(|_| rules.generated_default().is_none());
+        match constant.and_then(|default| field.validator_error(default)) {
             Some(rule) => Err(Error::invalid(format!("{location}.default"), "", rule)),
             None => Ok(field),
         }
@@ -149,8 +154,12 @@ impl Field {
         if self.unique && value.as_array().is_some_and(|elements| elements.contains(&Value::Null)) {
             return Some("must not contain null, because it is unique".into());
         }
+        if self.kind == FieldType::Uuid && value.as_str().is_some_and(|text| text.contains(char::is_uppercase)) {
+            return Some("must be a UUID in lower case, so that equal ones are found".into());
+        }
         let error = self.validator.validate(value).err()?;
-        if let Some(hint) = value.as_str().filter(|_| self.is_datetime).and_then(datetime::format_hint) {
+        if let Some(hint) = value.as_str().filter(|_| self.kind == FieldType::Datetime).and_then(datetime::format_hint)
+        {
             return Some(hint.into());
         }
         Some(format_message(&error.to_string(), &error.instance_path().to_string()))

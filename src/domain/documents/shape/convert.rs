@@ -9,7 +9,7 @@ use meshstore_api::{
 
 use super::{FieldPath, Tree, non_null_value, parse_field};
 use crate::{
-    documents::json::extended::unwrap_exact_numbers,
+    documents::{json::extended::unwrap_exact_numbers, schema::generated},
     query::{decimal::Decimal, value::Value},
 };
 
@@ -23,6 +23,8 @@ pub(super) enum ValueSource {
     Value(String),
     Values(BTreeMap<String, String>),
     Template(Vec<TemplatePart>),
+    /// A random UUID, made from this seed and the id of the document.
+    Uuid(String),
 }
 
 /// A part of a template.
@@ -77,9 +79,10 @@ impl ValueSource {
     }
 
     /// The new value of a field; `None` if there is none. Errors: the rule that the old value breaks.
-    pub(super) fn new_value(&self, tree: &mut Tree, old: Option<&str>) -> Result<Option<String>, String> {
+    pub(super) fn new_value(&self, tree: &mut Tree, id: &str, old: Option<&str>) -> Result<Option<String>, String> {
         match (self, old) {
             (Self::Value(value), _) => Ok(Some(value.clone())),
+            (Self::Uuid(seed), _) => Ok(Some(generated::uuid(seed, id).to_string())),
             (Self::Type(kind), Some(old)) => match convert(old, *kind) {
                 Some(new) => Ok(Some(new.into_owned())),
                 None => Err(format!("is {}, which cannot be converted to {}", shortened(old), type_name(*kind))),
@@ -113,6 +116,8 @@ fn type_name(kind: FieldType) -> &'static str {
         FieldType::Array => "an array",
         FieldType::Date => "a date",
         FieldType::Datetime => "a datetime",
+        FieldType::Decimal => "a decimal",
+        FieldType::Uuid => "a UUID",
     }
 }
 
@@ -143,13 +148,13 @@ fn convert(json: &str, kind: FieldType) -> Option<Cow<'_, str>> {
     };
     match (kind, Value::read(json)?) {
         (FieldType::Any, _)
-        | (FieldType::String | FieldType::Date | FieldType::Datetime, Value::Text(_))
+        | (FieldType::String | FieldType::Date | FieldType::Datetime | FieldType::Uuid, Value::Text(_))
         | (FieldType::Boolean, Value::Bool(_))
         | (FieldType::Array, Value::List(_))
         | (FieldType::Object, Value::Object(_)) => Some(Cow::Borrowed(json)),
         (FieldType::String, Value::Number(_) | Value::Bool(_)) => Some(Cow::Owned(quoted(&scalar_text(json)?))),
-        (FieldType::Integer | FieldType::Number, Value::Number(value)) => number(&value),
-        (FieldType::Integer | FieldType::Number, Value::Text(text)) => {
+        (FieldType::Integer | FieldType::Number | FieldType::Decimal, Value::Number(value)) => number(&value),
+        (FieldType::Integer | FieldType::Number | FieldType::Decimal, Value::Text(text)) => {
             number(&Decimal::parse(std::str::from_utf8(&text).ok()?.trim())?)
         }
         (FieldType::Boolean, Value::Text(_) | Value::Number(_)) => match scalar_text(json)?.as_ref() {

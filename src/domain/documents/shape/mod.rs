@@ -56,6 +56,8 @@ pub(super) enum Step {
     Drop { field: String },
     /// Gives a value to a field that is missing or null.
     Fill { field: String, using: Using },
+    /// Gives a random UUID to a field that is missing or null.
+    FillUuid { field: String, seed: String },
     /// Gives another value to a field that has one.
     Change { field: String, using: Using },
     /// Updates the documents that match a filter.
@@ -124,6 +126,7 @@ impl Action {
             Step::Rename { from, to } => Self::Rename(parse_field(from)?, parse_field(to)?),
             Step::Drop { field: name } => Self::Drop(parse_field(name)?),
             Step::Fill { field: name, using } => Self::Fill(parse_field(name)?, ValueSource::new(using)?),
+            Step::FillUuid { field: name, seed } => Self::Fill(parse_field(name)?, ValueSource::Uuid(seed.clone())),
             Step::Change { field: name, using } => Self::Change(parse_field(name)?, ValueSource::new(using)?),
             Step::Update { filter, update, rules: Rules::Early } => {
                 Self::LegacyUpdate(Box::new(legacy::Change::parse(filter, update)?))
@@ -133,7 +136,7 @@ impl Action {
     }
 
     fn update(filter: &Value, update: &Value) -> Result<Self> {
-        let matcher = Matcher::parse(&filter.to_string())?;
+        let matcher = Matcher::parse_stored(&filter.to_string())?;
         if !matcher.suits_partial_index() {
             let rule = "must test only the content of the documents, without $regex and $text";
             return Err(Error::invalid("filter", "", rule));
@@ -188,15 +191,17 @@ impl Action {
             Self::Drop(field) => tree.remove(field).map_err(unreachable_at(field))?,
             Self::Fill(field, source) => {
                 if non_null_value(tree, field).map_err(unreachable_at(field))?.is_none()
-                    && let Some(value) = source.new_value(tree, None).map_err(|rule| (path::to_dotted(field), rule))?
+                    && let Some(value) =
+                        source.new_value(tree, document.id, None).map_err(|rule| (path::to_dotted(field), rule))?
                 {
                     *tree.get_or_create_through_null(field).map_err(unreachable_at(field))? = Tree::text(value);
                 }
             }
             Self::Change(field, source) => {
                 if let Some(old) = non_null_value(tree, field).map_err(unreachable_at(field))?
-                    && let Some(value) =
-                        source.new_value(tree, Some(&old)).map_err(|rule| (path::to_dotted(field), rule))?
+                    && let Some(value) = source
+                        .new_value(tree, document.id, Some(&old))
+                        .map_err(|rule| (path::to_dotted(field), rule))?
                 {
                     *tree.get_or_create(field).map_err(unreachable_at(field))? = Tree::text(value);
                 }
@@ -360,7 +365,7 @@ impl Shapes {
             return Ok(());
         }
         for (shape, steps) in self.steps.iter().filter(|(shape, _)| shape.shape > decoded.shape) {
-            // Steps only depend on the text of a document.
+            // Steps only depend on the id and the text of a document.
             let text =
                 steps.apply(&Document { id: &decoded.id, text: decoded.text(), metadata: Default::default() })?;
             decoded.json = text.into();

@@ -11,7 +11,6 @@
 //! made to a document (adding a number to a text, for instance) the whole call is refused, and the error names the document's id.
 
 mod list;
-mod number;
 mod operators;
 mod parse;
 #[cfg(test)]
@@ -19,10 +18,7 @@ mod tests;
 
 use meshstore_api::{Error, Result};
 
-use self::{
-    number::Spelling,
-    operators::{Action, ApplyError},
-};
+use self::operators::{Action, ApplyError};
 use super::{
     filter::Matcher,
     json::{
@@ -30,7 +26,10 @@ use super::{
         tree::Tree,
     },
 };
-use crate::query::value::{self, Segment};
+use crate::query::{
+    number::{self, Spelling},
+    value::{self, Segment},
+};
 
 /// Stands in a path for the element that matched the filter.
 const MATCHED_ELEMENT: &str = "$";
@@ -73,9 +72,9 @@ impl Update {
     }
 
     /// Parses the update of a call. The time for `$currentDate` is taken from `new_id`, which was generated when the call was
-    /// made, so that repeated attempts use the same time. Errors: see [`Update::parse`].
+    /// made, so that repeated attempts use the same time. It may change nothing. Errors: see [`Update::parse`].
     pub(super) fn parse_request(text: &str, new_id: &str) -> Result<Self> {
-        let update = Self::parse(text)?;
+        let update = Self::parse_maybe_empty(text)?;
         Ok(match ulid::Ulid::from_string(new_id) {
             Ok(id) => update.with_time(id.timestamp_ms()),
             Err(_) => update,

@@ -32,6 +32,15 @@ const OPERATORS: &str = "$set, $setOnInsert, $unset, $rename, $inc, $mul, $min, 
 impl Update {
     /// Parses an update from JSON. Errors: `InvalidArgument` naming the location.
     pub(in crate::documents) fn parse(text: &str) -> Result<Self> {
+        let update = Self::parse_maybe_empty(text)?;
+        if update.changes.is_empty() {
+            Err(Error::invalid("update", text, "must change something"))
+        } else {
+            Ok(update)
+        }
+    }
+
+    pub(super) fn parse_maybe_empty(text: &str) -> Result<Self> {
         json::check("update", text)?;
         json::check_readable("update", text)?;
         let plain = extended::to_plain_json("update", text)?;
@@ -54,9 +63,6 @@ impl Update {
                 update.add(&format!("update.{name}"), &name, Action::Set(raw.get().into()), false)?;
             }
         }
-        if update.changes.is_empty() {
-            return Err(Error::invalid("update", text, "must change something"));
-        }
         update.check_no_overlap()?;
         let segment_order = |segment: &Segment| (segment.element(), segment.name().to_owned());
         update.changes.sort_by_cached_key(|change| change.path.iter().map(segment_order).collect::<Vec<_>>());
@@ -64,6 +70,9 @@ impl Update {
     }
 
     fn operator(&mut self, operator: &str, raw: &RawValue, location: &str) -> Result<()> {
+        if !OPERATORS.split(", ").any(|known| known == operator) {
+            return Err(unknown_operator(operator));
+        }
         if operator == "$unset" && raw.get().starts_with('[') {
             let names: Vec<String> = serde_json::from_str(raw.get())
                 .map_err(|_| Error::invalid(location, raw.get(), "must be a list of names, or an object"))?;
@@ -174,16 +183,16 @@ fn parse_action(operator: &str, text: &str, location: &str) -> Result<Action> {
             number if number == Decimal::from(-1) => Action::Pop { first: true },
             _ => return Err(Error::invalid(location, text, "must be 1 for the last element, or -1 for the first")),
         },
-        unknown => {
-            let rule = match unknown {
-                "$bit" => {
-                    format!("is an operator of MongoDB that meshstore does not support; the operators are: {OPERATORS}")
-                }
-                _ => format!("is not an operator of updates; the operators are: {OPERATORS}"),
-            };
-            return Err(Error::invalid("update", unknown, rule));
-        }
+        unknown => return Err(unknown_operator(unknown)),
     })
+}
+
+fn unknown_operator(name: &str) -> Error {
+    let what = match name {
+        "$bit" => "is an operator of MongoDB that meshstore does not support",
+        _ => "is not an operator of updates",
+    };
+    Error::invalid("update", name, format!("{what}; the operators are: {OPERATORS}"))
 }
 
 fn parse_current_date(text: &str, location: &str) -> Result<Action> {

@@ -39,7 +39,7 @@ pub use self::modified_from_outcome as modified_before;
 use self::target::{Target, check_id};
 pub(crate) use self::{
     batch::Batch,
-    target::{HIDDEN_DOCUMENT, document_id, duplicate_entry, still_referenced},
+    target::{HIDDEN_DOCUMENT, document_id, still_referenced},
 };
 #[expect(deprecated, reason = "keeps the released paths")]
 #[doc(hidden)] // Released name.
@@ -66,7 +66,7 @@ use super::{
     read::{Documents, Order, not_found, projection::Projection},
     update::Update,
 };
-use crate::{Write, check, json, list::successor, search::Paging};
+use crate::{Write, check, json, list::successor, query::value::Value, search::Paging};
 
 /// Maximum number of documents that one call changes: each needs a guard, and the guards of a transaction are limited.
 const MAX_CHANGED_DOCUMENTS: usize = limits::COMPARES - 96;
@@ -78,7 +78,7 @@ pub const CHANGED_BYTES: usize = 32 << 20;
 fn split_id(document: &str) -> Result<(Option<String>, String)> {
     json::check("document", document)?;
     json::check_readable("document", document)?;
-    let document = extended::to_plain_json("document", document)?;
+    let document = extended::to_plain_document(document)?;
     let document = document.as_ref();
     let invalid = |value: &str, rule: &str| Error::invalid("document", value, rule);
     if !document.trim_start().starts_with('{') {
@@ -96,7 +96,8 @@ fn split_id(document: &str) -> Result<(Option<String>, String)> {
     let Some((_, id)) = members.iter().find(|(name, _)| name == ID) else {
         return Ok((None, document.trim().to_owned()));
     };
-    let id: String = serde_json::from_str(id).map_err(|_| Error::invalid(ID, *id, "must be a string"))?;
+    let text_of_id = serde_json::from_str(id).ok().or_else(|| path::id_text(&Value::read(id)?));
+    let id: String = text_of_id.ok_or_else(|| Error::invalid(ID, *id, "must be a string or a number"))?;
     check_id(&id)?;
     let mut text = String::from("{");
     for (name, value) in members.iter().filter(|(name, _)| name != ID) {
@@ -136,7 +137,7 @@ pub fn insert_documents(
     documents: &[NewDocument],
     each: bool,
 ) -> Result<Inserts> {
-    check::check_some("documents", documents.len(), limits::CHANGES)?;
+    check::check_count("documents", documents.len(), limits::CHANGES)?;
     let mut target = Target::open(view, actor, name)?;
     let mut items = Vec::with_capacity(documents.len());
     for NewDocument { json, id } in documents {

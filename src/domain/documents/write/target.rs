@@ -11,7 +11,7 @@ use meshstore_api::{
     model::{
         Key, Record,
         document::Permission,
-        kind,
+        duplicate::Duplicate,
         transaction::{Compare, Operation, Put},
     },
 };
@@ -26,9 +26,9 @@ use crate::{
         },
         collection::{Collection, migrating},
         filter::Matcher,
-        index,
+        index::{self, UniqueIndex},
         json::path::{Document, ID, Metadata},
-        schema::{DocumentWithDefaults, Link, violation_error},
+        schema::{DocumentWithDefaults, Link, generated::Stamp, violation_error},
     },
     json, policy,
 };
@@ -56,6 +56,7 @@ pub(super) struct Target {
     pub(super) collection: Arc<Collection>,
     /// Who is recorded as the owner of new documents.
     owner: String,
+    stamp: Option<Stamp>,
     /// Row filter of the caller; `None` if all rows are visible.
     row_filter: Option<RowFilter>,
     pub(super) guards: Vec<Compare>,
@@ -85,6 +86,7 @@ impl Target {
         Ok(Self {
             collection,
             owner,
+            stamp: actor.stamp(),
             row_filter,
             guards,
             operations: vec![],
@@ -101,6 +103,7 @@ impl Target {
         Self {
             collection: Arc::new(collection),
             owner: owner.into(),
+            stamp: None,
             row_filter: None,
             guards,
             operations: vec![],
@@ -196,7 +199,7 @@ impl Target {
         let Some(schema) = self.collection.schema() else {
             return Ok((explicit_id.unwrap_or(generated_id).into(), text));
         };
-        let DocumentWithDefaults { text, id: key } = schema.apply_defaults(&text)?;
+        let DocumentWithDefaults { text, id: key } = schema.apply_defaults(&text, self.stamp, generated_id)?;
         match key {
             Some(key) if explicit_id.is_some_and(|explicit_id| explicit_id != key) => Err(Error::invalid(
                 ID,
@@ -224,8 +227,7 @@ impl Target {
         check_id(id)?;
         let key = self.collection.key(id);
         if self.written_keys.contains(&key) || view.record(&key)?.is_some() {
-            let name = format!("{id} in {}", self.collection.name());
-            return Err(Error::AlreadyExists { kind: kind::DOCUMENT, name });
+            return Err(Duplicate::id_error(self.collection.name(), id));
         }
         let PreparedDocument { put, links, bytes } = self.prepare(id, text, None)?;
         self.check_references(view, id, &links)?;
@@ -237,9 +239,8 @@ impl Target {
             // A caller with a row filter is not told which document has the entry.
             let existing = existing.map(|id| if self.row_filter.is_some() { HIDDEN_DOCUMENT.into() } else { id });
             if let Some(owner) = existing.or_else(|| self.unique_entries.get(&(*scope, entry.clone())).cloned()) {
-                let labels = index::unique_labels(&self.collection);
-                let label = labels.into_iter().find(|(index_scope, _)| index_scope == scope).map(|(_, label)| label);
-                return Err(duplicate_entry(&owner, &label.unwrap_or_default()));
+                let indexes = UniqueIndex::all_of(&self.collection);
+                return Err(index::duplicate_error(&indexes, *scope, Some(entry), &owner));
             }
         }
         self.reserve_bytes(bytes + key.as_bytes().len() + KEY_OVERHEAD)?;
@@ -272,7 +273,7 @@ impl Target {
     /// The transaction, even if it has only guards.
     pub(super) fn into_write(self) -> Write {
         let Self { collection, guards, operations, row_filter, .. } = self;
-        let taken = index::unique_labels(&collection);
+        let taken = UniqueIndex::all_of(&collection);
         let hidden = row_filter.map(|_| collection.documents().scope).into_iter().collect();
         let write = Write::guarded(guards, operations).if_full(collection.full());
         Write { meaning: Meaning { taken, hidden, ..write.meaning }, ..write }
@@ -295,11 +296,6 @@ pub(crate) const HIDDEN_DOCUMENT: &str = "another document";
 /// The id of the document with this key.
 pub(crate) fn document_id(key: &Key) -> String {
     String::from_utf8_lossy(&key.user_bytes()).into_owned()
-}
-
-/// The error for a duplicate in a unique index; `id` is the document that has the entry.
-pub(crate) fn duplicate_entry(id: &str, label: &str) -> Error {
-    Error::AlreadyExists { kind: kind::DOCUMENT, name: format!("{id}, which has the same in the {label}") }
 }
 
 /// The error for a document that cannot be deleted because another refers to it; `referrer` is the other, if the caller may know

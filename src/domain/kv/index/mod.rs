@@ -197,7 +197,7 @@ pub(super) fn for_search(view: &View, namespace: &Namespace) -> Result<SearchInd
 
 /// The indexes of a namespace, in the order in which they were created. Errors: `InvalidArgument`, `NotFound`.
 pub fn list(view: &View, namespace: &str) -> Result<Vec<Index>> {
-    Namespace::existing(view, namespace)?.map_or(Ok(vec![]), |found| describe_all(view, &found))
+    Namespace::find(view, namespace)?.map_or(Ok(vec![]), |found| describe_all(view, &found))
 }
 
 fn check(name: &str, fields: Vec<SortField>) -> Result<Vec<IndexedField>> {
@@ -223,13 +223,13 @@ fn check(name: &str, fields: Vec<SortField>) -> Result<Vec<IndexedField>> {
     Ok(checked)
 }
 
-/// Creates an index. If the namespace has values, the index is built in the background.
+/// Creates an index, and its namespace if that does not exist. If the namespace has values, the index is built in the background.
 ///
-/// Errors: `InvalidArgument`; `NotFound` for the namespace; `AlreadyExists`; `Refused` if there are too many.
+/// Errors: `InvalidArgument`; `AlreadyExists`; `Refused` if there are too many.
 pub fn create(view: &View, namespace: &str, name: &str, fields: Vec<SortField>) -> Result<Write> {
     let fields = check(name, fields)?;
     let mut scopes = Scopes::read(view)?;
-    let found = match Namespace::existing(view, namespace)? {
+    let found = match Namespace::find(view, namespace)? {
         Some(found) => found,
         None => Namespace::new(namespace, "{}".into(), NamespaceSettings::default(), &mut scopes)?,
     };
@@ -258,9 +258,10 @@ pub fn create(view: &View, namespace: &str, name: &str, fields: Vec<SortField>) 
 
 /// Drops an index. Errors: `InvalidArgument`; `NotFound`.
 pub fn drop(view: &View, namespace: &str, name: &str) -> Result<Write> {
+    let namespace = namespace::check_name(namespace)?;
     let found = Namespace::existing(view, namespace)?;
     let missing = || {
-        let name = display_name(namespace::name_of(found.as_ref()), name);
+        let name = display_name(namespace, name);
         Error::NotFound { kind: kind::INDEX, name }
     };
     let namespace = found.as_ref().ok_or_else(missing)?;

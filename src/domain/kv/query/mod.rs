@@ -37,11 +37,11 @@ use crate::{
     list::fingerprint,
     query::{
         Document, Field,
-        filter::{Matcher, Test},
+        filter::{Check, Matcher, Test},
         order::{self, By, IndexedValue},
         value::Value,
     },
-    search::{self, Executor, IndexedFields, Paging, SearchIndex, Searchable, plan},
+    search::{self, Executor, IndexedFields, Paging, SearchIndex, Searchable, Span, plan},
 };
 
 /// A request for a page of a query.
@@ -100,14 +100,16 @@ impl Search {
         self.paging.revision()
     }
 
-    /// Reads the page. Errors: `NotFound` for the namespace; `InvalidArgument` for a cursor that this store did not make;
+    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make;
     /// `Refused` if sorting would take too much memory.
     pub fn read(&self, view: &View) -> Result<Found> {
-        let namespace = Namespace::existing(view, &self.namespace)?;
+        let namespace = Namespace::find(view, &self.namespace)?;
         let Some(namespace) = namespace else { return Ok(empty_page(Explanation::default())) };
         self.paging.check(view)?;
         let index::SearchIndexes { ready: indexes, building } = index::for_search(view, &namespace)?;
-        let (plan, keys_examined) = plan(view, &indexes, &self.matcher.conjuncts(), Some(&self.sort))?;
+        let conjuncts = conjuncts(view, &self.matcher, &indexes)?;
+        let conjuncts: Vec<&Test> = conjuncts.iter().map(AsRef::as_ref).collect();
+        let (plan, keys_examined) = plan(view, &indexes, &conjuncts, Some(&self.sort))?;
         let explanation = Explanation { access: plan.access(), keys_examined, building, ..Explanation::default() };
         if self.paging.has_zero_limit() {
             return Ok(empty_page(explanation));
@@ -120,19 +122,52 @@ impl Search {
     }
 }
 
-/// Counts the values that match a filter. Errors: `InvalidArgument`; `NotFound` for the namespace.
+/// Counts the values that match a filter. Errors: `InvalidArgument`.
 pub fn count(view: &View, namespace: &str, filter: &Filter) -> Result<u64> {
     let (matcher, _) = compile_filter(filter)?;
     let search = Search { namespace: String::new(), matcher, sort: vec![], paging: Paging::all(), attributes: false };
-    let Some(namespace) = Namespace::existing(view, namespace)? else { return Ok(0) };
+    let Some(namespace) = Namespace::find(view, namespace)? else { return Ok(0) };
     let indexes = index::for_search(view, &namespace)?.ready;
     let values = Values::new(&search, &namespace);
-    let conjuncts = search.matcher.conjuncts();
+    let conjuncts = conjuncts(view, &search.matcher, &indexes)?;
+    let conjuncts: Vec<&Test> = conjuncts.iter().map(AsRef::as_ref).collect();
     if let Some(count) = search::count(&values, view, &indexes, &conjuncts, |_| ())? {
         return Ok(count);
     }
     let (plan, _) = plan(view, &indexes, &conjuncts, Some(&[]))?;
     Executor::new(&values, view, &search.paging, Explanation::default()).count(&plan)
+}
+
+/// The conditions by which indexes may narrow a search. An index has one entry for all lists, and none for their elements. So a
+/// condition that compares like MongoDB counts only if there are no lists, or if their entry is read as well.
+fn conjuncts<'m>(view: &View, matcher: &'m Matcher, indexes: &[SearchIndex]) -> Result<Vec<Cow<'m, Test>>> {
+    const ANY_LIST: Value<'static> = Value::List(Cow::Borrowed("[]"));
+    let mut conjuncts: Vec<_> = matcher.conjuncts().into_iter().map(Cow::Borrowed).collect();
+    for test in matcher.conjuncts_without_lists() {
+        let Field::Value(path) = &test.field else { continue };
+        let is_nested = path.len() > 1;
+        let may_have = |value: Option<&Value<'_>>| {
+            let found =
+                indexes.iter().find_map(|index| Some((index, index.by.first().filter(|by| by.field == test.field)?)));
+            let Some((index, by)) = found else { return Ok(true) };
+            Span::beginning(&order::component(value, by.descending, None).0).has_entries(view, index)
+        };
+        // To an index a field behind a list is missing, or is the element with its number.
+        if is_nested && (path.iter().any(|segment| segment.element().is_some()) || may_have(None)?) {
+            continue;
+        }
+        let values = match &test.check {
+            _ if !may_have(Some(&ANY_LIST))? => {
+                conjuncts.push(Cow::Borrowed(test));
+                continue;
+            }
+            Check::Equal(value) => vec![value.clone(), ANY_LIST],
+            Check::In(values) => [values.as_slice(), &[ANY_LIST]].concat(),
+            _ => continue,
+        };
+        conjuncts.push(Cow::Owned(Test { field: test.field.clone(), check: Check::In(values) }));
+    }
+    Ok(conjuncts)
 }
 
 fn empty_page(explanation: Explanation) -> Found {
@@ -240,18 +275,18 @@ impl Searchable for Values<'_> {
 
     fn matches_fields(&self, fields: &IndexedFields<'_>) -> Option<bool> {
         let is_decided = Cell::new(true);
-        let matches = self.search.matcher.holds(&|Test { field, check }| match (
-            field,
-            fields.iter().find(|(indexed, _)| *indexed == field),
-        ) {
-            (Field::Key, _) => check.holds(&Value::Text(Cow::Borrowed(fields.key))),
-            (_, Some((_, IndexedValue::Whole(value)))) => check.holds(value),
-            (_, Some((_, IndexedValue::Missing))) => false,
-            (_, Some((_, IndexedValue::InPart)) | None) => {
-                is_decided.set(false);
-                false
-            }
-        });
+        let undecided = |_: &Test| {
+            is_decided.set(false);
+            false
+        };
+        let is_true =
+            |test @ Test { field, check }: &Test| match (field, fields.iter().find(|(indexed, _)| *indexed == field)) {
+                (Field::Key, _) => check.holds(&Value::Text(Cow::Borrowed(fields.key))),
+                (_, Some((_, IndexedValue::Whole(value)))) => check.holds(value),
+                (_, Some((_, IndexedValue::Missing))) => false,
+                (_, Some((_, IndexedValue::InPart)) | None) => undecided(test),
+            };
+        let matches = self.search.matcher.holds_with(&is_true, &undecided);
         is_decided.get().then_some(matches)
     }
 

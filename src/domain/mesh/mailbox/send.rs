@@ -25,7 +25,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::settings;
 use crate::{
     Write,
-    check::{check_count, check_length, check_some},
+    check::{check_count, check_length},
     mesh::{message, transaction::locate_error},
 };
 
@@ -63,7 +63,7 @@ pub fn call_id(attempt: Option<Attempt>, random: u128) -> u128 {
 impl Outbox {
     /// Prepares the messages of a call that only sends. Errors: `InvalidArgument`.
     pub fn of_send(messages: Vec<OutgoingMessage>, call_id: u128, wall_ms: u64) -> Result<Self> {
-        check_some("messages", messages.len(), limits::MAILBOX_BATCH)?;
+        check_count("messages", messages.len(), limits::MAILBOX_BATCH)?;
         Self::prepare("messages", messages, call_id, wall_ms)
     }
 

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     Write,
-    check::{check_length, check_range, check_some},
+    check::{check_count, check_length, check_range},
     lease,
     mesh::{
         message,
@@ -44,7 +44,7 @@ impl Claims {
     /// Errors: `InvalidArgument`.
     pub fn new(mailbox: String, claims: Vec<Claim>) -> Result<Self> {
         check_mailbox(&mailbox)?;
-        check_some("claims", claims.len(), limits::MAILBOX_BATCH)?;
+        check_count("claims", claims.len(), limits::MAILBOX_BATCH)?;
         let mut keys = BTreeSet::new();
         let check = |(index, claim): (usize, Claim)| {
             let key = message::key(&claim.id).map_err(|error| locate_error("claims", index, error))?;
@@ -95,7 +95,7 @@ impl Claims {
 
 /// The part of an acknowledgement that changes other records. Errors: `InvalidArgument`.
 pub fn changes(transaction: Transaction) -> Result<Write> {
-    transaction::write_or_nothing(transaction)
+    transaction::write(transaction)
 }
 
 /// Deletes claimed messages, sends others, and makes `changes`. `now_ms`: log time. Errors: `NotFound` if a claim is lost.

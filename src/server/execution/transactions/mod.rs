@@ -24,6 +24,7 @@ mod commit;
 mod expiry;
 mod id;
 mod inside;
+mod key_turns;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -51,6 +52,7 @@ use meshstore_node::Node;
 use tokio::time::Instant;
 
 use self::id::{Id, invalid};
+use self::key_turns::KeyTurns;
 pub use self::{inside::Inside, target::Target};
 use super::{Core, audit::PendingEntry, permissions::Permit};
 
@@ -67,6 +69,22 @@ pub trait Home: Core {
     fn id_parts(&self) -> (u64, u128);
     /// The largest scope number in use, and the given scopes in the newest local state.
     fn scopes(&self, requested: &[ScopeId]) -> (u32, Vec<Option<Scope>>);
+    /// Like [`id_parts`](Self::id_parts), for ids that sort in the order in which they are made.
+    fn next_id_parts(&self) -> (u64, u128) {
+        self.id_parts()
+    }
+    /// The revision of the newest local state.
+    fn revision(&self) -> u64 {
+        self.accounts(&[]).0
+    }
+    /// The log time, in milliseconds. By default it stands still.
+    fn log_time_ms(&self) -> u64 {
+        0
+    }
+    /// The most values in all namespaces together, if the store has such a limit.
+    fn capacity(&self) -> Option<u64> {
+        None
+    }
 }
 
 impl Home for Node {
@@ -85,6 +103,18 @@ impl Home for Node {
     fn scopes(&self, requested: &[ScopeId]) -> (u32, Vec<Option<Scope>>) {
         Self::scopes(self, requested)
     }
+
+    fn next_id_parts(&self) -> (u64, u128) {
+        Self::next_id_parts(self)
+    }
+
+    fn revision(&self) -> u64 {
+        Self::revision(self)
+    }
+
+    fn log_time_ms(&self) -> u64 {
+        Self::log_time_ms(self)
+    }
 }
 
 /// The open transactions of a node. Clones share the same transactions.
@@ -100,6 +130,7 @@ struct Shared {
     bytes: AtomicUsize,
     /// Whether a task is ending expired transactions.
     has_sweeper: AtomicBool,
+    key_turns: KeyTurns,
 }
 
 #[derive(Default)]
@@ -190,6 +221,11 @@ enum Lookup {
 }
 
 impl Transactions {
+    /// The turns of calls that are each a transaction on one key.
+    pub(crate) fn key_turns(&self) -> &KeyTurns {
+        &self.shared.key_turns
+    }
+
     /// Begins a transaction.
     ///
     /// Errors: `InvalidArgument` for a time that is too long; `ResourceExhausted` if too many are open; `Unavailable` if this

@@ -70,6 +70,8 @@ audited! {
             "count", |request| subject!(request.collection, filter_json), |answer| answer.count;
         distinct(DistinctRequest) -> DistinctResponse:
             "distinct", |request| subject!(request.collection, filter_json), |answer| answer.values_json.len();
+        aggregate(AggregateRequest) -> AggregateResponse:
+            "aggregate", |request| subject!(request.collection, pipeline_json), |answer| answer.documents_json.len();
         list_grants(ListGrantsRequest) -> ListGrantsResponse:
             "list-grants", |request| subject!(request.collection), |answer| answer.grants.len();
         list_access_requests(ListAccessRequestsRequest) -> ListAccessRequestsResponse:

@@ -1,35 +1,41 @@
-//! The data broker: documents in collections.
+//! The data broker: documents in collections. [`handler`] has the calls that embedded stores answer, too, and this file the others.
 
 pub(super) mod actor;
 mod audited;
+mod handler;
+pub mod in_process;
 pub mod operations;
-mod queries;
 pub mod query_stats;
 
 use std::sync::Arc;
 
 use meshstore_api::{
+    Result,
     model::{
-        document::{Grant, Inserted, NewDocument, Permission},
+        document::{Grant, Permission},
         features,
-        mesh::{Page, PageRequest},
+        mesh::PageRequest,
     },
-    proto::{ReadResponse, documents::permission, v1},
+    proto::{documents::permission, v1},
 };
 use meshstore_core::View;
-use meshstore_domain::documents::{access, access::requests, collection, manifest::Manifest, read, write::Replacement};
+use meshstore_domain::documents::{access, access::requests, collection, manifest::Manifest, read};
 use meshstore_node::Node;
 use tonic::{Request, Response};
 
-use self::{actor::open, queries::QueryCall, query_stats::QueryStats};
+use self::{
+    actor::open,
+    handler::{Handler, with_document_calls},
+    query_stats::QueryStats,
+};
 use super::handlers::{
     Answer, {self},
 };
 use crate::{
     door::{
-        call::{Call, write_response},
+        call::Call,
         principal_of,
-        required_permissions::Collections,
+        required_permissions::{CollectionRequest, Collections, RequiredPermissions},
     },
     execution::searches::Searches,
 };
@@ -47,48 +53,30 @@ impl Broker {
         Self { node, searches, queries }
     }
 
-    /// An id for a document without one, greater than all ids that were generated before.
-    fn new_id(&self) -> String {
-        let (ms, random) = self.node.next_id_parts();
-        ulid::Ulid::from_parts(ms, random).to_string()
+    /// Opens a request, and starts to time it if it is the search `operation`. Errors: `InvalidArgument`; `PermissionDenied`.
+    async fn handler<T: RequiredPermissions + CollectionRequest>(
+        &self,
+        request: Request<T>,
+        operation: Option<&'static str>,
+    ) -> Result<(Handler<'_, Node>, T)> {
+        let Self { node, searches, queries } = self;
+        let recorder = operation.map(|operation| queries.recorder(&request, operation));
+        let (call, actor, request) = open(request).await?;
+        Ok((Handler { call, actor, store: node, searches, executor: node.executor(), recorder }, request))
     }
 }
 
+macro_rules! pass_to_handler {
+    ($($name:ident($request:ident) -> $response:ident, $method:literal, $operation:expr;)*) => {$(
+        async fn $name(self: Arc<Self>, request: Request<v1::$request>) -> Answer<v1::$response> {
+            let (handler, request) = self.handler(request, $operation).await?;
+            Ok(Response::new(handler.$name(request).await?))
+        }
+    )*};
+}
+
 impl handlers::Broker for Broker {
-    async fn request_collection(
-        self: Arc<Self>,
-        request: Request<v1::RequestCollectionRequest>,
-    ) -> Answer<v1::RequestCollectionResponse> {
-        let (call, actor, mut request) = open(request).await?;
-        let attempt = request.attempt.take();
-        let exactly = request.exactly;
-        let name = request.collection.clone();
-        let declaration = request.declaration();
-
-        let (revision, declared) =
-            operations::declare(self.node.as_ref(), call.caller(attempt)?, &actor, &name, &declaration, exactly)
-                .await?;
-        let collection::Declared { name: collection_id, created, changed, added_indexes, dropped_indexes } = declared;
-        let leader_id = self.node.id();
-        Ok(Response::new(v1::RequestCollectionResponse {
-            revision,
-            leader_id,
-            collection_id,
-            created,
-            changed,
-            added_indexes,
-            dropped_indexes,
-        }))
-    }
-
-    async fn drop_collection(
-        self: Arc<Self>,
-        request: Request<v1::DropCollectionRequest>,
-    ) -> Answer<v1::WriteResponse> {
-        let (call, actor, request) = open(request).await?;
-        let drop = |view: &View| collection::drop(view, &actor, &request.collection);
-        call.change(&self.node, request.attempt, drop).await
-    }
+    with_document_calls!(pass_to_handler);
 
     async fn swap_collections(
         self: Arc<Self>,
@@ -101,36 +89,6 @@ impl handlers::Broker for Broker {
         call.change(&self.node, request.attempt, swap).await
     }
 
-    async fn show_collection(
-        self: Arc<Self>,
-        request: Request<v1::ShowCollectionRequest>,
-    ) -> Answer<v1::ShowCollectionResponse> {
-        let (call, actor, request) = open(request).await?;
-        let options = request.read;
-        let show = move |view: &View| collection::show(view, &actor, &request.collection);
-        let (header, collection) = call.scan(&self.node, &self.searches, options, show).await?;
-        let collection =
-            operations::with_sizes(self.node.as_ref(), vec![collection]).into_iter().next().map(Into::into);
-        Ok(Response::new(v1::ShowCollectionResponse { header: Some(header), collection }))
-    }
-
-    async fn list_collections(
-        self: Arc<Self>,
-        request: Request<v1::ListCollectionsRequest>,
-    ) -> Answer<v1::ListCollectionsResponse> {
-        let (call, actor, request) = open(request).await?;
-        let page_request = PageRequest::from(request.page);
-        let list = collection::list(&actor, &request.owner, &page_request)?;
-        let (header, page) = call
-            .scan_page(&self.node, &self.searches, request.read, list.revision(), page_request.limit, move |view| {
-                list.read(view)
-            })
-            .await?;
-        let Page { items, next_cursor, revision } = page;
-        let page = Page { items: operations::with_sizes(self.node.as_ref(), items), next_cursor, revision };
-        Ok(Response::new(ReadResponse::with_header(header, page)))
-    }
-
     async fn validate_collection(
         self: Arc<Self>,
         request: Request<v1::ValidateCollectionRequest>,
@@ -139,108 +97,6 @@ impl handlers::Broker for Broker {
         let v1::ValidateCollectionRequest { read: options, collection, behind, .. } = request;
         let validate = move |view: &View| read::misfits(view, &actor, &collection, &behind);
         Ok(Response::new(call.scan(&self.node, &self.searches, options, validate).await?.into()))
-    }
-
-    async fn insert(self: Arc<Self>, request: Request<v1::InsertRequest>) -> Answer<v1::InsertResponse> {
-        let (call, actor, request) = open(request).await?;
-        let v1::InsertRequest { attempt, collection, documents_json, each, .. } = request;
-        let new = |json| NewDocument { json, id: self.new_id() };
-        let documents: Vec<NewDocument> = documents_json.into_iter().map(new).collect();
-        let target = call.enter(self.node.as_ref()).await?;
-
-        let (revision, results) =
-            operations::insert(&target, call.caller(attempt)?, &actor, &collection, &documents, each).await?;
-        Ok(Response::new(v1::InsertResponse {
-            revision,
-            leader_id: self.node.id(),
-            results: results.into_iter().map(|result: Inserted| result.into()).collect(),
-        }))
-    }
-
-    async fn get_document(
-        self: Arc<Self>,
-        request: Request<v1::GetDocumentRequest>,
-    ) -> Answer<v1::GetDocumentResponse> {
-        let (call, actor, request) = open(request).await?;
-        let v1::GetDocumentRequest { read, collection, id, projection, .. } = request;
-        let v1::Projection { include, exclude } = projection.unwrap_or_default();
-        let get = |view: &View| {
-            let document = read::get_document(view, &actor, &collection, &id, &include, &exclude)?;
-            operations::may_read(self.node.as_ref(), &actor, view, &collection, &[])?;
-            Ok(document)
-        };
-        call.read(&self.node, read, None, get).await
-    }
-
-    async fn find(self: Arc<Self>, request: Request<v1::FindRequest>) -> Answer<v1::FindResponse> {
-        let (call, request) = QueryCall::open(&self, request, "find").await?;
-        let options = request.read;
-        let explain = request.explain;
-        let collection = request.collection.clone();
-        let (header, found) = call.find(options, &collection, &request.query()).await?;
-        Ok(Response::new(v1::FindResponse::new(header, found, explain)))
-    }
-
-    async fn count_documents(
-        self: Arc<Self>,
-        request: Request<v1::CountDocumentsRequest>,
-    ) -> Answer<v1::CountDocumentsResponse> {
-        let (call, request) = QueryCall::open(&self, request, "count").await?;
-        let (header, count) = call.count(request.read, request.collection, request.filter_json).await?;
-        Ok(Response::new(v1::CountDocumentsResponse { header: Some(header), count }))
-    }
-
-    async fn distinct(self: Arc<Self>, request: Request<v1::DistinctRequest>) -> Answer<v1::DistinctResponse> {
-        let (call, request) = QueryCall::open(&self, request, "distinct").await?;
-        let (header, values_json) =
-            call.distinct(request.read, request.collection, request.field, request.filter_json).await?;
-        Ok(Response::new(v1::DistinctResponse { header: Some(header), values_json }))
-    }
-
-    async fn update(self: Arc<Self>, request: Request<v1::UpdateRequest>) -> Answer<v1::UpdateResponse> {
-        let (call, request) = QueryCall::open(&self, request, "update").await?;
-        let (revision, modified) = call.update(request).await?;
-        Ok(Response::new(v1::UpdateResponse {
-            revision,
-            leader_id: self.node.id(),
-            matched: modified.matched,
-            modified: modified.modified,
-            upserted_id: modified.upserted_id,
-        }))
-    }
-
-    async fn find_and_update(
-        self: Arc<Self>,
-        request: Request<v1::FindAndUpdateRequest>,
-    ) -> Answer<v1::FindAndUpdateResponse> {
-        let (call, request) = QueryCall::open(&self, request, "find-and-update").await?;
-        let (revision, modified, document) = call.find_and_update(request).await?;
-        Ok(Response::new(v1::FindAndUpdateResponse {
-            revision,
-            leader_id: self.node.id(),
-            document: document.map(Into::into),
-            matched: modified.matched,
-            upserted_id: modified.upserted_id,
-        }))
-    }
-
-    async fn replace(self: Arc<Self>, request: Request<v1::ReplaceRequest>) -> Answer<v1::WriteResponse> {
-        let (call, actor, request) = open(request).await?;
-        let v1::ReplaceRequest { attempt, collection, id, document_json, upsert, if_revision, .. } = request;
-        let replacement = Replacement { id: &id, document: &document_json, if_revision, upsert };
-        let target = call.enter(self.node.as_ref()).await?;
-
-        let revision = operations::replace(&target, call.caller(attempt)?, &actor, &collection, &replacement).await?;
-        Ok(write_response(&self.node, revision))
-    }
-
-    async fn delete_documents(
-        self: Arc<Self>,
-        request: Request<v1::DeleteDocumentsRequest>,
-    ) -> Answer<v1::DeleteDocumentsResponse> {
-        let (call, request) = QueryCall::open(&self, request, "delete").await?;
-        let (revision, deleted) = call.delete(request).await?;
-        Ok(Response::new(v1::DeleteDocumentsResponse { revision, leader_id: self.node.id(), deleted }))
     }
 
     async fn grant_access(self: Arc<Self>, request: Request<v1::GrantAccessRequest>) -> Answer<v1::WriteResponse> {

@@ -22,6 +22,7 @@ use meshstore_domain::{
         collection::{
             Declared, usage, {self},
         },
+        has_application_rules,
         manifest::{
             Manifest, {self},
         },
@@ -36,15 +37,24 @@ use meshstore_domain::{
 };
 use tokio::time::{Instant, timeout};
 
-use crate::execution::{Caller, Core, Decision, DependsOn, Done, blocking, change, change_depending, result_lost};
+use crate::execution::{
+    Caller, Core, Decision, DependsOn, Done, blocking, change, change_depending, result_lost, transactions::Home,
+};
 
 /// How long a declaration waits to find out which feature level all members know.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Gives the actor of a write the time and the randomness for generated defaults.
+pub(crate) fn stamp(store: &impl Home, actor: Actor) -> Actor {
+    let (wall_ms, random) = store.id_parts();
+    actor.stamped(wall_ms, random)
+}
 
 /// The feature level that all members need to read this declaration.
 fn required_level(declaration: &Declaration) -> u32 {
     let has_text = |indexes: &Vec<IndexSpec>| indexes.iter().any(|index| index.text.is_some());
     match declaration {
+        Declaration { schema: Some(schema), .. } if has_application_rules(schema) => features::APPLICATIONS,
         Declaration { schema: Some(schema), .. } if !schema.is_empty() => features::SCHEMAS,
         Declaration { indexes: Some(indexes), .. } if has_text(indexes) => features::TEXT,
         _ => features::DOCUMENTS,

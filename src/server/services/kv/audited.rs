@@ -30,6 +30,7 @@ macro_rules! on_namespace {
 on_namespace!(namespace: StorageSetRequest StorageSetManyRequest StorageDeleteRequest StorageDeleteManyRequest);
 on_namespace!(namespace: StorageRestoreRequest SetMetadataRequest StorageGetRequest StorageGetManyRequest StorageHasRequest);
 on_namespace!(namespace: StorageListRequest StorageCountRequest StorageQueryRequest StorageHistoryRequest GetMetadataRequest);
+on_namespace!(namespace: StorageIncrementRequest StorageTimeToLiveRequest);
 on_namespace!(name: CreateNamespaceRequest ModifyNamespaceRequest DeleteNamespaceRequest);
 
 impl OnNamespace for v1::SwapNamespacesRequest {
@@ -64,6 +65,7 @@ audited! {
             "etcd-put", |request| first_key(request.set.iter().map(|set| &set.key)), if on_etcd;
         set_many(StorageSetManyRequest) -> StorageSetManyResponse:
             "etcd-put", |request| first_key(request.sets.iter().map(|set| &set.key)), if on_etcd;
+        increment(StorageIncrementRequest) -> StorageIncrementResponse: "etcd-put", |request| key(&request.key), if on_etcd;
         restore(StorageRestoreRequest) -> StorageSetResponse: "etcd-put", |request| key(&request.key), if on_etcd;
         set_metadata(SetMetadataRequest) -> WriteResponse: "etcd-put", |request| key(&request.key), if on_etcd;
         delete(StorageDeleteRequest) -> StorageDeleteResponse: "etcd-delete", |request| key(&request.key), if on_etcd;
@@ -80,6 +82,8 @@ audited! {
         has(StorageHasRequest) -> StorageHasResponse: "etcd-range", |request| key(&request.key), |_response| 0, if on_etcd;
         get_many(StorageGetManyRequest) -> StorageGetManyResponse:
             "etcd-range", |request| first_key(&request.keys), |response| response.entries.len(), if on_etcd;
+        get_time_to_live(StorageTimeToLiveRequest) -> StorageTimeToLiveResponse:
+            "etcd-range", |request| first_key(&request.keys), |_response| 0, if on_etcd;
         list(StorageListRequest) -> StorageListResponse: "etcd-range", |_request| key(""), |response| response.keys.len(), if on_etcd;
         count(StorageCountRequest) -> StorageCountResponse: "etcd-range", |_request| key(""), |_response| 0, if on_etcd;
         query(StorageQueryRequest) -> StorageQueryResponse:

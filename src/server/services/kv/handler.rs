@@ -23,7 +23,7 @@ use meshstore_api::{
     },
 };
 use meshstore_core::View;
-use meshstore_domain::kv::{index, namespace, query, read};
+use meshstore_domain::kv::{counter::Increment, expiry, index, namespace, query, read};
 use meshstore_node::Node;
 use meshstore_platform::executor::{Executor, Threads};
 use tokio::time::Instant;
@@ -89,7 +89,8 @@ impl<H: Home> StorageService for Handler<'_, H> {
         let v1::StorageSetRequest { attempt, namespace, set } = request;
         let target = self.call.enter(self.store).await?;
         let sets = vec![required("set", set)?.try_into()?];
-        let (revision, results) = operations::set(&target, self.call.caller(attempt)?, &namespace, sets, false).await?;
+        let (revision, results) =
+            operations::set_expiring(&target, self.call.caller(attempt)?, &namespace, sets, false).await?;
         let version = results.first().map_or(0, |result| result.version);
         Ok(v1::StorageSetResponse { revision, leader_id: self.store.id(), version })
     }
@@ -110,6 +111,23 @@ impl<H: Home> StorageService for Handler<'_, H> {
         Ok(ReadResponse::with_header(header, exists))
     }
 
+    async fn increment(self, request: v1::StorageIncrementRequest) -> Result<v1::StorageIncrementResponse> {
+        let v1::StorageIncrementRequest { attempt, namespace, key, by_json, ttl_ms } = request;
+        let target = self.call.enter(self.store).await?;
+        let _turn = self.transactions.key_turns().wait(&namespace, &key, self.call.deadline).await?;
+        let increment = Increment { namespace: &namespace, key: &key, by: &by_json, ttl_ms };
+        let (revision, value_json) = operations::increment(&target, self.call.caller(attempt)?, &increment).await?;
+        Ok(v1::StorageIncrementResponse { revision, leader_id: self.store.id(), value_json })
+    }
+
+    async fn get_time_to_live(self, request: v1::StorageTimeToLiveRequest) -> Result<v1::StorageTimeToLiveResponse> {
+        let v1::StorageTimeToLiveRequest { read, namespace, keys } = request;
+        let (header, found) =
+            self.read(read, |view| expiry::remaining(view, &namespace, keys, self.store.log_time_ms())).await?;
+        let values = found.into_iter().map(|(key, remaining_ms)| v1::ValueTimeToLive { key, remaining_ms }).collect();
+        Ok(v1::StorageTimeToLiveResponse { header: Some(header), values })
+    }
+
     async fn get_many(self, request: v1::StorageGetManyRequest) -> Result<v1::StorageGetManyResponse> {
         let v1::StorageGetManyRequest { read, namespace, keys, include_metadata } = request;
         let (header, values) = self.read(read, |view| read::get_many(view, &namespace, keys, include_metadata)).await?;
@@ -121,7 +139,7 @@ impl<H: Home> StorageService for Handler<'_, H> {
         let target = self.call.enter(self.store).await?;
         let sets = sets.into_iter().map(TryInto::try_into).collect::<Result<_>>()?;
         let caller = self.call.caller(attempt)?;
-        let (revision, results) = operations::set(&target, caller, &namespace, sets, per_key).await?;
+        let (revision, results) = operations::set_expiring(&target, caller, &namespace, sets, per_key).await?;
         Ok(v1::StorageSetManyResponse { revision, leader_id: self.store.id(), results: fields(results) })
     }
 
@@ -306,7 +324,8 @@ impl<H: Home> StorageService for Handler<'_, H> {
 
     async fn get_status(self, request: v1::StorageStatusRequest) -> Result<v1::StorageStatusResponse> {
         let target = self.call.enter(self.store).await?;
-        let (status, stamp) = operations::status(&target, self.freshness(request.read)).await?;
+        let (mut status, stamp) = operations::status(&target, self.freshness(request.read)).await?;
+        status.capacity = status.capacity.into_iter().chain(self.store.capacity()).min();
         self.call.check_permit()?;
         Ok(ReadResponse::with_header(self.header(stamp), status))
     }

@@ -2,11 +2,11 @@
 //! embedded store, or a transaction in either.
 
 use meshstore_api::{
-    Result, limits,
+    Error, Result, limits,
     model::{
         OperationResult, Outcome, ReadMode, ReadStamp, ScopeId, features,
         kv::{
-            DeleteResult, Deletion, Namespace, NamespaceChange, NamespaceSettings, Saved, Set, SetResult,
+            DeleteResult, Deletion, Expiring, Namespace, NamespaceChange, NamespaceSettings, Saved, Set, SetResult,
             StorageStatus, Version,
         },
         mesh::{Condition, Page, PageRequest},
@@ -17,13 +17,14 @@ use meshstore_core::{View, scope::Account};
 use meshstore_domain::{
     Write,
     kv::{
+        counter::{self, Increment},
         index, namespace, read, swap,
         write::{self, Deletes, Sets},
     },
 };
 use tokio::time::Instant;
 
-use crate::execution::{Caller, Core, Decision, DependsOn, change, change_depending};
+use crate::execution::{Caller, Core, Decision, DependsOn, change, change_depending, result_lost};
 
 /// The decision to propose a write whose response needs only the revision.
 fn write_only(write: Write) -> Decision<()> {
@@ -40,18 +41,41 @@ pub async fn set<C: Core>(
     sets: Vec<Set>,
     per_key: bool,
 ) -> Result<(u64, Vec<SetResult>)> {
-    core.require(features::STORAGE, caller.deadline).await?;
+    set_expiring(core, caller, namespace, sets.into_iter().map(Expiring::never).collect(), per_key).await
+}
+
+/// Like [`set`], for values that may have a time to live.
+pub(super) async fn set_expiring<C: Core>(
+    core: &C,
+    caller: Caller,
+    namespace: &str,
+    sets: Vec<Expiring<Set>>,
+    per_key: bool,
+) -> Result<(u64, Vec<SetResult>)> {
+    // An older leader would ignore the time to live.
+    let level = if sets.iter().any(|set| set.ttl.is_some()) { features::APPLICATIONS } else { features::STORAGE };
+    core.require(level, caller.deadline).await?;
     let principal = caller.principal.clone();
     let decide = |view: &View| {
-        let mut found = write::set(view, &principal, namespace, sets.clone(), per_key)?;
+        let mut found = write::set_expiring(view, &principal, namespace, sets.clone(), per_key)?;
         Ok(Decision { write: found.write.take(), found })
     };
     // Values that are refused one by one leave no guard.
     let depends_on = if per_key { DependsOn::View } else { DependsOn::Guards };
     let done = change_depending(core, caller, depends_on, decide).await?;
-    let keys = || sets.iter().map(|set| set.key.clone()).collect();
+    let keys = || sets.iter().map(|set| set.write.key.clone()).collect();
     let found = done.found.unwrap_or_else(|| Sets::executed_before(keys(), per_key));
     Ok((done.revision, found.results(done.outcome.as_ref())))
+}
+
+/// Adds to a number. Returns the revision, and the sum as JSON. Errors: those of [`counter::increment`] and of a write.
+pub(super) async fn increment<C: Core>(core: &C, caller: Caller, request: &Increment<'_>) -> Result<(u64, String)> {
+    core.require(features::APPLICATIONS, caller.deadline).await?;
+    let principal = caller.principal.clone();
+    let decide = |view: &View| counter::increment(view, &principal, request).map(write_only);
+    let done = change_depending(core, caller, DependsOn::Guards, decide).await?;
+    let lost = || result_lost(done.revision, &Error::Unexpected(SetResult::LOST.into()));
+    Ok((done.revision, done.outcome.as_ref().and_then(counter::sum).ok_or_else(lost)?))
 }
 
 /// Deletes values: all or none, or with `per_key` those that can be deleted. Returns the revision and the result for each key.
@@ -200,7 +224,7 @@ pub struct Freshness {
 /// The number of values in a namespace. It is taken from the core's counter for its scope in the newest state; at a given
 /// revision, or inside a transaction, the values are counted.
 ///
-/// Errors: `InvalidArgument`; `NotFound`; those of a read.
+/// Errors: `InvalidArgument`; those of a read.
 pub async fn count<C: Core>(core: &C, namespace: &str, freshness: Freshness) -> Result<(u64, ReadStamp)> {
     loop {
         let (view, stamp) = core.read(freshness.mode, freshness.revision, freshness.deadline).await?;

@@ -38,6 +38,7 @@ impl Migrations {
         let actor = actor.within(match request.collections().1 {
             Collections::Owner(owner) | Collections::Collection(owner) => owner,
         })?;
+        let actor = super::documents::operations::stamp(self.0.as_ref(), actor);
         let action = into_action(request);
         let caller = call.caller(attempt)?;
         let (revision, changes) = operations::begin(self.0.as_ref(), caller, &actor, &author, &action, dry_run).await?;

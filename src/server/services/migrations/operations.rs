@@ -10,6 +10,7 @@ use meshstore_api::{
 use meshstore_core::View;
 use meshstore_domain::documents::{
     access::Actor,
+    has_application_rules,
     migration::{self, Rules},
     read,
 };
@@ -58,7 +59,11 @@ pub async fn begin<C: Core>(
         let (view, _) = core.read(ReadMode::Linearizable, None, caller.deadline).await?;
         return Ok((view.revision(), decide(&view, Rules::MongoDb)?.1));
     }
-    core.require(features::DATA_LAYER, caller.deadline).await?;
+    let level = match action {
+        Begin::New(new) if has_application_rules(&new.text) => features::APPLICATIONS,
+        _ => features::DATA_LAYER,
+    };
+    core.require(level, caller.deadline).await?;
     let rules = rules_of(core, &caller, actor, action).await?;
     let done = change(core, caller, |view| {
         let (write, found) = decide(view, rules)?;

@@ -405,7 +405,7 @@ pub async fn bad_queries_are_refused(client: &Client) {
 pub async fn filters_that_only_the_wire_can_carry_are_refused(client: &Client) {
     let (name, _) = people(client).await;
     let mut wire = StorageClient::new(leader(client).await);
-    let unknown = v1::FieldCondition { field: "age".into(), operator: 77, value_json: "1".into() };
+    let unknown = v1::FieldCondition { field: "age".into(), operator: 77, value_json: "1".into(), like_mongodb: false };
     let of = |filter| v1::Filter { filter: Some(filter) };
     let deep = (0..20)
         .fold(of(filter::Filter::All(v1::FilterList::default())), |inner, _| of(filter::Filter::Not(Box::new(inner))));

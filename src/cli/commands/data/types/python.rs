@@ -19,6 +19,8 @@ import datetime as dt
 from decimal import Decimal
 from typing import Any, ClassVar, Literal, Optional, Union
 ";
+/// No class and no field has this name.
+const UUID: &str = "_UUID";
 const RESERVED_TYPES: [&str; 9] =
     ["Any", "ClassVar", "Decimal", "Union", "Literal", "Optional", "None", "True", "False"];
 /// Python's keywords, and the names that a field would hide from the annotations after it.
@@ -36,7 +38,10 @@ pub(super) fn file(header: &str, collections: &[DocumentType]) -> String {
     for collection in collections {
         class(&mut code, &collection.type_name, &collection.fields, Some(collection));
     }
-    code.text
+    match code.text.contains(UUID) {
+        true => code.text.replacen(IMPORTS, &format!("{IMPORTS}from uuid import UUID as {UUID}\n"), 1),
+        false => code.text,
+    }
 }
 
 /// Writes the class of a collection's documents, or without `collection` that of an object in them. Returns its name.
@@ -94,7 +99,9 @@ fn declaration(kind: &str, field: &Fields, stored: Option<&str>) -> String {
 }
 
 fn kind(rules: &FieldRules) -> String {
-    if let Some(values) = literals(rules).filter(|_| !matches!(rules.kind, FieldType::Date | FieldType::Datetime)) {
+    if let Some(values) = literals(rules)
+        .filter(|_| !matches!(rules.kind, FieldType::Date | FieldType::Datetime | FieldType::Decimal | FieldType::Uuid))
+    {
         let literal = |value: &Value| match value {
             Value::Null => "None".into(),
             Value::Bool(true) => "True".into(),
@@ -114,5 +121,7 @@ fn kind(rules: &FieldRules) -> String {
         FieldType::Array => format!("list[{}]", kind(&element(rules))),
         FieldType::Date => "dt.date".into(),
         FieldType::Datetime => "dt.datetime".into(),
+        FieldType::Decimal => "Decimal".into(),
+        FieldType::Uuid => UUID.into(),
     }
 }

@@ -83,9 +83,9 @@ fn kind(code: &mut Code, enum_name: &str, rules: &FieldRules) -> String {
 
 fn scalar(kind: FieldType) -> &'static str {
     match kind {
-        FieldType::String | FieldType::Date | FieldType::Datetime => "String",
+        FieldType::String | FieldType::Date | FieldType::Datetime | FieldType::Uuid => "String",
         FieldType::Integer => "i64",
-        FieldType::Number => "f64",
+        FieldType::Number | FieldType::Decimal => "f64",
         FieldType::Boolean => "bool",
         FieldType::Any | FieldType::Object | FieldType::Array => "Value",
     }

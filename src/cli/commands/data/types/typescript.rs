@@ -63,10 +63,10 @@ fn kind(rules: &FieldRules) -> String {
             format!("Array<{}>", any_id(collection))
         }
         (FieldType::Array, _) => format!("Array<{}>", kind(&element(rules))),
-        (FieldType::String, Some(collection)) => format!("Id<{collection}>"),
+        (FieldType::String | FieldType::Uuid, Some(collection)) => format!("Id<{collection}>"),
         (FieldType::Integer, Some(collection)) => format!("Id<{collection}, number>"),
-        (FieldType::String | FieldType::Date | FieldType::Datetime, _) => "string".into(),
-        (FieldType::Integer | FieldType::Number, _) => "number".into(),
+        (FieldType::String | FieldType::Date | FieldType::Datetime | FieldType::Uuid, _) => "string".into(),
+        (FieldType::Integer | FieldType::Number | FieldType::Decimal, _) => "number".into(),
         (FieldType::Boolean, _) => "boolean".into(),
         (FieldType::Object, _) => "Record<string, unknown>".into(),
         (FieldType::Any, None) => "unknown".into(),

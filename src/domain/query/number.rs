@@ -1,4 +1,4 @@
-//! The arithmetic of `$inc` and `$mul`, and how its results are written.
+//! The arithmetic of updates, counters and aggregations, and how its results are written.
 //!
 //! JSON has one type of number, but its readers choose theirs by the spelling: `2` is an integer and `2.0` a float, and the
 //! Python package reads `2.50E-0` as a `Decimal`. So a result is spelled like the numbers that it was computed from:
@@ -11,11 +11,13 @@ use crate::query::decimal::Decimal;
 
 /// The exponent that marks a decimal. It does not change the value.
 const DECIMAL_MARK: &str = "E-0";
+/// The digits of a decimal quotient, as in IEEE 754's decimal128.
+const QUOTIENT_DIGITS: usize = 34;
 
 /// A number with its spelling.
 #[derive(Clone, Debug)]
-pub(super) struct Number {
-    pub(super) value: Decimal,
+pub(crate) struct Number {
+    pub(crate) value: Decimal,
     kind: Kind,
     /// The number of digits after the point.
     places: usize,
@@ -31,7 +33,7 @@ enum Kind {
 
 /// How the results of arithmetic are written.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Spelling {
+pub(crate) enum Spelling {
     /// Like the operands.
     LikeOperands,
     /// With as few characters as possible.
@@ -40,7 +42,7 @@ pub(super) enum Spelling {
 
 impl Number {
     /// Parses a JSON number; `None` if the text is not one.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let text = text.trim();
         let value = Decimal::parse(text)?;
         let (kind, digits) = match text.strip_suffix(DECIMAL_MARK) {
@@ -55,18 +57,29 @@ impl Number {
     }
 
     /// Zero, spelled like this number. It stands in for a field that is missing.
-    pub(super) fn zero(&self) -> Self {
+    pub(crate) fn zero(&self) -> Self {
         Self { value: Decimal::ZERO, ..*self }
     }
 
     /// The exact sum; `None` if it has too many digits.
-    pub(super) fn plus(&self, operand: &Self) -> Option<Self> {
+    pub(crate) fn plus(&self, operand: &Self) -> Option<Self> {
         Some(self.result(self.value.plus(&operand.value)?, operand))
     }
 
     /// The exact product; `None` if it has too many digits.
-    pub(super) fn times(&self, operand: &Self) -> Option<Self> {
+    pub(crate) fn times(&self, operand: &Self) -> Option<Self> {
         Some(self.result(self.value.times(&operand.value)?, operand))
+    }
+
+    /// The quotient as JSON: with 34 digits if the number is a decimal or `as_decimal` is set, otherwise the nearest float. `None` if
+    /// the divisor is 0, or the result has too many digits.
+    pub(crate) fn quotient_json(&self, divisor: u64, as_decimal: bool) -> Option<String> {
+        let value = self.value.divided_by(divisor, QUOTIENT_DIGITS)?;
+        if as_decimal || self.kind == Kind::Decimal {
+            return self.result(value, self).to_json(Spelling::LikeOperands);
+        }
+        let text = value.to_json();
+        Some(text.parse().ok().and_then(serde_json::Number::from_f64).map_or(text, |float| float.to_string()))
     }
 
     fn result(&self, value: Decimal, operand: &Self) -> Self {
@@ -79,7 +92,7 @@ impl Number {
     }
 
     /// The number as JSON; `None` if it has too many digits.
-    pub(super) fn to_json(&self, spelling: Spelling) -> Option<String> {
+    pub(crate) fn to_json(&self, spelling: Spelling) -> Option<String> {
         let shortest = self.value.to_json();
         match (spelling, self.kind) {
             (Spelling::Shortest, _) => Some(shortest),

@@ -1,0 +1,139 @@
+//! `$sort`: a stable sort in memory. Before a `$limit` it keeps only the documents that can pass it (top-k).
+
+use std::{collections::BTreeMap, mem};
+
+use meshstore_api::{Error, Result, limits, model::query::SortField};
+
+use super::{
+    budget::OVERHEAD,
+    key,
+    pipeline::{members, number},
+    row::Row,
+    stage::{Flow, Next, Stage},
+    types::{Input, Types},
+};
+use crate::{
+    check,
+    documents::json::path::{Document, Metadata, Path},
+    query::{json_scanner::JsonScanner, order, value::Value},
+};
+
+pub(super) struct Sort {
+    criteria: Vec<Criterion>,
+    /// How many documents the following stages take at most.
+    wanted: u64,
+    /// By their keys, which end with the number of their arrival.
+    kept: BTreeMap<Vec<u8>, KeptRow>,
+    arrivals: u64,
+}
+
+struct Criterion {
+    path: Path,
+    descending: bool,
+    types: Types,
+}
+
+/// A copy of a [`Row`].
+struct KeptRow {
+    id: Box<str>,
+    text: Box<str>,
+    owner: Box<str>,
+    /// Without the owner.
+    metadata: Metadata<'static>,
+}
+
+impl Sort {
+    /// Errors: `InvalidArgument` naming `location`.
+    pub(super) fn parse(location: &str, text: &str, input: &Input, wanted: u64) -> Result<Self> {
+        let mut criteria = Vec::new();
+        let fields = members(location, text)?;
+        check::check_some(location, fields.len(), limits::SORT_FIELDS)?;
+        for (name, direction) in fields {
+            let location = format!("{location}.{name}");
+            let path = input.path(&location, &name)?;
+            let descending = match number(direction) {
+                Some(1) => false,
+                Some(-1) => true,
+                _ => return Err(Error::invalid(location, direction, "must be 1 for ascending or -1 for descending")),
+            };
+            criteria.push(Criterion { types: input.types_at(&path), path, descending });
+        }
+        Ok(Self { criteria, wanted, kept: BTreeMap::new(), arrivals: 0 })
+    }
+
+    /// Its fields, as a find names them.
+    pub(super) fn fields(&self) -> Vec<SortField> {
+        let field = |by: &Criterion| SortField { field: by.path.to_string(), descending: by.descending };
+        self.criteria.iter().map(field).collect()
+    }
+}
+
+impl Criterion {
+    /// Of several values the one that comes first counts. A missing value is null, and an empty list less than that.
+    fn key(&self, document: &Document<'_>) -> Vec<u8> {
+        let mut first: Option<Vec<u8>> = None;
+        let mut offer = |write: &dyn Fn(&mut Vec<u8>)| {
+            let mut key = Vec::new();
+            write(&mut key);
+            first = first.take().into_iter().chain([order::directed(key, self.descending)]).min();
+        };
+        for value in self.path.values(document) {
+            match value.unwrap_or(Value::Null) {
+                Value::List(list) if JsonScanner(&list).elements().next().is_none() => offer(&|key| key.push(key::END)),
+                Value::List(list) => {
+                    for element in JsonScanner(&list).elements() {
+                        offer(&|key| key::append_json(element, &self.types, key));
+                    }
+                }
+                value => offer(&|key| key::append(&value, &self.types, key)),
+            }
+        }
+        first.unwrap_or_default()
+    }
+}
+
+impl KeptRow {
+    fn new(row: &Row<'_>) -> Self {
+        let Document { id, text, metadata } = row.document;
+        let Metadata { created_at_ms, updated_at_ms, revision, owner, .. } = metadata;
+        let metadata = Metadata { created_at_ms, updated_at_ms, revision, ..Metadata::default() };
+        Self { id: id.into(), text: text.into(), owner: owner.into(), metadata }
+    }
+
+    fn row(&self) -> Row<'_> {
+        let metadata = Metadata { owner: &self.owner, ..self.metadata };
+        Row::stored(Document { id: &self.id, text: &self.text, metadata })
+    }
+
+    fn bytes(&self, key: &[u8]) -> usize {
+        size_of::<Self>() + 4 * OVERHEAD + key.len() + self.id.len() + self.text.len() + self.owner.len()
+    }
+}
+
+impl Stage for Sort {
+    fn push(&mut self, row: &Row<'_>, next: &mut Next<'_>) -> Result<Flow> {
+        let mut key: Vec<u8> = self.criteria.iter().flat_map(|criterion| criterion.key(&row.document)).collect();
+        key.extend(self.arrivals.to_be_bytes());
+        self.arrivals += 1;
+        if self.arrivals > self.wanted {
+            let Some(last) = self.kept.last_entry().filter(|last| key < *last.key()) else { return Ok(Flow::Continue) };
+            let (key, displaced) = last.remove_entry();
+            next.budget.release(displaced.bytes(&key));
+        }
+        let kept = KeptRow::new(row);
+        next.budget.hold(kept.bytes(&key))?;
+        self.kept.insert(key, kept);
+        Ok(Flow::Continue)
+    }
+
+    fn finish(&mut self, next: &mut Next<'_>) -> Result<()> {
+        let mut flow = Flow::Continue;
+        for (key, kept) in mem::take(&mut self.kept) {
+            if flow == Flow::Continue {
+                flow = next.push(&kept.row())?;
+            }
+            next.budget.release(kept.bytes(&key));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,64 @@
+//! Says which values of a unique index were taken. They are decoded from the entry, which is all that the core reports.
+
+use meshstore_api::{
+    Error,
+    model::{duplicate::Duplicate, kind, query::SortField},
+};
+
+use super::Index;
+use crate::{
+    documents::{collection::Collection, json::path},
+    query::{
+        Field,
+        order::{self, By, IndexedValue},
+    },
+};
+
+/// What the error for a duplicate needs of an index.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct UniqueIndex {
+    /// The scope of its unique entries.
+    pub(crate) scope: u32,
+    name: String,
+    collection: String,
+    fields: Vec<SortField>,
+}
+
+impl UniqueIndex {
+    pub(crate) fn all_of(collection: &Collection) -> Vec<Self> {
+        let describe = |index: &Index| {
+            let spec = index.spec();
+            Self {
+                scope: index.definition.unique,
+                name: spec.name,
+                collection: collection.name().into(),
+                fields: spec.fields,
+            }
+        };
+        collection.all_indexes().filter(|index| index.definition.unique > 0).map(describe).collect()
+    }
+
+    /// The values in an entry, as JSON; `None` if one is an object, a list, or long.
+    fn values(&self, entry: &[u8]) -> Option<Vec<String>> {
+        // Decoding needs only the directions.
+        let directions: Vec<By> =
+            self.fields.iter().map(|by| By { field: Field::Key, descending: by.descending }).collect();
+        let json = |value| if let IndexedValue::Whole(value) = value { Some(path::to_json(&value)) } else { None };
+        order::decode_entry(entry, &directions)?.into_iter().map(json).collect()
+    }
+}
+
+/// The error for an entry that the document `holder` has in the unique index with this scope. The index is not among `known`, and
+/// the entry is `None`, if the caller may not see them.
+pub(crate) fn duplicate_error(known: &[UniqueIndex], scope: u32, entry: Option<&[u8]>, holder: &str) -> Error {
+    let Some(index) = known.iter().find(|index| index.scope == scope) else {
+        let name = format!("{holder}, which has the same in the unique index of its collection");
+        return Error::AlreadyExists { kind: kind::DOCUMENT, name };
+    };
+    let duplicate = Duplicate {
+        collection: index.collection.clone(),
+        fields: index.fields.iter().map(|by| by.field.clone()).collect(),
+        values: entry.and_then(|entry| index.values(entry)).unwrap_or_default(),
+    };
+    duplicate.index_error(&index.name, holder)
+}

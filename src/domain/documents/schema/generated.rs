@@ -1,0 +1,73 @@
+//! The defaults `now` and `random`. Time and randomness come with the call, so the layer stays a pure function.
+
+use meshstore_api::{
+    Error, Result,
+    model::schema::{FieldRules, FieldType},
+};
+use ring::digest::{SHA256, digest};
+use serde::Deserialize as _;
+use serde_json::Value;
+
+use crate::documents::json::datetime;
+
+/// The length of `2026-12-31`.
+const DATE_BYTES: usize = 10;
+/// The bits of a UUID that hold its version and variant, and what they are in a random one.
+const VERSION_MASK: u128 = 0xF000_C000 << 48;
+const VERSION_4: u128 = 0x4000_8000 << 48;
+
+/// When a call was made, and a random number that no caller learns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::documents) struct Stamp {
+    pub(in crate::documents) wall_ms: u64,
+    pub(in crate::documents) random: u128,
+}
+
+impl Stamp {
+    /// Errors: `Refused` if the call has none.
+    pub(in crate::documents) fn required(stamp: Option<Self>) -> Result<Self> {
+        stamp.ok_or_else(|| Error::Refused("the defaults now and random need an actor that is stamped".into()))
+    }
+
+    /// The value for a date or a datetime.
+    pub(in crate::documents) fn now(self, kind: FieldType) -> Value {
+        let mut text = datetime::from_unix_ms(self.wall_ms.cast_signed()).unwrap_or_default();
+        if kind == FieldType::Date {
+            text.truncate(DATE_BYTES);
+        }
+        text.into()
+    }
+
+    /// What the [`uuid`]s of a field are made from.
+    pub(in crate::documents) fn seed(self, field: &str) -> String {
+        format!("{:032x}{field}", self.random)
+    }
+}
+
+/// A UUID of version 4 for a document, which cannot be guessed without the seed. Frozen: stored steps of migrations use it.
+pub(in crate::documents) fn uuid(seed: &str, id: &str) -> Value {
+    let hash = digest(&SHA256, [seed, "\0", id].concat().as_bytes());
+    let bits = hash.as_ref().first_chunk().map_or(0, |bytes| u128::from_be_bytes(*bytes));
+    let mut text = format!("{:032x}", bits & !VERSION_MASK | VERSION_4);
+    for position in [8, 13, 18, 23] {
+        text.insert(position, '-');
+    }
+    text.into()
+}
+
+/// Whether the JSON of a schema or a migration has rules that need [`APPLICATIONS`](meshstore_api::model::features::APPLICATIONS).
+pub fn has_application_rules(json: &str) -> bool {
+    fn search(value: &Value) -> bool {
+        let is_one = |rules: FieldRules| {
+            matches!(rules.kind, FieldType::Decimal | FieldType::Uuid) || rules.generated_default().is_some()
+        };
+        match value {
+            Value::Object(members) => FieldRules::deserialize(value).is_ok_and(is_one) || members.values().any(search),
+            Value::Array(elements) => elements.iter().any(search),
+            _ => false,
+        }
+    }
+    // A number that is too large for this parser must not hide them.
+    super::value::read(json)
+        .map_or(json.contains("uuid") || json.contains("decimal") || json.contains("now"), |value| search(&value))
+}

@@ -1,0 +1,63 @@
+//! A limit on the values of all namespaces together. The core limits only single scopes, so writes are counted before they are
+//! proposed, one at a time.
+
+use meshstore_api::{
+    Error, Result, limits,
+    model::{
+        Key, ReadMode, keyspace,
+        transaction::{Operation, Transaction},
+    },
+};
+use meshstore_server::execution::Core;
+use tokio::{
+    sync::{Mutex, MutexGuard},
+    time::Instant,
+};
+
+use super::Local;
+
+pub(super) struct Capacity {
+    pub(super) max_values: u64,
+    turn: Mutex<()>,
+}
+
+impl Local {
+    /// Sets the limit of a store that has none.
+    pub(crate) fn limit_values(&self, max_values: u64) {
+        self.capacity.get_or_init(|| Capacity { max_values, turn: Mutex::default() });
+    }
+
+    /// Checks that there is room for a transaction. The result must be kept until that is applied. Errors: `ResourceExhausted`.
+    pub(super) async fn check_capacity(
+        &self,
+        transaction: &Transaction,
+        deadline: Instant,
+    ) -> Result<Option<MutexGuard<'_, ()>>> {
+        let Some(Capacity { max_values, turn }) = self.capacity.get() else { return Ok(None) };
+        let turn = turn.lock().await;
+        // A read first deletes what has expired.
+        let (view, _) = self.read(ReadMode::Linearizable, None, deadline).await?;
+        let is_value = |key: &Key| key.scope().keyspace == keyspace::VALUES;
+        let mut created = 0;
+        let mut deleted = 0;
+        for operation in &transaction.then {
+            match operation {
+                Operation::Put { key, .. } if is_value(key) && view.record(key)?.is_none() => created += 1,
+                Operation::Delete { key } if is_value(key) && view.record(key)?.is_some() => deleted += 1,
+                _ => {}
+            }
+        }
+        if created > deleted && self.count_values() + created - deleted > *max_values {
+            let reason =
+                format!("the store has a capacity of {max_values} values; delete some, or open it with a greater one");
+            return Err(Error::ResourceExhausted { reason, retry_after_ms: limits::DEADLINE_MAX_MS });
+        }
+        Ok(Some(turn))
+    }
+
+    fn count_values(&self) -> u64 {
+        let state = self.state();
+        let namespaces = state.meta().scopes.iter().filter(|(id, _)| id.keyspace == keyspace::VALUES);
+        namespaces.map(|(_, scope)| scope.account.count).sum()
+    }
+}

@@ -1,0 +1,36 @@
+//! Lets calls that read and write one key take turns. Their guards keep them right without that, but of a hundred that are under way
+//! together only one could succeed, and the others would fill the log with their attempts.
+
+use meshstore_api::Result;
+use tokio::{
+    sync::{Mutex, MutexGuard},
+    time::Instant,
+};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::execution::wait_for_turn;
+
+/// Keys share so many locks.
+const STRIPES: usize = 1_024;
+
+pub(crate) struct KeyTurns(Vec<Mutex<()>>);
+
+impl Default for KeyTurns {
+    fn default() -> Self {
+        Self((0..STRIPES).map(|_| Mutex::default()).collect())
+    }
+}
+
+impl KeyTurns {
+    /// The turn lasts until the result is dropped. Errors: `DeadlineExceeded`.
+    pub(crate) async fn wait(
+        &self,
+        namespace: &str,
+        key: &str,
+        deadline: Instant,
+    ) -> Result<Option<MutexGuard<'_, ()>>> {
+        let hash = xxh3_64_with_seed(key.as_bytes(), xxh3_64(namespace.as_bytes()));
+        let Some(lock) = self.0.get((hash % STRIPES as u64) as usize) else { return Ok(None) };
+        wait_for_turn(lock, "other calls that change the same value", deadline).await.map(Some)
+    }
+}

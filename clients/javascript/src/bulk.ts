@@ -1,7 +1,7 @@
 // Mixed writes to one collection, in the notation of MongoDB's `bulkWrite`.
 
 import type { DocumentFilter, Update } from './documents.js';
-import { invalid, withContext } from './errors.js';
+import { expected, invalid, withContext } from './errors.js';
 import { Broker } from './generated/meshstore/v1/broker_pb.js';
 import { flag, isPlainObject, members, required, unchecked, type Check } from './input.js';
 import { filterJson, jsonObject, type JsonText } from './json.js';
@@ -14,62 +14,84 @@ export type BulkOperation<T> =
   | { insertOne: { document: T | JsonText } }
   | { updateOne: { filter: DocumentFilter<T>; update: Update<T>; upsert?: boolean } }
   | { updateMany: { filter: DocumentFilter<T>; update: Update<T>; upsert?: boolean } }
-  | { replaceOne: { filter: { _id: string }; replacement: T | JsonText; upsert?: boolean } }
+  | { replaceOne: { filter: DocumentFilter<T>; replacement: T; upsert?: boolean } }
   | { deleteOne: { filter: DocumentFilter<T> } }
   | { deleteMany: { filter: DocumentFilter<T> } };
 
+/** With the names that MongoDB's driver has. */
 export interface BulkResult {
-  insertedIds: string[];
-  upsertedIds: string[];
-  matched: number;
+  insertedCount: number;
+  matchedCount: number;
   /** A replaced document always counts. */
-  modified: number;
-  deleted: number;
+  modifiedCount: number;
+  deletedCount: number;
+  upsertedCount: number;
+  /** By the index of the operation. */
+  insertedIds: Record<number, string>;
+  upsertedIds: Record<number, string>;
 }
 
-/** An operation whose arguments are checked. It adds its outcome to `result`. */
-type Step = (scope: Scope, collection: CollectionName, result: BulkResult) => Promise<void>;
+interface StepOutcome {
+  insertedId?: string;
+  upsertedId?: string;
+  matched?: bigint;
+  modified?: bigint;
+  deleted?: bigint;
+}
+
+/** An operation whose arguments are checked. */
+type Step = (scope: Scope, collection: CollectionName) => Promise<StepOutcome>;
 
 const insertOne: Check<Step> = (given, argument) => {
-  const documentsJson = [required(members(given, { document: jsonObject }, argument).document, `${argument}.document`)];
-  return async (scope, collection, result) => {
-    const { results } = await scope.call(method.insert, { ...collection, documentsJson });
-    result.insertedIds.push(...results.map(({ id }) => id));
-  };
+  const json = required(members(given, { document: jsonObject }, argument).document, `${argument}.document`);
+  return async (scope, collection) => ({ insertedId: await insert(scope, collection, json) });
 };
 
 const replaceOne: Check<Step> = (given, argument) => {
-  const { filter, replacement, upsert } = members(
-    given,
-    { filter: unchecked, replacement: jsonObject, upsert: flag },
-    argument,
-  );
-  const id = isPlainObject(filter) && Object.keys(filter).length === 1 && filter['_id'];
-  if (typeof id !== 'string') throw invalid(`${argument}.filter`, "must name one document, like { _id: 'a' }");
+  const checks = { filter: unchecked, replacement: jsonObject, upsert: flag };
+  const { filter, replacement, upsert } = members(given, checks, argument);
+  const search = { filterJson: filterJson(filter, `${argument}.filter`), projection: { include: ['_id'] }, limit: 1 };
   const documentJson = required(replacement, `${argument}.replacement`);
-  return async (scope, collection, result) => {
-    const { count } = await scope.call(method.countDocuments, {
-      ...collection,
-      filterJson: JSON.stringify({ _id: id }),
-    });
-    if (count === 0n && !upsert) return;
-    await scope.call(method.replace, { ...collection, id, documentJson, upsert });
-    if (count === 0n) result.upsertedIds.push(id);
-    result.matched += Number(count);
-    result.modified += Number(count);
+  const id = wantedId(filter);
+  return async (scope, collection) => {
+    const [found] = (await scope.call(method.find, { ...collection, ...search })).documents;
+    if (found) {
+      await scope.call(method.replace, { ...collection, id: found.id, documentJson });
+      return { matched: 1n, modified: 1n };
+    }
+    if (!upsert) return {};
+    // An insert, not an upsert: a document that has the id but does not match must not be overwritten.
+    return { upsertedId: await insert(scope, collection, withId(documentJson, id, `${argument}.replacement`)) };
   };
 };
+
+async function insert(scope: Scope, collection: CollectionName, json: string): Promise<string> {
+  return expected((await scope.call(method.insert, { ...collection, documentsJson: [json] })).results[0]).id;
+}
+
+/** The id that a filter compares for equality. */
+function wantedId(filter: unknown): string | undefined {
+  const condition = isPlainObject(filter) ? filter['_id'] : undefined;
+  const id = isPlainObject(condition) ? condition['$eq'] : condition;
+  return typeof id === 'string' || typeof id === 'number' ? String(id) : undefined;
+}
+
+/** Adds to the text, so that its numbers and dates keep their spelling. */
+function withId(json: string, id: string | undefined, argument: string): string {
+  if (id === undefined) return json;
+  const document = JSON.parse(json) as { _id?: unknown };
+  if (document._id === undefined) {
+    return json.replace('{', () => `{"_id":${JSON.stringify(id)}${Object.keys(document).length > 0 ? ',' : ''}`);
+  }
+  if (String(document._id) !== id) throw invalid(`${argument}._id`, 'must be the id in the filter, or be left out');
+  return json;
+}
 
 function updating(limit?: bigint): Check<Step> {
   return (given, argument) => {
     const parts = members(given, { filter: unchecked, update: unchecked, upsert: flag }, argument);
     const request = { ...modification(parts, `${argument}.`), limit };
-    return async (scope, collection, result) => {
-      const { matched, modified, upsertedId } = await scope.call(method.update, { ...collection, ...request });
-      result.matched += Number(matched);
-      result.modified += Number(modified);
-      if (upsertedId) result.upsertedIds.push(upsertedId);
-    };
+    return (scope, collection) => scope.call(method.update, { ...collection, ...request });
   };
 }
 
@@ -77,9 +99,7 @@ function deleting(limit?: bigint): Check<Step> {
   return (given, argument) => {
     const { filter } = members(given, { filter: unchecked }, argument);
     const request = { filterJson: filterJson(filter, `${argument}.filter`), limit };
-    return async (scope, collection, result) => {
-      result.deleted += Number((await scope.call(method.deleteDocuments, { ...collection, ...request })).deleted);
-    };
+    return (scope, collection) => scope.call(method.deleteDocuments, { ...collection, ...request });
   };
 }
 
@@ -100,13 +120,29 @@ export const bulkStep: Check<Step> = (given, argument) => {
 
 /** Makes the steps in their order. An error names the one that failed. */
 export async function runSteps(steps: Step[], scope: Scope, collection: CollectionName): Promise<BulkResult> {
-  const result: BulkResult = { insertedIds: [], upsertedIds: [], matched: 0, modified: 0, deleted: 0 };
+  const outcomes: StepOutcome[] = [];
   for (const [index, step] of steps.entries()) {
     try {
-      await step(scope, collection, result);
+      outcomes.push(await step(scope, collection));
     } catch (error) {
       throw withContext(error, `that was operations[${index}]`, { operation: String(index) });
     }
   }
-  return result;
+  return summary(outcomes);
+}
+
+function summary(outcomes: StepOutcome[]): BulkResult {
+  const total = (count: 'matched' | 'modified' | 'deleted'): number =>
+    outcomes.reduce((sum, outcome) => sum + Number(outcome[count] ?? 0), 0);
+  const inserted = outcomes.flatMap(({ insertedId }, index) => (insertedId ? [[index, insertedId]] : []));
+  const upserted = outcomes.flatMap(({ upsertedId }, index) => (upsertedId ? [[index, upsertedId]] : []));
+  return {
+    insertedCount: inserted.length,
+    matchedCount: total('matched'),
+    modifiedCount: total('modified'),
+    deletedCount: total('deleted'),
+    upsertedCount: upserted.length,
+    insertedIds: Object.fromEntries(inserted),
+    upsertedIds: Object.fromEntries(upserted),
+  };
 }

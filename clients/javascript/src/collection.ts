@@ -14,13 +14,14 @@ import type {
   Found,
   InBatchesOptions,
   Projection,
+  Stage,
   Stored,
   Update,
   Updated,
   UpdateOptions,
 } from './documents.js';
 import { expected, unlessMissing } from './errors.js';
-import { Broker } from './generated/meshstore/v1/broker_pb.js';
+import { Broker, type TypedField } from './generated/meshstore/v1/broker_pb.js';
 import { flag, listOf, nonEmptyText, positive, text, uint32, uint64 } from './input.js';
 import { filterJson, jsonObject, updateJson, type JsonText } from './json.js';
 import { pages, resultsOf, type PageRequest } from './pages.js';
@@ -122,11 +123,16 @@ export class Collection<T extends object = Record<string, unknown>> {
       .call(method.getDocument, { ...this.#collection, id: text(id, 'id') });
     const { json, revision, version, createdAtMs, updatedAtMs } = expected(answer.document);
     const times = { createdAt: results.date(createdAtMs), updatedAt: results.date(updatedAtMs) };
-    return serializable({ document: this.#scope.parse<Stored<T>>(json), revision, version: Number(version), ...times });
+    return serializable({
+      document: this.#scope.parse<Stored<T>>(json, answer.typedFields),
+      revision,
+      version: Number(version),
+      ...times,
+    });
   }
 
   /** The matching documents of all pages, at one revision. */
-  find<const P extends Projection<T> | undefined = undefined, R extends string = never>(
+  find<const P extends Projection<T, P> | undefined = undefined, R extends string = never>(
     filter: DocumentFilter<T>,
     options: FindOptions<P, R> = {},
   ): Results<Found<T, P, R>> {
@@ -135,7 +141,7 @@ export class Collection<T extends object = Record<string, unknown>> {
       const request = { ...this.#collection, filterJson: filterJson(filter, 'filter'), ...rest };
       const read = async ({ offset, ...page }: PageRequest): Promise<Page<Found<T, P, R>>> => {
         const answer = await scope.call(method.find, { ...request, ...page, skip: offset });
-        const documents = answer.documents.map(({ json }) => scope.parse<Found<T, P, R>>(json));
+        const documents = answer.documents.map(({ json }) => scope.parse<Found<T, P, R>>(json, answer.typedFields));
         return results.page(documents, answer);
       };
       return pages(read, { pageLimit: scope.pageLimit, limit, offset: skip });
@@ -143,7 +149,7 @@ export class Collection<T extends object = Record<string, unknown>> {
   }
 
   /** The first matching document, or `undefined` if there is none. */
-  async findOne<const P extends Projection<T> | undefined = undefined, R extends string = never>(
+  async findOne<const P extends Projection<T, P> | undefined = undefined, R extends string = never>(
     filter: DocumentFilter<T>,
     options: Omit<FindOptions<P, R>, 'limit'> = {},
   ): Promise<Found<T, P, R> | undefined> {
@@ -163,8 +169,24 @@ export class Collection<T extends object = Record<string, unknown>> {
     options: Abortable = {},
   ): Promise<DistinctValue<Stored<T>, Field>[]> {
     const request = { ...this.#collection, field: text(field, 'field'), filterJson: filterJson(filter, 'filter') };
-    const answer = await this.#scope.until(options).call(method.distinct, request);
-    return answer.valuesJson.map((json) => this.#scope.parse(json));
+    const scope = this.#computing(options);
+    const answer = await scope.call(method.distinct, request);
+    return answer.valuesJson.map((json) => scope.parse(json, answer.typedFields));
+  }
+
+  /** Runs an aggregation pipeline in the store, at one revision. `R` is the type of its results, and is not checked. */
+  aggregate<R = Record<string, unknown>>(pipeline: readonly (Stage | JsonText)[], options: Abortable = {}): Results<R> {
+    return resultsOf(() => {
+      const scope = this.#computing(options);
+      const pipelineJson = `[${listOf(filterJson)(pipeline, 'pipeline').join(',')}]`;
+      return pages(async ({ cursor }) => {
+        const answer = await scope.call(method.aggregate, { ...this.#collection, pipelineJson, cursor });
+        return {
+          items: answer.documentsJson.map((json) => scope.parse<R>(json, answer.typedFields)),
+          nextCursor: answer.nextCursor,
+        };
+      }, scope);
+    });
   }
 
   /** Changes all matching documents at one revision; at most 4,000. */
@@ -186,7 +208,7 @@ export class Collection<T extends object = Record<string, unknown>> {
   }
 
   /** Changes the first matching document, and returns it as it is now; `undefined` if there is none. */
-  findAndUpdate<const P extends Projection<T> | undefined = undefined>(
+  findAndUpdate<const P extends Projection<T, P> | undefined = undefined>(
     filter: DocumentFilter<T>,
     update: Update<T>,
     options: FindAndUpdateOptions<P> = {},
@@ -200,7 +222,7 @@ export class Collection<T extends object = Record<string, unknown>> {
       });
       const request = { ...this.#collection, ...modification({ filter, update, upsert }), ...rest };
       const answer = await scope.call(method.findAndUpdate, request);
-      return answer.document && scope.parse<Found<T, P>>(answer.document.json);
+      return answer.document && scope.parse<Found<T, P>>(answer.document.json, answer.typedFields);
     });
   }
 
@@ -224,10 +246,10 @@ export class Collection<T extends object = Record<string, unknown>> {
     });
   }
 
-  /** Deletes the first matching document, in the order of the ids, and returns whether there was one. */
-  deleteOne(filter: DocumentFilter<T>, options: Omit<ChangeOptions, 'limit'> = {}): Promise<boolean> {
+  /** Deletes the first matching document, in the order of the ids, and returns the number of deleted documents. */
+  deleteOne(filter: DocumentFilter<T>, options: Omit<ChangeOptions, 'limit'> = {}): Promise<number> {
     return this.#scope.write(async () => {
-      return (await this.#delete(filter, { ...this.#scope.forCall(options, DELETE_ONE), limit: 1n })) > 0;
+      return this.#delete(filter, { ...this.#scope.forCall(options, DELETE_ONE), limit: 1n });
     });
   }
 
@@ -305,15 +327,25 @@ export class Collection<T extends object = Record<string, unknown>> {
   /** Streams the changes of matching documents; `key` is the id. A document that stops matching appears as deleted. */
   watch(filter: DocumentFilter<T>, options: WatchOptions = {}): Watch<Stored<T>> {
     const { scope, ...start } = this.#scope.forCall(options, WATCH);
+    let typedFields: TypedField[] = [];
     return new Watch(scope, {
       what: { case: 'documents', value: { ...this.#collection, filterJson: filterJson(filter, 'filter') } },
+      prepare: async (signal) => {
+        if (scope.settings.dates !== 'declared') return;
+        typedFields = (await scope.until({ signal }).call(method.find, { ...this.#collection, limit: 0 })).typedFields;
+      },
       convert: (change, revision) => {
         if (change.case !== 'document') return undefined;
         const { id: key, now, before } = change.value;
-        return changeOf({ key, now, before, revision }, ({ json }) => scope.parse<Stored<T>>(json));
+        return changeOf({ key, now, before, revision }, ({ json }) => scope.parse<Stored<T>>(json, typedFields));
       },
       ...start,
     });
+  }
+
+  /** The scope of a call whose results the store computes. Nobody wrote them, so by default the schema says what is a date. */
+  #computing(options: Abortable): Scope {
+    return this.#scope.until(options).with({ dates: this.#scope.settings.dates ?? 'declared' });
   }
 
   /** A request has all limits or none, so those that are not given are filled in with the present ones. */

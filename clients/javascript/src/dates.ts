@@ -4,6 +4,8 @@
 // stores keep byte for byte: the first hyphen is escaped, as in "2026\u002d01-31T12:00:00.000000Z". No encoder spells a string
 // like that, so one that only looks like a date stays a string. The Python client spells a `datetime` the same way.
 
+import type { TypedField } from './generated/meshstore/v1/broker_pb.js';
+
 const HYPHEN = String.raw`\u002d`;
 /** A whole string that is no member's name. A quote that follows no backslash and precedes a digit can only open a string. */
 const MARKED = /(?<!\\)"\d{4}\\u002d\d\d-\d\dT[\d:.]+Z"(?!\s*:)/g;
@@ -29,6 +31,19 @@ export function parseWithDates(json: string): unknown {
   const value: unknown = JSON.parse(json);
   // The parser does not show escapes. So it reads the text again, with null in the place of each date.
   return json.includes(HYPHEN) ? reviveMarked(value, JSON.parse(json.replace(MARKED, 'null'))) : value;
+}
+
+/** Converts the fields that the schema declares as `datetime`, whoever wrote them. */
+export function reviveDeclared(document: unknown, fields: readonly TypedField[]): unknown {
+  return fields.reduce((value, { path, type }) => (type === 'datetime' ? reviveAt(value, path) : value), document);
+}
+
+function reviveAt(value: unknown, path: readonly string[]): unknown {
+  if (Array.isArray(value)) return value.map((item) => reviveAt(item, path));
+  const [name, ...rest] = path;
+  if (name === undefined) return typeof value === 'string' ? toDate(value) : value;
+  if (hasMembers(value) && Object.hasOwn(value, name)) value[name] = reviveAt(value[name], rest);
+  return value;
 }
 
 function reviveMarked(value: unknown, masked: unknown): unknown {

@@ -56,6 +56,17 @@ export type Update<T> =
       >;
     });
 
+/** A stage of an aggregation pipeline. */
+export type Stage =
+  | { $match: object }
+  | { $group: { _id: unknown; [field: string]: unknown } }
+  | { $sort: Readonly<Record<string, 1 | -1>> }
+  | { $limit: number }
+  | { $skip: number }
+  | { $project: object }
+  | { $unwind: string | { path: string; preserveNullAndEmptyArrays?: boolean; includeArrayIndex?: string } }
+  | { $count: string };
+
 export interface DocumentEntry<T> {
   document: Stored<T>;
   /** The revision that last wrote the document, for `ifRevision`. */
@@ -66,8 +77,11 @@ export interface DocumentEntry<T> {
 }
 
 /** The fields to return, as `{ name: 1 }`, or those to leave out, as `{ password: 0 }`. `_id` stays unless it is left out. */
-export type Projection<T> = { readonly [Field in keyof Stored<T> | `${string}.${string}`]?: 0 | 1 | boolean };
+export type Projection<T, Given = unknown> = {
+  readonly [Field in FieldOrPath<T>]?: 0 | 1 | boolean;
+} & { readonly [Misspelled in Exclude<keyof Given, FieldOrPath<T>>]: never };
 
+type FieldOrPath<T> = keyof Stored<T> | `${string}.${string}`;
 type FieldsWith<P, Choice> = { [Field in keyof P]: P[Field] extends Choice ? Field : never }[keyof P];
 type FirstName<Path> = Path extends `${infer Name}.${string}` ? Name : Path;
 type Without<T, Names> = { [Field in keyof T as Exclude<Field, Names>]: T[Field] };

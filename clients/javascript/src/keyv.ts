@@ -1,16 +1,18 @@
 // A storage adapter for keyv 5, on any backend: `new Keyv({ store: new KeyvMeshstore(storage) })`.
 //
 // keyv puts its own namespace in front of each key, and the time of expiry into each value. It checks that time when it reads.
+// The store gets the time to live, too, and deletes what nobody reads again.
 
 import type { KeyvStoreAdapter, StoredData } from 'keyv';
 
-import { unlessMissing } from './errors.js';
 import { members, nonEmptyText } from './input.js';
 import type { Namespace } from './namespace.js';
 import type { Storage } from './storage.js';
 
 /** How many keys one call deletes. */
 const BATCH = 1_000;
+/** The longest time to live that a store takes. With a longer one the value stays. */
+const LONGEST_TTL_MS = 3_650 * 86_400_000;
 
 export class KeyvMeshstore implements KeyvStoreAdapter {
   /** keyv offers `iterator` only for the dialects on a list of its own, and uses the name for nothing else. */
@@ -28,19 +30,20 @@ export class KeyvMeshstore implements KeyvStoreAdapter {
     return this.#values.tryGet(key) as Promise<StoredData<Value> | undefined>;
   }
 
-  async set(key: string, value: unknown): Promise<boolean> {
-    await this.#values.set(key, value);
+  async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
+    const ttlMs = ttl && ttl <= LONGEST_TTL_MS ? Math.max(1, Math.ceil(ttl)) : undefined;
+    await this.#values.set(key, value, { ttlMs });
     return true;
   }
 
-  async delete(key: string): Promise<boolean> {
-    return (await unlessMissing(this.#values.delete(key))) ?? false;
+  delete(key: string): Promise<boolean> {
+    return this.#values.delete(key);
   }
 
   /** Deletes the keys of keyv's namespace. */
   async clear(): Promise<void> {
     const pattern = this.namespace ? `${this.namespace.replaceAll(/[\\*]/g, '\\$&')}:*` : undefined;
-    const keys = (await unlessMissing(this.#values.list({ pattern }))) ?? [];
+    const keys = await this.#values.list({ pattern });
     for (let start = 0; start < keys.length; start += BATCH)
       await this.#values.deleteMany(keys.slice(start, start + BATCH));
   }
@@ -49,9 +52,9 @@ export class KeyvMeshstore implements KeyvStoreAdapter {
     const filter = { field: '$key', operator: 'startsWith' as const, value: namespace ? `${namespace}:` : '' };
     let cursor: string | undefined;
     do {
-      const page = await unlessMissing(this.#values.queryPage(filter, { cursor }));
-      for (const { key, value } of page?.items ?? []) yield [key, value as Awaited<Value>];
-      cursor = page?.nextCursor;
+      const page = await this.#values.queryPage(filter, { cursor });
+      for (const { key, value } of page.items) yield [key, value as Awaited<Value>];
+      cursor = page.nextCursor;
     } while (cursor);
   }
 

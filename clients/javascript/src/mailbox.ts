@@ -181,8 +181,8 @@ export class Mailboxes {
 
   /** Replaces the settings of all mailboxes that have none of their own, and returns the revision. */
   async configure(settings: MailboxSettings, options: Abortable = {}): Promise<bigint> {
-    return (await this.#scope.until(options).call(method.configure, { settings: members(settings, SETTINGS) }))
-      .revision;
+    const request = { settings: members(settings, SETTINGS) };
+    return (await this.#scope.until(options).call(method.configure, request)).revision;
   }
 
   /** The settings of all mailboxes that have none of their own. */
@@ -228,11 +228,10 @@ export class Mailbox implements AsyncIterable<Delivery> {
     return expected((await this.sendMany([message], { signal: stop }))[0]);
   }
 
-  /** Sends 1 to 1,000 messages from this mailbox's owner, all or none, in this order. */
+  /** Sends up to 1,000 messages from this mailbox's owner, all or none, in this order. */
   async sendMany(messages: readonly OutgoingMessage[], options: Abortable = {}): Promise<Sent[]> {
-    return sentOf(
-      await this.#scope.until(options).call(method.send, { messages: this.#outgoing(messages, 'messages') }),
-    );
+    const request = { messages: this.#outgoing(messages, 'messages') };
+    return sentOf(await this.#scope.until(options).call(method.send, request));
   }
 
   /** Claims the next message; `undefined` if none comes within `waitMs`. */
@@ -267,7 +266,7 @@ export class Mailbox implements AsyncIterable<Delivery> {
     return this.deliveries();
   }
 
-  /** Deletes 1 to 1,000 claimed messages, and sends those of `send`, all in one transaction. */
+  /** Deletes up to 1,000 claimed messages, and sends those of `send`, all in one transaction. */
   async ack(deliveries: readonly Delivery[], options: AckOptions = {}): Promise<Acknowledged> {
     const { scope, send } = this.#scope.forCall(options, {
       send: (value, argument) => this.#outgoing(value, argument),
@@ -314,18 +313,19 @@ export class Mailbox implements AsyncIterable<Delivery> {
   /** Puts up to 1,000 dead letters back into the queue, all or none, and returns their number. */
   async redrive(ids: readonly string[], options: Abortable = {}): Promise<number> {
     const checked = listOf(text)(ids, 'ids');
-    return checked.length === 0 ? 0 : this.#redrive(checked, options);
+    const scope = this.#scope.until(options);
+    return checked.length === 0 ? 0 : this.#redrive(checked, scope);
   }
 
   /** Puts all dead letters back, in as many transactions as that takes, and returns their number. */
   async redriveAll(options: Abortable = {}): Promise<number> {
+    const scope = this.#scope.until(options);
     // Consumers may reject them again at once, so this cannot go on until none is left.
-    const { deadLetters } = expected(
-      (await this.#scope.until(options).call(method.show, { mailbox: this.name, read: LINEARIZABLE })).status,
-    );
+    const { status } = await scope.call(method.show, { mailbox: this.name, read: LINEARIZABLE });
+    const { deadLetters } = expected(status);
     let total = 0;
     while (total < deadLetters) {
-      const count = await this.#redrive([], options);
+      const count = await this.#redrive([], scope);
       if (count === 0) break;
       total += count;
     }
@@ -366,8 +366,8 @@ export class Mailbox implements AsyncIterable<Delivery> {
     return answer.deliveries;
   }
 
-  async #redrive(ids: string[], options: Abortable): Promise<number> {
-    return Number((await this.#scope.until(options).call(method.redrive, { mailbox: this.name, ids })).count);
+  async #redrive(ids: string[], scope: Scope): Promise<number> {
+    return Number((await scope.call(method.redrive, { mailbox: this.name, ids })).count);
   }
 
   #claims(deliveries: unknown): { mailbox: string; claims: Claim[] } {

@@ -3,7 +3,7 @@
 import { expected, invalid, unlessMissing } from './errors.js';
 import { Storage as Service, type StorageQueryResponse } from './generated/meshstore/v1/storage_pb.js';
 import { NamespaceChange_Kind, type WatchChange } from './generated/meshstore/v1/watch_pb.js';
-import { flag, listOf, members, nonEmptyText, signal, text, uint64 } from './input.js';
+import { flag, listOf, members, nonEmptyText, positive, signal, text, uint64 } from './input.js';
 import { jsonObject, type JsonText } from './json.js';
 import { allPages, type PageRequest } from './pages.js';
 import * as requests from './requests.js';
@@ -28,7 +28,7 @@ export interface WatchKeysOptions extends WatchOptions {
 /**
  * The values of a namespace: JSON, or bytes as a `Uint8Array`. `T` is their declared type, and is not checked at run time.
  *
- * The first write creates the namespace. Until then all calls but `tryGet`, `clear` and `watch` throw `NotFound`.
+ * The first write creates the namespace. Until then it is empty.
  */
 export class Namespace<T = unknown> {
   readonly name: string;
@@ -80,6 +80,23 @@ export class Namespace<T = unknown> {
     return (await this.#scope.until(options).call(method.has, this.#keyRequest(key))).exists;
   }
 
+  /** Adds to a number, atomically and in decimal, and returns the sum. A missing value counts as 0; another type is `Refused`. */
+  increment(key: string, by = 1, options: t.IncrementOptions = {}): Promise<T extends JsonText ? JsonText : number> {
+    return this.#scope.write(async () => {
+      const { scope, ttlMs } = this.#scope.forCall(options, { ttlMs: positive });
+      this.#checkLifetime({ ttlMs });
+      const request = { ...this.#keyRequest(key), byJson: requests.amount(by, 'by'), ttlMs };
+      return scope.parse((await scope.call(method.increment, request)).valueJson);
+    });
+  }
+
+  /** The milliseconds until a value expires: `null` if it has no time to live, and `undefined` if there is no value. */
+  async timeToLive(key: string, options: t.Abortable = {}): Promise<number | null | undefined> {
+    const request = { namespace: this.name, keys: [text(key, 'key')] };
+    const [found] = (await this.#scope.until(options).call(method.getTimeToLive, request)).values;
+    return found && (Number(found.remainingMs) || null);
+  }
+
   /** Reads up to 1,000 values at one revision. Keys without a value are left out. */
   async getMany(keys: readonly string[], options: t.Abortable = {}): Promise<Map<string, T>> {
     const { entries } = await this.getEntries(keys, members(options, { signal }));
@@ -104,15 +121,22 @@ export class Namespace<T = unknown> {
     return { entries: entries.map((entry) => results.entry(entry, this.#scope.parse)), missing };
   }
 
-  /** Writes 1 to 1,024 values at one revision. */
+  /** Writes up to 1,024 values at one revision. */
   setMany(entries: readonly t.SetEntry<T | JsonText>[], options: t.SetManyOptions = {}): Promise<t.SetResult[]> {
     return this.#scope.write(async () => {
-      const { scope, metadata, overwrite, lease, perKey } = this.#scope.forCall(options, { ...SET_MANY, perKey: flag });
+      const {
+        scope,
+        metadata,
+        overwrite,
+        ttlMs = 0n,
+        lease = 0n,
+        perKey,
+      } = this.#scope.forCall(options, { ...SET_MANY, perKey: flag });
       const sets = listOf(requests.setEntry)(entries, 'entries');
       for (const set of sets) {
         set.metadataJson ??= metadata;
         set.overwrite ??= overwrite;
-        set.lease ||= lease ?? 0n;
+        if (!set.ttlMs && !set.lease) Object.assign(set, { ttlMs, lease });
         this.#checkLifetime(set);
       }
       const answer = await scope.call(method.setMany, { namespace: this.name, sets, perKey });
@@ -124,7 +148,7 @@ export class Namespace<T = unknown> {
     });
   }
 
-  /** Deletes 1 to 1,024 values at one revision. */
+  /** Deletes up to 1,024 values at one revision. */
   deleteMany(keys: readonly t.Deletion[], options: t.BatchOptions = {}): Promise<t.DeleteResult[]> {
     return this.#scope.write(async () => {
       const { scope, ...checked } = this.#scope.forCall(options, { perKey: flag });
@@ -284,7 +308,8 @@ export class Namespace<T = unknown> {
     });
   }
 
-  #checkLifetime({ lease }: { lease?: bigint }): void {
+  #checkLifetime({ ttlMs, lease }: { ttlMs?: bigint; lease?: bigint }): void {
+    if (ttlMs) this.#scope.connection.need('ttl');
     if (lease) this.#scope.connection.need('locks');
   }
 

@@ -9,10 +9,12 @@ import {
   flag,
   isBytes,
   isPlainObject,
+  kindOf,
   listOf,
   members,
   object,
   oneOf,
+  positive,
   required,
   text,
   uint32,
@@ -103,6 +105,11 @@ export const sort: Check<v1.SortField[]> = (given, argument) => {
   });
 };
 
+export const amount: Check<string> = (given, argument) => {
+  if (typeof given !== 'number') throw invalid(argument, `must be a number, not ${kindOf(given)}`);
+  return json(given, argument);
+};
+
 /** A lease, or its id. */
 export const lease: Check<bigint> = (given, argument) => {
   const id = typeof given === 'object' && given !== null && 'id' in given ? given.id : given;
@@ -110,7 +117,7 @@ export const lease: Check<bigint> = (given, argument) => {
   return uint64(id, argument);
 };
 
-export const SET_MANY = { metadata: jsonObject, overwrite: flag, lease };
+export const SET_MANY = { metadata: jsonObject, overwrite: flag, ttlMs: positive, lease };
 export const SET = { ...SET_MANY, condition };
 export const RANGE = { limit: uint32, offset: uint64 };
 
@@ -122,6 +129,7 @@ export const setEntry: Check<v1.SetValue> = (given, argument) => {
     metadataJson: entry.metadata,
     overwrite: entry.overwrite,
     condition: entry.condition,
+    ttlMs: entry.ttlMs,
     lease: entry.lease,
   });
 };

@@ -1,7 +1,8 @@
 // Converts parts of answers to what callers get.
 
-import { parseWithDates } from './dates.js';
+import { parseWithDates, reviveDeclared } from './dates.js';
 import { expected } from './errors.js';
+import type { TypedField } from './generated/meshstore/v1/broker_pb.js';
 import type { ReadHeader, Version as WireVersion } from './generated/meshstore/v1/common_pb.js';
 import type * as v1 from './generated/meshstore/v1/storage_pb.js';
 import { JsonText } from './json.js';
@@ -20,12 +21,14 @@ import type {
 } from './types.js';
 
 /** Reads a stored JSON text. Its type is what the caller has declared. */
-export type Parse = <T>(json: string) => T;
+export type Parse = <T>(json: string, typedFields?: readonly TypedField[]) => T;
 
 export function parser({ raw, dates }: ScopeOptions): Parse {
-  return <T>(json: string): T => {
+  return <T>(json: string, typedFields: readonly TypedField[] = []): T => {
     if (raw) return new JsonText(json) as T;
-    return (dates === 'none' ? JSON.parse(json) : parseWithDates(json)) as T;
+    if (dates === 'none') return JSON.parse(json) as T;
+    const parsed = parseWithDates(json);
+    return (dates === 'declared' ? reviveDeclared(parsed, typedFields) : parsed) as T;
   };
 }
 

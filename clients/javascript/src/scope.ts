@@ -11,7 +11,7 @@ import type { Signals } from './waiting.js';
 
 export const transactionId = headerValue;
 
-const dates = oneOf<Dates>({ written: 'written', none: 'none' });
+const dates = oneOf<Dates>({ written: 'written', declared: 'declared', none: 'none' });
 
 type Settings = CallContext & Pick<ScopeOptions, 'raw' | 'dates'>;
 

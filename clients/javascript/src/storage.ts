@@ -32,6 +32,9 @@ export interface Place extends CallOptions {}
 
 type Values<T> = { data: Map<string, T>; metadata?: Map<string, t.Metadata>; errors?: Map<string, MeshstoreError> };
 
+/** The default service of a store in this process. A cluster takes it from the caller's credentials. */
+const LOCAL_SERVICE = 'app';
+
 export class Storage {
   readonly supportsQuery = true;
   readonly supportsMetadata = true;
@@ -41,6 +44,8 @@ export class Storage {
   readonly supportsWatch: boolean;
   readonly supportsCollections: boolean;
   readonly supportsMailboxes: boolean;
+  /** Values with a time to live. */
+  readonly supportsTtl: boolean;
   /** Locks and leases. */
   readonly supportsLocks: boolean;
   /** Whether acknowledged writes survive the end of the process. */
@@ -60,13 +65,14 @@ export class Storage {
   constructor(backend: Backend, options: Options, scope = new Scope(new Connection(backend))) {
     this.#scope = scope;
     this.#options = options;
-    this.#service = ('service' in options && options.service) || '';
+    this.#service = ('service' in options && options.service) || (options.backend === 'cluster' ? '' : LOCAL_SERVICE);
     this.supportsTransactions = backend.abilities.transactions;
     this.supportsIndexes = backend.abilities.indexes;
     this.supportsHistory = backend.abilities.history;
     this.supportsWatch = backend.abilities.watch;
     this.supportsCollections = backend.abilities.collections;
     this.supportsMailboxes = backend.abilities.mailboxes;
+    this.supportsTtl = backend.abilities.ttl;
     this.supportsLocks = backend.abilities.locks;
     this.isDurable = backend.abilities.durable;
     this._storageBackend = backend;
@@ -84,7 +90,7 @@ export class Storage {
     return new Namespaces(this.#scope.forHandle(options));
   }
 
-  /** A collection of documents: `service.collection`, or the name alone for one of your service. Only on a cluster. */
+  /** A collection of documents: `service.collection`, or the name alone for one of your service. */
   collection<T extends object = Record<string, unknown>>(name: string, options: t.ScopeOptions = {}): Collection<T> {
     return new Collection(this.#scope.forHandle(options), { service: this.#service, collection: name });
   }
@@ -135,15 +141,12 @@ export class Storage {
     key: string,
     options: CallOptions & t.GetOptions = {},
   ): Promise<Answer<{ data: T; metadata?: t.Metadata; info: t.Info }>> {
-    return answer(
-      async () => {
-        const [values, rest] = this.#splitOptions<T, t.GetOptions>(options);
-        const { value: data, metadata, info } = await values.getEntry(key, rest);
-        return { data, ...(metadata && { metadata }), info };
-      },
-      {},
-      options,
-    );
+    const read = async (): Promise<{ data: T; metadata?: t.Metadata; info: t.Info }> => {
+      const [values, rest] = this.#splitOptions<T, t.GetOptions>(options);
+      const { value: data, metadata, info } = await values.getEntry(key, rest);
+      return { data, ...(metadata && { metadata }), info };
+    };
+    return answer(read, {}, options);
   }
 
   set(key: string, value: unknown, options: CallOptions & t.SetOptions = {}): Promise<Answer<t.Saved>> {
@@ -157,6 +160,22 @@ export class Storage {
 
   has(key: string, options: CallOptions = {}): Promise<Answer<{ exists: boolean }, { exists: boolean }>> {
     return answer(async () => ({ exists: await this.#namespaceOf(options).has(key) }), { exists: false }, options);
+  }
+
+  /** Adds to a number, atomically. `data` is the sum. A missing value counts as 0. */
+  increment(key: string, by = 1, options: CallOptions & t.IncrementOptions = {}): Promise<Answer<{ data: number }>> {
+    return this.#write(options, async (values, rest) => ({ data: await values.increment(key, by, rest) }));
+  }
+
+  /** The milliseconds until a value expires; `null` if it stays. A key without a value is a failure with `NotFound`. */
+  timeToLive(key: string, options: CallOptions = {}): Promise<Answer<{ ttlMs: number | null }>> {
+    const read = async (): Promise<{ ttlMs: number | null }> => {
+      const values = this.#namespaceOf(options);
+      const ttlMs = await values.timeToLive(key);
+      if (ttlMs === undefined) throw notFound('value', `${key} in namespace ${values.name}`);
+      return { ttlMs };
+    };
+    return answer(read, {}, options);
   }
 
   /** Reads up to 1,000 values at one revision. Keys without a value are in `errors`, and the call is still a success. */
@@ -180,7 +199,7 @@ export class Storage {
     return answer(read, { data: new Map<string, T>() }, options);
   }
 
-  /** Writes 1 to 1,024 values at one revision: all or none, or with `perKey` those that can be written. */
+  /** Writes up to 1,024 values at one revision: all or none, or with `perKey` those that can be written. */
   async setMany(
     entries: readonly t.SetEntry<unknown>[],
     options: CallOptions & t.SetManyOptions = {},
@@ -189,7 +208,7 @@ export class Storage {
     return batchAnswer(outcome, entries);
   }
 
-  /** Deletes 1 to 1,024 values at one revision: all or none, or with `perKey` those that can be deleted. */
+  /** Deletes up to 1,024 values at one revision: all or none, or with `perKey` those that can be deleted. */
   async deleteMany(keys: readonly t.Deletion[], options: CallOptions & t.BatchOptions = {}): Promise<BatchAnswer> {
     const outcome = await this.#write(options, async (values, rest) => ({ keys: await values.deleteMany(keys, rest) }));
     return batchAnswer(outcome, keys);
@@ -262,14 +281,7 @@ export class Storage {
   }
 
   rollback(transactionId: string, options: t.Abortable = {}): Promise<Answer<object>> {
-    return answer(
-      async () => {
-        await this.transactions.rollback(transactionId, options);
-        return {};
-      },
-      {},
-      options,
-    );
+    return answer(() => this.transactions.rollback(transactionId, options).then(() => ({})), {}, options);
   }
 
   /** Reads the metadata that callers have set, and in `info` what the store knows. */

@@ -1,7 +1,9 @@
 // Interactive transactions: begin, commit, rollback and retries, with errors as exceptions.
 
+import { create } from '@bufbuild/protobuf';
+
 import { refused, TransactionAborted } from './errors.js';
-import { Isolation, Storage as Service } from './generated/meshstore/v1/storage_pb.js';
+import { Isolation, Storage as Service, type BeginTransactionResponse } from './generated/meshstore/v1/storage_pb.js';
 import { callback, flag, oneOf, positive } from './input.js';
 import { transactionId, type Scope } from './scope.js';
 import { serializable } from './serializable.js';
@@ -31,7 +33,7 @@ export class Transactions {
   async begin(options: TransactionOptions = {}): Promise<Begun> {
     this.#scope.connection.need('transactions');
     const { scope, ...request } = this.#scope.forCall(options, BEGIN);
-    const { transaction, revision, expiresInMs } = await scope.call(method.beginTransaction, request);
+    const { transaction, revision, expiresInMs } = await beginUnlessAborted(scope, request);
     return serializable({ transactionId: transaction, revision, expiresInMs: Number(expiresInMs) });
   }
 
@@ -98,4 +100,17 @@ export class Transactions {
       }
     }
   }
+}
+
+/** A transaction that begins after its caller has stopped waiting is rolled back, since a node keeps only so many open. */
+function beginUnlessAborted({ connection, signals }: Scope, request: object): Promise<BeginTransactionResponse> {
+  const begin = (): Promise<BeginTransactionResponse> => connection.call(method.beginTransaction, request);
+  if (signals.length === 0) return begin();
+  return connection.interruptible(begin, {
+    signals,
+    undo: async ({ transaction }) => {
+      // Directly on the backend, since the store may be closing.
+      await connection.backend.call(method.rollback, create(method.rollback.input, { transaction }));
+    },
+  });
 }

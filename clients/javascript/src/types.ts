@@ -72,8 +72,8 @@ export interface Results<T> extends AsyncGenerator<T, void> {
   toArray(): Promise<T[]>;
 }
 
-/** What is read as a `Date`: that which was `written` as one, or `none`. */
-export type Dates = 'written' | 'none';
+/** What is read as a `Date`: that which was `written` as one; also the fields that are `declared` as `datetime`; or `none`. */
+export type Dates = 'written' | 'declared' | 'none';
 
 export interface ScopeOptions extends Abortable {
   /** Makes the calls part of this transaction. */
@@ -108,8 +108,15 @@ export interface ValueOptions {
   metadata?: Metadata | JsonText;
   /** Default: true. */
   overwrite?: boolean;
+  /** The value is deleted after this time, at most 10 years. Default: it stays, even if it had a time to live before. */
+  ttlMs?: number;
   /** The value is deleted when this lease ends. Only on a cluster. */
   lease?: Lease | bigint;
+}
+
+export interface IncrementOptions extends Abortable {
+  /** The time to live of the value if this call creates it. Later increments do not prolong it. */
+  ttlMs?: number;
 }
 
 /** One of several values to write. What it says wins over the options of the call. */
@@ -124,7 +131,7 @@ export interface BatchOptions extends Abortable {
   perKey?: boolean;
 }
 
-export interface SetManyOptions extends BatchOptions, ValueOptions {}
+export interface SetManyOptions extends BatchOptions, Omit<SetOptions, 'condition'> {}
 
 export type Deletion = string | { key: string; condition?: Condition };
 

@@ -36,6 +36,8 @@ export const WATCH = { current: flag, after: uint64, signal };
 
 interface Source<T> extends WatchOptions {
   what: MessageInitShape<typeof WatchRequestSchema>['what'];
+  /** Runs before the first change is converted. */
+  prepare?: (signal: AbortSignal) => Promise<void>;
   /** Returns `undefined` for events that are not passed on to the caller. */
   convert: (change: WatchChange['change'], revision: bigint) => Change<T> | undefined;
 }
@@ -55,7 +57,7 @@ export class Watch<T> implements AsyncIterable<Change<T>> {
     const messages = connection.watch(request, this.#stop.signal);
     const stopListening = onAbort([...signals, connection.closing], () => this.close());
     onAbort([this.#stop.signal], stopListening);
-    this.started = messages.next().then(() => undefined);
+    this.started = messages.next().then(() => this.#prepare(source));
     this.started.catch(() => this.close());
     this.#changes = this.#read(messages, source.convert);
   }
@@ -74,6 +76,14 @@ export class Watch<T> implements AsyncIterable<Change<T>> {
   /** Ends the watch. A loop that waits for a change ends without an error. */
   close(): void {
     this.#stop.abort();
+  }
+
+  async #prepare({ prepare }: Source<T>): Promise<void> {
+    try {
+      await prepare?.(this.#stop.signal);
+    } catch (error) {
+      if (!this.#stop.signal.aborted) throw error;
+    }
   }
 
   async *#read(messages: AsyncIterable<WatchResponse>, convert: Source<T>['convert']): AsyncGenerator<Change<T>, void> {

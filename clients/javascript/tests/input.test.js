@@ -74,6 +74,13 @@ test.each([
   ['filter', () => storage.query(endlessFilter)],
   ['filter.or[0].operator', () => storage.query({ or: [{ field: 'a', operator: 'toString', value: 1 }] })],
   ['sort.order', () => storage.query({ and: [] }, { sort: { field: 'a', order: 'up' } })],
+  ['sort.age', () => storage.query({ and: [] }, { sort: { age: 'desc' } })],
+  ['ttlMs', () => storage.set('k', 1, { ttlMs: 0 })],
+  ['lease', () => storage.set('k', 1, { lease: Promise.resolve() })],
+  ['by', () => storage.increment('k', '1')],
+  ['by', () => storage.increment('k', NaN)],
+  ['signal', () => storage.set('k', 1, { signal: new AbortController() })],
+  ['dates', () => storage.get('k', { dates: true })],
   ['isolation', () => storage.beginTransaction({ isolation: 'snapshot' })],
 ])('a wrong argument is named: %s', async (field, call) => {
   expect(await call()).toMatchObject({ success: false, error: { name: 'InvalidArgument', details: { field } } });
@@ -95,8 +102,12 @@ test.each([
   await expect(opening(options)).rejects.toMatchObject({ name: 'InvalidArgument', details: { field } });
 });
 
-test('a local backend refuses collections', () => {
-  expect(() => storage.collection('shop.orders')).toThrow(Refused);
+test('a local backend refuses what needs a cluster', async () => {
+  expect(() => storage.lock('report')).toThrow(Refused);
+  await expect(storage.lease(5_000)).rejects.toThrow(Refused);
+  await expect(storage.namespace().set('k', 1, { lease: 7n })).rejects.toThrow(Refused);
+  await expect(storage.collection('orders').grant('billing', 'read')).rejects.toThrow(Refused);
+  await expect(storage.collection('orders').watch({}).started).rejects.toThrow('cannot watch collections');
 });
 
 test.each(['file', 'sqlite'])(

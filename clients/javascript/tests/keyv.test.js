@@ -4,6 +4,7 @@ import { KeyvMeshstore } from 'meshstore/keyv';
 import * as vitest from 'vitest';
 
 import { onBackends } from './support/backends.js';
+import { until } from './support/cluster.js';
 
 const { expect, test } = vitest;
 
@@ -12,6 +13,14 @@ onBackends(
     const adapter = () => new KeyvMeshstore(store());
     keyvTestSuite(vitest, Keyv, adapter);
     keyvIteratorTests(vitest, Keyv, adapter);
+
+    test('the store deletes an expired entry that nobody reads', async () => {
+      const cache = new Keyv({ store: new KeyvMeshstore(store(), { namespace: 'expiring' }) });
+      expect([await cache.set('brief', 1, 0.5), await cache.set('lasting', 1, 1e15)]).toEqual([true, true]);
+      const values = store().namespace('expiring');
+      await until('the expiry', async () => (await values.count()) === 1);
+      expect(await values.list()).toEqual(['keyv:lasting']);
+    });
 
     test('a star in the name of a namespace is only a star', async () => {
       const [star, other] = ['a*', 'ab'].map((namespace) => new Keyv({ store: adapter(), namespace }));

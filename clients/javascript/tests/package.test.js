@@ -66,7 +66,7 @@ test.each(examples().filter(({ words }) => words.includes('tls')))(
 
 test('the types accept the examples, and refuse mistakes', async () => {
   const mistakes = `
-    import { open } from 'meshstore';
+    import { open, type Collection, type DocumentFilter, type FindOptions, type Stored } from 'meshstore';
     const storage = await open({ backend: 'memory' });
     const users = storage.namespace<{ age: number }>('users');
     const orders = storage.collection<{ _id?: string; total: number }>('orders');
@@ -85,7 +85,22 @@ test('the types accept the examples, and refuse mistakes', async () => {
     // @ts-expect-error
     orders.find({ total: { $gt: '1' } });
     // @ts-expect-error
-    await orders.update({}, { $set: { total: 'much' } });`;
+    await orders.update({}, { $set: { total: 'much' } });
+    const total: number | undefined = (await orders.findOne({}, { projection: { total: 1 } }))?.total;
+    const totals: number[] = await orders.distinct('total', {});
+    (await orders.findOne({}, { related: ['user'], sort: { total: -1 } }))?._related.user;
+    // @ts-expect-error
+    (await orders.findOne({}, { projection: { total: 0 } }))?.total;
+    // @ts-expect-error
+    (await orders.findOne({}, { projection: { _id: 1 } }))?.total;
+    // @ts-expect-error
+    orders.find({}, { projection: { totl: 1 } });
+    // @ts-expect-error
+    orders.find({ total: /1/ });
+    // @ts-expect-error
+    orders.aggregate([{ $lookup: {} }]);
+    const generic = <T extends object>(from: Collection<T>, filter: DocumentFilter<T>, options: FindOptions): AsyncGenerator<Stored<T>, void> =>
+      from.find(filter, options);`;
   const files = [mistakes, ...examples().map(({ code }) => code)].map((code, n) => {
     writeFileSync(at(`typed-${n}.ts`), code);
     return `typed-${n}.ts`;
@@ -110,6 +125,7 @@ test.each(['memory', 'file', 'sqlite', 'cluster'])(
     const values = storage.namespace();
     await storage.transactions.begin();
     await values.watch().started;
+    if (storage.supportsLocks) await storage.lease(60_000);
     console.log((await storage.set('k', 1)).success);`;
     const busy = `${begin} for (let n = 0; n < 500; n += 1) values.set('k' + n, n);`;
     const inWorker = `
@@ -119,6 +135,19 @@ test.each(['memory', 'file', 'sqlite', 'cluster'])(
     for (const program of [begin, `${busy} process.exit();`, inWorker]) expect(await node(program)).toBe('true\n');
   },
 );
+
+test('every entry can be required, and shares its errors and texts with the imported one', async () => {
+  const program = `
+    for (const entry of Object.keys(require('meshstore/package.json').exports)) require('meshstore' + entry.slice(1));
+    import('meshstore').then(async ({ JsonText, MeshstoreError, NotFound, Refused }) => {
+      const storage = await require('meshstore').open({ backend: 'memory' });
+      const { error } = await storage.get('k');
+      const classes = [MeshstoreError, NotFound, Refused, class extends NotFound {}];
+      console.log(error.constructor === NotFound, ...classes.map((Class) => error instanceof Class));
+      console.log((await storage.set('k', new JsonText('1'))).success);
+    });`;
+  expect(await node(program, { type: 'commonjs' })).toBe('false true true false false\ntrue\n');
+});
 
 test('on another platform the package says so', async () => {
   const prebuilt = at('node_modules/meshstore/prebuilt');

@@ -73,6 +73,21 @@ test('a write that is never answered may have been applied', async () => {
   await expect(late.set('k', 1)).rejects.toMatchObject({ name: 'DeadlineExceeded', mayHaveApplied: true });
 });
 
+test('a transaction that begins after its signal is rolled back', async () => {
+  const storage = await open(cluster.options);
+  const stop = new AbortController();
+  const calls = [];
+  vi.stubGlobal('fetch', async (url, request) => {
+    const answer = await realFetch(url, request);
+    calls.push(`${url.split('/').at(-1)} ${answer.status}`);
+    stop.abort('stop');
+    return answer;
+  });
+  await expect(storage.transactions.begin({ signal: stop.signal })).rejects.toBe('stop');
+  await storage.close();
+  expect(calls).toEqual(['BeginTransaction 200', 'Rollback 200']);
+});
+
 test('an attempt that gets no answer is sent again, although later calls get theirs', async () => {
   const silent = await values('silent');
   let attempts = 0;

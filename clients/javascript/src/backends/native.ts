@@ -36,7 +36,7 @@ class NativeBackend implements Backend {
       indexes: true,
       history: true,
       watch: isCluster,
-      collections: isCluster,
+      collections: true,
       mailboxes: isCluster,
       locks: isCluster,
       ttl: true,

@@ -15,7 +15,7 @@ import {
 } from '@bufbuild/protobuf';
 
 import type { Abilities, Backend } from '../backend.js';
-import { expected, InvalidArgument, NotFound, refused, unlessMissing } from '../errors.js';
+import { expected, InvalidArgument, NotFound, refused } from '../errors.js';
 import * as v1 from '../generated/meshstore/v1/storage_pb.js';
 import type { WatchRequest, WatchResponse } from '../generated/meshstore/v1/watch_pb.js';
 import { pages, type PageRequest } from '../pages.js';
@@ -69,7 +69,9 @@ export class Observed implements Backend {
   }
 
   async *watch(request: WatchRequest, signal: AbortSignal): AsyncGenerator<WatchResponse, void> {
-    if (request.what.case !== 'values' || request.start.case === 'afterRevision') {
+    if (request.what.case !== 'values')
+      throw refused(`the backend ${this.name} cannot watch collections; a cluster can`);
+    if (request.start.case === 'afterRevision') {
       throw refused(`the backend ${this.name} keeps no past changes: watch with current instead of after`);
     }
     if (signal.aborted) return;
@@ -79,9 +81,9 @@ export class Observed implements Backend {
     await this.#serialize(async () => {
       await Promise.allSettled(this.#unobserved);
       // This read also checks the name of the namespace.
-      await unlessMissing(this.#callStore(calls.count, { namespace: observer.namespace }));
-      const content = request.start.case === 'current' ? await unlessMissing(this.#content(observer)) : undefined;
-      observer.start(await this.#revision(), content ?? []);
+      await this.#callStore(calls.count, { namespace: observer.namespace });
+      const content = request.start.case === 'current' ? await this.#content(observer) : [];
+      observer.start(await this.#revision(), content);
     });
     yield* observer.messages();
   }
@@ -184,6 +186,7 @@ function writeTargets(request: Message): WriteTarget[] {
     );
   if (isMessage(request, v1.StorageDeleteRequestSchema)) return at(request.namespace, [request.key]);
   if (isMessage(request, v1.StorageDeleteManyRequestSchema)) return at(request.namespace, request.keys);
+  if (isMessage(request, v1.StorageIncrementRequestSchema)) return at(request.namespace, [request.key]);
   if (isMessage(request, v1.StorageRestoreRequestSchema)) return at(request.namespace, [request.key]);
   if (isMessage(request, v1.StorageClearRequestSchema)) return [{ namespace: request.namespace }];
   if (isMessage(request, v1.DeleteNamespaceRequestSchema)) return [{ namespace: request.name }];

@@ -7,6 +7,8 @@ use serde_json::json;
 
 use super::{Code, DocumentType, Fields, ID, comment_lines, element, literals, type_name};
 
+const DATE: &str = "Date";
+
 /// The optional member lets any string be an id, but not the id of another collection.
 const ID_TYPE: &str = "\
 /** The id of a document in a collection. */
@@ -15,15 +17,31 @@ export type Id<Collection extends string, Value = string> = Value & { readonly _
 
 /// The file with the types of some collections. `header` is its first comment.
 pub(super) fn file(header: &str, collections: &[DocumentType]) -> String {
-    let mut code = Code::new(format!("// {header}\n\n{ID_TYPE}"), &["Id", "Array", "Record"]);
+    file_with(header, collections, "string")
+}
+
+/// Like [`file()`], with `Date` for the fields of the type `datetime`.
+pub(super) fn file_with_dates(header: &str, collections: &[DocumentType]) -> String {
+    file_with(header, collections, DATE)
+}
+
+/// `datetime` is the type that such fields get.
+fn file_with(header: &str, collections: &[DocumentType], datetime: &str) -> String {
+    let mut code = Code::new(format!("// {header}\n\n{ID_TYPE}"), &["Id", "Array", "Record", datetime]);
     for collection in collections {
-        interface(&mut code, &collection.type_name, &collection.fields, Some(collection));
+        interface(&mut code, &collection.type_name, &collection.fields, Some(collection), datetime);
     }
     code.text
 }
 
 /// Writes the interface of a collection's documents, or without `collection` that of an object in them. Returns its name.
-fn interface(code: &mut Code, name: &str, fields: &Fields, collection: Option<&DocumentType>) -> String {
+fn interface(
+    code: &mut Code,
+    name: &str,
+    fields: &Fields,
+    collection: Option<&DocumentType>,
+    datetime: &str,
+) -> String {
     let name = code.unique_name(name);
     let mut text = format!(
         "\n{}export interface {name} {{\n",
@@ -34,8 +52,8 @@ fn interface(code: &mut Code, name: &str, fields: &Fields, collection: Option<&D
     }
     for (field, child) in &fields.inner {
         let kind = match child.inner.is_empty() {
-            true => kind(&child.rules),
-            false => interface(code, &format!("{name}{}", type_name(field)), child, None),
+            true => kind(&child.rules, datetime),
+            false => interface(code, &format!("{name}{}", type_name(field)), child, None, datetime),
         };
         let kind = match child.is_mandatory() {
             true => format!(": {kind}"),
@@ -51,7 +69,10 @@ fn interface(code: &mut Code, name: &str, fields: &Fields, collection: Option<&D
     name
 }
 
-fn kind(rules: &FieldRules) -> String {
+fn kind(rules: &FieldRules, datetime: &str) -> String {
+    if rules.kind == FieldType::Datetime && datetime == DATE {
+        return DATE.into();
+    }
     if let Some(values) = literals(rules) {
         return values.iter().map(ToString::to_string).collect::<Vec<_>>().join(" | ");
     }
@@ -62,7 +83,7 @@ fn kind(rules: &FieldRules) -> String {
         (FieldType::Array, Some(collection)) if element(rules).kind == FieldType::Any => {
             format!("Array<{}>", any_id(collection))
         }
-        (FieldType::Array, _) => format!("Array<{}>", kind(&element(rules))),
+        (FieldType::Array, _) => format!("Array<{}>", kind(&element(rules), datetime)),
         (FieldType::String | FieldType::Uuid, Some(collection)) => format!("Id<{collection}>"),
         (FieldType::Integer, Some(collection)) => format!("Id<{collection}, number>"),
         (FieldType::String | FieldType::Date | FieldType::Datetime | FieldType::Uuid, _) => "string".into(),

@@ -1,7 +1,7 @@
 // The entry for browsers, and for other runtimes that have `fetch`. Nothing that it imports needs Node.js.
 
 import { ConnectBackend } from './backends/connect/backend.js';
-import { IndexedDbBackend } from './backends/indexeddb/backend.js';
+import { openIndexedDb } from './backends/databases/indexeddb.js';
 import { invalid } from './errors.js';
 import { checkOptions, type Options } from './options.js';
 import { Storage } from './storage.js';
@@ -15,7 +15,7 @@ export async function open(given: Options): Promise<Storage> {
     case 'cluster':
       return new Storage(await ConnectBackend.open(options), options);
     case 'indexeddb':
-      return new Storage(await IndexedDbBackend.open(options.name ?? 'meshstore'), options);
+      return new Storage(await openIndexedDb(options.name ?? 'meshstore'), options);
     default:
       throw invalid('backend', `${options.backend} exists only in Node.js; browsers have indexeddb and cluster`);
   }

@@ -1,5 +1,6 @@
 // The entry for Node.js.
 
+import { openDatabase } from './backends/databases/open.js';
 import { openNative } from './backends/native.js';
 import { Observed } from './backends/observed.js';
 import { invalid } from './errors.js';
@@ -11,9 +12,16 @@ export * from './exports.js';
 /** Opens a store. Throws `InvalidArgument`, `Unauthenticated`, or `Unavailable` if it cannot be opened or reached. */
 export async function open(given: Options): Promise<Storage> {
   const options = checkOptions(given);
-  if (options.backend === 'indexeddb') {
-    throw invalid('backend', 'indexeddb exists only in browsers; Node.js has memory, file, sqlite and cluster');
+  switch (options.backend) {
+    case 'indexeddb':
+      throw invalid('backend', 'indexeddb exists only in browsers; in Node.js use memory, file or sqlite');
+    case 'postgresql':
+    case 'mongodb':
+    case 'redis':
+      return new Storage(await openDatabase(options), options);
+    case 'cluster':
+      return new Storage(await openNative(options), options);
+    default:
+      return new Storage(new Observed(await openNative(options)), options);
   }
-  const backend = await openNative(options);
-  return new Storage(options.backend === 'cluster' ? backend : new Observed(backend), options);
 }

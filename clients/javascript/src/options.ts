@@ -1,5 +1,6 @@
 // The options of `open`.
 
+import { databaseUrl, publicUrl } from './database-url.js';
 import { invalid, LONGEST_DEADLINE_MS } from './errors.js';
 import {
   between,
@@ -50,11 +51,28 @@ interface EmbeddedOptions {
   service?: string;
 }
 
-/** Node.js has `memory`, `file`, `sqlite` and `cluster`. Browsers have `indexeddb` and `cluster`. */
+interface MemoryOptions extends EmbeddedOptions {
+  /** The most values in all namespaces together. A write beyond it throws `QuotaExceeded`. Default: no limit. */
+  capacity?: number;
+}
+
+/** A store inside a database that you have. It needs the package `pg`, `mongodb` or `redis`. */
+export interface DatabaseOptions {
+  backend: 'postgresql' | 'mongodb' | 'redis';
+  /** The connection string, as the driver takes it. */
+  url: string;
+  /** The name of the store's table or collection, or the beginning of its keys. Default: `meshstore`. */
+  name?: string;
+  /** How long a call may take with all its attempts, at most 300,000. Default: 10,000. */
+  deadlineMs?: number;
+}
+
+/** Browsers have `indexeddb` and `cluster`. Node.js has all but `indexeddb`. */
 export type Options =
-  | ({ backend: 'memory' } & EmbeddedOptions)
+  | ({ backend: 'memory' } & MemoryOptions)
   | ({ backend: 'file' | 'sqlite'; path: string } & EmbeddedOptions)
   | { backend: 'indexeddb'; name?: string }
+  | DatabaseOptions
   | ClusterOptions;
 
 export interface Config {
@@ -96,8 +114,10 @@ const traceparent = traceHeader(/^[-0-9a-f]+$/);
 /** The whole entries within the first 512 characters, which is as much as the standard asks to pass on. */
 const tracestate = traceHeader(/^[\t -~]{1,512}(?=,|$)/);
 
+const deadlineMs = between(1, LONGEST_DEADLINE_MS);
+const capacity = between(1, 2 ** 32 - 1);
+
 function cluster(given: unknown): ClusterOptions {
-  const deadlineMs = between(1, LONGEST_DEADLINE_MS);
   const checks = {
     backend: unchecked,
     addresses: listOf(address),
@@ -124,11 +144,28 @@ function onDisk(backend: 'file' | 'sqlite'): (given: unknown) => Options {
   };
 }
 
+/** It becomes part of SQL statements, and PostgreSQL cuts long names off. */
+const storeName: Check<string> = (value, argument) => {
+  const name = nonEmptyText(value, argument);
+  if (!/^[\w-]{1,48}$/.test(name)) throw invalid(argument, 'must have at most 48 of the characters A-Z a-z 0-9 _ -');
+  return name;
+};
+
+function inDatabase(backend: DatabaseOptions['backend'], schemes: string[]): (given: unknown) => Options {
+  return (given) => {
+    const options = members(given, { backend: unchecked, url: databaseUrl(schemes), name: storeName, deadlineMs });
+    return { ...options, backend, url: required(options.url, 'url') };
+  };
+}
+
 const readerOf = oneOf<(given: unknown) => Options>({
-  memory: (given) => ({ ...members(given, EMBEDDED), backend: 'memory' }),
+  memory: (given) => ({ ...members(given, { ...EMBEDDED, capacity }), backend: 'memory' }),
   file: onDisk('file'),
   sqlite: onDisk('sqlite'),
   indexeddb: (given) => ({ ...members(given, { backend: unchecked, name: nonEmptyText }), backend: 'indexeddb' }),
+  postgresql: inDatabase('postgresql', ['postgresql', 'postgres']),
+  mongodb: inDatabase('mongodb', ['mongodb', 'mongodb+srv']),
+  redis: inDatabase('redis', ['redis', 'rediss']),
   cluster,
 });
 
@@ -140,6 +177,7 @@ export function checkOptions(given: unknown): Options {
 /** The options without secrets and functions. */
 export function publicConfig({ backend, ...options }: Options): Config {
   const hidden = ['token', 'tls', 'traceparent', 'tracestate'];
-  const visible = Object.entries(options).filter(([option]) => !hidden.includes(option));
-  return { backend, options: Object.fromEntries(visible) };
+  const visible = Object.fromEntries(Object.entries(options).filter(([option]) => !hidden.includes(option)));
+  if (backend !== 'cluster' && 'url' in options && options.url) visible['url'] = publicUrl(options.url);
+  return { backend, options: visible };
 }

@@ -8,7 +8,7 @@ import { transform } from 'esbuild';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 
 import { Cluster, run, scratch } from './support/cluster.js';
-import { against, examples } from './support/markdown.js';
+import { against, examples, promisedOutput } from './support/markdown.js';
 
 const source = fileURLToPath(new URL('..', import.meta.url));
 const home = scratch();
@@ -48,8 +48,7 @@ test('every example is of a kind that a test runs, and every kind has one', () =
 test.each(examples().filter(({ words }) => words.length === 0))(
   'the example $heading prints what it says',
   async ({ code }) => {
-    const said = [...code.matchAll(/console\.log\(.*\); \/\/ (.*)/g)].map(([, line]) => `${line}\n`);
-    expect(await node((await transform(against(cluster, code), { loader: 'ts' })).code)).toBe(said.join(''));
+    expect(await node((await transform(against(cluster, code), { loader: 'ts' })).code)).toBe(promisedOutput(code));
   },
 );
 
@@ -148,6 +147,15 @@ test('every entry can be required, and shares its errors and texts with the impo
     });`;
   expect(await node(program, { type: 'commonjs' })).toBe('false true true false false\ntrue\n');
 });
+
+test.each(Object.entries({ postgresql: 'pg', mongodb: 'mongodb', redis: 'redis' }))(
+  'without its driver the backend %s says what to install',
+  async (backend, driver) => {
+    const options = JSON.stringify({ backend, url: `${backend}://${cluster.addresses[0]}` });
+    const program = `await (await import('meshstore')).open(${options}).catch(({ message }) => console.log(message))`;
+    expect(await node(program)).toContain(`run: npm install ${driver}\n`);
+  },
+);
 
 test('on another platform the package says so', async () => {
   const prebuilt = at('node_modules/meshstore/prebuilt');

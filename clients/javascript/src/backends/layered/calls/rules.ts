@@ -1,9 +1,16 @@
 // The rules of the storage contract for keys, names, values and patterns, with the limits of a node.
 
-import { invalid } from '../../errors.js';
-import type { StorageValue } from '../../generated/meshstore/v1/storage_pb.js';
-import { isPlainObject } from '../../input.js';
+import { invalid } from '../../../errors.js';
+import type { StorageValue } from '../../../generated/meshstore/v1/storage_pb.js';
+import { isPlainObject } from '../../../input.js';
+import { mergeObjects, parseJson } from './texts.js';
 
+/** The revision that a transaction sees on its own writes. */
+export const UNCOMMITTED = 2n ** 64n - 1n;
+/** The most that a batch or a transaction may write. */
+export const BATCH_BYTES = 4 << 20;
+
+const LONGEST_TTL_MS = 315_360_000_000n;
 const KEY_BYTES = 1_024;
 const NAME_BYTES = 255;
 const VALUE_BYTES = 1 << 20;
@@ -22,8 +29,9 @@ export function checkName(name: string): void {
   checkSize('namespace', name, NAME_BYTES);
   const rest = name.replace(/^principal:\/\//, '');
   if (rest.trim() === '') throw invalid('namespace', 'must not be blank');
-  if (/[/:*\p{Cc}]/u.test(rest)) {
-    throw invalid('namespace', 'must not contain / : * or control characters, except in the form principal://{id}');
+  if (/[*\p{Cc}]/u.test(rest)) throw invalid('namespace', 'must not contain * or control characters');
+  if (rest === name && /[/:]/.test(name)) {
+    throw invalid('namespace', 'must not contain / or :, unless it begins with principal://');
   }
 }
 
@@ -32,37 +40,30 @@ export function checkValue({ value }: StorageValue): void {
   if (value.case === 'json') parseJson('value', value.value);
 }
 
-export function checkCount(field: string, items: unknown[], { min, max }: { min: number; max: number }): void {
-  if (items.length < min || items.length > max) throw invalid(field, `must have ${min} to ${max} items`);
+export function checkCount(field: string, items: unknown[], max: number): void {
+  if (items.length > max) throw invalid(field, `must have at most ${max} items`);
+}
+
+/** Checks a time to live, and returns when it ends; 0 for never. */
+export function expiryOf(ttlMs: bigint, nowMs: bigint): bigint {
+  if (ttlMs > LONGEST_TTL_MS) throw invalid('ttl_ms', `must be at most ${LONGEST_TTL_MS} (10 years)`);
+  return ttlMs > 0n ? nowMs + ttlMs : 0n;
 }
 
 /** Checks metadata, and merges it into what is there. */
 export function mergeMetadata(metadataJson: string, presentJson = '{}'): string {
-  const metadata = parseJson('metadata', metadataJson);
-  if (!isPlainObject(metadata)) throw invalid('metadata', 'must be a JSON object');
-  const result = presentJson === '{}' ? metadataJson : JSON.stringify({ ...JSON.parse(presentJson), ...metadata });
+  if (!isPlainObject(parseJson('metadata', metadataJson))) throw invalid('metadata', 'must be a JSON object');
+  const result = presentJson === '{}' ? metadataJson : mergeObjects(presentJson, metadataJson);
   checkSize('metadata', result, METADATA_BYTES);
   return result;
-}
-
-export function parseJson(field: string, json: string): unknown {
-  try {
-    return JSON.parse(json);
-  } catch {
-    throw invalid(field, 'must be one JSON value');
-  }
 }
 
 export function storedBytes(key: string, stored: StorageValue | undefined): bigint {
   return BigInt(bytesOf(key) + bytesOf(stored?.value.value ?? '') + OVERHEAD_BYTES);
 }
 
-/** Compares by code points, which is the order of the bytes in UTF-8. `<` compares by UTF-16 units, which is another. */
-export function compareTexts(left: string, right: string): number {
-  for (let index = 0; index < left.length && index < right.length; index += 1) {
-    if (left[index] !== right[index]) return (left.codePointAt(index) ?? 0) - (right.codePointAt(index) ?? 0);
-  }
-  return left.length - right.length;
+export function sum(numbers: bigint[]): bigint {
+  return numbers.reduce((total, number) => total + number, 0n);
 }
 
 /** Splits at a separator. A backslash makes the separator, or another backslash, an ordinary character. */
@@ -80,10 +81,10 @@ export function splitEscaped(text: string, separator: string, field: string): st
 }
 
 /** The test for a pattern in which `*` stands for any characters. It never backtracks, unlike a regular expression. */
-export function matcher(pattern: string): (key: string) => boolean {
+export function compilePattern(pattern: string): { prefix: string; test: (key: string) => boolean } {
   const [first = '', ...middle] = splitEscaped(pattern || '*', '*', 'pattern');
   const last = middle.pop();
-  return (key) => {
+  const test = (key: string): boolean => {
     if (last === undefined) return key === first;
     let from = first.length;
     for (const part of middle) {
@@ -93,6 +94,7 @@ export function matcher(pattern: string): (key: string) => boolean {
     }
     return key.startsWith(first) && key.endsWith(last) && from <= key.length - last.length;
   };
+  return { prefix: first, test };
 }
 
 function checkSize(field: string, content: string | Uint8Array, maxBytes: number): void {

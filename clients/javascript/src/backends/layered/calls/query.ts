@@ -1,15 +1,17 @@
 // Filters and sorts, with the meaning that they have on a node. One difference: numbers are compared as JavaScript's.
 
-import { expected, invalid } from '../../errors.js';
+import { expected, invalid, refused } from '../../../errors.js';
 import {
   FilterOperator as Operator,
   type FieldCondition,
   type Filter,
   type SortField,
   type StorageEntry,
-} from '../../generated/meshstore/v1/storage_pb.js';
-import { isPlainObject } from '../../input.js';
-import { compareTexts, parseJson, splitEscaped } from './rules.js';
+} from '../../../generated/meshstore/v1/storage_pb.js';
+import { isPlainObject } from '../../../input.js';
+import { compareTexts } from '../records/layout.js';
+import { splitEscaped } from './rules.js';
+import { parseJson } from './texts.js';
 
 /** A value with its JSON parsed. Bytes have no `$value`. */
 export interface Row {
@@ -17,6 +19,17 @@ export interface Row {
   $key: string;
   $value: unknown;
   $metadata: unknown;
+}
+
+/** What decides the place of a value in a sorted list. */
+export interface SortKey {
+  key: string;
+  fields: unknown[];
+}
+
+interface Order {
+  keyOf: (row: Row) => SortKey;
+  compare: (left: SortKey, right: SortKey) => number;
 }
 
 type Predicate<T> = (subject: T) => boolean;
@@ -45,6 +58,8 @@ export function compileFilter(given: Filter | undefined, argument = 'filter'): P
       return (row) => !test(row);
     }
     case 'field': {
+      if (filter.value.likeMongodb)
+        throw refused("this backend has no filters in MongoDB's notation; use field, operator and value");
       const read = readerOf(filter.value.field, `${argument}.field`);
       const test = conditionOf(filter.value, `${argument}.value`);
       return (row) => read(row) !== undefined && test(read(row));
@@ -54,21 +69,21 @@ export function compileFilter(given: Filter | undefined, argument = 'filter'): P
   }
 }
 
-/** Validates sort fields, and returns their comparator. Values without a field come last in both directions. */
-export function compileSort(fields: SortField[]): (left: Row, right: Row) => number {
-  const readers = fields.map(({ field, descending }, index) => ({
-    read: readerOf(field, `sort[${index}]`),
-    descending,
-  }));
-  return (left, right) => {
-    for (const { read, descending } of readers) {
-      const one = read(left);
-      const other = read(right);
-      const missing = Number(one === undefined) - Number(other === undefined);
-      const order = missing || (descending ? compare(other, one) : compare(one, other));
-      if (order !== 0) return order;
-    }
-    return compareTexts(left.$key, right.$key);
+/** Validates sort fields, and returns their order. Values without a field come last in both directions. */
+export function compileSort(fields: SortField[]): Order {
+  const readers = fields.map(({ field }, index) => readerOf(field, `sort[${index}]`));
+  return {
+    keyOf: (row) => ({ key: row.$key, fields: readers.map((read) => read(row)) }),
+    compare: (left, right) => {
+      for (const [index, { descending }] of fields.entries()) {
+        const one = left.fields[index];
+        const other = right.fields[index];
+        const missing = Number(one === undefined) - Number(other === undefined);
+        const order = missing || (descending ? compare(other, one) : compare(one, other));
+        if (order !== 0) return order;
+      }
+      return compareTexts(left.key, right.key);
+    },
   };
 }
 

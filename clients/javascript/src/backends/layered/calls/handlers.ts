@@ -2,15 +2,21 @@
 
 import type { DescMessage, MessageInitShape, MessageShape } from '@bufbuild/protobuf';
 
-import type { Storage } from '../../generated/meshstore/v1/storage_pb.js';
-import type { Tables } from './tables.js';
+import type { Storage } from '../../../generated/meshstore/v1/storage_pb.js';
+import type { Tables } from '../tables.js';
 
 type Methods = typeof Storage.method;
+
+export interface Bounds {
+  /** Whether pages and batches have the limits of a node. */
+  isBounded: boolean;
+}
 
 export type Handler<I extends DescMessage, O extends DescMessage> = (
   tables: Tables,
   request: MessageShape<I>,
+  bounds: Bounds,
 ) => Promise<MessageInitShape<O>>;
 
-/** A handler may await nothing but its tables: IndexedDB commits a transaction as soon as it has nothing to do. */
+/** A handler may run several times, so it changes nothing but its tables. The `revision` of a write is added for it. */
 export type Handlers = { [Name in keyof Methods]?: Handler<Methods[Name]['input'], Methods[Name]['output']> };

@@ -1,0 +1,168 @@
+// A store in two keys of Redis: a hash with the records, and a sorted set with their keys in order. The head is the record with
+// the empty key. Scripts make reads and commits atomic.
+
+import type * as redis from 'redis';
+
+import { Unavailable, type MeshstoreError } from '../../errors.js';
+import {
+  EMPTY_HEAD,
+  splitChanges,
+  type Changes,
+  type Commit,
+  type Database,
+  type Range,
+  type Reading,
+} from '../layered/database.js';
+import { loadDriver, refusalOf, type Reason, type ServerSettings } from './server.js';
+
+/** Begins each script. Redis may evict one of the two keys, and half a store must not pass for a whole one. */
+const READ_HEAD = `
+  local records, order = KEYS[1], KEYS[2]
+  local head, size = redis.call('HGET', records, ''), redis.call('HLEN', records)
+  if size ~= redis.call('ZCARD', order) or (size > 0 and not head) then
+    return redis.error_reply('WRONGTYPE the two keys do not fit together')
+  end
+  head = head or '${EMPTY_HEAD}'`;
+
+const GET = `${READ_HEAD}
+  local values = {}
+  for index, key in ipairs(ARGV) do values[index] = redis.call('HGET', records, key) end
+  return {head, redis.call('TIME'), values}`;
+
+/**
+ * A full Redis refuses a script only at its first write, and only if that one may need memory. So a script is never cut short,
+ * and one that begins with a deletion is always run.
+ */
+const CHANGE = `${READ_HEAD}
+  local parent, next_head, makes_room, deletions = ARGV[1], ARGV[2], ARGV[3] == 'true', tonumber(ARGV[4])
+  if parent == '' then next_head = head elseif parent ~= head then return 0 end
+  local function put(key, value)
+    redis.call('HSET', records, key, value)
+    redis.call('ZADD', order, 0, key)
+  end
+  if makes_room then redis.call('HDEL', records, '') end
+  put('', next_head)
+  for index = 5, 4 + deletions do
+    redis.call('HDEL', records, ARGV[index])
+    redis.call('ZREM', order, ARGV[index])
+  end
+  for index = 5 + deletions, #ARGV, 2 do put(ARGV[index], ARGV[index + 1]) end
+  return 1`;
+
+/** The server is starting, is busy with a script, or has lost its primary. */
+const TRANSIENT = /^(LOADING|BUSY|MASTERDOWN|TRYAGAIN|ERR max number of clients)\b/;
+const REASONS: Record<string, Reason> = {
+  NOAUTH: 'credentials',
+  WRONGPASS: 'credentials',
+  NOPERM: 'permission',
+  OOM: 'full',
+};
+
+/** The type `$` of the protocol. Not every version of the driver exports it. */
+const BULK_STRING = 36;
+
+type Client = redis.RedisClientType<{}, {}, {}, 2>;
+
+export class Redis implements Database {
+  readonly name = 'redis';
+  readonly #driver = loadDriver<typeof redis>(this.name, 'redis');
+  readonly #settings: ServerSettings;
+  readonly #records: string;
+  readonly #order: string;
+  #client: Client;
+  #connecting: Promise<unknown> | undefined;
+
+  constructor(settings: ServerSettings) {
+    this.#settings = settings;
+    // The braces keep both keys on one shard behind a proxy.
+    this.#records = `{${settings.name}}:records`;
+    this.#order = `{${settings.name}}:order`;
+    this.#client = this.#newClient();
+    if (typeof this.#client.destroy !== 'function') {
+      throw new Unavailable('unavailable: the package redis is older than version 5; run: npm install redis@latest');
+    }
+  }
+
+  async open(): Promise<{ isDurable: boolean }> {
+    await this.get([]);
+    // A user who may not ask gets no promise.
+    const info = await this.#send<Buffer>(['INFO']).then(String, () => '');
+    const mayEvict = /^maxmemory_policy:allkeys/m.test(info) && !/^maxmemory:0\b/m.test(info);
+    return { isDurable: /^aof_enabled:1/m.test(info) && !mayEvict };
+  }
+
+  async get(keys: string[]): Promise<Reading> {
+    type Reply = [head: Buffer, time: [Buffer, Buffer], values: (Buffer | null)[]];
+    const [head, [seconds, microseconds], values] = await this.#run<Reply>(GET, keys);
+    const nowMs = BigInt(String(seconds)) * 1_000n + BigInt(String(microseconds)) / 1_000n;
+    return { values: values.map((value) => value ?? undefined), head: String(head), isExact: true, nowMs };
+  }
+
+  async keys({ from, to }: Range, limit: number): Promise<string[]> {
+    const command = ['ZRANGEBYLEX', this.#order, `[${from}`, `(${to}`, 'LIMIT', '0', String(limit)];
+    return (await this.#send<Buffer[]>(command)).map(String);
+  }
+
+  async commit({ parent, head, changes, makesRoom }: Commit): Promise<boolean> {
+    const { puts, deletions } = splitChanges(changes);
+    const pairs = puts.flatMap(({ key, value }) => [key, Buffer.from(value)]);
+    const parameters = [parent, head, String(makesRoom), String(deletions.length), ...deletions, ...pairs];
+    return (await this.#run<number>(CHANGE, parameters)) === 1;
+  }
+
+  async write(changes: Changes): Promise<void> {
+    // Without a parent the script neither compares nor moves the head.
+    await this.commit({ parent: '', head: '', changes, makesRoom: true });
+  }
+
+  refusal(error: unknown): MeshstoreError | undefined {
+    if (!(error instanceof this.#driver.ErrorReply) || TRANSIENT.test(error.message)) return undefined;
+    const [code = ''] = error.message.split(' ');
+    if (code !== 'WRONGTYPE') return refusalOf(this.name, REASONS[code] ?? 'other');
+    return new Unavailable(
+      `unavailable: ${this.#records} or ${this.#order} belongs to another program, or was evicted; choose another name`,
+    );
+  }
+
+  async close(): Promise<void> {
+    disconnect(this.#client);
+  }
+
+  #run<Reply>(script: string, parameters: (string | Buffer)[]): Promise<Reply> {
+    return this.#send(['EVAL', script, '2', this.#records, this.#order, ...parameters]);
+  }
+
+  async #send<Reply>(command: (string | Buffer)[]): Promise<Reply> {
+    if (!this.#client.isOpen) {
+      this.#client = this.#newClient();
+      this.#connecting = this.#client.connect();
+    }
+    const client = this.#client;
+    // The driver has no timeout for a command that it has sent. This timer also keeps the process alive meanwhile.
+    const timer = setTimeout(() => disconnect(client), this.#settings.timeoutMs);
+    try {
+      await this.#connecting;
+      return await client.sendCommand<Reply>(command, { typeMapping: { [BULK_STRING]: Buffer }, timeout: undefined });
+    } catch (error) {
+      // A new connection may lead to the new primary.
+      if (!this.refusal(error) || String(error).includes('READONLY')) disconnect(client);
+      throw error;
+    } finally {
+      clearTimeout(timer);
+    }
+  }
+
+  #newClient(): Client {
+    const { url, timeoutMs } = this.#settings;
+    const socket = { connectTimeout: timeoutMs, reconnectStrategy: false as const };
+    const client: Client = this.#driver.createClient({ url, RESP: 2, socket });
+    // The commands fail with the same error. Without a listener the event would end the process.
+    client.on('error', () => undefined);
+    client.unref();
+    return client;
+  }
+}
+
+function disconnect(client: Client): void {
+  if (client.isOpen) client.destroy();
+}

@@ -1,0 +1,33 @@
+// What the databases with a server have in common: their settings, their drivers, and the reasons for which they refuse.
+
+import { PermissionDenied, QuotaExceeded, Unauthenticated, Unavailable, type MeshstoreError } from '../../errors.js';
+import { requireInstalled } from '../../installed.js';
+
+export interface ServerSettings {
+  url: string;
+  /** The table, the collection, or the beginning of the keys. It needs no escaping. */
+  name: string;
+  /** A connection that does not answer for so long is given up. */
+  timeoutMs: number;
+}
+
+export type Reason = 'credentials' | 'permission' | 'full' | 'other';
+
+export function loadDriver<Driver>(backend: string, driver: string): Driver {
+  const loaded = requireInstalled<Driver>(driver);
+  if (loaded) return loaded;
+  throw new Unavailable(`unavailable: the backend ${backend} needs the package ${driver}; run: npm install ${driver}`);
+}
+
+export function refusalOf(backend: string, reason: Reason): MeshstoreError {
+  switch (reason) {
+    case 'credentials':
+      return new Unauthenticated(`${backend} does not accept the user or the password in url`);
+    case 'permission':
+      return new PermissionDenied(`the user in url lacks a permission in ${backend}`);
+    case 'full':
+      return new QuotaExceeded(`no room: ${backend} is full`);
+    default:
+      return new Unavailable(`unavailable: ${backend} has refused the request`);
+  }
+}

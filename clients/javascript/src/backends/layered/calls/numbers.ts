@@ -1,0 +1,47 @@
+// Exact sums of JSON numbers. As on a node, a sum is spelled like its operands, since readers in other languages choose a type by
+// the spelling: 10.10 + 0.2 = 10.30, and an integer stays one as long as the sum is whole.
+
+import { refused } from '../../../errors.js';
+
+const NUMBER = /^(-?(?:0|[1-9]\d*))(?:\.(\d+))?(?:[eE]([-+]?\d+))?$/;
+/** The exponent with which Python writes a `Decimal`. */
+const DECIMAL_MARK = 'E-0';
+const MAX_DIGITS = 1_000;
+
+/** `units / 10 ** scale`. */
+export interface JsonNumber {
+  units: bigint;
+  scale: number;
+  kind: 'integer' | 'float' | 'decimal';
+  /** How many digits it shows after the point. */
+  places: number;
+}
+
+/** Returns `undefined` if the text is not a number. */
+export function parseNumber(json: string): JsonNumber | undefined {
+  const [text, whole = '', fraction = '', exponent] = NUMBER.exec(json.trim()) ?? [];
+  if (text === undefined) return undefined;
+  const scale = fraction.length - Number(exponent ?? 0);
+  if (Math.max(whole.length + fraction.length, Math.abs(scale)) > MAX_DIGITS) {
+    throw refused(`the sum would have more than ${MAX_DIGITS} digits`);
+  }
+  const units = BigInt(whole + fraction);
+  if (text.endsWith(DECIMAL_MARK)) return { units, scale, kind: 'decimal', places: fraction.length };
+  return { units, scale, kind: text === whole ? 'integer' : 'float', places: exponent ? 0 : fraction.length };
+}
+
+/** The sum as JSON. A missing number counts as 0. */
+export function addNumbers(present: JsonNumber | undefined, by: JsonNumber): string {
+  const before = present ?? { ...by, units: 0n };
+  const scale = Math.max(before.scale, by.scale, 0);
+  const units = before.units * 10n ** BigInt(scale - before.scale) + by.units * 10n ** BigInt(scale - by.scale);
+  const digits = String(units < 0n ? -units : units).padStart(scale + 1, '0');
+  const whole = (units < 0n ? '-' : '') + digits.slice(0, digits.length - scale);
+  const fraction = digits.slice(digits.length - scale).replace(/0+$/, '');
+  const withPlaces = (places: number): string =>
+    fraction || places > 0 ? `${whole}.${fraction.padEnd(places, '0')}` : whole;
+
+  const places = Math.max(before.places, by.places);
+  if (before.kind === 'decimal' || by.kind === 'decimal') return withPlaces(places) + DECIMAL_MARK;
+  return before.kind === 'integer' && !fraction ? whole : withPlaces(Math.max(places, 1));
+}

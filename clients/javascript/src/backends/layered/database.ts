@@ -1,0 +1,92 @@
+// The interface that PostgreSQL, MongoDB, Redis and IndexedDB implement: records in the order of their keys, and a commit that is
+// a compare-and-swap of the head. The rest of this folder builds the storage contract on it.
+
+import { Unavailable, type MeshstoreError } from '../../errors.js';
+
+/** Names a state of the store, like a commit in git: `format:revision:random`. A database only stores and compares it. */
+export type Head = string;
+
+/** The head of a store that was never written. */
+export const EMPTY_HEAD: Head = 'meshstore1:0:0';
+
+/** The new values of records. `undefined` deletes one. Keys are not empty, and may contain any character. */
+export type Changes = ReadonlyMap<string, Uint8Array | undefined>;
+
+/** The keys from `from` up to, but without, `to`, in the order of their bytes in UTF-8. */
+export interface Range {
+  from: string;
+  to: string;
+}
+
+export interface Reading {
+  /** In the order of the request. */
+  values: (Uint8Array | undefined)[];
+  /** The head when the values were read, or afterwards. */
+  head: Head;
+  /** Whether the values are known to be those of `head`. */
+  isExact: boolean;
+  /** The database's clock, which all processes share. */
+  nowMs: bigint;
+}
+
+export interface Commit {
+  parent: Head;
+  head: Head;
+  changes: Changes;
+  /** It deletes data, so a database that is full should take it nevertheless. */
+  makesRoom: boolean;
+}
+
+/**
+ * Reads need no isolation. They show every commit up to the last head that `get` has returned, and may show anything for the keys
+ * that later commits change. Methods throw the errors of their driver, never retry, and connect again when they are next called.
+ */
+export interface Database {
+  readonly name: string;
+
+  /** Connects, and creates an empty store if there is none. */
+  open(): Promise<{ isDurable: boolean }>;
+
+  get(keys: string[]): Promise<Reading>;
+
+  /** The first keys of a range, in order. */
+  keys(range: Range, limit: number): Promise<string[]>;
+
+  /** Makes all changes and moves the head, if the head is still `parent`. Otherwise changes nothing, and returns false. */
+  commit(commit: Commit): Promise<boolean>;
+
+  /** Changes records that are no part of any state: hints and garbage. It need not be atomic. */
+  write(changes: Changes): Promise<void>;
+
+  /** Translates an error after which nothing was changed, and which would happen again. All others count as a lost connection. */
+  refusal(error: unknown): MeshstoreError | undefined;
+
+  close(): Promise<void>;
+}
+
+export function revisionOf(head: Head): bigint {
+  const [, revision] = /^meshstore1:(\d+):\w+$/.exec(head) ?? [];
+  if (revision !== undefined) return BigInt(revision);
+  throw new Unavailable('unavailable: the store has a format that this version of meshstore does not know');
+}
+
+/** The random part tells commits of one revision apart: those of two processes, or those before and after a loss of data. */
+export function newHead(revision: bigint): Head {
+  return `meshstore1:${revision}:${randomId()}`;
+}
+
+export function randomId(): string {
+  return Array.from(crypto.getRandomValues(new Uint8Array(8)), (byte) => byte.toString(16).padStart(2, '0')).join('');
+}
+
+export function splitChanges(changes: Changes): { puts: { key: string; value: Uint8Array }[]; deletions: string[] } {
+  return {
+    puts: [...changes].flatMap(([key, value]) => (value ? [{ key, value }] : [])),
+    deletions: [...changes].flatMap(([key, value]) => (value ? [] : [key])),
+  };
+}
+
+/** The error for a table, collection or key that has the store's name, but not its content. */
+export function foreignData(what: string): Unavailable {
+  return new Unavailable(`unavailable: ${what} belongs to another program; choose another name`);
+}

@@ -1,0 +1,71 @@
+// The time that a call may take, and what its caller is told when that is over.
+
+import { DeadlineExceeded, OutcomeUnknown, type MeshstoreError } from '../../errors.js';
+import { ConnectionLost } from './failures.js';
+
+/** The longest pause before connecting again. */
+export const RECONNECT_MS = 200;
+
+export class Deadline {
+  /** Whether a commit with the call's changes was sent, and its outcome is not known yet. */
+  mayHaveApplied = false;
+  /** Why the last attempt has failed. */
+  failure: ConnectionLost | undefined;
+  #error: MeshstoreError | undefined;
+
+  /** Runs `work`, and stops waiting for it after so many milliseconds, or with the signal. */
+  static run<R>(deadlineMs: number, work: (deadline: Deadline) => Promise<R>, signal?: AbortSignal): Promise<R> {
+    const deadline = new Deadline();
+    let expire: () => void;
+    let timer: ReturnType<typeof setTimeout>;
+    return new Promise<R>((resolve, reject) => {
+      expire = () => reject(deadline.#expire(deadlineMs));
+      timer = setTimeout(expire, deadlineMs);
+      signal?.addEventListener('abort', expire);
+      work(deadline).then(resolve, reject);
+    }).finally(() => {
+      clearTimeout(timer);
+      signal?.removeEventListener('abort', expire);
+    });
+  }
+
+  get isOver(): boolean {
+    return this.#error !== undefined;
+  }
+
+  /** Ends work for which nobody waits any more. */
+  check(): void {
+    if (this.#error) throw new DeadlineExceeded(this.#error.message);
+  }
+
+  /** Repeats a read until the database answers. */
+  async retry<R>(read: () => Promise<R>): Promise<R> {
+    for (;;) {
+      this.check();
+      try {
+        return await read();
+      } catch (error) {
+        if (!(error instanceof ConnectionLost)) throw error;
+        this.failure = error;
+        await pauseUpTo(RECONNECT_MS);
+      }
+    }
+  }
+
+  #expire(deadlineMs: number): MeshstoreError {
+    const late = `no answer within ${deadlineMs} ms`;
+    this.#error = this.mayHaveApplied
+      ? outcomeUnknown(this.failure?.message ?? late)
+      : (this.failure ?? new DeadlineExceeded(`${late}; nothing was written`, { may_have_applied: 'false' }));
+    return this.#error;
+  }
+}
+
+export function outcomeUnknown(reason: string): OutcomeUnknown {
+  return new OutcomeUnknown(`the write may have been made, so read the data before you repeat it: ${reason}`);
+}
+
+/** The length is random, so that processes do not act in step. */
+export function pauseUpTo(longestMs: number): Promise<void> {
+  return new Promise((resolve) => setTimeout(resolve, Math.random() * longestMs));
+}

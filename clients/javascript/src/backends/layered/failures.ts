@@ -1,0 +1,49 @@
+// Turns the errors of a driver into those of the package.
+
+import { MeshstoreError, Unavailable } from '../../errors.js';
+import type { Database } from './database.js';
+
+/** The database has not answered, or not for good. A read can be repeated; a commit may have been made. */
+export class ConnectionLost extends Unavailable {}
+
+/** The same database, throwing only `MeshstoreError`. The driver's error is not kept as a cause, since it may hold a secret. */
+export function withOwnErrors(database: Database, secrets: readonly string[]): Database {
+  let isClosed = false;
+
+  async function translated<R>(call: () => Promise<R>): Promise<R> {
+    // Work that has outlasted its deadline must not connect again.
+    if (isClosed) throw new Unavailable('unavailable: the store is closed; open it again');
+    try {
+      return await call();
+    } catch (error) {
+      if (error instanceof MeshstoreError) throw error;
+      const refusal = database.refusal(error);
+      const Class = refusal ? (refusal.constructor as typeof MeshstoreError) : ConnectionLost;
+      const reason = reasonOf(error, secrets);
+      throw new Class(`${refusal?.message ?? `unavailable: ${database.name} cannot be reached`}: ${reason}`);
+    }
+  }
+
+  return {
+    name: database.name,
+    open: () => translated(() => database.open()),
+    get: (keys) => translated(() => database.get(keys)),
+    keys: (range, limit) => translated(() => database.keys(range, limit)),
+    commit: (commit) => translated(() => database.commit(commit)),
+    write: (changes) => translated(() => database.write(changes)),
+    refusal: (error) => database.refusal(error),
+    close() {
+      const closing = translated(() => database.close());
+      isClosed = true;
+      return closing;
+    },
+  };
+}
+
+/** The message of a driver's error, without secrets. */
+export function reasonOf(error: unknown, secrets: readonly string[]): string {
+  // If a host has several addresses, Node.js reports an error without a message, and one for each address inside it.
+  const { message, errors } = Object(error) as Partial<AggregateError>;
+  const reason = message || errors?.join('; ') || String(error);
+  return secrets.reduce((text, secret) => text.replaceAll(secret, '***'), reason);
+}

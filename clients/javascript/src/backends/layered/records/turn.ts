@@ -1,0 +1,51 @@
+// Fairness between processes. Of those that race to commit, the nearest and quickest would always win. So a loser asks for the
+// next turn, and the one that has waited longest gets it. This is only a hint: the compare-and-swap alone keeps commits apart.
+
+import { create, fromBinary, toBinary } from '@bufbuild/protobuf';
+
+import { TurnRecordSchema } from '../../../generated/layered/records_pb.js';
+import { randomId, type Commit, type Database } from '../database.js';
+import { TURN } from './layout.js';
+import type { Workspace } from './snapshot.js';
+
+/** How long the others wait, in case the process has died. It doubles whenever the process needs longer. */
+const FIRST_TURN_MS = 500n;
+
+/** The claim of one commit, through all its attempts. */
+export class Turn {
+  readonly #database: Database;
+  readonly #writer = randomId();
+  #waitingSinceMs: bigint | undefined;
+  #lengthMs = FIRST_TURN_MS;
+  #isHeld = false;
+
+  constructor(database: Database) {
+    this.#database = database;
+  }
+
+  /** Whether to make an attempt now. From the second attempt on, this takes the turn. */
+  async admits({ draft, nowMs }: Workspace): Promise<boolean> {
+    const isFirstAttempt = this.#waitingSinceMs === undefined;
+    const waitingSinceMs = (this.#waitingSinceMs ??= nowMs);
+    const [stored] = await draft.get([TURN]);
+    const present = fromBinary(TurnRecordSchema, stored ?? new Uint8Array());
+    this.#isHeld = present.writer === this.#writer;
+    if (present.untilMs > nowMs && present.waitingSinceMs <= waitingSinceMs) return this.#isHeld;
+    if (isFirstAttempt) return true;
+    if (this.#isHeld) this.#lengthMs *= 2n;
+    const turn = create(TurnRecordSchema, { writer: this.#writer, waitingSinceMs, untilMs: nowMs + this.#lengthMs });
+    await this.#database.write(new Map([[TURN, toBinary(TurnRecordSchema, turn)]]));
+    this.#isHeld = true;
+    return true;
+  }
+
+  /** The same commit, which also ends the turn. */
+  endingWith(commit: Commit): Commit {
+    return this.#isHeld ? { ...commit, changes: new Map(commit.changes).set(TURN, undefined) } : commit;
+  }
+
+  /** Ends the turn without a commit. */
+  async end(): Promise<void> {
+    if (this.#isHeld) await this.#database.write(new Map([[TURN, undefined]]));
+  }
+}

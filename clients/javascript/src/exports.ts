@@ -1,5 +1,7 @@
 // What the entries for Node.js and for browsers export besides `open`.
 
+export { compareStores, type CompareOptions, type Comparison, type Difference } from './copy/compare.js';
+export { copyStore, type CopyOptions, type CopyReport, type Omission } from './copy/copy.js';
 export {
   Aborted,
   AlreadyExists,
@@ -34,7 +36,7 @@ export type * from './locks.js';
 export type * from './mailbox.js';
 export type { Namespace, WatchKeysOptions } from './namespace.js';
 export type { Namespaces } from './namespaces.js';
-export type { ClusterOptions, Config, Options, Tls } from './options.js';
+export type { ClusterOptions, Config, DatabaseOptions, Options, Tls } from './options.js';
 export type { CallOptions, Place, Storage } from './storage.js';
 export type { Transactions } from './transactions.js';
 export type * from './types.js';

@@ -52,7 +52,7 @@ export class Storage {
   readonly isDurable: boolean;
   /** The backend. Its methods are internal. */
   readonly _storageBackend: object;
-  /** The options of `open`, without token and certificates. */
+  /** The options of `open`, without token, certificates and password. */
   readonly _config: Config;
   /** The throwing form of `beginTransaction`, `commit` and `rollback`. */
   readonly transactions: Transactions;
@@ -78,6 +78,11 @@ export class Storage {
     this._storageBackend = backend;
     this._config = publicConfig(options);
     this.transactions = new Transactions(this.#scope);
+  }
+
+  /** @internal */
+  get _scope(): Scope {
+    return this.#scope;
   }
 
   /** The throwing, typed form of the calls for the values of a namespace. */

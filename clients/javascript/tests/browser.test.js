@@ -107,20 +107,19 @@ describe.skipIf(!executablePath)('in Chromium', () => {
     expect(await inNewTab(increment, 0)).toBe(50);
   });
 
-  test('IndexedDB says what it cannot do, and ends a list of pages at a write', async () => {
+  test('IndexedDB says what it cannot do, and shows one revision on all pages', async () => {
     const visit = async () => {
       const storage = await window.meshstore.open({ backend: 'indexeddb', name: 'limits' });
       const values = storage.namespace();
       await values.setMany(['a', 'b'].map((key) => ({ key, value: 1 })));
       const { nextCursor: cursor } = await values.listPage({ limit: 1 });
       const calls = [
-        () => storage.transactions.begin(),
         () => values.watch(),
         () => values.history('a'),
         () => values.listIndexes(),
         () => storage.collection('shop.orders'),
         async () => (await values.listPage({ cursor })).items,
-        () => values.delete('a').then(() => values.listPage({ cursor })),
+        () => values.delete('b').then(async () => (await values.listPage({ cursor })).items),
       ];
       const outcomes = [storage.supportsTransactions, storage.supportsWatch];
       for (const call of calls)
@@ -131,7 +130,66 @@ describe.skipIf(!executablePath)('in Chromium', () => {
         );
       return outcomes;
     };
-    expect(await inNewTab(visit)).toEqual([false, false, ...Array(5).fill('Refused'), ['b'], 'ViewTooOld']);
+    expect(await inNewTab(visit)).toEqual([true, false, ...Array(4).fill('Refused'), ['b'], ['b']]);
+  });
+
+  test('IndexedDB has transactions, removes what has expired, and is copied to a cluster', async () => {
+    const visit = async (options) => {
+      const storage = await window.meshstore.open({ backend: 'indexeddb', name: 'expiry' });
+      await storage.transactions.run(async (scope) => {
+        await storage.namespace('drafts', scope).increment('saves');
+        await storage.namespace('drafts', scope).set('fleeting', 1, { ttlMs: 1 });
+      });
+      const resultOf = (request) =>
+        new Promise((resolve) => request.addEventListener('success', () => resolve(request.result)));
+      const database = await resultOf(indexedDB.open('expiry'));
+      const isStored = async () => {
+        const keys = await resultOf(database.transaction('meshstore').objectStore('meshstore').getAllKeys());
+        return keys.some((key) => key !== 'head' && new TextDecoder().decode(key).endsWith('fleeting'));
+      };
+      while (await isStored()) await new Promise((resolve) => setTimeout(resolve, 100));
+      return window.meshstore.copyStore(storage, await window.meshstore.open(options));
+    };
+    expect(await inNewTab(visit, cluster.options)).toMatchObject({ equal: true, copied: 1 });
+  });
+
+  test('IndexedDB converts a database of the first format, and leaves a foreign one as it is', async () => {
+    const visit = async () => {
+      const plant = (name, stores) =>
+        new Promise((resolve) => {
+          const request = indexedDB.open(name, 1);
+          request.addEventListener('upgradeneeded', () => {
+            for (const { store, key, value } of stores) request.result.createObjectStore(store).put(value, key);
+          });
+          request.addEventListener('success', () => resolve(request.result.close()));
+        });
+      const bytes = (base64) => Uint8Array.from(atob(base64), (character) => character.charCodeAt(0));
+      await plant('first', [
+        { store: 'state', key: 'revision', value: 1n },
+        { store: 'namespaces', key: 'users', value: bytes('CgV1c2VycxIAGgJ7fSIUCNrLm+KsNBDay5virDQYASABKAEoATBF') },
+        {
+          store: 'values',
+          key: ['users', 'ada'],
+          value: bytes('CgNhZGESBAoCMzYaLgjay5virDQQ2sub4qw0GAEgASgBMglhbm9ueW1vdXM6C3siYnkiOiJtZSJ9QAE='),
+        },
+      ]);
+      await plant('foreign', [{ store: 'values', key: 1, value: 1 }]);
+      const users = (await window.meshstore.open({ backend: 'indexeddb', name: 'first' })).namespace('users');
+      return {
+        ada: await users.getEntry('ada', { includeMetadata: true }),
+        saved: await users.set('ada', 37),
+        count: await users.count(),
+        refusal: await window.meshstore.open({ backend: 'indexeddb', name: 'foreign' }).catch(String),
+        foreign: (await indexedDB.databases()).find(({ name }) => name === 'foreign'),
+      };
+    };
+    expect(await inNewTab(visit)).toMatchObject({
+      ada: { value: 36, metadata: { by: 'me' } },
+      saved: { version: 2, revision: 2n },
+      count: 1,
+      refusal: expect.stringContaining('belongs to another program'),
+      foreign: { version: 1 },
+    });
   });
 
   test.each(Object.keys(PROTOCOLS))('the stock client works with %s', async (protocol) => {

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import { open } from 'meshstore';
 import { open as openOverConnect } from 'meshstore/browser';
-import { afterAll, beforeAll, describe } from 'vitest';
+import { afterAll, beforeAll, describe, onTestFinished } from 'vitest';
 
 import { Cluster, scratch } from './cluster.js';
 
@@ -42,4 +42,16 @@ export async function take(items, count = Infinity) {
   const taken = [];
   for await (const item of items) if (taken.push(item) === count) break;
   return taken;
+}
+
+/** Opens a store for the current test. */
+export async function openForTest(options) {
+  const storage = await open(options);
+  onTestFinished(() => storage.close());
+  return storage;
+}
+
+/** Entries for `setMany`, whose keys sort like their numbers. */
+export function numbered(count, valueOf = (n) => n) {
+  return Array.from({ length: count }, (_, n) => ({ key: `k${String(n).padStart(4, '0')}`, value: valueOf(n) }));
 }

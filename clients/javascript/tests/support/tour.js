@@ -32,7 +32,7 @@ export async function tour(storage, { everyComparison = false } = {}) {
   const call = async (method, ...parameters) => {
     lines.push(`${method} ${shown(parameters)} -> ${shown(await storage[method](...parameters))}`);
   };
-  for (const part of [values, batches, queries]) await part(call);
+  for (const part of [values, batches, counters, queries]) await part(call);
   await comparisons(call, everyComparison ? FIELDS : ['age']);
   await namespaces(call);
   return lines;
@@ -86,6 +86,18 @@ async function batches(call) {
     await call('deleteMany', ['a', 'none', { key: 'b', condition: { version: 9 } }], { namespace, perKey });
     await call('list', { namespace });
   }
+}
+
+async function counters(call) {
+  const namespace = 'counters';
+  for (const by of [1, 0.1, 0.2, -1.3, -0.05, 1e21, 1e-7]) await call('increment', 'n', by, { namespace, raw: true });
+  for (const value of ['1', null, new Uint8Array([49]), 2 ** 53]) {
+    await call('set', 'k', value, { namespace, metadata: { a: 1 } });
+    await call('increment', 'k', 1, { namespace, raw: true, ttlMs: 1 });
+  }
+  await call('getMetadata', 'k', { namespace });
+  for (const ttlMs of [315_360_000_001, 3_600_000, undefined]) await call('set', 'n', 1, { namespace, ttlMs });
+  for (const key of ['k', 'n', 'none', '']) await call('timeToLive', key, { namespace });
 }
 
 async function queries(call) {

@@ -1,0 +1,103 @@
+// Reads a store for copies and comparisons. Values stay as they are stored: nothing is parsed.
+
+import { expected, invalid, InvalidArgument, unlessMissing } from '../errors.js';
+import {
+  Storage as Service,
+  type NamespaceInfo,
+  type StorageEntry,
+  type StorageValue,
+} from '../generated/meshstore/v1/storage_pb.js';
+import { kindOf } from '../input.js';
+import { allPages, pages, type PageRequest } from '../pages.js';
+import { page } from '../results.js';
+import type { Scope } from '../scope.js';
+import type { Storage } from '../storage.js';
+import type { Page } from '../types.js';
+
+const { method } = Service;
+const PAGING = { pageLimit: 500 };
+
+export interface Value {
+  key: string;
+  content: StorageValue;
+  metadataJson: string;
+  /** By `performance.now()`; `Infinity` without a time to live. */
+  expiresAtMs: number;
+  hasLease: boolean;
+}
+
+export function scopeOf(storage: Storage, argument: string, signal: AbortSignal | undefined): Scope {
+  // Not `instanceof`, since the store may come from the other build of this package.
+  const scope = (storage as Partial<Storage> | null | undefined)?._scope;
+  if (!scope) throw invalid(argument, `must be a store that open has returned, not ${kindOf(storage)}`);
+  return scope.until({ signal });
+}
+
+/** All namespaces, or those of the given ones that exist. */
+export async function readNamespaces(store: Scope, names: string[] | undefined): Promise<Map<string, NamespaceInfo>> {
+  const read = async ({ limit, cursor }: PageRequest): Promise<Page<NamespaceInfo>> => {
+    const answer = await store.call(method.listNamespaces, { page: { limit, cursor } });
+    return page(answer.namespaces, answer);
+  };
+  const found = names ? [] : await allPages(read, PAGING);
+  for (const name of names ?? []) {
+    const answer = await unlessMissing(store.call(method.showNamespace, { name }));
+    if (answer) found.push(expected(answer.namespace));
+  }
+  return new Map(found.map((namespace) => [namespace.name, namespace]));
+}
+
+/** Yields the values of a namespace, some at a time. */
+export async function* readValues(store: Scope, namespace: string): AsyncGenerator<Value[], void> {
+  const read = async (part: PageRequest): Promise<Page<StorageEntry>> => {
+    const answer = await store.call(method.query, { namespace, includeMetadata: true, ...part });
+    return page(answer.entries, answer);
+  };
+  for await (const entries of pages(read, PAGING)) yield await valuesOf(store, namespace, entries);
+}
+
+export function readKeys(store: Scope, namespace: string): AsyncGenerator<string[], void> {
+  return pages(async (part) => {
+    const answer = await store.call(method.list, { namespace, ...part });
+    return page(answer.keys, answer);
+  }, PAGING);
+}
+
+/** The values of those keys that have one. */
+export async function lookUp(store: Scope, namespace: string, keys: string[]): Promise<Map<string, Value>> {
+  const values = await valuesOf(store, namespace, await getMany(store, namespace, keys));
+  return new Map(values.map((value) => [value.key, value]));
+}
+
+/** `Value.expiresAtMs` of those keys that have a value. */
+export async function readExpiries(store: Scope, namespace: string, keys: string[]): Promise<Map<string, number>> {
+  const { values } = await store.call(method.getTimeToLive, { namespace, keys });
+  const nowMs = performance.now();
+  return new Map(values.map(({ key, remainingMs }) => [key, nowMs + (Number(remainingMs) || Infinity)]));
+}
+
+async function getMany(store: Scope, namespace: string, keys: string[]): Promise<StorageEntry[]> {
+  try {
+    return (await store.call(method.getMany, { namespace, keys, includeMetadata: true })).entries;
+  } catch (error) {
+    const isTooLarge = error instanceof InvalidArgument && error.details['field'] === 'keys';
+    if (!isTooLarge || keys.length < 2) throw error;
+    const half = Math.ceil(keys.length / 2);
+    return [
+      ...(await getMany(store, namespace, keys.slice(0, half))),
+      ...(await getMany(store, namespace, keys.slice(half))),
+    ];
+  }
+}
+
+/** Leaves out the entries that have expired since they were read. */
+async function valuesOf(store: Scope, namespace: string, entries: StorageEntry[]): Promise<Value[]> {
+  const keys = entries.map(({ key }) => key);
+  const expiries = await readExpiries(store, namespace, keys);
+  return entries.flatMap(({ key, value, metadata }) => {
+    const expiresAtMs = expiries.get(key);
+    if (expiresAtMs === undefined) return [];
+    const { attributesJson: metadataJson = '{}', lease } = expected(metadata);
+    return [{ key, content: expected(value), metadataJson, expiresAtMs, hasLease: lease !== undefined }];
+  });
+}

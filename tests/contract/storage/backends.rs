@@ -19,8 +19,12 @@ fn json(text: &str) -> Value {
 
 /// Runs all cases on a backend.
 pub(super) async fn run_all(storage: Arc<dyn Storage>) {
+    run_cases(storage, all()).await;
+}
+
+pub(super) async fn run_cases(storage: Arc<dyn Storage>, cases: Vec<(&'static str, crate::Case<Through>)>) {
     let storage = Through(storage);
-    let failed = crate::run(&storage, all()).await;
+    let failed = crate::run(&storage, cases).await;
     assert!(failed.is_empty(), "{} cases failed: {failed:?}", failed.len());
     cases::all_namespaces_are_cleared_at_once(&storage).await;
 }

@@ -368,22 +368,20 @@ pub async fn values_are_counted(storage: &Through) {
 pub async fn a_namespace_is_created_shown_listed_and_modified(storage: &Through) {
     let namespaces = storage.namespaces();
     let name = unique("namespace");
-    let settings = NamespaceSettings { history: 3, max_entries: 10, max_bytes: 10_000 };
+    let settings = NamespaceSettings { history: 0, max_entries: 10, max_bytes: 10_000 };
     let written = namespaces.create(&name, r#"{"owner": "billing"}"#, settings).await.unwrap();
     let shown = namespaces.show(&name).await.unwrap();
     assert_eq!((shown.settings, shown.metadata.value.as_str()), (settings, r#"{"owner": "billing"}"#));
     assert_eq!((shown.metadata.mod_revision, shown.entries, shown.bytes), (written, 0, 0));
     let again = namespaces.create(&name, "", NamespaceSettings::default()).await;
     assert_eq!(again.unwrap_err(), Error::AlreadyExists { kind: "namespace", name: name.clone() });
-    let change = NamespaceChange { history: Some(0), max_bytes: Some(0), ..NamespaceChange::default() };
+    let change = NamespaceChange { max_bytes: Some(0), ..NamespaceChange::default() };
     namespaces.modify(&name, change).await.unwrap();
     let change = NamespaceChange { metadata: Some("{}".into()), ..NamespaceChange::default() };
     namespaces.modify(&name, change).await.unwrap();
     let shown = namespaces.show(&name).await.unwrap();
     let expected = NamespaceSettings { history: 0, max_entries: 10, max_bytes: 0 };
     assert_eq!((shown.settings, shown.metadata.value.as_str()), (expected, "{}"));
-    let too_many = NamespaceSettings { history: 65, ..settings };
-    assert_eq!(invalid_field(namespaces.create(&unique("n"), "", too_many).await), "history");
     assert_eq!(invalid_field(namespaces.create(&unique("n"), "[]", settings).await), "metadata");
     let missing = unique("missing");
     assert_missing(namespaces.modify(&missing, NamespaceChange::default()).await, "namespace", &missing);
@@ -505,6 +503,29 @@ pub async fn older_versions_are_kept_as_many_as_asked(storage: &Through) {
     assert_missing(kv.history("never").await, "value", &in_namespace("never", &name));
 }
 
+pub async fn a_history_is_configured_checked_and_cleared(storage: &Through) {
+    let name = unique("namespace");
+    let namespaces = storage.namespaces();
+    let kv = storage.kv(&name);
+    assert_missing(kv.history("k").await, "value", &in_namespace("k", &name));
+    let settings = NamespaceSettings { history: 3, ..NamespaceSettings::default() };
+    let too_many = NamespaceSettings { history: 65, ..settings };
+    assert_eq!(invalid_field(namespaces.create(&unique("n"), "", too_many).await), "history");
+    namespaces.create(&name, "", settings).await.unwrap();
+    for key in ["", " ", "\t\n", &"k".repeat(limits::KEY_BYTES + 1)] {
+        assert_eq!(invalid_field(kv.history(key).await), "key");
+        assert_eq!(invalid_field(kv.restore(key, 1).await), "key");
+    }
+    for text in ["1", "2"] {
+        kv.set(Set::new("k", json(text))).await.unwrap();
+    }
+    kv.clear().await.unwrap();
+    assert_missing(kv.history("k").await, "value", &in_namespace("k", &name));
+    assert_eq!(namespaces.show(&name).await.unwrap().settings, settings);
+    namespaces.modify(&name, NamespaceChange { history: Some(0), ..NamespaceChange::default() }).await.unwrap();
+    assert_eq!(namespaces.show(&name).await.unwrap().settings, NamespaceSettings::default());
+}
+
 pub async fn a_namespace_without_history_keeps_none(storage: &Through) {
     let (_, kv) = namespace(storage).await;
     let first = kv.metadata("first").await.unwrap().mod_revision;
@@ -518,14 +539,13 @@ pub async fn a_namespace_without_history_keeps_none(storage: &Through) {
 pub async fn clearing_leaves_the_namespace(storage: &Through) {
     let name = unique("namespace");
     let namespaces = storage.namespaces();
-    let settings = NamespaceSettings { history: 1, max_entries: 7, ..NamespaceSettings::default() };
+    let settings = NamespaceSettings { max_entries: 7, ..NamespaceSettings::default() };
     namespaces.create(&name, r#"{"a":1}"#, settings).await.unwrap();
     let kv = storage.kv(&name);
     kv.set(Set::new("k", json("1")).attributes("{\"a\":1}")).await.unwrap();
     kv.set(Set::new("k", json("2"))).await.unwrap();
     kv.clear().await.unwrap();
     assert_eq!((kv.count().await.unwrap(), keys(&kv, "").await.len()), (0, 0));
-    assert_missing(kv.history("k").await, "value", &in_namespace("k", &name));
     let shown = namespaces.show(&name).await.unwrap();
     assert_eq!((shown.settings, shown.metadata.value.as_str(), shown.entries), (settings, r#"{"a":1}"#, 0));
     assert_eq!(kv.set(Set::new("k", json("3"))).await.unwrap().version, 1);
@@ -544,8 +564,6 @@ pub async fn keys_and_values_are_checked(storage: &Through) {
         assert_eq!(invalid_field(kv.delete_many(vec![key.into()]).await), "key");
         assert_eq!(invalid_field(kv.metadata(key).await), "key");
         assert_eq!(invalid_field(kv.set_metadata(key, "{}", true).await), "key");
-        assert_eq!(invalid_field(kv.history(key).await), "key");
-        assert_eq!(invalid_field(kv.restore(key, 1).await), "key");
     }
     for key in [&long[1..], " k", "a/b:c*", "\0", "ü"] {
         kv.set(Set::new(key, json("1"))).await.unwrap();

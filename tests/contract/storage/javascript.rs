@@ -46,6 +46,35 @@ async fn cluster_from_the_browser_entry() {
     run_on_a_node("meshstore/browser").await;
 }
 
+/// The Node.js process starts the server. That these backends refuse history and indexes is shown by the package's own tests.
+mod databases {
+    use super::{Arc, Package, env, json, skip};
+    use crate::storage::{backends::run_cases, general};
+
+    async fn run_on(server: &str) {
+        let (Some(folder), Some(_)) = (env::var_os("MESHSTORE_JAVASCRIPT"), env::var_os("MESHSTORE_DATABASES")) else {
+            return skip("the backends on databases are tested by `scripts/test databases`");
+        };
+        let package = Package::start(folder.as_ref(), "meshstore", &json!({ "server": server }));
+        run_cases(Arc::new(package), general()).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn postgresql() {
+        run_on("postgresql").await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mongodb() {
+        run_on("mongodb").await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn redis() {
+        run_on("redis").await;
+    }
+}
+
 fn values(namespace: &str, transaction: Option<&str>) -> Json {
     json!({ "handle": "values", "namespace": namespace, "transactionId": transaction })
 }

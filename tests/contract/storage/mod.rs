@@ -26,6 +26,25 @@ macro_rules! cases {
 
 /// All cases, with their names.
 pub fn all() -> Vec<(&'static str, crate::Case<Through>)> {
+    [general(), with_history_and_indexes()].concat()
+}
+
+fn with_history_and_indexes() -> Vec<(&'static str, crate::Case<Through>)> {
+    cases![
+        cases::a_history_is_configured_checked_and_cleared,
+        cases::older_versions_are_kept_as_many_as_asked,
+        cases::a_namespace_without_history_keeps_none,
+        cases::what_is_known_of_the_past_is_never_guessed,
+        cases::a_history_of_large_values_comes_in_parts,
+        options::what_a_backend_supports_it_says,
+        indexes::an_index_is_created_used_shown_and_dropped,
+        indexes::what_cannot_be_an_index_is_refused,
+        indexes::an_index_that_is_built_while_others_write_misses_nothing,
+    ]
+}
+
+/// The cases that also hold on backends without history and indexes.
+fn general() -> Vec<(&'static str, crate::Case<Through>)> {
     cases![
         cases::a_value_is_kept_exactly_with_what_is_known_of_it,
         cases::the_default_namespace_always_exists,
@@ -46,22 +65,14 @@ pub fn all() -> Vec<(&'static str, crate::Case<Through>)> {
         cases::names_of_namespaces_are_checked,
         cases::a_namespace_that_holds_values_goes_only_with_them,
         cases::a_full_namespace_takes_no_more,
-        cases::older_versions_are_kept_as_many_as_asked,
-        cases::a_namespace_without_history_keeps_none,
         cases::clearing_leaves_the_namespace,
         cases::keys_and_values_are_checked,
         cases::of_many_increments_none_is_lost,
         cases::namespaces_that_are_created_at_once_keep_apart,
-        cases::what_is_known_of_the_past_is_never_guessed,
-        cases::a_history_of_large_values_comes_in_parts,
         options::what_is_said_of_all_holds_where_an_entry_says_nothing,
         options::attributes_are_shown_if_they_are_asked_for,
         options::values_are_read_at_the_revision_of_a_list,
-        options::what_a_backend_supports_it_says,
         options::values_are_found_by_what_is_in_them,
-        indexes::an_index_is_created_used_shown_and_dropped,
-        indexes::what_cannot_be_an_index_is_refused,
-        indexes::an_index_that_is_built_while_others_write_misses_nothing,
         transactions::a_transaction_sees_what_it_wrote_and_others_do_not,
         transactions::one_that_is_rolled_back_leaves_nothing,
         transactions::after_a_failed_write_the_rest_is_committed_only_on_demand,

@@ -1,12 +1,18 @@
 // The other end of `tests/contract/storage/javascript.rs`: makes the calls that it reads, a line of JSON each, with the package.
 //
 //   node child.js ENTRY OPTIONS
+//
+// OPTIONS are those of `open`. With `{ "server": "redis" }` instead, it starts such a server and opens a store in it.
 
 import { createInterface } from 'node:readline';
 
 const [entry, options] = process.argv.slice(2);
 const { JsonText, open } = await import(entry);
-const storage = await open(JSON.parse(options));
+const given = JSON.parse(options);
+const server = given.server && (await (await import('../support/databases.js')).SERVERS[given.server].start());
+// Also after an uncaught error: the signal is sent before `stop` first waits.
+process.on('exit', () => server?.stop());
+const storage = await open(server?.newStore() ?? given);
 
 const HANDLES = {
   values: ({ namespace, transactionId }) => storage.namespace(namespace || 'default', { transactionId, raw: true }),
@@ -21,8 +27,10 @@ function revived(_, value) {
   return value ?? undefined;
 }
 
-function written(name, value) {
-  if (this[name] instanceof Date) return this[name].getTime();
+function written(name) {
+  // The second argument has passed through `toJSON` already.
+  const value = this[name];
+  if (value instanceof Date) return value.getTime();
   if (value instanceof JsonText) return { $json: value.text };
   if (value instanceof Uint8Array) return { $bytes: Buffer.from(value).toString('base64') };
   return typeof value === 'bigint' ? { $bigint: String(value) } : value;
@@ -42,3 +50,4 @@ for await (const line of createInterface({ input: process.stdin })) {
   void outcomeOf(call).then((outcome) => console.log(JSON.stringify({ id: call.id, ...outcome }, written)));
 }
 await storage.close();
+await server?.stop();

@@ -1,0 +1,207 @@
+// Real servers of PostgreSQL, MongoDB and Redis, each with a password, on a free port and in a new directory.
+// Their programs must be on the PATH.
+
+import { execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { chownSync, openSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+
+import { MongoClient } from 'mongodb';
+import { Client } from 'pg';
+import { createClient } from 'redis';
+
+import { freeAddress, run, scratch, until } from './cluster.js';
+
+export const PASSWORD = 'hunter/2@home';
+
+class Server {
+  home = scratch();
+  /** The ids of the user that runs the server, if it is not ours. */
+  user = {};
+  crashSignal = 'SIGKILL';
+  #child;
+  #stores = 0;
+
+  static async start() {
+    const server = new this();
+    server.port = Number((await freeAddress()).split(':')[1]);
+    try {
+      await server.create();
+      return server;
+    } catch (error) {
+      await server.stop();
+      throw error;
+    }
+  }
+
+  url({ port = this.port, user = 'app', password = PASSWORD } = {}) {
+    return `${this.backend}://${user}:${encodeURIComponent(password)}@127.0.0.1:${port}/${this.database}`;
+  }
+
+  /** For `open`: a store that no other test has. The deadline is long, for busy machines. */
+  newStore() {
+    this.#stores += 1;
+    return { backend: this.backend, url: this.url(), name: `store_${this.#stores}`, deadlineMs: 240_000 };
+  }
+
+  create() {
+    return this.restart();
+  }
+
+  /** Starts the server, and waits until it answers. */
+  async restart() {
+    const path = join(this.home.path, 'server.log');
+    const log = openSync(path, 'a');
+    const [program, ...parameters] = this.command().split(' ');
+    this.#child = spawn(program, parameters, { cwd: this.home.path, stdio: ['ignore', log, log], ...this.user });
+    await once(this.#child, 'spawn');
+    await until(program, () => {
+      if (this.#child.exitCode !== null) throw new Error(`${program} has stopped: ${readFileSync(path, 'utf8')}`);
+      return this.ping().catch(() => false);
+    });
+  }
+
+  async crash() {
+    if (this.#child?.kill(this.crashSignal)) await once(this.#child, 'exit');
+  }
+
+  async stop() {
+    await this.crash();
+    this.home.remove();
+  }
+}
+
+class PostgreSql extends Server {
+  backend = 'postgresql';
+  database = 'postgres';
+  /** Ends all its processes at once, without a checkpoint. */
+  crashSignal = 'SIGQUIT';
+
+  async create() {
+    // PostgreSQL does not run as root.
+    if (process.getuid() === 0) {
+      const [uid, gid] = ['-u', '-g'].map((flag) => Number(execFileSync('id', [flag, 'postgres'])));
+      this.user = { uid, gid };
+      chownSync(this.home.path, uid, gid);
+    }
+    writeFileSync(join(this.home.path, 'password'), PASSWORD);
+    const parameters = [
+      '--username=app',
+      '--pwfile=password',
+      '--auth=scram-sha-256',
+      '--no-sync',
+      '--no-locale',
+      'data',
+    ];
+    await run('initdb', parameters, { cwd: this.home.path, ...this.user });
+    await this.restart();
+  }
+
+  command() {
+    return `postgres -D data -h 127.0.0.1 -p ${this.port} --unix_socket_directories= --fsync=off`;
+  }
+
+  async send(statement) {
+    const client = new Client(this.url());
+    await client.connect();
+    return (await client.query(statement).finally(() => client.end())).rows;
+  }
+
+  ping() {
+    return this.send('SELECT 1');
+  }
+
+  plant(name) {
+    return this.send(`CREATE TABLE ${name} AS SELECT 'theirs' AS key`);
+  }
+
+  async keysOf(name) {
+    return (await this.send(`SELECT key FROM ${name} WHERE key <> ''`)).map(({ key }) => String(key));
+  }
+}
+
+class MongoDb extends Server {
+  backend = 'mongodb';
+  database = 'shop?authSource=admin&directConnection=true';
+
+  async create() {
+    await this.restart();
+    await this.createUser();
+  }
+
+  createUser() {
+    return this.anonymously({ createUser: 'app', pwd: PASSWORD, roles: ['readWriteAnyDatabase'] });
+  }
+
+  command() {
+    return `mongod --dbpath . --bind_ip 127.0.0.1 --port ${this.port} --auth --nounixsocket --wiredTigerCacheSizeGB 0.25`;
+  }
+
+  async use(work, url = this.url()) {
+    const client = new MongoClient(url);
+    return work(client.db()).finally(() => client.close());
+  }
+
+  anonymously(command) {
+    const url = `mongodb://127.0.0.1:${this.port}/admin?directConnection=true`;
+    return this.use((database) => database.command(command), url);
+  }
+
+  ping() {
+    return this.anonymously({ hello: 1 });
+  }
+
+  plant(name) {
+    return this.use((database) => database.collection(name).insertOne({ key: 'theirs' }));
+  }
+
+  async keysOf(name) {
+    const documents = await this.use((database) => database.collection(name).find().toArray());
+    return documents.flatMap(({ key }) => key ?? []);
+  }
+}
+
+export class MongoDbReplicaSet extends MongoDb {
+  async create() {
+    writeFileSync(join(this.home.path, 'key'), 'sharedbymembers', { mode: 0o600 });
+    await this.restart();
+    await this.anonymously({ replSetInitiate: {} });
+    await until('a primary', async () => (await this.ping()).isWritablePrimary);
+    await this.createUser();
+  }
+
+  command() {
+    return `${super.command()} --replSet test --keyFile key`;
+  }
+}
+
+class Redis extends Server {
+  backend = 'redis';
+  database = '1';
+
+  command() {
+    const users = `--requirepass unused --user app on >${PASSWORD} ~* +@all`;
+    return `redis-server --bind 127.0.0.1 --port ${this.port} --appendonly yes --appendfsync no ${users}`;
+  }
+
+  async send(...command) {
+    const client = createClient({ url: this.url(), socket: { reconnectStrategy: false } });
+    await client.on('error', () => {}).connect();
+    return client.sendCommand(command).finally(() => client.destroy());
+  }
+
+  ping() {
+    return this.send('PING');
+  }
+
+  plant(name) {
+    return this.send('HSET', `{${name}}:records`, 'theirs', '1');
+  }
+
+  async keysOf(name) {
+    return (await this.send('HKEYS', `{${name}}:records`)).filter(Boolean);
+  }
+}
+
+/** `plant(name)` makes another program's data with the key `theirs`. `keysOf(name)` reads all keys with the driver. */
+export const SERVERS = { postgresql: PostgreSql, mongodb: MongoDb, redis: Redis };

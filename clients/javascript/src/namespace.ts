@@ -81,7 +81,11 @@ export class Namespace<T = unknown> {
   }
 
   /** Adds to a number, atomically and in decimal, and returns the sum. A missing value counts as 0; another type is `Refused`. */
-  increment(key: string, by = 1, options: t.IncrementOptions = {}): Promise<T extends JsonText ? JsonText : number> {
+  increment(
+    key: string,
+    by: number | JsonText = 1,
+    options: t.IncrementOptions = {},
+  ): Promise<T extends JsonText ? JsonText : number> {
     return this.#scope.write(async () => {
       const { scope, ttlMs } = this.#scope.forCall(options, { ttlMs: positive });
       this.#checkLifetime({ ttlMs });

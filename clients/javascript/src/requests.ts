@@ -21,7 +21,7 @@ import {
   uint64,
   type Check,
 } from './input.js';
-import { filterJson, json, jsonObject, updateJson } from './json.js';
+import { filterJson, json, jsonObject, updateJson, JsonText } from './json.js';
 
 /** The store refuses filters that are half as deep. This bound only stops those that contain themselves. */
 const FILTER_DEPTH = 32;
@@ -106,8 +106,8 @@ export const sort: Check<v1.SortField[]> = (given, argument) => {
 };
 
 export const amount: Check<string> = (given, argument) => {
-  if (typeof given !== 'number') throw invalid(argument, `must be a number, not ${kindOf(given)}`);
-  return json(given, argument);
+  if (typeof given === 'number' || given instanceof JsonText) return json(given, argument);
+  throw invalid(argument, `must be a number, not ${kindOf(given)}`);
 };
 
 /** A lease, or its id. */

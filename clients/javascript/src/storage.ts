@@ -168,7 +168,11 @@ export class Storage {
   }
 
   /** Adds to a number, atomically. `data` is the sum. A missing value counts as 0. */
-  increment(key: string, by = 1, options: CallOptions & t.IncrementOptions = {}): Promise<Answer<{ data: number }>> {
+  increment(
+    key: string,
+    by: number | JsonText = 1,
+    options: CallOptions & t.IncrementOptions = {},
+  ): Promise<Answer<{ data: number }>> {
     return this.#write(options, async (values, rest) => ({ data: await values.increment(key, by, rest) }));
   }
 

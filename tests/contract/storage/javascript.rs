@@ -7,7 +7,7 @@ mod child;
 #[path = "../../../clients/javascript/tests/contract/wire.rs"]
 mod wire;
 
-use std::{env, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, env, sync::Arc, time::Duration};
 
 use meshstore::{Result, backends::Loopback, contract::*};
 use meshstore_test_support::skip;
@@ -156,6 +156,10 @@ impl Storage for Package {
     }
 
     async fn set_many(&self, entries: Vec<SetEntry>, options: SetManyOptions) -> Result<Vec<SetResult>> {
+        self.set_expiring(entries.into_iter().map(Expiring::never).collect(), options).await
+    }
+
+    async fn set_expiring(&self, entries: Vec<Expiring<SetEntry>>, options: SetManyOptions) -> Result<Vec<SetResult>> {
         let entries: Vec<Json> = entries.iter().map(from_set_entry).collect();
         let metadata = options.metadata.as_deref().map(json_text);
         let given = json!({ "metadata": metadata, "overwrite": options.overwrite, "perKey": options.per_key });
@@ -165,6 +169,22 @@ impl Storage for Package {
             version: number(&one["version"]),
             error: text(&one["error"]),
         }))
+    }
+
+    async fn time_to_live(&self, keys: Vec<String>, options: TimeToLiveOptions) -> Result<BTreeMap<String, Duration>> {
+        let mut remaining = BTreeMap::new();
+        for key in keys {
+            if let Some(ms) = self.call(at!(options), "timeToLive", json!([key])).await?.as_u64() {
+                remaining.insert(key, Duration::from_millis(ms));
+            }
+        }
+        Ok(remaining)
+    }
+
+    async fn increment(&self, key: &str, by: &str, options: IncrementOptions) -> Result<Value> {
+        let given = json!({ "ttlMs": options.ttl.map(milliseconds) });
+        let sum = self.call(at!(options), "increment", json!([key, json_text(by), given])).await?;
+        Ok(Value::Json(text(&sum["$json"])))
     }
 
     async fn delete_many(&self, deletions: Vec<Deletion>, options: DeleteManyOptions) -> Result<Vec<DeleteResult>> {
@@ -279,7 +299,7 @@ impl Storage for Package {
             Isolation::ReadCommitted => "read-committed",
             Isolation::ReadUncommitted => "read-uncommitted",
         };
-        let given = json!({ "isolation": isolation, "timeoutMs": options.timeout.map(|time| time.as_millis()) });
+        let given = json!({ "isolation": isolation, "timeoutMs": options.timeout.map(milliseconds) });
         let begun = self.call(transactions(), "begin", json!([given])).await?;
         let expires_in = Duration::from_millis(number(&begun["expiresInMs"]));
         Ok(Begun { id: text(&begun["transactionId"]), revision: number(&begun["revision"]), expires_in })

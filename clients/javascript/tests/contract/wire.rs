@@ -1,11 +1,17 @@
 //! Arguments as JSON for the process, and its results from JSON. `$json`, `$bytes` and `$bigint` mark what JSON does not have.
 
+use std::time::Duration;
+
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use meshstore::{Error, client::Stored, contract::*, model::kind};
 use serde_json::{Value as Json, json};
 
 pub(super) fn bigint(number: u64) -> Json {
     json!({ "$bigint": number.to_string() })
+}
+
+pub(super) fn milliseconds(time: Duration) -> u64 {
+    time.as_millis().try_into().unwrap_or(u64::MAX)
 }
 
 pub(super) fn json_text(text: &str) -> Json {
@@ -28,10 +34,12 @@ pub(super) fn from_condition(condition: Condition) -> Json {
     }
 }
 
-pub(super) fn from_set_entry(entry: &SetEntry) -> Json {
+pub(super) fn from_set_entry(expiring: &Expiring<SetEntry>) -> Json {
+    let entry = &expiring.write;
     json!({
         "key": entry.key, "value": from_value(&entry.value), "metadata": entry.metadata.as_deref().map(json_text),
         "overwrite": entry.overwrite, "condition": entry.condition.map(from_condition),
+        "ttlMs": expiring.ttl.map(milliseconds),
     })
 }
 
@@ -154,7 +162,7 @@ pub(super) fn error(json: &Json) -> Error {
     let detail = |name: &str| text(&json[name]);
     match detail("class").as_str() {
         "InvalidArgument" => {
-            let field = detail("field").replace("transactionId", "transaction");
+            let field = detail("field").replace("transactionId", "transaction").replace("ttlMs", "ttl_ms");
             Error::InvalidArgument { field, value: detail("value"), rule: detail("rule") }
         }
         "NotFound" => Error::NotFound { kind: kind::known(&detail("kind")), name: detail("name") },

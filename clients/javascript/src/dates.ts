@@ -59,7 +59,7 @@ function hasMembers(value: unknown): value is Record<string, unknown> {
 }
 
 /** A text that is no point in time stays as it is. */
-function toDate(text: string): Date | string {
+export function toDate(text: string): Date | string {
   const [, day, time, milliseconds = '', digits = '', zone] = RFC_3339.exec(text) ?? [];
   if (zone === undefined) return text;
   const date = new Date(`${day}T${time}.${milliseconds.padEnd(3, '0')}${zone.toUpperCase()}`);

@@ -1,0 +1,54 @@
+// What all builders share. Their methods change them and return them; they run each time that they are awaited.
+
+import { members, signal } from '../../input.js';
+import type { Session } from '../run/session.js';
+import { NO_SQL, unsupported } from '../unsupported.js';
+
+export abstract class Statement<Result> implements Promise<Result> {
+  readonly [Symbol.toStringTag] = 'Statement';
+  readonly #session: Session;
+
+  readonly toSQL = unsupported('toSQL', NO_SQL);
+  readonly prepare = unsupported('prepare', 'write a function that returns the statement');
+
+  /** @internal */
+  constructor(session: Session) {
+    this.#session = session;
+  }
+
+  async execute(options: { signal?: AbortSignal } = {}): Promise<Result> {
+    try {
+      return (await this.#session.statement(this.compile(), members(options, { signal }).signal)) as Result;
+    } catch (error) {
+      // A statement with a wrong value has failed, too, although the store has not seen it.
+      this.#session.fail(error);
+      throw error;
+    }
+  }
+
+  // oxlint-disable-next-line unicorn/no-thenable -- Awaiting a statement runs it.
+  then<Fulfilled = Result, Rejected = never>(
+    onFulfilled?: ((result: Result) => Fulfilled | PromiseLike<Fulfilled>) | null,
+    onRejected?: ((error: unknown) => Rejected | PromiseLike<Rejected>) | null,
+  ): Promise<Fulfilled | Rejected> {
+    return this.execute().then(onFulfilled, onRejected);
+  }
+
+  catch<Rejected = never>(
+    onRejected?: ((error: unknown) => Rejected | PromiseLike<Rejected>) | null,
+  ): Promise<Result | Rejected> {
+    return this.execute().catch(onRejected);
+  }
+
+  finally(onFinally?: (() => void) | null): Promise<Result> {
+    return this.execute().finally(onFinally);
+  }
+
+  /** Returns the statement. Each one can be extended step by step. */
+  $dynamic(): this {
+    return this;
+  }
+
+  /** @internal Checks the statement as it is now, and returns what runs it. */
+  protected abstract compile(): (session: Session) => Promise<unknown>;
+}

@@ -1,0 +1,111 @@
+// Runs a select. The store does what it can; the rest is done here, on a stream of rows that ends as soon as the answer is known.
+// A query that needs several searches makes them in one transaction, so that it shows one revision.
+
+import { belongsTo, columnsOf, type Expression, type Row } from '../query/expression.js';
+import { compareRows, type Ordering } from '../query/ordering.js';
+import { expressionsOf, junction, type Predicate } from '../query/predicate.js';
+import type { Column } from '../schema/column.js';
+import type { TableDefinition } from '../schema/table.js';
+import { batches } from './chunks.js';
+import { matcherOf } from './evaluate.js';
+import { pushDown, type Filter } from './filter.js';
+import { groupedByStore, groupsOf, singleRows, storeCanCompute, type Grouping } from './group.js';
+import { joined, type Join } from './join.js';
+import { scan, searchesInOrder, sortablePrefix } from './scan.js';
+import type { Session } from './session.js';
+import type { Search } from './table-rows.js';
+
+/** The greatest limit that `find` takes. */
+const MAX_LIMIT = 2 ** 32 - 1;
+
+export interface Query {
+  table: TableDefinition;
+  joins: readonly Join[];
+  where: Predicate;
+  /** What it selects, sorts by, and tests in `having`. */
+  outputs: readonly Expression[];
+  grouping?: Grouping & { having: Predicate };
+  order: readonly Ordering[];
+  offset: number;
+  /** May be `Infinity`. */
+  limit: number;
+}
+
+/** A query, and how its `where` is divided between the search of the first table and this process. */
+interface Plan extends Query {
+  filter: Filter;
+  residual: Predicate[];
+}
+
+export async function read(session: Session, query: Query): Promise<Row[]> {
+  if (query.limit === 0) return [];
+  const plan = { ...query, ...pushDown(query.where, query.table) };
+  const { grouping, order, offset, limit } = plan;
+  if (!grouping) return readRows(session, plan);
+  const groups = (await readGroups(session, plan, grouping)).filter(matcherOf(grouping.having));
+  return sorted(groups, order).slice(offset, offset + limit);
+}
+
+async function readRows(session: Session, plan: Plan): Promise<Row[]> {
+  const { table, joins, residual, order, offset, limit } = plan;
+  const end = offset + limit;
+  const prefix = sortablePrefix(order, table);
+  const isSorted = prefix.length === order.length;
+  const keepsEveryRow = residual.length === 0 && joins.every(({ kind }) => kind === 'left');
+  const searches = searchesInOrder(searchOf(plan), prefix);
+  const isOneSearch = searches.length === 1 && joins.length === 0;
+  const skip = isOneSearch && isSorted && keepsEveryRow ? offset : 0;
+  const wanted = end - skip;
+  const range = { skip, limit: isSorted && keepsEveryRow && wanted <= MAX_LIMIT ? wanted : undefined };
+  const bounded = searches.map((search) => ({ ...search, ...range }));
+
+  const collect = async (reader: Session): Promise<Row[]> => {
+    const rows: Row[] = [];
+    for await (const row of matchingRows(reader, plan, bounded)) {
+      // Rows that the store's order does not tell from the last wanted one may yet come before it.
+      const last = rows[wanted - 1];
+      if (last && compareRows(prefix, last, row) !== 0) break;
+      rows.push(row);
+      if (isSorted && rows.length === wanted) break;
+    }
+    return rows;
+  };
+  const rows = await (isOneSearch ? collect(session) : session.atomically(collect));
+  return (isSorted ? rows : sorted(rows, order)).slice(offset - skip, wanted);
+}
+
+function readGroups(session: Session, plan: Plan, grouping: Grouping): Promise<Row[]> {
+  const { table, joins, filter, residual, outputs } = plan;
+  const groupHere = (reader: Session): Promise<Row[]> =>
+    groupsOf(singleRows(matchingRows(reader, plan, [searchOf(plan)]), grouping), grouping);
+  if (joins.length > 0) return session.atomically(groupHere);
+  const computed = [...grouping.keys, ...grouping.aggregates.filter(storeCanCompute)].map(({ label }) => label);
+  if (residual.length > 0 || !outputs.every(({ label }) => computed.includes(label))) return groupHere(session);
+  return groupsOf(groupedByStore(session.rowsOf(table), filter, grouping), grouping);
+}
+
+async function* matchingRows(session: Session, plan: Plan, searches: readonly Search[]): AsyncGenerator<Row, void> {
+  let rows = scan(session.rowsOf(plan.table), searches);
+  for (const join of plan.joins) {
+    // A condition on an inner table alone may as well be a part of its join, where the store tests it.
+    const own = plan.residual.filter((part) => expressionsOf(part).every((side) => belongsTo(side, join.table)));
+    const on = join.kind === 'inner' ? junction('and', [join.on, ...own]) : join.on;
+    const firstSize = plan.grouping ? Infinity : plan.offset + plan.limit;
+    rows = joined(session, batches(rows, firstSize), { ...join, on }, neededColumns(plan, join.table));
+  }
+  const matches = matcherOf(junction('and', plan.residual));
+  for await (const row of rows) if (matches(row)) yield row;
+}
+
+function searchOf(plan: Plan): Search {
+  return { filter: plan.filter, columns: neededColumns(plan, plan.table) };
+}
+
+function neededColumns({ outputs, residual, joins, grouping }: Plan, table: TableDefinition): Column[] {
+  const tested = [...residual, ...joins.map(({ on }) => on)].flatMap(expressionsOf);
+  return columnsOf([...outputs, ...tested, ...(grouping?.keys ?? [])]).filter((column) => belongsTo(column, table));
+}
+
+function sorted(rows: readonly Row[], order: readonly Ordering[]): Row[] {
+  return rows.toSorted((one, other) => compareRows(order, one, other));
+}

@@ -1,14 +1,17 @@
 //! `meshstore data check` and `validate`: schema validation of stored documents, and checks for unapplied migrations, unbuilt
-//! indexes and drift from the manifest.
+//! indexes and drift from the manifest or the tables.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use meshstore_api::model::{migration::MigrationState, schema::Misfit};
 use meshstore_client::{Broker, IndexState, ManifestOptions};
 use serde_json::json;
 
-use super::migration_file;
+use super::{
+    generate::{self, Source},
+    migration_file,
+};
 use crate::{
     failure::Failure,
     input,
@@ -76,6 +79,7 @@ pub(super) async fn run(
     service: &str,
     directory: &Path,
     manifest: Option<&Path>,
+    tables: &[PathBuf],
 ) -> Result<(), Failure> {
     let client = session.plain_client()?;
     let broker = client.broker(service);
@@ -121,6 +125,10 @@ pub(super) async fn run(
             name: "collections are those of the manifest",
             problems: differing.map(|entry| entry.name).collect(),
         });
+    }
+    if !tables.is_empty() {
+        let problems = generate::differing(&broker, service, Source::Tables(tables)).await?;
+        checks.push(Check { name: "collections are those of the tables", problems });
     }
     let items = checks
         .iter()

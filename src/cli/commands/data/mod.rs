@@ -64,26 +64,30 @@ impl Directory {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Create a migration file: a template, or the changes that a manifest requires
+    /// Create a migration file: a template, or the changes that a manifest or TypeScript tables require
     #[command(after_help = "\
             Read the file before you apply it. A renamed field looks like one removed and one added field: at a \
             terminal you are asked, elsewhere use --rename.\n\n\
             Examples:\n  \
             meshstore data generate first --service accounts\n  \
             meshstore data generate roles --manifest manifest.yaml --service accounts\n  \
+            meshstore data generate posts --tables src/models --service accounts\n  \
             meshstore data generate email --manifest manifest.yaml \\\n    \
             --rename users.mail=email --service accounts")]
     Generate {
         /// Name of the migration: letters, digits, _ and -
         name: String,
         /// Manifest of the service; the migration changes the collections to match it
-        #[arg(long, value_name = "FILE")]
+        #[arg(long, value_name = "FILE", group = "source")]
         manifest: Option<PathBuf>,
-        /// Field that the manifest renames, with its new name. May be repeated
-        #[arg(long = "rename", value_name = "COLLECTION.FIELD=NAME", requires = "manifest")]
+        /// TypeScript file or directory that exports the tables to match; is run with Node.js. May be repeated
+        #[arg(long, value_name = "PATH", group = "source")]
+        tables: Vec<PathBuf>,
+        /// Field that is renamed, with its new name. May be repeated
+        #[arg(long = "rename", value_name = "COLLECTION.FIELD=NAME", requires = "source")]
         renames: Vec<String>,
         /// Value for documents that lack a newly required field, as JSON or plain text. May be repeated
-        #[arg(long = "fill", value_name = "COLLECTION.FIELD=VALUE", requires = "manifest")]
+        #[arg(long = "fill", value_name = "COLLECTION.FIELD=VALUE", requires = "source")]
         fills: Vec<String>,
         #[command(flatten)]
         directory: Directory,
@@ -142,6 +146,9 @@ enum Command {
         /// Also check that the collections match this manifest
         #[arg(long, value_name = "FILE")]
         manifest: Option<PathBuf>,
+        /// Also check that the collections match the tables of this TypeScript file or directory. May be repeated
+        #[arg(long, value_name = "PATH")]
+        tables: Vec<PathBuf>,
     },
     /// Find documents that do not fit the schemas of their collections
     #[command(after_help = "\
@@ -205,10 +212,10 @@ impl Group {
             _ if service.is_empty() => {
                 Err(Failure::usage("name the owner of the collections: pass --service, or set MESHSTORE_SERVICE"))
             }
-            Command::Generate { name, manifest, renames, fills, directory } => {
+            Command::Generate { name, manifest, tables, renames, fills, directory } => {
                 let request = generate::Request {
                     name: &name,
-                    manifest: manifest.as_deref(),
+                    source: generate::Source::of(manifest.as_deref(), &tables),
                     directory: directory.path(),
                     renames: &renames,
                     fills: &fills,
@@ -223,8 +230,8 @@ impl Group {
             Command::Pause => migrate::steer(session, service, meshstore_api::model::migration::Steer::Pause).await,
             Command::Resume => migrate::steer(session, service, meshstore_api::model::migration::Steer::Resume).await,
             Command::Cancel => migrate::steer(session, service, meshstore_api::model::migration::Steer::Cancel).await,
-            Command::Check { directory, manifest } => {
-                check::run(session, service, directory.existing()?, manifest.as_deref()).await
+            Command::Check { directory, manifest, tables } => {
+                check::run(session, service, directory.existing()?, manifest.as_deref(), &tables).await
             }
             Command::Validate => check::validate(session, service).await,
             Command::TestMigration { directory, room } => {

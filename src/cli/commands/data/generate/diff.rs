@@ -9,7 +9,7 @@ use meshstore_api::model::{
     digits::Digits,
     document::{Collection, IndexSpec},
     migration::{Change, NewCollection, Using, WrittenIndex},
-    schema::{CollectionSchema, FieldRules, Rule},
+    schema::{CollectionSchema, FieldRules, OnDelete, Rule},
 };
 use serde_json::Value;
 
@@ -79,25 +79,30 @@ fn create_collection(collection: &Collection) -> Change {
     })
 }
 
-/// Sorts collections topologically: each comes after those that it refers to.
-fn in_dependency_order(mut remaining: Vec<&Collection>) -> Vec<&Collection> {
+/// Sorts collections topologically: each comes after those that it refers to. References that close a cycle are left out.
+fn in_dependency_order(mut remaining: Vec<&Collection>) -> Vec<Collection> {
     let mut ordered = Vec::new();
     while !remaining.is_empty() {
-        let has_dependency = |collection: &Collection| {
-            let fields = schema(collection).fields;
-            let mut targets =
-                fields.values().map(|rules| rules.references.as_str()).filter(|target| !target.is_empty());
-            targets.any(|target| {
-                remaining
-                    .iter()
-                    .any(|other| other.name != collection.name && (other.name == target || short_name(other) == target))
-            })
-        };
+        let is_ready = |collection: &&Collection| without_references(collection, &remaining).is_none();
         // A cycle of references is broken at its first collection.
-        let at = remaining.iter().position(|collection| !has_dependency(collection)).unwrap_or(0);
-        ordered.push(remaining.remove(at));
+        let next = remaining.remove(remaining.iter().position(is_ready).unwrap_or(0));
+        ordered.push(without_references(next, &remaining).unwrap_or_else(|| next.clone()));
     }
     ordered
+}
+
+/// A collection without its references to the others among `targets`; `None` if it has none.
+fn without_references(collection: &Collection, targets: &[&Collection]) -> Option<Collection> {
+    let is_target = |name: &str| {
+        targets.iter().any(|other| other.name != collection.name && (other.name == name || short_name(other) == name))
+    };
+    let mut stripped = schema(collection);
+    for rules in stripped.fields.values_mut().filter(|rules| is_target(&rules.references)) {
+        rules.references.clear();
+        rules.on_delete = OnDelete::default();
+    }
+    let has_changed = stripped != schema(collection);
+    has_changed.then(|| Collection { schema: serde_json::json!(stripped).to_string(), ..collection.clone() })
 }
 
 /// Whether a field is the same as another, or a part of it.
@@ -132,21 +137,18 @@ impl Changes {
         let mut added = Self::default();
         let mut changed = Self::default();
         let mut removed = Self::default();
-        for collection in
-            in_dependency_order(declared.iter().filter(|collection| !is_in(collection, existing)).collect())
-        {
+        let created = in_dependency_order(declared.iter().filter(|one| !is_in(one, existing)).collect());
+        let dropped = in_dependency_order(existing.iter().filter(|one| !is_in(one, declared)).collect());
+        for collection in &created {
             added.add(create_collection(collection), Change::DropCollection(short_name(collection)));
         }
-        for collection in declared {
-            if let Some(existing) = existing.iter().find(|other| other.name == collection.name) {
-                CollectionDiff::new(&mut changed, existing, collection, hints).generate();
+        // This also adds and removes the references of cycles.
+        for after in declared.iter().chain(&dropped) {
+            if let Some(before) = existing.iter().chain(&created).find(|other| other.name == after.name) {
+                CollectionDiff::new(&mut changed, before, after, hints).generate();
             }
         }
-        for collection in
-            in_dependency_order(existing.iter().filter(|collection| !is_in(collection, declared)).collect())
-                .into_iter()
-                .rev()
-        {
+        for collection in dropped.iter().rev() {
             removed.add(Change::DropCollection(short_name(collection)), create_collection(collection));
         }
         if changed.is_empty() {
@@ -320,7 +322,7 @@ impl<'c> CollectionDiff<'c> {
         let down = change(before);
         // What was not required may be missing in some documents.
         let backfill = |old: &FieldRules, new: &FieldRules, value: Option<&Value>| {
-            let value = value.or(new.default.as_ref()).filter(|_| new.required && !old.required)?;
+            let value = value.or(constant_default(new)).filter(|_| new.required && !old.required)?;
             Some(fill(&self.name, field, value))
         };
         let fill_value = self.hints.fills.get(&format!("{}.{field}", self.name));
@@ -335,6 +337,11 @@ impl<'c> CollectionDiff<'c> {
         let using = self.hints.fills.get(&format!("{}.{field}", self.name)).cloned().map(Using::Value);
         Change::AddField { collection: self.collection(), field: field.into(), rules, using }
     }
+}
+
+/// The default of a field, unless the store generates it for each document.
+pub(super) fn constant_default(rules: &FieldRules) -> Option<&Value> {
+    rules.default.as_ref().filter(|_| rules.generated_default().is_none())
 }
 
 /// A backfill: sets a value in the documents that lack a field.

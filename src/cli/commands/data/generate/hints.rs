@@ -10,10 +10,13 @@ use meshstore_api::model::{
 use meshstore_client::Broker;
 use serde_json::{Value, json};
 
-use super::diff::{Hints, is_within, removed_and_added, schema, short_name};
+use super::{
+    Source,
+    diff::{Hints, constant_default, is_within, removed_and_added, schema, short_name},
+};
 use crate::{failure::Failure, output::visible};
 
-/// A collection as it is now, and as the manifest declares it.
+/// A collection as it is now, and as it is declared.
 type Pair<'c> = (&'c Collection, &'c Collection);
 
 fn pairs<'c>(existing: &'c [Collection], declared: &'c [Collection]) -> Vec<Pair<'c>> {
@@ -78,7 +81,7 @@ pub(super) fn find_renames(
             |fields: &[(String, FieldRules)], name: &str| fields.iter().any(|(field, _)| is_within(field, name));
         if !is_in(&removed, from) || !is_in(&added, to) {
             let why = format!(
-                "--rename {}: {from} must be a field of {name} that the manifest removes, and {to} one that it adds",
+                "--rename {}: {from} must be a field of {name} that is removed, and {to} one that is added",
                 visible(text)
             );
             return Err(Failure::usage(why));
@@ -141,6 +144,7 @@ pub(super) async fn find_fills(
     existing: &[Collection],
     declared: &[Collection],
     options: &[String],
+    source: Source<'_>,
     hints: &mut Hints,
 ) -> Result<(), Failure> {
     let pairs = pairs(existing, declared);
@@ -162,12 +166,15 @@ pub(super) async fn find_fills(
                 continue;
             }
             let without = broker.collection(existing.name.as_str()).count(&json!({ old: null })).await?;
-            if without > 0 && rules.default.is_none() {
-                errors.push(format!(
-                    "{path} is required, but {without} documents lack it: set a default in the manifest, or pass a value for them: \
-                     --fill {path}=VALUE"
-                ));
+            let is_added = !before.contains_key(old) && !hints.populated.contains(&path);
+            if without == 0 || constant_default(&rules).is_some() || (is_added && rules.default.is_some()) {
+                continue;
             }
+            let advice = match rules.default {
+                None => format!("set a default in {}, or pass a value for them", source.noun()),
+                Some(_) => "its default is generated only for new ones, so pass a value for them".into(),
+            };
+            errors.push(format!("{path} is required, but {without} documents lack it: {advice}: --fill {path}=VALUE"));
         }
     }
     if errors.is_empty() { Ok(()) } else { Err(Failure::usage(errors.join("\n"))) }

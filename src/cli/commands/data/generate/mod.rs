@@ -1,33 +1,29 @@
 //! `meshstore data generate`: writes a migration file.
 //!
-//! [`diff`] compares collections, [`hints`] asks for what that cannot show.
+//! [`source`] reads the wanted collections, [`diff`] compares them, [`hints`] asks for what that cannot show.
 
 mod diff;
 mod hints;
+mod source;
+mod tables;
 
-use std::{io::Write, path::Path};
+use std::{io::Write, path::Path, slice};
 
-use meshstore_api::{
-    limits,
-    model::{
-        digits::Digits,
-        document::Collection,
-        migration::{Down, MigrationFile},
-    },
+use meshstore_api::model::{
+    digits::Digits,
+    document::Collection,
+    migration::{Down, MigrationFile},
 };
-use meshstore_client::{Client, ManifestOptions};
+use meshstore_client::Broker;
 use meshstore_domain::yaml;
-use meshstore_embedded::Loopback;
-use meshstore_platform::Environment;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use self::diff::{Changes, Hints};
+pub(super) use self::source::Source;
 use super::migration_file;
 use crate::{
-    commands::backup::with_private_dir,
     failure::Failure,
-    input,
     output::{digits::restore_numbers, parsed, visible},
     session::Session,
 };
@@ -52,29 +48,42 @@ fn yaml_section(name: &str, part: &impl Serialize, digits: &Digits) -> Result<St
     Ok(restore_numbers(&text).into_owned())
 }
 
-/// The collections that a manifest declares, as an empty temporary node creates them.
-async fn declared_collections(service: &str, manifest: &Path) -> Result<Vec<Collection>, Failure> {
-    let text = input::file_text(&manifest.to_string_lossy(), limits::VALUE_BYTES)?;
-    with_private_dir(&Environment::real(), &std::env::temp_dir(), async |directory| {
-        let node = Loopback::open(&directory).await?;
-        let read = async {
-            let broker = Client::connect([node.endpoint()]).await?.broker(service);
-            let applied = broker.apply(&text, ManifestOptions { strict: false, dry_run: false }).await?;
-            match applied.collections.iter().find(|collection| !collection.error.is_empty()) {
-                Some(collection) => Err(Failure::usage(format!("{}: {}", collection.name, collection.error))),
-                None => Ok(broker.all_collections(service).await?),
+/// The collections of a service as they are, and as they are declared.
+struct Comparison {
+    existing: Vec<Collection>,
+    declared: Vec<Collection>,
+    hints: Hints,
+}
+
+impl Comparison {
+    async fn read(broker: &Broker, service: &str, source: Source<'_>) -> Result<Self, Failure> {
+        let mut existing = broker.all_collections(service).await?;
+        let mut declared = source.collections(service).await?;
+        let mut hints = Hints::default();
+        for collection in existing.iter_mut().chain(&mut declared) {
+            collection.schema = hints.digits.insert_placeholders(&collection.schema);
+            for index in &mut collection.indexes {
+                index.spec.filter = hints.digits.insert_placeholders(&index.spec.filter);
             }
-        };
-        let read = read.await;
-        node.close().await.map_err(Failure::from).and(read)
-    })
-    .await
+        }
+        Ok(Self { existing, declared, hints })
+    }
+}
+
+/// The names of the declared collections that are missing, or are different.
+pub(super) async fn differing(broker: &Broker, service: &str, source: Source<'_>) -> Result<Vec<String>, Failure> {
+    let Comparison { existing, declared, hints } = Comparison::read(broker, service, source).await?;
+    let exists = |wanted: &Collection| {
+        let found = existing.iter().find(|collection| collection.name == wanted.name);
+        found.is_some_and(|found| Changes::between(slice::from_ref(found), slice::from_ref(wanted), &hints).is_empty())
+    };
+    Ok(declared.into_iter().filter(|wanted| !exists(wanted)).map(|wanted| wanted.name).collect())
 }
 
 /// The arguments of `data generate`.
 pub(super) struct Request<'w> {
     pub(super) name: &'w str,
-    pub(super) manifest: Option<&'w Path>,
+    pub(super) source: Option<Source<'w>>,
     pub(super) directory: &'w Path,
     /// Like `users.mail=email`.
     pub(super) renames: &'w [String],
@@ -82,11 +91,11 @@ pub(super) struct Request<'w> {
     pub(super) fills: &'w [String],
 }
 
-/// The texts of migrations that change the collections to match a manifest, and a note for each possible rename.
+/// The texts of migrations that change the collections to match a source, and a note for each possible rename.
 async fn migration_texts(
     session: &Session,
     service: &str,
-    manifest: &Path,
+    source: Source<'_>,
     request: &Request<'_>,
 ) -> Result<(Vec<String>, Vec<String>), Failure> {
     let client = session.plain_client()?;
@@ -96,24 +105,16 @@ async fn migration_texts(
     )?;
     if let Some(file) = pending_files.first() {
         return Err(Failure::usage(format!(
-            "{} is not applied yet: apply it first (`meshstore data migrate`), because the manifest is compared with the current collections",
-            file.path.display()
+            "{} is not applied yet: apply it first (`meshstore data migrate`), because {} is compared with the current collections",
+            file.path.display(),
+            source.noun()
         )));
     }
     let broker = client.broker(service);
-    let mut existing = broker.all_collections(service).await?;
-    let mut declared = declared_collections(service, manifest).await?;
-    let mut hints = Hints::default();
-    for collection in existing.iter_mut().chain(&mut declared) {
-        collection.schema = hints.digits.insert_placeholders(&collection.schema);
-        collection
-            .indexes
-            .iter_mut()
-            .for_each(|index| index.spec.filter = hints.digits.insert_placeholders(&index.spec.filter));
-    }
+    let Comparison { existing, declared, mut hints } = Comparison::read(&broker, service, source).await?;
     let rename_notes = hints::find_renames(&existing, &declared, request.renames, &mut hints, !session.out.json)?;
     hints::find_populated(&broker, &existing, &declared, &mut hints).await?;
-    hints::find_fills(&broker, &existing, &declared, request.fills, &mut hints).await?;
+    hints::find_fills(&broker, &existing, &declared, request.fills, source, &mut hints).await?;
     let mut texts = Vec::new();
     for Changes { up, down } in Changes::between(&existing, &declared, &hints) {
         // Serialized through the type that parses migration files.
@@ -124,19 +125,19 @@ async fn migration_texts(
 }
 
 pub(super) async fn run(session: &Session, service: &str, request: &Request<'_>) -> Result<(), Failure> {
-    let Request { name, manifest, directory, .. } = *request;
+    let Request { name, source, directory, .. } = *request;
     if name.is_empty() || !name.chars().all(|char| char.is_ascii_alphanumeric() || matches!(char, '_' | '-')) {
         return Err(Failure::usage(format!(
             "{:?} is not a valid name for a migration: use letters, digits, _ and -",
             visible(name)
         )));
     }
-    let (texts, rename_notes) = match manifest {
+    let (texts, rename_notes) = match source {
         None => (vec![TEMPLATE.to_owned()], vec![]),
-        Some(manifest) => migration_texts(session, service, manifest, request).await?,
+        Some(source) => migration_texts(session, service, source, request).await?,
     };
-    if let Some(manifest) = manifest.filter(|_| texts.is_empty()) {
-        let summary = || format!("nothing to do: the collections match {}", manifest.display());
+    if let Some(source) = source.filter(|_| texts.is_empty()) {
+        let summary = || format!("nothing to do: the collections match {source}");
         return session.out.answer(&json!({ "file": Value::Null }), summary);
     }
     let first = migration_file::read_all(directory)?.last().map_or(1, |file| file.version + 1);
@@ -159,6 +160,7 @@ mod tests {
     use meshstore_api::model::file_kind::FileKind;
 
     use super::*;
+    use crate::input;
 
     #[test]
     fn a_file_to_begin_with_can_be_used_as_it_invites() {

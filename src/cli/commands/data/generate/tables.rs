@@ -1,0 +1,118 @@
+//! Tables that are declared in TypeScript. Node.js loads them with the npm package that is installed for them, which knows how to
+//! translate them into schemas.
+
+use std::{
+    path::{Path, PathBuf},
+    process::Stdio,
+};
+
+use meshstore_api::model::{
+    document::{Declaration, IndexSpec},
+    query::SortField,
+};
+use meshstore_client::Broker;
+use serde::Deserialize;
+
+use crate::{failure::Failure, output::visible};
+
+/// Its arguments are the file for its [`Answer`], and the paths. The modules may print, and leave timers or connections behind.
+const SCRIPT: &str = r"
+const [answerFile, ...paths] = process.argv.slice(1);
+function answer(content) {
+  require('node:fs').writeFileSync(answerFile, JSON.stringify(content));
+  process.exit();
+}
+let describer;
+try {
+  describer = require.resolve('meshstore/data/describe', { paths });
+} catch {
+  answer({ error: 'the npm package meshstore is not installed for them, or is too old' });
+}
+require(describer).describeTables(paths).then(
+  (tables) => answer({ tables }),
+  (error) => answer({ error: String(error?.message ?? error) }),
+);
+";
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Answer {
+    Tables(Vec<Table>),
+    Error(String),
+}
+
+/// `TableDeclaration` of the npm package.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Table {
+    name: String,
+    schema: String,
+    indexes: Vec<Index>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Index {
+    name: String,
+    fields: Vec<IndexField>,
+    unique: bool,
+    #[serde(default)]
+    filter: String,
+}
+
+#[derive(Deserialize)]
+struct IndexField {
+    field: String,
+    order: String,
+}
+
+impl From<Index> for IndexSpec {
+    fn from(Index { name, fields, unique, filter }: Index) -> Self {
+        let sort_field = |IndexField { field, order }| SortField { field, descending: order == "desc" };
+        Self { name, fields: fields.into_iter().map(sort_field).collect(), unique, filter, text: None }
+    }
+}
+
+/// Creates the collections of the tables that these modules export.
+pub(super) async fn declare(broker: &Broker, paths: &[PathBuf]) -> Result<(), Failure> {
+    let tables = load(paths).await?;
+    let refused = |name: &str, error| Failure::usage(format!("table {}: {error}", visible(name)));
+    // A schema can only refer to collections that exist.
+    for Table { name, .. } in &tables {
+        broker.collection(name.as_str()).declare(Declaration::default()).await.map_err(|error| refused(name, error))?;
+    }
+    for Table { name, schema, indexes } in tables {
+        let indexes = indexes.into_iter().map(IndexSpec::from).collect();
+        let declaration = Declaration { schema: Some(schema), indexes: Some(indexes), ..Declaration::default() };
+        broker.collection(name.as_str()).declare(declaration).await.map_err(|error| refused(&name, error))?;
+    }
+    Ok(())
+}
+
+async fn load(paths: &[PathBuf]) -> Result<Vec<Table>, Failure> {
+    let paths = paths.iter().map(|path| absolute(path)).collect::<Result<Vec<_>, _>>()?;
+    let answer_file = tempfile::NamedTempFile::new()?;
+    let status = tokio::process::Command::new("node")
+        .args(["--input-type=commonjs", "--eval", SCRIPT, "--"])
+        .arg(answer_file.path())
+        .args(paths)
+        .stdin(Stdio::null())
+        .stdout(std::io::stderr())
+        .kill_on_drop(true)
+        .status()
+        .await
+        .map_err(|error| Failure::Failed(format!("--tables needs Node.js 20 or later: cannot run node: {error}")))?;
+    let answer = std::fs::read(answer_file.path())?;
+    let reason = match serde_json::from_slice(&answer) {
+        Ok(Answer::Tables(tables)) => return Ok(tables),
+        Ok(Answer::Error(message)) => message,
+        Err(_) if answer.is_empty() => format!("node ended before it had loaded them ({status})"),
+        Err(error) => format!("the npm package meshstore is newer than this command: {error}"),
+    };
+    Err(Failure::usage(format!("cannot load the tables: {reason}")))
+}
+
+fn absolute(path: &Path) -> Result<PathBuf, Failure> {
+    let shown = path.to_string_lossy();
+    path.canonicalize().map_err(|error| Failure::usage(format!("--tables: cannot read {}: {error}", visible(&shown))))
+}

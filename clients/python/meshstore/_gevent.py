@@ -26,28 +26,24 @@ class HubCalls:
     def __init__(self, hub: Any) -> None:
         self._new_future = importlib.import_module("gevent.event").AsyncResult
         self._mailbox = Mailbox()
-        self._watcher = hub.loop.io(self._mailbox.fileno(), _READABLE, ref=False)
-        self._watcher.start(self._deliver)
-        self._waiting = 0
+        self._watcher = hub.loop.io(self._mailbox.fileno(), _READABLE)
 
     def wait(self, pending: Pending[R]) -> R:
         """Runs a native call. Killing the greenlet, or a `gevent.Timeout`, cancels it."""
         future = self._new_future()
         ticket = self._mailbox.start(pending, future)
-        self._waiting += 1
-        self._watcher.ref = True
         try:
+            if not self._watcher.active:
+                self._watcher.start(self._deliver)
             return cast("R", future.get())
         finally:
             self._mailbox.cancel(ticket)
             # A lock that came together with a timeout is released by dropping it, and the traceback refers to the future.
             future.set(None)
-            self._waiting -= 1
-            # The watcher keeps the hub running only while somebody waits, so that `gevent.wait()` returns.
-            self._watcher.ref = self._waiting > 0
 
     def _deliver(self) -> None:
-        if not deliver(self._mailbox):
+        # An active watcher would keep `gevent.wait()` from returning.
+        if not deliver(self._mailbox) or self._mailbox.is_idle():
             self._watcher.stop()
 
 

@@ -25,6 +25,7 @@ except ImportError as error:
 from . import _client, _connecting, _documents, _engine, _locks, _mailbox, _paths, _results, _values, _watch
 from . import aio as aio
 from ._arguments import text
+from ._bulk import BulkWriteResult, DeleteMany, DeleteOne, InsertOne, ReplaceOne, UpdateMany, UpdateOne, WriteRequest
 from ._connector import Connector
 from ._contract import Contract
 from ._documents import Index, Updated
@@ -65,6 +66,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "AlreadyExists",
+    "BulkWriteResult",
     "Change",
     "Client",
     "Closed",
@@ -75,6 +77,8 @@ __all__ = [
     "Contract",
     "DeadLetter",
     "DeadlineExceeded",
+    "DeleteMany",
+    "DeleteOne",
     "Delivery",
     "DuplicateKey",
     "Engine",
@@ -84,6 +88,7 @@ __all__ = [
     "HeldLock",
     "Holder",
     "Index",
+    "InsertOne",
     "InvalidArgument",
     "Lease",
     "LinkReport",
@@ -104,6 +109,7 @@ __all__ = [
     "PermissionDenied",
     "QuotaExceeded",
     "Refused",
+    "ReplaceOne",
     "ReportedLinks",
     "RevisionGone",
     "Sent",
@@ -113,8 +119,11 @@ __all__ = [
     "Unauthenticated",
     "Unavailable",
     "UnsupportedType",
+    "UpdateMany",
+    "UpdateOne",
     "Updated",
     "Watch",
+    "WriteRequest",
     "Writes",
     "connect",
 ]

@@ -14,8 +14,9 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 Seconds = Union[float, timedelta]
-Sort = Union[str, Sequence[str], Mapping[str, Union[str, int]]]
-"""`"-at"`, `["name", "-at"]` or `{"name": "asc", "at": "desc"}`."""
+Direction = Union[str, int]
+Sort = Union[str, Sequence[Union[str, tuple[str, Direction]]], Mapping[str, Direction]]
+"""`"-at"`, `["name", "-at"]`, `[("name", 1), ("at", -1)]` or `{"name": "asc", "at": "desc"}`."""
 
 FOREVER_MS = 2**40
 _MAX_MICROSECONDS = 2**32 - 1
@@ -97,10 +98,17 @@ def as_list(name: str, items: Iterable[T]) -> list[T]:
 def sort_fields(sort: Sort | None) -> list[Fields]:
     if sort is None:
         return []
-    if not isinstance(sort, Mapping):
-        names = [sort] if isinstance(sort, str) else [text("sort", name) for name in as_list("sort", sort)]
-        return [{"field": name.removeprefix("-"), "descending": name.startswith("-")} for name in names]
-    for name, direction in sort.items():
-        if not isinstance(direction, (str, int)) or direction not in _DESCENDING:
-            raise invalid(f"sort.{name}", 'must be "asc", "desc", 1 or -1')
-    return [{"field": name, "descending": _DESCENDING[direction]} for name, direction in sort.items()]
+    if isinstance(sort, str):
+        return [_sort_field(sort)]
+    return [_sort_field(key) for key in (sort.items() if isinstance(sort, Mapping) else as_list("sort", sort))]
+
+
+def _sort_field(key: object) -> Fields:
+    if isinstance(key, str):
+        return {"field": key.removeprefix("-"), "descending": key.startswith("-")}
+    if not isinstance(key, (tuple, list)) or len(key) != 2:
+        raise wrong_type("sort", "a list of names, or of pairs of a name and a direction", key)
+    name, direction = key
+    if not isinstance(direction, (str, int)) or direction not in _DESCENDING:
+        raise invalid(f"sort.{name}", 'must be "asc", "desc", 1 or -1')
+    return {"field": text("sort", name), "descending": _DESCENDING[direction]}

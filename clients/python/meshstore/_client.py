@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Coroutine, Mapping
 from contextlib import suppress
 from typing import Any, Callable, TypeVar, overload
 
-from . import _json, _mesh, _typed
+from . import _json, _mesh, _models
 from ._arguments import Seconds, positive_milliseconds, text
 from ._documents import Collection
 from ._engine import EngineRequest
@@ -39,15 +39,16 @@ class Data(Handle[M]):
     @overload
     def collection(self, model: type[T], /, name: str | None = None) -> Collection[M, T]: ...
     def collection(self, model: str | type[T], /, name: str | None = None) -> Collection[M, Any]:
-        """A collection of dicts by its name, or of instances of a dataclass, which `name` or its `__collection__` names."""
+        """A collection of dicts by its name, or of a dataclass or pydantic model, which `name` or its `__collection__` names."""
         if isinstance(model, str) and name is None:
             return Collection(self._link, model, None)
-        if not (isinstance(model, type) and dataclasses.is_dataclass(model)):
-            raise wrong_type("collection", "a name alone, or a dataclass", model)
+        if isinstance(model, str) or not _models.is_model(model):
+            raise wrong_type("collection", "a name alone, a dataclass, or a model of pydantic 2", model)
         name = getattr(model, "__collection__", None) if name is None else name
         if name is None:
             raise invalid("name", f"is required, since {model.__name__} has no __collection__")
-        _typed.shape_of(model)  # Fails early if the annotations cannot be resolved.
+        if dataclasses.is_dataclass(model):
+            _models.shape_of(model)  # Fails early if the annotations cannot be resolved.
         return Collection(self._link, name, model)
 
     def namespace(self, name: str = "default") -> Namespace[M]:

@@ -1,28 +1,25 @@
-"""Collections of documents, as dicts or as instances of a dataclass."""
+"""Collections of documents, as dicts or as instances of a dataclass or a pydantic model."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from datetime import date
-from decimal import Decimal
-from functools import partial
-from typing import Any, Callable, Generic, Literal, TypeVar, Union
-from uuid import UUID
+from typing import Any, Generic, Literal, TypeVar
 
-from . import _json, _typed
+from . import _bulk, _declared, _json, _native
 from ._arguments import Seconds, Sort, as_list, milliseconds, positive_milliseconds, sort_fields, text
+from ._bulk import BulkWriteResult, WriteRequest
 from ._link import Fields, Handle, Link
 from ._modes import M, operation
+from ._requests import Filter, Id, Projection, document_json, filter_json, id_text, projection, update_fields
 from ._results import Entry, Pages, entry_of
+from ._typed import Decoder
 from ._watch import Watch
 from ._writes import write_operation
 from .errors import invalid, wrong_type
 
 T = TypeVar("T")
 
-Filter = Mapping[str, Any]
-Id = Union[str, UUID]
 Permission = Literal["read", "write", "admin"]
 
 
@@ -60,13 +57,6 @@ class Collection(Handle[M], Generic[M, T]):
         self.name = text("collection", name)
         self._target = {"service": link.service, "collection": name}
         self._model = model
-        self._dumps: Callable[[T], str] = partial(_json.dumps_object, "document")
-        self._dumps_members = _json.dumps_object
-        self._loads: Callable[[str], T] = _json.loads
-        if model is not None:
-            self._dumps = partial(_typed.dumps, model)
-            self._loads = partial(_typed.loads, model)
-            self._dumps_members = _typed.dumps_members
 
     @write_operation
     async def declare(
@@ -101,27 +91,29 @@ class Collection(Handle[M], Generic[M, T]):
     @write_operation
     async def insert(self, document: T) -> str:
         """Inserts a document, and returns its id. Raises `DuplicateKey` if the id or a unique value is taken."""
-        response = await self._call("Insert", documents_json=[self._dumps(document)])
+        response = await self._call("Insert", documents_json=[document_json(self._model, document)])
         return str(response["results"][0]["id"])
 
     @write_operation
     async def insert_many(self, documents: Iterable[T]) -> list[str]:
         """Inserts up to 1,024 documents, all or none, and returns their ids."""
-        texts = [self._dumps(document) for document in as_list("documents", documents)]
+        texts = [document_json(self._model, document) for document in as_list("documents", documents)]
         results = (await self._call("Insert", documents_json=texts))["results"] if texts else []
         return [result["id"] for result in results]
 
     @operation
     async def get(self, id: Id) -> T | None:
         """The document with this id."""
-        document = await self._get(id)
-        return None if document is None else self._decode(document)
+        response = await self._get(id)
+        return None if response is None else self._document_of(response)
 
     @operation
     async def entry(self, id: Id) -> Entry[T] | None:
         """The document with its revision and times."""
-        document = await self._get(id)
-        return None if document is None else entry_of(document["id"], self._decode(document), document)
+        response = await self._get(id)
+        if response is None:
+            return None
+        return entry_of(response["document"]["id"], self._document_of(response), response["document"])
 
     def find(
         self,
@@ -130,55 +122,80 @@ class Collection(Handle[M], Generic[M, T]):
         sort: Sort | None = None,
         limit: int | None = None,
         skip: int = 0,
-        fields: Iterable[str] | None = None,
+        fields: Projection | None = None,
         related: Iterable[str] = (),
     ) -> Pages[M, T]:
         """All documents that match, as of one revision.
 
-        With `fields` they have only these and `_id`. `related` names references to follow; they appear in `_related`.
+        With `fields` they have only these and `_id`; it may also be a projection, such as `{"secret": 0}`. `related` names
+        references to follow; they appear in `_related`.
         """
         request = {
             **self._target,
-            "filter_json": self._dumps_members("filter", filter),
+            "filter_json": filter_json(filter),
             "sort": sort_fields(sort),
-            "projection": None if fields is None else {"include": as_list("fields", fields) or ["_id"]},
+            "projection": projection(fields),
             "related": as_list("related", related),
         }
+        decoder = Decoder(self._model)
         return Pages(
             self._link,
             "Broker/Find",
             request,
             items="documents",
-            read=self._decode,
+            read=decoder.document,
+            on_page=decoder.use_types_of,
             limit=limit,
             flat=True,
             first={"skip": skip},
         )
 
     @operation
-    async def find_one(self, filter: Filter, *, sort: Sort | None = None) -> T | None:
+    async def find_one(
+        self, filter: Filter, *, sort: Sort | None = None, fields: Projection | None = None, related: Iterable[str] = ()
+    ) -> T | None:
         """The first document that matches."""
-        return next(iter(await self.find(filter, sort=sort, limit=1)._all()), None)
+        return next(iter(await self.find(filter, sort=sort, limit=1, fields=fields, related=related)._all()), None)
 
     @operation
     async def count(self, filter: Filter) -> int:
         """How many documents match."""
-        return int((await self._call("CountDocuments", filter_json=self._dumps_members("filter", filter)))["count"])
+        return int((await self._call("CountDocuments", filter_json=filter_json(filter)))["count"])
 
     @operation
     async def distinct(self, field: str, filter: Filter) -> list[Any]:
-        """The different values of a field in the documents that match, as plain JSON: a time is a str."""
-        response = await self._call("Distinct", field=field, filter_json=self._dumps_members("filter", filter))
-        return [_json.loads(value) for value in response["values_json"]]
+        """The different values of a field in the documents that match. A time is a str unless the schema declares it."""
+        response = await self._call("Distinct", field=field, filter_json=filter_json(filter))
+        return [_declared.loads(value, response["typed_fields"]) for value in response["values_json"]]
+
+    def aggregate(self, pipeline: Iterable[Mapping[str, Any]]) -> Pages[M, dict[str, Any]]:
+        """The results of an aggregation pipeline, which a node runs at one revision. They are always dicts."""
+        request = {**self._target, "pipeline_json": _json.dumps("pipeline", as_list("pipeline", pipeline))}
+        decoder: Decoder[dict[str, Any]] = Decoder(None)
+        return Pages(
+            self._link,
+            "Broker/Aggregate",
+            request,
+            items="documents_json",
+            read=decoder.loads,
+            on_page=decoder.use_types_of,
+            flat=True,
+            sized=False,
+        )
 
     @write_operation
     async def update(
         self, filter: Filter, update: Mapping[str, Any], *, upsert: bool = False, if_revision: int | None = None
     ) -> Updated:
         """Changes up to 4,000 documents that match, all or none. With `upsert` it inserts one if none matches."""
-        change = self._update_fields(filter, update, upsert=upsert)
-        response = await self._call("Update", **change, upsert=upsert, if_revision=if_revision)
-        return Updated(response["matched"], response["modified"], response["upserted_id"] or None)
+        return await self._update(update_fields(filter, update, upsert=upsert), limit=0, if_revision=if_revision)
+
+    @write_operation
+    async def update_one(
+        self, filter: Filter, update: Mapping[str, Any], *, upsert: bool = False, if_revision: int | None = None
+    ) -> Updated:
+        """Like `update`, for the first document that matches, in the order of the ids."""
+        return await self._update(update_fields(filter, update, upsert=upsert), limit=1, if_revision=if_revision)
 
     @write_operation
     async def find_and_update(
@@ -189,35 +206,59 @@ class Collection(Handle[M], Generic[M, T]):
         sort: Sort | None = None,
         upsert: bool = False,
         before: bool = False,
+        fields: Projection | None = None,
     ) -> T | None:
         """Changes the first document that matches, and returns it as it is now, or as it was `before`."""
-        change = self._update_fields(filter, update, upsert=upsert)
-        response = await self._call("FindAndUpdate", **change, sort=sort_fields(sort), upsert=upsert, before=before)
-        return None if response["document"] is None else self._decode(response["document"])
+        change = update_fields(filter, update, upsert=upsert)
+        response = await self._call(
+            "FindAndUpdate", **change, sort=sort_fields(sort), before=before, projection=projection(fields)
+        )
+        return None if response["document"] is None else self._document_of(response)
 
     @write_operation
     async def replace(self, id: Id, document: T, *, upsert: bool = False, if_revision: int | None = None) -> int:
         """Replaces a whole document, and returns the revision. Raises `NotFound` if there is none, unless `upsert`."""
-        request = {"id": _id(id), "document_json": self._dumps(document), "upsert": upsert, "if_revision": if_revision}
+        request = {
+            "id": id_text(id),
+            "document_json": document_json(self._model, document),
+            "upsert": upsert,
+            "if_revision": if_revision,
+        }
         return await self._link.write("Broker/Replace", {**self._target, **request})
 
     @write_operation
     async def delete(self, filter: Filter, *, if_revision: int | None = None) -> int:
         """Deletes up to 4,000 documents that match, all or none, and returns how many."""
-        filter_json = self._dumps_members("filter", filter)
-        return int((await self._call("DeleteDocuments", filter_json=filter_json, if_revision=if_revision))["deleted"])
+        return await self._delete(filter, limit=0, if_revision=if_revision)
+
+    @write_operation
+    async def delete_one(self, filter: Filter, *, if_revision: int | None = None) -> int:
+        """Like `delete`, for the first document that matches, in the order of the ids."""
+        return await self._delete(filter, limit=1, if_revision=if_revision)
+
+    @write_operation
+    async def bulk_write(
+        self, requests: Iterable[WriteRequest[T]], *, ordered: Literal[True] = True, timeout: Seconds = 30
+    ) -> BulkWriteResult:
+        """Makes inserts, updates, replacements and deletions in their order, all or none. Each sees those before it.
+
+        Outside a transaction it makes its own, and repeats that after a conflict until `timeout`.
+        """
+        if not ordered:
+            raise invalid("ordered", "must be True, since a bulk write is atomic and cannot go on after an error")
+        return await _bulk.bulk_write(self._link, self._target, self._model, requests, timeout)
 
     @write_operation
     async def update_in_batches(self, filter: Filter, update: Mapping[str, Any]) -> Updated:
         """Changes any number of documents, each once, but not atomically. An error says how far it got."""
-        change = self._update_fields(filter, update)
+        change = update_fields(filter, update, upsert=False)
         matched, modified = await self._in_batches(change["filter_json"], change["update_json"])
         return Updated(matched, modified)
 
     @write_operation
     async def delete_in_batches(self, filter: Filter) -> int:
         """Deletes any number of documents, but not atomically, and returns how many."""
-        _, deleted = await self._in_batches(self._dumps_members("filter", filter), None)
+        _, deleted = await self._in_batches(filter_json(filter), None)
         return deleted
 
     @write_operation
@@ -242,8 +283,8 @@ class Collection(Handle[M], Generic[M, T]):
 
     def watch(self, filter: Filter, *, after: int | None = None, current: bool = False) -> Watch[M, T]:
         """The changes of documents that match. One that no longer matches appears as deleted."""
-        target = {"documents": {**self._target, "filter_json": self._dumps_members("filter", filter)}}
-        return Watch(self._link, target, self._decode, after=after, current=current)
+        query = {**self._target, "filter_json": filter_json(filter)}
+        return _DocumentWatch(self._link, query, Decoder(self._model), after=after, current=current)
 
     def __repr__(self) -> str:
         return f"<Collection {self.name!r}{'' if self._model is None else ' of ' + self._model.__name__}>"
@@ -261,49 +302,39 @@ class Collection(Handle[M], Generic[M, T]):
         return given if response is None else {**response["collection"]["settings"], **given}
 
     async def _get(self, id: Id) -> Fields | None:
-        response = await self._link.call_if_found(
-            "Broker/GetDocument", {**self._target, "id": _id(id)}, kind="document"
-        )
-        return None if response is None else response["document"]
+        request = {**self._target, "id": id_text(id)}
+        return await self._link.call_if_found("Broker/GetDocument", request, kind="document")
 
     async def _in_batches(self, filter: str, update: str | None) -> tuple[int, int]:
         """Updates the documents, or without `update` deletes them. Returns how many matched, and how many changed."""
         return await self._mode.wait(self._link.connection.in_batches(self._link.service, self.name, filter, update))
 
-    def _update_fields(self, filter: Filter, update: Mapping[str, Any], *, upsert: bool = False) -> dict[str, str]:
-        filter_json = self._dumps_members("filter", filter)
-        update_json = self._dumps_members("update", update)
-        if upsert:
-            update_json = _preserve_filter_types(filter_json, update_json)
-        return {"filter_json": filter_json, "update_json": update_json}
+    async def _update(self, change: Fields, *, limit: int, if_revision: int | None) -> Updated:
+        response = await self._call("Update", **change, limit=limit, if_revision=if_revision)
+        return Updated(response["matched"], response["modified"], response["upserted_id"] or None)
 
-    def _decode(self, document: Fields) -> T:
-        return self._loads(document["json"])
+    async def _delete(self, filter: Filter, *, limit: int, if_revision: int | None) -> int:
+        request = {"filter_json": filter_json(filter), "limit": limit, "if_revision": if_revision}
+        return int((await self._call("DeleteDocuments", **request))["deleted"])
 
-
-def _preserve_filter_types(filter_json: str, update_json: str) -> str:
-    """Makes an upsert set the typed values of its filter itself. The node would copy them without their type marks."""
-    filter = _json.loads(filter_json)
-    update = _json.loads(update_json)
-    operators = update if any(name.startswith("$") for name in update) else {"$set": update}
-    if not update or not all(isinstance(fields, dict) for fields in operators.values()):
-        return update_json  # The node refuses it, and says why.
-    changed = [*(path for fields in operators.values() for path in fields), *operators.get("$rename", {}).values()]
-    typed = {
-        path: value
-        for path, value in filter.items()
-        if isinstance(value, (date, Decimal, UUID))
-        and not any(
-            f"{path}.".startswith(f"{other}.") or f"{other}.".startswith(f"{path}.") for other in ["_id", *changed]
-        )
-    }
-    if not typed:
-        return update_json
-    return _json.dumps("update", {**operators, "$setOnInsert": {**operators.get("$setOnInsert", {}), **typed}})
+    def _document_of(self, response: Fields) -> T:
+        decoder = Decoder(self._model)
+        decoder.use_types_of(response)
+        return decoder.document(response["document"])
 
 
-def _id(id: Id) -> str:
-    return str(id) if isinstance(id, UUID) else text("id", id)
+class _DocumentWatch(Watch[M, T]):
+    """Changes do not name the declared types of fields, so this watch asks for them when it starts."""
+
+    def __init__(self, link: Link[M], query: Fields, decoder: Decoder[T], *, after: int | None, current: bool) -> None:
+        self._collection = {"service": query["service"], "collection": query["collection"]}
+        self._decoder = decoder
+        super().__init__(link, {"documents": query}, decoder.document, after=after, current=current)
+
+    async def _start(self) -> _native.Watch:
+        if self._stream is None:
+            self._decoder.use_types_of(await self._link.call("Broker/Find", {**self._collection, "limit": 0}))
+        return await super()._start()
 
 
 def _index(index: Index) -> Fields:

@@ -78,7 +78,7 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
 
     @operation
     async def report_links(self, links: Mapping[str, LinkReport]) -> ReportedLinks:
-        """Reports 1 to 1,000 links at one revision. Earlier reports about other peers stay."""
+        """Reports up to 1,000 links at one revision. Earlier reports about other peers stay."""
         if not isinstance(links, Mapping):
             raise wrong_type("links", "a dict of LinkReport by peer", links)
         return await self._report_links(links)

@@ -17,16 +17,20 @@ import re
 from collections.abc import Mapping
 from datetime import date, datetime, timezone
 from decimal import Decimal
+from enum import Enum
 from json.encoder import encode_basestring
 from typing import Any, Callable
 from uuid import UUID
 
+from . import _models
 from .errors import InvalidArgument, UnsupportedType, invalid, wrong_type
 
 _HYPHEN = r"\u002d"
 _EXPONENT = "E-0"
 _MAX_DIGITS = 1000
-_STORABLE = "dict, list, tuple, str, int, float, bool, None, datetime, date, Decimal or UUID"
+_STORABLE = (
+    "dict, list, tuple, str, int, float, bool, None, datetime, date, Decimal, UUID, Enum, a dataclass or a model"
+)
 # Matches every string, so that a search never begins inside one. The group is set for marked strings that are not names.
 _STRING = re.compile(r'"([0-9a-f]{4,8}\\u002d[0-9a-fTZ:.-]{5,27})"(?!\s*:)|"[^"\\]*(?:\\.[^"\\]*)*"')
 _TIME = re.compile(r"(\d{4}-\d\d-\d\d)[Tt ](\d\d:\d\d:\d\d)(?:\.(\d+))?(?:[Zz]|([+-]\d\d:\d\d))")
@@ -53,31 +57,42 @@ def dumps(name: str, value: object) -> str:
 
 def dumps_object(name: str, value: object) -> str:
     """Like `dumps`, for what must be a JSON object."""
-    if not isinstance(value, Mapping):
+    if not isinstance(value, Mapping) and not _models.is_model(type(value)):
         raise wrong_type(name, "a dict", value)
     return dumps(name, value)
 
 
 def _write(value: Any) -> str:
     write = _WRITERS.get(type(value))
-    if write is None:
-        write = next((write for kind, write in _WRITERS.items() if isinstance(value, kind)), None)
-    if write is None:
-        raise _EncodeError(f"JSON has no {type(value).__name__}; use {_STORABLE}", UnsupportedType)
-    return write(value)
+    if write is not None:
+        return write(value)
+    if isinstance(value, Enum):
+        return _write(value.value)
+    for kind, write in _WRITERS.items():
+        if isinstance(value, kind):
+            return write(value)
+    if _models.is_model(type(value)):
+        return _write(_models.dump(value))
+    raise _EncodeError(f"JSON has no {type(value).__name__}; use {_STORABLE}", UnsupportedType)
 
 
 def _object(members: Mapping[object, object]) -> str:
     parts = []
-    for name, value in members.items():
-        if not isinstance(name, str):
-            raise _EncodeError(f"keys must be str, not {type(name).__name__}", UnsupportedType)
+    for key, value in members.items():
+        name = key if type(key) is str else _member_name(key)
         try:
             parts.append(f"{encode_basestring(name)}:{_write(value)}")
         except _EncodeError as error:
             error.path = f".{name}{error.path}"
             raise
     return "{" + ",".join(parts) + "}"
+
+
+def _member_name(key: object) -> str:
+    name = key.value if isinstance(key, Enum) else key
+    if not isinstance(name, str):
+        raise _EncodeError(f"keys must be str, not {type(name).__name__}", UnsupportedType)
+    return name
 
 
 def _array(items: list[object]) -> str:

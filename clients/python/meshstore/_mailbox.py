@@ -175,7 +175,7 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
 
     @operation
     async def send_many(self, messages: Iterable[Outgoing]) -> list[Sent]:
-        """Sends 1 to 1,000 messages from this mailbox's owner, all or none, in this order."""
+        """Sends up to 1,000 messages from this mailbox's owner, all or none, in this order."""
         return await self._send(messages)
 
     @operation
@@ -193,7 +193,7 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
 
     @operation
     async def ack(self, deliveries: Iterable[Delivery[M]]) -> int:
-        """Deletes 1 to 1,000 claimed messages, all or none, and returns the revision."""
+        """Deletes up to 1,000 claimed messages, all or none, and returns the revision."""
         return (await self._commit(deliveries, (), None)).revision
 
     @operation

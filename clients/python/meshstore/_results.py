@@ -60,12 +60,15 @@ class Pages(Stream[M, T]):
         limit: int | None = None,
         flat: bool = False,
         optional: bool = False,
+        sized: bool = True,
         first: Fields | None = None,
+        on_page: Callable[[Fields], None] | None = None,
     ) -> None:
         """`items` is the field of the response that holds the items, and `read` converts one item.
 
         `flat`: limit and cursor are fields of the request, not of its `page`. `optional`: a list that does not exist is
-        empty. `first`: fields that only the request for the first page has.
+        empty. `sized`: the request has a limit. `first`: fields that only the request for the first page has. `on_page` gets
+        each response before its items are read.
         """
         self._mode = link.mode
         self._call = link.call_if_found if optional else link.call
@@ -74,6 +77,8 @@ class Pages(Stream[M, T]):
         self._field = items
         self._read = read
         self._flat = flat
+        self._sized = sized
+        self._on_page = on_page
         self._remaining = float("inf") if limit is None else non_negative("limit", limit)
         self._first = first or {}
         self._cursor: str | None = ""
@@ -98,9 +103,13 @@ class Pages(Stream[M, T]):
     async def _fetch(self) -> bool:
         """Reads pages until one has items, and returns False at the end of the list."""
         while not self._items and self._cursor is not None and self._remaining > 0:
-            page: Fields = {"limit": min(self._remaining, _PAGE_SIZE), "cursor": self._cursor}
+            page: Fields = {"cursor": self._cursor}
+            if self._sized:
+                page["limit"] = min(self._remaining, _PAGE_SIZE)
             request = {**self._request, **self._first, **(page if self._flat else {"page": page})}
             response = await self._call(self._method, request) or {self._field: [], "next_cursor": ""}
+            if self._on_page is not None:
+                self._on_page(response)
             self._items.extend(response[self._field])
             self._remaining -= len(self._items)
             self._first = {}

@@ -251,18 +251,18 @@ class Topology(Handle[M]):
         It answers as if `without_nodes` and `without_routes` had failed. `assume_up` ignores presence and link reports.
         """
         destinations = None if to is None else as_list("to", to)
-        # In a request an empty list would stand for all nodes.
-        if destinations == []:
-            raise invalid("to", "must name a node; leave it out to ask for all")
         request = {
             "from": text("source", source),
-            "to": destinations,
+            # In a request an empty list would stand for all nodes.
+            "to": [source] if destinations == [] else destinations,
             "metric": checked_metric(metric).upper(),
             "without_nodes": as_list("without_nodes", without_nodes),
             "without_routes": [_node_pair(route) for route in as_list("without_routes", without_routes)],
             "assume_up": assume_up,
         }
         response = await self._link.call("Presence/Paths", request)
+        if destinations == []:
+            return FoundPaths(response["header"]["revision"], {}, [])
         paths = {
             path["to"]: Path(path["cost"], tuple(path["next_hops"]), tuple(path["nodes"])) for path in response["paths"]
         }

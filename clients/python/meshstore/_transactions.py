@@ -46,8 +46,7 @@ class Attempt(Generic[M]):
 
     async def commit(self) -> None:
         try:
-            if not self._despite_failures:
-                self._writes.check()
+            self._writes.check(despite_failures=self._despite_failures)
         except Error:
             await self.roll_back()
             raise

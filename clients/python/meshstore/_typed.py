@@ -1,126 +1,57 @@
-"""Converts between dataclasses and documents.
-
-Metadata of a field: `name` is its name in the document, and `rest` marks the dict for all members without a field.
-"""
+"""Reads documents as dicts, or as instances of a dataclass or a pydantic model."""
 
 from __future__ import annotations
 
 import dataclasses
 import functools
 import json
+import sys
 import types
 import typing
-from collections.abc import Mapping
+from contextlib import suppress
 from datetime import date, datetime
 from decimal import Decimal
-from enum import Enum
-from typing import Any, Callable, Literal, NamedTuple, TypeVar, Union
+from enum import Enum, EnumMeta
+from typing import Annotated, Any, Callable, Generic, Literal, TypeVar, Union
 from uuid import UUID
 
-from . import _json
-from .errors import Misfit, invalid, wrong_type
+from . import _declared, _json, _pydantic
+from ._declared import Number, Text, resolve
+from ._link import Fields
+from ._models import shape_of
+from .errors import Misfit
 
 T = TypeVar("T")
 
 _UNIONS = (Union, getattr(types, "UnionType", Union))
 
 
-class _Field(NamedTuple):
-    attribute: str
-    member: str
-    hint: Any
-    required: bool
-    omit_none: bool
-    init: bool
+class Decoder(Generic[T]):
+    """Reads the documents or values in the answers to one request."""
 
+    def __init__(self, model: type[T] | None) -> None:
+        self._model = model
+        self._typed_fields: list[Fields] = []
 
-class _Shape(NamedTuple):
-    fields: list[_Field]
-    rest: str | None
+    def use_types_of(self, response: Fields) -> None:
+        self._typed_fields = response["typed_fields"]
 
+    def document(self, document: Fields) -> T:
+        return self.loads(document["json"])
 
-@functools.cache
-def shape_of(model: type) -> _Shape:
-    """How the fields of a dataclass map to the members of a document."""
-    try:
-        # With local names given, a field called `date` or `list` does not hide the type.
-        hints = typing.get_type_hints(model, localns={model.__name__: model})
-    except (NameError, TypeError) as error:
-        raise invalid("collection", f"the annotations of {model.__name__} cannot be resolved: {error}") from None
-    fields = []
-    rest = None
-    for field in dataclasses.fields(model):
-        if field.metadata.get("rest"):
-            rest = field.name
-            continue
-        fields.append(
-            _Field(
-                attribute=field.name,
-                member=field.metadata.get("name", field.name),
-                hint=hints[field.name],
-                required=field.default is dataclasses.MISSING and field.default_factory is dataclasses.MISSING,
-                omit_none=field.default is None,
-                init=field.init,
-            )
-        )
-    return _Shape(fields, rest)
-
-
-def dumps(model: type, instance: object) -> str:
-    if not isinstance(instance, model):
-        raise wrong_type("document", model.__name__, instance)
-    return dumps_members("document", instance)
-
-
-def dumps_members(name: str, value: object) -> str:
-    """Writes a JSON object in which dataclasses and enums may occur, such as an update of a typed collection."""
-    try:
-        return _json.dumps_object(name, _to_json_value(value))
-    except RecursionError:
-        raise invalid(name, "is nested too deeply, or contains itself") from None
-
-
-def _to_json_value(value: object) -> object:
-    if isinstance(value, Enum):
-        return value.value
-    if isinstance(value, (list, tuple)):
-        return [_to_json_value(item) for item in value]
-    if isinstance(value, Mapping):
-        return {name: _to_json_value(member) for name, member in value.items()}
-    if not dataclasses.is_dataclass(value) or isinstance(value, type):
-        return value
-    model: type = type(value)
-    fields, rest = shape_of(model)
-    members = {field.member: getattr(value, field.attribute) for field in fields}
-    others = getattr(value, rest) if rest else {}
-    if not isinstance(others, Mapping):
-        raise wrong_type(f"{model.__name__}.{rest}", "a dict", others)
-    for name in others.keys() & members.keys():
-        raise invalid(f"{model.__name__}.{rest}", f"must not contain {name!r}, which has a field of its own")
-    for field in fields:
-        if field.omit_none and members[field.member] is None:
-            del members[field.member]
-    return _to_json_value({**members, **others})
-
-
-class _Number:
-    """A number with all its digits, until its field says whether it is a float or a Decimal."""
-
-    def __init__(self, text: str) -> None:
-        self.text = text
+    def loads(self, text: str) -> T:
+        if self._model is None:
+            return typing.cast("T", _declared.loads(text, self._typed_fields))
+        document = _declared.parse(text, self._typed_fields)
+        try:
+            return typing.cast("T", _read(self._model, document, self._model.__name__))
+        except _DecodeError as error:
+            id = resolve(document.get("_id"))
+            raise Misfit(f"the document {id!r} does not fit its class: {error}") from error.__cause__
 
 
 class _DecodeError(Exception):
     """A value that does not fit its field."""
-
-
-def loads(model: type[T], text: str) -> T:
-    document = _json.loads(text, parse_float=_Number)
-    try:
-        instance: T = _read(model, document, model.__name__)
-    except _DecodeError as error:
-        raise Misfit(f"the document {document.get('_id')!r} does not fit its class: {error}") from None
-    return instance
 
 
 def _read(hint: Any, value: Any, path: str) -> Any:
@@ -128,26 +59,33 @@ def _read(hint: Any, value: Any, path: str) -> Any:
     arguments = typing.get_args(hint)
     if origin in _UNIONS:
         return _read_union(arguments, value, path)
+    if _pydantic.is_model(origin):
+        return _validate(origin, value, path)
     if origin in (list, tuple) and isinstance(value, list):
         item_hint = arguments[0] if arguments and (origin is list or arguments[-1] is ...) else Any
         return origin(_read(item_hint, item, f"{path}[{index}]") for index, item in enumerate(value))
     if origin is dict and isinstance(value, dict):
-        item_hint = arguments[1] if arguments else Any
-        return {name: _read(item_hint, member, f"{path}.{name}") for name, member in value.items()}
+        key_hint, item_hint = arguments or (Any, Any)
+        if not isinstance(key_hint, EnumMeta):
+            key_hint = Any
+        return {
+            _read(key_hint, name, f"a key of {path}"): _read(item_hint, member, f"{path}.{name}")
+            for name, member in value.items()
+        }
     if isinstance(origin, type) and dataclasses.is_dataclass(origin) and isinstance(value, dict):
         return _read_instance(origin, value, path)
     try:
         return _read_scalar(origin, arguments, value)
     except (ValueError, ArithmeticError):
         expected = f"one of {list(arguments)}" if origin is Literal else origin.__name__
-        raise _DecodeError(f"{path} must be {expected}, but is {_untyped(value)!r:.80}") from None
+        raise _DecodeError(f"{path} must be {expected}, but is {resolve(value)!r:.80}") from None
 
 
 def _read_union(options: tuple[Any, ...], value: object, path: str) -> Any:
     if value is None and type(None) in options:
         return None
     # The type that was written wins, so that a str stays one in `Union[date, str]`.
-    stored_type = type(_untyped(value))
+    stored_type = type(resolve(value))
     reasons = []
     for option in sorted(options, key=lambda option: option is not stored_type):
         try:
@@ -166,14 +104,17 @@ def _read_instance(model: type, members: dict[str, Any], path: str) -> object:
         if field.init and (field.member in members or field.required):
             arguments[field.attribute] = _read(field.hint, value, f"{path}.{field.attribute}")
     if rest:
-        arguments[rest] = _untyped(others)
+        arguments[rest] = resolve(others)
     return model(**arguments)
 
 
 def _read_scalar(kind: Any, choices: tuple[Any, ...], value: object) -> object:
-    if isinstance(value, _Number) and kind in _FROM_NUMBER:
+    if isinstance(value, Number) and kind in _FROM_NUMBER:
         return _FROM_NUMBER[kind](value.text)
-    value = _untyped(value)
+    if isinstance(value, Text) and (kind in (str, Literal) or isinstance(kind, EnumMeta)):
+        with suppress(ValueError):
+            return _read_scalar(kind, choices, value.text)
+    value = resolve(value)
     if type(value) is kind:
         return value
     if kind in _FROM_TEXT and isinstance(value, str):
@@ -181,10 +122,13 @@ def _read_scalar(kind: Any, choices: tuple[Any, ...], value: object) -> object:
     if kind in (float, Decimal) and type(value) is int:
         return kind(value)
     if kind is str and isinstance(value, (date, UUID)):
-        return json.loads(_json.dumps("value", value))
+        return _as_written(value)
     if isinstance(kind, type) and issubclass(kind, Enum):
         return kind(value)
-    if (kind is Literal and value not in choices) or kind in _CHECKED or dataclasses.is_dataclass(kind):
+    if kind is Literal:
+        stored = [choice.value if isinstance(choice, Enum) else choice for choice in choices]
+        return choices[stored.index(value)]
+    if kind in _CHECKED or dataclasses.is_dataclass(kind):
         raise ValueError
     return value
 
@@ -201,12 +145,67 @@ _FROM_TEXT: dict[type, Callable[[str], object]] = {datetime: _json.read_datetime
 _CHECKED = (str, bool, list, tuple, dict, type(None), *_FROM_NUMBER, *_FROM_TEXT)
 
 
-def _untyped(value: object) -> object:
-    """The value as a collection without a class would return it."""
-    if isinstance(value, _Number):
-        return _json.number(value.text)
+def _as_written(value: object) -> object:
+    """The string for a time, a date or a UUID."""
+    return value.text if isinstance(value, Text) else json.loads(_json.dumps("value", value))
+
+
+def _validate(model: Any, value: object, path: str) -> object:
+    """Makes an instance of a pydantic model. Never strictly, since JSON has neither enums nor tuples nor sets."""
+    prepared = _prepare([model], value)
+    if isinstance(prepared, dict) and model.model_config.get("extra") == "forbid":
+        for added_by_store in {"_id", "_related"} - _member_hints(model).keys():
+            prepared.pop(added_by_store, None)
+    try:
+        return model.model_validate(prepared, strict=False)
+    except sys.modules["pydantic_core"].ValidationError as error:
+        reasons = (".".join([path, *map(str, each["loc"])]) + f": {each['msg']}" for each in error.errors())
+        raise _DecodeError("; ".join(reasons)) from error
+
+
+def _prepare(hints: list[Any], value: object) -> object:
+    """Picks the form of each value from which pydantic can make one of the hinted types without a loss."""
+    if not isinstance(value, (dict, list, Number, Text, date, UUID)):
+        return value
+    options = [option for hint in hints for option in _options(hint)]
+    inner = [argument for option in options for argument in typing.get_args(option)]
     if isinstance(value, list):
-        return [_untyped(item) for item in value]
+        return [_prepare(inner, item) for item in value]
     if isinstance(value, dict):
-        return {name: _untyped(member) for name, member in value.items()}
-    return value
+        classes = [_member_hints(option) for option in options if isinstance(option, type)]
+        return {
+            name: _prepare([members[name] for members in classes if name in members] or inner[1::2], member)
+            for name, member in value.items()
+        }
+    resolved = resolve(value)
+    if not options or any(kind in options for kind in (Any, object, type(resolved))):
+        return resolved
+    if isinstance(value, Number):
+        return Decimal(value.text) if Decimal in options or int in options else float(value.text)
+    return _as_written(value)
+
+
+def _options(hint: Any) -> list[Any]:
+    """The types that a hint allows, without the wrappers around them."""
+    origin = typing.get_origin(hint)
+    if origin in _UNIONS:
+        return [option for part in typing.get_args(hint) if part is not type(None) for option in _options(part)]
+    if origin is Annotated:
+        return _options(typing.get_args(hint)[0])
+    if _pydantic.is_model(hint) and hint.__pydantic_root_model__:
+        return _options(hint.model_fields["root"].annotation)
+    # What a `NewType` or a `type` statement stands for.
+    aliased = getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None)
+    return [hint] if aliased is None else _options(aliased)
+
+
+@functools.cache
+def _member_hints(kind: Any) -> dict[str, Any]:
+    """The hints of a model, or of a dataclass or TypedDict in one, by the stored names."""
+    if _pydantic.is_model(kind):
+        kind.model_rebuild(raise_errors=False)  # Resolves the names of classes that were defined after it.
+        return {_pydantic.member_name(name, field): field.annotation for name, field in kind.model_fields.items()}
+    try:
+        return typing.get_type_hints(kind)
+    except (NameError, TypeError):
+        return {}

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from decimal import Decimal
 from typing import Any
 
 from . import _json
-from ._arguments import Sort, as_list, sort_fields, text
+from ._arguments import Seconds, Sort, as_list, positive_milliseconds, sort_fields, text
 from ._link import Fields, Handle, Link
 from ._locks import Lease, lease_id
 from ._modes import M, operation
@@ -57,8 +58,9 @@ class Namespace(Handle[M]):
         overwrite: bool = True,
         if_revision: int | None = None,
         lease: Lease[M] | int | None = None,
+        ttl: Seconds | None = None,
     ) -> int:
-        """Writes a value, and returns the revision.
+        """Writes a value, and returns the revision. It is deleted after `ttl`; without that it stays, even if it had one.
 
         Raises `DuplicateKey` without `overwrite` if there is one, and `ConditionFailed` unless `if_revision` last wrote it.
         """
@@ -68,8 +70,27 @@ class Namespace(Handle[M]):
             "overwrite": overwrite,
             "condition": _condition(if_revision),
             "lease": lease_id(lease),
+            "ttl_ms": positive_milliseconds("ttl", ttl),
         }
         return await self._link.write("Storage/Set", {"namespace": self.name, "set": change})
+
+    @write_operation
+    async def increment(self, key: str, by: float | Decimal = 1, *, ttl: Seconds | None = None) -> Any:
+        """Adds to a number atomically, and returns the sum. Raises `Refused` if the value is not a number.
+
+        A missing value counts as 0, and is created with `ttl`. An existing one keeps the time at which it expires.
+        """
+        if isinstance(by, bool) or not isinstance(by, (int, float, Decimal)):
+            raise wrong_type("by", "an int, a float or a Decimal", by)
+        change = {"key": key, "by_json": _json.dumps("by", by), "ttl_ms": positive_milliseconds("ttl", ttl)}
+        response = await self._link.call("Storage/Increment", {"namespace": self.name, **change})
+        return _json.loads(response["value_json"])
+
+    @operation
+    async def time_to_live(self, key: str) -> float | None:
+        """The seconds until a value expires; None if it has no time to live, or does not exist."""
+        response = await self._link.call("Storage/GetTimeToLive", {"namespace": self.name, "keys": [text("key", key)]})
+        return next((value["remaining_ms"] / 1000 for value in response["values"] if value["remaining_ms"]), None)
 
     @write_operation
     async def delete(self, key: str, *, if_revision: int | None = None) -> bool:
@@ -86,16 +107,20 @@ class Namespace(Handle[M]):
         return {} if response is None else {entry["key"]: _value(entry) for entry in response["entries"]}
 
     @write_operation
-    async def put_many(self, values: Mapping[str, object]) -> int:
-        """Writes 1 to 1,024 values, all or none, and returns the revision."""
+    async def put_many(self, values: Mapping[str, object], *, ttl: Seconds | None = None) -> int:
+        """Writes up to 1,024 values, all or none, and returns the revision."""
         if not isinstance(values, Mapping):
             raise wrong_type("values", "a dict", values)
-        sets = [{"key": key, "value": _encode_value(f"values.{key}", value)} for key, value in values.items()]
+        ttl_ms = positive_milliseconds("ttl", ttl)
+        sets = [
+            {"key": key, "value": _encode_value(f"values.{key}", value), "ttl_ms": ttl_ms}
+            for key, value in values.items()
+        ]
         return await self._link.write("Storage/SetMany", {"namespace": self.name, "sets": sets})
 
     @write_operation
     async def delete_many(self, keys: Iterable[str]) -> int:
-        """Deletes 1 to 1,024 values at once, and returns how many existed."""
+        """Deletes up to 1,024 values at once, and returns how many existed."""
         request = {"namespace": self.name, "keys": as_list("keys", keys)}
         response = await self._link.call_if_found("Storage/DeleteMany", request)
         return 0 if response is None else sum(result["deleted"] for result in response["results"])
@@ -165,20 +190,34 @@ def _filter(filter: Mapping[str, Any], depth: int = 0) -> Fields:
         raise invalid("filter", "is nested too deeply, or contains itself")
     parts: list[Fields] = []
     for name, condition in filter.items():
-        if name in ("$and", "$or"):
+        if name in ("$and", "$or", "$nor"):
             filters = [_filter(part, depth + 1) for part in as_list(f"filter.{name}", condition)]
-            parts.append({"all" if name == "$and" else "any": {"filters": filters}})
+            combined = {"all" if name == "$and" else "any": {"filters": filters}}
+            parts.append({"not": combined} if name == "$nor" else combined)
         elif name == "$not":
             parts.append({"not": _filter(condition, depth + 1)})
-        elif isinstance(condition, Mapping) and any(str(operator).startswith("$") for operator in condition):
-            parts.extend(_comparison(name, operator, value) for operator, value in condition.items())
+        elif _has_operators(condition):
+            parts.extend(_comparison(name, operator, value, depth) for operator, value in condition.items())
         else:
-            parts.append(_comparison(name, "$eq", condition))
+            parts.append(_comparison(name, "$eq", condition, depth))
     return parts[0] if len(parts) == 1 else {"all": {"filters": parts}}
 
 
-def _comparison(field: str, operator: str, value: object) -> Fields:
+def _has_operators(condition: object) -> bool:
+    return isinstance(condition, Mapping) and any(str(name).startswith("$") for name in condition)
+
+
+def _comparison(field: str, operator: str, value: object, depth: int) -> Fields:
+    if operator == "$not":
+        if not _has_operators(value):
+            raise invalid(f"filter.{field}", '$not takes operators, such as {"$gt": 1}; for a value use $ne')
+        return {"not": _filter({field: value}, depth + 1)}
     if operator not in _OPERATORS:
-        raise invalid(f"filter.{field}", f"{operator} is not one of {', '.join(_OPERATORS)}")
-    value_json = _json.dumps(f"filter.{field}", value)
-    return {"field": {"field": field, "operator": f"FILTER_OPERATOR_{_OPERATORS[operator]}", "value_json": value_json}}
+        raise invalid(f"filter.{field}", f"{operator} is not one of {', '.join(_OPERATORS)}, $not")
+    condition = {
+        "field": field,
+        "operator": f"FILTER_OPERATOR_{_OPERATORS[operator]}",
+        "value_json": _json.dumps(f"filter.{field}", value),
+        "like_mongodb": True,
+    }
+    return {"field": condition}

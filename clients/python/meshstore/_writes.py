@@ -33,6 +33,7 @@ class WriteTracker:
 
     def __init__(self) -> None:
         self._failure: BaseException | None = None
+        self._partial_write: BaseException | None = None
         self._in_flight: set[object] = set()
         self.revision: int | None = None
         """The revision that contains the writes, once they are committed."""
@@ -51,14 +52,24 @@ class WriteTracker:
         finally:
             self._in_flight.remove(write)
 
-    def check(self) -> None:
+    @contextmanager
+    def indivisible(self) -> Iterator[None]:
+        """Tracks a write of several calls. If it fails, the first of them cannot be undone, so nothing may be committed."""
+        try:
+            yield
+        except BaseException as error:
+            self._partial_write = error
+            raise
+
+    def check(self, *, despite_failures: bool) -> None:
         """Raises an exception if a write has failed or is still in flight. An unmet condition is no failure."""
-        if isinstance(self._failure, TransactionAborted):
-            raise self._failure
-        if self._failure is not None:
-            why = str(self._failure) or type(self._failure).__name__
-            raise _not_committed(f"one of its writes has failed: {why}") from self._failure
-        if self._in_flight:
+        failure = self._partial_write if despite_failures else self._failure or self._partial_write
+        if isinstance(failure, TransactionAborted):
+            raise failure
+        if failure is not None:
+            why = str(failure) or type(failure).__name__
+            raise _not_committed(f"one of its writes has failed: {why}") from failure
+        if self._in_flight and not despite_failures:
             raise _not_committed("one of its writes is still under way; wait for each inside the transaction")
 
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from . import _client, _connecting, _documents, _engine, _locks, _mailbox, _native, _paths, _results, _values, _watch
 from ._arguments import text
+from ._bulk import BulkWriteResult, DeleteMany, DeleteOne, InsertOne, ReplaceOne, UpdateMany, UpdateOne, WriteRequest
 from ._connector import Connector
 from ._contract import Contract
 from ._documents import Index, Updated
@@ -54,6 +55,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "AlreadyExists",
+    "BulkWriteResult",
     "Change",
     "Client",
     "Closed",
@@ -64,6 +66,8 @@ __all__ = [
     "Contract",
     "DeadLetter",
     "DeadlineExceeded",
+    "DeleteMany",
+    "DeleteOne",
     "Delivery",
     "DuplicateKey",
     "Engine",
@@ -73,6 +77,7 @@ __all__ = [
     "HeldLock",
     "Holder",
     "Index",
+    "InsertOne",
     "InvalidArgument",
     "Lease",
     "LinkReport",
@@ -93,6 +98,7 @@ __all__ = [
     "PermissionDenied",
     "QuotaExceeded",
     "Refused",
+    "ReplaceOne",
     "ReportedLinks",
     "RevisionGone",
     "Sent",
@@ -102,8 +108,11 @@ __all__ = [
     "Unauthenticated",
     "Unavailable",
     "UnsupportedType",
+    "UpdateMany",
+    "UpdateOne",
     "Updated",
     "Watch",
+    "WriteRequest",
     "Writes",
     "connect",
 ]

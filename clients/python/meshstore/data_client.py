@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from . import _connecting, _native, aio, errors
 from ._arguments import Sort, as_list, text
 from ._connector import Connector
-from ._documents import Filter, Index, Permission
+from ._documents import Index, Permission
 from ._link import Link
 from ._modes import Asyncio
+from ._requests import Filter, Projection
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -74,7 +75,7 @@ class AOLDataClient:
         self,
         collection: str,
         filters: Filter | None = None,
-        projection: Iterable[str] | None = None,
+        projection: Projection | None = None,
         limit: int = 100,
         skip: int = 0,
         sort: Sort | None = None,

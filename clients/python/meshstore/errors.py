@@ -5,6 +5,9 @@ Nothing was changed unless the exception is an `OutcomeUnknown`, or comes from a
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import Any
+
 
 class Error(Exception):
     """The base of all exceptions of meshstore."""
@@ -39,6 +42,13 @@ class AlreadyExists(Error):
 class DuplicateKey(AlreadyExists):
     """The key, the id, or a value that must be unique is taken."""
 
+    collection: str = ""
+    """The full name; empty for the key of a namespace."""
+    fields: Sequence[str] = ()
+    """The fields that must be unique together; `["_id"]` for an id."""
+    values: Sequence[Any] = ()
+    """The value of each, as plain JSON; empty if they are very long."""
+
 
 class Refused(Error):
     """The stored data does not allow the change. Change that data first."""
@@ -65,7 +75,7 @@ class RevisionGone(Error):
 
 
 class Misfit(Error):
-    """A stored document does not fit the dataclass of its collection. Correct one of them."""
+    """A stored document does not fit the class of its collection. Correct one of them."""
 
 
 class PermissionDenied(Error):

@@ -22,6 +22,7 @@ def test_pages_that_end_early_are_continued(things):
     for _ in range(6):
         things.insert({"text": "x" * 900_000})
     assert len(things.find({}, limit=5).to_list()) == 5
+    assert len(things.aggregate([{"$limit": 5}]).to_list()) == 5
 
 
 def test_changes(things):
@@ -109,3 +110,48 @@ def test_declaring_again_changes_only_the_limits_that_are_named(db):
 def test_arithmetic_keeps_the_digits_and_the_type(things, before, update, after):
     things.insert({"n": before})
     assert repr(things.find_and_update({}, update)["n"]) == repr(after)
+
+
+def test_one_document_is_changed_or_deleted(things):
+    things.insert_many({"_id": id, "n": 0} for id in (3, 1, 2))
+    assert things.update_one({"n": 0}, {"$inc": {"n": 1}}) == Updated(1, 1)
+    assert things.update_one({"_id": 4}, {"n": 4}, upsert=True) == Updated(0, 0, "4")
+    assert [things.delete_one({"n": 0}), things.delete_one({"n": 9})] == [1, 0]
+    with pytest.raises(meshstore.ConditionFailed):
+        things.delete_one({}, if_revision=things.entry(3).revision)
+    assert {thing["_id"]: thing["n"] for thing in things.find({})} == {"1": 1, "3": 0, "4": 4}
+
+
+def test_sorts_and_projections_as_in_mongodb(things):
+    things.insert_many([{"_id": "x", "a": 1, "b": 1}, {"_id": "y", "a": 1, "b": 2}])
+    assert things.find_one({}, sort=[("a", 1), ("b", -1)], fields={"b": 1, "_id": 0}) == {"b": 2}
+    assert things.find_one({}, fields={"b": False, "_id": True}) == {"_id": "x", "a": 1}
+    assert things.find_one({}, fields={}) == things.get("x")
+    assert things.find_and_update({}, {"a": 2}, fields={"_id": 1}) == {"_id": "x"}
+    with pytest.raises(meshstore.InvalidArgument, match="projection"):
+        things.find_one({}, fields={"a": 1, "b": 0})
+
+
+def test_a_duplicate_is_described_as_data(things, name):
+    things.declare(indexes=[Index("hall", "seat.number", unique=True)])
+    taken = {"hall": 'the "big", old', "seat": {"number": 7}}
+    things.insert_many([taken, {"_id": "free"}])
+    for write in (lambda: things.insert(taken), lambda: things.update_one({"_id": "free"}, taken)):
+        with pytest.raises(meshstore.DuplicateKey) as raised:
+            write()
+        assert raised.value.collection == f"{name}.things"
+        assert (raised.value.fields, raised.value.values) == (["hall", "seat.number"], [taken["hall"], 7])
+
+
+def test_aggregate(db, things):
+    things.insert_many({"kind": kind, "price": Decimal("0.10")} for kind in "abb")
+    totals = [{"$group": {"_id": "$kind", "total": {"$sum": "$price"}}}, {"$sort": {"total": -1}}]
+    assert list(things.aggregate(totals)) == [
+        {"_id": "b", "total": Decimal("0.20")},
+        {"_id": "a", "total": Decimal("0.10")},
+    ]
+    with db.transaction() as tx:
+        tx.collection("things").insert({})
+        assert tx.collection("things").aggregate([{"$count": "n"}]).to_list() == [{"n": 4}]
+    with pytest.raises(meshstore.InvalidArgument, match=r"\$lookup"):
+        things.aggregate([{"$lookup": {}}]).to_list()

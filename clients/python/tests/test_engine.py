@@ -253,7 +253,6 @@ def test_bad_input_is_refused_and_replaces_nobody(db, name, nodes):
             ("revision", lambda: engine.report_applied(2**60)),
             ("metric", lambda: engine.paths("hops")),
             ("to", lambda: db.topology.paths(a, to=b)),
-            ("to", lambda: db.topology.paths(a, to=[])),
             ("without_routes", lambda: db.topology.paths(a, without_routes=[a, b])),
         ]
         for field, call in calls:

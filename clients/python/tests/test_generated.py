@@ -6,6 +6,7 @@ import sys
 import types
 from datetime import date
 from decimal import Decimal
+from uuid import UUID
 
 SCHEMA = {
     "fields": {
@@ -14,6 +15,8 @@ SCHEMA = {
         "state": {"enum": ["open", "paid"], "required": True, "default": "open"},
         "date": {"type": "date", "enum": ["2026-01-31"]},
         "list": {"type": "array", "items": {"enum": ["a", None]}},
+        "key": {"type": "uuid", "default": str(UUID(int=1))},
+        "fee": {"type": "decimal", "default": 0.1},
         "user-id": {"references": "users"},
     }
 }
@@ -43,5 +46,7 @@ def test_a_document_is_read_and_written_back_unchanged(node, db, name, monkeypat
         "state": "open",
         "date": date(2026, 1, 31),
         "list": ["a", None],
+        "key": UUID(int=1),
+        "fee": Decimal("0.1"),
         "user-id": 1,
     }

@@ -163,7 +163,6 @@ BAD_CALLS = [
     ("receiver", lambda db, box: box.send(None, "a")),
     ("content", lambda db, box: box.send("a", {"a": 1})),
     ("messages", lambda db, box: box.send_many(["a"])),
-    ("messages", lambda db, box: box.send_many([])),
     ("max_messages", lambda db, box: box.receive(0)),
     ("max_messages", lambda db, box: box.receive(1001)),
     ("max_messages", lambda db, box: box.receive("1")),

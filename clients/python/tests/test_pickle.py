@@ -38,7 +38,7 @@ def test_a_pool_takes_handles_and_returns_results_and_errors(pool, things):
     assert list(pool.map(things.insert, [{"_id": id} for id in "abc"])) == list("abc")
     assert pool.submit(things.entry, "a").result() == things.entry("a")
     error = pool.submit(things.insert, {"_id": "a"}).exception()
-    assert (type(error), error.kind) == (meshstore.DuplicateKey, "document")
+    assert (type(error), error.fields, error.values) == (meshstore.DuplicateKey, ["_id"], ["a"])
 
 
 def test_every_handle_works_after_pickling(db, name):

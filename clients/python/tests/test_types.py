@@ -146,6 +146,21 @@ def test_instances_go_in_and_out(db, orders):
     assert type(pushed.other["x"]) is float
 
 
+@dataclass
+class Palette:
+    shares: dict[Colour, int]
+    main: Literal[Colour.RED]
+
+
+def test_enums_and_instances_go_wherever_json_does(db, things, values):
+    palette = Palette({Colour.RED: 1}, Colour.RED)
+    values.put("a", palette)
+    assert [entry.value for entry in values.find({"main": Colour.RED})] == [{"shares": {"red": 1}, "main": "red"}]
+    things.replace(Colour.RED, palette, upsert=True)
+    assert things.count({"main": {"$in": [Colour.RED]}}) == 1
+    assert db.collection(Palette, "things").get("red") == palette
+
+
 def test_a_class_converts_what_other_languages_wrote(db, name, orders):
     text = """{"_id": "o", "user-id": "2026-01-01", "state": "paid", "at": "2026-01-31T14:00:00.000005999+02:00",
         "date": "2026-01-31", "weight": 2, "retries": 2.0, "lines": [{"sku": "a", "price": 0.12345678901234567890123}]}"""

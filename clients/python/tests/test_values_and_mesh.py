@@ -1,15 +1,12 @@
 import os
+from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
+from decimal import Decimal
 
 import pytest
 
 import meshstore
 from meshstore import Message
-
-
-def test_a_namespace_that_does_not_exist_is_empty(values):
-    assert (values.get("a", 1), values.entry("a"), values.has("a"), values.delete("a")) == (1, None, False, False)
-    assert (values.keys().to_list(), values.find({}).to_list(), values.count({})) == ([], [], 0)
-    assert (values.get_many(["a"]), values.delete_many(["a"])) == ({}, 0)
 
 
 def test_values(db, values):
@@ -28,6 +25,50 @@ def test_values(db, values):
     assert values.name in db.namespaces()
     values.clear()
     assert values.count({}) == 0
+
+
+def test_a_value_has_its_own_time_to_live(values):
+    values.put_many({"long": 1, "kept": 2}, ttl=timedelta(hours=1))
+    values.put("kept", 3)
+    with values.watch() as changes:
+        values.put("short", 4, ttl=0.05)
+        assert [changes.next(120).kind for _ in range(2)] == ["put", "delete"]
+    assert values.keys().to_list() == ["kept", "long"]
+    assert 60 < values.time_to_live("long") <= 3600
+    assert [values.time_to_live(key) for key in ("kept", "short")] == [None, None]
+
+
+def test_increments_are_atomic_and_exact(values):
+    with ThreadPoolExecutor(8) as threads:
+        assert sorted(threads.map(lambda _: values.increment("hits", ttl=3600), range(40))) == list(range(1, 41))
+    assert values.increment("hits", -50, ttl=9000) == -10
+    assert values.time_to_live("hits") <= 3600
+    values.put_many({"money": Decimal("0.10"), "text": "1"})
+    assert repr(values.increment("money", Decimal("0.20"))) == repr(values.get("money")) == "Decimal('0.30')"
+    with pytest.raises(meshstore.Refused):
+        values.increment("text")
+    assert values.get("text") == "1"
+
+
+@pytest.mark.parametrize(
+    ("filter", "found"),
+    [
+        ({"n": {"$ne": 1}}, "missing null two"),
+        ({"n": {"$nin": [2, None]}}, "list one"),
+        ({"n": None}, "missing null"),
+        ({"n": 1}, "list one"),
+        ({"n": {"$not": {"$gt": 1}}}, "missing null one"),
+        ({"$nor": [{"n": 1}, {"n": 2}]}, "missing null"),
+        ({"items.sku": "a"}, "missing"),
+    ],
+)
+def test_a_filter_means_the_same_on_a_namespace_and_on_a_collection(values, things, filter, found):
+    content = {"one": {"n": 1}, "two": {"n": 2}, "null": {"n": None}, "list": {"n": [1, 3]}}
+    content["missing"] = {"items": [{"sku": "a"}]}
+    values.put_many(content)
+    things.insert_many({"_id": key, **value} for key, value in content.items())
+    assert [entry.key for entry in values.find(filter)] == found.split()
+    assert [thing["_id"] for thing in things.find(filter)] == found.split()
 
 
 @pytest.mark.parametrize("part", ["state", "routes", "config", "node_states"])
@@ -104,6 +145,13 @@ def test_topology(meshstore_client):
         (lambda db: db.namespace().get_many("abc"), "keys: must be a list, not str"),
         (lambda db: db.namespace().put("a", 1, overwrite="no"), "overwrite: must be a bool"),
         (lambda db: db.namespace().find({"a": {"$regex": "b"}}), r"\$regex is not one of"),
+        (lambda db: db.namespace().find({"a": {"$not": 1}}), r"\$not takes operators"),
+        (lambda db: db.namespace().put("a", 1, ttl=0), "ttl: must be more than 0"),
+        (lambda db: db.namespace().increment("a", "1"), "by: must be an int"),
+        (lambda db: db.namespace().increment("a", float("inf")), "by: JSON has no inf"),
+        (lambda db: db.collection("c").find({}, fields={"a": "0"}), r"fields\.a: must be 1"),
+        (lambda db: db.collection("c").find({}, sort=("a", -1)), "sort: must be a list of names, or of pairs"),
+        (lambda db: db.collection("c").aggregate({"$count": "n"}), "pipeline: must be a list"),
         (lambda db: db.collection("c").find({}, limit=-1), "limit: must be 0 or more"),
         (lambda db: db.collection("c").find({}, sort={"a": "up"}), r"sort\.a"),
         (lambda db: db.state.watch("a", prefix="b"), "cannot be combined"),

@@ -33,6 +33,9 @@ def blocking(db: meshstore.Client) -> None:
             assert_type(delivery.content(), bytes)
         engine.paths("hops")  # type: ignore[arg-type]
     orders.insert({"number": 1})  # type: ignore[arg-type]
+    assert_type(orders.bulk_write([meshstore.InsertOne(Order(1)), meshstore.DeleteOne({})]).deleted_count, int)
+    assert_type(orders.aggregate([{"$count": "n"}]).to_list(), list[dict[str, Any]])
+    orders.bulk_write([meshstore.InsertOne({"number": 1})])  # type: ignore[arg-type]
     orders.find()  # type: ignore[call-arg]
     db.topology.add_region(region_nmae="a")  # type: ignore[call-arg]
 

@@ -1,0 +1,216 @@
+"""Mixed writes to one collection in one transaction. The requests and the result have the names that pymongo gives them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import Any, Generic, Literal, TypeVar, Union
+
+from . import _json
+from ._arguments import Seconds, as_list
+from ._link import Fields, Link
+from ._requests import Filter, document_json, filter_json, id_text, update_fields
+from ._transactions import transact
+from .errors import Error, UnsupportedType, invalid, wrong_type
+
+T = TypeVar("T")
+
+_INSERTS_PER_CALL = 1024
+
+
+@dataclass(frozen=True)
+class InsertOne(Generic[T]):
+    """Inserts a document."""
+
+    document: T
+
+
+@dataclass(frozen=True)
+class UpdateOne:
+    """Changes the first document that matches. With `upsert` it inserts one if none does."""
+
+    filter: Filter
+    update: Mapping[str, Any]
+    upsert: bool = False
+
+
+@dataclass(frozen=True)
+class UpdateMany:
+    """Changes all documents that match. With `upsert` it inserts one if none does."""
+
+    filter: Filter
+    update: Mapping[str, Any]
+    upsert: bool = False
+
+
+@dataclass(frozen=True)
+class ReplaceOne(Generic[T]):
+    """Replaces the first document that matches, which keeps its id. With `upsert` it inserts one if none does."""
+
+    filter: Filter
+    replacement: T
+    upsert: bool = False
+
+
+@dataclass(frozen=True)
+class DeleteOne:
+    """Deletes the first document that matches."""
+
+    filter: Filter
+
+
+@dataclass(frozen=True)
+class DeleteMany:
+    """Deletes all documents that match."""
+
+    filter: Filter
+
+
+WriteRequest = Union[InsertOne[T], UpdateOne, UpdateMany, ReplaceOne[T], DeleteOne, DeleteMany]
+
+
+@dataclass
+class BulkWriteResult:
+    """The outcome of `bulk_write`."""
+
+    matched_count: int = 0
+    """How many documents the updates and replacements have matched."""
+    modified_count: int = 0
+    deleted_count: int = 0
+    inserted_ids: dict[int, str] = field(default_factory=dict)
+    """By the index of the request."""
+    upserted_ids: dict[int, str] = field(default_factory=dict)
+    """By the index of the request."""
+
+    @property
+    def inserted_count(self) -> int:
+        return len(self.inserted_ids)
+
+    @property
+    def upserted_count(self) -> int:
+        return len(self.upserted_ids)
+
+
+@dataclass
+class _Step:
+    """An encoded request, or several inserts in a row."""
+
+    kind: Literal["insert", "update", "replace", "delete"]
+    index: int
+    fields: Fields
+    count: int = 1
+
+
+async def bulk_write(
+    link: Link[Any], target: Fields, model: type | None, requests: Iterable[WriteRequest[Any]], timeout: Seconds
+) -> BulkWriteResult:
+    """Makes the writes in the transaction of the link, or else in one of their own. `target` names the collection."""
+    steps = _steps(model, as_list("requests", requests))
+    if not steps:
+        return BulkWriteResult()
+    if link.writes is None:
+        return await transact(link, lambda inside: _Execution(inside, target).run(steps), timeout)
+    with link.writes.indivisible():
+        return await _Execution(link, target).run(steps)
+
+
+def _steps(model: type | None, requests: list[WriteRequest[Any]]) -> list[_Step]:
+    steps: list[_Step] = []
+    for index, request in enumerate(requests):
+        with _naming_requests(index, 1):
+            step = _step(model, index, request)
+        if steps and steps[-1].kind == step.kind == "insert" and steps[-1].count < _INSERTS_PER_CALL:
+            steps[-1].fields["documents_json"] += step.fields["documents_json"]
+            steps[-1].count += 1
+        else:
+            steps.append(step)
+    return steps
+
+
+def _step(model: type | None, index: int, request: object) -> _Step:
+    limit = 1 if isinstance(request, (UpdateOne, DeleteOne)) else 0
+    if isinstance(request, InsertOne):
+        return _Step("insert", index, {"documents_json": [document_json(model, request.document)]})
+    if isinstance(request, (UpdateOne, UpdateMany)):
+        change = update_fields(request.filter, request.update, upsert=request.upsert)
+        return _Step("update", index, {**change, "limit": limit})
+    if isinstance(request, (DeleteOne, DeleteMany)):
+        return _Step("delete", index, {"filter_json": filter_json(request.filter), "limit": limit})
+    if isinstance(request, ReplaceOne):
+        if not isinstance(request.upsert, bool):
+            raise wrong_type("upsert", "a bool", request.upsert)
+        fields = {"filter": filter_json(request.filter), "replacement": document_json(model, request.replacement)}
+        return _Step("replace", index, {**fields, "upsert": request.upsert})
+    kinds = "InsertOne, UpdateOne, UpdateMany, ReplaceOne, DeleteOne or DeleteMany"
+    raise invalid("requests", f"each must be an {kinds} that is imported from meshstore", UnsupportedType)
+
+
+@contextmanager
+def _naming_requests(index: int, count: int) -> Iterator[None]:
+    """Adds to the message of an error which requests it is about."""
+    try:
+        yield
+    except Error as error:
+        place = index if count == 1 else f"{index}:{index + count}"
+        error.args = (f"{error} (in requests[{place}])",)
+        raise
+
+
+class _Execution:
+    """One pass through the steps, inside a transaction."""
+
+    def __init__(self, link: Link[Any], target: Fields) -> None:
+        self._link = link
+        self._target = target
+        self._result = BulkWriteResult()
+
+    async def run(self, steps: list[_Step]) -> BulkWriteResult:
+        for step in steps:
+            with _naming_requests(step.index, step.count):
+                if step.kind == "insert":
+                    self._result.inserted_ids.update(enumerate(await self._insert(**step.fields), step.index))
+                elif step.kind == "update":
+                    await self._update(step.index, step.fields)
+                elif step.kind == "replace":
+                    await self._replace(step.index, **step.fields)
+                else:
+                    self._result.deleted_count += (await self._call("DeleteDocuments", **step.fields))["deleted"]
+        return self._result
+
+    async def _insert(self, documents_json: list[str]) -> list[str]:
+        return [result["id"] for result in (await self._call("Insert", documents_json=documents_json))["results"]]
+
+    async def _update(self, index: int, request: Fields) -> None:
+        response = await self._call("Update", **request)
+        self._result.matched_count += response["matched"]
+        self._result.modified_count += response["modified"]
+        if response["upserted_id"]:
+            self._result.upserted_ids[index] = response["upserted_id"]
+
+    async def _replace(self, index: int, *, filter: str, replacement: str, upsert: bool) -> None:
+        if found := (await self._call("Find", filter_json=filter, limit=1))["documents"]:
+            [before] = found
+            await self._call("Replace", id=before["id"], document_json=replacement)
+            # Only the node knows what the replacement has become, with its id and the defaults of the schema.
+            after = (await self._call("GetDocument", id=before["id"]))["document"]
+            self._result.matched_count += 1
+            self._result.modified_count += after["json"] != before["json"]
+        elif upsert:
+            [self._result.upserted_ids[index]] = await self._insert([_with_id_of_filter(replacement, filter)])
+
+    async def _call(self, method: str, **request: object) -> Fields:
+        return await self._link.call(f"Broker/{method}", {**self._target, **request})
+
+
+def _with_id_of_filter(replacement: str, filter: str) -> str:
+    """The document that an upsert inserts: the replacement, with the id that the filter has looked for."""
+    id = _json.loads(filter).get("_id")
+    if isinstance(id, dict):
+        id = next((id[name] for name in ("$eq", "$oid", "$uuid") if name in id), None)
+    if id is None:
+        return replacement
+    document = {"_id": id, **_json.loads(replacement)}
+    if id_text(document["_id"]) != id_text(id):
+        raise invalid("replacement._id", "must be the `_id` of the filter")
+    return _json.dumps("document", document)

@@ -1,0 +1,78 @@
+"""Turns the instances of pydantic 2 models into JSON values. The package works without pydantic, and never loads it first."""
+
+from __future__ import annotations
+
+import dataclasses
+import sys
+from collections.abc import Collection, Mapping
+from datetime import date
+from decimal import Decimal
+from math import isfinite
+from typing import Any
+from uuid import UUID
+
+from .errors import UnsupportedType, invalid
+
+_MASKED_SECRET = "*" * 10
+
+
+def is_model(kind: object) -> bool:
+    return isinstance(kind, type) and hasattr(kind, "__pydantic_root_model__")
+
+
+def member_name(attribute: str, field: Any) -> str:
+    """The stored name of a field. It is one that the model reads, which need not be the one that it shows in an API."""
+    aliases = getattr(field.validation_alias, "choices", [field.validation_alias])
+    return next((alias for alias in aliases if isinstance(alias, str)), attribute)
+
+
+def dump(instance: Any) -> object:
+    """What the model writes as JSON, but with times, UUIDs and decimals left as they are, so that they keep their types."""
+    path = type(instance).__name__
+    try:
+        dumped = instance.model_dump(mode="json", by_alias=True, round_trip=True)
+    except (ValueError, TypeError) as error:
+        raise invalid(path, f"pydantic cannot write it as JSON: {error}") from error
+    return _restore(instance, dumped, path)
+
+
+def _restore(original: Any, dumped: object, path: str) -> object:
+    """Walks through a value and its dump side by side. What a serializer of the model has changed stays changed."""
+    if is_model(type(original)) and original.__pydantic_root_model__:
+        return _restore(original.root, dumped, path)
+    if isinstance(dumped, dict):
+        return _restore_object(original, dumped, path)
+    if isinstance(dumped, list) and isinstance(original, Collection) and len(original) == len(dumped):
+        return [_restore(item, dumped[index], f"{path}[{index}]") for index, item in enumerate(original)]
+    if isinstance(original, (date, Decimal, UUID)):
+        return original if dumped == sys.modules["pydantic_core"].to_jsonable_python(original) else dumped
+    if dumped is None and isinstance(original, float) and not isfinite(original):
+        raise invalid(path, f"JSON has no {original}")
+    if dumped == _MASKED_SECRET and hasattr(original, "get_secret_value"):
+        raise invalid(path, "would be stored as stars; give it a field_serializer, or exclude it", UnsupportedType)
+    return dumped
+
+
+def _restore_object(original: Any, dumped: dict[str, object], path: str) -> dict[str, object]:
+    if is_model(type(original)):
+        return _restore_model(original, dumped, path)
+    members: Mapping[Any, object] = {}
+    if dataclasses.is_dataclass(original):
+        members = {field.name: getattr(original, field.name) for field in dataclasses.fields(original)}
+    elif isinstance(original, Mapping):
+        # The dump has the keys in their order, but as strings.
+        members = {**dict(zip(dumped, original.values())), **original}
+    return {name: _restore(members.get(name), value, f"{path}.{name}") for name, value in dumped.items()}
+
+
+def _restore_model(instance: Any, dumped: dict[str, object], path: str) -> dict[str, object]:
+    others = dict(dumped)
+    members = {}
+    for attribute, field in type(instance).model_fields.items():
+        dumped_name = field.serialization_alias or attribute
+        if dumped_name not in others:
+            continue
+        value = _restore(getattr(instance, attribute), others.pop(dumped_name), f"{path}.{attribute}")
+        if value is not None or field.default is not None:
+            members[member_name(attribute, field)] = value
+    return {**members, **_restore_object(instance.model_extra, others, path)}

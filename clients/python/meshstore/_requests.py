@@ -1,0 +1,80 @@
+"""Encodes the arguments that the calls of a collection and bulk writes share."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from datetime import date
+from decimal import Decimal
+from enum import Enum
+from typing import Any, Union
+from uuid import UUID
+
+from . import _json
+from ._arguments import as_list
+from ._link import Fields
+from .errors import invalid, wrong_type
+
+Filter = Mapping[str, Any]
+Id = Union[str, UUID, int, Enum]
+Projection = Union[Iterable[str], Mapping[str, int]]
+"""`["name", "at"]`, `{"name": 1, "_id": 0}` or `{"secret": 0}`."""
+
+
+def id_text(id: Id) -> str:
+    value = id.value if isinstance(id, Enum) else id
+    if isinstance(value, bool) or not isinstance(value, (str, UUID, int)):
+        raise wrong_type("id", "a str, a UUID or an int", value)
+    return str(value)
+
+
+def document_json(model: type | None, document: object) -> str:
+    if model is not None and not isinstance(document, model):
+        raise wrong_type("document", model.__name__, document)
+    return _json.dumps_object("document", document)
+
+
+def filter_json(filter: Filter) -> str:
+    return _json.dumps_object("filter", filter)
+
+
+def projection(fields: Projection | None) -> Fields | None:
+    if fields is None:
+        return None
+    if not isinstance(fields, Mapping):
+        return {"include": as_list("fields", fields) or ["_id"]}
+    for name, shown in fields.items():
+        if not isinstance(shown, int):
+            raise invalid(f"fields.{name}", "must be 1 to include the field, or 0 to exclude it")
+    include = [name for name, shown in fields.items() if shown]
+    exclude = [name for name, shown in fields.items() if not shown]
+    # Beside exclusions, including `_id` only says what holds anyway.
+    return {"include": [] if exclude and include == ["_id"] else include, "exclude": exclude}
+
+
+def update_fields(filter: Filter, update: Mapping[str, Any], *, upsert: bool) -> Fields:
+    selection = filter_json(filter)
+    change = _json.dumps_object("update", update)
+    if upsert:
+        change = _preserve_filter_types(selection, change)
+    return {"filter_json": selection, "update_json": change, "upsert": upsert}
+
+
+def _preserve_filter_types(filter_json: str, update_json: str) -> str:
+    """Makes an upsert set the typed values of its filter itself. The node would copy them without their type marks."""
+    filter = _json.loads(filter_json)
+    update = _json.loads(update_json)
+    operators = update if any(name.startswith("$") for name in update) else {"$set": update}
+    if not update or not all(isinstance(fields, dict) for fields in operators.values()):
+        return update_json  # The node refuses it, and says why.
+    changed = [*(path for fields in operators.values() for path in fields), *operators.get("$rename", {}).values()]
+    typed = {
+        path: value
+        for path, value in filter.items()
+        if isinstance(value, (date, Decimal, UUID))
+        and not any(
+            f"{path}.".startswith(f"{other}.") or f"{other}.".startswith(f"{path}.") for other in ["_id", *changed]
+        )
+    }
+    if not typed:
+        return update_json
+    return _json.dumps("update", {**operators, "$setOnInsert": {**operators.get("$setOnInsert", {}), **typed}})

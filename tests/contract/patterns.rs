@@ -19,7 +19,7 @@ mod accounts;
 const ACCOUNTS: &str = "\
 ada has 4 fields
 ada is a User: Hello Ada
-a twin: document exists already: ada, which has the same in the unique index unique_email of accounts.users
+a twin: document exists already: ada, which has the same in the unique index unique_email of accounts.users: {\"email\":\"ada@example.org\"}
 a session of nobody: invalid document.user: does not exist in accounts.users
 web sees [\"from the web\"]
 phone sees [\"from the phone\"]
@@ -35,7 +35,7 @@ event log: replayed 2, then followed: [\"ordered\",\"paid\",\"sent\"]
 cache: [100,101,100] for 3 questions, 2 of them expensive
 \x20 in memory: tea is 90 now
 sharing: reports sees 1 sale of shop; to add one: Permission denied for collection 'shop.sales': reports may not change the collection shop.sales: its grant allows only read; shop can grant write
-bulk: 1001 users; one was refused: document exists already: u0007, which has the same in the unique index email_1 of accounts.users
+bulk: 1001 users; one was refused: document exists already: u0007, which has the same in the unique index email_1 of accounts.users: {\"email\":\"7@example.org\"}
 pages: [50, 50, 12], though one was deleted behind the first
 versions: [2, 1], then all are 2; Ada speaks [\"en\"]
 ";

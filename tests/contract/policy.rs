@@ -132,6 +132,7 @@ async fn ask_broker(channel: &Channel, token: Option<&str>, path: &'static str) 
         "Find" => ask!(FindRequest { collection }),
         "CountDocuments" => ask!(CountDocumentsRequest { collection }),
         "Distinct" => ask!(DistinctRequest { collection, field: "a".into() }),
+        "Aggregate" => ask!(AggregateRequest { collection, pipeline_json: "[]".into() }),
         "Update" => ask!(UpdateRequest { collection, filter_json, update_json }),
         "FindAndUpdate" => ask!(FindAndUpdateRequest { collection, filter_json, update_json }),
         "Replace" => ask!(ReplaceRequest { collection, id, document_json, upsert: true }),
@@ -505,4 +506,20 @@ async fn quotas_bound_calls_and_what_a_service_holds() {
     assert_eq!(admin.policy().quotas().await.unwrap().len(), 1);
     assert!(matches!(admin.policy().delete_quota("service/billing").await, Err(Error::NotFound { .. })));
     cluster.nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_principal_needs_no_grant_for_its_own_namespaces() {
+    let cluster = Cluster::start(1).await;
+    let billing = cluster.client("service/billing").await;
+    let stranger = cluster.client("service/stranger").await;
+    for own in ["principal://billing", "principal://service/billing", "principal://billing/namespace/notes"] {
+        billing.kv(own).set(set("k", 1)).await.unwrap();
+        assert!(billing.kv(own).has("k").await.unwrap());
+        denied(stranger.kv(own).has("k").await);
+    }
+    for other in ["billing", "principal://billing2", "principal://person/billing", "principal://ada/namespace/billing"]
+    {
+        denied(billing.kv(other).set(set("k", 1)).await);
+    }
 }

@@ -106,7 +106,7 @@ pub fn report(view: &View, reporter: &Reporter, reported: &Links) -> Result<Repo
             has_changed = true;
         }
     }
-    if unknown_peers.len() == reported.len() {
+    if !reported.is_empty() && unknown_peers.len() == reported.len() {
         return Err(item::missing(ItemKind::Node, &unknown_peers.join(", ")));
     }
     if !has_changed {

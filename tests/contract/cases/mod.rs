@@ -135,6 +135,12 @@ fn broker() -> Vec<(&'static str, Case)> {
         broker::schemas::who_does_not_administer_sees_his_own_rows,
         broker::schemas::a_schema_that_contradicts_itself_is_refused,
         broker::schemas::of_many_at_once_none_breaks_a_constraint,
+        broker::schemas::generated_defaults_are_filled_in_by_the_store,
+        broker::schemas::a_duplicate_names_its_collection_fields_and_values,
+        broker::aggregation::a_pipeline_sees_what_a_find_sees,
+        broker::aggregation::the_first_stages_use_indexes,
+        broker::aggregation::large_results_come_in_pages_and_memory_is_bounded,
+        broker::aggregation::a_wrong_stage_is_named,
         broker::swaps::two_collections_change_places_at_one_revision,
         broker::swaps::what_cannot_change_places_is_said_and_stays,
         broker::migrations::all_documents_change_at_one_revision,
@@ -313,6 +319,7 @@ fn kv() -> Vec<(&'static str, Case)> {
 
 fn query() -> Vec<(&'static str, Case)> {
     cases![
+        records::query::conditions_like_mongodb_see_missing_fields_and_lists,
         records::query::values_are_found_by_what_is_in_them,
         records::query::numbers_are_compared_exactly,
         records::query::what_is_found_is_sorted,

@@ -175,3 +175,15 @@ async fn an_embedded_node_can_be_served_and_the_other_way_round() {
     assert_eq!(node.get("served", "kept".into()).await.unwrap().value, json("1"));
     node.close().await.unwrap();
 }
+
+#[tokio::test]
+async fn the_capacity_of_a_memory_store_counts_the_values_of_all_namespaces() {
+    let storage = Memory::with_capacity(2).unwrap();
+    let set = async |namespace: &str| storage.set("k", json("1"), namespace.into()).await;
+    for namespace in ["a", "b", "b"] {
+        set(namespace).await.unwrap();
+    }
+    assert!(matches!(set("c").await, Err(Error::ResourceExhausted { .. })));
+    storage.delete("k", "a".into()).await.unwrap();
+    set("c").await.unwrap();
+}

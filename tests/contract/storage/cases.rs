@@ -17,7 +17,7 @@ use super::{
     through::{Kv, Through},
 };
 
-fn json(text: &str) -> Value {
+pub(super) fn json(text: &str) -> Value {
     Value::Json(text.into())
 }
 
@@ -29,7 +29,7 @@ async fn namespace(storage: &Through) -> (String, Kv) {
     (name, kv)
 }
 
-fn in_namespace(key: &str, namespace: &str) -> String {
+pub(super) fn in_namespace(key: &str, namespace: &str) -> String {
     format!("{key} in namespace {namespace}")
 }
 
@@ -40,7 +40,7 @@ fn unmet<T: Debug>(answer: Result<T>) -> String {
     }
 }
 
-fn refused<T: Debug>(answer: Result<T>) -> String {
+pub(super) fn refused<T: Debug>(answer: Result<T>) -> String {
     match answer {
         Err(Error::Refused(why)) => why,
         other => panic!("not refused: {other:?}"),
@@ -101,16 +101,18 @@ pub async fn the_default_namespace_always_exists(storage: &Through) {
 pub async fn a_write_creates_its_namespace_and_nothing_else_does(storage: &Through) {
     let name = unique("namespace");
     let kv = storage.kv(&name);
-    assert_missing(kv.get("k").await, "namespace", &name);
-    assert_missing(kv.has("k").await, "namespace", &name);
-    assert_missing(kv.get_many(vec!["k".into()]).await, "namespace", &name);
-    assert_missing(kv.delete("k").await, "namespace", &name);
-    assert_missing(kv.delete_many(vec!["k".into()]).await, "namespace", &name);
-    assert_missing(kv.list(KeyFilter::default()).await, "namespace", &name);
-    assert_missing(kv.count().await, "namespace", &name);
-    assert_missing(kv.metadata("k").await, "namespace", &name);
-    assert_missing(kv.set_metadata("k", "{}", true).await, "namespace", &name);
-    assert_missing(kv.history("k").await, "namespace", &name);
+    let value = in_namespace("k", &name);
+    assert_missing(kv.get("k").await, "value", &value);
+    assert_missing(kv.metadata("k").await, "value", &value);
+    assert_missing(kv.set_metadata("k", "{}", true).await, "value", &value);
+    assert!(!kv.has("k").await.unwrap());
+    assert_eq!(kv.get_many(vec!["k".into()]).await.unwrap().1, ["k"]);
+    assert!(!kv.delete("k").await.unwrap());
+    kv.delete_many(vec!["k".into()]).await.unwrap();
+    assert_eq!(keys(&kv, "").await, [""; 0]);
+    assert_eq!(kv.count().await.unwrap(), 0);
+    assert_eq!(kv.set_many(vec![]).await.unwrap(), []);
+    kv.delete_many(vec![]).await.unwrap();
     kv.clear().await.unwrap();
     assert_missing(storage.namespaces().show(&name).await, "namespace", &name);
     kv.set(Set::new("k", json("1"))).await.unwrap();
@@ -265,7 +267,6 @@ pub async fn several_values_are_written_all_or_none(storage: &Through) {
     unmet(kv.set_many(sets(Set::new("first", json("2")).only_if(Condition::Version(7)))).await);
     assert_eq!(invalid_field(kv.set_many(sets(Set::new("c", json("{")))).await), "value");
     assert_eq!(invalid_field(kv.set_many(sets(Set::new("", json("1")))).await), "key");
-    assert_eq!(invalid_field(kv.set_many(vec![]).await), "sets");
     let many = (0..=limits::CHANGES).map(|n| Set::new(n.to_string(), json("1"))).collect();
     assert_eq!(invalid_field(kv.set_many(many).await), "sets");
     assert_eq!(keys(&kv, "").await, ["first"]);
@@ -403,10 +404,12 @@ pub async fn a_namespace_is_created_shown_listed_and_modified(storage: &Through)
 
 pub async fn names_of_namespaces_are_checked(storage: &Through) {
     let principal = format!("principal://{}", unique("id"));
-    storage.kv(&principal).set(Set::new("k", json("1"))).await.unwrap();
-    assert_eq!(storage.kv(&principal).get("k").await.unwrap().value, json("1"));
+    for name in [format!("{principal}/namespace/notes"), format!("{principal}@example.org"), principal] {
+        storage.kv(&name).set(Set::new("k", json("1")).create()).await.unwrap();
+        assert_eq!(storage.kv(&name).get("k").await.unwrap().value, json("1"));
+    }
     let long = "n".repeat(limits::ID_BYTES + 1);
-    for wrong in ["a/b", "a:b", "a*", "principal://", "principal://a/b", "principal:x", " ", "a\nb", &long] {
+    for wrong in ["a/b", "a:b", "a*", "principal://", "principal://a*", "principal:x", " ", "a\nb", &long] {
         let kv = storage.kv(wrong);
         assert_eq!(invalid_field(kv.set(Set::new("k", json("1"))).await), "namespace", "{wrong}");
         assert_eq!(invalid_field(kv.get("k").await), "namespace", "{wrong}");
@@ -424,7 +427,7 @@ pub async fn a_namespace_that_holds_values_goes_only_with_them(storage: &Through
     assert!(refused(namespaces.delete(&name, false).await).contains("contains values"));
     kv.set_many((0..500).map(|n| Set::new(n.to_string(), json("1")).attributes("{}")).collect()).await.unwrap();
     namespaces.delete(&name, true).await.unwrap();
-    assert_missing(kv.get("first").await, "namespace", &name);
+    assert_missing(kv.get("first").await, "value", &in_namespace("first", &name));
     assert_missing(namespaces.delete(&name, true).await, "namespace", &name);
     // A new namespace with the same name has none of the old data.
     assert_eq!(kv.set(Set::new("first", json("2"))).await.unwrap().version, 1);

@@ -81,8 +81,9 @@ pub async fn what_cannot_be_an_index_is_refused(Through(storage): &Through) {
     assert_eq!(invalid_field(storage.create_index(&name, "i", vec![]).await), "fields");
     assert_eq!(invalid_field(storage.create_index(&name, "", vec![SortField::ascending("n")]).await), "name");
     let missing = unique("missing");
-    assert_missing(create(&missing, "n").await, "namespace", &missing);
-    assert_missing(storage.list_indexes(&missing).await, "namespace", &missing);
+    assert_eq!(storage.list_indexes(&missing).await.unwrap(), []);
+    create(&missing, "n").await.unwrap();
+    assert_eq!(storage.list_indexes(&missing).await.unwrap().len(), 1, "an index creates its namespace");
     assert_eq!(storage.list_indexes(&name).await.unwrap(), []);
 }
 

@@ -3,6 +3,7 @@
 mod backends;
 pub mod cases;
 mod example;
+mod expiry;
 mod indexes;
 mod javascript;
 mod moving;
@@ -78,6 +79,12 @@ fn general() -> Vec<(&'static str, crate::Case<Through>)> {
         transactions::after_a_failed_write_the_rest_is_committed_only_on_demand,
         transactions::an_unmet_condition_does_not_prevent_the_commit,
         transactions::what_others_changed_aborts_a_serializable_one,
+        expiry::an_expired_value_is_deleted_with_its_attributes,
+        expiry::a_write_replaces_the_time_to_live,
+        expiry::an_export_keeps_the_time_to_live,
+        expiry::concurrent_increments_each_get_their_own_sum,
+        expiry::an_increment_is_exact_and_needs_numbers,
+        expiry::only_the_first_increment_sets_the_time_to_live,
         typed::typed_values_are_written_and_read_back,
         typed::what_does_not_fit_the_type_is_told_with_its_place,
         typed::a_value_is_read_modified_and_written_though_others_do_the_same,

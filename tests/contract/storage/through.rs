@@ -1,6 +1,6 @@
 //! Adapters that make the trait `Storage` shorter to use in the cases: handles for a namespace, with a method for each call.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use meshstore::{
     Result, Storage,
@@ -9,8 +9,9 @@ use meshstore::{
         Page, PageRequest, Saved, Set, SetResult, StorageStatus, Value, Version,
     },
     contract::{
-        ClearOptions, CreateNamespaceOptions, DeleteManyOptions, DeleteNamespaceOptions, DeleteOptions, GetOptions,
-        ListOptions, RestoreOptions, SetEntry, SetManyOptions, SetMetadataOptions, SetOptions,
+        ClearOptions, CreateNamespaceOptions, DeleteManyOptions, DeleteNamespaceOptions, DeleteOptions, Expiring,
+        GetOptions, IncrementOptions, ListOptions, RestoreOptions, SetEntry, SetManyOptions, SetMetadataOptions,
+        SetOptions,
     },
 };
 use serde::Serialize;
@@ -57,6 +58,19 @@ impl Kv {
         self.set(Set::new(key, Value::json(value)?)).await
     }
 
+    pub async fn set_expiring(&self, set: Set, ttl: Duration) -> Result<Vec<SetResult>> {
+        let entries = vec![Expiring { write: entry(set), ttl: Some(ttl) }];
+        self.storage.set_expiring(entries, self.namespace.as_str().into()).await
+    }
+
+    pub async fn time_to_live(&self, key: &str) -> Result<Option<Duration>> {
+        Ok(self.storage.time_to_live(vec![key.into()], self.namespace.as_str().into()).await?.remove(key))
+    }
+
+    pub async fn increment(&self, key: &str, by: &str, ttl: Option<Duration>) -> Result<Value> {
+        self.storage.increment(key, by, IncrementOptions { ttl, ..self.namespace.as_str().into() }).await
+    }
+
     pub async fn delete(&self, key: &str) -> Result<bool> {
         self.storage.delete(key, self.namespace.as_str().into()).await
     }
@@ -84,13 +98,6 @@ impl Kv {
     }
 
     async fn set_many_as(&self, sets: Vec<Set>, per_key: bool) -> Result<Vec<SetResult>> {
-        let entry = |Set { key, value, attributes: metadata, overwrite, condition, .. }| SetEntry {
-            key,
-            value,
-            metadata,
-            overwrite: Some(overwrite),
-            condition,
-        };
         let options = SetManyOptions { per_key, ..self.namespace.as_str().into() };
         self.storage.set_many(sets.into_iter().map(entry).collect(), options).await
     }
@@ -160,6 +167,10 @@ impl Kv {
     pub async fn clear(&self) -> Result<u64> {
         self.storage.clear(self.namespace.as_str().into()).await
     }
+}
+
+fn entry(Set { key, value, attributes: metadata, overwrite, condition, .. }: Set) -> SetEntry {
+    SetEntry { key, value, metadata, overwrite: Some(overwrite), condition }
 }
 
 /// The namespaces of a backend.

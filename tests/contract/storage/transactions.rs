@@ -91,7 +91,7 @@ pub async fn one_that_is_rolled_back_leaves_nothing(Through(storage): &Through) 
     storage.set("k", json("1"), set(&namespace, &id)).await.unwrap();
     storage.rollback(&id).await.unwrap();
     storage.rollback(&id).await.unwrap();
-    assert_missing(storage.get("k", namespace.as_str().into()).await, "namespace", &namespace);
+    assert_missing(storage.show_namespace(&namespace).await, "namespace", &namespace);
     for finished in [id.as_str(), "nonsense", ""] {
         assert_eq!(invalid_field(storage.commit(finished).await), "transaction", "{finished}");
         let written = storage.set("k", json("1"), set(&namespace, finished)).await;
@@ -120,7 +120,7 @@ pub async fn after_a_failed_write_the_rest_is_committed_only_on_demand(Through(s
         "{refused:?}"
     );
     assert_eq!(invalid_field(storage.commit_despite_failures(&id).await), "transaction", "it was rolled back");
-    assert_missing(storage.get("debit", namespace.as_str().into()).await, "namespace", &namespace);
+    assert_missing(storage.show_namespace(&namespace).await, "namespace", &namespace);
 
     storage.commit_despite_failures(&half_written().await).await.unwrap();
     assert_eq!(storage.list(namespace.as_str().into()).await.unwrap().items, ["debit"]);

@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use super::{
     super::cases::{assert_missing, invalid_field, unique},
     Through,
+    cases::in_namespace,
 };
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -35,7 +36,7 @@ fn parts(Through(storage): &Through) -> Typed<Part> {
 pub async fn typed_values_are_written_and_read_back(storage: &Through) {
     let parts = parts(storage);
     assert_eq!(parts.find("bolt").await.unwrap(), None);
-    assert_missing(parts.get("bolt").await, "namespace", parts.namespace());
+    assert_missing(parts.get("bolt").await, "value", &in_namespace("bolt", parts.namespace()));
     let first = parts.create("bolt", &part(1)).await.unwrap();
     assert!(matches!(parts.create("bolt", &part(2)).await, Err(Error::AlreadyExists { .. })));
     let found = parts.get("bolt").await.unwrap();

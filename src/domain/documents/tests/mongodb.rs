@@ -1,4 +1,4 @@
-//! Filters, sorts, projections and updates against answers that were recorded (`data/mongodb.md`).
+//! Filters, sorts, projections, updates and pipelines against answers that were recorded (`data/mongodb.md`).
 
 use meshstore_api::model::{
     document::{DocumentQuery, IndexSpec, Modification, NewDocument},
@@ -8,9 +8,16 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 
 use super::{COLLECTION, Store, search, shop, write};
-use crate::{documents::json::compare, query::value};
+use crate::{
+    documents::{
+        aggregate::Aggregation,
+        json::{compare, extended},
+    },
+    query::value,
+};
 
 const TEXT: &str = include_str!("data/mongodb.jsonl");
+const PIPELINES: &str = include_str!("data/pipelines.jsonl");
 
 /// The lines that have this member.
 fn lines(name: &str) -> impl Iterator<Item = &'static str> {
@@ -158,6 +165,44 @@ fn updates_make_what_was_recorded() {
             (Err(_), None) => {}
             (Ok(after), Some(becomes)) if is_same(after, becomes) => {}
             _ => mismatches.push(format!("{} of {} makes {after:?}, not {becomes:?}", modification.update, before)),
+        }
+    }
+    check(&mismatches, count);
+}
+
+/// The results of a pipeline, sorted where MongoDB leaves their order open: groups, and the sets in them.
+fn in_defined_order(results: &str, pipeline: &[Json]) -> Json {
+    let sort =
+        |list: &mut Vec<Json>| list.sort_by(|one, other| compare::order_json(&one.to_string(), &other.to_string()));
+    let mut results: Vec<Json> = serde_json::from_str(results).unwrap();
+    results.iter_mut().filter_map(|result| result.get_mut("addToSet")?.as_array_mut()).for_each(sort);
+    if pipeline.last().is_some_and(|stage| stage.get("$group").is_some()) {
+        sort(&mut results);
+    }
+    results.into()
+}
+
+#[test]
+fn pipelines_give_what_was_recorded() {
+    let mut mismatches = Vec::new();
+    let mut count = 0;
+    for indexes in [&[][..], &["qty", "at", "region", "mixed", "items.n"].map(IndexSpec::ascending)] {
+        let mut store = Store::new(indexes);
+        for line in PIPELINES.lines() {
+            let Some(pipeline) = part(line, "pipeline") else {
+                insert(&mut store, "", part(line, "document").unwrap());
+                continue;
+            };
+            count += 1;
+            let stages = read::<Vec<Json>>(line, "pipeline");
+            let page =
+                Aggregation::new(&shop(), COLLECTION, pipeline.into(), "").unwrap().read(&store.0.view(9)).unwrap();
+            let actual = in_defined_order(&format!("[{}]", page.documents.join(",")), &stages);
+            let wanted =
+                in_defined_order(&extended::to_plain_json("gives", part(line, "gives").unwrap()).unwrap(), &stages);
+            if !is_same(&actual, &wanted) {
+                mismatches.push(format!("with {} indexes {pipeline} gives {actual}, not {wanted}", indexes.len()));
+            }
         }
     }
     check(&mismatches, count);

@@ -28,7 +28,8 @@ fn what_is_no_document_is_refused() {
     for text in ["[]", "1", "{", "", "{\"_owner\":1}", "{\"$set\":1}", &deep, &large].into_iter().chain(unreadable) {
         assert_eq!(wrong_field(inserted(&store, text)), "document", "{text:.40}");
     }
-    for text in [r#"{"_id":1}"#, r#"{"_id":""}"#, r#"{"_id":" "}"#, &format!(r#"{{"_id":"{}"}}"#, "x".repeat(1_025))] {
+    for text in [r#"{"_id":[1]}"#, r#"{"_id":""}"#, r#"{"_id":" "}"#, &format!(r#"{{"_id":"{}"}}"#, "x".repeat(1_025))]
+    {
         assert_eq!(wrong_field(inserted(&store, text)), "_id", "{text:.40}");
     }
     assert!(matches!(

@@ -289,7 +289,7 @@ pub async fn of_many_documents_those_go_in_that_can(client: &Client) {
         json!({"_id": "b", "email": "b@x"}),
         json!({"_id": "a", "email": "other@x"}),
         json!({"_id": "c", "email": "a@x"}),
-        json!({"_id": 7}),
+        json!({"_id": [7]}),
         json!([1]),
     ];
     let results = events.insert_each(&documents).await.unwrap();
@@ -535,7 +535,7 @@ pub async fn names_documents_and_filters_are_checked(client: &Client) {
     assert_eq!(invalid_field(events.insert(&json!({"a": large})).await), "document");
     assert_eq!(invalid_field(events.insert(&json!({"_revision": 1})).await), "document");
     assert_eq!(invalid_field(events.insert(&json!("text")).await), "document");
-    assert_eq!(invalid_field(events.insert_many(Vec::<Json>::new()).await), "documents");
+    assert_eq!(events.insert_many(Vec::<Json>::new()).await.unwrap().len(), 0);
     for (filter, field) in [
         (json!({"a": {"$like": 1}}), "filter.a.$like"),
         (json!({"a": {"$regex": "("}}), "filter.a.$regex"),

@@ -1,5 +1,6 @@
 //! The data broker: collections of documents, with their schemas, migrations, watches and audit trail.
 
+pub mod aggregation;
 pub mod audit;
 pub mod bulk;
 pub mod documents;

@@ -325,3 +325,26 @@ pub async fn an_optional_unique_field_may_have_any_name(client: &Client) {
         assert!(matches!(users.insert(&document).await, Err(Error::AlreadyExists { .. })), "{document}");
     }
 }
+
+pub async fn generated_defaults_are_filled_in_by_the_store(client: &Client) {
+    let fields = json!({"key": {"type": "uuid", "default": "random"}, "at": {"type": "datetime", "default": "now"}});
+    let users = declared(client, &service(), "users", json!({"fields": fields})).await;
+    users.insert_many(&[json!({"_id": "a"}), json!({"_id": "b"})]).await.unwrap();
+    let key = async |id| users.get(id).await.unwrap().parse::<Json>().unwrap()["key"].take();
+    assert_ne!(key("a").await, key("b").await);
+    let filled = json!({"key": {"$regex": "^[0-9a-f-]{36}$"}, "at": {"$gt": "2020-01-01T00:00:00Z"}});
+    assert_eq!(users.count(&filled).await.unwrap(), 2);
+    assert_eq!(field(users.insert(&json!({"key": "random"})).await), "document.key");
+}
+
+pub async fn a_duplicate_names_its_collection_fields_and_values(client: &Client) {
+    let owner = service();
+    let users = declared(client, &owner, "users", json!({"fields": {"email": {"unique": true}}})).await;
+    users.insert(&json!({"_id": "a in b", "email": "a: {b}"})).await.unwrap();
+    for (name, value) in [("email", "a: {b}"), ("_id", "a in b")] {
+        let duplicate = users.insert(&json!({name: value})).await.unwrap_err().duplicate().unwrap();
+        assert_eq!(duplicate.collection, format!("{owner}.users"));
+        assert_eq!(duplicate.fields, [name]);
+        assert_eq!(duplicate.values, [json!(value).to_string()]);
+    }
+}

@@ -370,7 +370,7 @@ pub async fn requests_are_checked(client: &Client) {
     let claim = || Claim { id: "m".into(), token: 1 };
     let valid = || mailbox.message_to(mailbox.name(), "");
     let mailboxes = client.mailboxes();
-    assert_eq!(invalid_field(mailboxes.send(vec![]).await), "messages");
+    assert_eq!(mailboxes.send(vec![]).await.unwrap(), []);
     assert_eq!(invalid_field(mailboxes.send(vec![valid(); 1_001]).await), "messages");
     assert_eq!(invalid_field(mailboxes.send(vec![valid(), mailbox.message_to("", "")]).await), "messages[1].to");
     let long_key = valid().with_dedup_key("k".repeat(256));
@@ -378,7 +378,7 @@ pub async fn requests_are_checked(client: &Client) {
     assert_eq!(invalid_field(client.mailbox("").next().await), "mailbox");
     assert_eq!(invalid_field(mailbox.receive(1_001, LONG).await), "max_messages");
     assert_eq!(invalid_field(mailbox.clone().with_claim_time(Duration::ZERO).next().await), "claim_ms");
-    assert_eq!(invalid_field(mailbox.commit(Ack::default()).await), "claims");
+    mailbox.commit(Ack::default()).await.unwrap();
     assert_eq!(invalid_field(mailbox.ack([claim(), claim()]).await), "claims[1].id");
     assert_eq!(
         invalid_field(mailbox.nack([claim()], Nack { delay_ms: u64::MAX, ..Nack::default() }).await),

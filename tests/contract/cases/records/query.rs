@@ -329,8 +329,8 @@ pub async fn indexes_go_with_their_namespace(client: &Client) {
     let (indexed, scanned) = both(&kv).await;
     assert_eq!((indexed.len(), indexed), (1, scanned));
     client.namespaces().delete(&name, true).await.unwrap();
-    assert_missing(kv.indexes().await, "namespace", &name);
-    assert_missing(kv.query(Filter::default()).page().await, "namespace", &name);
+    assert_eq!(kv.indexes().await.unwrap(), []);
+    assert_eq!(found(&kv, "").await, [""; 0]);
     kv.set(Set::new("a", json("{\"n\":3}"))).await.unwrap();
     assert_eq!(kv.indexes().await.unwrap(), []);
     assert_eq!(found(&kv, &condition("n", "eq", "3")).await, ["a"]);
@@ -418,5 +418,27 @@ pub async fn filters_that_only_the_wire_can_carry_are_refused(client: &Client) {
             StorageQueryRequest { namespace: name.clone(), filter: Some(sent), ..StorageQueryRequest::default() };
         let status = wire.query(request).await.unwrap_err();
         assert_eq!(invalid_field::<()>(Err(error_from_status(&status))), wrong);
+    }
+}
+
+pub async fn conditions_like_mongodb_see_missing_fields_and_lists(client: &Client) {
+    let kv = client.kv(unique("mongodb"));
+    let values = [("list", r#"{"n":[1,5]}"#), ("missing", "{}"), ("null", r#"{"n":null}"#), ("one", r#"{"n":1}"#)];
+    kv.set_many(values.map(|(key, value)| Set::new(key, json(value))).into()).await.unwrap();
+    for is_indexed in [false, true] {
+        if is_indexed {
+            kv.create_index("n", vec![SortField::ascending("n")]).await.unwrap();
+            ready(&kv).await;
+        }
+        for (operator, operand, keys) in [
+            ("eq", "1", "list one"),
+            ("ne", "1", "missing null"),
+            ("eq", "null", "missing null"),
+            ("nin", "[5]", "missing null one"),
+            ("gt", "2", "list"),
+        ] {
+            let filter = format!(r#"{{"field":"n","operator":"{operator}","value":{operand},"likeMongodb":true}}"#);
+            assert_eq!(found(&kv, &filter).await.join(" "), keys, "{filter}, indexed: {is_indexed}");
+        }
     }
 }

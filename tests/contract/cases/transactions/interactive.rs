@@ -95,7 +95,8 @@ pub async fn its_own_writes_are_read_and_committed_at_one_revision(client: &Clie
         let to = MessageFilter { to: Some(name.clone()), ..MessageFilter::default() };
         assert_eq!(open.messages().list_all(to.clone()).await.unwrap()[0].value.id, name);
         assert_eq!(open.group_log(&name).get(5, None).await.unwrap().stored.value.raw(), "1");
-        assert_missing(outside.get("a").await, "namespace", &name);
+        assert!(!outside.has("a").await.unwrap());
+        assert_missing(client.namespaces().show(&name).await, "namespace", &name);
         assert_missing(client.state().get(&name).await, "state", &name);
         assert_eq!(client.messages().list_all(to).await.unwrap(), []);
 

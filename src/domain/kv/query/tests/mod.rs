@@ -382,7 +382,7 @@ fn indexes_are_checked_dropped_and_emptied() {
     assert!(matches!(create(&kv, "i0", &["n"]), Err(Error::AlreadyExists { .. })));
     assert!(matches!(create(&kv, "more", &["n"]), Err(Error::Refused(_))));
     assert!(matches!(index::drop(&kv.0.view(9), NAMESPACE, "no"), Err(Error::NotFound { kind: "index", .. })));
-    assert!(matches!(index::list(&kv.0.view(9), "no"), Err(Error::NotFound { kind: "namespace", .. })));
+    assert_eq!(index::list(&kv.0.view(9), "no").unwrap(), []);
     kv.0.put(index::drop(&kv.0.view(9), NAMESPACE, "i3").unwrap());
     let indexes = index::list(&kv.0.view(9), NAMESPACE).unwrap();
     assert_eq!(indexes.len(), limits::INDEXES - 1);

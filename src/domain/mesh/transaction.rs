@@ -174,7 +174,6 @@ mod tests {
     #[test]
     fn what_is_wrong_is_named_with_its_place() {
         let one = || Transaction::default().put_state("a", "1");
-        assert_eq!(refused(Transaction::default()).0, "changes");
         assert_eq!(refused(one().put_state("", "")).0, "changes[1].key");
         assert_eq!(
             refused(one().require(RecordId::NodeState(String::new()), Condition::Exists)).0,

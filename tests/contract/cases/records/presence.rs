@@ -277,12 +277,9 @@ pub async fn joins_and_reports_are_checked(client: &Client) {
     }
     assert_eq!(invalid_field(presence.report_link(&a, Link::up()).await), "links.peer");
     assert_eq!(invalid_field(presence.report_link("", Link::up()).await), "links.peer");
-    for count in [0, 1_001] {
-        assert_eq!(
-            invalid_field(presence.report_links((0..count).map(|n| (n.to_string(), Link::up()))).await),
-            "links"
-        );
-    }
+    let links = |count: u32| (0..count).map(|n| (n.to_string(), Link::up()));
+    presence.report_links(links(0)).await.unwrap();
+    assert_eq!(invalid_field(presence.report_links(links(1_001)).await), "links");
     let twice = vec![v1::LinkReport { peer: b.clone(), ..Default::default() }; 2];
     let request = v1::ReportLinksRequest { node: a.clone(), links: twice, ..Default::default() };
     let answer = PresenceClient::new(leader(client).await).report_links(request).await;

@@ -47,6 +47,9 @@ type BrokerClient interface {
 	CountDocuments(ctx context.Context, in *CountDocumentsRequest, opts ...grpc.CallOption) (*CountDocumentsResponse, error)
 	// Returns the distinct values of a field. FAILED_PRECONDITION if there are more than 10,000, or more than 1 MiB of them.
 	Distinct(ctx context.Context, in *DistinctRequest, opts ...grpc.CallOption) (*DistinctResponse, error)
+	// Runs an aggregation pipeline; docs/reference/aggregation.md lists its stages. FAILED_PRECONDITION if its groups and sorts
+	// need too much memory.
+	Aggregate(ctx context.Context, in *AggregateRequest, opts ...grpc.CallOption) (*AggregateResponse, error)
 	// Changes all documents that match a filter, at one revision. With `upsert` it inserts a document if none matches.
 	// ALREADY_EXISTS if a value that must be unique is taken.
 	Update(ctx context.Context, in *UpdateRequest, opts ...grpc.CallOption) (*UpdateResponse, error)
@@ -181,6 +184,15 @@ func (c *brokerClient) Distinct(ctx context.Context, in *DistinctRequest, opts .
 	return out, nil
 }
 
+func (c *brokerClient) Aggregate(ctx context.Context, in *AggregateRequest, opts ...grpc.CallOption) (*AggregateResponse, error) {
+	out := new(AggregateResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Broker/Aggregate", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *brokerClient) Update(ctx context.Context, in *UpdateRequest, opts ...grpc.CallOption) (*UpdateResponse, error) {
 	out := new(UpdateResponse)
 	err := c.cc.Invoke(ctx, "/meshstore.v1.Broker/Update", in, out, opts...)
@@ -305,6 +317,9 @@ type BrokerServer interface {
 	CountDocuments(context.Context, *CountDocumentsRequest) (*CountDocumentsResponse, error)
 	// Returns the distinct values of a field. FAILED_PRECONDITION if there are more than 10,000, or more than 1 MiB of them.
 	Distinct(context.Context, *DistinctRequest) (*DistinctResponse, error)
+	// Runs an aggregation pipeline; docs/reference/aggregation.md lists its stages. FAILED_PRECONDITION if its groups and sorts
+	// need too much memory.
+	Aggregate(context.Context, *AggregateRequest) (*AggregateResponse, error)
 	// Changes all documents that match a filter, at one revision. With `upsert` it inserts a document if none matches.
 	// ALREADY_EXISTS if a value that must be unique is taken.
 	Update(context.Context, *UpdateRequest) (*UpdateResponse, error)
@@ -369,6 +384,9 @@ func (UnimplementedBrokerServer) CountDocuments(context.Context, *CountDocuments
 }
 func (UnimplementedBrokerServer) Distinct(context.Context, *DistinctRequest) (*DistinctResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Distinct not implemented")
+}
+func (UnimplementedBrokerServer) Aggregate(context.Context, *AggregateRequest) (*AggregateResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method Aggregate not implemented")
 }
 func (UnimplementedBrokerServer) Update(context.Context, *UpdateRequest) (*UpdateResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Update not implemented")
@@ -611,6 +629,24 @@ func _Broker_Distinct_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Broker_Aggregate_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AggregateRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(BrokerServer).Aggregate(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Broker/Aggregate",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(BrokerServer).Aggregate(ctx, req.(*AggregateRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Broker_Update_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(UpdateRequest)
 	if err := dec(in); err != nil {
@@ -838,6 +874,10 @@ var _Broker_serviceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Distinct",
 			Handler:    _Broker_Distinct_Handler,
+		},
+		{
+			MethodName: "Aggregate",
+			Handler:    _Broker_Aggregate_Handler,
 		},
 		{
 			MethodName: "Update",

@@ -25,6 +25,11 @@ type StorageClient interface {
 	Delete(ctx context.Context, in *StorageDeleteRequest, opts ...grpc.CallOption) (*StorageDeleteResponse, error)
 	// Tells whether a value exists.
 	Has(ctx context.Context, in *StorageHasRequest, opts ...grpc.CallOption) (*StorageHasResponse, error)
+	// Adds to a number, exactly, and returns the sum. A missing value counts as 0. The value keeps its attributes, its lease and
+	// the time at which it expires. FAILED_PRECONDITION if it is not a number.
+	Increment(ctx context.Context, in *StorageIncrementRequest, opts ...grpc.CallOption) (*StorageIncrementResponse, error)
+	// Tells how long values with a time to live still have.
+	GetTimeToLive(ctx context.Context, in *StorageTimeToLiveRequest, opts ...grpc.CallOption) (*StorageTimeToLiveResponse, error)
 	// Reads several values. Names the keys that have none.
 	GetMany(ctx context.Context, in *StorageGetManyRequest, opts ...grpc.CallOption) (*StorageGetManyResponse, error)
 	// Creates or overwrites several values at one revision: all or none, or with `per_key` those that can be written. Creates the
@@ -149,6 +154,24 @@ func (c *storageClient) Delete(ctx context.Context, in *StorageDeleteRequest, op
 func (c *storageClient) Has(ctx context.Context, in *StorageHasRequest, opts ...grpc.CallOption) (*StorageHasResponse, error) {
 	out := new(StorageHasResponse)
 	err := c.cc.Invoke(ctx, "/meshstore.v1.Storage/Has", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *storageClient) Increment(ctx context.Context, in *StorageIncrementRequest, opts ...grpc.CallOption) (*StorageIncrementResponse, error) {
+	out := new(StorageIncrementResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Storage/Increment", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *storageClient) GetTimeToLive(ctx context.Context, in *StorageTimeToLiveRequest, opts ...grpc.CallOption) (*StorageTimeToLiveResponse, error) {
+	out := new(StorageTimeToLiveResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Storage/GetTimeToLive", in, out, opts...)
 	if err != nil {
 		return nil, err
 	}
@@ -392,6 +415,11 @@ type StorageServer interface {
 	Delete(context.Context, *StorageDeleteRequest) (*StorageDeleteResponse, error)
 	// Tells whether a value exists.
 	Has(context.Context, *StorageHasRequest) (*StorageHasResponse, error)
+	// Adds to a number, exactly, and returns the sum. A missing value counts as 0. The value keeps its attributes, its lease and
+	// the time at which it expires. FAILED_PRECONDITION if it is not a number.
+	Increment(context.Context, *StorageIncrementRequest) (*StorageIncrementResponse, error)
+	// Tells how long values with a time to live still have.
+	GetTimeToLive(context.Context, *StorageTimeToLiveRequest) (*StorageTimeToLiveResponse, error)
 	// Reads several values. Names the keys that have none.
 	GetMany(context.Context, *StorageGetManyRequest) (*StorageGetManyResponse, error)
 	// Creates or overwrites several values at one revision: all or none, or with `per_key` those that can be written. Creates the
@@ -494,6 +522,12 @@ func (UnimplementedStorageServer) Delete(context.Context, *StorageDeleteRequest)
 }
 func (UnimplementedStorageServer) Has(context.Context, *StorageHasRequest) (*StorageHasResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Has not implemented")
+}
+func (UnimplementedStorageServer) Increment(context.Context, *StorageIncrementRequest) (*StorageIncrementResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method Increment not implemented")
+}
+func (UnimplementedStorageServer) GetTimeToLive(context.Context, *StorageTimeToLiveRequest) (*StorageTimeToLiveResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method GetTimeToLive not implemented")
 }
 func (UnimplementedStorageServer) GetMany(context.Context, *StorageGetManyRequest) (*StorageGetManyResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method GetMany not implemented")
@@ -651,6 +685,42 @@ func _Storage_Has_Handler(srv interface{}, ctx context.Context, dec func(interfa
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(StorageServer).Has(ctx, req.(*StorageHasRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Storage_Increment_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StorageIncrementRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StorageServer).Increment(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Storage/Increment",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StorageServer).Increment(ctx, req.(*StorageIncrementRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Storage_GetTimeToLive_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StorageTimeToLiveRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StorageServer).GetTimeToLive(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Storage/GetTimeToLive",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StorageServer).GetTimeToLive(ctx, req.(*StorageTimeToLiveRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1124,6 +1194,14 @@ var _Storage_serviceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Has",
 			Handler:    _Storage_Has_Handler,
+		},
+		{
+			MethodName: "Increment",
+			Handler:    _Storage_Increment_Handler,
+		},
+		{
+			MethodName: "GetTimeToLive",
+			Handler:    _Storage_GetTimeToLive_Handler,
 		},
 		{
 			MethodName: "GetMany",

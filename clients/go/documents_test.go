@@ -1,0 +1,40 @@
+package meshstore_test
+
+import (
+	"testing"
+
+	"meshstore"
+	. "meshstore/internal/testcluster"
+	pb "meshstore/meshstorev1"
+)
+
+func TestADuplicateHasItsDetails(t *testing.T) {
+	_, client := single(t)
+	ctx, broker := Context(t), pb.NewBrokerClient(client)
+	schema := `{"fields": {"name": {"unique": true}}}`
+	Must(broker.RequestCollection(ctx, &pb.RequestCollectionRequest{Collection: "shop.users", SchemaJson: &schema}))(t)
+	insert := func(document string) error {
+		return ErrorOf(broker.Insert(ctx, &pb.InsertRequest{Collection: "shop.users", DocumentsJson: []string{document}}))
+	}
+	const misleading = `"x of a.b: {} in c.d"`
+	Equal(t, insert(`{"_id": `+misleading+`, "name": `+misleading+`}`), nil)
+	for _, field := range []string{"_id", "name"} {
+		duplicate := meshstore.AsDuplicate(insert(`{"` + field + `": ` + misleading + `}`))
+		Equal(t, duplicate.Collection, "shop.users")
+		Equal(t, string(duplicate.Values[field]), misleading)
+	}
+	Equal(t, meshstore.AsDuplicate(insert("[]")), nil)
+}
+
+func TestGeneratedClientsAggregateAndIncrement(t *testing.T) {
+	_, client := single(t)
+	ctx, broker := Context(t), pb.NewBrokerClient(client)
+	Must(broker.RequestCollection(ctx, &pb.RequestCollectionRequest{Collection: "shop.sales"}))(t)
+	Must(broker.Insert(ctx, &pb.InsertRequest{Collection: "shop.sales", DocumentsJson: []string{`{"n": 1}`, `{"n": 2}`}}))(t)
+	total := &pb.AggregateRequest{Collection: "shop.sales", PipelineJson: `[{"$group": {"_id": null, "n": {"$sum": "$n"}}}]`}
+	Equal(t, Must(broker.Aggregate(ctx, total))(t).DocumentsJson, []string{`{"_id":null,"n":3}`})
+
+	for _, sum := range []string{"2", "4"} {
+		Equal(t, Must(pb.NewStorageClient(client).Increment(ctx, &pb.StorageIncrementRequest{Key: "n", ByJson: "2"}))(t).ValueJson, sum)
+	}
+}

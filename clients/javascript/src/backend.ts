@@ -26,8 +26,6 @@ export interface Abilities {
   mailboxes: boolean;
   /** Locks and leases. */
   locks: boolean;
-  /** Values with a time to live. */
-  ttl: boolean;
   durable: boolean;
 }
 

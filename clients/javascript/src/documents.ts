@@ -79,7 +79,7 @@ export interface DocumentEntry<T> {
 /** The fields to return, as `{ name: 1 }`, or those to leave out, as `{ password: 0 }`. `_id` stays unless it is left out. */
 export type Projection<T, Given = unknown> = {
   readonly [Field in FieldOrPath<T>]?: 0 | 1 | boolean;
-} & { readonly [Misspelled in Exclude<keyof Given, FieldOrPath<T>>]: never };
+} & { readonly [Misspelled in string extends keyof Given ? never : Exclude<keyof Given, FieldOrPath<T>>]: never };
 
 type FieldOrPath<T> = keyof Stored<T> | `${string}.${string}`;
 type FieldsWith<P, Choice> = { [Field in keyof P]: P[Field] extends Choice ? Field : never }[keyof P];
@@ -89,12 +89,14 @@ type Without<T, Names> = { [Field in keyof T as Exclude<Field, Names>]: T[Field]
 /** What the projection `P` leaves of a document. Of a path only the first name counts. */
 type Projected<T, P> = [P] extends [undefined]
   ? Stored<T>
-  : Without<
-      [FieldsWith<P, 1 | true>] extends [undefined]
-        ? Stored<T>
-        : Pick<Stored<T>, (FirstName<FieldsWith<P, 1 | true>> | '_id') & keyof Stored<T>>,
-      FieldsWith<P, 0 | false>
-    >;
+  : string extends keyof P
+    ? Partial<Stored<T>>
+    : Without<
+        [FieldsWith<P, 1 | true>] extends [undefined]
+          ? Stored<T>
+          : Pick<Stored<T>, (FirstName<FieldsWith<P, 1 | true>> | '_id') & keyof Stored<T>>,
+        FieldsWith<P, 0 | false>
+      >;
 
 /** A document that was found with the projection `P` and the relations `R`. */
 export type Found<T, P, R extends string = never> = [R] extends [never]

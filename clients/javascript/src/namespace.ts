@@ -63,7 +63,7 @@ export class Namespace<T = unknown> {
     return this.#scope.write(async () => {
       const { scope, metadata: metadataJson, ...rules } = this.#scope.forCall(options, SET);
       const set = { key: text(key, 'key'), value: requests.value(value, 'value'), metadataJson, ...rules };
-      this.#checkLifetime(set);
+      if (set.lease) this.#scope.connection.need('locks');
       return results.saved(await scope.call(method.set, { namespace: this.name, set }));
     });
   }
@@ -88,7 +88,6 @@ export class Namespace<T = unknown> {
   ): Promise<T extends JsonText ? JsonText : number> {
     return this.#scope.write(async () => {
       const { scope, ttlMs } = this.#scope.forCall(options, { ttlMs: positive });
-      this.#checkLifetime({ ttlMs });
       const request = { ...this.#keyRequest(key), byJson: requests.amount(by, 'by'), ttlMs };
       return scope.parse((await scope.call(method.increment, request)).valueJson);
     });
@@ -141,7 +140,7 @@ export class Namespace<T = unknown> {
         set.metadataJson ??= metadata;
         set.overwrite ??= overwrite;
         if (!set.ttlMs && !set.lease) Object.assign(set, { ttlMs, lease });
-        this.#checkLifetime(set);
+        if (set.lease) this.#scope.connection.need('locks');
       }
       const answer = await scope.call(method.setMany, { namespace: this.name, sets, perKey });
       return answer.results.map(({ key, version, error }) => ({
@@ -310,11 +309,6 @@ export class Namespace<T = unknown> {
       convert: (change, revision) => this.#change(change, revision),
       ...start,
     });
-  }
-
-  #checkLifetime({ ttlMs, lease }: { ttlMs?: bigint; lease?: bigint }): void {
-    if (ttlMs) this.#scope.connection.need('ttl');
-    if (lease) this.#scope.connection.need('locks');
   }
 
   #keyRequest(key: string): { namespace: string; key: string } {

@@ -44,8 +44,6 @@ export class Storage {
   readonly supportsWatch: boolean;
   readonly supportsCollections: boolean;
   readonly supportsMailboxes: boolean;
-  /** Values with a time to live. */
-  readonly supportsTtl: boolean;
   /** Locks and leases. */
   readonly supportsLocks: boolean;
   /** Whether acknowledged writes survive the end of the process. */
@@ -72,7 +70,6 @@ export class Storage {
     this.supportsWatch = backend.abilities.watch;
     this.supportsCollections = backend.abilities.collections;
     this.supportsMailboxes = backend.abilities.mailboxes;
-    this.supportsTtl = backend.abilities.ttl;
     this.supportsLocks = backend.abilities.locks;
     this.isDurable = backend.abilities.durable;
     this._storageBackend = backend;

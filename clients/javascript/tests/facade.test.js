@@ -1,6 +1,6 @@
 // The facade and the throwing form, on every backend of Node.js. The project's contract suite tests the meaning of each call.
 
-import { AlreadyExists, JsonText, NotFound, open, Refused, Unavailable } from 'meshstore';
+import { AlreadyExists, InvalidArgument, JsonText, open, Refused, Unavailable } from 'meshstore';
 import { expect, test } from 'vitest';
 
 import { onBackends } from './support/backends.js';
@@ -23,7 +23,8 @@ onBackends((store, backend) => {
       supportsQuery: true,
       supportsMetadata: true,
       supportsWatch: true,
-      supportsCollections: isCluster,
+      supportsCollections: true,
+      supportsLocks: isCluster,
       isDurable: backend !== 'memory',
       _storageBackend: expect.any(Object),
       _config: { backend: isCluster ? 'cluster' : backend, options: expect.any(Object) },
@@ -32,8 +33,8 @@ onBackends((store, backend) => {
 
   test('a failure has the error, and the fields that the contract demands', async () => {
     const storage = store();
-    const place = { namespace: 'nowhere' };
-    const error = expect.any(NotFound);
+    const place = { namespace: 'no*where' };
+    const error = expect.any(InvalidArgument);
     expect(await storage.get('k', place)).toEqual({ success: false, error });
     expect(await storage.has('k', place)).toEqual({ success: false, exists: false, error });
     expect(await storage.getMany(['k'], place)).toEqual({ success: false, data: new Map(), error });

@@ -86,6 +86,7 @@ test('the types accept the examples, and refuse mistakes', async () => {
     // @ts-expect-error
     await orders.update({}, { $set: { total: 'much' } });
     const total: number | undefined = (await orders.findOne({}, { projection: { total: 1 } }))?.total;
+    (await orders.findOne({}, { projection: {} as Record<string, 1> }))?.total?.toFixed();
     const totals: number[] = await orders.distinct('total', {});
     (await orders.findOne({}, { related: ['user'], sort: { total: -1 } }))?._related.user;
     // @ts-expect-error

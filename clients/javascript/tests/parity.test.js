@@ -170,7 +170,7 @@ const SUBJECTS = {
 function read(folder, extension) {
   const root = new URL(`../../../${folder}/`, import.meta.url);
   const files = readdirSync(root, { recursive: true }).filter(
-    (file) => file.endsWith(extension) && !/test|generated|examples/.test(file),
+    (file) => file.endsWith(extension) && !/test|generated|examples|backends/.test(file),
   );
   return files.map((file) => readFileSync(new URL(file, root), 'utf8')).join('\n');
 }

@@ -39,7 +39,6 @@ class NativeBackend implements Backend {
       collections: true,
       mailboxes: isCluster,
       locks: isCluster,
-      ttl: true,
       durable: options.backend !== 'memory',
     };
     this.#store = store;

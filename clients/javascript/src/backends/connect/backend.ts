@@ -26,7 +26,6 @@ export class ConnectBackend implements Backend {
     collections: true,
     mailboxes: true,
     locks: true,
-    ttl: true,
     durable: true,
   };
   readonly pageLimit = PAGE_LIMIT;

@@ -53,7 +53,6 @@ export class LayeredBackend implements Backend {
     this.name = database.name;
     this.abilities = {
       transactions: true,
-      ttl: true,
       indexes: false,
       history: false,
       watch: false,

@@ -130,6 +130,14 @@ describe.each(['memory', 'cluster'])('%s', (backend) => {
     expect(await db.delete(notes).returning({ state: notes.state })).toEqual([{ state: 'changed' }]);
   });
 
+  test('a delete takes more rows than a transaction', async () => {
+    const lines = pgTable('lines', { number: d.integer() });
+    const { db } = await create({ lines });
+    await db.insert(lines).values(Array.from({ length: 2_100 }, (_, number) => ({ number })));
+    expect(await db.delete(lines).where(d.gt(lines.number, 0))).toEqual({ rowCount: 2_099 });
+    expect(await db.select().from(lines)).toEqual([{ number: 0 }]);
+  });
+
   test('a bad write changes nothing', async () => {
     const { db } = await create({ accounts });
     const before = await db.insert(accounts).values({ login: 'ida' }).returning();

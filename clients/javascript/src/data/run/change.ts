@@ -12,6 +12,8 @@ import { idFilters, type Change, type TableRows } from './table-rows.js';
 
 /** The most documents that the store changes at one revision. */
 const MAX_CHANGED_ROWS = 4_000;
+/** A transaction has room for fewer, since its commit checks each row several times. */
+const ROWS_PER_TRANSACTION = 1_000;
 
 export interface Target {
   table: TableDefinition;
@@ -42,8 +44,12 @@ export async function updateRows(session: Session, target: Target, where: Predic
 export async function deleteRows(session: Session, target: Target, where: Predicate): Promise<Written> {
   const { table, returning } = target;
   const { filter, residual } = pushDown(where, table);
-  if (residual.length === 0 && !returning && namesOneRow(where, table)) {
-    return { rowCount: Number(await session.rowsOf(table).delete(filter)) };
+  if (residual.length === 0 && !returning) {
+    // The store's count includes cascades. Only a transaction gives the exact one of several rows, if they fit into it.
+    const rows = session.rowsOf(table);
+    const isOneRow = namesOneRow(where, table);
+    const most = isOneRow ? 1 : await rows.count(filter);
+    if (isOneRow || most > ROWS_PER_TRANSACTION) return { rowCount: Math.min(most, await rows.delete(filter)) };
   }
   return withMatches(session, table, where, async (rows, ids) => {
     const written = await writtenRows(rows, ids, target);

@@ -88,9 +88,9 @@ export class TableRows {
     return document ? [this.#rowOf(document, this.#table.columns)] : [];
   }
 
-  /** Returns whether a row has matched. The store's count would include those that were deleted with it. */
-  async delete(filter: Filter): Promise<boolean> {
-    return (await this.#collection.delete(filter as {})) > 0;
+  /** Returns how many rows were deleted, with those of other tables that a cascade has reached. */
+  delete(filter: Filter): Promise<number> {
+    return this.#collection.delete(filter as {});
   }
 
   #rowOf(document: unknown, columns: readonly Column[]): Row {

@@ -200,6 +200,10 @@ impl Column {
         Ok((separator != ',').then_some(note))
     }
 
+    pub(super) fn has_decimal_commas(&self) -> bool {
+        matches!(self.kind, Type::Any | Type::Number) && self.decimal.proven == Some(DecimalMark::Comma)
+    }
+
     /// The JSON of a cell; `None` if it is empty.
     pub(super) fn value(&self, line: u64, cell: &str) -> Result<Option<String>, String> {
         let cell = escape::unmark_inside(cell);

@@ -42,6 +42,10 @@ impl Reader {
         }
         notes.extend(note_totals(&last.ok_or("has no rows below its header")?));
         Column::decide_all(&mut columns, separator, &mut notes)?;
+        // Between commas, "1,2" may as well be a list.
+        if separator == ',' && options.decimal.is_none() && columns.iter().any(Column::has_decimal_commas) {
+            notes.push("numbers are read with decimal commas; if that is wrong, pass --decimal point".into());
+        }
         for row in Records::new(&text, separator, position) {
             document(&row?, &columns)?;
         }

@@ -27,6 +27,7 @@ pub(crate) struct Writer {
     fields: Vec<Field>,
     positions: HashMap<String, usize>,
     is_ascii: bool,
+    marks_empty_texts: bool,
 }
 
 /// What a field holds in all rows.
@@ -41,7 +42,12 @@ struct Field {
 impl Writer {
     pub(crate) fn new(dialect: Dialect) -> Self {
         let rows = BufWriter::new(SpooledTempFile::new(IN_MEMORY));
-        Self { dialect, rows, fields: Vec::new(), positions: HashMap::new(), is_ascii: true }
+        Self { dialect, rows, fields: Vec::new(), positions: HashMap::new(), is_ascii: true, marks_empty_texts: true }
+    }
+
+    /// For lists in which an empty text means that there is nothing to say.
+    pub(crate) fn with_empty_texts_unmarked(self) -> Self {
+        Self { marks_empty_texts: false, ..self }
     }
 
     pub(crate) fn add(&mut self, object: &str) -> io::Result<()> {
@@ -59,7 +65,7 @@ impl Writer {
 
     /// Writes the table; nothing if it has no columns.
     pub(crate) fn finish(self, out: impl Write) -> io::Result<()> {
-        let Self { dialect, rows, fields, is_ascii, .. } = self;
+        let Self { dialect, rows, fields, is_ascii, marks_empty_texts, .. } = self;
         if fields.is_empty() {
             return Ok(());
         }
@@ -76,6 +82,9 @@ impl Writer {
         for row in BufReader::new(rows).lines() {
             let mut cells = Vec::with_capacity(titles.len());
             push_cells(&fields, &row?, dialect.decimal, &mut cells);
+            if !marks_empty_texts {
+                cells.iter_mut().filter(|cell| *cell == "'").for_each(String::clear);
+            }
             match cells.as_slice() {
                 // In a single column a decimal comma would pass for the separator.
                 [only] if only.contains(',') && !only.starts_with('"') => writeln!(out, "\"{only}\"")?,

@@ -16,7 +16,7 @@ use crate::{
 /// Options that choose another output.
 const OTHER_FORMATS: [&str; 4] = ["raw", "explain", "keys", "null"];
 /// Members that identify an item. They are the first columns.
-const FIRST_COLUMNS: [&str; 6] = ["key", "id", "node_id", "name", "index", "value"];
+const FIRST_COLUMNS: [&str; 7] = ["key", "id", "node_id", "name", "mailbox", "index", "value"];
 
 /// Where the JSON answer of a command has its list, as a JSON Pointer; `None` if it prints no list.
 fn list_pointer(command: &str) -> Option<&'static str> {
@@ -101,7 +101,7 @@ impl TableFormat {
     pub(super) fn print(self, out: &Output, answer: &Value) -> Result<(), Failure> {
         let items = answer.pointer(self.list_pointer).and_then(Value::as_array);
         let items = items.ok_or_else(|| Failure::usage("this answer is not a list: leave out --csv and --tsv"))?;
-        let mut printer = out.documents();
+        let mut printer = DocumentPrinter::Table(Writer::new(self.dialect).with_empty_texts_unmarked());
         for item in items {
             let row = match item {
                 _ if self.list_pointer == "/values" => json!({ "value": item }).to_string(),

@@ -1,6 +1,7 @@
 // The Data page in a browser, against a cluster of three. CONSOLE_LARGE=1 adds the test with 100,000 documents.
 
 import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
 
 import { afterAll, expect, onTestFinished, test } from 'vitest';
 
@@ -9,6 +10,7 @@ import { Cluster, HOSTILE, expectSound, open, picture } from './support/browser.
 import {
   browser,
   call,
+  chooseFile,
   click,
   cluster,
   column,
@@ -31,6 +33,7 @@ import {
 const CARS = JSON.parse(
   readFileSync(new URL('../../src/domain/documents/tests/data/cars.json', import.meta.url), 'utf8'),
 );
+const CONTRACT = join(import.meta.dirname, '../../examples/data/contracts/basic-four-dpo.odcs.yaml');
 const ODD = String.raw`{"_id":"odd","big":9007199254740993,"price":1.10,"text":"\u00e9\/","list":[1,  2e3 ],"7":{"a":1,"a":2},"n":1}`;
 
 afterAll(() => Promise.all([browser.close(), cluster.stop()]));
@@ -102,7 +105,7 @@ test('a filter is completed with the keyboard alone, and reads documents only wh
     await page.keyboard.type(typed);
     await eventually(() => page.locator('[role=option] code').first().textContent()).toBe(label);
     await page.keyboard.press('ArrowDown');
-    await page.getByRole('option', { selected: true }).waitFor();
+    await page.getByRole('listbox').getByRole('option', { selected: true }).waitFor();
     await page.keyboard.press('Enter');
   };
   await filter.focus();
@@ -131,13 +134,168 @@ test('a filter is completed with the keyboard alone, and reads documents only wh
   await see('is not an operator');
 });
 
+test('filter, order and fields are typed as in mongosh, and a download has all matches', async () => {
+  await fill('garage.stock', [...CARS, ...CARS, ...CARS]);
+  await visit('collections/garage.stock');
+  expect(JSON.parse(await downloaded('JSON'))).toHaveLength(1_218);
+  await see('1,218 documents downloaded');
+  await page.getByRole('combobox', { name: 'Sort by' }).fill('{Weight_in_lbs: -1}');
+  await page.getByRole('combobox', { name: 'Fields' }).fill('{Name: 1, Acceleration: 1, _id: 0}');
+  await find("{Name: /^FORD/i, Origin: 'USA'");
+  await eventually(async () => (await column(2))[0]).toBe('ford country');
+  expect(await page.getByRole('button', { name: 'Edit' }).count()).toBe(0);
+  await page.getByLabel('Separator of downloads').selectOption(';');
+  const lines = (await downloaded('CSV')).trim().split('\r\n');
+  expect(lines.slice(0, 2)).toEqual(['Name;Acceleration', 'ford country;12,5']);
+  expect(lines).toHaveLength(1 + 3 * CARS.filter(({ Name }) => Name.startsWith('ford')).length);
+  await find('{Name: ford}');
+  await see('line 1, column 8: ford is not a value');
+});
+
+test('a telephone shows five documents on its first screen', async () => {
+  await fill('garage.small', CARS.slice(0, 10));
+  const size = page.viewportSize();
+  onTestFinished(() => page.setViewportSize(size));
+  await page.setViewportSize({ width: 360, height: 640 });
+  await visit('collections/garage.small');
+  const { y, height } = await page.locator('tbody tr').nth(4).boundingBox();
+  expect(y + height + (await page.evaluate(() => scrollY))).toBeLessThan(640);
+});
+
+test('a pipeline shows its results, and downloads all of them', async () => {
+  await fill('garage.sold', CARS);
+  await visit('collections/garage.sold/aggregate');
+  await click('Run');
+  await eventually(() => column(2)).toEqual(['406']);
+  const run = async (pipeline) => {
+    await page.getByLabel('Pipeline').fill(pipeline);
+    await page.keyboard.press('Control+Enter');
+  };
+  await run("[\n  {$group: {_id: {origin: '$Origin'}, cars: {$sum: 1}}},\n  {$sort: {cars: -1}},\n]");
+  await eventually(() => column(1)).toEqual(['USA', 'Japan', 'Europe']);
+  expect(await downloaded('CSV')).toBe('\uFEFF_id.origin,cars\r\nUSA,254\r\nJapan,79\r\nEurope,73\r\n');
+  await expectSound(page);
+  await picture(page, 'data-aggregate');
+  await run('[{$project: {Name: 1}}]');
+  await see('406 results. The table shows the first 200');
+  expect(JSON.parse(await downloaded('JSON'))).toHaveLength(406);
+  await run('[{$lookup: {}}]');
+  await see('$lookup', page.getByRole('alert'));
+});
+
+test('a collection and a document are created, but not twice', async () => {
+  await visit('collections');
+  await click('New collection');
+  await dialog.getByLabel('Name').fill('shop.notes');
+  await confirm('Create');
+  await click('New document');
+  await editor.fill("{_id: 'n1', price: 1.10, at: ISODate('2026-01-31')}");
+  await expectSound(page);
+  await picture(page, 'data-new');
+  await confirm('Create');
+  await Promise.all([see('The document n1 was created.'), see('1.10', row('n1')), see('1 document ·')]);
+  await click('New document');
+  await editor.fill("{_id: 'n1'}");
+  await click('Create', dialog);
+  await see('exists already', dialog);
+  await visit('collections');
+  await click('New collection');
+  await dialog.getByLabel('Name').fill('shop.notes');
+  await click('Create', dialog);
+  await see('exists already', dialog);
+  expect(await meshstore('doc', 'find', 'shop.notes', '--raw')).toBe(
+    '{"_id":"n1","price":1.10,"at":"2026-01-31T00:00:00.000Z"}',
+  );
+});
+
+test.each([
+  ['namespaces/default', 'kv'],
+  ['state', 'state'],
+  ['configuration', 'config'],
+])('a new key in %s overwrites nothing', async (place, noun) => {
+  await visit(place);
+  const create = async (value) => {
+    await click('New key');
+    await dialog.getByLabel('Key').fill('greeting');
+    await editor.fill(value);
+    await click('Create', dialog);
+  };
+  await create('"hello"');
+  await see('hello', row('greeting'));
+  await create('"again"');
+  await see('exists already', dialog);
+  expect(await meshstore(noun, 'get', 'greeting')).toContain('"hello"');
+});
+
+test('in a new namespace, filters mean what they mean in MongoDB', async () => {
+  await visit('namespaces');
+  await click('New namespace');
+  await dialog.getByLabel('Name').fill('visits');
+  await confirm('Create');
+  await see('There are no values yet.');
+  await meshstore('kv', 'set', 'dated', '{"at": "2026-01-31T00:00:00.000Z"}', '-n', 'visits');
+  await meshstore('kv', 'set', 'undated', '{}', '-n', 'visits');
+  await find("{at: {$ne: ISODate('2026-01-31')}}");
+  await eventually(() => column(1)).toEqual(['undated']);
+  await find('{at: /2026/}');
+  await see('values have no regular expressions');
+});
+
+test('a table is previewed with the types of the schema, and imported once nothing is ambiguous', async () => {
+  await fill('shop.prices', [], '--schema', '{"fields": {"since": {"type": "date"}}}');
+  await visit('collections/shop.prices');
+  await click('Import');
+  await chooseFile('prices.xlsx', 'PK\x03\x04');
+  await see('is a workbook', dialog);
+  const table = 'Prices;;;;\r\n_id;item;price;since;shelf\r\n007;Café;1.234,50;01/02/2026;12\r\n';
+  await chooseFile('prices.csv', Buffer.from(table, 'latin1'));
+  await see('"01/02/2026" may have the day or the month first', dialog);
+  await dialog.getByLabel('Order of dates').selectOption('day-first');
+  await dialog.getByText('Types of the columns').click();
+  await dialog.getByLabel('shelf').selectOption('string');
+  await Promise.all([see('"12"', dialog), see('read as windows-1252', dialog)]);
+  await expectSound(page);
+  await picture(page, 'data-import');
+  await confirm('Import');
+  await Promise.all([see('1 of 1 document imported.'), see('Café', row('007'))]);
+  expect(await meshstore('doc', 'find', 'shop.prices', '--raw')).toBe(
+    '{"_id":"007","item":"Café","price":1234.50,"since":"2026-02-01","shelf":"12"}',
+  );
+});
+
+test('an import stops at a refused document, and goes on from there', async () => {
+  await fill('shop.tickets', [{ _id: '1100' }]);
+  await visit('collections/shop.tickets');
+  await click('Import');
+  await chooseFile('tickets.json', Array.from({ length: 1_200 }, (_, index) => `{"_id":${index + 1}}\n`).join(''));
+  await see('1,200 documents; the first 5', dialog);
+  await click('Import', dialog);
+  await see('1,000 of 1,200 documents imported. Stopped at lines 1001 to 1200', dialog);
+  await dialog.getByLabel('Skip documents').check();
+  await confirm('Import');
+  await Promise.all([see('1,199 of 1,200 documents imported.'), see(/^line 1100: .*exists already/)]);
+  await expectSound(page, { failedCalls: true });
+  expect(await meshstore('doc', 'count', 'shop.tickets')).toBe('1200');
+});
+
+test('documents with many index entries are imported in smaller parts', async () => {
+  await fill('shop.tagged', [], '--index=tags');
+  await visit('collections/shop.tagged');
+  await click('Import');
+  await chooseFile('tagged.csv', `tags\n${`"[${[...Array(150).keys()]}]"\n`.repeat(1_000)}`);
+  await see('1,000 documents; the first 5', dialog);
+  await confirm('Import');
+  expect(page.errors).not.toEqual([]);
+  expect(await meshstore('doc', 'count', 'shop.tagged')).toBe('1000');
+});
+
 test('an edit changes only what was touched', async () => {
   await fill('shop.odd', [ODD]);
   await visit('collections/shop.odd');
   await Promise.all([see('9007199254740993'), see('1.10')]);
   await edit('odd', '"n": 1', '"n": oops');
   await click('Save', dialog);
-  await see('This is not JSON', dialog);
+  await see('oops is not a value', dialog);
   await editor.fill((await editor.inputValue()).replace('oops', '2').replace('"big"', '"new": [],\n"big"'));
   await editor.press('Tab');
   expect(await page.evaluate(() => document.activeElement.textContent)).toBe('Cancel');
@@ -193,8 +351,8 @@ test('hostile text stays text, on the page and in a spreadsheet', async () => {
   await see(HOSTILE, row(HOSTILE));
   const quoted = `"${HOSTILE.replaceAll('"', '""')}"`;
   expect(await downloaded('CSV')).toBe(
-    `\uFEFF"_id",${quoted},"'=name","b","c","d","e","__proto__"\r\n` +
-      `${quoted},${quoted},"'=1+1","' @SUM(A1)","x;'-1",-5,"say ""hi"",\n+you","12"\r\n`,
+    `\uFEFF_id,${quoted.replace('.', '\\.')},'=name,b,c,d,e,__proto__\r\n` +
+      `${quoted},${quoted},'=1+1,' @SUM(A1),"x;'-1",-5,"say ""hi"",\n'+you",'12\r\n`,
   );
   await filter.fill('img');
   await page.getByRole('option', { name: '<img src=x onerror=' }).waitFor();
@@ -354,6 +512,17 @@ test.runIf(process.env.CONSOLE_LARGE)(
   },
   220_000,
 );
+
+test('the collections of the registry are listed only on request', async () => {
+  await meshstore('registry', 'push', CONTRACT);
+  await visit('collections');
+  const link = page.getByRole('link', { name: /collections of the registry/ });
+  await link.waitFor();
+  expect(await row('registry.').count()).toBe(0);
+  await picture(page, 'data-collections');
+  await link.click();
+  await row('registry.contracts').waitFor();
+});
 
 test('the queries of a node that is down are said to be missing', async () => {
   await cluster.kill((await cluster.leader()) === 3 ? 2 : 3);

@@ -18,8 +18,8 @@ interface ChangeProps {
   /** The text of the button that sends; without it `label`. */
   verb?: string;
   isDangerous?: boolean;
-  /** Gets the fields of the dialog. */
-  send: (fields: FormData) => Promise<unknown>;
+  /** Gets the fields of the dialog, and a signal for when it has been closed. */
+  send: (fields: FormData, closed: AbortSignal) => Promise<unknown>;
   onOpen?: () => void;
   onDone?: () => void;
   children?: ComponentChildren;
@@ -47,14 +47,18 @@ function Dialog(props: ChangeProps & { onClose: () => void }): JSX.Element {
   const dialog = useRef<HTMLDialogElement>(null);
   const [isSending, setSending] = useState(false);
   const [error, setError] = useState<ConnectError>();
-  useEffect(() => dialog.current?.showModal(), []);
+  const [lifetime] = useState(() => new AbortController());
+  useEffect(() => {
+    dialog.current?.showModal();
+    return () => lifetime.abort();
+  }, []);
   const submit = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault();
     if (isSending) return;
     setSending(true);
     setError(undefined);
     try {
-      await props.send(new FormData(event.target as HTMLFormElement));
+      await props.send(new FormData(event.target as HTMLFormElement), lifetime.signal);
       dialog.current?.close();
       props.onDone?.();
     } catch (thrown) {

@@ -35,12 +35,12 @@ export function isTransient(error: ConnectError): boolean {
 
 /** All items of a list, page by page. */
 export async function allPages<T>(page: (cursor: string) => Promise<{ items: T[]; nextCursor: string }>): Promise<T[]> {
-  const all: T[] = [];
+  const pages: T[][] = [];
   let cursor = '';
   do {
     const { items, nextCursor } = await page(cursor);
-    all.push(...items);
+    pages.push(items);
     cursor = nextCursor;
   } while (cursor);
-  return all;
+  return pages.flat();
 }

@@ -56,6 +56,10 @@ export async function confirm(verb) {
   await dialog.waitFor({ state: 'detached' });
 }
 
+export async function chooseFile(name, content) {
+  await dialog.getByLabel('File:').setInputFiles({ name, mimeType: '', buffer: Buffer.from(content) });
+}
+
 export async function downloaded(format) {
   const [file] = await Promise.all([page.waitForEvent('download'), click(`Download ${format}`)]);
   return readFileSync(await file.path(), 'utf8');

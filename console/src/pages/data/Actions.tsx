@@ -12,7 +12,8 @@ import { WholeContent, truncate } from './Content';
 import { Editor } from './Editor';
 import { HistoryButton } from './History';
 import type { Item, Source } from './items';
-import { inLayoutOf, jsonError, prettyPrint } from './json';
+import { checkedJson, inLayoutOf, prettyPrint } from './json';
+import { toJson } from './mongosh';
 
 export interface ActionProps {
   source: Source;
@@ -106,9 +107,9 @@ function Edit(props: ActionProps): JSX.Element {
   const isReindented = isJson && (!stored.trim().includes('\n') || stored.includes('\r'));
   const save = async (): Promise<void> => {
     if (draft.current?.revision !== base.revision) return;
-    const syntaxError = isJson && jsonError(draft.current.text);
-    if (syntaxError) throw new ConnectError(`This is not JSON: ${syntaxError}`, Code.InvalidArgument);
-    const text = isReindented ? inLayoutOf(stored, draft.current.text) : draft.current.text;
+    let { text } = draft.current;
+    if (isJson) text = source.noun === 'document' && text.trim() ? toJson('document', text) : checkedJson(text);
+    if (isReindented) text = inLayoutOf(stored, text);
     if (text === stored) return;
     await write.send(() => source.replace?.(base, text));
     // The change is made. If it cannot be read back, the row stays as it was until the next refresh.

@@ -1,4 +1,4 @@
-// The list of collections, and one collection with its documents or its schema.
+// The list of collections, and one collection with its documents, its aggregations or its schema.
 
 import type { JSX } from 'preact';
 
@@ -12,9 +12,13 @@ import { Broker, type Collection } from '../../generated/meshstore/v1/broker_pb'
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
 import { hrefOf, type Route } from '../../shell/route';
-import { PAGE_SIZE } from './items';
+import { Aggregate } from './Aggregate';
+import { REGISTRY_SERVICE } from './analysis';
+import { NewCollection } from './Create';
+import { Import } from './Import';
+import { toJson } from './mongosh';
 import { Query } from './Query';
-import { DOCUMENT_DIALECT } from './querySyntax';
+import { DOCUMENT_DIALECT, parseProjection } from './querySyntax';
 import { Schema, declaredFields } from './Schema';
 import { Search } from './Search';
 import { documentItem, documents } from './sources';
@@ -41,36 +45,61 @@ const COLUMNS: Column<Collection>[] = [
 ];
 
 export function Collections({ path: [, name, part], query }: Route): JSX.Element {
-  if (name) return <OneCollection key={name} name={name} showsSchema={part === 'schema'} />;
+  if (name) return <OneCollection key={name} name={name} part={part} />;
   const owner = query.get('service') ?? '';
   return (
     <>
-      <Search fields={{ service: 'Service' }} />
+      <div class="row apart data-search">
+        <Search fields={{ service: 'Service' }} />
+        <NewCollection />
+      </div>
       <Paged
         queryKey={[owner]}
         fetcher={(cursor, call) => client(Broker).listCollections({ owner, page: { cursor } }, call)}
       >
-        {({ collections }) =>
-          collections.length > 0 ? (
-            <Table label="Collections" columns={COLUMNS} rows={collections} />
-          ) : (
-            <Empty command="meshstore broker declare shop.orders">
-              {owner ? `The service ${owner} has` : 'There are'} no collections that you may read.
-            </Empty>
-          )
-        }
+        {({ collections }) => <CollectionTable collections={collections} owner={owner} />}
       </Paged>
     </>
   );
 }
 
-function OneCollection({ name, showsSchema }: { name: string; showsSchema: boolean }): JSX.Element {
+/** The registry's collections are listed only if the user asks for that service. */
+function CollectionTable({ collections, owner }: { collections: Collection[]; owner: string }): JSX.Element {
+  const shown = collections.filter((collection) => owner || collection.owner !== REGISTRY_SERVICE);
+  const hidden = collections.length - shown.length;
+  return (
+    <>
+      {shown.length > 0 ? (
+        <Table label="Collections" columns={COLUMNS} rows={shown} />
+      ) : (
+        <Empty command="meshstore broker declare shop.orders">
+          {owner ? `The service ${owner} has` : 'There are'} no {hidden > 0 && 'other '}collections that you may read.
+        </Empty>
+      )}
+      {hidden > 0 && (
+        <p class="quiet">
+          Not listed:{' '}
+          <a href={hrefOf(['data', 'collections'], { service: REGISTRY_SERVICE })}>
+            {pluralize(hidden, 'collection')} of the registry
+          </a>
+        </p>
+      )}
+    </>
+  );
+}
+
+function OneCollection({ name, part }: { name: string; part?: string }): JSX.Element {
   const fetcher = async (call: { signal: AbortSignal }): Promise<Collection | undefined> =>
     (await client(Broker).showCollection({ collection: name }, call)).collection;
-  const read = useRead(fetcher, [name], { reloadOn: showsSchema });
+  const read = useRead(fetcher, [name], { reloadOn: part });
   const tabs = [
-    { title: 'Documents', href: hrefOf(['data', 'collections', name]), isCurrent: !showsSchema },
-    { title: 'Schema and indexes', href: hrefOf(['data', 'collections', name, 'schema']), isCurrent: showsSchema },
+    { title: 'Documents', href: hrefOf(['data', 'collections', name]), isCurrent: !part },
+    { title: 'Aggregate', href: hrefOf(['data', 'collections', name, 'aggregate']), isCurrent: part === 'aggregate' },
+    {
+      title: 'Schema and indexes',
+      href: hrefOf(['data', 'collections', name, 'schema']),
+      isCurrent: part === 'schema',
+    },
   ];
   const { value } = read;
   const facts = value && [pluralize(value.documents, 'document'), bytes(value.bytes), value.description];
@@ -82,14 +111,12 @@ function OneCollection({ name, showsSchema }: { name: string; showsSchema: boole
         {value && <Tabs label="Parts of the collection" tabs={tabs} />}
       </div>
       <Loaded read={read}>
-        {(collection) =>
-          collection &&
-          (showsSchema ? (
-            <Schema collection={collection} />
-          ) : (
-            <Documents collection={collection} onStale={read.reload} />
-          ))
-        }
+        {(collection) => {
+          if (!collection) return null;
+          if (part === 'schema') return <Schema collection={collection} />;
+          if (part === 'aggregate') return <Aggregate collection={name} />;
+          return <Documents collection={collection} onStale={read.reload} />;
+        }}
       </Loaded>
     </>
   );
@@ -103,13 +130,20 @@ function Documents(props: { collection: Collection; onStale: () => void }): JSX.
       source={documents(collection)}
       dialect={DOCUMENT_DIALECT}
       declared={declaredFields(props.collection)}
-      example='{"field": {"$gte": 18}}'
-      find={async ({ filter, sort, cursor }, call) => {
-        const request = { collection, filterJson: filter, sort, cursor, limit: PAGE_SIZE, explain: true };
+      example="{age: {$gte: 18}, name: /^a/i}"
+      addButtons={(onAdded) => <Import collection={props.collection} onDone={onAdded} />}
+      find={async ({ filter, projection, ...rest }, call) => {
+        const request = {
+          ...rest,
+          collection,
+          filterJson: toJson('filter', filter),
+          projection: parseProjection(projection),
+          explain: true,
+        };
         const page = await broker.find(request, call);
         return { ...page, items: page.documents.map(documentItem) };
       }}
-      count={(filterJson, call) => broker.countDocuments({ collection, filterJson }, call)}
+      count={(filter, call) => broker.countDocuments({ collection, filterJson: toJson('filter', filter) }, call)}
       empty={
         <Empty command={`meshstore doc insert ${collection} '{"item": "tea"}'`}>There are no documents yet.</Empty>
       }

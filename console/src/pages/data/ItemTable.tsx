@@ -6,11 +6,9 @@ import { useLayoutEffect, useMemo, useRef } from 'preact/hooks';
 import { pluralize, time } from '../../format';
 import { currentRoute, hrefWithQuery, navigate } from '../../shell/route';
 import { Brief, BriefContent, truncate } from './Content';
-import { gridColumns, type GridColumn, type Item, type Source } from './items';
+import { MAX_COLUMNS, gridColumns, type GridColumn, type Item, type Source } from './items';
 import { pathPart, typeOf, unquote } from './json';
 import { formatOrder, parseOrder } from './querySyntax';
-
-const MAX_COLUMNS = 30;
 
 /** The field whose heading was just pressed. The sorted table is a new one, and its heading takes the focus back. */
 let fieldToRefocus: string | undefined;
@@ -74,8 +72,8 @@ function Heading(props: { column: GridColumn; align?: string; isSortable?: boole
   const [first] = parseOrder(currentRoute.value.query.get('sort') ?? '');
   const direction = first?.field === field ? (first.descending ? 'descending' : 'ascending') : undefined;
   const next = direction === 'descending' ? '' : formatOrder([{ field, descending: direction === 'ascending' }]);
-  // A name with a comma, or a sign in front, cannot be written in a sort order.
-  const isSortable = props.isSortable && parseOrder(field)[0]?.field === field;
+  // A name with a comma, or a sign or bracket in front, cannot be written in a sort order.
+  const isSortable = props.isSortable && !/^[[{]/.test(field) && parseOrder(field)[0]?.field === field;
   const button = useRef<HTMLButtonElement>(null);
   useLayoutEffect(() => {
     if (fieldToRefocus !== field) return;

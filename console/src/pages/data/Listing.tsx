@@ -4,23 +4,33 @@
 import type { ComponentChildren, JSX } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
 
+import { Notice } from '../../components/Notice';
 import { Paged } from '../../components/Paged';
 import { pluralize, time } from '../../format';
 import { currentRoute, hrefWithQuery } from '../../shell/route';
 import { Actions } from './Actions';
 import { Brief, WholeContent } from './Content';
-import { download } from './download';
-import type { Item, ItemPage, Source } from './items';
+import { NewItem } from './Create';
+import { Downloads } from './Downloads';
+import { itemJson, type Item, type ItemPage, type PageRequest, type Source } from './items';
 import { ItemTable } from './ItemTable';
+
+const PAGE_SIZE = 50;
+const DOWNLOAD_PAGE_SIZE = 1_000;
+
+/** Reports that items were added: a sentence about them, and why others were not. */
+export type OnAdded = (summary: string, refusals?: string[]) => void;
 
 interface ListingProps {
   source: Source;
   queryKey: unknown[];
-  fetcher: (cursor: string, call: { signal: AbortSignal }) => Promise<ItemPage>;
+  fetcher: (request: PageRequest, call: { signal: AbortSignal }) => Promise<ItemPage>;
   /** Shown instead of a page without items. */
   empty: ComponentChildren;
   /** Above each page. */
   above?: (page: ItemPage) => ComponentChildren;
+  /** More buttons that add items. */
+  addButtons?: (onAdded: OnAdded) => ComponentChildren;
   /** The user has changed something, or asks for fresh data. */
   onStale?: () => void;
 }
@@ -34,10 +44,43 @@ export function Listing(props: ListingProps): JSX.Element {
     setOverrides((last) => new Map(last).set(item.key, { item, isDeleted }));
     props.onStale?.();
   };
+  const [reloads, setReloads] = useState(0);
+  const [added, setAdded] = useState<AddedProps>();
+  const reload = (news?: AddedProps): void => {
+    setAdded(news);
+    setReloads((last) => last + 1);
+    props.onStale?.();
+  };
   return (
-    <Paged queryKey={props.queryKey} fetcher={props.fetcher}>
-      {(page, restart) => <Page {...props} page={page} overrides={overrides} override={override} restart={restart} />}
-    </Paged>
+    <>
+      <Tools {...props} onAdded={(summary, refusals = []) => reload({ summary, refusals })} refresh={() => reload()} />
+      {added && <Added {...added} />}
+      <Paged
+        queryKey={[...props.queryKey, reloads]}
+        fetcher={(cursor, call) => props.fetcher({ cursor, limit: PAGE_SIZE }, call)}
+      >
+        {(page) => <Page {...props} page={page} overrides={overrides} override={override} />}
+      </Paged>
+    </>
+  );
+}
+
+const showsJson = (): boolean => currentRoute.value.query.get('view') === 'json';
+
+interface AddedProps {
+  summary: string;
+  refusals: string[];
+}
+
+function Added({ summary, refusals }: AddedProps): JSX.Element {
+  return (
+    <Notice tone={refusals.length > 0 ? 'warning' : 'good'} title={summary}>
+      {refusals.length > 0 && (
+        <pre class="data-refusals" tabIndex={0}>
+          {refusals.join('\n')}
+        </pre>
+      )}
+    </Notice>
   );
 }
 
@@ -45,10 +88,9 @@ interface PageProps extends ListingProps {
   page: ItemPage;
   overrides: Overrides;
   override: (item: Item, isDeleted: boolean) => void;
-  restart: () => void;
 }
 
-function Page({ source, page, overrides, override, restart, above, empty, onStale }: PageProps): JSX.Element {
+function Page({ source, page, overrides, override, above, empty }: PageProps): JSX.Element {
   const newest = (item: Item): Item => {
     const other = overrides.get(item.key)?.item;
     return other && other.revision >= item.revision ? other : item;
@@ -65,15 +107,11 @@ function Page({ source, page, overrides, override, restart, above, empty, onStal
       onDeleted={(last) => override(last, true)}
     />
   );
-  const refresh = (): void => {
-    restart();
-    onStale?.();
-  };
-  const isJson = currentRoute.value.query.get('view') === 'json';
+  const isJson = showsJson();
+  const remaining = items.filter((item) => !isDeleted(item));
   return (
     <>
       {above?.(page)}
-      <Tools source={source} items={items.filter((item) => !isDeleted(item))} isJson={isJson} refresh={refresh} />
       {items.length === 0 && empty}
       {items.length > 0 && !isJson && (
         <ItemTable source={source} items={items} isDeleted={isDeleted} actions={actions} />
@@ -84,14 +122,20 @@ function Page({ source, page, overrides, override, restart, above, empty, onStal
             {actions(item)}
           </Card>
         ))}
+      {items.length > 0 && (
+        <p class="quiet" role="status">
+          {pluralize(remaining.length, source.noun)} on this page
+        </p>
+      )}
     </>
   );
 }
 
-function Tools(props: { source: Source; items: Item[]; isJson: boolean; refresh: () => void }): JSX.Element {
-  const { source, items, isJson, refresh } = props;
+function Tools(props: ListingProps & { onAdded: OnAdded; refresh: () => void }): JSX.Element {
+  const { source, queryKey, fetcher, addButtons, onAdded, refresh } = props;
+  const isJson = showsJson();
   return (
-    <div class="row apart">
+    <div class="row data-tools">
       <div class="row">
         <nav class="data-switch" aria-label="View">
           <a href={hrefWithQuery({ view: undefined })} aria-current={!isJson}>
@@ -101,15 +145,19 @@ function Tools(props: { source: Source; items: Item[]; isJson: boolean; refresh:
             JSON
           </a>
         </nav>
-        <span class="quiet" role="status">
-          {pluralize(items.length, source.noun)} on this page
-        </span>
+        <NewItem source={source} onDone={onAdded} />
+        {addButtons?.(onAdded)}
       </div>
-      <div class="row">
-        {items.length > 0 && <button onClick={() => download(source, items, 'json')}>Download JSON</button>}
-        {items.length > 0 && <button onClick={() => download(source, items, 'csv')}>Download CSV</button>}
-        <button onClick={refresh}>Refresh</button>
-      </div>
+      <Downloads
+        key={JSON.stringify(queryKey)}
+        name={source.name}
+        noun={source.noun}
+        fetcher={async (cursor, call) => {
+          const page = await fetcher({ cursor, limit: DOWNLOAD_PAGE_SIZE }, call);
+          return { ...page, items: page.items.map((item) => itemJson(source, item)) };
+        }}
+      />
+      <button onClick={refresh}>Refresh</button>
     </div>
   );
 }

@@ -11,7 +11,7 @@ import { Storage, type NamespaceInfo } from '../../generated/meshstore/v1/storag
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
 import { hrefOf, type Route } from '../../shell/route';
-import { PAGE_SIZE } from './items';
+import { NewNamespace } from './Create';
 import { Query } from './Query';
 import { VALUE_DIALECT, valueFilter } from './querySyntax';
 import { Search } from './Search';
@@ -50,7 +50,10 @@ export function Namespaces({ path: [, name], query }: Route): JSX.Element {
   const pattern = part && `*${part.replace(/[*\\]/g, '\\$&')}*`;
   return (
     <>
-      <Search fields={{ name: 'Name contains' }} />
+      <div class="row apart data-search">
+        <Search fields={{ name: 'Name contains' }} />
+        <NewNamespace />
+      </div>
       <Paged
         queryKey={[pattern]}
         fetcher={(cursor, call) => client(Storage).matchNamespaces({ pattern, page: { cursor } }, call)}
@@ -91,9 +94,9 @@ function Values({ info, onStale }: { info: NamespaceInfo; onStale: () => void })
       source={values(namespace)}
       dialect={VALUE_DIALECT}
       declared={new Map(declared.map(([path, type]) => [path, { type, values: new Set() }]))}
-      example='{"$key": {"$startsWith": "user:"}, "field": {"$gte": 18}}'
-      find={async ({ filter, sort, cursor }, call) => {
-        const request = { namespace, filter: valueFilter(filter), sort, cursor, limit: PAGE_SIZE, explain: true };
+      example="{$key: {$startsWith: 'user:'}, age: {$gte: 18}}"
+      find={async ({ filter, sort, cursor, limit }, call) => {
+        const request = { namespace, filter: valueFilter(filter), sort, cursor, limit, explain: true };
         const page = await storage.query(request, call);
         return { ...page, items: page.entries.map(valueItem) };
       }}

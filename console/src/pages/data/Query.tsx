@@ -1,4 +1,4 @@
-// The query form for documents or values: filter and sort order, the query plan, and the results.
+// The query form for documents or values: filter, sort order and fields, the query plan, and the results.
 
 import type { ComponentChildren, JSX } from 'preact';
 import { useState } from 'preact/hooks';
@@ -10,10 +10,10 @@ import type { QueryExplanation } from '../../generated/meshstore/v1/storage_pb';
 import { useRead } from '../../shell/read';
 import { currentRoute, hrefOf, hrefWithQuery, navigate } from '../../shell/route';
 import { Autocomplete } from './Autocomplete';
-import { closeBrackets, completeFilter, completeSort, withFieldsOf, type Fields } from './completion';
+import { closeBrackets, completeFilter, completeFields, withFieldsOf, type Fields } from './completion';
 import { describePlan, isWasteful } from './explain';
-import type { ItemPage, Source } from './items';
-import { Listing } from './Listing';
+import type { ItemPage, PageRequest, Source } from './items';
+import { Listing, type OnAdded } from './Listing';
 import { parseOrder, type Dialect, type Order } from './querySyntax';
 
 type Call = { signal: AbortSignal };
@@ -24,27 +24,32 @@ interface QueryProps {
   /** The fields that are known before any item was read. */
   declared: Fields;
   example: string;
-  find: (query: { filter: string; sort: Order[]; cursor: string }, call: Call) => Promise<ItemPage>;
+  find: (query: PageRequest & { filter: string; sort: Order[]; projection: string }, call: Call) => Promise<ItemPage>;
   count: (filter: string, call: Call) => Promise<{ count: bigint }>;
   /** Shown if there are no items at all. */
   empty: ComponentChildren;
+  addButtons?: (onAdded: OnAdded) => ComponentChildren;
   onStale: () => void;
 }
 
-export function Query({ source, dialect, declared, example, find, count, empty, onStale }: QueryProps): JSX.Element {
+export function Query(props: QueryProps): JSX.Element {
+  const { source, dialect, declared, example, find, count, empty, addButtons, onStale } = props;
   const filter = currentRoute.value.query.get('filter') ?? '';
   const sort = currentRoute.value.query.get('sort') ?? '';
+  const projection = currentRoute.value.query.get('fields') ?? '';
   const [fields, setFields] = useState(declared);
   const [reloads, setReloads] = useState(0);
   const submit = (event: SubmitEvent): void => {
     event.preventDefault();
     const form = new FormData(event.target as HTMLFormElement);
-    const submitted = { filter: closeBrackets(String(form.get('filter'))), sort: String(form.get('sort')).trim() };
-    if (submitted.filter === filter && submitted.sort === sort) setReloads(reloads + 1);
+    const typed = (name: string): string => closeBrackets(String(form.get(name) ?? ''));
+    const submitted = { filter: typed('filter'), sort: typed('sort'), fields: typed('fields') };
+    if (submitted.filter === filter && submitted.sort === sort && submitted.fields === projection)
+      setReloads(reloads + 1);
     else navigate(hrefWithQuery(submitted));
   };
-  const fetcher = async (cursor: string, call: Call): Promise<ItemPage> => {
-    const page = await find({ filter, sort: parseOrder(sort), cursor }, call);
+  const fetcher = async (request: PageRequest, call: Call): Promise<ItemPage> => {
+    const page = await find({ ...request, filter, sort: parseOrder(sort), projection }, call);
     setFields((known) => withFieldsOf(known, page.items));
     return page;
   };
@@ -70,13 +75,24 @@ export function Query({ source, dialect, declared, example, find, count, empty, 
           name="sort"
           value={sort}
           placeholder="field, -descending"
-          complete={(text, caret) => completeSort(text, caret, fields)}
+          complete={(text, caret) => completeFields(text, caret, fields)}
         />
+        {source.noun === 'document' && (
+          <Autocomplete
+            label="Fields"
+            name="fields"
+            value={projection}
+            placeholder="all"
+            complete={(text, caret) => completeFields(text, caret, fields)}
+          />
+        )}
         <button class="primary">Find</button>
       </form>
       <Listing
-        source={source}
-        queryKey={[filter, sort, reloads]}
+        // Saving a part of a document would drop its other fields.
+        source={projection ? { ...source, replace: undefined } : source}
+        addButtons={addButtons}
+        queryKey={[filter, sort, projection, reloads]}
         fetcher={fetcher}
         above={above}
         empty={filter ? <Empty>No {source.noun} matches this filter.</Empty> : empty}

@@ -7,7 +7,7 @@ import { Empty } from '../../components/Notice';
 import { Mesh } from '../../generated/meshstore/v1/mesh_pb';
 import { client } from '../../shell/api';
 import type { Route } from '../../shell/route';
-import { PAGE_SIZE, type Item } from './items';
+import type { Item } from './items';
 import { Listing } from './Listing';
 import { Search } from './Search';
 import { CONFIGURATION, MESSAGES, STATE, messageItem, stateItem } from './sources';
@@ -23,8 +23,8 @@ export function Messages({ query }: Route): JSX.Element {
       <Listing
         source={MESSAGES}
         queryKey={[from, to]}
-        fetcher={async (cursor, call) => {
-          const page = await client(Mesh).listMessages({ from, to, page: { cursor, limit: PAGE_SIZE } }, call);
+        fetcher={async (request, call) => {
+          const page = await client(Mesh).listMessages({ from, to, page: request }, call);
           return { ...page, items: page.messages.map(messageItem) };
         }}
         empty={<Empty command={command}>There are no messages{which}.</Empty>}
@@ -49,8 +49,8 @@ export function State({ query }: Route): JSX.Element {
       <Listing
         source={STATE}
         queryKey={[prefix]}
-        fetcher={async (cursor, call) => {
-          const page = await client(Mesh).listState({ prefix, page: { cursor, limit: PAGE_SIZE } }, call);
+        fetcher={async (request, call) => {
+          const page = await client(Mesh).listState({ prefix, page: request }, call);
           return { ...page, items: page.values.map(stateItem) };
         }}
         empty={<NoKeys prefix={prefix} what="state" command="meshstore state put greeting hello" />}
@@ -58,6 +58,9 @@ export function State({ query }: Route): JSX.Element {
     </>
   );
 }
+
+/** Each value of the configuration takes a call of its own, so its pages are short in downloads, too. */
+const PARALLEL_READS = 50;
 
 /** The list of the configuration has only keys, and one may be deleted before its value is read. */
 function valueOf(key: string): Promise<Item | never[]> {
@@ -75,8 +78,8 @@ export function Configuration({ query }: Route): JSX.Element {
       <Listing
         source={CONFIGURATION}
         queryKey={[prefix]}
-        fetcher={async (cursor, call) => {
-          const page = await client(Mesh).listConfigKeys({ prefix, page: { cursor, limit: PAGE_SIZE } }, call);
+        fetcher={async ({ cursor }, call) => {
+          const page = await client(Mesh).listConfigKeys({ prefix, page: { cursor, limit: PARALLEL_READS } }, call);
           return { ...page, items: (await Promise.all(page.keys.map(valueOf))).flat() };
         }}
         empty={<NoKeys prefix={prefix} what="configuration" command="meshstore config save retries 3" />}

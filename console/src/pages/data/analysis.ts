@@ -15,7 +15,7 @@ export const DAY_MS = 86_400_000n;
 /** Documents a day. Slower growth needs no retention. */
 const FAST_GROWTH = 10_000n;
 /** The service that owns the collections of the contract registry, which the store looks after itself. */
-const REGISTRY_SERVICE = 'registry';
+export const REGISTRY_SERVICE = 'registry';
 
 export type Shape = QueryShape & { calls: bigint };
 

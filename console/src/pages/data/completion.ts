@@ -21,7 +21,7 @@ export interface Completion {
   options: Option[];
 }
 
-const LIMITS = { fields: 500, depth: 4, elements: 5, values: 50, valueLength: 60, options: 40 };
+const LIMITS = { items: 50, fields: 500, depth: 4, elements: 5, values: 50, valueLength: 60, options: 40 };
 
 function collectFields(fields: Fields, path: string, json: string, depth: number): void {
   if (depth > LIMITS.depth || (fields.size >= LIMITS.fields && !fields.has(path))) return;
@@ -43,7 +43,8 @@ function collectFields(fields: Fields, path: string, json: string, depth: number
 /** These fields, and those of the items. */
 export function withFieldsOf(known: Fields, items: Item[]): Fields {
   const fields = new Map(known);
-  for (const { content } of items) if (content.kind === 'json') collectFields(fields, '', content.text, 0);
+  for (const { content } of items.slice(0, LIMITS.items))
+    if (content.kind === 'json') collectFields(fields, '', content.text, 0);
   return fields;
 }
 
@@ -64,7 +65,7 @@ function openLevels(before: Token[]): Level[] {
     const last = before[index - 1]?.text ?? '';
     if (isOpening(text)) open.push({ bracket: text, field: level ? fieldPathOf(level) : '' });
     else if (isClosing(text)) open.pop();
-    else if (level && text === ':') level.name = jsonError(last) ? last : unquote(last);
+    else if (level && text === ':') level.name = jsonError(last) ? last.replace(/^'|'$/g, '') : unquote(last);
     else if (level && text === ',') level.name = undefined;
   });
   return open;
@@ -124,24 +125,27 @@ function matching(options: Option[], word: string): Option[] {
   return found.toSorted((one, other) => rank(one) - rank(other)).slice(0, LIMITS.options);
 }
 
+/** What belongs to a string behind the caret, by its opening quote. */
+const REST_OF_STRING: Record<string, RegExp> = { '"': /^[^"{}[\]:,]*"/, "'": /^[^'{}[\]:,]*'/ };
+
 export function completeFilter(text: string, caret: number, fields: Fields, dialect: Dialect): Completion {
   const before = tokenize(text.slice(0, caret));
   const last = before.at(-1);
   const isWord = last && !/^[[\]{}:,]$/.test(last.text) && last.at + last.text.length === caret;
-  const word = isWord && (!last.text.startsWith('"') || jsonError(last.text)) ? before.pop() : undefined;
+  const word = isWord && !/^(["'])(\\.|[^\\])*\1$/.test(last.text) ? before.pop() : undefined;
   const from = word?.at ?? caret;
   if (!['{', '[', ':', ',', undefined].includes(before.at(-1)?.text)) return { from, to: caret, options: [] };
-  const rest = word?.text.startsWith('"') ? /^[^"{}[\]:,]*"/ : /^[\w$.]*/;
+  const rest = REST_OF_STRING[word?.text.charAt(0) ?? ''] ?? /^[\w$.]*/;
   const to = caret + (rest.exec(text.slice(caret))?.[0].length ?? 0);
-  const options = matching(optionsAt(openLevels(before), fields, dialect), word?.text.replace(/^"/, '') ?? '');
+  const options = matching(optionsAt(openLevels(before), fields, dialect), word?.text.replace(/^["']/, '') ?? '');
   if (!/^\s*:/.test(text.slice(to))) return { from, to, options };
   // The member has a value already, so only its name is replaced.
   return { from, to, options: options.map((option) => ({ ...option, typed: [JSON.stringify(option.label), ''] })) };
 }
 
-export function completeSort(text: string, caret: number, fields: Fields): Completion {
-  const word = text.slice(0, caret).replace(/^(.*,)?\s*[-+]?/, '');
+export function completeFields(text: string, caret: number, fields: Fields): Completion {
+  const word = text.slice(0, caret).replace(/^(.*[,{])?\s*[-+]?/, '');
   const options = [...fields].map(([path, { type }]): Option => ({ label: path, detail: type, typed: [path, ''] }));
-  const to = caret + text.slice(caret).search(/,|$/);
+  const to = caret + text.slice(caret).search(/[,:}]|$/);
   return { from: caret - word.length, to, options: matching(options, word).filter(({ label }) => label !== word) };
 }

@@ -8,7 +8,7 @@ export const COSTLY_EXAMINED = 100n;
 /** Queries that examine fewer items for each result have a suitable index. */
 export const COSTLY_EXAMINED_PER_RESULT = 10n;
 
-function describeAccessPath({ access }: QueryExplanation, noun: string): string {
+export function describeAccessPath({ access }: QueryExplanation, noun: string): string {
   const keys = noun === 'document' ? 'ids' : 'keys';
   if (access.case === 'scan') return `No index was used: the node went through the ${noun}s one by one.`;
   if (access.case !== 'index') return `The node went straight to the ${keys} that the filter names.`;

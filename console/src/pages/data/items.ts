@@ -43,12 +43,22 @@ export interface Source {
   /** Side effects of an edit and of a deletion, for their dialogs. */
   editNote?: string;
   deleteNote?: string;
+  /** What to type for a new item. */
+  createNote?: string;
+  /** Returns the key; a document has its own in the text. Fails with `AlreadyExists` if the key is taken. */
+  create?: (text: string, key: string) => Promise<string>;
   read: (key: string) => Promise<Item>;
   replace?: (item: Item, text: string) => Promise<unknown>;
   remove: (item: Item) => Promise<unknown>;
 }
 
-export const PAGE_SIZE = 50;
+/** The part of a list to read. */
+export interface PageRequest {
+  cursor: string;
+  limit: number;
+}
+
+export const MAX_COLUMNS = 30;
 
 /** Bytes count as text if they are UTF-8 without control characters. */
 export function contentOf(data: Uint8Array): Content {
@@ -60,10 +70,18 @@ export function contentOf(data: Uint8Array): Content {
   }
 }
 
-export function contentJson(content: Content): string {
+function contentJson(content: Content): string {
   if (content.kind === 'bytes') return objectOf([['base64', `"${base64Encode(content.data)}"`]]);
   if (content.kind === 'large') return objectOf([['bytes_left_out', String(content.size)]]);
   return content.kind === 'json' ? content.text.trim() : JSON.stringify(content.text);
+}
+
+/** An item as an object of a download. */
+export function itemJson({ noun }: Source, { key, envelope = [], content }: Item): string {
+  if (noun === 'document') return contentJson(content);
+  const keyName = noun === 'message' ? 'id' : 'key';
+  const contentName = noun === 'message' ? 'content' : 'value';
+  return objectOf([[keyName, JSON.stringify(key)], ...envelope, [contentName, contentJson(content)]]);
 }
 
 export interface GridColumn {
@@ -73,7 +91,7 @@ export interface GridColumn {
   json: (row: number) => string | undefined;
 }
 
-/** The columns of the table and of the CSV file. Members come in the order in which they first appear. */
+/** The columns of the table. Members come in the order in which they first appear. */
 export function gridColumns(source: Source, items: Item[]): GridColumn[] {
   const spread = items.map(({ content }) => {
     const isObject = source.hasMemberColumns && content.kind === 'json' && typeOf(content.text) === 'object';

@@ -3,6 +3,8 @@
 
 import { diffArrays } from 'diff';
 
+import { refuse } from './refuse';
+
 export interface Token {
   text: string;
   /** Where it begins. */
@@ -11,12 +13,14 @@ export interface Token {
 
 export type JsonType = 'string' | 'number' | 'boolean' | 'null' | 'object' | 'list';
 
-const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"?|[[\]{}:,]|[^\s"[\]{}:,]+/g;
+/** Strings in either quotes, regular expressions, punctuation, and other words. */
+const TOKEN =
+  /"[^"\\]*(?:\\.[^"\\]*)*"?|'(?:\\.|[^'\\])*'?|\/(?:\\.|\[(?:\\.|[^\]\\])*\]|[^/[\\])*\/?|[[\]{}:,]|[^\s"'[\]{}:,]+/g;
 const MAX_INDENTS = 32;
 /** With more changed tokens than this, the layout is not preserved: the diff would take seconds. */
 const MAX_EDITS = 2_000;
 
-/** Also cuts text that is not yet valid, such as a filter while it is typed. */
+/** Also cuts text that is not yet valid, such as a filter while it is typed in the notation of mongosh. */
 export function tokenize(json: string): Token[] {
   return Array.from(json.matchAll(TOKEN), (match) => ({ text: match[0], at: match.index }));
 }
@@ -38,6 +42,12 @@ export function jsonError(text: string): string | undefined {
   } catch (error) {
     return (error as Error).message;
   }
+}
+
+/** Returns the text if it is JSON. Throws `InvalidArgument`. */
+export function checkedJson(text: string): string {
+  const syntaxError = jsonError(text);
+  return syntaxError ? refuse(`This is not JSON: ${syntaxError}`) : text;
 }
 
 /** A string without its quotes and escapes; everything else as it is written. */

@@ -1,11 +1,12 @@
-// Filters and sort orders as people type them. Values in namespaces are filtered in the notation of documents, so that the
+// Filters, sort orders and projections as people type them. Values in namespaces are filtered in the notation of documents, so that the
 // page has only one.
 
 import type { MessageInitShape } from '@bufbuild/protobuf';
-import { Code, ConnectError } from '@connectrpc/connect';
 
 import { FilterOperator, type FilterSchema } from '../../generated/meshstore/v1/storage_pb';
-import { jsonError, members, typeOf } from './json';
+import { members, objectOf, typeOf, unquote } from './json';
+import { toJson } from './mongosh';
+import { refuse } from './refuse';
 
 type Filter = MessageInitShape<typeof FilterSchema>;
 
@@ -74,20 +75,58 @@ export const DOCUMENT_DIALECT: Dialect = {
   combining: [...COMBINING, { name: '$text', meaning: 'search the text index', around: ['{"$search": "', '"}'] }],
 };
 
-/** Parses a sort order such as `item, -at`. */
+/** Parses a sort order such as `item, -at` or `{item: 1, at: -1}`. */
 export function parseOrder(text: string): Order[] {
+  if (/^\s*[[{]/.test(text)) {
+    return [...members(toJson('sort order', text))].map(([field, json]) => {
+      const isValid = typeOf(text) === 'object' && /^(-?1|(a|de)sc(ending)?)$/.test(unquote(json));
+      if (!isValid) refuse('a sort order gives each field 1 or -1, like {item: 1, at: -1}');
+      return { field, descending: /^[-d]/.test(unquote(json)) };
+    });
+  }
   const fields = text.split(',').map((field) => field.trim());
   return fields
     .filter(Boolean)
     .map((field) => ({ field: field.replace(/^[-+]/, ''), descending: field.startsWith('-') }));
 }
 
+/** Parses a projection such as `item, at`, `-notes` or `{item: 1, _id: 0}`. */
+export function parseProjection(text: string): { include: string[]; exclude: string[] } {
+  const include: string[] = [];
+  const exclude: string[] = [];
+  if (typeOf(text) !== 'object') {
+    for (const { field, descending: hasMinus } of parseOrder(text)) (hasMinus ? exclude : include).push(field);
+    return { include, exclude };
+  }
+  for (const [field, json] of members(toJson('projection', text))) {
+    if (['1', 'true'].includes(json)) include.push(field);
+    else if (['0', 'false'].includes(json)) exclude.push(field);
+    else refuse('a projection gives each field 1 or 0, like {item: 1, _id: 0}');
+  }
+  return { include, exclude };
+}
+
 export function formatOrder(order: Order[]): string {
   return order.map(({ field, descending }) => (descending ? `-${field}` : field)).join(',');
 }
 
-function refuse(why: string): never {
-  throw new ConnectError(`invalid filter: ${why}`, Code.InvalidArgument);
+function refuseFilter(why: string): never {
+  return refuse(`invalid filter: ${why}`);
+}
+
+/** Namespaces know no Extended JSON, so a date is compared as the text that JavaScript writes for it. */
+function withPlainValues(json: string): string {
+  const parts = members(json);
+  const date = parts.get('$date');
+  if (date) {
+    const text: string | null = new Date(JSON.parse(date) as string | number).toJSON();
+    return JSON.stringify(text ?? refuseFilter(`${date} is not a date`));
+  }
+  if (parts.has('$regularExpression')) {
+    refuseFilter('values have no regular expressions; use $contains, $startsWith or $endsWith');
+  }
+  if (typeOf(json) === 'list') return `[${[...parts.values()].map(withPlainValues).join(',')}]`;
+  return parts.size > 0 ? objectOf(Array.from(parts, ([name, value]) => [name, withPlainValues(value)])) : json;
 }
 
 function onField(field: string, json: string): Filter[] {
@@ -95,17 +134,18 @@ function onField(field: string, json: string): Filter[] {
   const conditions = parts[0]?.[0].startsWith('$') ? parts : [['$eq', json] as const];
   return conditions.map(([name, valueJson]) => {
     const operator = ON_VALUES.find((known) => known.name === name)?.code;
-    if (!operator) refuse(`${name} is not an operator; values have ${ON_VALUES.map((one) => one.name).join(', ')}`);
-    return { filter: { case: 'field', value: { field, operator, valueJson } } };
+    if (!operator)
+      refuseFilter(`${name} is not an operator; values have ${ON_VALUES.map((one) => one.name).join(', ')}`);
+    return { filter: { case: 'field', value: { field, operator, valueJson, likeMongodb: true } } };
   });
 }
 
 function translateFilter(json: string): Filter {
-  if (typeOf(json) !== 'object') refuse('it must be an object, such as {"age": {"$gte": 18}}');
+  if (typeOf(json) !== 'object') refuseFilter('it must be an object, such as {"age": {"$gte": 18}}');
   const filters = [...members(json)].flatMap(([name, value]): Filter[] => {
     if (name === '$not') return [{ filter: { case: 'not', value: translateFilter(value) } }];
     if (!['$and', '$or', '$nor'].includes(name)) return onField(name, value);
-    if (typeOf(value) !== 'list') refuse(`${name} takes a list of filters`);
+    if (typeOf(value) !== 'list') refuseFilter(`${name} takes a list of filters`);
     const list = { filters: [...members(value).values()].map(translateFilter) };
     const joined: Filter = { filter: { case: name === '$and' ? 'all' : 'any', value: list } };
     return [name === '$nor' ? { filter: { case: 'not', value: joined } } : joined];
@@ -115,7 +155,5 @@ function translateFilter(json: string): Filter {
 
 /** The filter of the service Storage for a typed one. Throws `InvalidArgument`. */
 export function valueFilter(text: string): Filter | undefined {
-  if (!text) return undefined;
-  const syntaxError = jsonError(text);
-  return syntaxError ? refuse(syntaxError) : translateFilter(text);
+  return text ? translateFilter(withPlainValues(toJson('filter', text))) : undefined;
 }

@@ -1,4 +1,4 @@
-// The calls that read, replace and delete each kind of item. Every change has the revision that was read as its condition.
+// The calls that create, read, replace and delete each kind of item. Every change has the revision that was read as its condition.
 
 import type { MessageInitShape } from '@bufbuild/protobuf';
 import { Code, ConnectError } from '@connectrpc/connect';
@@ -15,9 +15,16 @@ import {
 import { Storage, type StorageEntry, type StorageMetadata } from '../../generated/meshstore/v1/storage_pb';
 import { client } from '../../shell/api';
 import { contentOf, type Content, type Item, type Source } from './items';
+import { checkedJson } from './json';
+import { toJson } from './mongosh';
 
+type Change = MessageInitShape<typeof ChangeSchema>;
 type RecordKind = 'message' | 'state' | 'config';
 
+/** The revision of a record that does not exist. */
+const ABSENT = 0n;
+
+const JSON_NOTE = 'The value is JSON, so text goes in double quotes.';
 const LEASE_NOTE = 'If the value is attached to a lease, saving detaches it: it then stays until it is deleted.';
 
 const utf8 = (text: string): Uint8Array => new TextEncoder().encode(text);
@@ -48,6 +55,11 @@ export function documents(collection: string): Source {
     contentName: 'document',
     hasMemberColumns: true,
     deleteNote: 'Documents that refer to it are deleted or changed, too, if their schema says so.',
+    createNote: "JSON, or as in mongosh: {item: 'tea', at: new Date()}. Without an _id it gets one.",
+    create: async (text) => {
+      const { results } = await broker.insert({ collection, documentsJson: [toJson('document', text)] });
+      return required(results[0]).id;
+    },
     read: async (id) => documentItem(required((await broker.getDocument({ collection, id })).document)),
     replace: ({ key, revision }, documentJson) =>
       broker.replace({ collection, id: key, documentJson, ifRevision: revision }),
@@ -76,6 +88,12 @@ export function values(namespace: string): Source {
     keyName: '$key',
     contentName: '$value',
     hasMemberColumns: true,
+    createNote: JSON_NOTE,
+    create: async (text, key) => {
+      const value = { case: 'json' as const, value: checkedJson(text) };
+      await storage.set({ namespace, set: { key, value: { value }, overwrite: false } });
+      return key;
+    },
     read: async (key) => valueItem(required((await storage.get({ namespace, key })).entry)),
     replace: (item, text) => {
       const value =
@@ -90,14 +108,20 @@ export function values(namespace: string): Source {
 }
 
 /** Makes the change, or without one deletes the record. Only a transaction takes a condition on these records. */
-async function transact(kind: RecordKind, item: Item, change?: MessageInitShape<typeof ChangeSchema>): Promise<void> {
+async function transact(kind: RecordKind, item: Pick<Item, 'key' | 'revision'>, change?: Change): Promise<void> {
   const record = { record: { case: kind, value: item.key } };
   const { succeeded } = await client(Mesh).transact({
     preconditions: [{ record, condition: { case: 'modRevision', value: item.revision } }],
     changes: [change ?? { change: { case: 'delete', value: record } }],
   });
+  if (!succeeded && item.revision === ABSENT) throw new ConnectError(`${item.key} exists already`, Code.AlreadyExists);
   if (!succeeded) throw new ConnectError(`${item.key} has changed`, Code.Aborted);
 }
+
+const putState = (key: string, text: string): Change => ({
+  change: { case: 'putState', value: { key, value: utf8(text) } },
+});
+const saveConfig = (key: string, json: string): Change => ({ change: { case: 'saveConfig', value: { key, json } } });
 
 export function messageItem({ message, version }: Pick<GetMessageResponse, 'message' | 'version'>): Item {
   const { id, from, to, timestamp, content, large } = required(message);
@@ -135,9 +159,10 @@ export const STATE: Source = {
   keyName: 'key',
   contentName: 'value',
   editNote: LEASE_NOTE,
+  createNote: 'The value is any text.',
+  create: (text, key) => transact('state', { key, revision: ABSENT }, putState(key, text)).then(() => key),
   read: async (key) => stateItem(await client(Mesh).getState({ key })),
-  replace: (item, text) =>
-    transact('state', item, { change: { case: 'putState', value: { key: item.key, value: utf8(text) } } }),
+  replace: (item, text) => transact('state', item, putState(item.key, text)),
   remove: (item) => transact('state', item),
 };
 
@@ -148,10 +173,13 @@ export const CONFIGURATION: Source = {
   keyName: 'key',
   contentName: 'value',
   editNote: LEASE_NOTE,
+  createNote: JSON_NOTE,
+  create: (text, key) =>
+    transact('config', { key, revision: ABSENT }, saveConfig(key, checkedJson(text))).then(() => key),
   read: async (key) => {
     const { valueJson, version } = await client(Mesh).getConfig({ key });
     return { key, content: { kind: 'json', text: valueJson }, ...versionFields(version) };
   },
-  replace: (item, json) => transact('config', item, { change: { case: 'saveConfig', value: { key: item.key, json } } }),
+  replace: (item, json) => transact('config', item, saveConfig(item.key, json)),
   remove: (item) => transact('config', item),
 };

@@ -1,0 +1,98 @@
+// All pages of a list as one file. JSON has the stored text; CSV is made safe to open in a spreadsheet.
+
+import { ConnectError } from '@connectrpc/connect';
+import type { JSX } from 'preact';
+import { useEffect, useRef, useState } from 'preact/hooks';
+
+import { Failure } from '../../components/Loaded';
+import { pluralize } from '../../format';
+import { allPages } from '../../shell/api';
+import { tableLines } from './csv/write';
+import { refuse } from './refuse';
+
+/** The file is put together in the page's memory. */
+const MAX_CHARACTERS = 128 << 20;
+
+/** What a spreadsheet expects where the user lives. */
+const LOCAL_SEPARATOR = (1.5).toLocaleString().includes(',') ? ';' : ',';
+
+interface DownloadsProps {
+  name: string;
+  noun: string;
+  /** Reads a page of JSON objects. */
+  fetcher: (cursor: string, call: { signal: AbortSignal }) => Promise<{ items: string[]; nextCursor: string }>;
+}
+
+export function Downloads({ name, noun, fetcher }: DownloadsProps): JSX.Element {
+  const [separator, setSeparator] = useState<string>(LOCAL_SEPARATOR);
+  const [status, setStatus] = useState<string | ConnectError>('');
+  const running = useRef<AbortController>(undefined);
+  useEffect(() => () => running.current?.abort(), []);
+  const download = async (format: string): Promise<void> => {
+    running.current?.abort();
+    running.current = new AbortController();
+    const { signal } = running.current;
+    try {
+      const objects = await readAll(fetcher, signal, (read) => setStatus(`${pluralize(read, noun)} read…`));
+      const text = format === 'JSON' ? `[\n${objects.join(',\n')}\n]\n` : asTable(objects, separator);
+      save(`${name.replace(/[^\w.-]+/g, '_')}.${format.toLowerCase()}`, text);
+      setStatus(`${pluralize(objects.length, noun)} downloaded`);
+    } catch (thrown) {
+      if (!signal.aborted) setStatus(ConnectError.from(thrown));
+    }
+  };
+  return (
+    <div class="row data-downloads">
+      <span class="quiet" role="status">
+        {typeof status === 'string' && status}
+      </span>
+      {['JSON', separator === '\t' ? 'TSV' : 'CSV'].map((format) => (
+        <button key={format} title={`The ${noun}s of all pages`} onClick={() => download(format)}>
+          Download {format}
+        </button>
+      ))}
+      <select
+        aria-label="Separator of downloads"
+        value={separator}
+        onChange={(event) => setSeparator(event.currentTarget.value)}
+      >
+        <option value=",">commas, 1.5</option>
+        <option value=";">semicolons, 1,5</option>
+        <option value={'\t'}>tabs, 1.5</option>
+      </select>
+      {status instanceof ConnectError && <Failure error={status} />}
+    </div>
+  );
+}
+
+function readAll(
+  fetcher: DownloadsProps['fetcher'],
+  signal: AbortSignal,
+  onProgress: (read: number) => void,
+): Promise<string[]> {
+  let read = 0;
+  let characters = 0;
+  return allPages(async (cursor) => {
+    onProgress(read);
+    const page = await fetcher(cursor, { signal });
+    read += page.items.length;
+    characters += page.items.reduce((sum, json) => sum + json.length, 0);
+    if (characters > MAX_CHARACTERS)
+      refuse('This is too much for a download: narrow it, or use the meshstore command.');
+    return page;
+  });
+}
+
+function asTable(objects: string[], separator: string): string {
+  // Without the byte order mark Excel does not read the file as UTF-8.
+  return `\uFEFF${tableLines(objects, separator).join('\r\n')}\r\n`;
+}
+
+function save(fileName: string, text: string): void {
+  const anchor = document.createElement('a');
+  anchor.href = URL.createObjectURL(new Blob([text], { type: 'application/octet-stream' }));
+  anchor.download = fileName;
+  anchor.click();
+  // The browser may read the file later than the click.
+  setTimeout(() => URL.revokeObjectURL(anchor.href), 60_000);
+}

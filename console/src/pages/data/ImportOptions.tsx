@@ -1,0 +1,125 @@
+// The fields that say what a table itself does not tell: its separator, encoding, conventions and types.
+
+import type { JSX } from 'preact';
+
+import { truncate } from './Content';
+import { TYPES, type ReadOptions, type Type } from './csv/options';
+
+const SEPARATORS = { ',': 'comma', ';': 'semicolon', '\t': 'tab', '|': 'vertical bar' };
+const DECIMAL_MARKS = { point: 'point: 1,234.5', comma: 'comma: 1.234,5' };
+const DATE_ORDERS = { 'day-first': 'day first: 31/01', 'month-first': 'month first: 01/31' };
+const ENCODINGS = {
+  'utf-8': 'UTF-8',
+  'windows-1252': 'Western',
+  macintosh: 'Western (Mac)',
+  'windows-1250': 'Central European',
+  'windows-1257': 'Baltic',
+  'windows-1251': 'Cyrillic',
+  'windows-1253': 'Greek',
+  'windows-1254': 'Turkish',
+  'windows-1255': 'Hebrew',
+  'windows-1256': 'Arabic',
+  'windows-874': 'Thai',
+  shift_jis: 'Japanese',
+  'euc-kr': 'Korean',
+  gbk: 'Chinese (GBK)',
+  big5: 'Chinese (Big5)',
+};
+const TYPE_NAMES = Object.fromEntries(TYPES.filter((type) => type !== 'any').map((type) => [type, type]));
+
+interface ImportOptionsProps {
+  titles: string[];
+  options: ReadOptions;
+  onChange: (options: ReadOptions) => void;
+}
+
+export function ImportOptions({ titles, options, onChange }: ImportOptionsProps): JSX.Element {
+  const set = (change: ReadOptions): void => onChange({ ...options, ...change });
+  const setType = (title: string, type?: Type): void => set({ types: new Map(options.types).set(title, type) });
+  return (
+    <>
+      <div class="data-options">
+        <Choice
+          label="Separator"
+          choices={SEPARATORS}
+          value={options.separator}
+          onChange={(separator) => set({ separator })}
+        />
+        <Choice
+          label="Encoding"
+          choices={ENCODINGS}
+          value={options.encoding}
+          onChange={(encoding) => set({ encoding })}
+        />
+        <label>
+          Header line
+          <input
+            type="number"
+            min={1}
+            placeholder="automatic"
+            value={options.headerLine ?? ''}
+            onInput={(event) => set({ headerLine: event.currentTarget.valueAsNumber || undefined })}
+          />
+        </label>
+        <Choice
+          label="Decimal mark"
+          choices={DECIMAL_MARKS}
+          value={options.decimal}
+          onChange={(decimal) => set({ decimal })}
+        />
+        <Choice
+          label="Order of dates"
+          choices={DATE_ORDERS}
+          value={options.dates}
+          onChange={(dates) => set({ dates })}
+        />
+        <label>
+          UTC offset
+          <input
+            placeholder="+01:00, or Z"
+            value={options.utcOffset ?? ''}
+            onInput={(event) => set({ utcOffset: event.currentTarget.value })}
+          />
+        </label>
+      </div>
+      <details hidden={titles.length === 0}>
+        <summary>Types of the columns</summary>
+        <div class="data-options">
+          {[...new Set(titles)].map((title) => (
+            <Choice<Type>
+              key={title}
+              label={truncate(title)}
+              choices={TYPE_NAMES}
+              value={options.types?.get(title)}
+              onChange={(type) => setType(title, type)}
+            />
+          ))}
+        </div>
+      </details>
+    </>
+  );
+}
+
+interface ChoiceProps<Value extends string> {
+  label: string;
+  /** The texts of the values. */
+  choices: Record<string, string>;
+  value: Value | undefined;
+  onChange: (value: Value | undefined) => void;
+}
+
+function Choice<Value extends string>({ label, choices, value, onChange }: ChoiceProps<Value>): JSX.Element {
+  return (
+    <label>
+      {label}
+      <select value={value ?? ''} onChange={(event) => onChange((event.currentTarget.value as Value) || undefined)}>
+        <option value="">automatic</option>
+        {Object.entries(choices).map(([choice, text]) => (
+          <option key={choice} value={choice}>
+            {text}
+          </option>
+        ))}
+      </select>
+    </label>
+  );
+}

@@ -1,5 +1,6 @@
 //! `meshstore doc`: documents of the data broker.
 
+mod aggregate;
 mod bulk;
 mod insert;
 mod insert_report;
@@ -172,6 +173,16 @@ enum Command {
         #[command(flatten)]
         at: At,
     },
+    /// Group, sum and sort documents with an aggregation pipeline
+    #[command(after_help = aggregate::HELP)]
+    Aggregate {
+        #[command(flatten)]
+        target: CollectionArg,
+        #[command(flatten)]
+        aggregate: aggregate::Aggregate,
+        #[command(flatten)]
+        at: At,
+    },
     /// Update the documents that match a filter
     #[command(after_help = "\
             UPDATE contains fields to set, or operators: $set, $setOnInsert, $unset, $rename, $inc, $mul, $min, \
@@ -314,6 +325,9 @@ impl Doc {
                     read_at(target, at).await?.distinct_text(&field, input::mongosh("filter", &filter)?).await?;
                 let parsed: Vec<Json> = values.iter().map(|value| output::parsed(value)).collect();
                 session.out.answer(&json!({ "values": parsed }), || output::visible(&values.join("\n")).into_owned())
+            }
+            Command::Aggregate { target, aggregate, at } => {
+                aggregate.run(&session.out, &read_at(target, at).await?).await
             }
             Command::Update { target, filter, update, upsert, limit, if_revision, batches } => {
                 let filter = input::mongosh("filter", &filter)?;

@@ -8,9 +8,12 @@ pub(super) mod query;
 pub(super) mod render;
 mod transaction;
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
+use meshstore_api::model::millis;
 use meshstore_client::{Condition, HistoryTarget, KeyFilter, Kv, Saved, Set, Value};
-use serde_json::json;
+use serde_json::{json, value::RawValue};
 
 use crate::{
     failure::Failure,
@@ -18,7 +21,7 @@ use crate::{
         self,
         at::At,
         keys::{DeleteArgs, KeySelector, KeysOnly, print_deleted},
-        options::LeaseArgs,
+        options::{LeaseArgs, duration},
         paging::{Listing, fetch_listing},
     },
     output::{self, List, Output},
@@ -26,6 +29,9 @@ use crate::{
 };
 
 const VALUE_HELP: &str = "VALUE is JSON (with --bytes: any bytes). It can also be read from a file with @FILE, or from standard input with -.";
+
+/// A JSON number with all its digits.
+type Number = Box<RawValue>;
 
 /// The namespace.
 #[derive(Args, Clone, Debug)]
@@ -111,6 +117,38 @@ pub(crate) enum Command {
         precondition: ConditionArgs,
         #[command(flatten)]
         lease_args: LeaseArgs,
+        /// Delete the value after this time, such as 30s or 7d. Without --ttl it stays, even if it had one before
+        #[arg(long, value_name = "TIME", value_parser = time_to_live, conflicts_with = "lease")]
+        ttl: Option<Duration>,
+    },
+    /// Add to a number atomically, and print the sum; a missing value counts as 0
+    #[command(
+        visible_alias = "increment",
+        after_help = "\
+            Examples:\n  \
+            meshstore kv incr visits\n  \
+            meshstore kv incr balance -0.25 -n accounts\n  \
+            meshstore kv incr logins:ada --ttl 1m"
+    )]
+    Incr {
+        /// Key of the value
+        key: String,
+        /// Number to add
+        #[arg(default_value = "1", value_parser = number, allow_negative_numbers = true)]
+        by: Number,
+        #[command(flatten)]
+        target: NamespaceArg,
+        /// If this creates the value, delete it after this time; an existing one expires when it would have
+        #[arg(long, value_name = "TIME", value_parser = time_to_live)]
+        ttl: Option<Duration>,
+    },
+    /// Show how long a value still lives
+    #[command(after_help = "Example:\n  meshstore kv ttl session:1 -n sessions")]
+    Ttl {
+        /// Key of the value
+        key: String,
+        #[command(flatten)]
+        target: NamespaceArg,
     },
     /// Delete a value, or all that match a prefix or pattern
     #[command(after_help = "\
@@ -317,7 +355,7 @@ impl Command {
             Self::Get { key, target, as_of, raw, at } => {
                 get(session, &target.reader_at(session, at).await?, &key, as_of, raw).await
             }
-            Self::Set { key, value, target, bytes, metadata, create, precondition, lease_args } => {
+            Self::Set { key, value, target, bytes, metadata, create, precondition, lease_args, ttl } => {
                 let value = input::or_stdin(value)?;
                 let value = match bytes {
                     true => Value::Bytes(input::bytes(&value)?.into()),
@@ -326,8 +364,18 @@ impl Command {
                 let condition = precondition.condition();
                 let lease = lease_args.lease;
                 let set = Set { key, value, attributes: metadata, overwrite: !create, condition, lease };
-                print_saved(session, target.writer(session)?.set(set).await?)
+                let kv = target.writer(session)?;
+                let saved = match ttl {
+                    Some(ttl) => kv.set_expiring(set, ttl).await?,
+                    None => kv.set(set).await?,
+                };
+                print_saved(session, saved)
             }
+            Self::Incr { key, by, target, ttl } => {
+                let sum = target.writer(session)?.increment(&key, by, ttl).await?;
+                out.answer(&json!({ "value": output::parsed(sum.get()) }), || sum.to_string())
+            }
+            Self::Ttl { key, target } => print_time_to_live(out, &target.reader(session)?, &key).await,
             Self::Delete { keys, target, precondition } => match keys.selector() {
                 KeySelector::Key(key) => delete(session, &target, &key, &precondition).await,
                 KeySelector::Matching(_) if precondition.condition().is_some() => {
@@ -389,6 +437,27 @@ impl Command {
             Self::Namespace(command) => command.run(session).await,
         }
     }
+}
+
+fn number(text: &str) -> Result<Number, &'static str> {
+    let is_number = text.starts_with(|char: char| char == '-' || char.is_ascii_digit());
+    RawValue::from_string(text.into()).ok().filter(|_| is_number).ok_or("must be a number, such as 5 or -0.25")
+}
+
+fn time_to_live(text: &str) -> Result<Duration, String> {
+    Some(duration(text)?).filter(|ttl| !ttl.is_zero()).ok_or_else(|| "must be at least 1ms".into())
+}
+
+async fn print_time_to_live(out: &Output, kv: &Kv, key: &str) -> Result<(), Failure> {
+    let remaining_ms = kv.time_to_live(key).await?.map(millis);
+    if remaining_ms.is_none() {
+        // Fails if the value is missing, which the first answer does not tell.
+        kv.metadata(key).await?;
+    }
+    out.answer(&json!({ "remaining_ms": remaining_ms }), || match remaining_ms {
+        Some(ms) => format!("{ms} ms left"),
+        None => "no time to live".into(),
+    })
 }
 
 /// Clears a namespace, or all of them.

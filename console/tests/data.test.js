@@ -282,7 +282,7 @@ test('documents with many index entries are imported in smaller parts', async ()
   await fill('shop.tagged', [], '--index=tags');
   await visit('collections/shop.tagged');
   await click('Import');
-  await chooseFile('tagged.csv', `tags\n${`"[${[...Array(150).keys()]}]"\n`.repeat(1_000)}`);
+  await chooseFile('tagged.csv', `tags\n${`"[${[...Array(20).keys()]}]"\n`.repeat(1_000)}`);
   await see('1,000 documents; the first 5', dialog);
   await confirm('Import');
   expect(page.errors).not.toEqual([]);

@@ -15,7 +15,17 @@ export const WRITE_OPERATIONS: Record<string, string[]> = {
 };
 
 export const OTHER_OPERATIONS: Record<string, string[]> = {
-  'Reads of documents': ['get', 'find', 'count', 'distinct', 'watch', 'validate', 'list-archives', 'read-archive'],
+  'Reads of documents': [
+    'get',
+    'find',
+    'count',
+    'distinct',
+    'aggregate',
+    'watch',
+    'validate',
+    'list-archives',
+    'read-archive',
+  ],
   'Reads of collections': ['show', 'list-collections', 'list-sizes', 'show-retention', 'list-migrations'],
   'Reads of history': ['show-history', 'list-changes'],
   'Reads of access': ['list-grants', 'list-requests'],

@@ -53,6 +53,7 @@ export class Insertion {
   done = 0;
   /** Why documents were skipped. */
   readonly refusals: string[] = [];
+  private partDocuments = PART_DOCUMENTS;
 
   constructor(readonly documents: Located[]) {}
 
@@ -61,7 +62,7 @@ export class Insertion {
   }
 
   async sendNextPart(insert: Insert): Promise<void> {
-    const candidates = this.documents.slice(this.done, this.done + PART_DOCUMENTS);
+    const candidates = this.documents.slice(this.done, this.done + this.partDocuments);
     const encoder = new TextEncoder();
     let bytes = 0;
     const part = candidates.filter(({ json }, index) => {
@@ -82,7 +83,10 @@ export class Insertion {
       const { code, rawMessage } = ConnectError.from(thrown);
       // With their index entries the documents may be too much for one transaction.
       const isTooLarge = code === Code.InvalidArgument && /^invalid (documents|transaction):/.test(rawMessage);
-      if (isTooLarge && part.length > 1) return this.send(part.slice(0, part.length / 2), insert);
+      if (isTooLarge && part.length > 1) {
+        this.partDocuments = Math.ceil(part.length / 2);
+        return this.sendNextPart(insert);
+      }
       throw new ConnectError(
         `${this.summary}. Stopped at lines ${part[0]?.line} to ${part.at(-1)?.line}: ${rawMessage}`,
         code,

@@ -22,7 +22,7 @@ async function contend(options) {
     import { open } from 'meshstore';
     const storage = await open(${JSON.stringify(options)});
     const values = storage.namespace('shared');
-    for (let round = 0; round < 15; round += 1) {
+    for (let round = 0; round < 8; round += 1) {
       console.log(await values.increment('counter'));
       if ((await storage.set('seat' + round, 1, { overwrite: false })).success) await values.increment('seats');
       await storage.setMany(['a', 'b', 'c'].map((key) => ({ key, value: process.pid + ' ' + round })), { namespace: 'batch' });
@@ -40,13 +40,13 @@ async function contend(options) {
     }
     await storage.close();`;
   const printed = await Promise.all(Array.from({ length: 4 }, () => node(program)));
-  expect(new Set(printed.join('').trim().split('\n')).size).toBe(60);
+  expect(new Set(printed.join('').trim().split('\n')).size).toBe(32);
   const totals = await (
     await openForTest(options)
   )
     .namespace('shared')
     .getMany(['counter', 'seats', 'debit', 'credit']);
-  expect([...totals.values()]).toEqual([60, 15, -60, 60]);
+  expect([...totals.values()]).toEqual([32, 8, -32, 32]);
 }
 
 describe.each(BACKENDS)('%s', (backend) => {

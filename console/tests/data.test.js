@@ -278,15 +278,16 @@ test('an import stops at a refused document, and goes on from there', async () =
   expect(await meshstore('doc', 'count', 'shop.tickets')).toBe('1200');
 });
 
-test('documents with many index entries are imported in smaller parts', async () => {
-  await fill('shop.tagged', [], '--index=tags');
-  await visit('collections/shop.tagged');
+test('documents that are too much for one transaction are imported in smaller parts', async () => {
+  await fill('shop.padded', [], '--schema', JSON.stringify({ fields: { terms: { default: 'x'.repeat(45_000) } } }));
+  await visit('collections/shop.padded?fields=item');
   await click('Import');
-  await chooseFile('tagged.csv', `tags\n${`"[${[...Array(20).keys()]}]"\n`.repeat(1_000)}`);
-  await see('1,000 documents; the first 5', dialog);
+  await chooseFile('items.csv', `item\n${'tea\n'.repeat(100)}`);
+  await see('100 documents; the first 5', dialog);
   await confirm('Import');
+  // The browser logs the call that was refused.
   expect(page.errors).not.toEqual([]);
-  expect(await meshstore('doc', 'count', 'shop.tagged')).toBe('1000');
+  expect(await meshstore('doc', 'count', 'shop.padded')).toBe('100');
 });
 
 test('an edit changes only what was touched', async () => {

@@ -1,6 +1,6 @@
-"""Generates documents and pipelines, and prints them with MongoDB's answers (see mongodb.md).
+"""Generates documents and pipelines, and prints them with MongoDB's answers.
 
-usage: python record_pipelines.py URL [SEED] > pipelines.jsonl
+usage: python record_pipelines.py URL [SEED] > src/domain/documents/tests/data/pipelines.jsonl
 """
 
 import json

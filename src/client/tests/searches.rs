@@ -40,6 +40,7 @@ broker! {
     get_document(GetDocumentRequest) -> GetDocumentResponse;
     find(FindRequest) -> FindResponse;
     count_documents(CountDocumentsRequest) -> CountDocumentsResponse;
+    aggregate(AggregateRequest) -> AggregateResponse;
     distinct(DistinctRequest) -> DistinctResponse;
     find_and_update(FindAndUpdateRequest) -> FindAndUpdateResponse;
     replace(ReplaceRequest) -> WriteResponse;

@@ -190,16 +190,9 @@ fn check(key: &str, value: &Value, metadata: Option<&str>) -> Result<(), String>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::Metadata;
 
-    fn entry(value: Value, attributes: Option<&str>) -> Entry {
-        let attributes_revision = u64::from(attributes.is_some());
-        let attributes = Some(attributes.unwrap_or("{}").to_owned());
-        Entry {
-            key: "k\"\n".into(),
-            value,
-            metadata: Metadata { attributes, attributes_revision, ..Metadata::default() },
-        }
+    fn entry(value: Value, attributes: Option<&str>) -> Expiring<SetEntry> {
+        Expiring::never(SetEntry { metadata: attributes.map(str::to_owned), ..SetEntry::new("k\"\n", value) })
     }
 
     #[test]
@@ -216,8 +209,7 @@ mod tests {
             let line = super::value(&entry(value.clone(), attributes));
             assert!(!line.contains('\n'), "{line}");
             let Ok(ParsedLine::Value(read)) = parse(&line) else { panic!("{line}") };
-            let expected = SetEntry { metadata: attributes.map(str::to_owned), ..SetEntry::new("k\"\n", value) };
-            assert_eq!(read, expected);
+            assert_eq!(read, entry(value, attributes));
         }
     }
 

@@ -370,7 +370,7 @@ pub async fn requests_are_checked(client: &Client) {
     let claim = || Claim { id: "m".into(), token: 1 };
     let valid = || mailbox.message_to(mailbox.name(), "");
     let mailboxes = client.mailboxes();
-    assert_eq!(mailboxes.send(vec![]).await.unwrap(), []);
+    assert_eq!(mailboxes.send(vec![]).await.unwrap().messages, []);
     assert_eq!(invalid_field(mailboxes.send(vec![valid(); 1_001]).await), "messages");
     assert_eq!(invalid_field(mailboxes.send(vec![valid(), mailbox.message_to("", "")]).await), "messages[1].to");
     let long_key = valid().with_dedup_key("k".repeat(256));

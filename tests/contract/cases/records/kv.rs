@@ -45,6 +45,7 @@ pub async fn a_repeated_write_answers_as_the_first(client: &Client) {
         overwrite: Some(false),
         condition: None,
         lease: 0,
+        ttl_ms: 0,
     };
     let create =
         |attempt| StorageSetRequest { attempt: place(1, attempt), namespace: name.clone(), set: Some(set("k", "1")) };
@@ -104,6 +105,7 @@ pub async fn a_repeated_write_of_many_keys_says_what_it_knows(client: &Client) {
                 overwrite: Some(false),
                 condition: None,
                 lease: 0,
+                ttl_ms: 0,
             })
             .collect(),
         per_key,

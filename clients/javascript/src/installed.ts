@@ -3,10 +3,10 @@
 // Bundlers follow every `import`, `require` and `createRequire` that they recognise, and fail if the target is missing or no
 // JavaScript. They also move this code away from its package. So the files are looked up when the program runs.
 
-import * as modules from 'node:module';
+import Module from 'node:module';
 import { dirname, join } from 'node:path';
 
-const requireFrom = Reflect.get(modules, 'createRequire');
+const requireFrom = Reflect.get(Module, 'createRequire');
 
 /** The path of a module, as seen from this file or its bundle, or else from the working directory. */
 export function resolveInstalled(specifier: string): string | undefined {

@@ -212,7 +212,7 @@ fn operation_name(operation: &Operation) -> &'static str {
 fn operations_in_a_log_entry() {
     let mut golden = Golden::open("operations");
     let samples = operations();
-    all_named(&samples, operation_name, 17);
+    all_named(&samples, operation_name, 18);
     for operation in samples {
         let name = operation_name(&operation);
         golden.pin_sealed(Kind::Batch, name, &transact(Transaction::blind(vec![operation])));

@@ -177,7 +177,7 @@ pub async fn a_file_that_is_not_whole_changes_nothing(Through(storage): &Through
     ] {
         let what = told(imported(storage, &to, wrong, IfExists::Overwrite).await);
         assert!(what.starts_with(why), "{what} is not {why}");
-        let missing = storage.count(to.as_str().into()).await;
+        let missing = storage.show_namespace(&to).await;
         assert!(matches!(missing, Err(Error::NotFound { .. })), "something was written: {why}");
     }
     let binary = import(storage, &to, &mut Cursor::new([0xFF, b'\n']), IfExists::Skip, &mut |_| ()).await;

@@ -45,8 +45,8 @@ const HOMES: &[(&str, &[&str])] = &[
     ("rcgen", &["src/platform/security/"]),
     ("serde_saphyr", &["src/domain/yaml/"]),
     ("jsonschema", &["src/domain/registry/", "src/domain/documents/schema/"]),
-    // Seals of the audit trail are SHA-256.
-    ("ring", &["src/platform/security/", "src/domain/audit/"]),
+    // Seals of the audit trail, and the UUIDs that schemas generate, are SHA-256.
+    ("ring", &["src/platform/security/", "src/domain/audit/", "src/domain/documents/schema/"]),
     ("tokio_rustls", &["src/platform/security/"]),
     ("x509_parser", &["src/platform/security/"]),
     ("std::time::SystemTime", &["src/platform/"]),

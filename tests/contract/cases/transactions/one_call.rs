@@ -101,7 +101,7 @@ pub async fn one_of_many_wins(client: &Client) {
 
 /// The error for invalid input names the change, and nothing is written.
 pub async fn bad_changes_are_refused_with_their_place(client: &Client) {
-    client.commit(Transaction::default()).await.expect("an empty transaction is no mistake");
+    assert!(client.commit(Transaction::default()).await.unwrap().succeeded, "an empty one is no mistake");
     let key = unique("bad");
     let one = || Transaction::default().put_state(&key, "1");
     let invalid_json = Change::SaveConfig { key: "k".into(), value_json: "{".into() };

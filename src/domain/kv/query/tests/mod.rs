@@ -280,7 +280,7 @@ fn keys_that_are_named_narrow_what_is_read() {
         (r#"{"field":"$key","operator":"eq","value":"k0007"}"#, 1),
         (r#"{"field":"$key","operator":"startsWith","value":"k001"}"#, 10),
         (r#"[{"field":"$key","operator":"gt","value":"k0010"},{"field":"$key","operator":"lte","value":"k0015"}]"#, 5),
-        (r#"{"field":"$key","operator":"in","value":["k0010","k0012"]}"#, 3),
+        (r#"{"field":"$key","operator":"in","value":["k0010","k0012"]}"#, 2),
         (r#"{"field":"$key","operator":"in","value":[1]}"#, 0),
     ] {
         let found = explained(&kv, filter, &[], 100);

@@ -30,7 +30,7 @@ import * as results from './results.js';
 import type { Scope } from './scope.js';
 import { serializable } from './serializable.js';
 import { Transactions } from './transactions.js';
-import type { Abortable, Page, Results } from './types.js';
+import type { Abortable, AbortableOrIndex, Page, Results } from './types.js';
 import { changeOf, Watch, WATCH, type WatchOptions } from './watch.js';
 
 const { method } = Broker;
@@ -93,31 +93,31 @@ export class Collection<T extends object = Record<string, unknown>> {
   }
 
   /** Inserts a document, and returns its id. Throws `AlreadyExists` if the id or a unique value is taken. */
-  insert(document: T | JsonText, options: Abortable = {}): Promise<string> {
+  insert(document: T | JsonText, options: AbortableOrIndex = {}): Promise<string> {
     return this.#scope.write(async () => {
       return expected((await this.#insert([jsonObject(document, 'document')], options))[0]);
     });
   }
 
   /** Inserts up to 1,024 documents, all or none, and returns their ids. */
-  insertMany(documents: readonly (T | JsonText)[], options: Abortable = {}): Promise<string[]> {
+  insertMany(documents: readonly (T | JsonText)[], options: AbortableOrIndex = {}): Promise<string[]> {
     return this.#scope.write(async () => {
       return this.#insert(listOf(jsonObject)(documents, 'documents'), options);
     });
   }
 
   /** Reads a document. Throws `NotFound` if there is none. */
-  async get(id: string, options: Abortable = {}): Promise<Stored<T>> {
+  async get(id: string, options: AbortableOrIndex = {}): Promise<Stored<T>> {
     return (await this.getEntry(id, options)).document;
   }
 
   /** Reads a document, or returns `undefined` if there is none. */
-  tryGet(id: string, options: Abortable = {}): Promise<Stored<T> | undefined> {
+  tryGet(id: string, options: AbortableOrIndex = {}): Promise<Stored<T> | undefined> {
     return unlessMissing(this.get(id, options));
   }
 
   /** Reads a document with its revision and times. */
-  async getEntry(id: string, options: Abortable = {}): Promise<DocumentEntry<T>> {
+  async getEntry(id: string, options: AbortableOrIndex = {}): Promise<DocumentEntry<T>> {
     const answer = await this.#scope
       .until(options)
       .call(method.getDocument, { ...this.#collection, id: text(id, 'id') });
@@ -157,7 +157,7 @@ export class Collection<T extends object = Record<string, unknown>> {
     return (await this.find<P, R>(filter, { ...options, limit: 1 }).toArray())[0];
   }
 
-  async count(filter: DocumentFilter<T>, options: Abortable = {}): Promise<number> {
+  async count(filter: DocumentFilter<T>, options: AbortableOrIndex = {}): Promise<number> {
     const request = { ...this.#collection, filterJson: filterJson(filter, 'filter') };
     return Number((await this.#scope.until(options).call(method.countDocuments, request)).count);
   }
@@ -355,7 +355,7 @@ export class Collection<T extends object = Record<string, unknown>> {
     return { ...present?.collection?.settings, ...limits };
   }
 
-  async #insert(documentsJson: string[], options: Abortable): Promise<string[]> {
+  async #insert(documentsJson: string[], options: AbortableOrIndex): Promise<string[]> {
     const answer = await this.#scope.until(options).call(method.insert, { ...this.#collection, documentsJson });
     return answer.results.map(({ id }) => id);
   }

@@ -31,7 +31,7 @@ import { pages, resultsOf } from './pages.js';
 import { lease, LINEARIZABLE } from './requests.js';
 import type { Scope } from './scope.js';
 import { serializable } from './serializable.js';
-import type { Abortable, Results } from './types.js';
+import type { Abortable, AbortableOrIndex, Results } from './types.js';
 import { changeOf, Watch, WATCH, type WatchOptions } from './watch.js';
 
 const { method } = Service;
@@ -229,7 +229,7 @@ export class Mailbox implements AsyncIterable<Delivery> {
   }
 
   /** Sends up to 1,000 messages from this mailbox's owner, all or none, in this order. */
-  async sendMany(messages: readonly OutgoingMessage[], options: Abortable = {}): Promise<Sent[]> {
+  async sendMany(messages: readonly OutgoingMessage[], options: AbortableOrIndex = {}): Promise<Sent[]> {
     const request = { messages: this.#outgoing(messages, 'messages') };
     return sentOf(await this.#scope.until(options).call(method.send, request));
   }
@@ -311,7 +311,7 @@ export class Mailbox implements AsyncIterable<Delivery> {
   }
 
   /** Puts up to 1,000 dead letters back into the queue, all or none, and returns their number. */
-  async redrive(ids: readonly string[], options: Abortable = {}): Promise<number> {
+  async redrive(ids: readonly string[], options: AbortableOrIndex = {}): Promise<number> {
     const checked = listOf(text)(ids, 'ids');
     const scope = this.#scope.until(options);
     return checked.length === 0 ? 0 : this.#redrive(checked, scope);

@@ -41,13 +41,13 @@ export class Namespace<T = unknown> {
   }
 
   /** Reads a value. Throws `NotFound` if there is none. */
-  async get(key: string, options: t.Abortable = {}): Promise<T> {
+  async get(key: string, options: t.AbortableOrIndex = {}): Promise<T> {
     const { entry } = await this.#scope.until(options).call(method.get, this.#keyRequest(key));
     return results.value(entry, this.#scope.parse);
   }
 
   /** Reads a value, or returns `undefined` if there is none. */
-  tryGet(key: string, options: t.Abortable = {}): Promise<T | undefined> {
+  tryGet(key: string, options: t.AbortableOrIndex = {}): Promise<T | undefined> {
     return unlessMissing(this.get(key, options));
   }
 
@@ -76,7 +76,7 @@ export class Namespace<T = unknown> {
     });
   }
 
-  async has(key: string, options: t.Abortable = {}): Promise<boolean> {
+  async has(key: string, options: t.AbortableOrIndex = {}): Promise<boolean> {
     return (await this.#scope.until(options).call(method.has, this.#keyRequest(key))).exists;
   }
 
@@ -101,7 +101,7 @@ export class Namespace<T = unknown> {
   }
 
   /** Reads up to 1,000 values at one revision. Keys without a value are left out. */
-  async getMany(keys: readonly string[], options: t.Abortable = {}): Promise<Map<string, T>> {
+  async getMany(keys: readonly string[], options: t.AbortableOrIndex = {}): Promise<Map<string, T>> {
     const { entries } = await this.getEntries(keys, members(options, { signal }));
     return serializable(new Map(entries.map(({ key, value }) => [key, value])));
   }
@@ -213,14 +213,14 @@ export class Namespace<T = unknown> {
   }
 
   /** Counts all values, or those that match. */
-  async count(filter?: t.Filter, options: t.Abortable = {}): Promise<number> {
+  async count(filter?: t.Filter, options: t.AbortableOrIndex = {}): Promise<number> {
     const checked = filter === undefined ? undefined : requests.filter(filter, 'filter');
     return Number(
       (await this.#scope.until(options).call(method.count, { namespace: this.name, filter: checked })).count,
     );
   }
 
-  async getMetadata(key: string, options: t.Abortable = {}): Promise<{ metadata: t.Metadata; info: t.Info }> {
+  async getMetadata(key: string, options: t.AbortableOrIndex = {}): Promise<{ metadata: t.Metadata; info: t.Info }> {
     const answer = await this.#scope.until(options).call(method.getMetadata, this.#keyRequest(key));
     const { metadata, info } = results.metadataAndInfo(expected(answer.metadata), this.#scope.parse);
     return { metadata: expected(metadata), info };
@@ -240,7 +240,7 @@ export class Namespace<T = unknown> {
   }
 
   /** The versions of a value that the namespace keeps, the newest first. */
-  async history(key: string, options: t.Abortable = {}): Promise<t.Version<T>[]> {
+  async history(key: string, options: t.AbortableOrIndex = {}): Promise<t.Version<T>[]> {
     this.#scope.connection.need('history');
     const versions: t.Version<T>[] = [];
     let before: bigint | undefined;
@@ -282,7 +282,7 @@ export class Namespace<T = unknown> {
     });
   }
 
-  dropIndex(index: string, options: t.Abortable = {}): Promise<bigint> {
+  dropIndex(index: string, options: t.AbortableOrIndex = {}): Promise<bigint> {
     return this.#scope.write(async () => {
       this.#scope.connection.need('indexes');
       return (

@@ -7,7 +7,7 @@ import { jsonObject } from './json.js';
 import { allPages } from './pages.js';
 import * as results from './results.js';
 import type { Scope } from './scope.js';
-import type { Abortable, Cursor, NamespaceInfo, NamespaceSettings, Page, Status } from './types.js';
+import type { Abortable, AbortableOrIndex, Cursor, NamespaceInfo, NamespaceSettings, Page, Status } from './types.js';
 
 const { method } = Service;
 const SETTINGS = { metadata: jsonObject, history: uint32, maxEntries: uint64, maxBytes: uint64 };
@@ -49,7 +49,7 @@ export class Namespaces {
     });
   }
 
-  async show(namespace: string, options: Abortable = {}): Promise<NamespaceInfo> {
+  async show(namespace: string, options: AbortableOrIndex = {}): Promise<NamespaceInfo> {
     const answer = await this.#scope
       .until(options)
       .call(method.showNamespace, { name: nonEmptyText(namespace, 'namespace') });

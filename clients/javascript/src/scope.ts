@@ -6,7 +6,7 @@ import type { CallContext, Connection } from './backend.js';
 import { refused } from './errors.js';
 import { flag, headerValue, members, oneOf, signal, type Check, type Checked } from './input.js';
 import { parser, type Parse } from './results.js';
-import type { Abortable, Dates, ScopeOptions } from './types.js';
+import type { Abortable, AbortableOrIndex, Dates, ScopeOptions } from './types.js';
 import type { Signals } from './waiting.js';
 
 export const transactionId = headerValue;
@@ -55,8 +55,8 @@ export class Scope {
   }
 
   /** The scope of a call whose only option is `signal`. */
-  until(options: Abortable): Scope {
-    return this.forCall(options, {}).scope;
+  until(options: AbortableOrIndex): Scope {
+    return typeof options === 'number' ? this : this.forCall(options, {}).scope;
   }
 
   call<I extends DescMessage, O extends DescMessage>(

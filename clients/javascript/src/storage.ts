@@ -286,8 +286,9 @@ export class Storage {
     return answer(async () => ({ revision: await this.transactions.commit(transactionId, options) }), {}, options);
   }
 
-  rollback(transactionId: string, options: t.Abortable = {}): Promise<Answer<object>> {
-    return answer(() => this.transactions.rollback(transactionId, options).then(() => ({})), {}, options);
+  rollback(transactionId: string, options: t.AbortableOrIndex = {}): Promise<Answer<object>> {
+    const abortable = typeof options === 'number' ? {} : options;
+    return answer(() => this.transactions.rollback(transactionId, abortable).then(() => ({})), {}, abortable);
   }
 
   /** Reads the metadata that callers have set, and in `info` what the store knows. */

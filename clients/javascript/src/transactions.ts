@@ -7,7 +7,7 @@ import { Isolation, Storage as Service, type BeginTransactionResponse } from './
 import { callback, flag, oneOf, positive } from './input.js';
 import { transactionId, type Scope } from './scope.js';
 import { serializable } from './serializable.js';
-import type { Abortable, Begun, RunOptions, TransactionOptions } from './types.js';
+import type { Abortable, AbortableOrIndex, Begun, RunOptions, TransactionOptions } from './types.js';
 import { abortable, backoffMs, sleep, throwIfAborted } from './waiting.js';
 
 const { method } = Service;
@@ -61,7 +61,7 @@ export class Transactions {
     return revision;
   }
 
-  async rollback(id: string, options: Abortable = {}): Promise<void> {
+  async rollback(id: string, options: AbortableOrIndex = {}): Promise<void> {
     this.#scope.connection.need('transactions');
     await this.#scope.until(options).call(method.rollback, { transaction: transactionId(id, 'transactionId') });
     this.#scope.connection.writes.forget(id);

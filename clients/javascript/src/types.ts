@@ -61,6 +61,9 @@ export interface SortField {
 /** `{ field: 'age', order: 'desc' }`, several of those, or `{ age: -1, name: 1 }` as in MongoDB. */
 export type Sort = SortField | readonly SortField[] | Readonly<Record<string, 1 | -1>>;
 
+/** The options of a call with one argument. A number is ignored: it is the index that `keys.map(values.get, values)` passes. */
+export type AbortableOrIndex = Abortable | number;
+
 export interface Abortable {
   /** Ends the wait for the answer, and the retries. A write that was sent may still be applied. */
   signal?: AbortSignal | undefined;

@@ -57,6 +57,7 @@ const HANDLES = {
       lease: [600_000],
     },
     others: [
+      '_scope',
       'namespace',
       'namespaces',
       'collection',
@@ -207,6 +208,12 @@ test('a call with nothing to do, or a look into what nobody has written, is no e
   for (const revision of [(await mailbox.ack([])).revision, await mailbox.nack([]), await mailbox.extend([])])
     expect(revision).toBeTypeOf('bigint');
   expect((await storage.listNamespaces()).namespaces).not.toContain('unwritten');
+});
+
+test('a call with one argument can be the callback of map', async () => {
+  const values = storage.namespace('mapped');
+  await values.set('a', 1);
+  expect(await Promise.all(['a', 'b'].map(values.tryGet, values))).toEqual([1, undefined]);
 });
 
 test('the signal of a handle ends its calls and watches, with one listener', async () => {

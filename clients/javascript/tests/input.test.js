@@ -89,7 +89,8 @@ test.each([
 
 test.each([
   ['options', open, undefined],
-  ['backend', open, { backend: 'redis' }],
+  ['backend', open, { backend: 'cassandra' }],
+  ['url', open, { backend: 'redis' }],
   ['backend', open, { backend: 'indexeddb' }],
   ['backend', openInBrowser, { backend: 'memory' }],
   ['path', open, { backend: 'sqlite' }],

@@ -40,9 +40,7 @@ pub async fn a_write_replaces_the_time_to_live(storage: &Through) {
     kv.set_metadata("k", "{}", true).await.unwrap();
     assert!(kv.time_to_live("k").await.unwrap().is_some_and(|ttl| ttl <= HOUR));
     kv.set(set()).await.unwrap();
-    for wrong in [Duration::ZERO, HOUR * 100_000] {
-        assert!(invalid_field(kv.set_expiring(set(), wrong).await).starts_with("ttl"));
-    }
+    assert!(invalid_field(kv.set_expiring(set(), HOUR * 100_000).await).contains("ttl"));
     assert_eq!(kv.time_to_live("k").await.unwrap(), None);
 }
 

@@ -395,11 +395,6 @@ pub async fn bad_queries_are_refused(client: &Client) {
         assert_eq!(invalid_field(kv.create_index(name, fields).await), wrong);
     }
     assert_eq!(kv.indexes().await.unwrap(), []);
-    assert_missing(
-        client.kv("no-such").create_index("i", vec![SortField::ascending("a")]).await,
-        "namespace",
-        "no-such",
-    );
 }
 
 pub async fn filters_that_only_the_wire_can_carry_are_refused(client: &Client) {

@@ -58,6 +58,7 @@ interface RecordDocument {
 
 const PUBLISHED = { pending: { $exists: false } };
 const BY_KEY = { key: 1 } as const;
+const MAY_BE_LOST = { writeConcern: { w: 1, journal: false } };
 
 export class MongoDb implements Database {
   readonly name = 'mongodb';
@@ -140,11 +141,10 @@ export class MongoDb implements Database {
 
   async write(changes: Changes): Promise<void> {
     const { puts, deletions } = splitChanges(changes);
-    const options = { writeConcern: { w: 1, journal: false } };
-    if (deletions.length > 0) await this.#records.deleteMany({ key: { $in: deletions } }, options);
+    if (deletions.length > 0) await this.#records.deleteMany({ key: { $in: deletions } }, MAY_BE_LOST);
     for (const { key, value } of puts) {
       const document = { key, value: new this.#driver.Binary(value), revision: 0 };
-      await this.#records.replaceOne({ _id: key }, document, { ...options, upsert: true });
+      await this.#records.replaceOne({ _id: key }, document, { ...MAY_BE_LOST, upsert: true });
     }
   }
 
@@ -200,8 +200,9 @@ export class MongoDb implements Database {
       { deleteMany: { filter: { key: { $in: unfinished }, revision: { $lt: revision } } } },
       { deleteMany: { filter: { pending: { $gt: '', $ne: head }, revision: { $lte: revision } } } },
       { updateMany: { filter: { pending: head }, update: { $unset: { pending: true } } } },
-      { updateOne: { filter: { _id: HEAD_ID, head }, update: { $unset: { unfinished: true } } } },
     ]);
+    // Only now, when a crash can no longer take the above back: others trust the documents as soon as they find no note.
+    await this.#heads.updateOne({ _id: HEAD_ID, head }, { $unset: { unfinished: true } }, MAY_BE_LOST);
     this.#finished = head;
   }
 }

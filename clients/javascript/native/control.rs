@@ -40,12 +40,11 @@ impl CallControl {
     where
         F: Future<Output = Result<Vec<u8>>>,
     {
-        let Backend::Cluster(mut client) = backend else {
-            return call(backend).await;
+        let client = match (backend, self.fence) {
+            (Backend::Cluster(client), Some(fence)) => client.with_fence(fence),
+            (Backend::Cluster(client), None) => client,
+            (embedded @ Backend::Embedded(_), _) => return call(embedded).await,
         };
-        if let Some(fence) = self.fence {
-            client = client.with_fence(fence);
-        }
         tokio::select! {
             response = call(Backend::Cluster(client)) => response,
             () = self.aborted.notified() => Err(Error::Unexpected("the caller has aborted the call".into())),

@@ -20,6 +20,9 @@ use crate::execution::{Caller, permissions::proposal_permit};
 /// How often a commit is proposed again if it raced although no guard fails. Then the permissions have changed.
 const MAX_PROPOSALS: usize = 4;
 
+/// The answer to a commit that no further attempt can change.
+type FinalAnswer = Result<u64>;
+
 impl Transactions {
     /// Commits a transaction. Returns the revision that contains its writes, or the one that it read if it wrote nothing.
     ///
@@ -52,7 +55,12 @@ impl Transactions {
                     return Err(Error::Refused(text));
                 }
             }
-            Phase::InDoubt(earlier_call) if earlier_call.is_some() && earlier_call == call => {}
+            Phase::InDoubt(earlier_call) if earlier_call.is_some() && earlier_call == call => {
+                let closing_error = lock(&slot.closing_error).clone();
+                if let Some(error) = closing_error {
+                    return self.abort_after_race(store, &caller, &slot, error, true).await;
+                }
+            }
             Phase::InDoubt(_) => {
                 let text =
                     "a commit of this transaction was already sent; repeat it in the same session to learn its outcome";
@@ -91,7 +99,6 @@ impl Transactions {
         let Caller { principal, attempt, deadline, fence, .. } = caller.clone();
         let (mut guards, transaction) = lock(&slot.transaction).commit();
         guards.extend(fence.as_ref().map(fencing::guard));
-        let session = attempt.map(|attempt| attempt.session);
         for _ in 0..MAX_PROPOSALS {
             let compares = Guards { compares: guards.clone(), ..Guards::default() };
             let principal = principal.clone();
@@ -119,22 +126,16 @@ impl Transactions {
                     return Err(error);
                 }
             };
-            match outcome {
-                Outcome::Raced
-                | Outcome::SessionExpired
-                | Outcome::Refused { refusal: Refusal::NumberUsed { .. }, .. }
-                    if !is_in_doubt =>
-                {
-                    *lock(&slot.phase) = Phase::Open;
-                }
-                _ => {}
+            if !is_undecided(&outcome) {
+                let answer = answer_of(store, caller, &guards, outcome);
+                self.end(slot, ending_of(caller, &answer));
+                return answer;
             }
-            match outcome {
-                Outcome::Raced => {}
-                Outcome::SessionExpired | Outcome::Refused { refusal: Refusal::NumberUsed { .. }, .. } => {
-                    return Meaning::default().translate(outcome, session).map(|decided| decided.revision);
-                }
-                outcome => return self.finish_commit(store, slot, &guards, outcome),
+            if !is_in_doubt {
+                *lock(&slot.phase) = Phase::Open;
+            }
+            if outcome != Outcome::Raced {
+                return answer_of(store, caller, &guards, outcome);
             }
             if let Some(error) = self.find_conflict(store, slot, &guards, caller).await? {
                 return self.abort_after_race(store, caller, slot, error, is_in_doubt).await;
@@ -154,47 +155,14 @@ impl Transactions {
         error: Error,
         is_in_doubt: bool,
     ) -> Result<u64> {
-        if is_in_doubt && caller.attempt.is_some() {
-            let answer = self.close_call(store, caller, error).await;
-            if let Some(ending) = ending_of(&answer) {
-                self.end(slot, ending);
-            }
-            return answer;
-        }
-        let answer = Err(error);
-        if let Some(ending) = ending_of(&answer) {
-            self.end(slot, ending);
-        }
-        answer
-    }
-
-    /// Ends a transaction whose commit was applied or refused by the core.
-    fn finish_commit<H: Home>(
-        &self,
-        store: &H,
-        slot: &OpenTransaction,
-        guards: &[Compare],
-        outcome: Outcome,
-    ) -> Result<u64> {
-        let answer = match &outcome {
-            Outcome::Refused { refusal, .. } => {
-                let refused =
-                    store.at_hand().and_then(|view| transaction::commit_error(&view, &slot.principal, guards, refusal));
-                let text = "its writes conflict with what others have written";
-                Err(refused.unwrap_or_else(|_| Error::Refused(text.into())))
-            }
-            _ => Meaning::default().translate(outcome, None),
+        let answer = if is_in_doubt {
+            *lock(&slot.closing_error) = Some(error.clone());
+            close_call(store, caller, error).await?
+        } else {
+            Err(error)
         };
-        match answer {
-            Ok(done) => {
-                self.end(slot, Ending::Committed { revision: done.revision, proposed: true });
-                Ok(done.revision)
-            }
-            Err(error) => {
-                self.end(slot, Ending::Aborted(format!("its commit was refused ({error}); nothing of it was written")));
-                Err(error)
-            }
-        }
+        self.end(slot, ending_of(caller, &answer));
+        answer
     }
 
     /// Finds out on the newest state what others have changed of what the transaction depends on.
@@ -230,26 +198,16 @@ impl Transactions {
         let is_retry = caller.attempt.is_some_and(|attempt| attempt.attempt > 1);
         match &found {
             Lookup::Ended(Ending::Committed { revision, proposed: false }) if is_retry => Ok(*revision),
+            Lookup::Ended(Ending::CommitFailed { call, error }) if is_retry && *call == call_id(caller) => {
+                Err(error.clone())
+            }
             Lookup::Ended(Ending::Unknown(call)) if is_retry && *call == call_id(caller) => {
-                let answer =
-                    self.close_call(store, caller, aborted("it timed out before its commit was finished")).await;
-                if let Some(ending) = ending_of(&answer) {
-                    self.set_ending(id, ending);
-                }
+                let answer = close_call(store, caller, aborted("it timed out before its commit was finished")).await?;
+                self.set_ending(id, ending_of(caller, &answer));
                 answer
             }
-            _ if is_retry => self.close_call(store, caller, found.error(id)).await,
+            _ if is_retry => close_call(store, caller, found.error(id)).await?,
             _ => Err(found.error(id)),
-        }
-    }
-
-    /// Closes the call in the log with `error`. If an earlier attempt was executed, returns its outcome instead.
-    async fn close_call<H: Home>(&self, store: &H, caller: &Caller, error: Error) -> Result<u64> {
-        let Caller { principal, attempt, deadline, .. } = caller.clone();
-        let Some(attempt) = attempt else { return Err(error) };
-        match store.refuse(principal, attempt, error.to_string(), deadline).await? {
-            Outcome::Refused { refusal: Refusal::Layer(_), .. } => Err(error),
-            outcome => Ok(Meaning::default().translate(outcome, Some(attempt.session))?.revision),
         }
     }
 
@@ -289,14 +247,39 @@ fn aborted(why: &str) -> Error {
     Error::TransactionAborted(format!("{why}; nothing of it was written"))
 }
 
-/// How a transaction has ended if this is the answer to its commit; `None` if the answer does not tell.
-fn ending_of(answer: &Result<u64>) -> Option<Ending> {
+/// Closes the call in the log, and returns `error` as its answer; or that of an earlier attempt, if one was executed.
+///
+/// Errors: those of a write. Then the outcome of the commit is still not known.
+async fn close_call<H: Home>(store: &H, caller: &Caller, error: Error) -> Result<FinalAnswer> {
+    let Caller { principal, attempt, deadline, .. } = caller.clone();
+    let Some(attempt) = attempt else { return Ok(Err(error)) };
+    match store.refuse(principal, attempt, error.to_string(), deadline).await? {
+        Outcome::Refused { refusal: Refusal::Layer(_), .. } => Ok(Err(error)),
+        outcome if is_undecided(&outcome) => answer_of(store, caller, &[], outcome).map(Ok),
+        outcome => Ok(answer_of(store, caller, &[], outcome)),
+    }
+}
+
+/// Whether a proposal has changed nothing, and is not remembered as the outcome of its call.
+fn is_undecided(outcome: &Outcome) -> bool {
+    matches!(
+        outcome,
+        Outcome::Raced | Outcome::SessionExpired | Outcome::Refused { refusal: Refusal::NumberUsed { .. }, .. }
+    )
+}
+
+/// What the client is told of an outcome. A refusal names only documents of the collections in `guards`.
+fn answer_of<H: Home>(store: &H, caller: &Caller, guards: &[Compare], outcome: Outcome) -> Result<u64> {
+    let Outcome::Refused { refusal, .. } = &outcome else {
+        return Ok(Meaning::default().translate(outcome, caller.attempt.map(|attempt| attempt.session))?.revision);
+    };
+    let error = store.at_hand().and_then(|view| transaction::commit_error(&view, &caller.principal, guards, refusal));
+    Err(error.unwrap_or_else(|_| Error::Refused("its writes conflict with what others have written".into())))
+}
+
+fn ending_of(caller: &Caller, answer: &FinalAnswer) -> Ending {
     match answer {
-        Ok(revision) => Some(Ending::Committed { revision: *revision, proposed: true }),
-        Err(Error::TransactionAborted(why)) => Some(Ending::Aborted(why.clone())),
-        Err(error @ (Error::Fenced { .. } | Error::PermissionDenied(_))) => {
-            Some(Ending::Aborted(format!("{error}; nothing of it was written")))
-        }
-        Err(_) => None,
+        Ok(revision) => Ending::Committed { revision: *revision, proposed: true },
+        Err(error) => Ending::CommitFailed { call: call_id(caller), error: error.clone() },
     }
 }

@@ -151,6 +151,8 @@ enum Ending {
     RolledBack,
     /// It was aborted for this reason, and nothing of it was written.
     Aborted(String),
+    /// Its commit, this call of a session, failed for good, and nothing of it was written.
+    CommitFailed { call: Option<CallId>, error: Error },
     /// The commit was proposed, as this call of a session, and the transaction expired before anybody asked for the outcome.
     Unknown(Option<CallId>),
 }
@@ -181,6 +183,8 @@ struct OpenTransaction {
     transaction: Mutex<Transaction>,
     /// The first change in the transaction that was refused, and why. The commit is then refused, too, unless the client insists.
     first_refusal: Mutex<Option<String>>,
+    /// Why its commit is being closed in the log, which remembers only a text.
+    closing_error: Mutex<Option<Error>>,
     phase: Mutex<Phase>,
     /// The memory counter of all transactions, and this one's share of it.
     shared: Weak<Shared>,
@@ -262,6 +266,7 @@ impl Transactions {
             turn: Arc::default(),
             transaction: Mutex::new(Transaction::begin(isolation, revision)),
             first_refusal: Mutex::default(),
+            closing_error: Mutex::default(),
             phase: Mutex::new(Phase::Open),
             shared: Arc::downgrade(&self.shared),
             counted_bytes: AtomicUsize::default(),
@@ -386,6 +391,10 @@ fn ended_error(id: &str, ending: &Ending) -> Error {
         Ending::Committed { revision, .. } => invalid(id, &format!("has been committed, at revision {revision}")),
         Ending::RolledBack => invalid(id, "has been rolled back"),
         Ending::Aborted(why) => Error::TransactionAborted(why.clone()),
+        Ending::CommitFailed { error: error @ Error::TransactionAborted(_), .. } => error.clone(),
+        Ending::CommitFailed { error, .. } => {
+            Error::TransactionAborted(format!("its commit was refused ({error}); nothing of it was written"))
+        }
         Ending::Unknown(_) => {
             invalid(id, "was sent to be committed; repeat the commit in the same session to learn its outcome")
         }

@@ -59,6 +59,8 @@ impl Source for Pairs {
 /// What happens to the next proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
+    /// It is applied and answered.
+    Answered,
     /// It is applied, but the answer is lost.
     Unanswered,
     /// It is still on its way when the caller gives up.
@@ -100,6 +102,27 @@ impl SingleNode {
         let Store { state, pairs, .. } = &mut *store;
         let batch = Batch { log_time_ms: 0, wall_ms: 0, proposals: vec![proposal] };
         state.apply(pairs, &batch).unwrap().outcomes.remove(0)
+    }
+
+    /// Lets a proposal meet the next fate.
+    async fn submit(&self, proposal: Proposal) -> Result<Outcome> {
+        let fate = lock(&self.0).fates.pop_front();
+        match fate {
+            None | Some(Fate::Answered) => Ok(self.apply(proposal)),
+            Some(Fate::Unanswered) => {
+                self.apply(proposal);
+                Err(unknown())
+            }
+            Some(Fate::Refused) => Err(Error::Unavailable { reason: "no leader".into(), leader: None }),
+            Some(Fate::Delayed) => {
+                lock(&self.0).delayed.push(proposal);
+                Err(unknown())
+            }
+            Some(Fate::Abandoned) => {
+                lock(&self.0).delayed.push(proposal);
+                std::future::pending().await
+            }
+        }
     }
 
     fn next(&self, fate: Fate) {
@@ -150,28 +173,11 @@ impl Core for SingleNode {
 
     async fn propose(&self, request: Request, _: Instant) -> Result<Outcome> {
         let Request { attempt, guards, transaction, .. } = request;
-        let proposal = proposal(attempt, guards, Action::Transact(transaction));
-        let fate = lock(&self.0).fates.pop_front();
-        match fate {
-            None => Ok(self.apply(proposal)),
-            Some(Fate::Unanswered) => {
-                self.apply(proposal);
-                Err(unknown())
-            }
-            Some(Fate::Refused) => Err(Error::Unavailable { reason: "no leader".into(), leader: None }),
-            Some(Fate::Delayed) => {
-                lock(&self.0).delayed.push(proposal);
-                Err(unknown())
-            }
-            Some(Fate::Abandoned) => {
-                lock(&self.0).delayed.push(proposal);
-                std::future::pending().await
-            }
-        }
+        self.submit(proposal(attempt, guards, Action::Transact(transaction))).await
     }
 
     async fn refuse(&self, _: String, attempt: Attempt, reason: String, _: Instant) -> Result<Outcome> {
-        Ok(self.apply(proposal(Some(attempt), Guards::default(), Action::Refuse { reason })))
+        self.submit(proposal(Some(attempt), Guards::default(), Action::Refuse { reason })).await
     }
 
     fn accounts(&self, requested: &[ScopeId]) -> (u64, Vec<Option<Account>>) {
@@ -295,19 +301,53 @@ async fn a_commit_that_may_come_later_is_made_by_who_keeps_it_and_closed_by_anot
     }
 }
 
+/// Begins a transaction whose commit is delayed until another write has changed what it read.
+async fn overtaken_in_doubt(all: &Transactions, home: &SingleNode) -> String {
+    home.put("key", "0");
+    let id = all.begin(home, "ada", Options::default(), soon()).await.unwrap().id;
+    let inside = all.begin_call(home, &id, "ada", None, soon()).await.unwrap();
+    values::get(&inside.at_hand().unwrap(), "key").unwrap();
+    drop(inside);
+    put(all, home, &id, "key", "1").await.unwrap();
+    home.next(Fate::Delayed);
+    assert_eq!(all.commit_transaction(home, caller(1, 1), &id, false).await, Err(unknown()));
+    home.put("key", "2");
+    id
+}
+
+#[tokio::test]
+async fn an_abort_whose_answer_was_lost_is_still_an_abort() {
+    for fate in [Fate::Unanswered, Fate::Delayed] {
+        let all = Transactions::default();
+        let home = SingleNode::new();
+        let id = overtaken_in_doubt(&all, &home).await;
+        home.next(Fate::Answered);
+        home.next(fate);
+        assert_eq!(all.commit_transaction(&home, caller(1, 2), &id, false).await, Err(unknown()));
+        let why = aborted(all.commit_transaction(&home, caller(1, 3), &id, false).await);
+        assert!(why.contains("state key was changed by others"), "{why}");
+        assert_eq!(home.value("key").unwrap(), "2");
+    }
+}
+
+#[tokio::test]
+async fn a_repeated_commit_fails_as_its_first_attempt_did() {
+    let all = Transactions::default();
+    let home = SingleNode::new();
+    let id = begun(&all, &home, "key").await;
+    for attempt in 1..=2 {
+        let fenced = Caller { fence: Some(Fence { lock: "lost".into(), token: 1 }), ..caller(1, attempt) };
+        let answer = all.commit_transaction(&home, fenced, &id, false).await;
+        assert!(matches!(answer, Err(Error::Fenced { .. })), "{answer:?}");
+    }
+    assert!(aborted(all.commit_transaction(&home, caller(2, 1), &id, false).await).contains("its commit was refused"));
+}
+
 #[tokio::test]
 async fn one_that_was_overtaken_after_an_attempt_in_doubt_never_comes_later() {
     let all = Transactions::default();
     let home = SingleNode::new();
-    home.put("key", "0");
-    let id = all.begin(&home, "ada", Options::default(), soon()).await.unwrap().id;
-    let inside = all.begin_call(&home, &id, "ada", None, soon()).await.unwrap();
-    values::get(&inside.at_hand().unwrap(), "key").unwrap();
-    drop(inside);
-    put(&all, &home, &id, "key", "1").await.unwrap();
-    home.next(Fate::Delayed);
-    assert_eq!(all.commit_transaction(&home, caller(1, 1), &id, false).await, Err(unknown()));
-    home.put("key", "2");
+    let id = overtaken_in_doubt(&all, &home).await;
     let why = aborted(all.commit_transaction(&home, caller(1, 2), &id, false).await);
     assert!(why.contains("state key was changed by others"), "{why}");
     let late = lock(&home.0).delayed.remove(0);

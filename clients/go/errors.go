@@ -82,6 +82,8 @@ type Error struct {
 
 	// leader is the address of the leader, if the node named one.
 	leader string
+	// duplicate is what AsDuplicate returns.
+	duplicate *Duplicate
 	// status is the status as a node sent it; nil if the error arose in the client or on the way.
 	status *status.Status
 }
@@ -209,6 +211,7 @@ func fromStatus(cause error) *Error {
 	case ErrNotFound, ErrAlreadyExists:
 		err.Resource = textField(details["ResourceInfo"], 1)
 		err.Name = textField(details["ResourceInfo"], 2)
+		err.duplicate = duplicateFrom(facts)
 	case ErrResourceExhausted:
 		milliseconds, _ := strconv.ParseUint(facts["retry_after_ms"], 10, 64)
 		err.RetryAfter = fromMillis(milliseconds)

@@ -170,7 +170,7 @@ type QueryShape struct {
 
 	// `service.collection`.
 	Collection string `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
-	// `find`, `count`, `distinct`, `update`, `find-and-update` or `delete`.
+	// `find`, `count`, `distinct`, `aggregate`, `update`, `find-and-update` or `delete`.
 	Operation string `protobuf:"bytes,2,opt,name=operation,proto3" json:"operation,omitempty"`
 	// The filter, with a question mark in place of each value.
 	Filter string `protobuf:"bytes,3,opt,name=filter,proto3" json:"filter,omitempty"`

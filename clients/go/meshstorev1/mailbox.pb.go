@@ -194,7 +194,7 @@ type SendRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// 1 to 1,000.
+	// Up to 1,000.
 	Messages []*OutgoingMessage `protobuf:"bytes,2,rep,name=messages,proto3" json:"messages,omitempty"`
 }
 
@@ -620,7 +620,7 @@ type AckRequest struct {
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Mailbox string   `protobuf:"bytes,2,opt,name=mailbox,proto3" json:"mailbox,omitempty"`
-	// 1 to 1,000.
+	// Up to 1,000.
 	Claims []*Claim `protobuf:"bytes,3,rep,name=claims,proto3" json:"claims,omitempty"`
 	// Up to 1,000 messages to send. One may have the id of an acknowledged message, and so pass it on.
 	Send []*OutgoingMessage `protobuf:"bytes,4,rep,name=send,proto3" json:"send,omitempty"`
@@ -786,7 +786,7 @@ type NackRequest struct {
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Mailbox string   `protobuf:"bytes,2,opt,name=mailbox,proto3" json:"mailbox,omitempty"`
-	// 1 to 1,000.
+	// Up to 1,000.
 	Claims []*Claim `protobuf:"bytes,3,rep,name=claims,proto3" json:"claims,omitempty"`
 	// The messages are not delivered for so long, in milliseconds, at most 2,592,000,000 (30 days). Later ones pass them.
 	DelayMs uint64 `protobuf:"varint,4,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
@@ -877,7 +877,7 @@ type ExtendRequest struct {
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Mailbox string   `protobuf:"bytes,2,opt,name=mailbox,proto3" json:"mailbox,omitempty"`
-	// 1 to 1,000.
+	// Up to 1,000.
 	Claims []*Claim `protobuf:"bytes,3,rep,name=claims,proto3" json:"claims,omitempty"`
 	// As in `ReceiveRequest`.
 	ClaimMs uint64 `protobuf:"varint,4,opt,name=claim_ms,json=claimMs,proto3" json:"claim_ms,omitempty"`

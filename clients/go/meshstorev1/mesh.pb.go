@@ -3834,7 +3834,7 @@ type TransactRequest struct {
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	// At most 4,096, together with `unchanged`.
 	Preconditions []*Precondition `protobuf:"bytes,2,rep,name=preconditions,proto3" json:"preconditions,omitempty"`
-	// 1 to 1,024 changes, each of a different record.
+	// Up to 1,024 changes, each of a different record.
 	Changes []*Change `protobuf:"bytes,3,rep,name=changes,proto3" json:"changes,omitempty"`
 	// Lists that must still show the same.
 	Unchanged []*Unchanged `protobuf:"bytes,4,rep,name=unchanged,proto3" json:"unchanged,omitempty"`

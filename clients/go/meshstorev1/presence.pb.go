@@ -342,7 +342,7 @@ type ReportLinksRequest struct {
 	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
 	// The token of its presence; 0: whichever presence it has.
 	Token uint64 `protobuf:"varint,3,opt,name=token,proto3" json:"token,omitempty"`
-	// 1 to 1,000, each about another peer. A node can have reports about 1,000 peers (FAILED_PRECONDITION).
+	// Up to 1,000, each about another peer. A node can have reports about 1,000 peers (FAILED_PRECONDITION).
 	Links []*LinkReport `protobuf:"bytes,4,rep,name=links,proto3" json:"links,omitempty"`
 }
 

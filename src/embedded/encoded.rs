@@ -26,8 +26,8 @@ impl<B: Backend> Store<B> {
     /// Makes the call with this path, for example `/meshstore.v1.Storage/Get`, in the given transaction if there is one. Takes
     /// and returns encoded protobuf messages.
     ///
-    /// Errors: `Refused` if the call is not about values, collections or documents, or cannot be part of a transaction; `InvalidArgument` if
-    /// the request cannot be decoded; those of the call.
+    /// Errors: `Refused` if the call is not about values, collections or documents, or cannot be part of a transaction;
+    /// `InvalidArgument` if the request cannot be decoded; those of the call.
     pub async fn call_encoded(&self, path: &str, request: Bytes, transaction: Option<&str>) -> Result<Vec<u8>> {
         if transaction.is_some() && !is_transactional(path) {
             return Err(Error::Refused(format!("{path} cannot be part of a transaction")));

@@ -181,15 +181,18 @@ impl Default for SetManyOptions {
 impl SetManyOptions {
     /// Converts the entries to writes. Each entry's own fields take precedence over the options.
     pub fn sets(&self, entries: Vec<SetEntry>) -> Vec<Set> {
-        let set = |entry: SetEntry| Set {
+        entries.into_iter().map(|entry| self.set(entry)).collect()
+    }
+
+    pub(super) fn set(&self, entry: SetEntry) -> Set {
+        Set {
             key: entry.key,
             value: entry.value,
             attributes: entry.metadata.or_else(|| self.metadata.clone()),
             overwrite: entry.overwrite.unwrap_or(self.overwrite),
             condition: entry.condition,
             lease: None,
-        };
-        entries.into_iter().map(set).collect()
+        }
     }
 }
 

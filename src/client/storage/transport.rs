@@ -106,8 +106,7 @@ impl<T: Transport> Storage for T {
     }
 
     async fn set_expiring(&self, entries: Vec<Expiring<SetEntry>>, options: SetManyOptions) -> Result<Vec<SetResult>> {
-        let (entries, ttls): (_, Vec<_>) = entries.into_iter().map(|Expiring { write, ttl }| (write, ttl)).unzip();
-        let sets = options.sets(entries).into_iter().zip(ttls).map(|(set, ttl)| set_value(self, set, ttl)).collect();
+        let sets = entries.into_iter().map(|entry| set_value(self, options.set(entry.write), entry.ttl)).collect();
         let SetManyOptions { namespace, per_key, transaction, .. } = options;
         let request = v1::StorageSetManyRequest { attempt: None, namespace, sets, per_key };
         Ok(fields(self.call(transaction.as_deref(), request).await?.results))

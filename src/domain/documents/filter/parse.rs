@@ -31,12 +31,10 @@ pub(super) const MAX_PATTERN_BYTES: usize = 1_024;
 const MAX_REGEX_BYTES: usize = 256 << 10;
 /// Maximum number of regular expressions in a filter.
 const MAX_REGEXES: usize = 8;
-/// How Extended JSON writes `/^a/i`: `{"$regularExpression": {"pattern": "^a", "options": "i"}}`.
-const REGEX_LITERAL: &str = "$regularExpression";
 
 /// The pattern and the options of a value that is a regular expression.
 fn regex_literal(text: &str) -> Option<&str> {
-    extended::only_member(text).filter(|(name, _)| name == REGEX_LITERAL).map(|(_, literal)| literal)
+    extended::only_member(text).filter(|(name, _)| name == extended::REGEX_LITERAL).map(|(_, literal)| literal)
 }
 
 /// Whether a JSON object consists of operators: one of its members begins with `$`.
@@ -240,7 +238,7 @@ impl Parser {
                 Some(literal) => self.regex_literal(literal, options.map(RawValue::get), location),
                 None => self.regex(text, options.map(RawValue::get), location),
             },
-            REGEX_LITERAL => self.regex_literal(text, None, location),
+            extended::REGEX_LITERAL => self.regex_literal(text, None, location),
             "$exists" => match operand(location, text)?.value {
                 Value::Bool(exists) => Ok(Condition::Exists(exists)),
                 Value::Number(number) => Ok(Condition::Exists(number.digits() > 0)),

@@ -23,6 +23,8 @@ use crate::query::decimal::Decimal;
 
 /// The name that marks a datetime.
 const DATE: &str = "$date";
+/// How Extended JSON writes `/^a/i`: `{"$regularExpression": {"pattern": "^a", "options": "i"}}`.
+pub(crate) const REGEX_LITERAL: &str = "$regularExpression";
 
 /// The name that marks a number in the steps of migrations: `{"$number": "12345678901234567890123"}`. Steps are parsed by a
 /// library that would round it.

@@ -8,7 +8,7 @@ use ring::digest::{SHA256, digest};
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use crate::documents::json::datetime;
+use crate::documents::json::{datetime, extended::REGEX_LITERAL};
 
 /// The length of `2026-12-31`.
 const DATE_BYTES: usize = 10;
@@ -62,7 +62,11 @@ pub fn has_application_rules(json: &str) -> bool {
             matches!(rules.kind, FieldType::Decimal | FieldType::Uuid) || rules.generated_default().is_some()
         };
         match value {
-            Value::Object(members) => FieldRules::deserialize(value).is_ok_and(is_one) || members.values().any(search),
+            Value::Object(members) => {
+                FieldRules::deserialize(value).is_ok_and(is_one)
+                    || members.contains_key(REGEX_LITERAL)
+                    || members.values().any(search)
+            }
             Value::Array(elements) => elements.iter().any(search),
             _ => false,
         }

@@ -268,7 +268,8 @@ fn reference(input: &mut Input<'_>) -> Reference {
 
 fn operation(input: &mut Input<'_>) -> Operation {
     match input.below(16) {
-        0..=4 => Operation::Put { key: key(input), put: put(input) },
+        0..=3 => Operation::Put { key: key(input), put: put(input) },
+        4 => Operation::PutUntil { key: key(input), put: put(input), expires_at_ms: input.number() },
         5 => Operation::PutStamped { prefix: key(input), put: put(input) },
         6 => Operation::Add {
             key: key(input),

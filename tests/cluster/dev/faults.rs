@@ -8,11 +8,12 @@ use std::{
 
 use meshstore::{
     Client, Error,
-    client::ReadMode,
+    client::{Declaration, ReadMode},
     environment::{Clock, clock::RealClock},
     testing::Cluster,
 };
 use meshstore_test_support::processes::until;
+use serde_json::json;
 
 use super::{start, status};
 
@@ -156,6 +157,31 @@ async fn answers_are_dropped_at_every_door() {
         }
         assert_eq!(state.get(key).await.unwrap().version, 20);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sums_and_random_ids_are_those_of_the_attempt_that_was_applied() {
+    let cluster = start(&[]);
+    let client = patient(&cluster);
+    let counters = client.kv("counters");
+    let tickets = client.broker("shop").collection("tickets");
+    let schema = r#"{"primaryKey": "id", "fields": {"id": {"type": "uuid", "default": "random"}}}"#;
+    tickets.declare(Declaration { schema: Some(schema.into()), ..Declaration::default() }).await.unwrap();
+    counters.increment("sold", 0, Some(HOUR)).await.unwrap();
+
+    cluster.drop_answers("all", 30);
+    for sum in 1..=20 {
+        if sum == 10 {
+            cluster.kill("leader");
+        }
+        assert_eq!(counters.increment("sold", 1, Some(9 * HOUR)).await.unwrap(), sum);
+        let id = tickets.insert(&json!({ "number": sum })).await.unwrap();
+        assert_eq!(tickets.count(&json!({ "id": id, "number": sum })).await.unwrap(), 1);
+    }
+    cluster.kill("all");
+    cluster.heal();
+    assert_eq!(tickets.count(&json!({})).await.unwrap(), 20);
+    assert!(counters.time_to_live("sold").await.unwrap().is_some_and(|ttl| ttl <= HOUR));
 }
 
 #[tokio::test(flavor = "multi_thread")]

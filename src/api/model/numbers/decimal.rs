@@ -400,6 +400,22 @@ mod tests {
     }
 
     #[test]
+    fn quotients_are_rounded_half_away_from_zero() {
+        for (number, divisor, quotient) in [
+            ("0", 7, "0"),
+            ("1", 3, "0.333"),
+            ("-2", 3, "-0.667"),
+            ("-1.005", 1, "-1.01"),
+            ("19.99", 2, "10"),
+            ("1200", 4, "300"),
+            ("1", u64::MAX, "5.42e-20"),
+        ] {
+            assert_eq!(decimal(number).divided_by(divisor, 3), Some(decimal(quotient)), "{number} / {divisor}");
+        }
+        assert_eq!(decimal("1").divided_by(0, 3), None);
+    }
+
+    #[test]
     fn multiples_are_told_exactly() {
         for (number, of, is_multiple) in [
             ("10", "5", Some(true)),

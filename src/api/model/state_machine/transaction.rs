@@ -313,7 +313,8 @@ pub enum Operation {
         /// The scope of the records.
         scope: ScopeId,
     },
-    /// Like `Put`, for a record that expires at a given time, whenever the operation is applied.
+    /// Like `Put`, for a record that expires at a given time, whenever the operation is applied. Layers use it only to rewrite
+    /// a record that exists and has no lease, so what counts new records or leases need not look at it.
     PutUntil {
         /// The key.
         key: Key,

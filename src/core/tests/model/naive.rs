@@ -351,6 +351,9 @@ impl Attempt {
     fn operate(&mut self, operation: &Operation) -> Result<OperationResult, Refusal> {
         Ok(match operation {
             Operation::Put { key, put } => self.put(key.clone(), put)?,
+            Operation::PutUntil { key, put, expires_at_ms } => {
+                self.put_until(key.clone(), put, Some(*expires_at_ms))?
+            }
             Operation::PutStamped { prefix, put } => {
                 let stamp = [self.revision.to_be_bytes().as_slice(), &self.stamped.to_be_bytes()].concat();
                 self.stamped += 1;
@@ -405,6 +408,10 @@ impl Attempt {
     }
 
     fn put(&mut self, key: Key, put: &Put) -> Result<OperationResult, Refusal> {
+        self.put_until(key, put, put.ttl_ms.map(|ttl| self.now.log_time_ms + ttl))
+    }
+
+    fn put_until(&mut self, key: Key, put: &Put, expires_at_ms: Option<u64>) -> Result<OperationResult, Refusal> {
         self.check_writable(&key)?;
         let old = self.now.records.get(&key);
         let version = old.map_or(1, |old| old.version + 1);
@@ -415,7 +422,7 @@ impl Attempt {
             version,
             created_at_ms: old.map_or(self.wall_ms, |old| old.created_at_ms),
             updated_at_ms: self.wall_ms,
-            expires_at_ms: put.ttl_ms.map(|ttl| self.now.log_time_ms + ttl),
+            expires_at_ms,
             entries: put.entries.clone(),
             references: put.references.clone(),
         };

@@ -49,6 +49,8 @@ pub(crate) enum EntryAt {
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
     Put(KeyAt, PutAt),
+    /// With the milliseconds from the previous round until it expires, which may have passed when it is applied.
+    PutUntil(KeyAt, PutAt, u64),
     PutStamped(KeyAt, PutAt),
     Add(KeyAt, i64, i64, i64),
     Delete(KeyAt),
@@ -171,6 +173,7 @@ fn step() -> impl Strategy<Value = Step> {
     let bound = |usual: i64| prop_oneof![4 => Just(usual), 1 => select(vec![0, 5])];
     prop_oneof![
         24 => (prop_oneof![3 => named(), 1 => existing()], put_at()).prop_map(|(key, put)| Step::Put(key, put)),
+        2 => (key_at(), put_at(), 0..200u64).prop_map(|(key, put, in_ms)| Step::PutUntil(key, put, in_ms)),
         2 => (key_at(), put_at()).prop_map(|(key, put)| Step::PutStamped(key, put)),
         4 => (key_at(), prop_oneof![9 => -3..6i64, 1 => Just(i64::MIN)], bound(i64::MIN), bound(i64::MAX)).prop_map(|(key, delta, min, max)| Step::Add(key, delta, min, max)),
         5 => key_at().prop_map(Step::Delete),
@@ -349,6 +352,11 @@ impl Step {
         let indexed = |key: &KeyAt, entries: &[EntryAt]| entries_of(&key.key(naive), entries, naive);
         match self {
             Self::Put(key, put) => Operation::Put { key: key.key(naive), put: put.put(&key.key(naive), naive) },
+            Self::PutUntil(key, put, in_ms) => Operation::PutUntil {
+                key: key.key(naive),
+                put: put.put(&key.key(naive), naive),
+                expires_at_ms: naive.log_time_ms + in_ms,
+            },
             Self::PutStamped(key, put) => {
                 Operation::PutStamped { prefix: key.key(naive), put: put.put(&key.key(naive), naive) }
             }

@@ -119,6 +119,28 @@ fn all_documents_change_at_once_or_none() {
 }
 
 #[test]
+fn a_new_field_gets_its_generated_default_in_every_document() {
+    let mut store = Store::new(&[]);
+    store.insert("a", &json!({}));
+    store.insert("b", &json!({}));
+    let up = json!([
+        { "addField": { "collection": COLLECTION, "field": "day", "rules": { "type": "date", "default": "now" } } },
+        { "addField": { "collection": COLLECTION, "field": "token", "rules": { "type": "uuid", "default": "random" } } },
+    ]);
+    let actor = shop().stamped(86_400_000, 7);
+    let (write, _) =
+        migration::begin(&store.0.view(9), &actor, &new(1, &up, &json!([])), "ada", Rules::MongoDb).unwrap();
+    store.0.put(write.unwrap());
+    store.sweep(migration::Migrate::default());
+    // Stored steps make these UUIDs whenever a document is read, so they must never change.
+    let expected = [
+        json!({ "_id": "a", "day": "1970-01-02", "token": "65a14bdf-050d-4d63-b596-8de24c973aa2" }),
+        json!({ "_id": "b", "day": "1970-01-02", "token": "b10239d0-1244-408b-8577-6baad604d023" }),
+    ];
+    assert_eq!(store.all().into_iter().map(|(_, document)| document).collect::<Vec<_>>(), expected);
+}
+
+#[test]
 fn writes_during_a_migration_must_fit_both_schemas() {
     let mut store = Store::new(&[IndexSpec::ascending("n")]);
     for n in 0..4 {

@@ -192,7 +192,8 @@ fn condition() -> impl Strategy<Value = Json> {
         .prop_map(|(field, condition)| json!({ field: condition }));
     let of_id = (prop::sample::select(vec!["$gt", "$gte", "$lt", "$eq"]), "d[0-9]{0,2}")
         .prop_map(|(name, id)| json!({ "_id": { name: id } }));
-    prop_oneof![10 => of_value, 1 => of_id]
+    let listed_ids = prop::collection::vec("d[0-2]?[0-9]", 0..20).prop_map(|ids| json!({ "_id": { "$in": ids } }));
+    prop_oneof![10 => of_value, 1 => of_id, 1 => listed_ids]
 }
 
 fn filter() -> impl Strategy<Value = Json> {

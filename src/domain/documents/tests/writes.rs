@@ -3,14 +3,17 @@
 use meshstore_api::{
     Error,
     model::{
-        document::{CollectionSettings, Declaration, FindAndUpdate, IndexSpec, IndexState, Modification, NewDocument},
+        document::{
+            CollectionSettings, Declaration, DocumentQuery, FindAndUpdate, IndexSpec, IndexState, Modification,
+            NewDocument,
+        },
         query::SortField,
         transaction::Operation,
     },
 };
 use serde_json::{Value as Json, json};
 
-use super::{COLLECTION, Store, shop, wrong_field};
+use super::{COLLECTION, Store, search, shop, wrong_field};
 use crate::documents::{collection, write};
 
 fn inserted(store: &Store, text: &str) -> meshstore_api::Result<write::Inserts> {
@@ -44,6 +47,17 @@ fn what_is_no_document_is_refused() {
     ));
     let many = vec![NewDocument { json: "{}".into(), id: "a".into() }; 1_025];
     assert_eq!(wrong_field(write::insert_documents(&store.0.view(9), &shop(), COLLECTION, &many, false)), "documents");
+}
+
+#[test]
+fn a_number_or_an_object_as_id_stands_for_its_text() {
+    let mut store = Store::new(&[]);
+    store.insert("unused", &json!({"_id": {"$numberLong": "7"}}));
+    store.insert("unused", &json!({"_id": {"day": 1}}));
+    assert!(matches!(inserted(&store, r#"{"_id":7.0}"#), Err(Error::AlreadyExists { .. })));
+    let query = |filter: &str| DocumentQuery { filter: filter.into(), ..DocumentQuery::default() };
+    assert_eq!(store.pages(&query(r#"{"_id": {"$in": [7, { "day": 1 }]}}"#)).0, ["7", r#"{"day":1}"#]);
+    assert_eq!(wrong_field(search(&shop(), COLLECTION, &query(r#"{"_id": {"$gt": 6}}"#))), "filter._id");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -10,13 +11,14 @@ from typing import Any, Generic, Literal, TypeVar, Union
 from . import _json
 from ._arguments import Seconds, as_list
 from ._link import Fields, Link
-from ._requests import Filter, document_json, filter_json, id_text, update_fields
+from ._requests import Filter, document_json, filter_json, update_fields
 from ._transactions import transact
 from .errors import Error, UnsupportedType, invalid, wrong_type
 
 T = TypeVar("T")
 
 _INSERTS_PER_CALL = 1024
+_ID_WRAPPERS = ("$eq", "$oid", "$uuid", "$numberInt", "$numberLong")
 
 
 @dataclass(frozen=True)
@@ -110,7 +112,8 @@ async def bulk_write(
     if not steps:
         return BulkWriteResult()
     if link.writes is None:
-        return await transact(link, lambda inside: _Execution(inside, target).run(steps), timeout)
+        outcome = await transact(link, lambda inside: _Execution(inside, target).run(steps), timeout)
+        return outcome.result
     with link.writes.indivisible():
         return await _Execution(link, target).run(steps)
 
@@ -205,12 +208,22 @@ class _Execution:
 
 def _with_id_of_filter(replacement: str, filter: str) -> str:
     """The document that an upsert inserts: the replacement, with the id that the filter has looked for."""
-    id = _json.loads(filter).get("_id")
-    if isinstance(id, dict):
-        id = next((id[name] for name in ("$eq", "$oid", "$uuid") if name in id), None)
+    id = _id_in(json.loads(filter))
     if id is None:
         return replacement
-    document = {"_id": id, **_json.loads(replacement)}
-    if id_text(document["_id"]) != id_text(id):
+    if _plain_id(json.loads(replacement).get("_id", id)) != id:
         raise invalid("replacement._id", "must be the `_id` of the filter")
-    return _json.dumps("document", document)
+    return _json.dumps("document", {"_id": id, **_json.loads(replacement)})
+
+
+def _id_in(filter: Filter) -> object:
+    """The one id that a valid filter asks for, if it does."""
+    ids = [_plain_id(filter.get("_id")), *map(_id_in, filter.get("$and", []))]
+    return next((id for id in ids if id is not None), None)
+
+
+def _plain_id(id: object) -> object:
+    """An id as the node stores it; None for a condition other than equality."""
+    if isinstance(id, dict):
+        return next((_plain_id(id[name]) for name in _ID_WRAPPERS if name in id), None)
+    return str(id) if type(id) is int else id

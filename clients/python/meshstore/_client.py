@@ -94,10 +94,8 @@ class Data(Handle[M]):
 class Transaction(Data[M]):
     """Reads and writes that take effect together, or not at all. Others see nothing of them before the commit."""
 
-    @property
-    def revision(self) -> int | None:
-        """The revision that contains the writes, once they are committed."""
-        return None if self._link.writes is None else self._link.writes.revision
+    revision: int | None = None
+    """The revision that contains the writes, once they are committed."""
 
 
 class TransactionRequest(Scope[M, Transaction[M]]):
@@ -112,13 +110,14 @@ class TransactionRequest(Scope[M, Transaction[M]]):
         if self._used:
             raise invalid("transaction", "has been used; call client.transaction() for each `with`")
         self._used = True
-        return Transaction(await self._attempt.begin())
+        self._transaction = Transaction(await self._attempt.begin())
+        return self._transaction
 
     async def _exit(self, *, failed: bool) -> None:
         if failed:
             await self._attempt.roll_back()
         else:
-            await self._attempt.commit()
+            self._transaction.revision = await self._attempt.commit()
 
 
 class Store(Data[M]):
@@ -181,13 +180,19 @@ class Store(Data[M]):
     async def transact(self, body: Callable[[Any], object], *, timeout: Seconds = 30) -> Any:
         """Runs `body` in a serializable transaction, and retries it after each abort until `timeout`. Returns its result."""
 
-        async def run(inside: Link[M]) -> object:
-            result = body(Transaction(inside))
+        async def run(inside: Link[M]) -> tuple[Transaction[M], object]:
+            transaction = Transaction(inside)
+            result = body(transaction)
             if inspect.isawaitable(result) != isinstance(self._mode, Asyncio):
                 raise invalid("body", "must be an async function with meshstore.aio, and an ordinary one without")
-            return await result if inspect.isawaitable(result) else result
+            if inspect.isawaitable(result):
+                result = await result
+            return transaction, result
 
-        return await transact(self._link, run, timeout)
+        outcome = await transact(self._link, run, timeout)
+        transaction, result = outcome.result
+        transaction.revision = outcome.revision
+        return result
 
     @property
     def registry(self) -> Registry[M]:

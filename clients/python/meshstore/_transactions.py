@@ -7,6 +7,7 @@ import random
 import time
 from collections.abc import Awaitable
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Callable, Generic, Literal, TypeVar
 
 from . import _native
@@ -19,6 +20,14 @@ from .errors import Error, TransactionAborted, invalid
 T = TypeVar("T")
 
 Isolation = Literal["serializable", "read_committed"]
+
+
+@dataclass
+class Outcome(Generic[T]):
+    """What the body of a transaction has returned, and the revision of its commit."""
+
+    result: T
+    revision: int
 
 
 class Attempt(Generic[M]):
@@ -44,7 +53,8 @@ class Attempt(Generic[M]):
         self._id: str = started["transaction"]
         return self._link.inside(self._id, self._writes)
 
-    async def commit(self) -> None:
+    async def commit(self) -> int:
+        """Returns the revision that contains the writes."""
         try:
             self._writes.check(despite_failures=self._despite_failures)
         except Error:
@@ -53,7 +63,7 @@ class Attempt(Generic[M]):
         try:
             # The node also counts unmet conditions as refusals. The block has handled those.
             request = {"transaction": self._id, "despite_refusals": True}
-            self._writes.revision = await self._link.write("Storage/Commit", request)
+            return await self._link.write("Storage/Commit", request)
         except asyncio.CancelledError:
             # The commit may not have been sent. If it was, the rollback changes nothing.
             await self.roll_back()
@@ -69,7 +79,7 @@ class Attempt(Generic[M]):
         return self._link.native.call("Storage/Rollback", {"transaction": id})
 
 
-async def transact(link: Link[M], body: Callable[[Link[M]], Awaitable[T]], timeout: Seconds) -> T:
+async def transact(link: Link[M], body: Callable[[Link[M]], Awaitable[T]], timeout: Seconds) -> Outcome[T]:
     """Runs `body` in a serializable transaction, and again after each abort until `timeout`."""
     deadline = time.monotonic() + milliseconds("timeout", timeout) / 1000
     backoff_s = 0.005
@@ -83,12 +93,11 @@ async def transact(link: Link[M], body: Callable[[Link[M]], Awaitable[T]], timeo
         await link.mode.sleep(random.uniform(0, backoff_s))
 
 
-async def _run(attempt: Attempt[M], body: Callable[[Link[M]], Awaitable[T]]) -> T:
+async def _run(attempt: Attempt[M], body: Callable[[Link[M]], Awaitable[T]]) -> Outcome[T]:
     inside = await attempt.begin()
     try:
         result = await body(inside)
     except BaseException:
         await attempt.roll_back()
         raise
-    await attempt.commit()
-    return result
+    return Outcome(result, await attempt.commit())

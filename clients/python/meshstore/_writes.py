@@ -35,8 +35,7 @@ class WriteTracker:
         self._failure: BaseException | None = None
         self._partial_write: BaseException | None = None
         self._in_flight: set[object] = set()
-        self.revision: int | None = None
-        """The revision that contains the writes, once they are committed."""
+        self._indivisible_in_flight: set[object] = set()
 
     @contextmanager
     def tracking(self) -> Iterator[None]:
@@ -55,11 +54,15 @@ class WriteTracker:
     @contextmanager
     def indivisible(self) -> Iterator[None]:
         """Tracks a write of several calls. If it fails, the first of them cannot be undone, so nothing may be committed."""
+        write = object()
+        self._indivisible_in_flight.add(write)
         try:
             yield
         except BaseException as error:
             self._partial_write = error
             raise
+        finally:
+            self._indivisible_in_flight.remove(write)
 
     def check(self, *, despite_failures: bool) -> None:
         """Raises an exception if a write has failed or is still in flight. An unmet condition is no failure."""
@@ -69,7 +72,7 @@ class WriteTracker:
         if failure is not None:
             why = str(failure) or type(failure).__name__
             raise _not_committed(f"one of its writes has failed: {why}") from failure
-        if self._in_flight and not despite_failures:
+        if self._indivisible_in_flight or (self._in_flight and not despite_failures):
             raise _not_committed("one of its writes is still under way; wait for each inside the transaction")
 
 

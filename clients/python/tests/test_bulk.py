@@ -1,5 +1,6 @@
 import asyncio
 from contextlib import suppress
+from datetime import date
 
 import pytest
 
@@ -75,3 +76,32 @@ async def test_conflicts_are_retried(adb, things):
     results = await asyncio.gather(*(adb.collection("things").bulk_write(writes, timeout=120) for _ in range(8)))
     assert [result.modified_count for result in results] == [1] * 8
     assert (things.get("sum")["n"], things.count({})) == (8, 9)
+
+
+async def test_one_that_is_under_way_is_not_committed_despite_failures(adb, things):
+    tasks = []
+
+    async def leave_early():
+        async with adb.transaction(despite_failures=True) as tx:
+            tasks.append(asyncio.create_task(tx.collection("things").bulk_write([InsertOne({}), DeleteMany({})])))
+            await asyncio.sleep(0)  # Lets it send its first request.
+
+    with pytest.raises(meshstore.Refused, match="still under way"):
+        await leave_early()
+    await asyncio.gather(*tasks, return_exceptions=True)
+    assert things.count({}) == 0
+
+
+@pytest.mark.parametrize(
+    "filter",
+    [
+        {"_id": 7},
+        {"_id": {"$numberLong": "7"}},
+        {"_id": {"$eq": {"$oid": "a" * 24}}},
+        {"_id": date(2026, 1, 31)},
+        {"$and": [{"n": 1}, {"_id": "a"}]},
+    ],
+)
+def test_a_repeated_upsert_finds_its_document(things, filter):
+    result = things.bulk_write([ReplaceOne(filter, {"n": 1}, upsert=True)] * 2)
+    assert (result.upserted_count, result.matched_count) == (1, 1)

@@ -203,3 +203,12 @@ async def test_the_wrong_kind_of_statement_is_explained(db, adb, name):
             pass
     with pytest.raises(meshstore.InvalidArgument, match="async function"):
         await adb.transact(lambda tx: None)
+
+
+def test_the_revision_of_a_transaction_is_a_plain_attribute(db, values):
+    def write(tx):
+        tx.revision = 0
+        tx.namespace(values.name).put("a", 1)
+        return tx
+
+    assert db.transact(write).revision == values.entry("a").revision

@@ -9,7 +9,7 @@ from __future__ import annotations
 import importlib
 import sys
 import weakref
-from typing import Any, TypeVar, cast
+from typing import Any, Callable, TypeVar, cast
 
 from ._completion import deliver
 from ._native import Mailbox, Pending
@@ -33,13 +33,43 @@ class HubCalls:
         future = self._new_future()
         ticket = self._mailbox.start(pending, future)
         try:
-            if not self._watcher.active:
-                self._watcher.start(self._deliver)
+            self._watch()
             return cast("R", future.get())
         finally:
             self._mailbox.cancel(ticket)
             # A lock that came together with a timeout is released by dropping it, and the traceback refers to the future.
             future.set(None)
+
+    def acquire(self, pending: Pending[R], undo: Callable[[R], Pending[Any]]) -> R:
+        """Makes a call that opens something on the cluster. If the greenlet gives up, `undo` ends that once it is open."""
+
+        def undo_when_done(done: Any) -> None:
+            if done.successful():
+                self._start(undo(done.value))
+
+        future = self._start(pending)
+        try:
+            return cast("R", future.get())
+        except BaseException:
+            future.rawlink(undo_when_done)
+            raise
+
+    def finish(self, *pendings: Pending[Any]) -> None:
+        """Makes clean-up calls, which complete even if the greenlet gives up."""
+        futures = [self._start(pending) for pending in pendings]
+        for future in futures:
+            future.get()
+
+    def _start(self, pending: Pending[Any]) -> Any:
+        """Starts a call that runs to its end, and returns its future."""
+        future = self._new_future()
+        self._mailbox.start(pending, future)
+        self._watch()
+        return future
+
+    def _watch(self) -> None:
+        if not self._watcher.active:
+            self._watcher.start(self._deliver)
 
     def _deliver(self) -> None:
         # An active watcher would keep `gevent.wait()` from returning.
@@ -56,10 +86,10 @@ def hub_calls() -> HubCalls | None:
     is_patched = getattr(sys.modules.get("gevent.monkey"), "is_module_patched", None)
     if is_patched is None or not is_patched("socket"):
         return None
-    gevent = sys.modules["gevent"]
-    hub = gevent.get_hub()
+    # A thread without a hub has no greenlets to yield to. `get_hub` would make one, whose descriptors outlive the thread.
+    hub = sys.modules["gevent._hub_local"].get_hub_if_exists()
     # The hub runs callbacks and signal handlers, and cannot yield to itself.
-    if gevent.getcurrent() is hub:
+    if hub is None or sys.modules["gevent"].getcurrent() is hub:
         return None
     by_hub = _by_hub.get()
     if hub not in by_hub:

@@ -58,12 +58,16 @@ class Blocking:
 
     @staticmethod
     async def acquire(pending: Pending[R], undo: Callable[[R], Pending[Any]]) -> R:
-        return block_on(pending)
+        calls = hub_calls()
+        return pending.wait() if calls is None else calls.acquire(pending, undo)
 
     @staticmethod
     async def finish(*pendings: Pending[Any]) -> None:
+        if calls := hub_calls():
+            calls.finish(*pendings)
+            return
         for pending in pendings:
-            block_on(pending)
+            pending.wait()
 
     @staticmethod
     async def wait_for_thread(future: concurrent.futures.Future[None], seconds: float) -> None:

@@ -72,3 +72,43 @@ def test_paths_real_threads_and_callbacks_of_the_hub(run, db, name):
             print(changed.get(), hub.threadpool.apply(db.config.get, [name]))
     """
     assert run(code, first=PATCH) == ["True", "hub"]
+
+
+def test_threads_without_greenlets_leave_no_descriptors(run):
+    code = """
+        import resource
+        resource.setrlimit(resource.RLIMIT_NOFILE, (50, 50))
+        db = meshstore.connect(url)
+        for _ in range(50):
+            thread = threading.Thread(target=db.status)
+            thread.start()
+            thread.join()
+    """
+    run(code, first="import gevent.monkey; gevent.monkey.patch_all(thread=False)\n")
+
+
+def test_a_release_goes_on_when_its_greenlet_is_killed(run):
+    code = """
+        db = meshstore.connect(url)
+        for _ in range(20):
+            lease = db.lease(300).acquire()
+            db.state.put(name, "held", lease=lease)
+            releasing = gevent.spawn(lease.release)
+            gevent.spawn(releasing.kill)
+            gevent.wait()
+            assert db.state.get(name) is None
+    """
+    run(code, first=PATCH)
+
+
+def test_killed_greenlets_leave_no_transactions_open(run):
+    code = """
+        db = meshstore.connect(url)
+        # More than a node keeps open.
+        for _ in range(1100):
+            beginning = gevent.spawn(db.transact, lambda tx: gevent.sleep(300), timeout=300)
+            gevent.spawn(beginning.kill)
+            gevent.wait()
+        print(db.transact(lambda tx: "begun"))
+    """
+    assert run(code, first=PATCH) == ["begun"]

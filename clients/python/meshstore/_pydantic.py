@@ -7,6 +7,7 @@ import sys
 from collections.abc import Collection, Mapping
 from datetime import date
 from decimal import Decimal
+from enum import Enum
 from math import isfinite
 from typing import Any
 from uuid import UUID
@@ -20,10 +21,16 @@ def is_model(kind: object) -> bool:
     return isinstance(kind, type) and hasattr(kind, "__pydantic_root_model__")
 
 
-def member_name(attribute: str, field: Any) -> str:
-    """The stored name of a field. It is one that the model reads, which need not be the one that it shows in an API."""
-    aliases = getattr(field.validation_alias, "choices", [field.validation_alias])
-    return next((alias for alias in aliases if isinstance(alias, str)), attribute)
+def member_name(model: Any, attribute: str) -> str | None:
+    """The stored name of a field: one that the model reads, not the one that it shows in an API. None if it reads only paths."""
+    alias = model.model_fields[attribute].validation_alias
+    config = model.model_config
+    if alias is None or config.get("validate_by_alias") is False:
+        return attribute
+    for choice in getattr(alias, "choices", [alias]):
+        if isinstance(choice, str):
+            return choice
+    return attribute if config.get("validate_by_name") or config.get("populate_by_name") else None
 
 
 def dump(instance: Any) -> object:
@@ -40,6 +47,8 @@ def _restore(original: Any, dumped: object, path: str) -> object:
     """Walks through a value and its dump side by side. What a serializer of the model has changed stays changed."""
     if is_model(type(original)) and original.__pydantic_root_model__:
         return _restore(original.root, dumped, path)
+    if isinstance(original, Enum):
+        return _restore(original.value, dumped, path)
     if isinstance(dumped, dict):
         return _restore_object(original, dumped, path)
     if isinstance(dumped, list) and isinstance(original, Collection) and len(original) == len(dumped):
@@ -73,6 +82,11 @@ def _restore_model(instance: Any, dumped: dict[str, object], path: str) -> dict[
         if dumped_name not in others:
             continue
         value = _restore(getattr(instance, attribute), others.pop(dumped_name), f"{path}.{attribute}")
-        if value is not None or field.default is not None:
-            members[member_name(attribute, field)] = value
+        if value is None and field.default is None:
+            continue
+        name = member_name(type(instance), attribute)
+        if name is None:
+            rule = "has only an AliasPath, so it would not be read back; set populate_by_name, or exclude it"
+            raise invalid(f"{path}.{attribute}", rule, UnsupportedType)
+        members[name] = value
     return {**members, **_restore_object(instance.model_extra, others, path)}

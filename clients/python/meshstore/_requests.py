@@ -64,7 +64,7 @@ def _preserve_filter_types(filter_json: str, update_json: str) -> str:
     filter = _json.loads(filter_json)
     update = _json.loads(update_json)
     operators = update if any(name.startswith("$") for name in update) else {"$set": update}
-    if not update or not all(isinstance(fields, dict) for fields in operators.values()):
+    if not all(isinstance(fields, dict) for fields in operators.values()):
         return update_json  # The node refuses it, and says why.
     changed = [*(path for fields in operators.values() for path in fields), *operators.get("$rename", {}).values()]
     typed = {

@@ -5,9 +5,11 @@ from __future__ import annotations
 import dataclasses
 import functools
 import json
+import re
 import sys
 import types
 import typing
+from collections.abc import Iterable
 from contextlib import suppress
 from datetime import date, datetime
 from decimal import Decimal
@@ -23,6 +25,7 @@ from .errors import Misfit
 
 T = TypeVar("T")
 
+_INTEGER = re.compile(r"0|-?[1-9][0-9]*")
 _UNIONS = (Union, getattr(types, "UnionType", Union))
 
 
@@ -66,19 +69,25 @@ def _read(hint: Any, value: Any, path: str) -> Any:
         return origin(_read(item_hint, item, f"{path}[{index}]") for index, item in enumerate(value))
     if origin is dict and isinstance(value, dict):
         key_hint, item_hint = arguments or (Any, Any)
-        if not isinstance(key_hint, EnumMeta):
-            key_hint = Any
-        return {
-            _read(key_hint, name, f"a key of {path}"): _read(item_hint, member, f"{path}.{name}")
-            for name, member in value.items()
-        }
+        return {_read_key(key_hint, name): _read(item_hint, member, f"{path}.{name}") for name, member in value.items()}
     if isinstance(origin, type) and dataclasses.is_dataclass(origin) and isinstance(value, dict):
         return _read_instance(origin, value, path)
+    if origin not in (*_CHECKED, Any, Literal) and not isinstance(origin, EnumMeta):
+        # A `NewType`, `TypedDict` or `Mapping` is not checked, but a `str` in it still comes before the schema.
+        value = _prepare([hint], value, _choose_text)
     try:
         return _read_scalar(origin, arguments, value)
     except (ValueError, ArithmeticError):
         expected = f"one of {list(arguments)}" if origin is Literal else origin.__name__
         raise _DecodeError(f"{path} must be {expected}, but is {resolve(value)!r:.80}") from None
+
+
+def _read_key(hint: Any, name: str) -> object:
+    """Keys are not checked: one that is not in its enum stays a str."""
+    if isinstance(hint, EnumMeta):
+        with suppress(ValueError):
+            return hint(name)
+    return name
 
 
 def _read_union(options: tuple[Any, ...], value: object, path: str) -> Any:
@@ -101,11 +110,20 @@ def _read_instance(model: type, members: dict[str, Any], path: str) -> object:
     arguments = {}
     for field in fields:
         value = others.pop(field.member, None)
+        if field.member == "_id":
+            value = _read_id(field.hint, value)
         if field.init and (field.member in members or field.required):
             arguments[field.attribute] = _read(field.hint, value, f"{path}.{field.attribute}")
     if rest:
         arguments[rest] = resolve(others)
     return model(**arguments)
+
+
+def _read_id(hint: Any, id: object) -> object:
+    """A node stores a numeric id as its digits."""
+    if _options(hint) == [int] and isinstance(id, str) and _INTEGER.fullmatch(id):
+        return int(id)
+    return id
 
 
 def _read_scalar(kind: Any, choices: tuple[Any, ...], value: object) -> object:
@@ -114,6 +132,9 @@ def _read_scalar(kind: Any, choices: tuple[Any, ...], value: object) -> object:
     if isinstance(value, Text) and (kind in (str, Literal) or isinstance(kind, EnumMeta)):
         with suppress(ValueError):
             return _read_scalar(kind, choices, value.text)
+    if isinstance(value, Number) and (kind is Literal or isinstance(kind, EnumMeta)):
+        with suppress(ValueError):
+            return _read_scalar(kind, choices, _json.loads(value.text))
     value = resolve(value)
     if type(value) is kind:
         return value
@@ -126,8 +147,9 @@ def _read_scalar(kind: Any, choices: tuple[Any, ...], value: object) -> object:
     if isinstance(kind, type) and issubclass(kind, Enum):
         return kind(value)
     if kind is Literal:
-        stored = [choice.value if isinstance(choice, Enum) else choice for choice in choices]
-        return choices[stored.index(value)]
+        value = _enum_choice(choices, value)
+        if value not in choices:
+            raise ValueError
     if kind in _CHECKED or dataclasses.is_dataclass(kind):
         raise ValueError
     return value
@@ -145,6 +167,11 @@ _FROM_TEXT: dict[type, Callable[[str], object]] = {datetime: _json.read_datetime
 _CHECKED = (str, bool, list, tuple, dict, type(None), *_FROM_NUMBER, *_FROM_TEXT)
 
 
+def _enum_choice(choices: Iterable[object], value: object) -> object:
+    """The member of an enum among the choices that is stored as this value, or else the value."""
+    return next((choice for choice in choices if isinstance(choice, Enum) and choice.value == value), value)
+
+
 def _as_written(value: object) -> object:
     """The string for a time, a date or a UUID."""
     return value.text if isinstance(value, Text) else json.loads(_json.dumps("value", value))
@@ -152,7 +179,7 @@ def _as_written(value: object) -> object:
 
 def _validate(model: Any, value: object, path: str) -> object:
     """Makes an instance of a pydantic model. Never strictly, since JSON has neither enums nor tuples nor sets."""
-    prepared = _prepare([model], value)
+    prepared = _prepare([model], value, _choose_for_pydantic)
     if isinstance(prepared, dict) and model.model_config.get("extra") == "forbid":
         for added_by_store in {"_id", "_related"} - _member_hints(model).keys():
             prepared.pop(added_by_store, None)
@@ -163,26 +190,41 @@ def _validate(model: Any, value: object, path: str) -> object:
         raise _DecodeError("; ".join(reasons)) from error
 
 
-def _prepare(hints: list[Any], value: object) -> object:
-    """Picks the form of each value from which pydantic can make one of the hinted types without a loss."""
-    if not isinstance(value, (dict, list, Number, Text, date, UUID)):
-        return value
+def _prepare(hints: list[Any], value: object, choose: Callable[[list[Any], object], object]) -> object:
+    """Walks through a value and its hints. `choose` gets each scalar with the types that it may have, and picks its form."""
     options = [option for hint in hints for option in _options(hint)]
-    inner = [argument for option in options for argument in typing.get_args(option)]
     if isinstance(value, list):
-        return [_prepare(inner, item) for item in value]
+        item_hints = [argument for option in options for argument in typing.get_args(option)]
+        return [_prepare(item_hints, item, choose) for item in value]
     if isinstance(value, dict):
         classes = [_member_hints(option) for option in options if isinstance(option, type)]
+        value_hints = [argument for option in options for argument in typing.get_args(option)[1:]]
         return {
-            name: _prepare([members[name] for members in classes if name in members] or inner[1::2], member)
+            name: _prepare([members[name] for members in classes if name in members] or value_hints, member, choose)
             for name, member in value.items()
         }
+    return choose(options, value)
+
+
+def _choose_text(options: list[Any], value: object) -> object:
+    return value.text if isinstance(value, Text) and str in options and type(value.value) not in options else value
+
+
+def _choose_for_pydantic(options: list[Any], value: object) -> object:
+    """Picks the form of a value from which pydantic can make one of the types without a loss."""
     resolved = resolve(value)
     if not options or any(kind in options for kind in (Any, object, type(resolved))):
         return resolved
+    for option in options:
+        if typing.get_origin(option) is Literal:
+            choice = _enum_choice(typing.get_args(option), resolved)
+            if choice is not resolved:
+                return choice
+        elif isinstance(option, EnumMeta) and _enum_choice(option, resolved) is not resolved:
+            return resolved
     if isinstance(value, Number):
         return Decimal(value.text) if Decimal in options or int in options else float(value.text)
-    return _as_written(value)
+    return _as_written(value) if isinstance(value, (Text, date, UUID)) else value
 
 
 def _options(hint: Any) -> list[Any]:
@@ -204,7 +246,9 @@ def _member_hints(kind: Any) -> dict[str, Any]:
     """The hints of a model, or of a dataclass or TypedDict in one, by the stored names."""
     if _pydantic.is_model(kind):
         kind.model_rebuild(raise_errors=False)  # Resolves the names of classes that were defined after it.
-        return {_pydantic.member_name(name, field): field.annotation for name, field in kind.model_fields.items()}
+        return {
+            _pydantic.member_name(kind, name) or name: field.annotation for name, field in kind.model_fields.items()
+        }
     try:
         return typing.get_type_hints(kind)
     except (NameError, TypeError):

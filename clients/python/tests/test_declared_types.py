@@ -1,9 +1,10 @@
 """A field comes back as the type that its schema declares, also if another language wrote it."""
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, make_dataclass
 from datetime import date, datetime, timezone
 from decimal import Decimal
-from typing import Any
+from typing import Any, Literal, NewType, TypedDict
 from uuid import UUID
 
 import pydantic
@@ -98,3 +99,23 @@ class SaleModel(pydantic.BaseModel):
 def test_the_annotations_of_a_class_come_first(db, sales, model):
     expected = model(at="2026-01-31T14:00:00+02:00", price=float(READ["price"]), whole=5, buyer=READ["buyer"])
     assert repr(db.collection(model, "sales").get("a")) == repr(expected)
+
+
+class Buyer(TypedDict):
+    id: str
+
+
+@pytest.mark.parametrize(
+    ("member", "hint", "expected"),
+    [
+        ("day", NewType("Day", str), "2026-01-31"),
+        ("day", NewType("Day", date), READ["day"]),
+        ("buyer", Buyer, {"id": str(READ["buyer"]["id"])}),
+        ("buyer", Mapping[str, str], {"id": str(READ["buyer"]["id"])}),
+        ("buyer", Mapping[str, Any], READ["buyer"]),
+        ("price", Literal[float(READ["price"])], float(READ["price"])),
+    ],
+)
+def test_indirect_annotations_come_first_too(db, sales, member, hint, expected):
+    model = make_dataclass("Sale", [(member, hint)])
+    assert db.collection(model, "sales").get("a") == model(expected)

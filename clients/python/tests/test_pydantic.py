@@ -2,11 +2,12 @@ from dataclasses import dataclass
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import Enum
-from typing import Annotated, Any, Optional
+from typing import Annotated, Any, Literal, Optional, Union
 from uuid import UUID, uuid4
 
 import pytest
 from pydantic import (
+    AliasPath,
     AwareDatetime,
     BaseModel,
     ConfigDict,
@@ -24,11 +25,16 @@ import meshstore
 
 AT = datetime(2026, 1, 31, 12, tzinfo=timezone.utc)
 ID = uuid4()
+THIRD = Decimal(1) / 3
 
 
 class State(Enum):
     OPEN = "open"
     PAID = "paid"
+
+
+class Rate(Enum):
+    FULL = Decimal("0.19")
 
 
 class Line(BaseModel):
@@ -79,6 +85,9 @@ def test_a_model_goes_in_and_out(db, things):
         (set[UUID], {ID}, [ID]),
         (tuple[str, date], ("a", AT.date()), ["a", AT.date()]),
         (dict[int, Decimal], {1: Decimal("0.1")}, {"1": Decimal("0.1")}),
+        (Union[list[str], dict[str, Decimal]], {"a": THIRD}, {"a": THIRD}),
+        (Rate, Rate.FULL, Decimal("0.19")),
+        (Literal[State.PAID], State.PAID, "paid"),
         (Optional[int], None, None),
         (timedelta, timedelta(days=1), "P1D"),
         (HttpUrl, HttpUrl("https://example.org/"), "https://example.org/"),
@@ -106,6 +115,18 @@ def test_a_decimal_of_another_language_keeps_its_digits(db, things, name):
     text = '{"lines": [{"price": 0.12345678901234567890123}]}'
     db.call("Broker/Insert", {"collection": f"{name}.things", "documents_json": [text]})
     assert db.collection(Order).find_one({}).lines[0].price == Decimal("0.12345678901234567890123")
+
+
+def test_a_field_is_stored_under_a_name_that_its_model_reads(db, things):
+    class ByName(BaseModel, validate_by_alias=False, validate_by_name=True):
+        count: int = Field(0, alias="Count")
+
+    class ByPath(BaseModel):
+        count: int = Field(0, validation_alias=AliasPath("counts", 0))
+
+    assert db.collection(ByName, "things").get(things.insert(ByName(count=5))).count == 5
+    with pytest.raises(meshstore.UnsupportedType, match=r"ByPath\.count: has only an AliasPath"):
+        things.insert(ByPath(counts=[5]))
 
 
 def test_a_misfit_is_named(db, things):

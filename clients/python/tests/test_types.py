@@ -207,3 +207,19 @@ def test_a_type_checker_follows_classes_and_modes(tmp_path):
         check=False,
     )
     assert checked.returncode == 0, checked.stdout + checked.stderr
+
+
+@dataclass
+class Tally:
+    _id: int
+    shares: dict[Colour, int]
+    flag: Literal[1, True]
+
+
+def test_numeric_ids_unknown_keys_and_literals_come_back_as_written(db, things):
+    tally = Tally(7, {Colour.RED: 1, "blue": 2}, flag=True)
+    assert repr(db.collection(Tally, "things").get(things.insert(tally))) == repr(tally)
+
+
+def test_an_empty_upsert_keeps_the_types_of_its_filter(things):
+    assert things.find_and_update({"at": AT}, {}, upsert=True)["at"] == AT

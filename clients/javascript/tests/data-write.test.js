@@ -25,6 +25,27 @@ const brief = { login: accounts.login, credit: accounts.credit };
 describe.each(['memory', 'cluster'])('%s', (backend) => {
   const create = databases(backend);
 
+  test('a row with a bigint can be written as JSON, and other rows stay plain', async () => {
+    const big = d.bigint({ mode: 'bigint' });
+    const table = pgTable('sizes', { one: big, many: big.array() });
+    const { db } = await create({ table });
+    const rows = await db
+      .insert(table)
+      .values([{ one: 1n }, { many: [2n] }, {}])
+      .returning();
+    expect(JSON.stringify(rows.slice(0, 2))).toBe('[{"one":"1","many":null},{"one":null,"many":["2"]}]');
+    expect(Object.getOwnPropertyNames(rows[2])).toEqual(['one', 'many']);
+  });
+
+  test('an update with nothing to set changes nothing', async () => {
+    const table = pgTable('notes', { id: d.integer().primaryKey(), editor: d.text().$onUpdate(() => 'later') });
+    const { db } = await create({ table });
+    const row = { id: 1, editor: 'first' };
+    await db.insert(table).values(row);
+    expect(await db.update(table).set({ editor: undefined })).toEqual({ rowCount: 1 });
+    expect(await db.update(table).set({}).where(eq(table.id, 1)).returning()).toEqual([row]);
+  });
+
   test('every type comes back as it was written, also from a default, and can be searched', async () => {
     const samples = {
       text: [d.text(), 'a "1" \\ $now'],
@@ -147,7 +168,7 @@ describe.each(['memory', 'cluster'])('%s', (backend) => {
       [() => db.delete(accounts).where(), 'invalid where'],
       [() => db.delete(accounts, ida), 'takes only the table'],
       [() => db.update(accounts).set({ credit: 1 }).where(d.and(ida, undefined)), 'invalid where'],
-      [() => db.update(accounts).set({ credit: undefined }), 'invalid set'],
+      [() => db.update(accounts).set(undefined), 'invalid set'],
       [() => db.update(accounts).set({ credit: { $inc: 1 } }), 'invalid accounts.credit'],
       [() => db.update(accounts).set({ $unset: { plan: 1 } }), 'is no column'],
       [() => db.update(accounts).set({ credit: increment(-1) }), 'covered'],

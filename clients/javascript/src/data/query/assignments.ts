@@ -43,7 +43,7 @@ export function excluded<Data>(column: Column<Data>): Excluded<Data> {
 /** `proposed` is the row that could not be inserted. */
 export function changeOf(table: TableDefinition, assignments: unknown, proposed?: Values): Change {
   const given = table.membersOf(assignments, 'set');
-  if (given.size === 0) throw invalid('set', 'must have a value that is not undefined');
+  if (given.size === 0) return { set: new Map() };
   for (const column of table.columns) {
     const { makeOnUpdate } = column.settings;
     if (makeOnUpdate && !given.has(column)) given.set(column, makeOnUpdate());

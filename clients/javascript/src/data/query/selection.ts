@@ -1,6 +1,7 @@
 // The argument of `select` and `returning`: the shape of each row of the result.
 
 import { object } from '../../input.js';
+import { holdsBigint, serializable } from '../../serializable.js';
 import { is } from '../kind.js';
 import type { Column } from '../schema/column.js';
 import { decode } from '../schema/data-type.js';
@@ -46,7 +47,11 @@ export function shapeOf(selection: unknown, argument: string, optional: readonly
   });
   return {
     expressions: members.flatMap(({ expressions }) => expressions),
-    resultOf: (row) => Object.fromEntries(members.map(({ name, resultOf }) => [name, resultOf(row)])),
+    resultOf: (row) => {
+      const result = Object.fromEntries(members.map(({ name, resultOf }) => [name, resultOf(row)]));
+      // Only where it is needed: React wants plain objects, without `toJSON`, for the props of client components.
+      return Object.values(result).some(holdsBigint) ? serializable(result) : result;
+    },
   };
 }
 

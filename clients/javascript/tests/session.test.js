@@ -73,6 +73,22 @@ test('a write that is never answered may have been applied', async () => {
   await expect(late.set('k', 1)).rejects.toMatchObject({ name: 'DeadlineExceeded', mayHaveApplied: true });
 });
 
+test('a call that older nodes lack is tried once at each address', async () => {
+  const counters = await values('older', { addresses: [...cluster.addresses, ...cluster.addresses] });
+  let refusalsLeft = 3;
+  vi.stubGlobal('fetch', (url, request) => {
+    const isLacking = url.endsWith('/Increment') && refusalsLeft-- > 0;
+    return realFetch(isLacking ? `${url}OfTheFuture` : url, request);
+  });
+  await expect(counters.increment('k')).rejects.toMatchObject({
+    name: 'Unavailable',
+    message: expect.stringContaining('upgrade'),
+    mayHaveApplied: false,
+  });
+  expect(refusalsLeft).toBe(1);
+  expect(await counters.increment('k')).toBe(1);
+});
+
 test('a transaction that begins after its signal is rolled back', async () => {
   const storage = await open(cluster.options);
   const stop = new AbortController();

@@ -118,6 +118,7 @@ export class Nodes {
     if (call.fence && leader && needs >= Permission.WRITE) {
       headers['meshstore-fence-bin'] = encodeBinaryHeader(call.fence, FenceSchema);
     }
+    const olderNodes = new Set<Node>();
     let silences = 0;
     for (let failures = 0; ; failures += 1) {
       call.signal?.throwIfAborted();
@@ -138,6 +139,8 @@ export class Nodes {
         const error = errorAt(node, thrown);
         if (!isTransient(error)) throw finalError(error, call);
         call.mayHaveApplied ||= call.writes && error.mayHaveApplied;
+        if (isUnknownCall(thrown)) olderNodes.add(node);
+        if (olderNodes.size === this.count && !call.mayHaveApplied) throw error;
         if (attempt.signal.aborted) silences += 1;
         if (!(error instanceof Conflict || error instanceof QuotaExceeded)) this.failOverFrom(node);
         await this.#waitForNextAttempt(error, call, failures);
@@ -167,6 +170,9 @@ export function errorAt({ url }: Node, thrown: unknown): MeshstoreError {
   const { code, rawMessage, details } = ConnectError.from(thrown);
   const encoded = details.flatMap((detail) => ('type' in detail ? [[detail.type, detail.value] as const] : []));
   if (encoded.length > 0) return fromStatus(rawMessage, encoded);
+  if (isUnknownCall(thrown)) {
+    return new Unavailable(`unavailable: ${url} does not know this call; upgrade the nodes before the clients`);
+  }
   const message = `${url}: ${rawMessage}`;
   // Size limits and proxies refuse a request before it reaches a handler.
   if (code === Code.InvalidArgument || code === Code.OutOfRange) return invalid('request', message);
@@ -183,6 +189,12 @@ export function isTransient(error: MeshstoreError): boolean {
 
 export function isSessionExpired(error: unknown): boolean {
   return error instanceof MeshstoreError && error.details['reason'] === 'SESSION_EXPIRED';
+}
+
+/** The code alone does not tell: it also stands for the 404 of a proxy, which may pass. */
+function isUnknownCall(thrown: unknown): boolean {
+  const { code, rawMessage } = ConnectError.from(thrown);
+  return code === Code.Unimplemented && rawMessage.startsWith('unknown method');
 }
 
 function signalsOf({ signal }: Call): AbortSignal[] {

@@ -154,6 +154,11 @@ export class Connection {
   }
 }
 
+/** Whether a call changes data. Only those have an `attempt`, by which a node recognises a repetition. */
+export function isWrite(method: DescMethodUnary): boolean {
+  return 'attempt' in method.input.field;
+}
+
 function closed(): Unavailable {
   return new Unavailable('unavailable: the store is closed; open it again');
 }

@@ -1,14 +1,18 @@
 // A `Date` in JSON.
 //
 // It is stored as the plain string that schemas, filters, indexes and other languages expect. Its type is in its spelling, which
-// stores keep byte for byte: the first hyphen is escaped, as in "2026\u002d01-31T12:00:00.000000Z". No encoder spells a string
-// like that, so one that only looks like a date stays a string. The Python client spells a `datetime` the same way.
+// stores keep byte for byte: the first hyphen is escaped, as in "2026\u002D01-31T12:00:00.000000Z". No encoder spells a string
+// like that, so one that only looks like a date stays a string.
+//
+// The Python client marks a `datetime` with \u002d, in lower case. That becomes a `Date` only on request, so that a program which
+// writes no `Date` can rely on reading strings.
 
 import type { TypedField } from './generated/meshstore/v1/broker_pb.js';
 
-const HYPHEN = String.raw`\u002d`;
+const HYPHEN = String.raw`\u002D`;
 /** A whole string that is no member's name. A quote that follows no backslash and precedes a digit can only open a string. */
-const MARKED = /(?<!\\)"\d{4}\\u002d\d\d-\d\dT[\d:.]+Z"(?!\s*:)/g;
+const MARKED = /(?<!\\)"\d{4}\\u002D\d\d-\d\dT[\d:.]+Z"(?!\s*:)/g;
+const MARKED_BY_ANY_CLIENT = new RegExp(MARKED, 'gi');
 const RFC_3339 = /^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d)(?:\.(\d{1,3})(\d*))?(Z|[+-]\d\d:\d\d)$/i;
 
 /** The digits beyond milliseconds of dates that were read. Without them such a date would not find its own document. */
@@ -28,14 +32,20 @@ export function dateJson(date: Date): string {
 
 /** Reads JSON, with a `Date` wherever one was written. */
 export function parseWithDates(json: string): unknown {
-  const value: unknown = JSON.parse(json);
-  // The parser does not show escapes. So it reads the text again, with null in the place of each date.
-  return json.includes(HYPHEN) ? reviveMarked(value, JSON.parse(json.replace(MARKED, 'null'))) : value;
+  return parseMarked(json, MARKED);
 }
 
-/** Converts the fields that the schema declares as `datetime`, whoever wrote them. */
-export function reviveDeclared(document: unknown, fields: readonly TypedField[]): unknown {
+/** Also converts each `datetime` of Python, and the fields that the schema declares as `datetime`, whoever wrote them. */
+export function parseWithDeclaredDates(json: string, fields: readonly TypedField[]): unknown {
+  const document = parseMarked(json, MARKED_BY_ANY_CLIENT);
   return fields.reduce((value, { path, type }) => (type === 'datetime' ? reviveAt(value, path) : value), document);
+}
+
+function parseMarked(json: string, marked: RegExp): unknown {
+  const value: unknown = JSON.parse(json);
+  // The parser does not show escapes. So it reads the text again, with null in the place of each date.
+  const masked = json.includes('\\u002') ? json.replace(marked, 'null') : json;
+  return masked === json ? value : reviveMarked(value, JSON.parse(masked));
 }
 
 function reviveAt(value: unknown, path: readonly string[]): unknown {

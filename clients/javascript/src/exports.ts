@@ -1,6 +1,6 @@
 // What the entries for Node.js and for browsers export besides `open`.
 
-export { compareStores, type CompareOptions, type Comparison, type Difference } from './copy/compare.js';
+export { compareStores, type CompareOptions, type StoreComparison, type Difference } from './copy/compare.js';
 export { copyStore, type CopyOptions, type CopyReport, type Omission } from './copy/copy.js';
 export {
   Aborted,

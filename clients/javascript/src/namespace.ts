@@ -102,7 +102,7 @@ export class Namespace<T = unknown> {
 
   /** Reads up to 1,000 values at one revision. Keys without a value are left out. */
   async getMany(keys: readonly string[], options: t.AbortableOrIndex = {}): Promise<Map<string, T>> {
-    const { entries } = await this.getEntries(keys, members(options, { signal }));
+    const { entries } = await new Namespace<T>(this.#scope.until(options), this.name).getEntries(keys);
     return serializable(new Map(entries.map(({ key, value }) => [key, value])));
   }
 

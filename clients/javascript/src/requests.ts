@@ -163,21 +163,31 @@ export function modification(
     upsert,
   };
   const completed = upsert && withDatesOfFilter(given.update, given.filter);
-  return completed ? { ...checked, updateJson: json(completed, 'update') } : checked;
+  return completed ? { ...checked, updateJson: updateJson(completed, `${prefix}update`) } : checked;
 }
 
 /** An upsert that sets the dates of its filter itself, if there are any. The store would copy them as plain strings. */
 function withDatesOfFilter(update: unknown, conditions: unknown): object | undefined {
   if (!isPlainObject(update) || !isPlainObject(conditions)) return undefined;
   const operators = Object.keys(update).some((name) => name.startsWith('$')) ? update : { $set: update };
-  const written = Object.values(operators).flatMap((fields) => Object.keys(fields ?? {}));
+  const assignments = Object.values(operators).flatMap((fields) => Object.entries(fields ?? {}));
+  const written = assignments.filter(([, operand]) => operand !== undefined).map(([path]) => path);
   const taken = ['_id', ...written, ...Object.values(operators['$rename'] ?? {})];
   const isFree = (path: string): boolean =>
     !taken.some((other) => `${path}.`.startsWith(`${other}.`) || `${other}.`.startsWith(`${path}.`));
-  const dates = Object.entries(conditions).filter(([path, wanted]) => isDate(wanted) && isFree(path));
+  const dates = wantedDates(conditions).filter(([path]) => isFree(path));
   if (dates.length === 0) return undefined;
   return {
     ...operators,
     $setOnInsert: { ...object(operators['$setOnInsert'] ?? {}, 'update.$setOnInsert'), ...Object.fromEntries(dates) },
   };
+}
+
+/** The dates that a filter compares for equality, with their paths. */
+function wantedDates(conditions: object): [string, Date][] {
+  return Object.entries(conditions).flatMap(([path, operand]): [string, Date][] => {
+    if (path === '$and' && Array.isArray(operand)) return operand.filter(isPlainObject).flatMap(wantedDates);
+    const wanted: unknown = isPlainObject(operand) ? operand['$eq'] : operand;
+    return isDate(wanted) ? [[path, wanted]] : [];
+  });
 }

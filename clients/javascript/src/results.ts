@@ -1,6 +1,6 @@
 // Converts parts of answers to what callers get.
 
-import { parseWithDates, reviveDeclared } from './dates.js';
+import { parseWithDates, parseWithDeclaredDates } from './dates.js';
 import { expected } from './errors.js';
 import type { TypedField } from './generated/meshstore/v1/broker_pb.js';
 import type { ReadHeader, Version as WireVersion } from './generated/meshstore/v1/common_pb.js';
@@ -27,8 +27,7 @@ export function parser({ raw, dates }: ScopeOptions): Parse {
   return <T>(json: string, typedFields: readonly TypedField[] = []): T => {
     if (raw) return new JsonText(json) as T;
     if (dates === 'none') return JSON.parse(json) as T;
-    const parsed = parseWithDates(json);
-    return (dates === 'declared' ? reviveDeclared(parsed, typedFields) : parsed) as T;
+    return (dates === 'declared' ? parseWithDeclaredDates(json, typedFields) : parseWithDates(json)) as T;
   };
 }
 

@@ -75,7 +75,7 @@ export interface Results<T> extends AsyncGenerator<T, void> {
   toArray(): Promise<T[]>;
 }
 
-/** What is read as a `Date`: that which was `written` as one; also the fields that are `declared` as `datetime`; or `none`. */
+/** What is read as a `Date`: that which was `written` as one; also what a schema or Python has `declared` a `datetime`; or `none`. */
 export type Dates = 'written' | 'declared' | 'none';
 
 export interface ScopeOptions extends Abortable {

@@ -133,6 +133,27 @@ describe.skipIf(!executablePath)('in Chromium', () => {
     expect(await inNewTab(visit)).toEqual([true, false, ...Array(4).fill('Refused'), ['b'], ['b']]);
   });
 
+  test('IndexedDB executes calls in the order in which they are made', async () => {
+    const visit = async () => {
+      const values = (await window.meshstore.open({ backend: 'indexeddb', name: 'order' })).namespace();
+      const stop = new AbortController();
+      const calls = {
+        first: values.set('k', 1),
+        second: values.set('k', 2),
+        written: values.tryGet('k'),
+        listed: values.list(),
+        clear: values.clear(),
+        aborted: values.set('k', 3, { signal: stop.signal }).catch(String),
+        missing: values.get('k').catch(({ name }) => name),
+        third: values.set('k', 4),
+        last: values.tryGet('k'),
+      };
+      stop.abort('stop');
+      return Promise.all([calls.written, calls.listed, calls.aborted, calls.missing, calls.last]);
+    };
+    expect(await inNewTab(visit)).toEqual([2, ['k'], 'stop', 'NotFound', 4]);
+  });
+
   test('IndexedDB has transactions, removes what has expired, and is copied to a cluster', async () => {
     const visit = async (options) => {
       const storage = await window.meshstore.open({ backend: 'indexeddb', name: 'expiry' });

@@ -10,7 +10,7 @@ onBackends(suite, ['memory', 'native']);
 
 function suite(store, backend) {
   test('a Date comes back as one, and a string that looks like one as a string', async () => {
-    const lookalikes = [NOON, String.raw`"2026\u002d01-31T12:00:00.000000Z"`, '\\', null];
+    const lookalikes = [NOON, String.raw`"2026\u002D01-31T12:00:00.000000Z"`, '\\', null];
     const values = [noon, new Date('0001-01-01Z'), [...lookalikes, noon], { ['__proto__']: noon, deep: [{ noon }] }];
     for (const value of values) {
       await store().namespace().set('k', value, { metadata: { noon } });
@@ -19,8 +19,15 @@ function suite(store, backend) {
     }
   });
 
-  test('a Date is spelled like a datetime of Python, whose microseconds it keeps until it is changed', async () => {
-    const values = store().namespace('python');
+  test('a datetime of Python is a string by default, and a Date finds it', async () => {
+    const values = store().namespace('shared');
+    await values.set('k', new JsonText(String.raw`{"at":"2026\u002d01-31T12:00:00.250000Z"}`));
+    expect(await values.get('k')).toEqual({ at: '2026-01-31T12:00:00.250000Z' });
+    expect(await values.count({ field: 'at', operator: 'eq', value: noon })).toBe(1);
+  });
+
+  test('on request a datetime of Python is a Date, which keeps its microseconds until it is changed', async () => {
+    const values = store().namespace('python', { dates: 'declared' });
     const raw = store().namespace('python', { raw: true });
     const precise = String.raw`"2026\u002d01-31T12:00:00.250007Z"`;
     await raw.set(
@@ -35,10 +42,10 @@ function suite(store, backend) {
       { '2026-01-31T12:00:00.250007Z': 1 },
     ]);
     await values.set('k', read);
-    expect((await raw.get('k')).text).toBe(precise);
+    expect((await raw.get('k')).text).toBe(String.raw`"2026\u002D01-31T12:00:00.250007Z"`);
     read.setUTCSeconds(1);
     await values.set('k', read);
-    expect((await raw.get('k')).text).toBe(String.raw`"2026\u002d01-31T12:00:01.250000Z"`);
+    expect((await raw.get('k')).text).toBe(String.raw`"2026\u002D01-31T12:00:01.250000Z"`);
     expect(await store().namespace('python', { dates: 'none' }).get('k')).toBe('2026-01-31T12:00:01.250000Z');
   });
 
@@ -49,6 +56,18 @@ function suite(store, backend) {
     for (let n = 0; n < 2; n += 1) await days.updateOne({ day: noon }, update, { upsert: true });
     const found = days.find({ day: { $gt: new Date(0) } }, { projection: { _id: 0 } });
     expect(await found.toArray()).toEqual([{ day: noon, seen: [noon, noon], last: noon }]);
+  });
+
+  test.each([
+    ['$eq', { day: { $eq: noon } }, {}],
+    ['$and', { $and: [{ day: noon }] }, {}],
+    ['an undefined member', { day: noon }, { $set: { day: undefined } }],
+    ['a RegExp in $pull', { day: noon }, { $pull: { tags: /^old/ } }],
+  ])('an upsert with %s inserts the Date of its filter', async (_id, filter, update) => {
+    const upserts = store().collection('upserts');
+    await upserts.declare();
+    await upserts.updateOne({ _id, ...filter }, { $inc: { n: 1 }, ...update }, { upsert: true });
+    expect(await upserts.get(_id)).toEqual({ _id, day: noon, n: 1 });
   });
 
   test('strings in a datetime field become dates only on request, or where the store computes', async () => {

@@ -214,6 +214,7 @@ test('a call with one argument can be the callback of map', async () => {
   const values = storage.namespace('mapped');
   await values.set('a', 1);
   expect(await Promise.all(['a', 'b'].map(values.tryGet, values))).toEqual([1, undefined]);
+  expect(await Promise.all([['a']].map(values.getMany, values))).toEqual([new Map([['a', 1]])]);
 });
 
 test('the signal of a handle ends its calls and watches, with one listener', async () => {

@@ -65,7 +65,7 @@ test.each(examples().filter(({ words }) => words.includes('tls')))(
 
 test('the types accept the examples, and refuse mistakes', async () => {
   const mistakes = `
-    import { open, type Collection, type DocumentFilter, type FindOptions, type Stored } from 'meshstore';
+    import { open, type Collection, type Comparison, type DocumentFilter, type FindOptions, type Stored } from 'meshstore';
     const storage = await open({ backend: 'memory' });
     const users = storage.namespace<{ age: number }>('users');
     const orders = storage.collection<{ _id?: string; total: number }>('orders');
@@ -87,6 +87,7 @@ test('the types accept the examples, and refuse mistakes', async () => {
     await orders.update({}, { $set: { total: 'much' } });
     const total: number | undefined = (await orders.findOne({}, { projection: { total: 1 } }))?.total;
     (await orders.findOne({}, { projection: {} as Record<string, 1> }))?.total?.toFixed();
+    orders.find({ total: { $gt: 1 } satisfies Comparison<number> });
     const totals: number[] = await orders.distinct('total', {});
     (await orders.findOne({}, { related: ['user'], sort: { total: -1 } }))?._related.user;
     // @ts-expect-error

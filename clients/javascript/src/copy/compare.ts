@@ -27,7 +27,7 @@ export interface Difference {
   kind: 'missing' | 'extra' | 'value' | 'metadata' | 'ttl' | 'settings' | 'indexes';
 }
 
-export interface Comparison {
+export interface StoreComparison {
   equal: boolean;
   /** How many values of the source were compared. */
   compared: number;
@@ -53,12 +53,12 @@ export async function compareStores(
   source: Storage,
   target: Storage,
   options: CompareOptions = {},
-): Promise<Comparison> {
+): Promise<StoreComparison> {
   const { namespaces: names, signal: stop } = members(options, COMPARE);
   const stores = { source: scopeOf(source, 'source', stop), target: scopeOf(target, 'target', stop) };
   const originals = await readNamespaces(stores.source, names);
   const copies = await readNamespaces(stores.target, names);
-  const comparison: Comparison = { equal: true, compared: 0, differences: [], differenceCount: 0 };
+  const comparison: StoreComparison = { equal: true, compared: 0, differences: [], differenceCount: 0 };
   for (const namespace of new Set(names ?? [...originals.keys(), ...copies.keys()])) {
     const original = originals.get(namespace);
     const copy = copies.get(namespace);
@@ -103,7 +103,11 @@ function describeIndexes({ indexes }: NamespaceInfo): string {
     .join();
 }
 
-async function compareValues({ source, target }: Stores, namespace: string, comparison: Comparison): Promise<void> {
+async function compareValues(
+  { source, target }: Stores,
+  namespace: string,
+  comparison: StoreComparison,
+): Promise<void> {
   for await (const originals of readValues(source, namespace)) {
     const keys = originals.map(({ key }) => key);
     const copies = await lookUp(target, namespace, keys);
@@ -117,7 +121,11 @@ async function compareValues({ source, target }: Stores, namespace: string, comp
   }
 }
 
-async function findExtraValues({ source, target }: Stores, namespace: string, comparison: Comparison): Promise<void> {
+async function findExtraValues(
+  { source, target }: Stores,
+  namespace: string,
+  comparison: StoreComparison,
+): Promise<void> {
   for await (const keys of readKeys(target, namespace)) {
     const inSource = await readExpiries(source, namespace, keys);
     const extra = keys.filter((key) => !inSource.has(key));
@@ -132,7 +140,7 @@ function expiresSoon(expiresAtMs: number): boolean {
   return expiresAtMs - performance.now() <= EXPIRY_TOLERANCE_MS;
 }
 
-function note(comparison: Comparison, difference: Difference): void {
+function note(comparison: StoreComparison, difference: Difference): void {
   comparison.equal = false;
   comparison.differenceCount += 1;
   if (comparison.differences.length < LISTED_DIFFERENCES) comparison.differences.push(difference);

@@ -17,7 +17,7 @@ import {
   compareStores,
   valueDifference,
   type CompareOptions,
-  type Comparison,
+  type StoreComparison,
   type Stores,
 } from './compare.js';
 import { lookUp, readNamespaces, readValues, scopeOf, type Value } from './reading.js';
@@ -42,7 +42,7 @@ export interface Omission {
 }
 
 /** What was copied, and the comparison of these namespaces afterwards. */
-export interface CopyReport extends Comparison {
+export interface CopyReport extends StoreComparison {
   namespaces: string[];
   /** How many values were written. Those that the target had already do not count. */
   copied: number;

@@ -2,7 +2,7 @@
 
 import { toBinary, type DescMessage, type DescMethodUnary, type MessageShape } from '@bufbuild/protobuf';
 
-import { PAGE_LIMIT, type Backend, type CallControl } from '../../backend.js';
+import { isWrite, PAGE_LIMIT, type Backend, type CallControl } from '../../backend.js';
 import { DeadlineExceeded, invalid, Unavailable } from '../../errors.js';
 import { Cluster, Session as Sessions } from '../../generated/meshstore/v1/cluster_pb.js';
 import type { WatchRequest, WatchResponse } from '../../generated/meshstore/v1/watch_pb.js';
@@ -61,7 +61,7 @@ export class ConnectBackend implements Backend {
     const bytes = toBinary(method.input, request).length;
     if (bytes > MAX_REQUEST_BYTES)
       throw invalid('request', `must be at most ${MAX_REQUEST_BYTES} bytes (it has ${bytes})`);
-    const call = this.#nodes.begin({ writes: 'attempt' in method.input.field, transactionId, ...control });
+    const call = this.#nodes.begin({ writes: isWrite(method), transactionId, ...control });
     if (!call.writes) return this.#nodes.send(method, () => request, call);
     for (let sessions = 1; ; sessions += 1) {
       const opening = (this.#session ??= this.#openSession(call));

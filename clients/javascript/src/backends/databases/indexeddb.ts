@@ -16,6 +16,7 @@ import {
   type Range,
   type Reading,
 } from '../layered/database.js';
+import { Ordered } from '../ordered.js';
 import { convertFirstFormat, FIRST_FORMAT_STORES, type Upgrade } from './indexeddb-upgrade.js';
 
 const STORE = 'meshstore';
@@ -27,11 +28,12 @@ const decoder = new TextDecoder();
 
 export async function openIndexedDb(name: string): Promise<Backend> {
   if (typeof indexedDB === 'undefined') throw new Unavailable('unavailable: this runtime has no IndexedDB');
-  return LayeredBackend.open(new IndexedDbBackend(name), {
+  const store = await LayeredBackend.open(new IndexedDbBackend(name), {
     deadlineMs: LONGEST_DEADLINE_MS,
     isBounded: false,
     secrets: [],
   });
+  return new Ordered(store);
 }
 
 class IndexedDbBackend implements Database {

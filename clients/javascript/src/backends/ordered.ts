@@ -1,0 +1,45 @@
+// Executes the calls of a store in the order in which they are made, as IndexedDB does with its transactions. So a page reads
+// what an event handler has written without awaiting it.
+//
+// Consecutive reads run together, and so do consecutive writes, which the layered backend commits in their order.
+
+import type { DescMessage, DescMethodUnary, MessageShape } from '@bufbuild/protobuf';
+
+import { isWrite, type Abilities, type Backend, type CallControl } from '../backend.js';
+import type { LayeredBackend } from './layered/backend.js';
+
+export class Ordered implements Backend {
+  readonly name: string;
+  readonly abilities: Abilities;
+  readonly pageLimit: number;
+  readonly #store: LayeredBackend;
+  /** Each settles when the calls of its kind so far have ended. */
+  readonly #ended = { reads: Promise.resolve(), writes: Promise.resolve() };
+
+  constructor(store: LayeredBackend) {
+    this.name = store.name;
+    this.abilities = store.abilities;
+    this.pageLimit = store.pageLimit;
+    this.#store = store;
+  }
+
+  call<I extends DescMessage, O extends DescMessage>(
+    method: DescMethodUnary<I, O>,
+    request: MessageShape<I>,
+    transactionId?: string,
+    control?: CallControl,
+  ): Promise<MessageShape<O>> {
+    const kind = isWrite(method) ? 'writes' : 'reads';
+    const earlier = kind === 'writes' ? this.#ended.reads : this.#ended.writes;
+    const answer = earlier.then(() => {
+      control?.signal?.throwIfAborted();
+      return this.#store.call(method, request, transactionId, control);
+    });
+    this.#ended[kind] = Promise.allSettled([this.#ended[kind], answer]).then(() => undefined);
+    return answer;
+  }
+
+  close(): Promise<void> {
+    return this.#store.close();
+  }
+}

@@ -26,13 +26,14 @@ from . import _models
 from .errors import InvalidArgument, UnsupportedType, invalid, wrong_type
 
 _HYPHEN = r"\u002d"
+_HYPHEN_OF_JAVASCRIPT = r"\u002D"
 _EXPONENT = "E-0"
 _MAX_DIGITS = 1000
 _STORABLE = (
     "dict, list, tuple, str, int, float, bool, None, datetime, date, Decimal, UUID, Enum, a dataclass or a model"
 )
 # Matches every string, so that a search never begins inside one. The group is set for marked strings that are not names.
-_STRING = re.compile(r'"([0-9a-f]{4,8}\\u002d[0-9a-fTZ:.-]{5,27})"(?!\s*:)|"[^"\\]*(?:\\.[^"\\]*)*"')
+_STRING = re.compile(r'"([0-9a-f]{4,8}\\u002[dD][0-9a-fTZ:.-]{5,27})"(?!\s*:)|"[^"\\]*(?:\\.[^"\\]*)*"')
 _TIME = re.compile(r"(\d{4}-\d\d-\d\d)[Tt ](\d\d:\d\d:\d\d)(?:\.(\d+))?(?:[Zz]|([+-]\d\d:\d\d))")
 
 
@@ -166,7 +167,7 @@ def loads(text: str, parse_float: Callable[[str], object] | None = None) -> Any:
     """Reads JSON. `parse_float` replaces the choice between float and Decimal."""
     if _EXPONENT in text:
         parse_float = parse_float or number
-    if _HYPHEN not in text:
+    if _HYPHEN not in text and _HYPHEN_OF_JAVASCRIPT not in text:
         return json.loads(text, parse_float=parse_float)
     # The parser does not show escapes. So each marked string is replaced by NaN, which JSON cannot contain otherwise.
     marked: list[object] = []
@@ -174,7 +175,7 @@ def loads(text: str, parse_float: Callable[[str], object] | None = None) -> Any:
     def replace_marked(string: re.Match[str]) -> str:
         if string[1] is None:
             return string[0]
-        marked.append(_parse_marked(string[1].replace(_HYPHEN, "-")))
+        marked.append(_parse_marked(json.loads(string[0])))
         return "NaN"
 
     plain = _STRING.sub(replace_marked, text)

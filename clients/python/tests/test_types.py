@@ -14,6 +14,7 @@ import pytest
 from examples import TESTS
 
 import meshstore
+from meshstore import _json
 
 AT = datetime(2026, 1, 31, 14, 0, 0, 5, timezone(timedelta(hours=2)))
 ID = UUID("123e4567-e89b-12d3-a456-426614174000")
@@ -36,6 +37,10 @@ def test_values_come_back_as_what_they_are(db, things, values, name):
     for part in (values, db.config, db.routes, db.node_states):
         part.put(name, RICH)
         assert same(part.get(name), RICH)
+
+
+def test_a_date_of_javascript_is_a_datetime():
+    assert _json.loads(r'"2026\u002D01-31T12:00:00.000005Z"') == AT
 
 
 @pytest.mark.parametrize("update", [{"n": 1}, {"$inc": {"n": 1}, "$set": {"id": ID}}])

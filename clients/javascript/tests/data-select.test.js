@@ -220,6 +220,8 @@ describe.each(['memory', 'cluster'])('%s', (backend) => {
     ];
     for (const [statement, message] of cases) await expect(async () => statement()).rejects.toThrow(message);
     await expect(select().execute({ signal: AbortSignal.abort(new Error('stop')) })).rejects.toThrow('stop');
+    await expect(db.$count(pets, undefined, { signal: AbortSignal.abort(new Error('stop')) })).rejects.toThrow('stop');
+    await expect(db.createTables({ owners }, { signal: AbortSignal.abort(new Error('stop')) })).rejects.toThrow('stop');
   });
 });
 

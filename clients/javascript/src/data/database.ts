@@ -1,7 +1,7 @@
 // The object with which statements begin: `db`, or the `tx` of a transaction.
 
 import { expected, invalid, MeshstoreError } from '../errors.js';
-import { kindOf, members, object, oneOf } from '../input.js';
+import { kindOf, members, object, oneOf, signal } from '../input.js';
 import { JsonText } from '../json.js';
 import type { Storage } from '../storage.js';
 import type { RunOptions } from '../types.js';
@@ -69,8 +69,12 @@ export class Database {
   }
 
   /** The number of rows that meet the condition. */
-  async $count<T extends Table>(table: T, where?: Condition<NameOf<NoInfer<T>>>): Promise<number> {
-    const [result] = await this.select({ rows: count() }).from<Table>(table).where(where);
+  async $count<T extends Table>(
+    table: T,
+    where?: Condition<NameOf<NoInfer<T>>>,
+    options?: { signal?: AbortSignal },
+  ): Promise<number> {
+    const [result] = await this.select({ rows: count() }).from<Table>(table).where(where).execute(options);
     return expected(result).rows;
   }
 
@@ -104,14 +108,15 @@ export class Database {
    * Creates the collections of the tables among the members of an object, such as a module. It is for tests and experiments:
    * an existing collection gets the new schema, but only a migration converts its rows.
    */
-  async createTables(tables: object): Promise<void> {
+  async createTables(tables: object, options: { signal?: AbortSignal } = {}): Promise<void> {
     const { storage, transactionId } = this.session;
     if (transactionId !== undefined) refuse('createTables in a transaction', 'call it before');
+    const scope = members(options, { signal });
     const declarations = declarationsOf(Object.values(tables));
     // A schema can only refer to collections that exist.
-    for (const { name } of declarations) await storage.collection(name).declare();
+    for (const { name } of declarations) await storage.collection(name, scope).declare();
     for (const { name, schema, indexes } of declarations) {
-      await storage.collection(name).declare({
+      await storage.collection(name, scope).declare({
         schema: new JsonText(schema),
         indexes: indexes.map(({ filter, ...index }) => ({ ...index, ...(filter && { filter: new JsonText(filter) }) })),
       });

@@ -100,11 +100,13 @@ pub(super) struct Column {
     kind: Type,
     decimal: Evidence<DecimalMark>,
     dates: Evidence<DateOrder>,
+    chosen_dates: Option<DateOrder>,
     utc_offset: Option<String>,
     /// How many cells are numbers, booleans or JSON.
     literals: usize,
     texts: usize,
     first_text: Option<Example>,
+    first_doubtful_number: Option<Example>,
 }
 
 impl Column {
@@ -116,10 +118,12 @@ impl Column {
             kind,
             decimal: Evidence { proven: options.decimal, ..Evidence::new() },
             dates: Evidence { proven: options.dates, ..Evidence::new() },
+            chosen_dates: options.dates,
             utc_offset: options.utc_offset.clone(),
             literals: 0,
             texts: 0,
             first_text: None,
+            first_doubtful_number: None,
         }
     }
 
@@ -136,10 +140,13 @@ impl Column {
                 weigh_number();
             }
             Type::Date | Type::Datetime => {
-                self.dates.weigh(line, text, [DateOrder::DayFirst, DateOrder::MonthFirst], dates::parse);
+                self.dates.weigh(line, text, [DateOrder::DayFirst, DateOrder::MonthFirst], dates::parse_detected);
             }
             Type::Any if escape::literal(text).is_some() || !numbers::looks_like_code(text) && weigh_number() => {
                 self.literals += 1;
+                if self.first_doubtful_number.is_none() && numbers::has_doubtful_exponent(text) {
+                    self.first_doubtful_number = Some(Example { line, text: text.into() });
+                }
             }
             Type::Any => {
                 self.texts += 1;
@@ -155,7 +162,7 @@ impl Column {
         let decimal = unanimous(columns.iter().filter_map(|column| column.decimal.proven));
         let dates = unanimous(columns.iter().filter_map(|column| column.dates.proven));
         for column in columns {
-            column.decimal.proven = column.decimal.proven.or(decimal);
+            notes.extend(decimal.and_then(|mark| column.adopt_decimal_mark(mark, separator)));
             column.dates.proven = column.dates.proven.or(dates);
             notes.extend(column.assume_decimal_mark(separator)?);
             if let Evidence { proven: None, ambiguous: Some(Example { line, text }) } = &column.dates {
@@ -166,10 +173,15 @@ impl Column {
         Ok(())
     }
 
-    /// Returns a note if the column becomes text, but looks like something else.
+    /// Returns a note if the column may be meant as another type than it gets.
     fn decide_type(&mut self) -> Option<String> {
-        if self.kind != Type::Any || self.texts == 0 && self.literals > 0 {
+        if self.kind != Type::Any {
             return None;
+        }
+        if self.texts == 0 && self.literals > 0 {
+            let Example { line, text } = self.first_doubtful_number.as_ref()?;
+            let why = "is read as a number, but may be a code or have lost digits; a schema or --type sets the type";
+            return Some(self.describe(*line, text, why));
         }
         self.kind = Type::String;
         self.decimal = Evidence::new();
@@ -184,6 +196,20 @@ impl Column {
             return None;
         };
         Some(self.describe(*line, text, &format!("{why}; a schema or --type sets the type")))
+    }
+
+    /// Takes the mark of the other columns, unless this one has its own. Returns a note if that decides a cell against the custom
+    /// of the separator: their `1.2` may be the number of a section. Between commas the whole table gets a note instead.
+    fn adopt_decimal_mark(&mut self, mark: DecimalMark, separator: char) -> Option<String> {
+        if self.decimal.proven.is_some() {
+            return None;
+        }
+        self.decimal.proven = Some(mark);
+        let Example { line, text } = self.decimal.ambiguous.as_ref()?;
+        let number = numbers::parse(text, mark)?;
+        let is_unusual = (mark == DecimalMark::Comma) != (separator == ';');
+        let why = format!("is read as {number}, by the decimal mark of other columns; --decimal names another");
+        (is_unusual && separator != ',').then(|| self.describe(*line, text, &why))
     }
 
     /// If no cell tells, `1,234` is a fraction between semicolons, and `1.234` is one elsewhere.
@@ -220,7 +246,10 @@ impl Column {
             mark @ DecimalMark::Point => numbers::parse(text, mark).ok_or("is not a number like -1234.5"),
             mark @ DecimalMark::Comma => numbers::parse(text, mark).ok_or("is not a number like -1234,5"),
         };
-        let moment = || dates::parse(text, self.dates.proven.unwrap_or(DateOrder::DayFirst));
+        let moment = || match self.chosen_dates {
+            Some(order) => dates::parse(text, order),
+            None => dates::parse_detected(text, self.dates.proven.unwrap_or(DateOrder::DayFirst)),
+        };
         let json = |bracket: char| escape::literal(text).filter(|json| json.starts_with(bracket)).map(String::from);
         match self.kind {
             Type::Any => match cell.strip_prefix('\'') {

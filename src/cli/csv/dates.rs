@@ -26,7 +26,13 @@ pub(super) fn looks_local(text: &str) -> bool {
     pattern!(r"^[0-9]{1,2}[-./][0-9]{1,2}[-./][0-9]{4}( |$)").is_match(text)
 }
 
-/// `order` applies where the year is last, except with points: those always have the day first.
+/// Like [`parse`], for an order that the user has not chosen: a date with points has the day first, whatever the others have.
+pub(super) fn parse_detected(text: &str, order: DateOrder) -> Option<Moment> {
+    let has_points = pattern!(r"^[-/0-9]+\.").is_match(text);
+    parse(text, if has_points { DateOrder::DayFirst } else { order })
+}
+
+/// `order` applies where the year is last.
 pub(super) fn parse(text: &str, order: DateOrder) -> Option<Moment> {
     let (date, clock) = text.split_once(['T', 't', ' ']).unwrap_or((text, MIDNIGHT));
     let parts = pattern!(r"^([0-9]{1,2}):([0-5][0-9])(:(?:[0-5][0-9]|60)(?:\.[0-9]+)?)?(?:\s?([AaPp])[Mm])? ?(.*)$")
@@ -50,7 +56,7 @@ fn calendar_date(text: &str, order: DateOrder) -> Option<String> {
     let (_, [first, second, third]) = pattern!(r"^([0-9]+)[-./]([0-9]{1,2})[-./]([0-9]+)$").captures(text)?.extract();
     let [year, month, day] = match [first.len(), third.len()] {
         [4, 1 | 2] => [first, second, third],
-        [1 | 2, 4] if order == DateOrder::DayFirst || text.contains('.') => [third, second, first],
+        [1 | 2, 4] if order == DateOrder::DayFirst => [third, second, first],
         [1 | 2, 4] => [third, first, second],
         _ => return None,
     };

@@ -21,6 +21,11 @@ pub(super) fn looks_like_code(text: &str) -> bool {
     pattern!(r"^(-?0[0-9].*|\+[0-9]+|\+?[0-9]+( [0-9]+)+|[0-9]+(\.[0-9]+){3})$").is_match(text)
 }
 
+/// Whether a number may be a code with an E, like `12E345`, or a long one that a spreadsheet has rounded, like `4.00638E+12`.
+pub(super) fn has_doubtful_exponent(text: &str) -> bool {
+    pattern!(r"^([0-9]+[eE][0-9]+|[0-9][.,][0-9]+E\+1[1-9])$").is_match(text)
+}
+
 /// Whether a text is a number with a currency, a percent sign or a short unit.
 pub(super) fn looks_like_amount(text: &str) -> bool {
     pattern!(r"^-?([$€£¥]\s?-?[0-9][0-9.,]*|[0-9][0-9.,]*(\s?[$€£¥%]|\s[a-zA-Z]{1,3}))$").is_match(text)

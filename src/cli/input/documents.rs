@@ -2,7 +2,7 @@
 
 use std::{
     fs::File,
-    io::{BufReader, Cursor, Read},
+    io::{self, BufReader, Cursor, Read},
     path::Path,
 };
 
@@ -41,8 +41,8 @@ impl<'a> DocumentInput<'a> {
     pub(crate) fn open(argument: &'a str, options: &csv::ReadOptions) -> Result<Self, Failure> {
         let path = file_argument(argument)?;
         let mut bytes = None;
-        let mut reader: Box<dyn Read> = match path {
-            Some("-") => Box::new(std::io::stdin()),
+        let reader: Box<dyn Read> = match path {
+            Some("-") => Box::new(io::stdin()),
             Some(path) => {
                 let file = File::open(path).map_err(|error| unreadable(path, &error))?;
                 bytes = file.metadata().ok().filter(std::fs::Metadata::is_file).map(|file| file.len());
@@ -50,9 +50,7 @@ impl<'a> DocumentInput<'a> {
             }
             None => Box::new(Cursor::new(object(argument)?)),
         };
-        let mut head = Vec::new();
-        let read = reader.by_ref().take(text_file::BEGINNING_BYTES).read_to_end(&mut head);
-        read.map_err(|error| unreadable(path.unwrap_or_default(), &error))?;
+        let (head, rest) = split_head(reader).map_err(|error| unreadable(path.unwrap_or_default(), &error))?;
         let has_options = *options != csv::ReadOptions::default();
         let is_table = match path {
             Some(path) => is_table(path, &head, has_options).map_err(|why| Failure::usage(why).in_file(path))?,
@@ -61,7 +59,7 @@ impl<'a> DocumentInput<'a> {
         if has_options && !is_table {
             return Err(Failure::usage("the options for CSV and TSV do not apply to JSON: leave them out"));
         }
-        Ok(Self { path, reader: Box::new(Cursor::new(head).chain(reader)), bytes, is_table })
+        Ok(Self { path, reader: Box::new(Cursor::new(head).chain(rest)), bytes, is_table })
     }
 
     /// All documents of an input that is no table: one, several in sequence, or an array of them. With `each`, malformed ones
@@ -100,6 +98,16 @@ impl<'a> DocumentInput<'a> {
         }
         Ok(Source::Table(table))
     }
+}
+
+/// The beginning of an input, and its rest. One that ends within its beginning is closed: there may be more arguments than a
+/// process can have open files, and a terminal reports its end only once.
+fn split_head(reader: Box<dyn Read>) -> io::Result<(Vec<u8>, Box<dyn Read>)> {
+    let mut head = Vec::new();
+    let mut beginning = reader.take(text_file::BEGINNING_BYTES);
+    beginning.read_to_end(&mut head)?;
+    let rest: Box<dyn Read> = if beginning.limit() == 0 { beginning.into_inner() } else { Box::new(io::empty()) };
+    Ok((head, rest))
 }
 
 /// Tells a table from JSON, by the name and the beginning of a file. Errors: it is something else.

@@ -101,10 +101,13 @@ impl TableFormat {
     pub(super) fn print(self, out: &Output, answer: &Value) -> Result<(), Failure> {
         let items = answer.pointer(self.list_pointer).and_then(Value::as_array);
         let items = items.ok_or_else(|| Failure::usage("this answer is not a list: leave out --csv and --tsv"))?;
-        let mut printer = DocumentPrinter::Table(Writer::new(self.dialect).with_empty_texts_unmarked());
+        let has_bare_values = self.list_pointer == "/values";
+        let writer = Writer::new(self.dialect);
+        let mut printer =
+            DocumentPrinter::Table(if has_bare_values { writer } else { writer.with_empty_texts_unmarked() });
         for item in items {
             let row = match item {
-                _ if self.list_pointer == "/values" => json!({ "value": item }).to_string(),
+                _ if has_bare_values => json!({ "value": item }).to_string(),
                 Value::Object(members) => row(members),
                 key => json!({ "key": key }).to_string(),
             };

@@ -89,6 +89,9 @@ impl Insert {
             return Err(Failure::usage(rule));
         }
         if self.dry_run {
+            if let Some(index) = texts.iter().position(|text| !is_object(text)) {
+                return Err(Failure::usage(format!("document {} is not a JSON object", index + 1)));
+            }
             let mut printer = session.out.documents();
             texts.iter().try_for_each(|text| printer.print(text))?;
             return Ok(printer.finish()?);
@@ -110,7 +113,7 @@ fn print_all(session: &Session, mut input: Input<'_>) -> Result<(), Failure> {
     let mut batch = input.first()?;
     while !batch.texts.is_empty() {
         for (text, location) in batch.texts.iter().zip(batch.locations) {
-            if !text.starts_with('{') || !is_json(text) {
+            if !is_object(text) {
                 return Err(Failure::usage(format!("{}: is not a JSON object", location.describe(input.arguments))));
             }
             printer.print(text)?;
@@ -118,6 +121,10 @@ fn print_all(session: &Session, mut input: Input<'_>) -> Result<(), Failure> {
         batch = input.next()?;
     }
     Ok(printer.finish()?)
+}
+
+fn is_object(text: &str) -> bool {
+    text.starts_with('{') && is_json(text)
 }
 
 fn nothing_to_insert() -> Failure {

@@ -4,9 +4,9 @@
 // codes text, and one 13/02/2026 tells how to read the other dates.
 
 import { refuse } from '../refuse';
-import { MIDNIGHT, looksLocal, parseMoment, parseOffset } from './dates';
+import { MIDNIGHT, looksLocal, parseDetected, parseMoment, parseOffset, type Moment } from './dates';
 import { literal, splitPath, unmark, unmarkInside } from './escape';
-import { isWhole, looksLikeAmount, looksLikeCode, parseNumber } from './numbers';
+import { hasDoubtfulExponent, isWhole, looksLikeAmount, looksLikeCode, parseNumber } from './numbers';
 import { TYPES, type DateOrder, type DecimalMark, type ReadOptions, type Type } from './options';
 import { shown, type Row } from './records';
 
@@ -52,15 +52,16 @@ function weigh<T extends string>(
 }
 
 /** What the other columns agree on holds for one that does not tell. */
-function share<T>(all: Evidence<T>[]): void {
+function unanimous<T>(all: Evidence<T>[]): T | undefined {
   const [agreed, ...others] = new Set(all.map(({ proven }) => proven).filter(Boolean));
-  if (others.length === 0) for (const evidence of all) evidence.proven = agreed;
+  return others.length === 0 ? agreed : undefined;
 }
 
 export class Column {
   readonly path: string[];
   private decimal: Evidence<DecimalMark>;
   private readonly dates: Evidence<DateOrder>;
+  private readonly chosenDates: DateOrder | undefined;
   private readonly utcOffset: string | undefined;
 
   constructor(
@@ -72,15 +73,18 @@ export class Column {
     this.path = splitPath(name);
     this.decimal = { proven: options.decimal };
     this.dates = { proven: options.dates };
+    this.chosenDates = options.dates;
     this.utcOffset = parseOffset(options.utcOffset ?? '');
   }
 
   /** Decides the types and conventions of all columns, and returns the notes about them. */
   static decideAll(columns: Column[], rows: Row[], separator: string): string[] {
     const notes = columns.map((column) => column.decideType(rows));
-    share(columns.map(({ decimal }) => decimal));
-    share(columns.map(({ dates }) => dates));
+    const mark = unanimous(columns.map(({ decimal }) => decimal));
+    const order = unanimous(columns.map(({ dates }) => dates));
     for (const column of columns) {
+      if (mark) notes.push(column.adoptDecimalMark(mark, separator));
+      column.dates.proven ??= order;
       notes.push(column.assumeDecimalMark(separator));
       const { proven, ambiguous } = column.dates;
       if (ambiguous && !proven)
@@ -104,12 +108,16 @@ export class Column {
     return refuse(this.describe(row, why));
   }
 
-  /** Returns a note if the column becomes text, but looks like something else. */
+  /** Returns a note if the column may be meant as another type than it gets. */
   decideType(rows: Row[]): string | undefined {
     const telling = rows.filter((row) => !/^'|^\s*(null\s*)?$/.test(this.cell(row)));
     const texts = telling.filter((row) => !this.observe(row));
     const [first] = texts;
-    if (this.type !== 'any' || (!first && telling.length > 0)) return undefined;
+    if (this.type !== 'any') return undefined;
+    if (!first && telling.length > 0) {
+      const doubtful = telling.find((row) => hasDoubtfulExponent(this.cell(row).trim()));
+      return doubtful && this.describe(doubtful, 'is read as a number, but may be a code or have lost digits');
+    }
     this.type = 'string';
     this.decimal = {};
     if (!first) return undefined;
@@ -124,10 +132,23 @@ export class Column {
     const text = this.cell(row).trim();
     const weighNumber = (): boolean => weigh(this.decimal, row, ['point', 'comma'], (mark) => parseNumber(text, mark));
     if (this.type === 'date' || this.type === 'datetime') {
-      return weigh(this.dates, row, ['day-first', 'month-first'], (order) => parseMoment(text, order)?.date);
+      return weigh(this.dates, row, ['day-first', 'month-first'], (order) => parseDetected(text, order)?.date);
     }
     if (this.type === 'any') return !!literal(text) || (!looksLikeCode(text) && weighNumber());
     return ['integer', 'number'].includes(this.type) && weighNumber();
+  }
+
+  /**
+   * Takes the mark of the other columns, unless this one has its own. Returns a note if that decides a cell against the custom
+   * of the separator: their 1.2 may be the number of a section. Between commas the whole table gets a note instead.
+   */
+  adoptDecimalMark(mark: DecimalMark, separator: string): string | undefined {
+    const { proven, ambiguous } = this.decimal;
+    this.decimal.proven ??= mark;
+    const isUnusual = (mark === 'comma') !== (separator === ';');
+    if (proven || !ambiguous || !isUnusual || separator === ',') return undefined;
+    const number = parseNumber(this.cell(ambiguous).trim(), mark);
+    return this.describe(ambiguous, `is read as ${number}, by the decimal mark of other columns`);
   }
 
   /** If no cell tells, 1,234 is a fraction between semicolons, and 1.234 is one elsewhere. */
@@ -145,7 +166,6 @@ export class Column {
   private convert(cell: string, fail: (why: string) => never): string {
     const text = unmark(cell).trim();
     const { proven: mark = 'point' } = this.decimal;
-    const { proven: order = 'day-first' } = this.dates;
     const number = (): string =>
       parseNumber(text, mark) ?? fail(`is not a number like ${mark === 'point' ? '-1234.5' : '-1234,5'}`);
     switch (this.type) {
@@ -161,11 +181,11 @@ export class Column {
         if (TRUE.includes(text.toLowerCase())) return 'true';
         return FALSE.includes(text.toLowerCase()) ? 'false' : fail('is neither true nor false');
       case 'date': {
-        const moment = parseMoment(text, order);
+        const moment = this.moment(text);
         return moment?.time === MIDNIGHT ? `"${moment.date}"` : fail('is not a date like 2026-01-31');
       }
       case 'datetime': {
-        const moment = parseMoment(text, order) ?? fail('is not a time like 2026-01-31 12:00:00');
+        const moment = this.moment(text) ?? fail('is not a time like 2026-01-31 12:00:00');
         const offset = moment.offset ?? this.utcOffset;
         if (!offset) fail('has no time zone: enter the UTC offset, such as +01:00, or Z for UTC');
         return `"${moment.date}T${moment.time}${offset}"`;
@@ -175,6 +195,11 @@ export class Column {
       case 'array':
         return literal(text)?.startsWith('[') ? text : fail('is not a JSON list like ["a", "b"]');
     }
+  }
+
+  private moment(text: string): Moment | undefined {
+    if (this.chosenDates) return parseMoment(text, this.chosenDates);
+    return parseDetected(text, this.dates.proven ?? 'day-first');
   }
 
   private cell(row: Row): string {

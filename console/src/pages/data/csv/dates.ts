@@ -17,7 +17,12 @@ export function looksLocal(text: string): boolean {
   return /^\d\d?[-./]\d\d?[-./]\d{4}( |$)/.test(text);
 }
 
-/** `order` applies where the year is last, except with points: those always have the day first. */
+/** For an order that the user has not chosen: a date with points has the day first, whatever the others have. */
+export function parseDetected(text: string, order: DateOrder): Moment | undefined {
+  return parseMoment(text, /^[-/\d]+\./.test(text) ? 'day-first' : order);
+}
+
+/** `order` applies where the year is last. */
 export function parseMoment(text: string, order: DateOrder): Moment | undefined {
   const [day = '', clock = MIDNIGHT] = text.split(/[Tt ](.*)/s);
   const [, hours, minutes, seconds = ':00', half, zone = ''] = CLOCK.exec(clock) ?? [];
@@ -32,7 +37,7 @@ function calendarDate(text: string, order: DateOrder): string | undefined {
   const [first, second, third] = text.split(/[-./]/).map((part) => part.padStart(2, '0'));
   let date = `${first}-${second}-${third}`;
   if (looksLocal(text)) {
-    date = order === 'day-first' || text.includes('.') ? `${third}-${second}-${first}` : `${third}-${first}-${second}`;
+    date = order === 'day-first' ? `${third}-${second}-${first}` : `${third}-${first}-${second}`;
   } else if (!/^\d{4}[-./]\d\d?[-./]\d\d?$/.test(text)) {
     return undefined;
   }

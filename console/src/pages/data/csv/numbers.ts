@@ -15,6 +15,11 @@ export function looksLikeCode(text: string): boolean {
   return /^(-?0\d.*|\+\d+|\+?\d+( \d+)+|\d+(\.\d+){3})$/.test(text);
 }
 
+/** Whether a number may be a code with an E, like 12E345, or a long one that a spreadsheet has rounded, like 4.00638E+12. */
+export function hasDoubtfulExponent(text: string): boolean {
+  return /^(\d+[eE]\d+|\d[.,]\d+E\+1[1-9])$/.test(text);
+}
+
 /** Whether a text is a number with a currency, a percent sign or a short unit. */
 export function looksLikeAmount(text: string): boolean {
   return /^-?([$€£¥]\s?-?\d[\d.,]*|\d[\d.,]*(\s?[$€£¥%]|\s[a-zA-Z]{1,3}))$/.test(text);

@@ -234,9 +234,12 @@ test('in a new namespace, filters mean what they mean in MongoDB', async () => {
   await confirm('Create');
   await see('There are no values yet.');
   await meshstore('kv', 'set', 'dated', '{"at": "2026-01-31T00:00:00.000Z"}', '-n', 'visits');
+  await meshstore('kv', 'set', 'precise', '{"at": "2026-01-31T00:00:00.000000Z"}', '-n', 'visits');
   await meshstore('kv', 'set', 'undated', '{}', '-n', 'visits');
   await find("{at: {$ne: ISODate('2026-01-31')}}");
   await eventually(() => column(1)).toEqual(['undated']);
+  await find("{at: {$gte: ISODate('2026-01-31'), $lte: ISODate('2026-01-31')}}");
+  await eventually(() => column(1)).toEqual(['dated', 'precise']);
   await find('{at: /2026/}');
   await see('values have no regular expressions');
 });

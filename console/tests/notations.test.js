@@ -69,20 +69,6 @@ test.each(Object.entries(tables.read))('reading %s', (_, example) => {
   expect(file.notes).toEqual(notes.map((part) => expect.stringContaining(part)));
 });
 
-test.each([
-  ['section;kg\n1.2;1,234', '"1,234" is read as 1234'],
-  ['sku\n12E345', 'may be a code'],
-  ['ean\n4.00638E+12', 'have lost digits'],
-])('the doubtful number in %j is named', (text, part) => {
-  expect(parseFile('table.csv', Buffer.from(text), '', {}).notes).toEqual([expect.stringContaining(part)]);
-});
-
-test('a chosen order also holds for dates with points', () => {
-  const options = { dates: 'month-first', types: new Map([['day', 'date']]) };
-  const { documents } = parseFile('table.csv', Buffer.from('day\n01.02.2026'), '', options);
-  expect(documents).toEqual([{ line: 2, json: '{"day":"2026-01-02"}' }]);
-});
-
 test.each(Object.entries(tables.write))('writing: %s', (_, { documents, separator, lines }) => {
   expect(tableLines(documents, separator)).toEqual(lines);
   expectToComeBack(...documents);

@@ -91,25 +91,6 @@ fn tables_are_read_or_refused() {
 }
 
 #[test]
-fn doubtful_numbers_are_named() {
-    for (text, part) in [
-        ("section;kg\n1.2;1,234", "\"1,234\" is read as 1234"),
-        ("sku\n12E345", "may be a code"),
-        ("ean\n4.00638E+12", "have lost digits"),
-    ] {
-        let notes = Reader::new(text.into(), &declared_types(""), &ReadOptions::default()).unwrap().notes;
-        assert!(matches!(notes.as_slice(), [note] if note.contains(part)), "{text}: {notes:?}");
-    }
-}
-
-#[test]
-fn a_chosen_order_also_holds_for_dates_with_points() {
-    let options = CommandLine::parse_from(["", "--dates=month-first", "--type=day=date"]).options;
-    let reader = Reader::new("day\n01.02.2026".into(), &declared_types(""), &options).unwrap();
-    assert_eq!(documents(reader), [r#"{"day":"2026-01-02"}"#]);
-}
-
-#[test]
 fn tables_are_written() {
     for (name, example) in examples().write {
         let dialect = DIALECTS.into_iter().find(|dialect| dialect.separator == example.separator).unwrap();

@@ -15,6 +15,7 @@ pub(crate) mod pipe;
 pub(crate) mod projection;
 pub(crate) mod sort_order;
 pub(crate) mod trailing_options;
+pub(crate) mod value_filter;
 
 use std::{
     fmt::Display,

@@ -114,30 +114,46 @@ function refuseFilter(why: string): never {
   return refuse(`invalid filter: ${why}`);
 }
 
-/** Namespaces know no Extended JSON, so a date is compared as the text that JavaScript writes for it. */
-function withPlainValues(json: string): string {
+/** Replaces each date by a string in UTC, in which `suffix` follows the milliseconds. */
+function timesAsText(json: string, suffix: string): string {
   const parts = members(json);
   const date = parts.get('$date');
   if (date) {
     const text: string | null = new Date(JSON.parse(date) as string | number).toJSON();
-    return JSON.stringify(text ?? refuseFilter(`${date} is not a date`));
+    return JSON.stringify(text?.replace('Z', suffix) ?? refuseFilter(`${date} is not a date`));
   }
   if (parts.has('$regularExpression')) {
     refuseFilter('values have no regular expressions; use $contains, $startsWith or $endsWith');
   }
-  if (typeOf(json) === 'list') return `[${[...parts.values()].map(withPlainValues).join(',')}]`;
-  return parts.size > 0 ? objectOf(Array.from(parts, ([name, value]) => [name, withPlainValues(value)])) : json;
+  if (typeOf(json) === 'list') return `[${[...parts.values()].map((value) => timesAsText(value, suffix)).join(',')}]`;
+  return parts.size > 0 ? objectOf(Array.from(parts, ([name, value]) => [name, timesAsText(value, suffix)])) : json;
+}
+
+/**
+ * Values have no types, so a time is compared as text. The clients write it with microseconds, and most other programs with
+ * milliseconds. Of the two texts the first is less.
+ */
+function comparison(field: string, name: string, operand: string): Filter {
+  const inMicroseconds = timesAsText(operand, '000Z');
+  const inMilliseconds = timesAsText(operand, 'Z');
+  const operator = ON_VALUES.find((known) => known.name === name)?.code;
+  if (!operator) refuseFilter(`${name} is not an operator; values have ${ON_VALUES.map((one) => one.name).join(', ')}`);
+  const compare = (valueJson: string): Filter => ({
+    filter: { case: 'field', value: { field, operator, valueJson, likeMongodb: true } },
+  });
+  if (inMicroseconds === inMilliseconds || ['$gte', '$lt'].includes(name)) return compare(inMicroseconds);
+  if (['$gt', '$lte'].includes(name)) return compare(inMilliseconds);
+  const filters = [inMicroseconds, inMilliseconds].map(compare);
+  return { filter: { case: ['$ne', '$nin'].includes(name) ? 'all' : 'any', value: { filters } } };
 }
 
 function onField(field: string, json: string): Filter[] {
-  const parts = [...members(json)];
-  const conditions = parts[0]?.[0].startsWith('$') ? parts : [['$eq', json] as const];
-  return conditions.map(([name, valueJson]) => {
-    const operator = ON_VALUES.find((known) => known.name === name)?.code;
-    if (!operator)
-      refuseFilter(`${name} is not an operator; values have ${ON_VALUES.map((one) => one.name).join(', ')}`);
-    return { filter: { case: 'field', value: { field, operator, valueJson, likeMongodb: true } } };
-  });
+  const conditions = [...members(json)];
+  const hasOperators = conditions.some(
+    ([name]) => name.startsWith('$') && !['$date', '$regularExpression'].includes(name),
+  );
+  if (!hasOperators) return [comparison(field, '$eq', json)];
+  return conditions.map(([name, operand]) => comparison(field, name, operand));
 }
 
 function translateFilter(json: string): Filter {
@@ -155,5 +171,5 @@ function translateFilter(json: string): Filter {
 
 /** The filter of the service Storage for a typed one. Throws `InvalidArgument`. */
 export function valueFilter(text: string): Filter | undefined {
-  return text ? translateFilter(withPlainValues(toJson('filter', text))) : undefined;
+  return text ? translateFilter(toJson('filter', text)) : undefined;
 }

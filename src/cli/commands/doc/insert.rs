@@ -37,7 +37,7 @@ pub(super) struct Insert {
     #[arg(long)]
     each: bool,
     /// Print the documents as they are read, one per line, and insert nothing
-    #[arg(long, conflicts_with_all = ["each", "json"])]
+    #[arg(long, conflicts_with = "each")]
     dry_run: bool,
     #[command(flatten)]
     table: csv::ReadOptions,

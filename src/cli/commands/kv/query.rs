@@ -11,7 +11,7 @@ use crate::{
         at::At,
         condition,
         paging::{Listing, fetch_listing},
-        sort_order,
+        sort_order, value_filter,
     },
     output::{List, explain},
     session::Session,
@@ -25,14 +25,15 @@ CONDITION is FIELD OPERATOR VALUE:
             contains in nin
   VALUE     JSON or plain text; in quotes it is always text
 
-FILTER is a condition as JSON, or an array of conditions that must all hold, also with `or` and `not`:
+FILTER is in the notation of mongosh, such as {age: {$gte: 18}}.
+Or it is a condition as JSON, or an array of conditions that must all hold, also with `or` and `not`:
   [{\"field\": \"age\", \"operator\": \"gte\", \"value\": 18},
    {\"or\": [...]}, {\"not\": {...}}]";
 
 /// Selects values.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct FilterArgs {
-    /// Filter as JSON; @FILE reads a file, - standard input [default: all values]
+    /// Filter as JSON or as in mongosh; @FILE reads a file, - standard input [default: all values]
     #[arg(value_name = "FILTER")]
     filter: Option<String>,
     /// Condition such as 'age>=18'. May be repeated; all must hold
@@ -44,7 +45,7 @@ impl FilterArgs {
     pub(super) fn filter(&self) -> Result<Filter, Failure> {
         let mut all = match &self.filter {
             None => Vec::new(),
-            Some(argument) => match Filter::parse(&input::text(argument)?)? {
+            Some(argument) => match value_filter::parse(&input::mongosh("filter", argument)?)? {
                 Filter::All(all) => all,
                 one => vec![one],
             },

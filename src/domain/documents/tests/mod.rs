@@ -8,6 +8,7 @@ mod datetimes;
 mod migrations;
 mod mongodb;
 mod naive;
+mod pipelines;
 mod reads;
 mod text;
 mod updates;

@@ -99,7 +99,7 @@ summarise() {
         FAILED)
             failed=$((failed + 1))
             # For readers who see only the end of a long log.
-            grep -as . "$results/$part.log" | tail -n 3 | cut -c 1-400 | sed 's/^/    /' || true
+            { grep -as -m 5 FAIL "$results/$part.log"; grep -as . "$results/$part.log" | tail -n 3; } | cut -c 1-400 | sed 's/^/    /' || true
             ;;
         esac
         while read -r reason; do

@@ -68,7 +68,9 @@ fn on_field(field: &str, json: &str, depth: usize) -> Result<Filter> {
 /// milliseconds. Of the two texts the first is less.
 fn comparison(field: &str, operator: Operator, operand: &str) -> Result<Filter> {
     let with_times = |suffix| -> Result<Filter> {
-        Ok(Filter::LikeMongodb(Comparison { field: field.into(), operator, operand: times_as_text(operand, suffix)? }))
+        Ok(Filter::Field(
+            Comparison { field: field.into(), operator, operand: times_as_text(operand, suffix)? }.like_mongodb(),
+        ))
     };
     let in_microseconds = with_times("000Z")?;
     let in_milliseconds = with_times("Z")?;

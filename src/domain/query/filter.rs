@@ -31,7 +31,7 @@ enum Node {
     Any(Vec<Node>),
     Not(Box<Node>),
     Test(Test),
-    /// See [`Filter::LikeMongodb`]. Its check is no negation.
+    /// See [`Comparison::like_mongodb`]. Its check is no negation.
     LikeMongodb(Test),
 }
 
@@ -228,8 +228,10 @@ fn compile_node(filter: &Filter, location: &str) -> Result<Node> {
         }
         Filter::Any(filters) => Node::Any(list("or", filters)?),
         Filter::Not(filter) => Node::Not(Box::new(compile_node(filter, &format!("{location}.not"))?)),
-        Filter::Field(comparison) => Node::Test(compile_test(comparison, location)?),
-        Filter::LikeMongodb(comparison) => {
+        Filter::Field(comparison) if comparison.mongodb_field().is_none() => {
+            Node::Test(compile_test(comparison, location)?)
+        }
+        Filter::Field(comparison) => {
             let Test { field, check } = compile_test(comparison, location)?;
             let negation = |field, check| Node::Not(Box::new(Node::LikeMongodb(Test { field, check })));
             match check {
@@ -245,7 +247,7 @@ fn compile_node(filter: &Filter, location: &str) -> Result<Node> {
 
 fn compile_test(comparison: &Comparison, location: &str) -> Result<Test> {
     let Comparison { field, operator, operand } = comparison;
-    let field = Field::parse(&format!("{location}.field"), field)?;
+    let field = Field::parse(&format!("{location}.field"), comparison.mongodb_field().unwrap_or(field))?;
     Ok(Test { field, check: check(*operator, operand, &format!("{location}.value"))? })
 }
 

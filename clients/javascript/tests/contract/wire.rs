@@ -49,7 +49,6 @@ pub(super) fn from_filter(filter: Filter) -> Json {
         Filter::All(filters) => json!({ "and": each(filters) }),
         Filter::Any(filters) => json!({ "or": each(filters) }),
         Filter::Not(filter) => json!({ "not": from_filter(*filter) }),
-        Filter::LikeMongodb(_) => panic!("the package has no such filters for namespaces"),
         Filter::Field(one) => {
             let (_, operator) = Operator::ALL.iter().find(|(operator, _)| *operator == one.operator).unwrap();
             json!({ "field": one.field, "operator": operator, "value": json_text(&one.operand) })

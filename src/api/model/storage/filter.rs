@@ -30,9 +30,6 @@ pub enum Filter {
     Not(Box<Filter>),
     /// A condition on a field.
     Field(Comparison),
-    /// A condition that means what it does in MongoDB: a missing field equals null, `Ne` and `Nin` negate `Eq` and `In`, paths lead
-    /// through lists, and a list matches if one of its elements does. Its JSON form has `"likeMongodb": true`.
-    LikeMongodb(Comparison),
 }
 
 impl Default for Filter {
@@ -41,7 +38,7 @@ impl Default for Filter {
     }
 }
 
-/// A condition on a field. It never holds if the field is missing, whatever the operator.
+/// A condition on a field. It never holds if the field is missing, unless it compares [like MongoDB](Self::like_mongodb).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Comparison {
     /// `$key`, `$value`, `$metadata`, or a path into the value, such as `address.city` or `tags.0`.
@@ -50,6 +47,23 @@ pub struct Comparison {
     pub operator: Operator,
     /// The operand, as a JSON text.
     pub operand: String,
+}
+
+/// Marks the field of a condition that compares like MongoDB. A backend that does not know it refuses it, as any other `$` name.
+const LIKE_MONGODB: &str = "$mongodb.";
+
+impl Comparison {
+    /// The condition as MongoDB means it: a missing field equals null, `Ne` and `Nin` negate `Eq` and `In`, paths lead through lists,
+    /// and a list matches if one of its elements does. Its field begins with `$mongodb.`.
+    #[must_use]
+    pub fn like_mongodb(self) -> Self {
+        Self { field: format!("{LIKE_MONGODB}{}", self.field), ..self }
+    }
+
+    /// The field without its mark, if the condition compares [like MongoDB](Self::like_mongodb).
+    pub fn mongodb_field(&self) -> Option<&str> {
+        self.field.strip_prefix(LIKE_MONGODB)
+    }
 }
 
 /// How a field is compared with the operand.
@@ -205,7 +219,7 @@ impl Filter {
         match self {
             Self::All(filters) | Self::Any(filters) => sum(filters),
             Self::Not(filter) => filter.count(depth + 1),
-            Self::Field(_) | Self::LikeMongodb(_) => Ok(1),
+            Self::Field(_) => Ok(1),
         }
     }
 
@@ -253,11 +267,9 @@ impl Filter {
                 filter.write(into);
                 into.push('}');
             }
-            Self::Field(comparison) | Self::LikeMongodb(comparison) => {
-                let Comparison { field, operator, operand } = comparison;
-                let flag = if matches!(self, Self::Field(_)) { "" } else { r#","likeMongodb":true"# };
+            Self::Field(Comparison { field, operator, operand }) => {
                 let field = serde_json::Value::from(field.as_str());
-                into.push_str(&format!("{{\"field\":{field},\"operator\":\"{operator}\",\"value\":{operand}{flag}}}"));
+                into.push_str(&format!("{{\"field\":{field},\"operator\":\"{operator}\",\"value\":{operand}}}"));
             }
         }
     }
@@ -306,12 +318,7 @@ fn parse_object(raw: &RawValue, path: &str, depth: usize) -> Result<Filter> {
         let operator = text("operator")?;
         let operator = operator.parse().map_err(|rule| Error::invalid(member_path("operator"), &operator, rule))?;
         let operand = members.remove("value").ok_or_else(|| Error::invalid(member_path("value"), "", MEMBERS))?;
-        let comparison = Comparison { field, operator, operand: operand.get().to_owned() };
-        match members.remove("likeMongodb").map(RawValue::get) {
-            None | Some("false") => Filter::Field(comparison),
-            Some("true") => Filter::LikeMongodb(comparison),
-            Some(other) => return Err(Error::invalid(member_path("likeMongodb"), other, "must be true or false")),
-        }
+        Filter::Field(Comparison { field, operator, operand: operand.get().to_owned() })
     };
     match members.pop_first() {
         Some((unknown, _)) => Err(Error::invalid(member_path(&unknown), "", MEMBERS)),

@@ -19,15 +19,14 @@ convert_enum!(Operator <=> FilterOperator { Eq, Ne, Gt, Gte, Lt, Lte, Contains, 
 impl From<Filter> for v1::Filter {
     fn from(filter: Filter) -> Self {
         let list = |filters: Vec<Filter>| v1::FilterList { filters: list::convert(filters) };
-        let like_mongodb = matches!(filter, Filter::LikeMongodb(_));
         let filter = match filter {
             Filter::All(filters) => filter::Filter::All(list(filters)),
             Filter::Any(filters) => filter::Filter::Any(list(filters)),
             Filter::Not(filter) => filter::Filter::Not(Box::new((*filter).into())),
-            Filter::Field(comparison) | Filter::LikeMongodb(comparison) => {
-                let Comparison { field, operator, operand: value_json } = comparison;
+            Filter::Field(Comparison { field, operator, operand: value_json }) => {
                 let operator = FilterOperator::from(operator).into();
-                filter::Filter::Field(v1::FieldCondition { field, operator, value_json, like_mongodb })
+                // The field keeps its mark: an older node refuses that, but would ignore the flag.
+                filter::Filter::Field(v1::FieldCondition { field, operator, value_json, like_mongodb: false })
             }
         };
         Self { filter: Some(filter) }
@@ -59,7 +58,7 @@ fn decode_filter(wire: v1::Filter, path: &str) -> Result<Filter> {
                 )
             };
             let comparison = Comparison { field, operator: Operator::from_wire(wire).ok_or_else(unknown)?, operand };
-            if like_mongodb { Filter::LikeMongodb(comparison) } else { Filter::Field(comparison) }
+            Filter::Field(if like_mongodb { comparison.like_mongodb() } else { comparison })
         }
     })
 }

@@ -432,7 +432,7 @@ pub async fn conditions_like_mongodb_see_missing_fields_and_lists(client: &Clien
             ("nin", "[5]", "missing null one"),
             ("gt", "2", "list"),
         ] {
-            let filter = format!(r#"{{"field":"n","operator":"{operator}","value":{operand},"likeMongodb":true}}"#);
+            let filter = format!(r#"{{"field":"$mongodb.n","operator":"{operator}","value":{operand}}}"#);
             assert_eq!(found(&kv, &filter).await.join(" "), keys, "{filter}, indexed: {is_indexed}");
         }
     }

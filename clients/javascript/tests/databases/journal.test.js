@@ -7,7 +7,8 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 
 import { MongoDb } from '../../dist/backends/databases/mongodb.js';
 import { EMPTY_HEAD, newHead } from '../../dist/backends/layered/database.js';
-import { SERVERS } from '../support/databases.js';
+import { openForTest } from '../support/backends.js';
+import { MongoDbReplicaSet, SERVERS } from '../support/databases.js';
 
 const commitOf = (parent, revision) => ({
   parent,
@@ -64,4 +65,22 @@ test.for([
 
   expect(seen.head).toBe(second.head);
   expect((await reader.get(['k'])).values.map(String)).toEqual(['revision 2']);
+});
+
+test.for([
+  { kind: 'a standalone server', Server: SERVERS.mongodb },
+  { kind: 'a replica set', Server: MongoDbReplicaSet },
+])('no write succeeds on $kind while its journal is stopped', async ({ Server }) => {
+  const server = await Server.start();
+  onTestFinished(() => server.stop());
+  const values = (await openForTest(server.newStore())).namespace();
+  const failPoint = 'pauseJournalFlusherBeforeFlush';
+  await server.anonymously({ configureFailPoint: failPoint, mode: 'alwaysOn' });
+  await server.anonymously({ waitForFailPoint: failPoint, timesEntered: 1, maxTimeMS: 240_000 });
+
+  await expect(values.set('k', 1, { signal: AbortSignal.timeout(2_000) })).rejects.toThrow('timeout');
+
+  await server.anonymously({ configureFailPoint: failPoint, mode: 'off' });
+  await values.set('k', 2);
+  expect(await values.get('k')).toBe(2);
 });

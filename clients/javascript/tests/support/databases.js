@@ -134,7 +134,8 @@ class MongoDb extends Server {
   }
 
   command() {
-    return `mongod --dbpath . --bind_ip 127.0.0.1 --port ${this.port} --auth --nounixsocket --wiredTigerCacheSizeGB 0.25`;
+    const settings = '--auth --nounixsocket --wiredTigerCacheSizeGB 0.25 --setParameter enableTestCommands=1';
+    return `mongod --dbpath . --bind_ip 127.0.0.1 --port ${this.port} ${settings}`;
   }
 
   async use(work, url = this.url()) {

@@ -26,6 +26,8 @@ import {
 import { loadDriver, refusalOf, type Reason, type ServerSettings } from './server.js';
 
 const HEAD_ID = 'meshstore-head';
+/** How the router of a sharded cluster introduces itself. */
+const ROUTER = 'isdbgrid';
 const DUPLICATE_KEY = 11_000;
 /** Unauthorized, AuthenticationFailed, InvalidNamespace, DocumentValidationFailure, the errors of Atlas, and OutOfDiskSpace. */
 const REASONS: Record<string, Reason> = {
@@ -64,9 +66,8 @@ export class MongoDb implements Database {
   readonly name = 'mongodb';
   readonly #driver = loadDriver<typeof mongodb>(this.name, 'mongodb');
   readonly #client: mongodb.MongoClient;
-  /** One collection, by the types of its documents. */
-  readonly #heads: mongodb.Collection<HeadDocument>;
-  readonly #records: mongodb.Collection<RecordDocument>;
+  readonly #collectionName: string;
+  #isStandalone = false;
   /** The last head that this process knows to be finished. */
   #finished: Head | undefined;
   readonly #finishing = new Map<Head, Promise<void>>();
@@ -79,18 +80,13 @@ export class MongoDb implements Database {
       retryWrites: false,
       retryReads: false,
     });
-    // Whatever the URL says: each step must survive a crash before the next is made, and reads must see it.
-    const options: mongodb.CollectionOptions = {
-      writeConcern: { w: 'majority', journal: true },
-      readConcern: { level: 'local' },
-      readPreference: 'primary',
-    };
-    this.#heads = this.#client.db().collection(name, options);
-    this.#records = this.#client.db().collection(name, options);
+    this.#collectionName = name;
   }
 
   async open(): Promise<{ isDurable: boolean }> {
     await this.#client.connect();
+    const hello = await this.#client.db().command({ hello: 1 });
+    this.#isStandalone = hello['setName'] === undefined && hello['msg'] !== ROUTER;
     if (!(await this.#heads.findOne({}, { projection: { _id: 1 } }))) await this.#createHead();
     await this.#readHead();
     await this.#records.createIndexes([{ key: BY_KEY }, { key: { pending: 1 }, sparse: true }]);
@@ -159,8 +155,26 @@ export class MongoDb implements Database {
     return this.#client.close();
   }
 
+  get #heads(): mongodb.Collection<HeadDocument> {
+    return this.#collection();
+  }
+
+  get #records(): mongodb.Collection<RecordDocument> {
+    return this.#collection();
+  }
+
+  /** Whatever the URL says: each step must survive a crash before the next is made, and reads must see it. */
+  #collection<D extends mongodb.Document>(): mongodb.Collection<D> {
+    return this.#client.db().collection(this.#collectionName, {
+      // A standalone server that is asked for a majority answers without waiting for its journal.
+      writeConcern: { w: this.#isStandalone ? 1 : 'majority', journal: true },
+      readConcern: { level: 'local' },
+      readPreference: 'primary',
+    });
+  }
+
   async #createHead(): Promise<void> {
-    const { collectionName: name } = this.#heads;
+    const name = this.#collectionName;
     // An empty collection with a collation, a validator or a cap was prepared for something else.
     const [existing] = await this.#client.db().listCollections({ name }, { nameOnly: false }).toArray();
     if (Object.keys(existing?.options ?? {}).length > 0) throw foreignData(`the collection ${name}`);
@@ -175,7 +189,7 @@ export class MongoDb implements Database {
     type Projected = { head: Head; isUnfinished: boolean; now: Date };
     const projection = { head: 1, isUnfinished: { $isArray: '$unfinished' }, now: '$$NOW' };
     const found = await this.#heads.findOne<Projected>({ _id: HEAD_ID }, { projection });
-    if (!found) throw foreignData(`the collection ${this.#heads.collectionName}`);
+    if (!found) throw foreignData(`the collection ${this.#collectionName}`);
     if (found.isUnfinished) await this.#once(found.head, () => this.#help(found.head));
     this.#finished = found.head;
     return { head: found.head, nowMs: BigInt(found.now.getTime()) };

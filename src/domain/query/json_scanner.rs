@@ -15,6 +15,7 @@ const HIGH_BITS: u64 = u64::from_ne_bytes([0x80; 8]);
 pub(crate) struct JsonScanner<'a>(pub(crate) &'a str);
 
 /// A member of an object, with its value as JSON text.
+#[derive(Clone)]
 pub(crate) struct Member<'a> {
     pub(crate) name: Cow<'a, str>,
     pub(crate) value: &'a str,

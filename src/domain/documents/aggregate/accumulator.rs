@@ -8,7 +8,7 @@ use super::{
     budget::OVERHEAD,
     key,
     row::{NULL, Writer},
-    sum::Sum,
+    sum::{Sum, compare_short},
     types::Types,
 };
 
@@ -90,6 +90,9 @@ impl Accumulator {
             (Self::First(kept) | Self::Last(kept), value) => value.unwrap_or(&NULL).clone_into(kept),
             (_, None) | (Self::Extreme { .. }, Some("null")) => {}
             (Self::Sum(sum) | Self::Average(sum), Some(value)) => sum.add(value)?,
+            // Most values lose, and short numbers need no key for that.
+            (Self::Extreme { wins, value: kept, .. }, Some(value))
+                if compare_short(value, kept).is_some_and(|order| order != *wins) => {}
             (Self::Extreme { wins, key, value: kept }, Some(value)) => {
                 key::append_json(value, types, buffer);
                 if kept.is_empty() || buffer.as_slice().cmp(key) == *wins {

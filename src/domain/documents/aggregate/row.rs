@@ -26,19 +26,31 @@ pub(super) struct Row<'a> {
     pub(super) document: Document<'a>,
     /// The text is scanned once, however many members are read.
     members: OnceCell<Vec<Member<'a>>>,
+    /// Equal members that an earlier stage has found. They are parts of another text.
+    known_members: Option<&'a [Member<'a>]>,
 }
 
 impl<'a> Row<'a> {
     pub(super) fn stored(document: Document<'a>) -> Self {
-        Self { document, members: OnceCell::new() }
+        Self { document, members: OnceCell::new(), known_members: None }
     }
 
     pub(super) fn computed(text: &'a str) -> Self {
         Self::stored(Document { id: "", text, metadata: Metadata::default() })
     }
 
+    /// A document whose members are known without scanning it.
+    pub(super) fn with_members(document: Document<'a>, members: &'a [Member<'a>]) -> Self {
+        Self { known_members: Some(members), ..Self::stored(document) }
+    }
+
+    /// The members, as parts of the document's own text.
+    pub(super) fn members(&self) -> &[Member<'a>] {
+        self.members.get_or_init(|| JsonScanner(self.document.text).members())
+    }
+
     pub(super) fn member(&self, name: &str) -> Option<&'a str> {
-        find_member(self.members.get_or_init(|| JsonScanner(self.document.text).members()), name)
+        find_member(self.known_members.unwrap_or_else(|| self.members()), name)
     }
 
     /// The id or another built-in field.

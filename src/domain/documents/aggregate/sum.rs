@@ -1,5 +1,7 @@
 //! Exact sums and averages.
 
+use std::cmp::Ordering;
+
 use meshstore_api::{Error, Result};
 
 use crate::query::number::{Number, Spelling};
@@ -67,6 +69,14 @@ impl Sum {
     }
 }
 
+/// The order of two short numbers, found without allocating; `None` for other values.
+pub(super) fn compare_short(left: &str, right: &str) -> Option<Ordering> {
+    let left = Scaled::parse(left)?;
+    let right = Scaled::parse(right)?;
+    let places = left.places.max(right.places);
+    Some(left.units_at(places)?.cmp(&right.units_at(places)?))
+}
+
 fn too_long() -> Error {
     Error::Refused("a sum would have more than 1,000 digits; leave out the extreme numbers by $match".into())
 }
@@ -74,7 +84,7 @@ fn too_long() -> Error {
 impl Scaled {
     fn parse(text: &str) -> Option<Self> {
         let digits = text.strip_prefix('-').unwrap_or(text);
-        if digits.len() > SHORT_NUMBER {
+        if digits.is_empty() || digits.len() > SHORT_NUMBER {
             return None;
         }
         let mut units = 0u64;

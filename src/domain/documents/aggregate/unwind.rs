@@ -1,12 +1,12 @@
 //! `$unwind`: a document for each element of a list.
 
-use std::slice;
+use std::{ptr, slice};
 
 use meshstore_api::{Error, Result};
 
 use super::{
     pipeline::{members, string, unsupported},
-    row::{NULL, Row},
+    row::{NULL, Row, find_member},
     stage::{Flow, Next, Stage},
     types::Input,
 };
@@ -61,10 +61,11 @@ impl Unwind {
     }
 
     /// The value to unwind, which is reached through objects only.
-    fn find<'a>(&self, text: &'a str) -> Option<&'a str> {
+    fn find<'a>(&self, row: &Row<'a>) -> Option<&'a str> {
+        let (first, rest) = self.path.split_first()?;
         let member =
             |object: &'a str, name| value::find(object, slice::from_ref(name)).filter(|_| object.starts_with('{'));
-        self.path.iter().try_fold(text.trim_start(), member)
+        rest.iter().try_fold(find_member(row.members(), first.name())?, member)
     }
 
     /// Passes a document on with another text, and with the position of its element if that is wanted.
@@ -78,6 +79,33 @@ impl Unwind {
         next.budget.holding(text.len(), || next.push(&Row::stored(Document { text: &text, ..row.document })))
     }
 
+    /// Passes a document on for each element of `list`, which is a part of its text.
+    fn pass_each<'a>(&self, row: &Row<'a>, list: &'a str, next: &mut Next<'_>) -> Result<Flow> {
+        let (before, rest) = row.document.text.split_at(list.as_ptr().addr() - row.document.text.as_ptr().addr());
+        let (_, after) = rest.split_at(list.len());
+        let mut members = row.members().to_vec();
+        let member_position = members.iter().position(|member| ptr::eq(member.value, list));
+        let mut text = String::with_capacity(row.document.text.len());
+        let held_bytes = text.capacity() + size_of_val(members.as_slice());
+        for (position, element) in JsonScanner(list).elements().enumerate() {
+            text.clear();
+            text.extend([before, element, after]);
+            let flow =
+                next.budget.holding(held_bytes, || match member_position.and_then(|at| members.get_mut(at)) {
+                    // Only this member changes, so the next stage need not scan the text again.
+                    Some(member) if self.index.is_none() => {
+                        member.value = element;
+                        next.push(&Row::with_members(Document { text: &text, ..row.document }, &members))
+                    }
+                    _ => self.pass(row, Tree::text(text.as_str()), Some(position), next),
+                })?;
+            if flow == Flow::Stop {
+                return Ok(Flow::Stop);
+            }
+        }
+        Ok(Flow::Continue)
+    }
+
     fn unreachable(&self, why: &PathError) -> Error {
         Error::invalid(&self.location, "", format!("cannot write a field: {why}"))
     }
@@ -86,25 +114,16 @@ impl Unwind {
 impl Stage for Unwind {
     fn push(&mut self, row: &Row<'_>, next: &mut Next<'_>) -> Result<Flow> {
         let text = row.document.text;
-        let list = match self.find(text) {
+        let list = match self.find(row) {
             None | Some("null") if !self.keeps_empty => return Ok(Flow::Continue),
             Some(list) if list.starts_with('[') => list,
             _ => return self.pass(row, Tree::text(text), None, next),
         };
-        let mut elements = JsonScanner(list).elements().peekable();
-        if self.keeps_empty && elements.peek().is_none() {
+        if self.keeps_empty && JsonScanner(list).elements().next().is_none() {
             let mut tree = Tree::text(text);
             tree.remove(&self.path).map_err(|why| self.unreachable(&why))?;
             return self.pass(row, tree, None, next);
         }
-        // The list is a part of the text.
-        let (before, rest) = text.split_at(list.as_ptr().addr() - text.as_ptr().addr());
-        let (_, after) = rest.split_at(list.len());
-        for (position, element) in elements.enumerate() {
-            if self.pass(row, Tree::text([before, element, after].concat()), Some(position), next)? == Flow::Stop {
-                return Ok(Flow::Stop);
-            }
-        }
-        Ok(Flow::Continue)
+        self.pass_each(row, list, next)
     }
 }

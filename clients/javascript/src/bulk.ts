@@ -5,7 +5,7 @@ import { expected, invalid, withContext } from './errors.js';
 import { Broker } from './generated/meshstore/v1/broker_pb.js';
 import { flag, isPlainObject, members, required, unchecked, type Check } from './input.js';
 import { filterJson, jsonObject, type JsonText } from './json.js';
-import { modification, type CollectionName } from './requests.js';
+import { equalities, modification, type CollectionName } from './requests.js';
 import type { Scope } from './scope.js';
 
 const { method } = Broker;
@@ -71,8 +71,8 @@ async function insert(scope: Scope, collection: CollectionName, json: string): P
 
 /** The id that a filter compares for equality. */
 function wantedId(filter: unknown): string | undefined {
-  const condition = isPlainObject(filter) ? filter['_id'] : undefined;
-  const id = isPlainObject(condition) ? condition['$eq'] : condition;
+  const wanted = isPlainObject(filter) ? equalities(filter) : [];
+  const [, id] = wanted.find(([path, value]) => path === '_id' && value !== undefined) ?? [];
   return typeof id === 'string' || typeof id === 'number' ? String(id) : undefined;
 }
 

@@ -175,7 +175,7 @@ function withDatesOfFilter(update: unknown, conditions: unknown): object | undef
   const taken = ['_id', ...written, ...Object.values(operators['$rename'] ?? {})];
   const isFree = (path: string): boolean =>
     !taken.some((other) => `${path}.`.startsWith(`${other}.`) || `${other}.`.startsWith(`${path}.`));
-  const dates = wantedDates(conditions).filter(([path]) => isFree(path));
+  const dates = equalities(conditions).filter(([path, wanted]) => isDate(wanted) && isFree(path));
   if (dates.length === 0) return undefined;
   return {
     ...operators,
@@ -183,11 +183,12 @@ function withDatesOfFilter(update: unknown, conditions: unknown): object | undef
   };
 }
 
-/** The dates that a filter compares for equality, with their paths. */
-function wantedDates(conditions: object): [string, Date][] {
-  return Object.entries(conditions).flatMap(([path, operand]): [string, Date][] => {
-    if (path === '$and' && Array.isArray(operand)) return operand.filter(isPlainObject).flatMap(wantedDates);
-    const wanted: unknown = isPlainObject(operand) ? operand['$eq'] : operand;
-    return isDate(wanted) ? [[path, wanted]] : [];
+/** The paths of a filter, each with the one value that it must have. That is `undefined` for any other condition. */
+export function equalities(conditions: object): [string, unknown][] {
+  return Object.entries(conditions).flatMap(([path, operand]): [string, unknown][] => {
+    if (path === '$and' && Array.isArray(operand)) return operand.filter(isPlainObject).flatMap(equalities);
+    if (!isPlainObject(operand)) return [[path, operand]];
+    const listed = operand['$in'];
+    return [[path, Array.isArray(listed) && listed.length === 1 ? listed[0] : operand['$eq']]];
   });
 }

@@ -159,7 +159,7 @@ function suite(store, backend) {
       { updateMany: { filter: {}, update: { $inc: { n: 1 } } } },
       { updateOne: { filter: {}, update: { n: 5 } } },
       { replaceOne: { filter: { n: 1 }, replacement: { m: 1 } } },
-      { replaceOne: { filter: { _id: '$&' }, replacement: { m: 2 }, upsert: true } },
+      { replaceOne: { filter: { $and: [{ _id: { $in: ['$&'] } }] }, replacement: { m: 2 }, upsert: true } },
       { replaceOne: { filter: { _id: 'none' }, replacement: {} } },
       { deleteOne: { filter: { n: { $gt: 0 } } } },
       { deleteMany: { filter: { n: 1 } } },

@@ -225,5 +225,7 @@ def _id_in(filter: Filter) -> object:
 def _plain_id(id: object) -> object:
     """An id as the node stores it; None for a condition other than equality."""
     if isinstance(id, dict):
+        if len(id.get("$in", [])) == 1:
+            return _plain_id(id["$in"][0])
         return next((_plain_id(id[name]) for name in _ID_WRAPPERS if name in id), None)
     return str(id) if type(id) is int else id

@@ -96,6 +96,7 @@ async def test_one_that_is_under_way_is_not_committed_despite_failures(adb, thin
     "filter",
     [
         {"_id": 7},
+        {"_id": {"$in": ["a"]}},
         {"_id": {"$numberLong": "7"}},
         {"_id": {"$eq": {"$oid": "a" * 24}}},
         {"_id": date(2026, 1, 31)},

@@ -214,6 +214,7 @@ impl Condition {
     pub(super) fn equality_operand(&self) -> Option<&Value<'static>> {
         match self {
             Self::Equal(operand) => Some(&operand.value),
+            Self::In(operands) if operands.len() == 1 => operands.first().map(|only| &only.value),
             Self::All(conditions) => match conditions.as_slice() {
                 [one] => one.equality_operand(),
                 _ => None,

@@ -131,9 +131,11 @@ fn an_upsert_begins_with_what_the_filter_says() {
     store.0.put(write.unwrap());
     let expected = json!({"_id": "fresh", "kind": "tea", "sku": "t1", "stock": {"place": "A", "count": 5}});
     assert_eq!(store.all(), [("fresh".to_owned(), expected)]);
-    let named = Modification { filter: json!({"_id": "x"}).to_string(), ..modification };
-    let (_, modified) = write::update(&store.0.view(9), &shop(), COLLECTION, &named).unwrap();
-    assert_eq!(modified.upserted_id, "x");
+    for id in [json!("x"), json!({"$in": ["x"]})] {
+        let named = Modification { filter: json!({"_id": id}).to_string(), ..modification.clone() };
+        let (_, modified) = write::update(&store.0.view(9), &shop(), COLLECTION, &named).unwrap();
+        assert_eq!(modified.upserted_id, "x");
+    }
 }
 
 #[test]

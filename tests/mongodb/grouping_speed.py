@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable
 from operator import itemgetter
 from statistics import median
-from timeit import repeat
+from timeit import timeit
 from typing import Any
 from urllib.request import Request, urlopen
 
@@ -21,7 +21,7 @@ Object = dict[str, Any]
 
 DOCUMENTS = 100_000
 BATCH = 1_000
-ROUNDS = 11
+ROUNDS = 21
 TOTALS = {"n": {"$sum": 1}, "total": {"$sum": "$price"}, "most": {"$max": "$qty"}}
 PIPELINES: dict[str, list[Object]] = {
     "10 groups": [{"$group": {"_id": "$region", **TOTALS}}],
@@ -51,8 +51,10 @@ def call(method: str, **fields: Any) -> Any:
         return json.load(response)
 
 
-def milliseconds(run: Callable[[], Any]) -> float:
-    return 1_000 * median(repeat(run, number=1, repeat=ROUNDS))
+def milliseconds(*runs: Callable[[], Any]) -> list[float]:
+    """The median time of each. They take turns, since the speed of a machine changes."""
+    rounds = [[timeit(run, number=1) for run in runs] for _ in range(ROUNDS)]
+    return [1_000 * median(times) for times in zip(*rounds, strict=True)]
 
 
 def compare(name: str, pipeline: list[Object], orders: Collection[Object]) -> None:
@@ -65,8 +67,7 @@ def compare(name: str, pipeline: list[Object], orders: Collection[Object]) -> No
 
     if sorted(on_meshstore(), key=itemgetter("_id")) != sorted(on_mongodb(), key=itemgetter("_id")):
         sys.exit(f"{name}: the results differ")
-    ours = milliseconds(on_meshstore)
-    theirs = milliseconds(on_mongodb)
+    ours, theirs = milliseconds(on_meshstore, on_mongodb)
     print(f"{name:14} meshstore {ours:5.0f} ms, MongoDB {theirs:5.0f} ms, ratio {ours / theirs:.2f}")
 
 

@@ -65,7 +65,7 @@ fn on_field(field: &str, json: &str, depth: usize) -> Result<Filter> {
 }
 
 /// Values have no types, so a time is compared as text. The clients write it with microseconds, and most other programs with
-/// milliseconds. Of the two texts the first is less.
+/// milliseconds. For the same instant, the text with microseconds sorts first.
 fn comparison(field: &str, operator: Operator, operand: &str) -> Result<Filter> {
     let with_times = |suffix| -> Result<Filter> {
         Ok(Filter::Field(

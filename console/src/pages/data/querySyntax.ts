@@ -131,7 +131,7 @@ function timesAsText(json: string, suffix: string): string {
 
 /**
  * Values have no types, so a time is compared as text. The clients write it with microseconds, and most other programs with
- * milliseconds. Of the two texts the first is less.
+ * milliseconds. For the same instant, the text with microseconds sorts first.
  */
 function comparison(field: string, name: string, operand: string): Filter {
   const inMicroseconds = timesAsText(operand, '000Z');

@@ -90,7 +90,7 @@ impl Accumulator {
             (Self::First(kept) | Self::Last(kept), value) => value.unwrap_or(&NULL).clone_into(kept),
             (_, None) | (Self::Extreme { .. }, Some("null")) => {}
             (Self::Sum(sum) | Self::Average(sum), Some(value)) => sum.add(value)?,
-            // Most values lose, and short numbers need no key for that.
+            // Most values are no new minimum or maximum. For short numbers that is known without building a key.
             (Self::Extreme { wins, value: kept, .. }, Some(value))
                 if compare_short(value, kept).is_some_and(|order| order != *wins) => {}
             (Self::Extreme { wins, key, value: kept }, Some(value)) => {

@@ -151,7 +151,7 @@ enum Ending {
     RolledBack,
     /// It was aborted for this reason, and nothing of it was written.
     Aborted(String),
-    /// Its commit, this call of a session, failed for good, and nothing of it was written.
+    /// Its commit failed for good, and nothing of it was written. A retry of `call` gets the same error.
     CommitFailed { call: Option<CallId>, error: Error },
     /// The commit was proposed, as this call of a session, and the transaction expired before anybody asked for the outcome.
     Unknown(Option<CallId>),
@@ -183,7 +183,7 @@ struct OpenTransaction {
     transaction: Mutex<Transaction>,
     /// The first change in the transaction that was refused, and why. The commit is then refused, too, unless the client insists.
     first_refusal: Mutex<Option<String>>,
-    /// Why its commit is being closed in the log, which remembers only a text.
+    /// The error with which its commit is being aborted. A retry needs it from here, since the log keeps only its text.
     closing_error: Mutex<Option<Error>>,
     phase: Mutex<Phase>,
     /// The memory counter of all transactions, and this one's share of it.

@@ -215,7 +215,7 @@ export class MongoDb implements Database {
       { deleteMany: { filter: { pending: { $gt: '', $ne: head }, revision: { $lte: revision } } } },
       { updateMany: { filter: { pending: head }, update: { $unset: { pending: true } } } },
     ]);
-    // Only now, when a crash can no longer take the above back: others trust the documents as soon as they find no note.
+    // Others trust the documents as soon as the note is gone. So it is removed only after they are in the journal.
     await this.#heads.updateOne({ _id: HEAD_ID, head }, { $unset: { unfinished: true } }, MAY_BE_LOST);
     this.#finished = head;
   }

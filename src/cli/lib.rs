@@ -31,7 +31,7 @@ use self::{
     commands::{
         audit, backup, bench, broker, completions, config, data, dev, doc, doctor, election, etcd, follow, history,
         init, kv, lease, lock, log, mailbox, manual, member, mesh, message, node_state, policy, recover, registry,
-        route, security, serve, state, status, studio, txn, verify, watch,
+        route, security, serve, state, status, studio, txn, verify, watch, whoami,
     },
     failure::Failure,
     input::{
@@ -117,6 +117,9 @@ enum Command {
     /// Manage permissions (with TLS): grants, roles and quotas
     #[command(subcommand)]
     Policy(policy::Command),
+    /// Show who you are to the cluster, why, and what you may do
+    #[command(after_help = "Example:\n  meshstore --ca tls/ca.crt --token-file billing.token whoami")]
+    Whoami,
     /// Manage leases: keys attached to one are deleted when it ends
     #[command(subcommand)]
     Lease(lease::Command),
@@ -281,6 +284,7 @@ async fn run_with_session(command: Command, session: &Session) -> Result<(), Fai
         Command::Backup(command) => command.run(session).await,
         Command::Status(status) => status.run(session).await,
         Command::Doctor(doctor) => doctor.run(session).await,
+        Command::Whoami => whoami::run(session).await,
         Command::Studio(studio) => studio.run(session).await,
         Command::Etcd(command) => command.run(session).await,
         Command::Member(command) => command.run(session).await,

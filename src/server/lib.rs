@@ -209,6 +209,10 @@ async fn serve_with(
         started = starting => started.map_err(|error| Fault::new(format!("starting panicked: {error}")))??,
         () = &mut stop => return Ok(()),
     };
+    // Only now is the data directory known to be this node's.
+    if let Some(security) = networks.security.clone() {
+        background.spawn(security.follow_issuers(config.data_dir.clone()));
+    }
     start_leader_jobs(&running.node, config.cluster.audit);
     if let Some(schedule) = schedule {
         background.spawn(schedule.run(running.node.clone()));
@@ -369,8 +373,11 @@ async fn serve_clients(
     let routes = routes.add_service(grpc::reflection::service()?).add_service(grpc::reflection::v1alpha_service()?);
     let web = Web::new(Origins(config.origins.clone()), authenticate.clone(), Arc::clone(calls.load_limits()));
     let checks =
-        ServiceBuilder::new().layer(web).layer(metrics).layer(authenticate).layer(per_call_layers).into_inner();
-    let api = Api::new(checks.layer(routes.prepare()));
+        ServiceBuilder::new().layer(web).layer(metrics).layer(authenticate.clone()).layer(per_call_layers).into_inner();
+    let mut api = Api::new(checks.layer(routes.prepare()));
+    if config.tls.as_ref().is_some_and(|tls| !tls.jwt.is_empty()) {
+        api = fetching_missing_keys(api, authenticate);
+    }
     // Without TLS nobody has to authenticate.
     let max_strangers = if networks.security.is_some() { limits::STRANGERS } else { usize::MAX };
     let stop = async move {
@@ -387,6 +394,18 @@ async fn serve_clients(
         }
     });
     Ok((serving, api))
+}
+
+/// Holds back a call whose JWT is signed with a new key, until the node has asked the issuer for it.
+fn fetching_missing_keys(api: Api, authenticate: Authenticate) -> Api {
+    Api::new(tower::service_fn(move |request: ::http::Request<tonic::body::Body>| {
+        let api = api.clone();
+        let authenticate = authenticate.clone();
+        async move {
+            authenticate.fetch_missing_key(request.headers()).await;
+            tower::ServiceExt::oneshot(api, request).await
+        }
+    }))
 }
 
 fn forwarding(node: &Node) -> ForwardLayer {

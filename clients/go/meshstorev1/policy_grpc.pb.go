@@ -41,6 +41,8 @@ type PolicyClient interface {
 	ListQuotas(ctx context.Context, in *ListQuotasRequest, opts ...grpc.CallOption) (*ListQuotasResponse, error)
 	// Tells whether a principal may do something, and lists all rules that he has.
 	Explain(ctx context.Context, in *ExplainPolicyRequest, opts ...grpc.CallOption) (*ExplainPolicyResponse, error)
+	// Tells who the caller is to this node, why, and with which rules. Every known caller may ask.
+	WhoAmI(ctx context.Context, in *WhoAmIRequest, opts ...grpc.CallOption) (*WhoAmIResponse, error)
 }
 
 type policyClient struct {
@@ -141,6 +143,15 @@ func (c *policyClient) Explain(ctx context.Context, in *ExplainPolicyRequest, op
 	return out, nil
 }
 
+func (c *policyClient) WhoAmI(ctx context.Context, in *WhoAmIRequest, opts ...grpc.CallOption) (*WhoAmIResponse, error) {
+	out := new(WhoAmIResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Policy/WhoAmI", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // PolicyServer is the server API for Policy service.
 // All implementations must embed UnimplementedPolicyServer
 // for forward compatibility
@@ -169,6 +180,8 @@ type PolicyServer interface {
 	ListQuotas(context.Context, *ListQuotasRequest) (*ListQuotasResponse, error)
 	// Tells whether a principal may do something, and lists all rules that he has.
 	Explain(context.Context, *ExplainPolicyRequest) (*ExplainPolicyResponse, error)
+	// Tells who the caller is to this node, why, and with which rules. Every known caller may ask.
+	WhoAmI(context.Context, *WhoAmIRequest) (*WhoAmIResponse, error)
 	mustEmbedUnimplementedPolicyServer()
 }
 
@@ -205,6 +218,9 @@ func (UnimplementedPolicyServer) ListQuotas(context.Context, *ListQuotasRequest)
 }
 func (UnimplementedPolicyServer) Explain(context.Context, *ExplainPolicyRequest) (*ExplainPolicyResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Explain not implemented")
+}
+func (UnimplementedPolicyServer) WhoAmI(context.Context, *WhoAmIRequest) (*WhoAmIResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method WhoAmI not implemented")
 }
 func (UnimplementedPolicyServer) mustEmbedUnimplementedPolicyServer() {}
 
@@ -399,6 +415,24 @@ func _Policy_Explain_Handler(srv interface{}, ctx context.Context, dec func(inte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Policy_WhoAmI_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(WhoAmIRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PolicyServer).WhoAmI(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Policy/WhoAmI",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PolicyServer).WhoAmI(ctx, req.(*WhoAmIRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 var _Policy_serviceDesc = grpc.ServiceDesc{
 	ServiceName: "meshstore.v1.Policy",
 	HandlerType: (*PolicyServer)(nil),
@@ -442,6 +476,10 @@ var _Policy_serviceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Explain",
 			Handler:    _Policy_Explain_Handler,
+		},
+		{
+			MethodName: "WhoAmI",
+			Handler:    _Policy_WhoAmI_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -27,7 +27,7 @@ pub use documents::{declaration, document, duplicate, insight, migration, schema
 pub use formats::{file_kind, json, lookalike, stored_json, text, text_file};
 pub use meshes::{consensus_log, mailbox, mesh, paths, presence, topology};
 pub use numbers::{digits, finite};
-pub use security::{audit, pem, policy, principal};
+pub use security::{audit, identity, pem, policy, principal};
 pub use state_machine::{features, key, keyspace, outcome, position, proposal, record, transaction, zero_copy};
 pub use storage::{filter, glob, kv, query};
 

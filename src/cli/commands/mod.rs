@@ -40,3 +40,4 @@ pub(crate) mod studio;
 pub(crate) mod txn;
 pub(crate) mod verify;
 pub(crate) mod watch;
+pub(crate) mod whoami;

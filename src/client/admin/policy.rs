@@ -5,7 +5,9 @@ use std::time::Duration;
 use meshstore_api::{
     Result,
     model::{
-        Principal, millis,
+        Principal,
+        identity::WhoAmI,
+        millis,
         policy::{Granted, PolicyExplanation, PolicyGrant, Quota, Role, Rule},
     },
     proto::v1,
@@ -119,5 +121,10 @@ impl Policy {
         let principal = principal.to_string();
         let needed = needed.to_string();
         self.0.read(v1::ExplainPolicyRequest { read: None, principal, needed }).await?.try_into()
+    }
+
+    /// Who this client is to the cluster, why, and with which rules. It needs no permission.
+    pub async fn who_am_i(&self) -> Result<WhoAmI> {
+        self.0.read(v1::WhoAmIRequest { read: None }).await?.try_into()
     }
 }

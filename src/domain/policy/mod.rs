@@ -17,6 +17,7 @@ use meshstore_api::{
     model::{
         Key, Principal, Record, Reference, ReferenceMode, ScopeId,
         document::Permission,
+        identity::Roles,
         key::{
             prefix_end, {self},
         },
@@ -305,19 +306,25 @@ pub fn effective_rules(view: &View, principal: &Principal) -> Result<Vec<Effecti
         for grant in grants_to(view, &to)? {
             match grant.granted {
                 Granted::Rule(rule) => effective.push(EffectiveRule { rule, through: "grant".into(), to: to.clone() }),
-                Granted::Role(name) => {
-                    let rules = role(view, &name)?.map(|role| role.rules).unwrap_or_default();
-                    let through = format!("role {name}");
-                    effective.extend(rules.into_iter().map(|rule| EffectiveRule {
-                        rule,
-                        through: through.clone(),
-                        to: to.clone(),
-                    }));
-                }
+                Granted::Role(name) => effective.extend(rules_of_role(view, &name, &to)?),
             }
         }
     }
     Ok(effective)
+}
+
+/// The [`effective_rules`] of a caller, and those of the roles that it has by its groups.
+pub fn rules_with_roles(view: &View, principal: &Principal, roles: &Roles) -> Result<Vec<EffectiveRule>> {
+    let mut effective = effective_rules(view, principal)?;
+    for name in roles {
+        effective.extend(rules_of_role(view, name, "its groups")?);
+    }
+    Ok(effective)
+}
+
+fn rules_of_role(view: &View, name: &str, to: &str) -> Result<Vec<EffectiveRule>> {
+    let rules = role(view, name)?.into_iter().flat_map(|role| role.rules);
+    Ok(rules.map(|rule| EffectiveRule { rule, through: format!("role {name}"), to: to.into() }).collect())
 }
 
 #[cfg(test)]

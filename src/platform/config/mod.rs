@@ -14,6 +14,8 @@ mod console;
 mod cors;
 mod etcd;
 mod file;
+mod identities;
+mod mapping;
 pub(crate) mod syntax;
 mod tls;
 
@@ -28,6 +30,8 @@ pub use address::Address;
 pub use backup::Backup;
 pub use console::Console;
 pub use etcd::Etcd;
+pub use identities::{ClaimRule, JwtIssuer, KeySource, TrustDomain};
+pub use mapping::Mapping;
 use meshstore_api::model::{audit::Rules, text_file};
 pub use tls::Tls;
 

@@ -5,6 +5,7 @@
 //! everything that it dials or accepts, so the same gRPC code runs over real sockets and in the simulation.
 
 pub mod listen_at;
+pub mod to_node;
 pub mod unread;
 
 use std::{
@@ -19,7 +20,10 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{Stream, future::BoxFuture};
+use futures_util::{
+    FutureExt as _, Stream,
+    future::{BoxFuture, MaybeDone, maybe_done, pending},
+};
 use hyper_util::rt::TokioIo;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::{
@@ -77,7 +81,7 @@ pub enum Proof {
 /// The content of a verified certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certified {
-    /// The principal that it names.
+    /// The principal that it names, or a client's SPIFFE ID.
     pub name: String,
     /// When it expires, in milliseconds since 1970.
     pub until_ms: u64,
@@ -101,6 +105,8 @@ pub struct Io {
     remote: Option<SocketAddr>,
     connection: Connection,
     bytes_read: Arc<AtomicU64>,
+    retired: Option<BoxFuture<'static, ()>>,
+    cut: Option<MaybeDone<BoxFuture<'static, ()>>>,
     /// Counts the connection towards the limit of its listener.
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -114,6 +120,8 @@ impl Io {
             remote,
             connection: Connection::default(),
             bytes_read: Arc::default(),
+            retired: None,
+            cut: None,
             _permit: None,
         }
     }
@@ -122,6 +130,20 @@ impl Io {
     #[must_use]
     pub fn with_proof(self, proof: Proof) -> Self {
         Self { connection: Connection { proof, ..self.connection }, ..self }
+    }
+
+    pub(crate) fn retire_when(self, retired: BoxFuture<'static, ()>) -> Self {
+        Self { retired: Some(retired), ..self }
+    }
+
+    /// Makes reads fail once the other end is `distrusted`.
+    pub(crate) fn cut_when(self, distrusted: BoxFuture<'static, ()>) -> Self {
+        Self { cut: Some(maybe_done(distrusted)), ..self }
+    }
+
+    /// Takes the future that resolves when the other end should be asked to reconnect, with its current certificate.
+    pub fn take_retirement(&mut self) -> BoxFuture<'static, ()> {
+        self.retired.take().unwrap_or_else(|| pending().boxed())
     }
 
     /// The address of this end.
@@ -161,6 +183,10 @@ impl Connected for Io {
 
 impl AsyncRead for Io {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if self.cut.as_mut().is_some_and(|cut| cut.poll_unpin(cx).is_ready()) {
+            let why = "the authority of the other end's certificate was removed";
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, why)));
+        }
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
         self.bytes_read.fetch_add((buffer.filled().len() - before) as u64, Relaxed);

@@ -4,32 +4,28 @@
 //! that would skip the verification of the certificate. Connections live long, so resumption would save nothing. The time comes
 //! from the node's clock.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, io, sync::Arc, time::Duration};
 
 use meshstore_api::{
     model::{Principal, pem::check_unencrypted},
     proto::v1::Credential,
 };
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, OtherError, RootCertStore, ServerConfig,
-    SignatureScheme, SupportedProtocolVersion,
-    client::{Resumption, danger::HandshakeSignatureValid, verify_server_name},
+    CertificateError, ClientConfig, OtherError, ServerConfig, SupportedProtocolVersion,
+    client::{Resumption, verify_server_name},
     crypto::{CryptoProvider, ring},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
-    server::{
-        NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier,
-        danger::{ClientCertVerified, ClientCertVerifier},
-    },
+    server::{NoServerSessionStorage, ParsedCertificate, danger::ClientCertVerifier},
     time_provider::TimeProvider,
     version::{TLS12, TLS13},
 };
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName};
 
-use super::report::certificates_in;
-use crate::{
-    Clock,
-    net::{Certified, Proof},
+use super::{
+    report::{certificates_in, newest_authority},
+    trust::{CallerVerifier, Trust},
 };
+use crate::{Clock, config::Tls, net::Certified};
 
 /// Prefix of a principal among a certificate's alternative names.
 pub(super) const SCHEME: &str = "meshstore://";
@@ -37,17 +33,20 @@ pub(super) const SCHEME: &str = "meshstore://";
 /// The content of the files, in PEM.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Pem {
-    pub(super) ca: String,
+    pub(super) ca: Option<String>,
+    /// In the order of the trust domains.
+    pub(super) bundles: Vec<String>,
     pub(super) cert: String,
     pub(super) key: String,
 }
 
 /// The TLS configurations of a node.
 pub(super) struct Credentials {
-    /// For the listener of clients. A client's certificate is optional, and verified only after the handshake:
-    /// [`Self::proof_of`].
+    /// What they were made from.
+    pub(super) pem: Pem,
+    pub(super) trust: Arc<Trust>,
+    /// For the listener of clients. A client's certificate is optional, and verified only after the handshake.
     pub(super) clients: Arc<ServerConfig>,
-    verifier: Arc<dyn ClientCertVerifier>,
     /// For the listener of peers, which must have a certificate.
     pub(super) peers: Arc<ServerConfig>,
     /// For the HTTP listener, which asks for no certificate.
@@ -56,6 +55,9 @@ pub(super) struct Credentials {
     pub(super) dial: Arc<ClientConfig>,
     /// When this node's certificate expires, in milliseconds since 1970.
     pub(super) until_ms: u64,
+    /// By when it should have been replaced, if that is done automatically.
+    pub(super) renew_by_ms: Option<u64>,
+    is_svid: bool,
     /// This node's certificate, and those of intermediate authorities.
     chain: Vec<CertificateDer<'static>>,
     /// The trusted authorities, and the intermediate ones of the chain.
@@ -64,8 +66,8 @@ pub(super) struct Credentials {
 
 impl Credentials {
     /// Checks that the files belong together, and to this node. Errors: what is wrong.
-    pub(super) fn new(pem: &Pem, node: u64, clock: &Arc<dyn Clock>, allow_1_2: bool) -> Result<Self, String> {
-        let roots = roots(&pem.ca)?;
+    pub(super) fn new(pem: &Pem, node: u64, clock: &Arc<dyn Clock>, files: &Tls) -> Result<Self, String> {
+        let trust = Arc::new(Trust::new(pem, &files.spiffe)?);
         let chain: Vec<CertificateDer<'static>> = certificates(&pem.cert)?;
         check_unencrypted(pem.key.as_bytes()).map_err(|rule| format!("the key {rule}"))?;
         let key = PrivateKeyDer::from_pem_slice(pem.key.as_bytes())
@@ -73,97 +75,56 @@ impl Credentials {
         let time = Arc::new(Time(Arc::clone(clock)));
         let provider = Arc::new(ring::default_provider());
 
-        let verifier = |optional: bool| {
-            let builder = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
-            let builder = if optional { builder.allow_unauthenticated() } else { builder };
-            builder.build().map_err(|error| format!("the CA certificates cannot be used: {error}"))
-        };
-        let mandatory = verifier(false)?;
-        let until_ms = check_own(&chain, mandatory.as_ref(), node, clock.wall_ms())?;
+        let verifier = |is_mandatory| Arc::new(CallerVerifier { trust: Arc::clone(&trust), is_mandatory });
+        let Certified { name, until_ms } = check_own(&chain, &trust, node, clock.wall_ms())?;
         let server = |verifier: Option<Arc<dyn ClientCertVerifier>>,
                       alpn: &[&[u8]],
                       versions: &[&'static SupportedProtocolVersion]| {
             server(verifier, &chain, &key, &provider, &time, alpn, versions).map_err(|error| unusable(&error))
         };
-        let for_clients = if allow_1_2 { vec![&TLS13, &TLS12] } else { vec![&TLS13] };
-        let clients = server(Some(Arc::new(DeferredVerifier(verifier(true)?))), &[b"h2", b"http/1.1"], &for_clients)?;
-        let peers = server(Some(Arc::clone(&mandatory)), &[b"h2"], &[&TLS13])?;
+        let for_clients = if files.allow_1_2 { vec![&TLS13, &TLS12] } else { vec![&TLS13] };
+        let clients = server(Some(verifier(false)), &[b"h2", b"http/1.1"], &for_clients)?;
+        let peers = server(Some(verifier(true)), &[b"h2"], &[&TLS13])?;
         let http = server(None, &[b"http/1.1"], &[&TLS13])?;
         let mut dial = ClientConfig::builder_with_details(provider, time)
             .with_protocol_versions(&[&TLS13])
             .map_err(|error| unusable(&error))?
-            .with_root_certificates(roots)
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::clone(&trust) as _)
             .with_client_auth_cert(chain.clone(), key)
             .map_err(|error| unusable(&error))?;
         dial.alpn_protocols = vec![b"h2".to_vec()];
         dial.resumption = Resumption::disabled();
-        let intermediate = certificates_in(pem.cert.as_bytes()).into_iter().skip(1);
-        let authorities = certificates_in(pem.ca.as_bytes()).into_iter().chain(intermediate).collect();
-        Ok(Self { clients, verifier: mandatory, peers, http, dial: Arc::new(dial), until_ms, chain, authorities })
+
+        let is_svid = trust.domain_of(&name).is_some();
+        let mut presented = certificates_in(pem.cert.as_bytes()).into_iter();
+        let renew_by_ms = presented.next().and_then(|own| own.renew_by_ms);
+        let mut authorities: Vec<_> = pem.ca.iter().flat_map(|ca| certificates_in(ca.as_bytes())).collect();
+        // The intermediate authorities of an SVID are renewed with it.
+        authorities.extend(presented.filter(|_| !is_svid));
+        authorities.extend(pem.bundles.iter().filter_map(|bundle| newest_authority(bundle.as_bytes())));
+        Ok(Self {
+            pem: pem.clone(),
+            trust,
+            clients,
+            peers,
+            http,
+            dial: Arc::new(dial),
+            until_ms,
+            renew_by_ms,
+            is_svid,
+            chain,
+            authorities,
+        })
     }
 
-    /// Whether those who connect to this host accept the node's certificate.
+    /// Whether those who connect to this host accept the node's certificate. They recognise an SVID by its ID instead.
     pub(super) fn is_valid_for(&self, host: &str) -> bool {
+        if self.is_svid {
+            return true;
+        }
         let own = self.chain.first().and_then(|own| ParsedCertificate::try_from(own).ok());
         own.zip(ServerName::try_from(host).ok()).is_some_and(|(own, name)| verify_server_name(&own, &name).is_ok())
-    }
-
-    /// Verifies a client's certificate chain, after the handshake.
-    pub(super) fn proof_of(&self, chain: Option<&[CertificateDer<'_>]>, now_ms: u64) -> Proof {
-        let Some((own, intermediates)) = chain.and_then(<[_]>::split_first) else { return Proof::Encrypted };
-        let now = UnixTime::since_unix_epoch(Duration::from_millis(now_ms));
-        match self.verifier.verify_client_cert(own, intermediates, now) {
-            Ok(_) => Proof::Certified(Arc::new(certified(own))),
-            Err(rustls::Error::InvalidCertificate(error)) => Proof::Foreign(describe_certificate_error(&error).into()),
-            Err(error) => Proof::Foreign(format!("cannot be used: {error}").into()),
-        }
-    }
-}
-
-/// Accepts any certificate whose key the client has. In TLS 1.3 a client considers the connection established before the server
-/// has verified its certificate. If the handshake failed then, the client would only see a lost call, without a reason. So it is
-/// let in, and its calls are refused with the reason. It can do no more than a client without a certificate.
-#[derive(Debug)]
-struct DeferredVerifier(Arc<dyn ClientCertVerifier>);
-
-impl ClientCertVerifier for DeferredVerifier {
-    fn client_auth_mandatory(&self) -> bool {
-        false
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.0.root_hint_subjects()
-    }
-
-    fn verify_client_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: UnixTime,
-    ) -> Result<ClientCertVerified, rustls::Error> {
-        Ok(ClientCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        own: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0.verify_tls12_signature(message, own, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        own: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0.verify_tls13_signature(message, own, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
     }
 }
 
@@ -180,38 +141,20 @@ fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     if chain.is_empty() { Err("there is no certificate in cert".into()) } else { Ok(chain) }
 }
 
-fn roots(pem: &str) -> Result<Arc<RootCertStore>, String> {
-    let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
-        let certificate = certificate.map_err(|error| format!("the ca is not PEM: {error}"))?;
-        roots.add(certificate).map_err(|error| format!("a certificate of ca cannot be used: {error}"))?;
-    }
-    if roots.is_empty() { Err("there is no certificate in ca".into()) } else { Ok(Arc::new(roots)) }
-}
-
-/// Verifies this node's own certificate as the other nodes will. Returns when it expires, in milliseconds since 1970.
-fn check_own(
-    chain: &[CertificateDer<'static>],
-    verifier: &dyn ClientCertVerifier,
-    node: u64,
-    now_ms: u64,
-) -> Result<u64, String> {
-    let (own, intermediates) = chain.split_first().ok_or("there is no certificate in cert")?;
-    let certified = certified(own);
-    let now = UnixTime::since_unix_epoch(Duration::from_millis(now_ms));
-    verifier.verify_client_cert(own, intermediates, now).map_err(|error| match error {
-        rustls::Error::InvalidCertificate(error) => format!("the certificate {}", describe_certificate_error(&error)),
-        error => format!("the certificate cannot be used: {error}"),
-    })?;
+/// Verifies this node's own certificate as the other nodes will.
+fn check_own(chain: &[CertificateDer<'static>], trust: &Trust, node: u64, now_ms: u64) -> Result<Certified, String> {
+    let certified = trust.verify(chain, now_ms).map_err(|why| format!("the certificate {why}"))?;
     let expected = Principal::Node(node).to_string();
-    if certified.name != expected {
-        let found = if certified.name.is_empty() { "nobody" } else { &certified.name };
-        return Err(format!(
-            "the certificate is for {found}, but this is {expected}: it needs {SCHEME}{expected} among its \
-             alternative names"
-        ));
+    let found = trust.with_principal(certified.clone()).name;
+    if found == expected {
+        return Ok(certified);
     }
-    Ok(certified.until_ms)
+    let found = if found.is_empty() { "nobody" } else { &found };
+    let needs = match trust.domain_of(&certified.name) {
+        Some(_) => format!("a SPIFFE ID that a rule under [[auth.spiffe]] maps to {expected}"),
+        None => format!("{SCHEME}{expected} among its alternative names"),
+    };
+    Err(format!("the certificate is for {found}, but this is {expected}: it needs {needs}"))
 }
 
 /// Describes what is wrong with a certificate. The text completes a sentence that begins with "the certificate".
@@ -219,12 +162,11 @@ pub(super) fn describe_certificate_error(error: &CertificateError) -> String {
     match error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => "has expired".into(),
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => "is not valid yet".into(),
-        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "is not signed by a certificate of ca".into()
-        }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
             "is not for the host that was called".into()
         }
+        // A refusal by `Trust`, which has described it.
+        CertificateError::Other(OtherError(why)) if why.is::<io::Error>() => why.to_string(),
         CertificateError::Other(OtherError(error)) => format!("cannot be used: {error}"),
         error => format!("cannot be used: {error}"),
     }
@@ -263,17 +205,21 @@ pub(super) fn certified(certificate: &CertificateDer<'_>) -> Certified {
 /// The principal among the alternative names; `None` unless there is exactly one. Without any alternative names, the common name is
 /// that of a service.
 fn name_of(certificate: &X509Certificate<'_>) -> Option<String> {
-    let Some(names) = certificate.subject_alternative_name().ok()? else {
+    if certificate.subject_alternative_name().ok()?.is_none() {
         let mut common_names = certificate.subject().iter_common_name();
         let name = common_names.next()?.as_str().ok()?;
         return (common_names.next().is_none() && !certificate.is_ca()).then(|| format!("service/{name}"));
-    };
-    let mut ours = names.value.general_names.iter().filter_map(|name| match name {
-        GeneralName::URI(uri) => uri.strip_prefix(SCHEME),
-        _ => None,
-    });
+    }
+    let mut ours = uris(certificate).into_iter().filter_map(|uri| uri.strip_prefix(SCHEME));
     let name = ours.next()?.to_owned();
     ours.next().is_none().then_some(name)
+}
+
+/// The URIs among the alternative names.
+pub(super) fn uris<'a>(certificate: &X509Certificate<'a>) -> Vec<&'a str> {
+    let Ok(Some(names)) = certificate.subject_alternative_name() else { return Vec::new() };
+    let uri = |name: &GeneralName<'a>| if let GeneralName::URI(uri) = name { Some(*uri) } else { None };
+    names.value.general_names.iter().filter_map(uri).collect()
 }
 
 /// The node's clock, as TLS needs it.

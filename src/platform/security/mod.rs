@@ -3,11 +3,13 @@
 //! * **Connections**: [`Security::net`] puts TLS around a network (`net.rs`). Nodes authenticate each other by certificates of
 //!   one authority, which name them (`credentials.rs`). The gate for peers requires that the certificate is for the node that the
 //!   call names, so a stolen certificate gives access as one node only. Clients have a certificate or send a token (`tokens.rs`).
-//! * **Callers**: [`Security::authenticate`] determines the [`Principal`] of a call.
+//! * **Callers**: [`Security::identify`] determines the [`Identity`] of a call.
+//! * **Identities of other systems**: certificates of SPIFFE (`spiffe.rs`, `trust.rs`) and tokens of other issuers ([`jwt`]) become
+//!   principals by the rules of the configuration.
 //! * **Kinds of callers**: `caller_kind.rs` refuses unknown callers, and peer calls of clients. Permissions (RBAC) are checked
 //!   in `server/execution/permissions.rs`.
 //! * **Certificates**: `issue.rs` is the authority behind `meshstore security`.
-//! * **Rotation**: `reload.rs` reloads certificates and tokens while the node runs.
+//! * **Rotation**: `reload.rs` reloads certificates and tokens while the node runs, and `lifetime.rs` ends outdated connections.
 //!
 //! Invariants: a node with TLS serves no unknown callers, and accepts nothing in plain text. Secrets are never logged, and never
 //! part of an error.
@@ -15,19 +17,27 @@
 pub mod caller_kind;
 mod credentials;
 pub mod issue;
+pub mod jwt;
+mod lifetime;
 pub mod login;
 mod net;
 mod reload;
 mod report;
+mod spiffe;
 pub mod tokens;
+mod trust;
 
-use std::sync::{Arc, Mutex};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use arc_swap::ArcSwap;
 use http::{HeaderMap, header::AUTHORIZATION};
+pub use meshstore_api::model::identity::Identity;
 use meshstore_api::{
     error::{Error, Fault, Result},
-    model::Principal,
+    model::{Principal, identity::Method},
 };
 use tokio::sync::watch;
 
@@ -35,15 +45,20 @@ pub use self::{
     caller_kind::{Access, Denied, decide},
     net::Callers,
     reload::Reloaded,
-    report::certificates_in,
+    report::{certificates_in, newest_authority},
 };
 use self::{
     credentials::{Credentials, SCHEME},
+    jwt::Issuers,
     net::TlsNet,
     reload::FileContents,
     tokens::Tokens,
 };
-use crate::{Clock, Net, config::Tls, net::Proof};
+use crate::{
+    Clock, Net,
+    config::Tls,
+    net::{Certified, Proof},
+};
 
 #[doc(hidden)] // Released name.
 pub use self::caller_kind as decide;
@@ -56,6 +71,11 @@ pub struct Security {
     credentials: ArcSwap<Credentials>,
     tokens: ArcSwap<Tokens>,
     new_tokens: watch::Sender<()>,
+    issuers: Issuers,
+    /// How often `credentials` were replaced.
+    generation: watch::Sender<u64>,
+    /// Held while a handshake has the certificates read again, so that all handshakes together occupy one thread.
+    early_reload: Arc<tokio::sync::Mutex<()>>,
     /// The content that was read last, valid or not, so that each problem is logged only once.
     contents: Mutex<FileContents>,
 }
@@ -74,6 +94,9 @@ impl Security {
             credentials: ArcSwap::from_pointee(credentials),
             tokens: ArcSwap::from_pointee(tokens),
             new_tokens: watch::Sender::new(()),
+            issuers: Issuers::open(&files.jwt, clock).map_err(Fault::new)?,
+            generation: watch::Sender::new(0),
+            early_reload: Arc::default(),
             contents: Mutex::new(contents),
         }))
     }
@@ -87,11 +110,16 @@ impl Security {
         self.credentials.load_full()
     }
 
-    /// The principal of a call, given the proof of its connection and its headers. A token takes precedence over a certificate,
+    /// The principal of [`Self::identify`].
+    pub fn authenticate(&self, proof: &Proof, headers: &HeaderMap) -> Result<Principal> {
+        Ok(self.identify(proof, headers)?.principal.clone())
+    }
+
+    /// The caller, given the proof of its connection and its headers. A token takes precedence over a certificate,
     /// which may belong to a gateway.
     ///
-    /// Errors: `Unauthenticated`.
-    pub fn authenticate(&self, proof: &Proof, headers: &HeaderMap) -> Result<Principal> {
+    /// Errors: `Unauthenticated`; `Unavailable` if a token's key is unknown, and its issuer cannot be asked.
+    pub fn identify(&self, proof: &Proof, headers: &HeaderMap) -> Result<Arc<Identity>> {
         if *proof == Proof::Plain {
             return Err(Error::Unauthenticated("this node speaks TLS only".into()));
         }
@@ -100,52 +128,65 @@ impl Security {
             return Err(Error::Unauthenticated(format!("this node refuses the client's certificate, which {why}")));
         }
         let now_ms = self.clock.wall_ms();
-        let mut authorizations = headers.get_all(AUTHORIZATION).iter();
-        if let Some(authorization) = authorizations.next() {
-            let token = authorization.to_str().ok().and_then(|text| text.split_once(' '));
-            let token = token.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-            return match token {
-                Some((_, token)) if authorizations.next().is_none() => self.authenticate_token(token.trim(), now_ms),
-                _ => Err(Error::Unauthenticated(
-                    "there must be exactly one authorization header, and it must be: Bearer TOKEN".into(),
-                )),
-            };
-        }
-        match proof {
-            Proof::Certified(certified) if certified.name.is_empty() => Err(Error::Unauthenticated(format!(
-                "the client's certificate names nobody: it needs one name like {SCHEME}service/NAME among its \
-                 alternative names"
-            ))),
-            Proof::Certified(certified) if certified.until_ms <= now_ms => {
-                let until = tokens::date(certified.until_ms);
-                Err(Error::Unauthenticated(format!("the client's certificate has expired, on {until}")))
+        let identity = match (bearer_token(headers), proof) {
+            (Some(token), _) if jwt::is_jwt(token) => return self.issuers.identify(token, now_ms),
+            (Some(token), _) => self.identify_token(token, now_ms),
+            (None, _) if headers.contains_key(AUTHORIZATION) => {
+                Err("there must be exactly one authorization header, and it must be: Bearer TOKEN".into())
             }
-            Proof::Certified(certified) => certified
-                .name
-                .parse()
-                .map_err(|rule| Error::Unauthenticated(format!("the name in the client's certificate: {rule}"))),
-            Proof::Plain | Proof::Encrypted | Proof::Foreign(_) => {
-                Err(Error::Unauthenticated("the call has neither a token nor a certificate".into()))
-            }
-        }
+            (None, Proof::Certified(certified)) => self.identify_certificate(certified, now_ms),
+            (None, _) => Err("the call has neither a token nor a certificate".into()),
+        };
+        identity.map(Arc::new).map_err(Error::Unauthenticated)
     }
 
-    fn authenticate_token(&self, text: &str, now_ms: u64) -> Result<Principal> {
+    fn identify_certificate(&self, certified: &Certified, now_ms: u64) -> Result<Identity, String> {
+        if certified.name.is_empty() {
+            return Err(format!(
+                "the client's certificate names nobody: it needs one name like {SCHEME}service/NAME among its \
+                 alternative names, or a SPIFFE ID of a trust domain under [[auth.spiffe]]"
+            ));
+        }
+        if certified.until_ms <= now_ms {
+            return Err(format!("the client's certificate has expired, on {}", tokens::date(certified.until_ms)));
+        }
+        if let Some(domain) = self.credentials.load().trust.domain_of(&certified.name) {
+            return spiffe::identity(domain, certified);
+        }
+        let principal =
+            certified.name.parse().map_err(|rule| format!("the name in the client's certificate: {rule}"))?;
+        Ok(Identity::new(principal, Method::Certificate, Some(certified.until_ms)))
+    }
+
+    fn identify_token(&self, text: &str, now_ms: u64) -> Result<Identity, String> {
         let tokens = self.tokens.load();
         match tokens.find(text) {
             Some(token) if token.has_expired(now_ms) => {
                 let expired = token.expires_ms.map(tokens::date).unwrap_or_default();
-                Err(Error::Unauthenticated(format!("the token {} has expired, on {expired}", token.id)))
+                Err(format!("the token {} has expired, on {expired}", token.id))
             }
-            Some(token) => Ok(token.principal.clone()),
-            None if self.files.tokens.is_none() => {
-                Err(Error::Unauthenticated("this node accepts only certificates, not tokens".into()))
+            Some(token) => {
+                let mut identity = Identity::new(token.principal.clone(), Method::Token, token.expires_ms);
+                identity.subject = token.id.clone();
+                Ok(identity)
             }
-            None => Err(Error::Unauthenticated("the token is unknown here, or was revoked".into())),
+            None if !self.files.accepts_tokens() => Err("this node accepts only certificates, not tokens".into()),
+            None if self.files.tokens.is_none() => Err("the token is no JWT, and this node accepts no others".into()),
+            None => Err("the token is unknown here, or was revoked".into()),
         }
     }
 
-    /// Tells when the tokens are replaced, so that calls which last long can authenticate their callers again.
+    /// How long a caller's certificate or token is still valid; `None` if it does not expire.
+    pub fn time_left(&self, identity: &Identity) -> Option<Duration> {
+        Some(Duration::from_millis(identity.expires_at_ms?.saturating_sub(self.clock.wall_ms())))
+    }
+
+    /// A number that grows whenever this node's certificate or its authorities are replaced.
+    pub fn generation(&self) -> u64 {
+        *self.generation.borrow()
+    }
+
+    /// Tells when tokens or the keys of an issuer are replaced, so that calls which last long can authenticate their callers again.
     pub fn new_tokens(&self) -> watch::Receiver<()> {
         self.new_tokens.subscribe()
     }
@@ -155,10 +196,22 @@ impl Security {
         self.credentials().until_ms
     }
 
-    /// Whether this node's certificate is valid for a host name or IP address.
+    /// Whether this node's certificate is valid for a host name or IP address. An SVID is valid for all.
     pub fn is_valid_for(&self, host: &str) -> bool {
         self.credentials().is_valid_for(host)
     }
+}
+
+/// The token of a call, if it has exactly one.
+pub fn bearer_token(headers: &HeaderMap) -> Option<&str> {
+    let mut all = headers.get_all(AUTHORIZATION).iter();
+    let (scheme, token) = all.next()?.to_str().ok()?.split_once(' ')?;
+    (scheme.eq_ignore_ascii_case("bearer") && all.next().is_none()).then(|| token.trim())
+}
+
+/// A stranger's text for a message: in quotes, escaped, and short.
+fn quoted(text: &str) -> String {
+    format!("{:?}", text.chars().take(200).collect::<String>())
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use meshstore_api::model::Principal;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::ServerName;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf},
     task::JoinSet,
@@ -30,10 +30,7 @@ use tokio::{
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::{
-    Security,
-    credentials::{certified, describe_certificate_error},
-};
+use super::{Security, credentials::describe_certificate_error, lifetime::PeerChain};
 use crate::net::{Io, Listener, Net, Proof};
 
 /// Time limit of a handshake.
@@ -82,7 +79,7 @@ impl Net for TlsNet {
         })
     }
 
-    /// Connects to a node, whose certificate must be valid for the host and name a node.
+    /// Connects to a node, whose certificate must name a node, and be an SVID or valid for the host.
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Io>> {
         Box::pin(async move {
             let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
@@ -92,14 +89,16 @@ impl Net for TlsNet {
             let io = self.inner.connect(address).await?;
             let local = io.local_address();
             let remote = io.remote_address();
+            self.security.reload_early().await;
             let connector = TlsConnector::from(Arc::clone(&self.security.credentials().dial));
             let stream = connector.connect(name, io).await.map_err(|error| explain_connect_error(&error, address))?;
-            let proof = proof(stream.get_ref().1.peer_certificates());
+            let chain = PeerChain::new(&self.security, stream.get_ref().1.peer_certificates());
+            let proof = chain.proof_of_node();
             match &proof {
                 Proof::Certified(certificate) if matches!(certificate.name.parse(), Ok(Principal::Node(_))) => {}
                 _ => return Err(invalid(format!("the certificate of {address} does not belong to a node"))),
             }
-            Ok(Io::new(stream, local, remote).with_proof(proof))
+            Ok(chain.limit(Io::new(stream, local, remote).with_proof(proof)))
         })
     }
 }
@@ -121,13 +120,6 @@ fn explain_connect_error(error: &io::Error, address: &str) -> io::Error {
             invalid(format!("{address} is a node's HTTP address: use its peer address"))
         }
         _ => io::Error::new(error.kind(), format!("cannot establish TLS with {address}: {error}")),
-    }
-}
-
-fn proof(chain: Option<&[CertificateDer<'_>]>) -> Proof {
-    match chain.and_then(<[_]>::first) {
-        Some(own) => Proof::Certified(Arc::new(certified(own))),
-        None => Proof::Encrypted,
     }
 }
 
@@ -195,7 +187,10 @@ fn describe_remote(remote: Option<SocketAddr>) -> String {
     remote.map_or_else(|| "somebody".into(), |remote| remote.to_string())
 }
 
-async fn handshake(mut io: Io, security: &Security, callers: Callers) -> io::Result<Io> {
+async fn handshake(mut io: Io, security: &Arc<Security>, callers: Callers) -> io::Result<Io> {
+    if callers == Callers::Peers {
+        security.reload_early().await;
+    }
     let credentials = security.credentials();
     let config = match callers {
         Callers::Clients => &credentials.clients,
@@ -213,12 +208,13 @@ async fn handshake(mut io: Io, security: &Security, callers: Callers) -> io::Res
         return Err(invalid("the caller uses plain text, or an unknown protocol".into()));
     }
     let stream = TlsAcceptor::from(Arc::clone(config)).accept(PeekedIo { first: Some(first), io }).await?;
-    let chain = stream.get_ref().1.peer_certificates();
-    let proof = match callers {
-        Callers::Clients => credentials.proof_of(chain, security.clock.wall_ms()),
-        Callers::Peers | Callers::Watchers => proof(chain),
-    };
-    Ok(Io::new(stream, local, remote).with_proof(proof))
+    let chain = PeerChain::new(security, stream.get_ref().1.peer_certificates());
+    let mut proof = if callers == Callers::Peers { chain.proof_of_node() } else { chain.proof() };
+    if callers == Callers::Clients && matches!(proof, Proof::Foreign(_)) {
+        security.reload_early().await;
+        proof = chain.proof();
+    }
+    Ok(chain.limit(Io::new(stream, local, remote).with_proof(proof)))
 }
 
 /// Tells a caller who does not use TLS that it is required.

@@ -3,8 +3,8 @@
 //! Files are read again every two seconds and on SIGHUP, and compared by content: tools that replace them (`mv`, a mounted
 //! secret) do not always change the time of modification. Certificates and tokens are replaced independently, so an error in one
 //! does not block the other. If new content is invalid, the old one stays in use, and the log says so. A token is valid until a
-//! file without it was read. Certificates are verified when a connection opens, and their expiry with each call. Open connections
-//! stay open when the authority changes.
+//! file without it was read. Certificates are verified when a connection opens, and their expiry with each call. `lifetime.rs`
+//! says what becomes of open connections.
 
 use std::{
     fs::File,
@@ -28,10 +28,14 @@ use super::{
 use crate::{Clock, config::Tls};
 
 /// How often the files are read.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+/// How long files may disagree before that is logged. A certificate and its key are replaced one after the other.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
+/// How long a handshake waits for the files. If reading them hangs, connections must still open.
+const EARLY_RELOAD_TIMEOUT: Duration = Duration::from_millis(100);
 /// From this long before the node's certificate expires, the log warns once a day.
-const WARN_MS: u64 = 30 * DAY_MS;
-const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+pub(super) const WARN_MS: u64 = 30 * DAY_MS;
+pub(super) const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 /// Largest file with certificates or a key, in bytes.
 const PEM_BYTES: u64 = 1 << 20;
 
@@ -58,14 +62,12 @@ impl Security {
         let mut results = Vec::new();
         // No code panics while it holds this lock, and a partial change would only cause the files to be read again.
         let mut contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
-        if new.pem != contents.pem {
-            results.push(match new.parse_credentials(&self.files, self.node, &self.clock) {
-                Ok(credentials) => {
-                    self.credentials.store(Arc::new(credentials));
-                    Reloaded::Taken("certificates")
-                }
-                Err(rule) => Reloaded::Kept(rule),
-            });
+        let has_changed = new.pem != contents.pem;
+        // Files that were refused are tried again, since a certificate may not have been valid yet.
+        match new.pem.as_ref().map_err(Clone::clone).and_then(|pem| self.use_certificates(pem)) {
+            Ok(is_new) if is_new || has_changed => results.push(Reloaded::Taken("certificates")),
+            Err(rule) if has_changed => results.push(Reloaded::Kept(rule)),
+            _ => {}
         }
         if new.tokens != contents.tokens {
             results.push(match new.parse_tokens(&self.files) {
@@ -80,14 +82,61 @@ impl Security {
         results
     }
 
+    /// Returns whether they differ from those in use. Errors: why they cannot be used.
+    fn use_certificates(&self, pem: &Pem) -> Result<bool, String> {
+        if *pem == self.credentials().pem {
+            return Ok(false);
+        }
+        self.credentials.store(Arc::new(parse_credentials(pem, &self.files, self.node, &self.clock)?));
+        self.generation.send_modify(|generation| *generation += 1);
+        Ok(true)
+    }
+
+    /// Reads the certificates ahead of time, since the other end of a connection may have got a new authority a moment earlier. The
+    /// next regular reload logs the result.
+    pub(super) async fn reload_early(self: &Arc<Self>) {
+        let security = Arc::clone(self);
+        let reload = async {
+            let turn = Arc::clone(&self.early_reload).lock_owned().await;
+            let reload = move || {
+                let _turn = turn;
+                security.use_certificates(&read_pem(&security.files)?)
+            };
+            tokio::task::spawn_blocking(reload).await
+        };
+        let _ = tokio::time::timeout(EARLY_RELOAD_TIMEOUT, reload).await;
+    }
+
+    /// Like [`Self::reload`], but leaves out problems that are gone a moment later.
+    async fn reload_settled(self: &Arc<Self>) -> Vec<Reloaded> {
+        let reload = || {
+            let security = Arc::clone(self);
+            // Reading may block for long, for example on a network file system.
+            tokio::task::spawn_blocking(move || security.reload())
+        };
+        let is_taken = |result: &Reloaded| matches!(result, Reloaded::Taken(_));
+        let mut results = reload().await.unwrap_or_default();
+        if !results.iter().all(is_taken) {
+            tokio::time::sleep(SETTLE_TIME).await;
+            results.extend(reload().await.unwrap_or_default());
+            if self.check_files().is_ok() {
+                results.retain(is_taken);
+            }
+        }
+        results
+    }
+
     /// Reads the files again when they have changed, and on SIGHUP. Never returns.
     pub async fn watch(self: Arc<Self>) {
         let mut hangup = signal(SignalKind::hangup()).ok();
         let mut last_warning = None::<Instant>;
         let day = Duration::from_millis(DAY_MS);
         loop {
-            if last_warning.is_none_or(|last_warning| last_warning.elapsed() >= day) {
-                self.warn_if_expiring();
+            let is_due = self.renew_by_ms() < self.clock.wall_ms();
+            if is_due && last_warning.is_none_or(|last_warning| last_warning.elapsed() >= day) {
+                let cert = self.files.cert.display();
+                let until = tokens::date(self.expires_at_ms());
+                tracing::warn!("{cert} expires on {until}: renew it, or all connections will fail then");
                 last_warning = Some(Instant::now());
             }
             let next_hangup = async {
@@ -97,9 +146,7 @@ impl Security {
                 }
             };
             let got_hangup = tokio::time::timeout(RELOAD_INTERVAL, next_hangup).await.is_ok();
-            let security = Arc::clone(&self);
-            // Reading may block for long, for example on a network file system.
-            let Ok(results) = tokio::task::spawn_blocking(move || security.reload()).await else { continue };
+            let results = self.reload_settled().await;
             if got_hangup && results.is_empty() {
                 tracing::info!("SIGHUP: certificates and tokens have not changed");
             }
@@ -117,26 +164,20 @@ impl Security {
         }
     }
 
-    fn warn_if_expiring(&self) {
-        let until_ms = self.expires_at_ms();
-        if until_ms.saturating_sub(self.clock.wall_ms()) < WARN_MS {
-            let cert = self.files.cert.display();
-            tracing::warn!("{cert} expires on {}: renew it, or all connections will fail then", tokens::date(until_ms));
-        }
+    /// By when this node's certificate should be replaced, in milliseconds since 1970.
+    pub fn renew_by_ms(&self) -> u64 {
+        let credentials = self.credentials();
+        credentials.renew_by_ms.unwrap_or(credentials.until_ms.saturating_sub(WARN_MS))
     }
 }
 
 impl FileContents {
     pub(super) fn read(files: &Tls) -> Self {
-        let pem = || {
-            let read = |name, path| read(name, path, PEM_BYTES);
-            Ok(Pem { ca: read("ca", &files.ca)?, cert: read("cert", &files.cert)?, key: read("key", &files.key)? })
-        };
         let tokens = match &files.tokens {
             None => Ok(String::new()),
             Some(path) => read("tokens", path, tokens::FILE_BYTES),
         };
-        Self { pem: pem(), tokens }
+        Self { pem: read_pem(files), tokens }
     }
 
     pub(super) fn parse_credentials(
@@ -145,11 +186,7 @@ impl FileContents {
         node: u64,
         clock: &Arc<dyn Clock>,
     ) -> Result<Credentials, String> {
-        let pem = self.pem.as_ref().map_err(Clone::clone)?;
-        Credentials::new(pem, node, clock, files.allow_1_2).map_err(|rule| {
-            let Tls { ca, cert, key, .. } = files;
-            format!("{rule} (ca {}, cert {}, key {})", ca.display(), cert.display(), key.display())
-        })
+        parse_credentials(self.pem.as_ref().map_err(Clone::clone)?, files, node, clock)
     }
 
     pub(super) fn parse_tokens(&self, files: &Tls) -> Result<Tokens, String> {
@@ -158,7 +195,24 @@ impl FileContents {
     }
 }
 
-fn read(name: &str, path: &Path, max_bytes: u64) -> Result<String, String> {
+fn parse_credentials(pem: &Pem, files: &Tls, node: u64, clock: &Arc<dyn Clock>) -> Result<Credentials, String> {
+    Credentials::new(pem, node, clock, files).map_err(|rule| {
+        let ca = files.authority().map(|ca| format!("ca {}, ", ca.display())).unwrap_or_default();
+        format!("{rule} ({ca}cert {}, key {})", files.cert.display(), files.key.display())
+    })
+}
+
+fn read_pem(files: &Tls) -> Result<Pem, String> {
+    let read = |name: &str, path: &Path| read(name, path, PEM_BYTES);
+    Ok(Pem {
+        ca: files.authority().map(|ca| read("ca", ca)).transpose()?,
+        bundles: files.spiffe.iter().map(|domain| read("bundle", &domain.bundle)).collect::<Result<_, _>>()?,
+        cert: read("cert", &files.cert)?,
+        key: read("key", &files.key)?,
+    })
+}
+
+pub(super) fn read(name: &str, path: &Path, max_bytes: u64) -> Result<String, String> {
     let mut bytes = Vec::new();
     let length = File::open(path).and_then(|file| file.take(max_bytes + 1).read_to_end(&mut bytes));
     match length {

@@ -6,8 +6,15 @@ use std::sync::PoisonError;
 
 use meshstore_api::proto::v1::{Credential, TlsReport};
 use rustls::pki_types::{CertificateDer, pem::PemObject};
+use x509_parser::time::ASN1Time;
 
-use super::{Security, credentials::certified, tokens::Token};
+use super::{
+    Security,
+    credentials::uris,
+    reload::{DAY_MS, WARN_MS},
+    spiffe::trust_domain_of,
+    tokens::Token,
+};
 use crate::config::Address;
 
 impl Security {
@@ -16,6 +23,7 @@ impl Security {
         let describe_token = |token: &Token| Credential {
             name: format!("{} of {}", token.id, token.principal),
             expires_at_ms: token.expires_ms,
+            renew_by_ms: None,
         };
         let uncovered = addresses.iter().filter(|address| !self.is_valid_for(address.host()));
         TlsReport {
@@ -23,11 +31,13 @@ impl Security {
             tokens: self.tokens.load().iter().map(describe_token).collect(),
             uncovered_addresses: uncovered.map(ToString::to_string).collect(),
             files_problem: self.check_files().err().unwrap_or_default(),
+            renew_by_ms: self.credentials().renew_by_ms,
+            issuers: self.issuers.report(),
         }
     }
 
     /// Checks the content that was read last as a start would. The node may still use an earlier one.
-    fn check_files(&self) -> Result<(), String> {
+    pub(super) fn check_files(&self) -> Result<(), String> {
         let contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
         contents.parse_credentials(&self.files, self.node, &self.clock)?;
         contents.parse_tokens(&self.files).map(drop)
@@ -36,9 +46,23 @@ impl Security {
 
 /// Subject and expiry of each certificate in a PEM file, in their order. What is not a certificate is left out.
 pub fn certificates_in(pem: &[u8]) -> Vec<Credential> {
-    let describe = |der: CertificateDer<'_>| {
-        let (_, parsed) = x509_parser::parse_x509_certificate(&der).ok()?;
-        Some(Credential { name: parsed.subject().to_string(), expires_at_ms: Some(certified(&der).until_ms) })
-    };
-    CertificateDer::pem_slice_iter(pem).flatten().filter_map(describe).collect()
+    CertificateDer::pem_slice_iter(pem).flatten().filter_map(|der| describe(&der, false)).collect()
+}
+
+/// The authority of a SPIFFE bundle that expires last. The others are on their way out.
+pub fn newest_authority(bundle: &[u8]) -> Option<Credential> {
+    let all = CertificateDer::pem_slice_iter(bundle).flatten().filter_map(|der| describe(&der, true));
+    all.max_by_key(|authority| authority.expires_at_ms)
+}
+
+fn describe(der: &CertificateDer<'_>, is_in_bundle: bool) -> Option<Credential> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
+    let ms = |time: ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0).saturating_mul(1_000);
+    let until_ms = ms(parsed.validity().not_after);
+    let lifetime_ms = until_ms.saturating_sub(ms(parsed.validity().not_before));
+    let is_renewed_automatically =
+        is_in_bundle || lifetime_ms <= DAY_MS || uris(&parsed).iter().any(|uri| trust_domain_of(uri).is_some());
+    // Agents usually renew when a half or a third of the time is left.
+    let renew_by_ms = is_renewed_automatically.then(|| until_ms - WARN_MS.min(lifetime_ms / 6));
+    Some(Credential { name: parsed.subject().to_string(), expires_at_ms: Some(until_ms), renew_by_ms })
 }

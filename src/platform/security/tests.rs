@@ -91,6 +91,8 @@ impl TestPki {
             tokens: Some(self.path("tokens.toml")),
             http: false,
             allow_1_2: false,
+            spiffe: Vec::new(),
+            jwt: Vec::new(),
         }
     }
 

@@ -31,7 +31,7 @@ const HEADER: &str = "\
 # Written by `meshstore security token`; copy it to all nodes, which read it again when it changes.
 ";
 
-type Hash = [u8; 32];
+pub(super) type Hash = [u8; 32];
 
 /// One token, without its secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -164,7 +164,7 @@ impl Token {
     }
 }
 
-fn hash_of(text: &str) -> Hash {
+pub(super) fn hash_of(text: &str) -> Hash {
     let mut hash = [0; 32];
     hash.copy_from_slice(digest(&SHA256, text.as_bytes()).as_ref());
     hash

@@ -15,7 +15,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use meshstore_api::{limits, proto::v1::peer_client::PeerClient};
-use meshstore_platform::net::{self, ChannelOptions, Net};
+use meshstore_platform::net::{self, ChannelOptions, Net, to_node::to_node};
 use tokio::time::Instant;
 use tonic::{Code, Status, service::interceptor::InterceptedService, transport::Channel};
 
@@ -78,6 +78,8 @@ pub struct Peers {
 struct Connection {
     /// The address that it was opened to.
     address: String,
+    /// That of this node's certificates then. New ones get a new connection, while calls under way end on the old one.
+    generation: Option<u64>,
     channel: Channel,
     failures: Option<Failures>,
 }
@@ -193,14 +195,16 @@ impl Peers {
     /// Errors: its address is not `host:port`.
     pub fn channel(&self, node: NodeId, member: &Member, lane: Lane) -> io::Result<Channel> {
         let address = self.address_book.resolve(node, member).peer_address;
+        let generation = self.net.security().map(|security| security.generation());
         let mut connections = self.connections();
         if let Some(connection) = connections.get(&(node, lane))
             && connection.address == address
+            && connection.generation == generation
         {
             return Ok(connection.channel.clone());
         }
-        let channel = net::channel(&self.net, &address, &options(lane))?;
-        connections.insert((node, lane), Connection { address, channel: channel.clone(), failures: None });
+        let channel = net::channel(&to_node(&self.net, node), &address, &options(lane))?;
+        connections.insert((node, lane), Connection { address, generation, channel: channel.clone(), failures: None });
         Ok(channel)
     }
 
@@ -257,7 +261,11 @@ impl Peers {
 
     /// Like [`Peers::client`], on a connection of its own, which runs on the current runtime.
     pub(super) fn dedicated_client(&self, node: NodeId, member: &Member, lane: Lane) -> io::Result<Client> {
-        let channel = net::channel(&self.net, &self.address_book.resolve(node, member).peer_address, &options(lane))?;
+        let channel = net::channel(
+            &to_node(&self.net, node),
+            &self.address_book.resolve(node, member).peer_address,
+            &options(lane),
+        )?;
         Ok(self.client_over(channel, node, member))
     }
 

@@ -18,7 +18,7 @@ use meshstore_node::Node;
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
-use super::{authorise::AccessCheck, call::deadline, principal_of};
+use super::{authorise::AccessCheck, call::deadline, grantee_of, principal_of};
 use crate::execution::audit::{CallResult, PendingEntry, Trail};
 
 /// Records the calls of handlers.
@@ -191,7 +191,7 @@ fn entry(extensions: &::http::Extensions, operation: &str, subject: Subject) -> 
         acting_service = actor.service().unwrap_or_default().into();
         if let Ok(full_name) = actor.full_name(&collection) {
             allowed_by = match extensions.get::<AccessCheck>() {
-                Some(check) if check.allows_by_role(principal, &full_name) => "role",
+                Some(check) if check.allows_by_role(&grantee_of(extensions), &full_name) => "role",
                 _ => actor.allowed_by(&full_name),
             };
             collection = full_name;

@@ -11,12 +11,16 @@ use std::{sync::Arc, time::Duration};
 use http::{HeaderMap, Request, header::AUTHORIZATION};
 use meshstore_api::{
     error::Error,
-    model::{Principal, principal::LOGIN_TOKEN_PREFIX},
+    model::{
+        Principal,
+        identity::{Identity, Method},
+        principal::LOGIN_TOKEN_PREFIX,
+    },
     proto::status::speaks_tls,
 };
 use meshstore_platform::{
     net::{Connection, Proof},
-    security::Security,
+    security::{Security, bearer_token},
 };
 use tokio::sync::watch;
 use tonic::Status;
@@ -28,7 +32,7 @@ use super::{
 };
 use crate::protocol::{methods::HEALTH_PREFIX, signature::Signature};
 
-/// How often a long call's credentials are checked for expiry.
+/// How often a long call's credentials are checked at least, since passwords change and clocks jump.
 const EXPIRY_CHECK: Duration = Duration::from_secs(10);
 
 /// Authenticates the caller and adds the principal to the call's extensions. For the client listener.
@@ -36,13 +40,6 @@ const EXPIRY_CHECK: Duration = Duration::from_secs(10);
 pub struct Authenticate {
     security: Option<Arc<Security>>,
     logins: Option<Arc<Logins>>,
-}
-
-/// The token of a call, if it has exactly one.
-pub(crate) fn bearer_token(headers: &HeaderMap) -> Option<&str> {
-    let mut all = headers.get_all(AUTHORIZATION).iter();
-    let (scheme, token) = all.next()?.to_str().ok()?.split_once(' ')?;
-    (scheme.eq_ignore_ascii_case("bearer") && all.next().is_none()).then(|| token.trim())
 }
 
 impl Authenticate {
@@ -68,21 +65,29 @@ impl Authenticate {
 
     /// The principal of a new call. Errors: `Unauthenticated`; `Unavailable`.
     pub(crate) fn principal(&self, proof: &Proof, headers: &HeaderMap) -> Result<Principal, Error> {
-        self.identify(proof, headers, false)
+        Ok(self.identify(proof, headers, false)?.principal.clone())
     }
 
-    fn identify(&self, proof: &Proof, headers: &HeaderMap, is_open: bool) -> Result<Principal, Error> {
+    /// Waits for the key of a JWT, if this node does not know it yet. Edges do that first, since the checks never wait.
+    pub(crate) async fn fetch_missing_key(&self, headers: &HeaderMap) {
+        if let Some(security) = &self.security {
+            security.fetch_missing_key(headers).await;
+        }
+    }
+
+    fn identify(&self, proof: &Proof, headers: &HeaderMap, is_open: bool) -> Result<Arc<Identity>, Error> {
         let is_trusted_tls = matches!(proof, Proof::Encrypted | Proof::Certified(_));
+        let user = |principal| Arc::new(Identity::new(principal, Method::Password, None));
         match (&self.security, self.logins.as_ref().zip(bearer_token(headers))) {
             (Some(_), Some((logins, token))) if is_trusted_tls && token.starts_with(LOGIN_TOKEN_PREFIX) => {
-                logins.authenticate(token, is_open)
+                logins.authenticate(token, is_open).map(user)
             }
-            (Some(security), _) => security.authenticate(proof, headers),
+            (Some(security), _) => security.identify(proof, headers),
             (None, Some((logins, token))) => match logins.authenticate(token, is_open) {
-                Err(Error::Unauthenticated(_)) if !logins.are_required()? => Ok(Principal::Anonymous),
-                principal => principal,
+                Err(Error::Unauthenticated(_)) if !logins.are_required()? => Ok(Arc::new(Identity::anonymous())),
+                principal => principal.map(user),
             },
-            (None, None) => Ok(Principal::Anonymous),
+            (None, None) => Ok(Arc::new(Identity::anonymous())),
         }
     }
 }
@@ -98,8 +103,9 @@ impl Gate for Authenticate {
         if request.uri().path().starts_with(HEALTH_PREFIX) {
             return Ok(());
         }
-        let principal = self.principal(&connection.proof, request.headers())?;
-        request.extensions_mut().insert(principal);
+        let identity = self.identify(&connection.proof, request.headers(), false)?;
+        request.extensions_mut().insert(identity.principal.clone());
+        request.extensions_mut().insert(identity);
         let signature = Signature::of(request.uri().path());
         if signature.is_client_streaming || signature.is_server_streaming {
             let credentials = Credentials::new(self, connection.proof, request.headers());
@@ -146,19 +152,21 @@ impl Credentials {
     /// Resolves with the refusal as soon as the node refuses these credentials.
     pub(crate) async fn revoked(mut self) -> Error {
         loop {
-            if let Err(refusal) = self.authenticate() {
-                return refusal;
-            }
+            let time_left = match self.authenticate() {
+                Ok(identity) => self.gate.security.as_ref().and_then(|security| security.time_left(&identity)),
+                Err(refusal) => return refusal,
+            };
+            let pause = time_left.map_or(EXPIRY_CHECK, |left| left.min(EXPIRY_CHECK));
             match &mut self.new_tokens {
                 // The sender lives as long as the gate does.
-                Some(new_tokens) => drop(tokio::time::timeout(EXPIRY_CHECK, new_tokens.changed()).await),
-                None => tokio::time::sleep(EXPIRY_CHECK).await,
+                Some(new_tokens) => drop(tokio::time::timeout(pause, new_tokens.changed()).await),
+                None => tokio::time::sleep(pause).await,
             }
         }
     }
 
     /// Authenticates the caller again. Errors: `Unauthenticated`.
-    pub(crate) fn authenticate(&self) -> Result<Principal, Error> {
+    pub(crate) fn authenticate(&self) -> Result<Arc<Identity>, Error> {
         self.gate.identify(&self.proof, &self.headers, true)
     }
 }

@@ -26,7 +26,7 @@ use super::{
     principal_of,
 };
 use crate::{
-    execution::permissions::Authority,
+    execution::permissions::{Authority, Grantee},
     protocol::methods::{self, HEALTH_PREFIX},
 };
 
@@ -52,11 +52,12 @@ pub(crate) struct AccessCheck {
 
 impl AccessCheck {
     /// Whether rules allow the caller this access to a collection of another owner.
-    pub(crate) fn allows_by_role(&self, principal: &Principal, collection: &str) -> bool {
+    pub(crate) fn allows_by_role(&self, grantee: &Grantee, collection: &str) -> bool {
+        let principal = &grantee.principal;
         let own = matches!(principal, Principal::Service(own) if collection.split_once('.').is_some_and(|(owner, _)| owner == own));
         let (Access::Of(permission, _) | Access::Each(permission)) = self.access else { return false };
         let rule = Rule { permission, resource: Resource::one(Surface::Collections, collection) };
-        !own && principal.is_known() && self.authority.allows(principal, &rule)
+        !own && principal.is_known() && self.authority.allows_grantee(grantee, &rule)
     }
 }
 

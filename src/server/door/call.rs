@@ -32,6 +32,7 @@ use tonic::{Request, Response, Status};
 
 use super::{
     authorise::AccessCheck,
+    grantee_of,
     load_limits::{Memory, Part},
     principal_of,
     required_permissions::RequiredPermissions,
@@ -100,12 +101,13 @@ impl Call {
                 let lock = fence.as_ref().filter(|fence| fenced_node(&fence.lock).is_none());
                 let lock = lock.map(|fence| Resource::one(Surface::Locks, &fence.lock));
                 needed.extend(lock.map(|resource| Rule { permission: Permission::Read, resource }));
+                let grantee = grantee_of(request.extensions());
                 if is_upkeep && principal.is_known() {
-                    authority.count_upkeep(&principal)?;
+                    authority.count_upkeep(&grantee)?;
                 }
                 let is_rate_limited = !matches!(access, Access::Known | Access::Of(_, Surface::Leases));
-                match authority.may_restrict(&principal, &needed)? {
-                    true => Some(authority.authorise(principal.clone(), needed, is_rate_limited, deadline).await?),
+                match authority.may_restrict(&grantee, &needed)? {
+                    true => Some(authority.authorise_grantee(grantee, needed, is_rate_limited, deadline).await?),
                     false => None,
                 }
             }

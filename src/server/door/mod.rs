@@ -3,7 +3,7 @@
 //! They are tower layers. On the client listener, from the outside in:
 //!
 //! 1. [`call_metrics`] counts the call and gives it a trace id.
-//! 2. [`authenticate`] finds the principal.
+//! 2. [`authenticate`] finds the principal, and the roles of its groups.
 //! 3. [`authorise`] checks that the principal may call the method at all.
 //! 4. [`load_limits`] reserves memory and enforces the timeout.
 //! 5. [`trace`] opens a span.
@@ -28,12 +28,28 @@ pub(crate) mod required_permissions;
 pub mod trace;
 pub mod transaction;
 
-use meshstore_api::model::Principal;
+use std::sync::Arc;
 
-use self::forward::Forwarded;
+use meshstore_api::model::{
+    Principal,
+    identity::{Identity, Roles},
+};
+
+use self::forward::{Forwarded, ForwardedRoles};
+use crate::execution::permissions::Grantee;
 
 /// The caller, as the node that received the call has verified it: this node, or the one that forwarded the call.
 pub fn principal_of(extensions: &::http::Extensions) -> Principal {
     let forwarded = extensions.get::<Forwarded>().map(|forwarded| &forwarded.principal);
     forwarded.or_else(|| extensions.get()).cloned().unwrap_or(Principal::Anonymous)
+}
+
+/// The roles that the caller has by its groups, from the same node.
+fn roles_of(extensions: &::http::Extensions) -> Roles {
+    let forwarded = extensions.get().map(|ForwardedRoles(roles)| roles);
+    forwarded.or_else(|| extensions.get::<Arc<Identity>>().map(|identity| &identity.roles)).cloned().unwrap_or_default()
+}
+
+fn grantee_of(extensions: &::http::Extensions) -> Grantee {
+    Grantee { principal: principal_of(extensions), roles: roles_of(extensions) }
 }

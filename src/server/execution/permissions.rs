@@ -23,6 +23,7 @@ use meshstore_api::{
     model::{
         Principal, ReadMode,
         document::Permission,
+        identity::Roles,
         policy::{EffectiveRule, PolicyExplanation, Resource, Rule, Surface, decide},
     },
 };
@@ -66,7 +67,20 @@ pub struct Authority {
 #[derive(Default)]
 struct RuleCache {
     revision: u64,
-    callers: HashMap<Principal, Arc<CallerRules>>,
+    callers: HashMap<Grantee, Arc<CallerRules>>,
+}
+
+/// All that the rules of a caller depend on. Two tokens of one principal may bring different roles.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Grantee {
+    pub(crate) principal: Principal,
+    pub(crate) roles: Roles,
+}
+
+impl From<Principal> for Grantee {
+    fn from(principal: Principal) -> Self {
+        Self { principal, roles: Roles::new() }
+    }
 }
 
 /// The rules and limits of a caller.
@@ -122,19 +136,20 @@ impl Authority {
 
     /// Whether a call needs a [`Permit`]. One that reaches etcd's keys always does, since a login may be required before it ends.
     /// Other writes can reach them by their leases.
-    pub(crate) fn may_restrict(&self, principal: &Principal, needed: &[Rule]) -> Result<bool> {
-        if principal.is_known() || needed.iter().any(Rule::reaches_etcd_keys) {
+    pub(crate) fn may_restrict(&self, grantee: &Grantee, needed: &[Rule]) -> Result<bool> {
+        if grantee.principal.is_known() || needed.iter().any(Rule::reaches_etcd_keys) {
             return Ok(true);
         }
-        Ok(!needed.is_empty() && self.node.security_revision() > 0 && self.rules_of(principal)?.1.lacks_login)
+        Ok(!needed.is_empty() && self.node.security_revision() > 0 && self.rules_of(grantee)?.1.lacks_login)
     }
 
-    /// The rules of a principal, and the revision of the permissions from which they are.
-    fn rules_of(&self, principal: &Principal) -> Result<(u64, Arc<CallerRules>)> {
+    /// The rules of a caller, and the revision of the permissions from which they are.
+    fn rules_of(&self, grantee: &Grantee) -> Result<(u64, Arc<CallerRules>)> {
+        let Grantee { principal, roles } = grantee;
         let revision = self.node.security_revision();
         if let RuleCache { revision: cached_at, callers } = &*lock(&self.cache)
             && *cached_at == revision
-            && let Some(caller) = callers.get(principal)
+            && let Some(caller) = callers.get(grantee)
         {
             return Ok((revision, Arc::clone(caller)));
         }
@@ -145,7 +160,7 @@ impl Authority {
         let is_root = matches!(principal, Principal::Service(name) if name == users::ROOT);
         let mut rules = match !self.has_tls && (is_root || !is_login_required) {
             true => vec![Rule { permission: Permission::Admin, resource: Resource::everything() }],
-            false => policy::effective_rules(&view, principal)?.into_iter().map(|held| held.rule).collect(),
+            false => policy::rules_with_roles(&view, principal, roles)?.into_iter().map(|held| held.rule).collect(),
         };
         rules.extend(namespace::own_rules(principal));
         let lacks_login = is_login_required && !principal.is_known();
@@ -156,22 +171,26 @@ impl Authority {
             *cache = RuleCache { revision, callers: HashMap::new() };
         }
         if cache.revision == revision {
-            cache.callers.insert(principal.clone(), Arc::clone(&caller));
+            cache.callers.insert(grantee.clone(), Arc::clone(&caller));
         }
         Ok((revision, caller))
     }
 
     /// Whether the principal's rules allow this, by this node's local state.
     pub fn allows(&self, principal: &Principal, needed: &Rule) -> bool {
-        self.rules_of(principal).is_ok_and(|(_, caller)| caller.allow(needed))
+        self.allows_grantee(&principal.clone().into(), needed)
+    }
+
+    pub(crate) fn allows_grantee(&self, grantee: &Grantee, needed: &Rule) -> bool {
+        self.rules_of(grantee).is_ok_and(|(_, caller)| caller.allow(needed))
     }
 
     /// Counts a write on leases or sessions. These have a separate budget, as large as the caller's quota, so that a
     /// caller who has used up its quota on data does not lose its locks. Errors: `ResourceExhausted`.
-    pub(crate) fn count_upkeep(&self, principal: &Principal) -> Result<()> {
-        match self.rules_of(principal)?.1.calls_per_second {
+    pub(crate) fn count_upkeep(&self, grantee: &Grantee) -> Result<()> {
+        match self.rules_of(grantee)?.1.calls_per_second {
             0 => Ok(()),
-            rate => lock(&self.upkeep_rates).admit(principal, rate, Instant::now()),
+            rate => lock(&self.upkeep_rates).admit(&grantee.principal, rate, Instant::now()),
         }
     }
 
@@ -185,12 +204,22 @@ impl Authority {
         is_rate_limited: bool,
         deadline: Instant,
     ) -> Result<Permit> {
-        let (_, caller) = self.rules_of(&principal)?;
+        self.authorise_grantee(principal.into(), needed, is_rate_limited, deadline).await
+    }
+
+    pub(crate) async fn authorise_grantee(
+        self: &Arc<Self>,
+        grantee: Grantee,
+        needed: Vec<Rule>,
+        is_rate_limited: bool,
+        deadline: Instant,
+    ) -> Result<Permit> {
+        let (_, caller) = self.rules_of(&grantee)?;
         if caller.calls_per_second > 0 && is_rate_limited {
-            lock(&self.call_rates).admit(&principal, caller.calls_per_second, Instant::now())?;
+            lock(&self.call_rates).admit(&grantee.principal, caller.calls_per_second, Instant::now())?;
         }
         let is_allowed = needed.iter().all(|needed| caller.allow(needed));
-        let permit = Permit { authority: Arc::clone(self), principal, needed: needed.into_iter().collect() };
+        let permit = Permit { authority: Arc::clone(self), grantee, needed: needed.into_iter().collect() };
         if !is_allowed {
             permit.check_on_newest(deadline).await?;
         }
@@ -202,14 +231,14 @@ impl Authority {
 #[derive(Clone)]
 pub struct Permit {
     authority: Arc<Authority>,
-    principal: Principal,
+    grantee: Grantee,
     needed: BTreeSet<Rule>,
 }
 
 impl std::fmt::Debug for Permit {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Permit")
-            .field("principal", &self.principal)
+            .field("principal", &self.grantee.principal)
             .field("needed", &self.needed)
             .finish_non_exhaustive()
     }
@@ -217,8 +246,8 @@ impl std::fmt::Debug for Permit {
 
 impl meshstore_node::Permit for Permit {
     fn check(&self) -> Result<u64> {
-        let (revision, caller) = self.authority.rules_of(&self.principal)?;
-        caller.check(&self.principal, &self.needed)?;
+        let (revision, caller) = self.authority.rules_of(&self.grantee)?;
+        caller.check(&self.grantee.principal, &self.needed)?;
         Ok(revision)
     }
 }
@@ -270,17 +299,22 @@ impl Permit {
     /// Whether the caller may administer a whole surface, by this node's local state.
     pub fn administers(&self, surface: Surface) -> bool {
         let needed = Rule { permission: Permission::Admin, resource: Resource::all(surface) };
-        self.authority.allows(&self.principal, &needed)
+        self.authority.allows_grantee(&self.grantee, &needed)
     }
 
     /// Whether the caller has this rule, too, by this node's local state.
     pub(crate) fn allows(&self, needed: &Rule) -> bool {
-        self.authority.allows(&self.principal, needed)
+        self.authority.allows_grantee(&self.grantee, needed)
+    }
+
+    /// The roles that the caller has by its groups.
+    pub(crate) fn roles(&self) -> &Roles {
+        &self.grantee.roles
     }
 
     /// Whether the caller is authenticated.
     pub(crate) fn is_known(&self) -> bool {
-        self.principal.is_known()
+        self.grantee.principal.is_known()
     }
 
     /// Checks that the caller may see or affect a lease. An anonymous lease with keys of etcd belongs to whoever may write them all,
@@ -295,7 +329,7 @@ impl Permit {
         let scope = raw::scope(view, meshstore_etcd::NAMESPACE)?;
         let keys = lease::keys(view, id)?.into_iter().filter(|key| Some(key.scope()) == scope);
         let needed: Vec<_> = keys.flat_map(|key| write_rules(&key.user_bytes(), &[], true)).collect();
-        let checked = self.authority.rules_of(&self.principal)?.1.check(&self.principal, &needed);
+        let checked = self.authority.rules_of(&self.grantee)?.1.check(&self.grantee.principal, &needed);
         let is_foreign = self.is_known() && (needed.is_empty() || checked.is_err());
         if is_foreign { self.check_lease(id, owner) } else { checked }
     }
@@ -306,7 +340,7 @@ impl Permit {
         if self.administers(Surface::Leases) {
             return Ok(());
         }
-        let who = &self.principal;
+        let who = &self.grantee.principal;
         Err(Error::PermissionDenied(format!(
             "lease {id} is {owner}'s, and its keys are deleted with it: {who} needs `admin lease` to change it"
         )))
@@ -317,11 +351,11 @@ impl Permit {
     /// `PermissionDenied`.
     pub(crate) async fn and_some_message(mut self, permission: Permission, deadline: Instant) -> Result<Self> {
         let all = Rule { permission, resource: Resource::all(Surface::Messages) };
-        let (_, caller) = self.authority.rules_of(&self.principal)?;
+        let (_, caller) = self.authority.rules_of(&self.grantee)?;
         let is_for_a_mailbox =
             |rule: &&Rule| rule.permission >= permission && rule.resource.is_part_of(Surface::Messages);
         match caller.rules.iter().find(is_for_a_mailbox) {
-            Some(rule) if !self.authority.allows(&self.principal, &all) => {
+            Some(rule) if !self.authority.allows_grantee(&self.grantee, &all) => {
                 self.needed.insert(Rule { permission, resource: rule.resource.clone() });
                 Ok(self)
             }
@@ -333,7 +367,7 @@ impl Permit {
     pub(crate) fn is_for_some_mailboxes(&self) -> bool {
         let all = Rule { permission: Permission::Write, resource: Resource::all(Surface::Messages) };
         self.needed.iter().any(|rule| rule.resource.is_part_of(Surface::Messages))
-            && !self.authority.allows(&self.principal, &all)
+            && !self.authority.allows_grantee(&self.grantee, &all)
     }
 
     /// Checks that the caller has a permission for the sender or for the receiver of a message. Errors: `PermissionDenied`, which
@@ -341,12 +375,12 @@ impl Permit {
     pub(crate) fn check_message(&self, permission: Permission, from: &str, to: &str) -> Result<()> {
         let allows = |name| {
             self.authority
-                .allows(&self.principal, &Rule { permission, resource: Resource::one(Surface::Messages, name) })
+                .allows_grantee(&self.grantee, &Rule { permission, resource: Resource::one(Surface::Messages, name) })
         };
         if allows(to) || allows(from) {
             return Ok(());
         }
-        let who = &self.principal;
+        let who = &self.grantee.principal;
         Err(Error::PermissionDenied(format!(
             "a message with this id belongs to others: {who} needs `{permission} messages:NAME` for its sender or its receiver"
         )))
@@ -354,7 +388,7 @@ impl Permit {
 
     /// Whether the permit belongs to this principal, written as in leases and proposals.
     pub fn is_of(&self, principal: &str) -> bool {
-        self.principal.to_string() == principal
+        self.grantee.principal.to_string() == principal
     }
 
     /// Waits for the turn to change the rules, which lasts until the result is dropped. One change of each caller at a time,
@@ -363,10 +397,10 @@ impl Permit {
     pub async fn turn(&self, deadline: Instant) -> Result<Turn<'_>> {
         let Authority { last_rule_change, rule_changers, .. } = self.authority.as_ref();
         let busy = |reason: String| Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS };
-        if !lock(rule_changers).insert(self.principal.clone()) {
-            return Err(busy(format!("{} is already changing roles, grants or quotas", self.principal)));
+        if !lock(rule_changers).insert(self.grantee.principal.clone()) {
+            return Err(busy(format!("{} is already changing roles, grants or quotas", self.grantee.principal)));
         }
-        let guard = ChangeGuard { principals: rule_changers, principal: &self.principal };
+        let guard = ChangeGuard { principals: rule_changers, principal: &self.grantee.principal };
         let timed_out = |_| busy("too many callers are changing roles, grants and quotas at once".into());
         let mut last = timeout_at(deadline, last_rule_change.lock()).await.map_err(timed_out)?;
         if let Some(last) = *last {
@@ -376,9 +410,10 @@ impl Permit {
         Ok(Turn { _guard: guard, _last: last })
     }
 
-    /// Adds everything that another permit needs.
+    /// Adds everything that another permit of the same principal needs, and the roles that have allowed it.
     pub fn join(&mut self, other: &Self) {
         self.needed.extend(other.needed.iter().cloned());
+        self.grantee.roles.extend(other.roles().iter().cloned());
     }
 }
 

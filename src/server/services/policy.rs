@@ -8,6 +8,7 @@ use meshstore_api::{
         Principal,
         document::Permission,
         features,
+        identity::{Identity, WhoAmI},
         mesh::PageRequest,
         policy::{Granted, PolicyGrant, Resource, Rule, Surface},
     },
@@ -102,6 +103,7 @@ audited! {
         list_policy_grants(ListPolicyGrantsRequest) -> ListPolicyGrantsResponse;
         list_quotas(ListQuotasRequest) -> ListQuotasResponse;
         explain(ExplainPolicyRequest) -> ExplainPolicyResponse;
+        who_am_i(WhoAmIRequest) -> WhoAmIResponse;
     }
 }
 
@@ -171,5 +173,16 @@ impl handlers::Policy for Policy {
         let principal: Principal = parsed("principal", &principal)?;
         let needed = parsed("needed", &needed)?;
         call.read(&self.node, read, None, |view| execution::permissions::explain(view, &principal, &needed)).await
+    }
+
+    async fn who_am_i(self: Arc<Self>, request: Request<v1::WhoAmIRequest>) -> Answer<v1::WhoAmIResponse> {
+        let identity =
+            request.extensions().get::<Arc<Identity>>().cloned().map_or_else(Identity::anonymous, Arc::unwrap_or_clone);
+        let (call, v1::WhoAmIRequest { read }) = Call::open(request).await?;
+        let describe = |view: &View| {
+            let held = policy::rules_with_roles(view, &identity.principal, &identity.roles)?;
+            Ok(WhoAmI { identity, held })
+        };
+        call.read(&self.node, read, None, describe).await
     }
 }

@@ -6,6 +6,7 @@ use super::{ReadResponse, list, v1};
 use crate::{
     Error, Result,
     model::{
+        identity::{Identity, Method, WhoAmI},
         mesh::PageRequest,
         policy::{EffectiveRule, Granted, PolicyExplanation, PolicyGrant, Quota, Role, Rule},
     },
@@ -82,12 +83,7 @@ impl ReadResponse for v1::ExplainPolicyResponse {
     type Body = PolicyExplanation;
 
     fn with_header(header: v1::ReadHeader, PolicyExplanation { allowed, held }: PolicyExplanation) -> Self {
-        let held = held.into_iter().map(|EffectiveRule { rule, through, to }| v1::HeldRule {
-            rule: rule.to_string(),
-            through,
-            to,
-        });
-        Self { header: Some(header), allowed, held: held.collect() }
+        Self { header: Some(header), allowed, held: list::convert(held) }
     }
 }
 
@@ -95,8 +91,54 @@ impl TryFrom<v1::ExplainPolicyResponse> for PolicyExplanation {
     type Error = Error;
 
     fn try_from(response: v1::ExplainPolicyResponse) -> Result<Self> {
-        let held =
-            |v1::HeldRule { rule, through, to }| Ok(EffectiveRule { rule: parse_in_response(&rule)?, through, to });
-        Ok(Self { allowed: response.allowed, held: response.held.into_iter().map(held).collect::<Result<_>>()? })
+        Ok(Self { allowed: response.allowed, held: effective_rules(response.held)? })
+    }
+}
+
+impl From<EffectiveRule> for v1::HeldRule {
+    fn from(EffectiveRule { rule, through, to }: EffectiveRule) -> Self {
+        Self { rule: rule.to_string(), through, to }
+    }
+}
+
+fn effective_rules(held: Vec<v1::HeldRule>) -> Result<Vec<EffectiveRule>> {
+    let parse = |v1::HeldRule { rule, through, to }| Ok(EffectiveRule { rule: parse_in_response(&rule)?, through, to });
+    held.into_iter().map(parse).collect()
+}
+
+impl ReadResponse for v1::WhoAmIResponse {
+    type Body = WhoAmI;
+
+    fn with_header(header: v1::ReadHeader, WhoAmI { identity, held }: WhoAmI) -> Self {
+        Self {
+            header: Some(header),
+            principal: identity.principal.to_string(),
+            method: identity.method.name().into(),
+            issuer: identity.issuer,
+            subject: identity.subject,
+            rule: identity.rule,
+            expires_at_ms: identity.expires_at_ms,
+            groups: identity.groups,
+            roles: identity.roles.into_iter().collect(),
+            held: list::convert(held),
+        }
+    }
+}
+
+impl TryFrom<v1::WhoAmIResponse> for WhoAmI {
+    type Error = Error;
+
+    fn try_from(response: v1::WhoAmIResponse) -> Result<Self> {
+        let identity = Identity {
+            principal: parse_in_response(&response.principal)?,
+            method: Method::named(&response.method),
+            issuer: response.issuer,
+            subject: response.subject,
+            rule: response.rule,
+            expires_at_ms: response.expires_at_ms,
+            groups: response.groups,
+            roles: response.roles.into_iter().collect(),
+        };
+        Ok(Self { identity, held: effective_rules(response.held)? })
     }
 }

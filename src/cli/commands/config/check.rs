@@ -52,7 +52,7 @@ impl Check {
             // A missing data directory is no error here: `serve --data` may supply it.
             flags.data_dir.get_or_insert_with(|| "data".into());
             let config = setup.load(flags)?;
-            let mut shared_files = config.tls.iter().flat_map(|tls| [Some(&tls.ca), tls.tokens.as_ref()]).flatten();
+            let mut shared_files = config.tls.iter().flat_map(|tls| [tls.authority(), tls.tokens.as_ref()]).flatten();
             if let Some(missing) = shared_files.find(|file| !file.exists()) {
                 return Err(Failure::usage(format!("{} does not exist, and every node needs it", missing.display())));
             }

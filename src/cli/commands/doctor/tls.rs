@@ -153,7 +153,8 @@ mod tests {
     #[test]
     fn a_certificate_that_ends_with_its_authority_is_not_renewed() {
         let advice = |authority_days: u64| {
-            let authority = Credential { name: "CN=a".into(), expires_at_ms: Some(authority_days * DAY_MS) };
+            let authority =
+                Credential { name: "CN=a".into(), expires_at_ms: Some(authority_days * DAY_MS), renew_by_ms: None };
             let report = TlsReport { authorities: vec![authority], ..TlsReport::default() };
             let end = TlsEndpoint { name: "node 1".into(), expires_at_ms: Some(3 * DAY_MS), report: Some(report) };
             let findings = certificates(&[&end], 0);

@@ -15,6 +15,7 @@ use meshstore_api::{
     model::{
         Key, Principal, Record, ScopeId,
         document::{Grant, Permission},
+        identity::Roles,
         key::{self, prefix_end},
         keyspace::{self, NO_SCOPE},
         kind,
@@ -93,6 +94,7 @@ pub struct Actor {
     /// The service; `None`: an operator of the cluster, or somebody to whom the cluster's rules allow the call.
     service: Option<String>,
     principal: String,
+    roles: Roles,
     /// Whether the cluster's rules allow the call, whoever owns the collection.
     by_rule: bool,
     stamp: Option<Stamp>,
@@ -112,18 +114,30 @@ impl Actor {
             (_, requested) => Some(requested),
         };
         let service = service.map(|service| collection::check_name_part("service", service).map(str::to_owned));
-        Ok(Self { service: service.transpose()?, principal: text, by_rule: false, stamp: None })
+        Ok(Self { service: service.transpose()?, principal: text, roles: Roles::new(), by_rule: false, stamp: None })
     }
 
     /// The actor for the store's internal data, which is kept in the collections of `service`.
     pub(crate) fn internal(service: &str) -> Self {
-        Self { service: Some(service.into()), principal: service.into(), by_rule: true, stamp: None }
+        Self {
+            service: Some(service.into()),
+            principal: service.into(),
+            roles: Roles::new(),
+            by_rule: true,
+            stamp: None,
+        }
     }
 
     /// Marks the call as allowed by the cluster's rules, so that it needs neither ownership nor a grant.
     #[must_use]
     pub fn by_rule(self) -> Self {
         Self { by_rule: true, ..self }
+    }
+
+    /// Adds the roles that the caller has by its groups.
+    #[must_use]
+    pub fn with_roles(self, roles: Roles) -> Self {
+        Self { roles, ..self }
     }
 
     /// Gives the call the time, in milliseconds since 1970, and the secret random number from which the defaults `now` and `random`
@@ -291,7 +305,7 @@ pub(super) fn check_indirect(view: &View, actor: &Actor, name: &str, required: P
         Some(Ok(guard)) => Ok(guard),
         // A principal that acts as another service has that service's permissions only.
         Some(Err(denied)) if principal != Principal::Service(actor.name().into()) => Err(denied),
-        _ if has_permission(view, &principal, name, required)? => Ok(Some(policy::unchanged(view))),
+        _ if has_permission(view, actor, name, required)? => Ok(Some(policy::unchanged(view))),
         Some(denied) => denied,
         None => {
             let verb = required.verb();
@@ -321,15 +335,11 @@ fn may_indirectly(view: &View, actor: &Actor, name: &str, required: Permission) 
     }
 }
 
-/// Whether a principal has this permission on a collection: by the cluster's rules, as its owner, or by a grant.
-pub(super) fn has_permission(
-    view: &View,
-    principal: &Principal,
-    collection: &str,
-    permission: Permission,
-) -> Result<bool> {
+/// Whether the caller has this permission on a collection: by the cluster's rules, as its owner, or by a grant.
+pub(super) fn has_permission(view: &View, actor: &Actor, collection: &str, permission: Permission) -> Result<bool> {
     let required = Rule { permission, resource: Resource::one(Surface::Collections, collection) };
-    let mut permissions = policy::effective_rules(view.for_permissions(), principal)?;
+    let principal = &actor.principal();
+    let mut permissions = policy::rules_with_roles(view.for_permissions(), principal, &actor.roles)?;
     if let Principal::Service(own) = principal {
         permissions.extend(service_permissions(view, own, &required.resource)?);
     }

@@ -15,6 +15,7 @@
 mod body;
 mod checksum;
 mod pages;
+mod roles;
 
 use std::{
     collections::BTreeMap,
@@ -39,6 +40,7 @@ use tokio::time::Instant;
 use tonic::{Status, body::Body, transport::Channel};
 use tower::{Layer, Service, ServiceExt};
 
+pub(super) use self::roles::ForwardedRoles;
 use self::{
     body::{RequestBody, ResponseBody, SendProgress},
     checksum::{
@@ -46,7 +48,7 @@ use self::{
         was_damaged,
     },
 };
-use super::transaction::TRANSACTION;
+use super::{roles_of, transaction::TRANSACTION};
 use crate::protocol::{
     FRAME_BYTES, methods,
     timeout::{TIMEOUT, time_allowed},
@@ -199,10 +201,12 @@ impl Forward {
         let time = time_allowed(&parts.headers)?;
         let deadline = Instant::now() + time;
         let principal = (self.principal)(&parts.extensions).to_string();
+        let roles = roles_of(&parts.extensions);
         // The extensions describe the connection to this node, and mean nothing on the next one.
         parts.extensions = Extensions::new();
         parts.version = Version::HTTP_2;
         self.rewrite_headers(&mut parts.headers, id, member, &principal, time)?;
+        roles::put(&mut parts.headers, &principal, roles);
         seal_headers(parts.uri.path(), &mut parts.headers);
         let number = HeaderValue::from(self.peers.next_call());
         parts.headers.insert(CALL, number.clone());
@@ -386,6 +390,9 @@ fn accept<B>(request: &mut Request<B>) -> Result<Forwarded, Status> {
     };
     let principal = value.to_str().ok().and_then(|text| text.parse().ok());
     let principal = principal.ok_or_else(|| Status::permission_denied(format!("{FORWARDED} is malformed")))?;
+    if let Some(roles) = roles::take(request.headers_mut(), &principal)? {
+        request.extensions_mut().insert(roles);
+    }
     Ok(Forwarded { principal })
 }
 

@@ -29,16 +29,19 @@ use meshstore_etcd::{
     errors::{self, NO_LEADER, STOPPED, TIMED_OUT, USER_EMPTY},
     wire::{self, path},
 };
-use meshstore_platform::{net::Connection, security::login::LoginToken};
+use meshstore_platform::{
+    net::Connection,
+    security::{bearer_token, jwt::is_jwt, login::LoginToken},
+};
 use prost::Message;
 use tokio::time::{Instant, sleep, sleep_until};
-use tonic::{Status, body::Body};
+use tonic::{Code, Status, body::Body};
 use tower::ServiceExt as _;
 
 use super::{GRPC, Messages, Shared, locks, messages, single};
 use crate::{
     door::{
-        authenticate::{Credentials, bearer_token},
+        authenticate::Credentials,
         drop_answers::HangUp,
         load_limits::{Memory, Part, frames::Frame},
     },
@@ -100,6 +103,16 @@ fn answers_of(stream: Response<Body>) -> Messages {
     messages(stream.into_body(), usize::MAX, Memory::default())
 }
 
+/// etcd's status for a caller who is not admitted. Its clients compare the text, so our reason goes into the metadata.
+fn refusal(error: &Error, has_token: bool) -> Status {
+    let Error::Unauthenticated(reason) = error else { return errors::status(error) };
+    let mut status = if has_token { errors::status(error) } else { USER_EMPTY.into() };
+    if let Ok(reason) = reason.replace(|char: char| !char.is_ascii(), "?").parse() {
+        status.metadata_mut().insert("meshstore-reason", reason);
+    }
+    status
+}
+
 fn bearer(token: &[u8]) -> Option<HeaderValue> {
     HeaderValue::from_bytes(&[b"Bearer ", token.strip_prefix(b"Bearer ").unwrap_or(token)].concat()).ok()
 }
@@ -134,11 +147,9 @@ impl Caller {
         if let Some(login) = bearer_token(&caller.headers).and_then(LoginToken::parse) {
             Box::pin(catch_up_to(node, login.claims.revision)).await;
         }
+        authenticate.fetch_missing_key(&caller.headers).await;
         let principal = (path != path::AUTHENTICATE).then(|| caller.authenticate(&caller.headers));
-        let principal = principal.transpose().map_err(|error| match error {
-            Error::Unauthenticated(_) if token.is_none() => USER_EMPTY.into(),
-            error => errors::status(&error),
-        })?;
+        let principal = principal.transpose().map_err(|error| refusal(&error, token.is_some()))?;
         let memory = caller.shared.load_limits.admit_to_edge(principal, &head.extensions);
         caller.memory = memory.map_err(|error| errors::status(&error))?;
         if caller.lacks_leader() { Err(NO_LEADER.into()) } else { Ok(caller) }
@@ -240,7 +251,13 @@ impl Caller {
         let ended = self.clone().end_of_stream().map(|status| Some(Err(status)));
         // `None` marks the end of the messages.
         let both = select(messages.map(Some).chain(stream::iter([None])), stream::once(ended));
-        both.scan((), |(), next| std::future::ready(next)).boxed()
+        let has_token = self.headers.contains_key(AUTHORIZATION);
+        // With this code clients of etcd resume the stream on a new connection, and so with their renewed certificate.
+        let resumable = move |status: Status| match status.code() {
+            Code::Unauthenticated if !has_token => Status::unavailable("the client's certificate has expired"),
+            _ => status,
+        };
+        both.scan((), |(), next| std::future::ready(next)).map_err(resumable).boxed()
     }
 
     /// Resolves when the caller's credentials are revoked, its time is over, or the node cannot go on.
@@ -382,11 +399,13 @@ impl Caller {
         request
     }
 
-    /// Answers `Authenticate`. A principal with a token of `tokens.toml` gives that as its password.
+    /// Answers `Authenticate`. A principal with a JWT or a token of `tokens.toml` gives that as its password.
     async fn log_in(&self, request: wire::AuthenticateRequest) -> Result<Bytes, Status> {
         let Shared { node, state, .. } = &*self.shared;
         let headers = bearer(request.password.as_bytes()).map(|token| (AUTHORIZATION, token)).into_iter().collect();
-        let owner = self.authenticate(&headers).ok().filter(Principal::is_known).map(|owner| owner.to_string());
+        self.shared.authenticate.fetch_missing_key(&headers).await;
+        let verified = self.authenticate(&headers);
+        let owner = verified.as_ref().ok().filter(|owner| owner.is_known()).map(ToString::to_string);
         let is_named = |owner: String| {
             owner == request.name || owner.split_once('/').is_some_and(|(_, name)| name == request.name)
         };
@@ -394,7 +413,10 @@ impl Caller {
             request.password
         } else {
             let attempt = |left| state.log_in(node, request.clone(), Instant::now() + left).map_err(Status::from);
-            self.repeat(path::AUTHENTICATE, self.time_allowed, attempt).await?
+            self.repeat(path::AUTHENTICATE, self.time_allowed, attempt).await.map_err(|status| match verified {
+                Err(refused) if is_jwt(&request.password) => refused.into(),
+                _ => status,
+            })?
         };
         Ok(wire::AuthenticateResponse { header: Some(header(node, node.revision())), token }.encode_to_vec().into())
     }

@@ -2,6 +2,7 @@
 //!
 //! These are: one that shows no sign of life; one whose caller does not read its answers; and, when there are too many on which
 //! nobody has authenticated, the oldest of those. Refusing the newest instead would let a flood lock everybody out.
+//! A client whose certificate is about to expire is asked to reconnect (GOAWAY), while its open calls go on.
 //!
 //! tonic's own server is not used, because its timer answers in gRPC whichever protocol the caller speaks.
 
@@ -81,17 +82,20 @@ pub(crate) async fn serve(mut listener: Box<dyn Listener>, api: Api, options: Op
     let mut strangers = VecDeque::new();
     let mut stop = pin!(stop);
     loop {
-        let io = tokio::select! {
+        let mut io = tokio::select! {
             biased;
             _ = &mut stop => break,
             Some(_) = connections.join_next() => continue,
-            io = next_connection(&mut *listener) => authority_header::accept_address_lists(io),
+            io = next_connection(&mut *listener) => io,
         };
+        let retired = io.take_retirement();
+        let io = authority_header::accept_address_lists(io);
         let connection = io.connect_info();
         let link = Link::new(&connection);
         let hang_up = options.can_hang_up.then(HangUp::default);
         let service = ConnectionService { api: api.clone(), connection, link: link.clone(), hang_up };
-        let task = connections.spawn(serve_connection(io, service, Arc::clone(&protocols), draining.subscribe()));
+        let task =
+            connections.spawn(serve_connection(io, service, Arc::clone(&protocols), draining.subscribe(), retired));
         strangers.push_back(Stranger { link, task });
         close_oldest(&mut strangers, options.max_strangers);
     }
@@ -132,7 +136,9 @@ async fn serve_connection(
     service: ConnectionService,
     protocols: Arc<Builder<TokioExecutor>>,
     mut draining: watch::Receiver<bool>,
+    retired: BoxFuture<'static, ()>,
 ) {
+    let mut retired = retired.fuse();
     let remote = io.remote_address();
     let mut close_reason = pin!(watch_for_stall(service.connection.clone(), io.bytes_read()));
     let hang_up = service.hang_up.clone();
@@ -155,6 +161,7 @@ async fn serve_connection(
                 return;
             }
             Some(()) = OptionFuture::from(hang_up.as_ref().map(HangUp::requested)) => return,
+            () = &mut retired => serving.as_mut().graceful_shutdown(),
             Ok(()) = draining.changed() => serving.as_mut().graceful_shutdown(),
         }
     }

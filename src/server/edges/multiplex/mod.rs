@@ -37,7 +37,7 @@ use http::{Extensions, HeaderName, HeaderValue, Method, Uri, Version, header};
 use http_body::Body as _;
 use meshstore_api::{
     Error, limits,
-    model::Principal,
+    model::{Principal, identity::Identity},
     proto::v1::{
         self, CallStatus, MultiplexRequest, MultiplexResponse, MultiplexedAnswer, MultiplexedCall,
         calls_server::{self, Calls as _, CallsServer},
@@ -111,6 +111,7 @@ impl calls_server::Calls for Multiplex {
 /// The caller, as authenticated by the layers before this service.
 struct Caller {
     principal: Option<Principal>,
+    identity: Option<Arc<Identity>>,
     connection: Option<Connection>,
     hang_up: Option<HangUp>,
     credentials: Option<Credentials>,
@@ -121,6 +122,7 @@ impl Caller {
     fn of(extensions: &Extensions) -> Self {
         Self {
             principal: extensions.get().cloned(),
+            identity: extensions.get().cloned(),
             connection: extensions.get().cloned(),
             hang_up: extensions.get().cloned(),
             credentials: extensions.get().cloned(),
@@ -133,7 +135,9 @@ impl Caller {
         if let Some(credentials) = &mut self.credentials
             && (credentials.take_token_change() || self.authenticated_at.elapsed() >= AUTHENTICATION_TTL)
         {
-            self.principal = Some(credentials.authenticate()?);
+            let identity = credentials.authenticate()?;
+            self.principal = Some(identity.principal.clone());
+            self.identity = Some(identity);
             self.authenticated_at = Instant::now();
         }
         Ok(())
@@ -178,6 +182,9 @@ impl Caller {
     fn add_extensions(&self, extensions: &mut Extensions) {
         if let Some(principal) = &self.principal {
             extensions.insert(principal.clone());
+        }
+        if let Some(identity) = &self.identity {
+            extensions.insert(Arc::clone(identity));
         }
         if let Some(connection) = &self.connection {
             extensions.insert(connection.clone());

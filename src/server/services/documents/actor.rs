@@ -47,6 +47,7 @@ impl Call {
     ) -> Result<Actor> {
         let actor = Actor::new(principal, service)?;
         let Some(permit) = self.permit.take() else { return Ok(actor) };
+        let actor = actor.with_roles(permit.roles().clone());
         let all_of = |owner: &str| match owner {
             "" => Resource::all(Surface::Collections),
             owner => Resource::beginning(Surface::Collections, &format!("{owner}.")),

@@ -125,7 +125,7 @@ impl Reader {
     /// Checks that the caller may still receive messages. Errors: `PermissionDenied`; `Unauthenticated`; `Unavailable`.
     pub(super) fn reauthorise(&self) -> Result<()> {
         if let Some(credentials) = &self.credentials
-            && credentials.authenticate()? != self.principal
+            && credentials.authenticate()?.principal != self.principal
         {
             return Err(Error::Unauthenticated("the watch was started by another caller".into()));
         }

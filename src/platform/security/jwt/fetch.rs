@@ -1,0 +1,136 @@
+//! Requests to an issuer: over HTTPS unless it is on this machine, without redirects, and bounded in time and size.
+
+use std::{error::Error, net::IpAddr, time::Duration};
+
+use reqwest::{Certificate, Client, Response, StatusCode, Url, redirect::Policy};
+use serde::Deserialize;
+
+use crate::{
+    config::{JwtIssuer, KeySource},
+    security::{quoted, reload::read},
+};
+
+/// Time limit of a request.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+/// Largest answer or file, in bytes.
+pub(super) const MAX_BYTES: u64 = 1 << 20;
+
+/// What an issuer says about itself by OpenID Connect discovery.
+#[derive(Debug, Deserialize)]
+pub struct Discovery {
+    issuer: String,
+    pub(super) jwks_uri: String,
+    /// Where browsers log in.
+    pub authorization_endpoint: Option<String>,
+    /// Where codes are exchanged for tokens.
+    pub token_endpoint: Option<String>,
+}
+
+/// Parses a URL from which keys or tokens may be fetched. Errors: why they may not.
+pub(crate) fn check_url(text: &str) -> Result<Url, String> {
+    match Url::parse(text) {
+        Ok(url) if url.password().is_some() || !url.username().is_empty() => {
+            Err("the URL of an issuer must not contain a user or a password".into())
+        }
+        Ok(url) if url.scheme() == "https" || (url.scheme() == "http" && is_loopback(&url)) => Ok(url),
+        _ => Err(format!("{} must be a URL with https://, or with http:// and a loopback address", quoted(text))),
+    }
+}
+
+fn is_loopback(url: &Url) -> bool {
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
+/// A client for the server of `url`, with the issuer's `ca` as it is now.
+pub(super) fn client(config: &JwtIssuer, url: &str) -> Result<Client, String> {
+    let url = check_url(url)?;
+    // The implementation of TLS is chosen once for the whole process; an error says that this was done.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let mut builder = Client::builder().timeout(TIMEOUT).redirect(Policy::none()).user_agent("meshstore");
+    // For plain HTTP the machine needs no authorities of its own.
+    if config.ca.is_some() || url.scheme() == "http" {
+        builder = builder.tls_certs_only(authorities(config)?);
+    }
+    if is_loopback(&url) {
+        builder = builder.no_proxy();
+    }
+    builder.build().map_err(|error| root_cause(&error))
+}
+
+pub(super) fn authorities(config: &JwtIssuer) -> Result<Vec<Certificate>, String> {
+    let Some(path) = &config.ca else { return Ok(Vec::new()) };
+    let certificates = Certificate::from_pem_bundle(read("ca", path, MAX_BYTES)?.as_bytes()).ok();
+    certificates.filter(|all| !all.is_empty()).ok_or_else(|| format!("there is no certificate in {}", path.display()))
+}
+
+pub(super) fn bearer_token(config: &JwtIssuer) -> Result<Option<String>, String> {
+    config.token_file.as_ref().map(|path| Ok(read("token_file", path, MAX_BYTES)?.trim().into())).transpose()
+}
+
+pub(super) async fn discover(config: &JwtIssuer) -> Result<Discovery, String> {
+    let url = format!("{}/.well-known/openid-configuration", config.issuer.trim_end_matches('/'));
+    let found: Discovery = serde_json::from_slice(&get(config, &url).await?)
+        .map_err(|_| format!("{url} is not a discovery document, which is JSON with issuer and jwks_uri"))?;
+    if found.issuer != config.issuer {
+        return Err(format!("{url} is that of the issuer {}: write exactly that as issuer", quoted(&found.issuer)));
+    }
+    let keys = (config.keys == KeySource::Discovery).then_some(&found.jwks_uri);
+    let is_safe = |endpoint: &String| {
+        check_url(endpoint).is_ok_and(|endpoint| endpoint.scheme() == "https" || url.starts_with("http:"))
+    };
+    if let Some(keys) = keys.filter(|keys| !is_safe(keys)) {
+        return Err(format!("{url} names keys at {}, which must be a URL with https://", quoted(keys)));
+    }
+    // Other endpoints are dropped and no error: issuers without a login have placeholders there.
+    Ok(Discovery {
+        authorization_endpoint: found.authorization_endpoint.filter(is_safe),
+        token_endpoint: found.token_endpoint.filter(is_safe),
+        ..found
+    })
+}
+
+pub(super) async fn get(config: &JwtIssuer, url: &str) -> Result<Vec<u8>, String> {
+    let prepare = {
+        let config = config.clone();
+        let url = url.to_owned();
+        move || {
+            let request = client(&config, &url)?.get(url);
+            Ok(match bearer_token(&config)? {
+                Some(token) => request.bearer_auth(token),
+                None => request,
+            })
+        }
+    };
+    let response = blocking(prepare).await?.send().await.map_err(|error| format!("{url}: {}", root_cause(&error)))?;
+    match response.status() {
+        StatusCode::OK => read_body(response).await.map_err(|why| format!("{url}: {why}")),
+        status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
+            Err(format!("{url} answers {status}: token_file must have a token that may read it"))
+        }
+        status => Err(format!("{url} answers {status}")),
+    }
+}
+
+/// Reads an answer of an issuer. Errors: it is too long, or was cut off.
+pub async fn read_body(mut response: Response) -> Result<Vec<u8>, String> {
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(|error| root_cause(&error))? {
+        body.extend_from_slice(&chunk);
+        if body.len() as u64 > MAX_BYTES {
+            return Err(format!("the answer is longer than {MAX_BYTES} bytes"));
+        }
+    }
+    Ok(body)
+}
+
+/// Runs work on files, which may block for long, on another thread.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
+}
+
+fn root_cause(error: &dyn Error) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
+}

@@ -1,0 +1,90 @@
+//! How long a connection lives on the certificate with which it was opened.
+//!
+//! TLS shows a certificate only once. So a client is asked to reconnect shortly before its certificate expires, and when its
+//! authority is removed. In the second case the connection is also cut, after a moment for calls under way. Connections between
+//! nodes are not cut at expiry: an outage of whatever renews certificates should not end the quorum.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::FutureExt as _;
+use rustls::pki_types::CertificateDer;
+use tokio::time::{sleep, timeout};
+
+use super::Security;
+use crate::net::{Io, Proof};
+
+/// How long a connection stays open on a certificate that is not trusted.
+const GRACE: Duration = Duration::from_secs(5);
+/// A client is asked to reconnect this long before its certificate expires, at the earliest.
+const RECONNECT_BEFORE: Duration = Duration::from_secs(60);
+
+/// The certificates that the other end has shown.
+#[derive(Clone)]
+pub(super) struct PeerChain {
+    security: Arc<Security>,
+    chain: Arc<[CertificateDer<'static>]>,
+    shown_at_ms: u64,
+    /// That of the node's certificates then.
+    generation: u64,
+}
+
+impl PeerChain {
+    pub(super) fn new(security: &Arc<Security>, chain: Option<&[CertificateDer<'static>]>) -> Self {
+        Self {
+            security: Arc::clone(security),
+            chain: chain.unwrap_or_default().into(),
+            shown_at_ms: security.clock.wall_ms(),
+            generation: security.generation(),
+        }
+    }
+
+    /// What they prove of a client, by the authorities that are trusted now.
+    pub(super) fn proof(&self) -> Proof {
+        if self.chain.is_empty() {
+            return Proof::Encrypted;
+        }
+        match self.security.credentials().trust.verify(&self.chain, self.shown_at_ms) {
+            Ok(certified) => Proof::Certified(Arc::new(certified)),
+            Err(why) => Proof::Foreign(why.into()),
+        }
+    }
+
+    /// What they prove of a node, which is named by its principal.
+    pub(super) fn proof_of_node(&self) -> Proof {
+        match self.proof() {
+            Proof::Certified(certified) => Proof::Certified(Arc::new(
+                self.security.credentials().trust.with_principal(Arc::unwrap_or_clone(certified)),
+            )),
+            other => other,
+        }
+    }
+
+    /// Limits the life of the connection on which they were shown.
+    pub(super) fn limit(self, io: Io) -> Io {
+        match io.proof() {
+            Proof::Plain | Proof::Encrypted => io,
+            // A client that has a valid certificate by then would otherwise be refused for ever.
+            Proof::Foreign(_) => io.retire_when(sleep(GRACE).boxed()),
+            Proof::Certified(certified) => {
+                let left = Duration::from_millis(certified.until_ms.saturating_sub(self.shown_at_ms));
+                // One that comes back with the same certificate is asked again, but not in a busy loop.
+                let lifetime = (left - RECONNECT_BEFORE.min(left / 4)).max(Duration::from_secs(1));
+                let retired = timeout(lifetime, self.clone().distrusted()).map(drop);
+                io.retire_when(retired.boxed()).cut_when(self.distrusted().then(|()| sleep(GRACE)).boxed())
+            }
+        }
+    }
+
+    /// Resolves when their authority is removed.
+    async fn distrusted(self) {
+        let mut reloads = self.security.generation.subscribe();
+        reloads.mark_changed();
+        // The sender is a part of `security`, so waiting cannot fail.
+        while reloads.changed().await.is_ok() {
+            let is_reloaded = *reloads.borrow() != self.generation;
+            if is_reloaded && matches!(self.proof(), Proof::Foreign(_)) {
+                return;
+            }
+        }
+    }
+}

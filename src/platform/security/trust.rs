@@ -1,0 +1,247 @@
+//! Verifies the certificates of others: which authorities may vouch for which names.
+//!
+//! The name in a certificate selects the authorities: the bundle of its trust domain for a SPIFFE ID, `ca` for all others. They are
+//! never pooled, so a bundle vouches neither for another domain nor for a `meshstore://` name. An SVID need not name a host: its
+//! ID says which node it is.
+
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore, SignatureScheme,
+    client::{
+        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        verify_server_cert_signed_by_trust_anchor, verify_server_name,
+    },
+    crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
+    pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject},
+    server::{
+        ParsedCertificate, WebPkiClientVerifier,
+        danger::{ClientCertVerified, ClientCertVerifier},
+    },
+};
+
+use super::{
+    credentials::{Pem, SCHEME, certified, describe_certificate_error, uris},
+    quoted,
+    spiffe::{self, trust_domain_of},
+};
+use crate::{config::TrustDomain, net::Certified};
+
+/// The authorities that a node trusts.
+#[derive(Debug)]
+pub(super) struct Trust {
+    ca: Option<Anchors>,
+    /// By the name of the trust domain.
+    bundles: BTreeMap<String, Anchors>,
+    domains: Vec<TrustDomain>,
+    /// The subjects of all authorities, by which some clients choose their certificate.
+    hints: Vec<DistinguishedName>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+/// The authorities of one file.
+#[derive(Debug)]
+pub(super) struct Anchors {
+    roots: Arc<RootCertStore>,
+    pub(super) verifier: Arc<dyn ClientCertVerifier>,
+}
+
+impl Anchors {
+    /// `name` is that of the file in errors.
+    pub(super) fn parse(name: &str, pem: &str) -> Result<Self, String> {
+        let mut roots = RootCertStore::empty();
+        for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
+            let certificate = certificate.map_err(|error| format!("the {name} is not PEM: {error}"))?;
+            roots.add(certificate).map_err(|error| format!("a certificate of {name} cannot be used: {error}"))?;
+        }
+        let roots = Arc::new(roots);
+        let builder =
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::new(ring::default_provider()));
+        let verifier = builder.build().map_err(|_| format!("there is no certificate in {name}"))?;
+        Ok(Self { roots, verifier })
+    }
+}
+
+impl Trust {
+    pub(super) fn new(pem: &Pem, domains: &[TrustDomain]) -> Result<Self, String> {
+        let ca = pem.ca.as_ref().map(|ca| Anchors::parse("ca", ca)).transpose()?;
+        let mut bundles = BTreeMap::new();
+        for (domain, bundle) in domains.iter().zip(&pem.bundles) {
+            bundles
+                .insert(domain.name.clone(), Anchors::parse(&format!("bundle {}", domain.bundle.display()), bundle)?);
+        }
+        let hints = ca.iter().chain(bundles.values()).flat_map(|anchors| anchors.roots.subjects()).collect();
+        let algorithms = ring::default_provider().signature_verification_algorithms;
+        Ok(Self { ca, bundles, domains: domains.into(), hints, algorithms })
+    }
+
+    /// Verifies the chain of a client or a node. The name of an SVID is its SPIFFE ID. Errors: a text that completes a sentence
+    /// which begins with "the certificate".
+    pub(super) fn verify(&self, chain: &[CertificateDer<'_>], now_ms: u64) -> Result<Certified, String> {
+        let (leaf, intermediates) = chain.split_first().ok_or("is missing")?;
+        self.verify_client(leaf, intermediates, UnixTime::since_unix_epoch(Duration::from_millis(now_ms)))
+    }
+
+    /// The trust domain of a name; `None` if it is no SPIFFE ID of a configured one.
+    pub(super) fn domain_of(&self, name: &str) -> Option<&TrustDomain> {
+        let name = trust_domain_of(name)?;
+        self.domains.iter().find(|domain| domain.name == name)
+    }
+
+    /// Replaces a SPIFFE ID by its principal, if it has one.
+    pub(super) fn with_principal(&self, certified: Certified) -> Certified {
+        match self.domain_of(&certified.name).map(|domain| spiffe::identity(domain, &certified)) {
+            Some(Ok(identity)) => Certified { name: identity.principal.to_string(), ..certified },
+            _ => certified,
+        }
+    }
+
+    fn verify_client(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<Certified, String> {
+        self.verify_with(leaf, &|anchors| anchors.verifier.verify_client_cert(leaf, intermediates, now).map(drop))
+    }
+
+    /// Has `check` verify a certificate against the authorities that may vouch for its name.
+    fn verify_with(
+        &self,
+        leaf: &CertificateDer<'_>,
+        check: &dyn Fn(&Anchors) -> Result<(), Error>,
+    ) -> Result<Certified, String> {
+        let (_, parsed) = x509_parser::parse_x509_certificate(leaf).map_err(|_| "is malformed")?;
+        let uris = uris(&parsed);
+        let has_own_name = uris.iter().any(|uri| uri.starts_with(SCHEME));
+        let spiffe_id = uris.iter().find_map(|uri| Some((*uri, trust_domain_of(uri)?))).filter(|_| !has_own_name);
+        if let Some((id, domain)) = spiffe_id
+            && let Some(bundle) = self.bundles.get(domain)
+        {
+            spiffe::check_svid(&parsed, id).map_err(|why| format!("is not a valid SVID: {why}"))?;
+            check(bundle).map_err(|error| describe(&error, &format!("the bundle of {domain}")))?;
+            return Ok(Certified { name: id.into(), ..certified(leaf) });
+        }
+        match (self.ca.as_ref().map(check), spiffe_id) {
+            (Some(Ok(())), _) => Ok(certified(leaf)),
+            (_, Some((_, domain))) => Err(format!(
+                "is of the trust domain {}, and that is not configured under [[auth.spiffe]]",
+                quoted(domain)
+            )),
+            (Some(Err(error)), None) => Err(describe(&error, "ca")),
+            (None, None) => Err("is no SVID, and there is no ca under [tls] for others".into()),
+        }
+    }
+}
+
+fn describe(error: &Error, authorities: &str) -> String {
+    match error {
+        Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
+            format!("is not signed by a certificate of {authorities}")
+        }
+        Error::InvalidCertificate(error) => describe_certificate_error(error),
+        error => format!("cannot be used: {error}"),
+    }
+}
+
+/// Fails a handshake, for a reason that [`describe_certificate_error`] gives back.
+fn refuse(why: String) -> Error {
+    CertificateError::Other(OtherError(Arc::new(io::Error::other(why)))).into()
+}
+
+impl ServerCertVerifier for Trust {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        host: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let parsed = ParsedCertificate::try_from(leaf)?;
+        let check = |anchors: &Anchors| {
+            verify_server_cert_signed_by_trust_anchor(&parsed, &anchors.roots, intermediates, now, self.algorithms.all)
+        };
+        let certified = self.verify_with(leaf, &check).map_err(refuse)?;
+        if self.domain_of(&certified.name).is_none() {
+            verify_server_name(&parsed, host)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, leaf, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, leaf, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+/// The check of a caller's certificate during the handshake.
+#[derive(Debug)]
+pub(super) struct CallerVerifier {
+    pub(super) trust: Arc<Trust>,
+    /// If not, any certificate passes whose key the caller has. In TLS 1.3 a client considers the connection established before the
+    /// server has verified its certificate. If the handshake failed then, the client would only see a lost call, without a reason.
+    /// So it is let in, and its calls are refused with the reason. It can do no more than a client without a certificate.
+    pub(super) is_mandatory: bool,
+}
+
+impl ClientCertVerifier for CallerVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        self.is_mandatory
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.trust.hints
+    }
+
+    fn verify_client_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        if self.is_mandatory {
+            self.trust.verify_client(leaf, intermediates, now).map_err(refuse)?;
+        }
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.trust.verify_tls12_signature(message, leaf, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.trust.verify_tls13_signature(message, leaf, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.trust.supported_verify_schemes()
+    }
+}

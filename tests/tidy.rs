@@ -33,6 +33,7 @@ const HOMES: &[(&str, &[&str])] = &[
             "src/cli/",
             "src/dev/",
             "src/check/report/",
+            "src/client/credentials/source.rs",
             "src/client/testing.rs",
             "src/main.rs",
             "src/store/index/sled",

@@ -5,10 +5,7 @@ use std::{
     time::Duration,
 };
 
-use meshstore_api::{
-    Error, Result, limits,
-    model::{ReadMode, principal::LOGIN_TOKEN_PREFIX},
-};
+use meshstore_api::{Error, Result, limits, model::ReadMode};
 use tokio::{
     task::JoinSet,
     time::{Instant, timeout_at},
@@ -21,11 +18,12 @@ use crate::{
         clock::{self, Clock},
         lock,
     },
+    credentials::{CredentialProvider, CredentialSource, Sources, Tls},
     transport::{
         backoff::Jitter,
-        endpoints::{Connect, Endpoints},
+        endpoints::Endpoints,
+        pool::{Connect, PoolSettings},
         session::Session,
-        tls::{self, Tls},
     },
 };
 
@@ -39,8 +37,8 @@ use crate::{
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// let client = Client::builder()
 ///     .endpoints(["node-1:7401", "node-2:7401"])
-///     .tls(Tls::new(std::fs::read("ca.crt")?))
-///     .token(std::env::var("MESHSTORE_TOKEN")?)
+///     .tls(Tls::from_file("ca.crt"))
+///     .token_file("billing.token")
 ///     .deadline(Duration::from_secs(2))
 ///     .connect()
 ///     .await?;
@@ -59,8 +57,7 @@ pub struct Builder {
     connections: usize,
     streaming: bool,
     seed: Option<u64>,
-    tls: Option<Tls>,
-    token: Option<String>,
+    credentials: Sources,
     connect: Connect,
     clock: Clock,
 }
@@ -76,8 +73,7 @@ impl Default for Builder {
             connections: 1,
             streaming: true,
             seed: None,
-            tls: None,
-            token: None,
+            credentials: Sources::default(),
             connect: Arc::new(|endpoint: transport::Endpoint| endpoint.connect_lazy()),
             clock: clock::system(),
         }
@@ -133,14 +129,19 @@ impl Builder {
 
     /// Uses TLS for all connections. Default: plain text.
     pub fn tls(mut self, tls: Tls) -> Self {
-        self.tls = Some(tls);
+        self.credentials.tls = Some(tls);
         self
     }
 
     /// Authenticates the client by this token, which is sent with every call. Needs [`tls`](Self::tls), unless it is from
     /// `meshstore etcd login`.
-    pub fn token(mut self, token: impl Into<String>) -> Self {
-        self.token = Some(token.into());
+    pub fn token(self, token: impl Into<String>) -> Self {
+        self.token_file(CredentialSource::preloaded(token.into(), None))
+    }
+
+    /// Like [`token`](Self::token), with the path of a file. The client reads it again when it changes.
+    pub fn token_file(mut self, file: impl Into<CredentialSource>) -> Self {
+        self.credentials.token = Some(file.into());
         self
     }
 
@@ -195,7 +196,7 @@ impl Builder {
 
     /// Creates a client that connects when it is first used. Must be called within a tokio runtime.
     ///
-    /// Errors: `InvalidArgument` if a setting is wrong.
+    /// Errors: `InvalidArgument` if a setting is wrong, or a file cannot be read.
     pub fn connect_lazy(self) -> Result<Client> {
         let max_deadline = Duration::from_millis(limits::DEADLINE_MAX_MS);
         if self.deadline < Duration::from_millis(1) || self.deadline > max_deadline {
@@ -210,14 +211,16 @@ impl Builder {
         if !(1..=64).contains(&self.connections) {
             return Err(Error::invalid("connections", self.connections.to_string(), "must be from 1 to 64"));
         }
-        if let Some(tls) = &self.tls {
-            tls.check()?;
-        } else if self.token.as_ref().is_some_and(|token| !token.starts_with(LOGIN_TOKEN_PREFIX)) {
-            return Err(Error::invalid("token", "", "needs TLS, because it would be sent in plain text otherwise"));
-        }
+        let credentials = CredentialProvider::start(self.credentials)?;
+        let pool_settings = PoolSettings {
+            connect: self.connect,
+            credentials: Arc::clone(&credentials),
+            connections: self.connections,
+            streaming: self.streaming,
+        };
         let shared = Shared {
-            authorization: self.token.as_deref().map(tls::bearer).transpose()?,
-            endpoints: Endpoints::new(&self.endpoints, self.connections, self.streaming, self.tls, self.connect)?,
+            credentials,
+            endpoints: Endpoints::new(&self.endpoints, pool_settings)?,
             session: Session::new(self.session_ttl),
             jitter: Jitter::new(self.seed),
             trace_ids: Jitter::new(self.seed.map(u64::reverse_bits)),

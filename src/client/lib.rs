@@ -69,6 +69,7 @@ mod admin;
 mod builder;
 mod compat;
 mod coordination;
+mod credentials;
 mod documents;
 mod history;
 mod json;
@@ -161,6 +162,7 @@ pub use self::{
         lease::{LeaseHandle, Leases},
         lock::{Lock, LockGuard, Observer},
     },
+    credentials::{CredentialSource, Tls},
     documents::{
         Documents,
         batches::{
@@ -198,7 +200,6 @@ pub use self::{
         },
     },
     transaction::{InteractiveTransaction, OpenTransaction},
-    transport::tls::Tls,
     watch::{Event, Watch, WatchBuilder},
 };
 use self::{

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use crate::{
     Client, builder,
     coordination::clock,
+    credentials::CredentialProvider,
     transport::{backoff, endpoints::Endpoints, session::Session},
 };
 
@@ -27,8 +28,7 @@ const FEW_ENDPOINTS: usize = 3;
 /// State shared by all clones of a client.
 pub(crate) struct Shared {
     pub(crate) endpoints: Endpoints,
-    /// The `authorization` header with the client's token.
-    pub(crate) authorization: Option<tonic::metadata::AsciiMetadataValue>,
+    pub(crate) credentials: Arc<CredentialProvider>,
     pub(crate) session: Session,
     pub(crate) jitter: backoff::Jitter,
     /// Generates the trace ids of calls. Separate from `jitter`, so that ids do not change the waits that follow from a seed.

@@ -25,7 +25,6 @@ use std::{
     env,
     ffi::{OsStr, OsString},
     fmt::Display,
-    fs,
     io::{BufRead as _, BufReader, Write as _},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
@@ -121,7 +120,7 @@ impl Cluster {
         let Status { endpoints, environment, .. } = self.ask("status");
         let builder = Client::builder().endpoints(endpoints);
         let Credentials { ca: Some(ca), token: Some(token) } = environment else { return builder };
-        builder.tls(Tls::new(must(fs::read(ca)))).token(must(fs::read_to_string(token)).trim())
+        builder.tls(Tls::from_file(ca)).token_file(token)
     }
 
     /// A new client. Call it inside a tokio runtime.

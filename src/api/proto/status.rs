@@ -289,6 +289,10 @@ fn from_handshake(error: &(dyn std::error::Error + 'static)) -> Option<Error> {
         Some(Tls::InvalidCertificate(Certificate::NotValidForNameContext { presented, .. })) => {
             Some(host_mismatch(presented))
         }
+        // From the client's own check of the SPIFFE ID.
+        Some(Tls::InvalidCertificate(Certificate::Other(other))) if other.0.is::<Error>() => {
+            other.0.downcast_ref().cloned()
+        }
         Some(Tls::InvalidCertificate(error)) => unavailable(format!("the node's certificate cannot be used: {error}")),
         Some(Tls::InvalidMessage(_)) => {
             let rule = format!(
@@ -310,9 +314,13 @@ fn host_mismatch(presented: &[String]) -> Error {
     };
     let hosts: Vec<String> = presented.iter().filter_map(host).collect();
     let hosts = if hosts.is_empty() { "no host".to_owned() } else { hosts.join(", ") };
+    let alternative = match presented.iter().any(|name| name.contains("spiffe://")) {
+        true => "name its SPIFFE ID (--server-id)",
+        false => "give it a certificate that also has this name",
+    };
     let rule = format!(
         "the node's certificate is not for the host that was called, but for {hosts}: call the node by a name in its \
-         certificate, or give it a certificate that also has this name"
+         certificate, or {alternative}"
     );
     Error::invalid(ENDPOINT, "", rule)
 }

@@ -1,14 +1,16 @@
 //! Options that many commands share, and the parsers of their values: durations, times, fences and read modes.
 
 use std::{
+    collections::BTreeMap,
     path::{Path, PathBuf},
+    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
 use clap::{Args, Subcommand};
 use meshstore_api::model::{millis, principal::LOGIN_TOKEN_PREFIX, text_file};
 use meshstore_client::{
-    Builder, Client, Fence, ReadMode, Tls,
+    Builder, Client, CredentialSource, Fence, ReadMode, Tls,
     connection_string::{
         SCHEME, {self},
     },
@@ -67,6 +69,9 @@ pub(crate) struct Options {
     /// Certificate of the cluster's authority. Turns on TLS; without it connections use plain text
     #[arg(long = "ca", global = true, env = "MESHSTORE_CA", value_name = "FILE", help_heading = "Global options")]
     pub(crate) tls_ca: Option<PathBuf>,
+    /// SPIFFE ID that nodes must have, instead of a certificate for their host, such as spiffe://prod/meshstore/node/*; needs --ca
+    #[arg(long, global = true, env = "MESHSTORE_SERVER_ID", value_name = "ID", help_heading = "Global options")]
+    pub(crate) server_id: Option<String>,
     /// Certificate that identifies you; needs --key and --ca
     #[arg(long = "cert", global = true, env = "MESHSTORE_CERT", value_name = "FILE", help_heading = "Global options")]
     pub(crate) tls_cert: Option<PathBuf>,
@@ -113,43 +118,66 @@ impl Options {
             builder = builder.read_mode(mode);
         }
         let Some(ca) = &self.tls_ca else {
+            if self.server_id.is_some() {
+                return Err(Failure::usage("--server-id needs TLS: pass --ca, too"));
+            }
             return match (&self.tls_cert, &self.tls_key, self.login_token()) {
-                (None, None, Some(token)) => Ok(builder.token(token)),
+                (None, None, Some(token)) => Ok(builder.token_file(self.token_source(token))),
                 (None, None, None) if self.token_file.is_none() => Ok(builder),
                 _ => Err(Failure::usage("--cert, --key and --token-file need TLS: pass --ca, too")),
             };
         };
-        let mut tls = Tls::new(file("--ca", ca)?);
+        let mut tls = Tls::from_file(source("--ca", ca)?);
+        if let Some(id) = &self.server_id {
+            tls = tls.server_id(id);
+        }
         match (&self.tls_cert, &self.tls_key) {
-            (Some(cert), Some(key)) => tls = tls.identity(file("--cert", cert)?, file("--key", key)?),
+            (Some(cert), Some(key)) => tls = tls.identity_files(source("--cert", cert)?, source("--key", key)?),
             (None, None) => {}
             _ => return Err(Failure::usage("--cert and --key belong together: pass both")),
         }
         if let Some(token) = self.token()? {
-            builder = builder.token(token);
+            builder = builder.token_file(self.token_source(token));
         }
         Ok(builder.tls(tls))
     }
 
+    fn token_source(&self, token: String) -> CredentialSource {
+        CredentialSource::preloaded(token, self.token_file.clone().filter(|path| !pipe::is_dash(path)))
+    }
+
     /// The token, if it is from `meshstore etcd login`. Only such a one is sent without TLS.
-    pub(crate) fn login_token(&self) -> Option<String> {
+    fn login_token(&self) -> Option<String> {
         self.token().ok()?.filter(|token| token.starts_with(LOGIN_TOKEN_PREFIX))
     }
 
     /// The token that identifies the user, if there is one.
-    pub(crate) fn token(&self) -> Result<Option<String>, Failure> {
+    fn token(&self) -> Result<Option<String>, Failure> {
         let Some(path) = &self.token_file else { return Ok(std::env::var(TOKEN).ok()) };
         let text = text_file::text(file("--token-file", path)?);
         text.map(Some).map_err(|why| Failure::usage(format!("--token-file: {}: {why}", path.display())))
     }
 }
 
-/// The content of a file with certificates, a key or a token; `-` is standard input.
+/// A file with certificates or a key, which the client reads again when it changes.
+fn source(flag: &str, path: &Path) -> Result<CredentialSource, Failure> {
+    Ok(CredentialSource::preloaded(file(flag, path)?, (!pipe::is_dash(path)).then(|| path.into())))
+}
+
+/// The content of a file with certificates, a key or a token; `-` is standard input. It is cached, since it may be a pipe.
 pub(crate) fn file(flag: &str, path: &Path) -> Result<Vec<u8>, Failure> {
+    static CACHE: Mutex<BTreeMap<PathBuf, Vec<u8>>> = Mutex::new(BTreeMap::new());
     if pipe::is_dash(path) {
         return pipe::settings();
     }
-    std::fs::read(path).map_err(|error| Failure::usage(format!("{flag}: cannot read {}: {error}", path.display())))
+    let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(content) = cache.get(path) {
+        return Ok(content.clone());
+    }
+    let content = std::fs::read(path)
+        .map_err(|error| Failure::usage(format!("{flag}: cannot read {}: {error}", path.display())))?;
+    cache.insert(path.into(), content.clone());
+    Ok(content)
 }
 
 /// Parses a duration: `10s`, `500ms`, `2m`, `1h`, `30d`, `2w`, or `0` without a unit.

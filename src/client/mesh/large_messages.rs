@@ -107,8 +107,9 @@ impl Messages {
     pub async fn read_large(&self, id: &str) -> Result<LargeMessage> {
         let client = self.client();
         let request = v1::ReadLargeMessageRequest { read: Some(client.mode.into()), id: id.into() };
+        let opened_at = Instant::now();
         let (mut frames, connection) = client.call(client.read_preference(), request).await?;
-        let first = next_frame(client, &connection, &mut frames).await?;
+        let first = next_frame(client, &connection, &mut frames, opened_at).await?;
         let (header, mut message) = large::first_frame(first.ok_or_else(|| interrupted("the node sent no answer"))?)?;
         client.shared.observe_revision(header.revision);
         let content = message.value.large.ok_or_else(|| Error::Unexpected("a stream of an unknown length".into()))?;
@@ -116,7 +117,17 @@ impl Messages {
             message.value.large = None;
         }
         let client = client.clone();
-        Ok(LargeMessage { message, content, client, connection, frames, next_chunk: 0, bytes_read: 0, crc32c: 0 })
+        Ok(LargeMessage {
+            message,
+            content,
+            client,
+            connection,
+            frames,
+            opened_at,
+            next_chunk: 0,
+            bytes_read: 0,
+            crc32c: 0,
+        })
     }
 
     /// Reads a message of any size, with all of its content.
@@ -271,6 +282,7 @@ pub struct LargeMessage {
     client: Client,
     connection: Connection,
     frames: Streaming<v1::ReadLargeMessageResponse>,
+    opened_at: Instant,
     next_chunk: u32,
     bytes_read: u64,
     crc32c: u32,
@@ -298,7 +310,7 @@ impl LargeMessage {
     /// broke off; `Unexpected` if the content is damaged.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
         let damaged = |reason: &str| Err(Error::Unexpected(format!("the content is damaged: {reason}")));
-        let Some(frame) = next_frame(&self.client, &self.connection, &mut self.frames).await? else {
+        let Some(frame) = next_frame(&self.client, &self.connection, &mut self.frames, self.opened_at).await? else {
             if self.next_chunk != self.content.chunks || self.bytes_read != self.content.size {
                 return Err(interrupted("it ended too early"));
             }
@@ -333,11 +345,17 @@ impl LargeMessage {
 }
 
 /// Waits for the next frame for as long as the node is alive, but no longer than the client's deadline.
-async fn next_frame<T>(client: &Client, connection: &Connection, frames: &mut Streaming<T>) -> Result<Option<T>> {
+async fn next_frame<T>(
+    client: &Client,
+    connection: &Connection,
+    frames: &mut Streaming<T>,
+    opened_at: Instant,
+) -> Result<Option<T>> {
     let probe = LivenessProbe { client, connection, work: Work::Read { min_revision: 0 } };
     let frame = probe.wait_for(frames.message(), attempt_timeout(client.deadline, 0));
     match tokio::time::timeout(client.deadline, frame).await.ok().flatten() {
-        Some(frame) => frame.map_err(|status| error_from_status(&status)),
+        Some(Ok(frame)) => Ok(frame),
+        Some(Err(status)) => Err(client.retryable_if_rotated(error_from_status(&status), opened_at).await),
         None => Err(interrupted("the node sends no more data")),
     }
 }

@@ -75,6 +75,8 @@ pub(crate) struct Call<'a> {
     pub(crate) may_have_applied: bool,
     /// Whether a retry is safe even if `may_have_applied` is set. True for a write only if the session deduplicates it.
     pub(crate) is_idempotent: bool,
+    /// Whether the last attempt was refused during a rotation of the credentials.
+    pub(crate) failed_by_rotation: bool,
     /// The trace id that all attempts of this call share on all nodes.
     trace: TraceParent,
 }
@@ -96,6 +98,7 @@ impl<'a> Call<'a> {
             runs_query: false,
             may_have_applied: false,
             is_idempotent: true,
+            failed_by_rotation: false,
             trace: client.shared.trace_ids.trace(),
         }
     }
@@ -197,6 +200,7 @@ impl<'a> Call<'a> {
     {
         let endpoint = self.client.shared.endpoints.choose(&self.preference, &self.failures)?;
         self.attempts = self.attempts.saturating_add(1);
+        let connection = endpoint.pool.connection()?;
         let started_at = Instant::now();
         let work = self.long_running_work(kind, &endpoint);
         let hard_timeout = if work.is_some() { self.deadline.saturating_duration_since(started_at) } else { timeout };
@@ -205,7 +209,6 @@ impl<'a> Call<'a> {
         let call = self.name;
         let trace = self.trace.trace_id();
         let span = tracing::debug_span!("attempt", call, %trace, endpoint = endpoint.address, attempt = self.attempts);
-        let connection = endpoint.connection()?;
         // Pinned here, so that the futures around it hold a reference and not each a copy.
         let response = pin!(send(request, connection.clone()).instrument(span));
         let response = async {
@@ -245,6 +248,10 @@ impl<'a> Call<'a> {
         tracing::debug!(call, %trace, endpoint = endpoint.address, attempt = self.attempts, %error, "attempt failed");
         self.failures.record(&endpoint.address, &error, failure_kind);
         self.on_failure(&endpoint, &error, kind.is_write);
+        endpoint.pool.reconnect_if_refused(&error, started_at);
+        let remaining = self.deadline.saturating_duration_since(Instant::now());
+        self.failed_by_rotation =
+            self.client.shared.credentials.is_due_to_rotation(&error, started_at, remaining).await;
         Err(error)
     }
 
@@ -310,7 +317,9 @@ impl<'a> Call<'a> {
 
     /// Waits until the next attempt is due. Errors: the final error of the call, if it must not or cannot be attempted again.
     pub(crate) async fn wait_to_retry(&mut self, error: Error) -> Result<()> {
+        let failed_by_rotation = std::mem::take(&mut self.failed_by_rotation);
         let is_final = match &error {
+            _ if failed_by_rotation => false,
             // Asking the same node again, or all of them, will not make the data fresher soon.
             Error::TooStale { .. } => {
                 matches!(self.preference, Preference::Only(_))
@@ -359,7 +368,13 @@ impl<'a> Call<'a> {
             _ => jitter.backoff(self.attempts),
         };
         tokio::time::sleep_until(self.deadline.min(Instant::now() + wait.min(self.budget))).await;
-        if Instant::now() < self.deadline { Ok(()) } else { Err(self.deadline_exceeded(&error.to_string())) }
+        if Instant::now() < self.deadline {
+            return Ok(());
+        }
+        if failed_by_rotation && !self.may_have_applied {
+            return Err(error);
+        }
+        Err(self.deadline_exceeded(&error.to_string()))
     }
 
     /// Retries an idempotent call until it succeeds, fails for good, or its deadline passes. Writes use `Client::retry_write`.

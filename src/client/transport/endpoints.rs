@@ -20,49 +20,27 @@ use std::{
 
 use meshstore_api::{Error, Result, proto::v1::StatusResponse};
 use tokio::time::Instant;
-use tonic::transport::{self, Channel};
 
-use super::{failures::FailedAttempts, multiplex::Connection, tls::Tls};
+use super::{
+    failures::FailedAttempts,
+    pool::{Pool, PoolSettings},
+};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 const INITIAL_COOLDOWN: Duration = Duration::from_millis(100);
 const MAX_COOLDOWN: Duration = Duration::from_secs(3);
 /// An endpoint counts as near if its round trip exceeds the shortest by at most this, or by at most half.
 const NEAR_TOLERANCE: Duration = Duration::from_millis(5);
 /// The estimate of a round trip rises by this part of the difference to a longer sample.
 const ROUND_TRIP_RISE_DIVISOR: u32 = 8;
-/// How many watches share a connection.
-const WATCHES_PER_CHANNEL: usize = 32;
-/// Flow-control window of a watch: how many bytes can be under way to a reader that does not read them.
-const WATCH_WINDOW_BYTES: usize = 256 << 10;
-const _: () = assert!(WATCHES_PER_CHANNEL <= meshstore_api::limits::WATCHES_PER_CONNECTION);
-
-/// Opens a channel that connects when it is first used. Simulations replace it.
-pub(crate) type Connect = Arc<dyn Fn(transport::Endpoint) -> Channel + Send + Sync>;
 
 /// One address of a node, and its connections.
 pub(crate) struct Endpoint {
     /// `host:port`.
     pub(crate) address: String,
-    connections: Vec<Connection>,
-    round_robin: AtomicUsize,
+    pub(crate) pool: Pool,
     cooldown: Mutex<Cooldown>,
     /// The estimated round trip; `None` until one was measured.
     round_trip: Mutex<Option<Duration>>,
-    /// Opens one more connection, for watches.
-    connect: Box<dyn Fn() -> Channel + Send + Sync>,
-    /// Connections for watches, so that watches do not use up the flow-control window of calls.
-    watch_channels: Mutex<Vec<WatchChannel>>,
-}
-
-/// A connection for watches. Each watch holds a clone, which reserves one of the connection's slots.
-#[derive(Clone)]
-pub(crate) struct WatchChannel {
-    pub(crate) channel: Channel,
-    /// Its reference count is the number of watches, plus one for the endpoint.
-    pub(crate) slot: Arc<()>,
 }
 
 /// The consecutive failures of an endpoint, and until when it is avoided.
@@ -87,10 +65,8 @@ pub(crate) enum Preference {
 
 /// All known endpoints.
 pub(crate) struct Endpoints {
-    connect: Connect,
-    connections_per_endpoint: usize,
-    streaming: bool,
-    tls: Option<Tls>,
+    settings: PoolSettings,
+    has_tls: bool,
     round_robin: AtomicUsize,
     table: Mutex<Table>,
 }
@@ -115,16 +91,9 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Endpoints {
-    pub(crate) fn new(
-        configured: &[String],
-        connections_per_endpoint: usize,
-        streaming: bool,
-        tls: Option<Tls>,
-        connect: Connect,
-    ) -> Result<Self> {
-        let round_robin = AtomicUsize::new(0);
-        let endpoints =
-            Self { connect, connections_per_endpoint, streaming, tls, round_robin, table: Mutex::default() };
+    pub(crate) fn new(configured: &[String], settings: PoolSettings) -> Result<Self> {
+        let has_tls = settings.credentials.current().tls.is_some();
+        let endpoints = Self { settings, has_tls, round_robin: AtomicUsize::new(0), table: Mutex::default() };
         for address in configured {
             let endpoint = endpoints.open(address)?;
             let mut table = lock(&endpoints.table);
@@ -138,43 +107,14 @@ impl Endpoints {
     }
 
     fn open(&self, address: &str) -> Result<Arc<Endpoint>> {
-        let address = normalize_address(address, self.tls.is_some())?;
-        let malformed = |error: transport::Error| Error::invalid("endpoint", &address, error.to_string());
-        let endpoint = match &self.tls {
-            Some(tls) => tls.endpoint(&address)?,
-            None => transport::Endpoint::from_shared(format!("http://{address}")).map_err(malformed)?,
-        };
-        let endpoint = endpoint
-            .connect_timeout(CONNECT_TIMEOUT)
-            .tcp_nodelay(true)
-            // A node makes a system call for each frame.
-            .max_frame_size(u32::try_from(meshstore_api::limits::PIECE_BYTES).ok())
-            .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
-            .keep_alive_timeout(KEEPALIVE_TIMEOUT)
-            .keep_alive_while_idle(true);
-        let connection = |_| Connection::new((self.connect)(endpoint.clone()), self.streaming);
-        let connections = (0..self.connections_per_endpoint).map(connection).collect();
-        let connect = Arc::clone(&self.connect);
-        let window = u32::try_from(WATCH_WINDOW_BYTES).unwrap_or(u32::MAX);
-        // The connection's window is larger than those of all its watches together, so watches that nobody reads do not block
-        // the others.
-        let watch_endpoint = endpoint.initial_stream_window_size(window).initial_connection_window_size(
-            window.saturating_mul(u32::try_from(WATCHES_PER_CHANNEL + 1).unwrap_or(u32::MAX)),
-        );
-        Ok(Arc::new(Endpoint {
-            address,
-            connections,
-            round_robin: AtomicUsize::new(0),
-            cooldown: Mutex::default(),
-            round_trip: Mutex::default(),
-            connect: Box::new(move || connect(watch_endpoint.clone())),
-            watch_channels: Mutex::default(),
-        }))
+        let address = normalize_address(address, self.has_tls)?;
+        let pool = Pool::new(&address, self.settings.clone())?;
+        Ok(Arc::new(Endpoint { address, pool, cooldown: Mutex::default(), round_trip: Mutex::default() }))
     }
 
     /// The endpoint with this address, known or new.
     pub(crate) fn get_or_open(&self, address: &str) -> Result<Arc<Endpoint>> {
-        let address = normalize_address(address, self.tls.is_some())?;
+        let address = normalize_address(address, self.has_tls)?;
         if let Some(known) = lock(&self.table).find(&address) {
             return Ok(known);
         }
@@ -291,26 +231,6 @@ impl Table {
 }
 
 impl Endpoint {
-    /// One of the endpoint's connections, in rotation.
-    pub(crate) fn connection(&self) -> Result<Connection> {
-        let index = self.round_robin.fetch_add(1, Ordering::Relaxed) % self.connections.len().max(1);
-        let missing = || Error::Unexpected("an endpoint without a connection".into());
-        self.connections.get(index).cloned().ok_or_else(missing)
-    }
-
-    /// Reserves a slot for a watch, on a new connection if all are full.
-    pub(crate) fn watch_channel(&self) -> WatchChannel {
-        let mut channels = lock(&self.watch_channels);
-        // Closes connections that no watch uses any more.
-        channels.retain(|channel| Arc::strong_count(&channel.slot) > 1);
-        if let Some(channel) = channels.iter().find(|channel| Arc::strong_count(&channel.slot) <= WATCHES_PER_CHANNEL) {
-            return channel.clone();
-        }
-        let channel = WatchChannel { channel: (self.connect)(), slot: Arc::new(()) };
-        channels.push(channel.clone());
-        channel
-    }
-
     /// Records how long the endpoint took to answer. A long time may be due to load or to connecting, a short one cannot be an
     /// accident. So the estimate falls at once and rises slowly.
     pub(crate) fn record_round_trip(&self, sample: Duration) {
@@ -396,11 +316,17 @@ mod tests {
     use meshstore_api::proto::v1::Member;
 
     use super::{super::failures::FailureKind, *};
+    use crate::credentials::{CredentialProvider, Sources};
 
     fn endpoints(configured: &[&str]) -> Endpoints {
         let configured: Vec<String> = configured.iter().map(|name| (*name).to_owned()).collect();
-        Endpoints::new(&configured, 1, true, None, Arc::new(|endpoint: transport::Endpoint| endpoint.connect_lazy()))
-            .unwrap()
+        let settings = PoolSettings {
+            connect: Arc::new(|endpoint| endpoint.connect_lazy()),
+            credentials: CredentialProvider::start(Sources::default()).unwrap(),
+            connections: 1,
+            streaming: true,
+        };
+        Endpoints::new(&configured, settings).unwrap()
     }
 
     fn status(node_id: u64, leader_id: u64, members: &[(u64, &str)]) -> StatusResponse {

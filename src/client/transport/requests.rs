@@ -16,11 +16,12 @@ use meshstore_api::{
     telemetry,
 };
 use tokio::time::Instant;
-use tonic::Request;
+use tonic::{Request, transport::Channel};
 
 use super::{
     call::Call,
     endpoints::{Endpoint, Preference},
+    failures::FailedAttempts,
     multiplex::AUTHORIZATION,
     rpc::{Read, Rpc, Write},
 };
@@ -59,7 +60,7 @@ impl Client {
     /// A request with the headers for authentication and tracing.
     pub(crate) fn new_request<T>(&self, message: T, trace: &TraceParent) -> Request<T> {
         let mut request = Request::new(message);
-        if let Some(authorization) = &self.shared.authorization {
+        if let Some(authorization) = &self.shared.credentials.current().authorization {
             request.metadata_mut().insert(AUTHORIZATION, authorization.clone());
         }
         if let Ok(trace) = trace.to_string().parse() {
@@ -69,6 +70,22 @@ impl Client {
             request.metadata_mut().insert(TRACESTATE, state);
         }
         request
+    }
+
+    /// A channel to a node, and a request with the current credentials, for the services that this client does not know.
+    #[doc(hidden)]
+    pub fn prepare_call<T>(&self, message: T) -> Result<(Channel, Request<T>)> {
+        let preference = self.pin.clone().map_or(Preference::Leader, Preference::Only);
+        let connection = self.shared.endpoints.choose(&preference, &FailedAttempts::default())?.pool.connection()?;
+        Ok((connection.channel, self.new_request(message, &self.shared.trace_ids.trace())))
+    }
+
+    /// Makes the error of a stream retryable if it may be due to a rotation of the credentials.
+    pub(crate) async fn retryable_if_rotated(&self, error: Error, opened_at: Instant) -> Error {
+        if !self.shared.credentials.is_due_to_rotation(&error, opened_at, self.deadline).await {
+            return error;
+        }
+        Error::Unavailable { reason: format!("the credentials were replaced during the call ({error})"), leader: None }
     }
 
     /// Makes an idempotent call, with retries.
@@ -92,11 +109,16 @@ impl Client {
         Call::new(self, R::NAME, Preference::Leader).with_wait(wait).run(request).await
     }
 
-    /// Makes one attempt at one endpoint, without retries.
+    /// Makes one attempt at one endpoint. It is repeated only after a rotation of the credentials.
     pub(crate) async fn call_once<R: Rpc>(&self, endpoint: Arc<Endpoint>, request: R) -> Result<R::Response> {
         let mut call = Call::new(self, R::NAME, Preference::Any);
         call.preference = Preference::Only(endpoint);
-        call.attempt(request).await
+        loop {
+            match call.attempt(request.clone()).await {
+                Err(error) if call.failed_by_rotation => call.wait_to_retry(error).await?,
+                outcome => return outcome,
+            }
+        }
     }
 
     /// Reads in this client's read mode.

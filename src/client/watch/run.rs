@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{
     Event,
     resync::{DeliveredKeys, Merge},
-    stream::{OpenError, Opening, Stream, open},
+    stream::{OpenError, Opening, Stream, fail, open},
 };
 use crate::{
     Client,
@@ -194,8 +194,9 @@ impl Watch {
             Ok(message) => self.on_message(message),
             Err(error) => {
                 let endpoint = Arc::clone(&stream.endpoint);
+                // Not awaited here, where the error would be lost if the caller dropped this future.
+                self.opening = Some(Box::pin(fail(self.client.clone(), endpoint, error, stream.opened_at)));
                 self.stream = None;
-                self.on_error(&endpoint, error);
             }
         }
     }

@@ -17,8 +17,9 @@ use crate::{
     Client,
     transport::{
         call::{attempt_timeout, with_address},
-        endpoints::{Endpoint, WatchChannel},
+        endpoints::Endpoint,
         liveness::{LivenessProbe, Work},
+        pool::WatchChannel,
     },
 };
 
@@ -54,10 +55,22 @@ pub(super) async fn open(
     if failures > 0 {
         tokio::time::sleep(client.shared.jitter.backoff(failures)).await;
     }
+    let started_at = Instant::now();
     match connect(&client, &endpoint, request, attempt_timeout(client.deadline, timeouts).min(client.deadline)).await {
         Ok(stream) => Ok(stream),
-        Err(error) => Err(OpenError { error: with_address(error, &endpoint.address), endpoint }),
+        Err(error) => fail(client, endpoint, error, started_at).await,
     }
+}
+
+/// Ends an [`Opening`] with this error of a stream, which becomes retryable if there are new credentials.
+pub(super) async fn fail(
+    client: Client,
+    endpoint: Arc<Endpoint>,
+    error: Error,
+    opened_at: Instant,
+) -> Result<Stream, OpenError> {
+    let error = client.retryable_if_rotated(with_address(error, &endpoint.address), opened_at).await;
+    Err(OpenError { endpoint, error })
 }
 
 async fn connect(
@@ -72,24 +85,26 @@ async fn connect(
     };
     // No timeout header: it would limit the whole stream, not only its opening.
     let request = client.new_request(v1::WatchRequest::from(request), &client.shared.trace_ids.trace());
-    let WatchChannel { channel, slot } = endpoint.watch_channel();
+    let WatchChannel { channel, slot } = endpoint.pool.watch_channel()?;
     let mut watches = WatchClient::new(channel).max_decoding_message_size(limits::PEER_DECODE_BYTES);
-    let connection = endpoint.connection()?;
+    let connection = endpoint.pool.connection()?;
     let started_at = Instant::now();
     let probe = LivenessProbe { client, connection: &connection, work: Work::Read { min_revision } };
     match timeout(client.deadline, probe.wait_for(watches.watch(request), probe_timeout)).await.ok().flatten() {
         Some(Ok(response)) => {
             endpoint.record_success();
             let messages = response.into_inner();
-            let opened_at = Instant::now();
-            Ok(Stream { endpoint: Arc::clone(endpoint), messages, opened_at, last_message_at: opened_at, _slot: slot })
+            let last_message_at = Instant::now();
+            Ok(Stream { endpoint: Arc::clone(endpoint), messages, opened_at: started_at, last_message_at, _slot: slot })
         }
         Some(Err(status)) => {
             // A status without a source was sent by the node, so the node is alive.
             if status.source().is_some() {
                 endpoint.record_failure();
             }
-            Err(error_from_status(&status))
+            let error = error_from_status(&status);
+            endpoint.pool.reconnect_if_refused(&error, started_at);
+            Err(error)
         }
         None => {
             endpoint.record_failure();

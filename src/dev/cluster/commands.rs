@@ -21,8 +21,14 @@ const NOT_INHERITED: [&str; 6] = [
     "MESHSTORE_TRANSACTION",
     "NOTIFY_SOCKET",
 ];
-const CREDENTIALS: [&str; 5] =
-    ["MESHSTORE_CA", "MESHSTORE_CERT", "MESHSTORE_KEY", "MESHSTORE_TOKEN", "MESHSTORE_TOKEN_FILE"];
+const CREDENTIALS: [&str; 6] = [
+    "MESHSTORE_CA",
+    "MESHSTORE_CERT",
+    "MESHSTORE_KEY",
+    "MESHSTORE_SERVER_ID",
+    "MESHSTORE_TOKEN",
+    "MESHSTORE_TOKEN_FILE",
+];
 
 impl Supervisor {
     /// The variables by which programs find the cluster. Those without a value must be unset, since they are of another cluster.

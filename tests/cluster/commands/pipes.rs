@@ -83,6 +83,7 @@ async fn credentials_may_come_from_a_pipe() {
         "cat admin.key | m state put a b --ca ca.crt --cert admin.crt --key -",
         // This command makes several clients.
         "cat ca.crt | m bench fill --records 1 --ca - --token-file admin.token",
+        "cat admin.token | m bench fill --records 1 --ca ca.crt --token-file /dev/stdin",
     ] {
         let answer = shell(&secured.cluster, &secured.tls, script);
         assert_eq!(answer.0, 0, "{script}: {answer:?}");

@@ -106,13 +106,9 @@ impl Command {
 
 impl CopyArgs {
     async fn connect(&self, timeout: Option<Duration>) -> Result<Remote, Failure> {
-        let files = TlsFiles {
-            ca_flag: "--etcd-ca",
-            ca: self.etcd_ca.as_deref(),
-            cert: self.etcd_cert.as_deref(),
-            key: self.etcd_key.as_deref(),
-        };
-        let mut remote = Remote::new("etcd", &self.etcd, files, None, timeout)?;
+        let files =
+            TlsFiles { ca: self.etcd_ca.as_deref(), cert: self.etcd_cert.as_deref(), key: self.etcd_key.as_deref() };
+        let mut remote = Remote::etcd(&self.etcd, files, timeout)?;
         if let Some(name) = &self.etcd_user {
             let password = std::env::var(PASSWORD);
             remote.log_in(name, password.map_err(|_| Failure::usage("--etcd-user needs ETCDCTL_PASSWORD"))?).await?;
@@ -146,12 +142,5 @@ async fn connect_meshstore(session: &Session) -> Result<Remote, Failure> {
     if let Some(error) = failure.filter(|_| addresses.is_empty()) {
         return Err(error.into());
     }
-    let files = TlsFiles {
-        ca_flag: "--tls-ca",
-        ca: options.tls_ca.as_deref(),
-        cert: options.tls_cert.as_deref(),
-        key: options.tls_key.as_deref(),
-    };
-    let token = if files.ca.is_some() { options.token()? } else { options.login_token() };
-    Remote::new("meshstore", &addresses, files, token, options.timeout)
+    Remote::meshstore(&session.reader()?, &addresses, options.timeout)
 }

@@ -3,6 +3,7 @@
 use std::{path::Path, time::Duration};
 
 use meshstore_api::model::pem::check_unencrypted;
+use meshstore_client::Client;
 use meshstore_etcd::{
     errors::{INVALID_TOKEN, TOO_LARGE},
     wire::{AuthenticateRequest, AuthenticateResponse, path},
@@ -28,18 +29,23 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The files for TLS.
 #[derive(Clone, Copy)]
 pub(super) struct TlsFiles<'a> {
-    /// The flag that names `ca`, for messages.
-    pub(super) ca_flag: &'static str,
     pub(super) ca: Option<&'a Path>,
     pub(super) cert: Option<&'a Path>,
     pub(super) key: Option<&'a Path>,
+}
+
+/// The way to one member of the cluster.
+enum Member {
+    Etcd(Channel),
+    /// A client that is pinned to the node. It has the credentials, and follows their files.
+    Meshstore(Client),
 }
 
 pub(super) struct Remote {
     /// For messages.
     name: String,
     /// The first is the one that is tried next.
-    channels: Vec<Channel>,
+    members: Vec<Member>,
     token: Option<String>,
     /// To get a new token when it has expired.
     login: Option<AuthenticateRequest>,
@@ -48,13 +54,13 @@ pub(super) struct Remote {
 }
 
 impl Remote {
-    pub(super) fn new(
-        name: &str,
-        addresses: &[String],
-        files: TlsFiles<'_>,
-        token: Option<String>,
-        timeout: Option<Duration>,
-    ) -> Result<Self, Failure> {
+    pub(super) fn meshstore(client: &Client, addresses: &[String], timeout: Option<Duration>) -> Result<Self, Failure> {
+        let members = addresses.iter().map(|address| client.clone().pin(address).map(Member::Meshstore));
+        Ok(Self::new("meshstore", addresses, members.collect::<Result<_, _>>()?, timeout))
+    }
+
+    pub(super) fn etcd(addresses: &[String], files: TlsFiles<'_>, timeout: Option<Duration>) -> Result<Self, Failure> {
+        let name = "etcd";
         let mut tls = None;
         if let Some(ca) = files.ca {
             let config = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(file(name, ca)?));
@@ -68,20 +74,23 @@ impl Remote {
             });
         }
         let scheme = if tls.is_some() { "https://" } else { "http://" };
-        let channel = |address: &String| {
+        let member = |address: &String| {
             let usage_error =
                 |why: &dyn std::fmt::Display| Failure::usage(format!("cannot call {name} at {address}: {why}"));
             let bare = address.trim().trim_start_matches(scheme);
             if bare.contains("://") {
-                return Err(usage_error(&format!("https:// needs {}, and http:// excludes it", files.ca_flag)));
+                return Err(usage_error(&"https:// needs --etcd-ca, and http:// excludes it"));
             }
             let endpoint = Endpoint::from_shared(format!("{scheme}{bare}")).map_err(|error| usage_error(&error))?;
             let endpoint = endpoint.connect_timeout(CONNECT_TIMEOUT).timeout(timeout.unwrap_or(CALL_TIMEOUT));
             let secured = tls.clone().map_or(Ok(endpoint.clone()), |tls| endpoint.tls_config(tls));
-            Ok(secured.map_err(|error| usage_error(&error))?.connect_lazy())
+            Ok(Member::Etcd(secured.map_err(|error| usage_error(&error))?.connect_lazy()))
         };
-        let channels = addresses.iter().map(channel).collect::<Result<_, _>>()?;
-        Ok(Self { name: format!("{name} at {}", addresses.join(",")), channels, token, login: None, timeout })
+        Ok(Self::new(name, addresses, addresses.iter().map(member).collect::<Result<_, _>>()?, timeout))
+    }
+
+    fn new(name: &str, addresses: &[String], members: Vec<Member>, timeout: Option<Duration>) -> Self {
+        Self { name: format!("{name} at {}", addresses.join(",")), members, token: None, login: None, timeout }
     }
 
     pub(super) async fn log_in(&mut self, user: &str, password: String) -> Result<(), Failure> {
@@ -138,9 +147,12 @@ impl Remote {
         A: Message + Default + 'static,
     {
         let mut last_error = Status::unavailable("there is no address");
-        for _ in 0..ROUNDS * self.channels.len() {
-            let Some(channel) = self.channels.first().cloned() else { break };
-            let mut request = Request::new(message.clone());
+        for _ in 0..ROUNDS * self.members.len() {
+            let (channel, mut request) = match self.members.first() {
+                Some(Member::Etcd(channel)) => (channel.clone(), Request::new(message.clone())),
+                Some(Member::Meshstore(client)) => client.prepare_call(message.clone())?,
+                None => break,
+            };
             request.set_timeout(attempt_timeout);
             if let Some(token) = self.token.as_ref().and_then(|token| token.trim().parse().ok()) {
                 request.metadata_mut().insert("token", token);
@@ -154,7 +166,7 @@ impl Remote {
                 }
                 Err(status) => return Err(status),
             }
-            self.channels.rotate_left(1);
+            self.members.rotate_left(1);
             tokio::time::sleep(PAUSE).await;
         }
         Err(last_error)

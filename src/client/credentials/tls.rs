@@ -1,42 +1,75 @@
 //! TLS settings: how the client authenticates the nodes, and itself to them.
 //!
 //! A node is trusted if its certificate is signed by the cluster's certificate authority and is valid for the host that was
-//! called. The client authenticates by a certificate of its own, or by a token, which is sent with each call, and only over
-//! TLS.
+//! called, or has the expected SPIFFE ID. The client authenticates by a certificate of its own, or by a token.
 
-use meshstore_api::{
-    Error, Result,
-    model::{pem::check_unencrypted, text_file},
-};
-use tonic::{
-    metadata::AsciiMetadataValue,
-    transport::{Certificate, ClientTlsConfig, Endpoint, Identity},
-};
+use std::sync::Arc;
+
+use meshstore_api::{Error, Result, model::pem::check_unencrypted};
+use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
+
+use super::{CredentialSource, server_id::ServerIdVerifier};
 
 /// The certificates that a client needs for TLS; see [`Builder::tls`](crate::Builder::tls).
-#[derive(Clone)]
+///
+/// ```
+/// use meshstore::client::Tls;
+///
+/// let tls = Tls::from_file("/run/spiffe/bundle.pem")
+///     .identity_files("/run/spiffe/svid.pem", "/run/spiffe/svid.key")
+///     .server_id("spiffe://prod/meshstore/node/*");
+/// ```
+#[derive(Clone, PartialEq, Eq)]
 pub struct Tls {
-    ca: Vec<u8>,
+    ca: CredentialSource,
     identity: Option<ClientIdentity>,
+    server_id: Option<String>,
 }
 
 /// A client certificate and its private key, in PEM.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 struct ClientIdentity {
-    cert: Vec<u8>,
-    key: Vec<u8>,
+    cert: CredentialSource,
+    key: CredentialSource,
 }
 
 impl Tls {
     /// Trusts nodes whose certificates are signed by one of these authorities, in PEM (`ca.crt`).
     pub fn new(ca: impl Into<Vec<u8>>) -> Self {
-        Self { ca: to_utf8(ca.into()), identity: None }
+        Self::from_file(CredentialSource::preloaded(ca, None))
+    }
+
+    /// Like [`new`](Self::new), with the path of a file. The client reads it again when it changes.
+    pub fn from_file(ca: impl Into<CredentialSource>) -> Self {
+        Self { ca: ca.into(), identity: None, server_id: None }
     }
 
     /// Authenticates the client by this certificate and its private key, both in PEM.
     #[must_use]
     pub fn identity(self, cert: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
-        Self { identity: Some(ClientIdentity { cert: to_utf8(cert.into()), key: to_utf8(key.into()) }), ..self }
+        self.identity_files(CredentialSource::preloaded(cert, None), CredentialSource::preloaded(key, None))
+    }
+
+    /// Like [`identity`](Self::identity), with the paths of files. They may be replaced while the client runs, in any order.
+    #[must_use]
+    pub fn identity_files(self, cert: impl Into<CredentialSource>, key: impl Into<CredentialSource>) -> Self {
+        Self { identity: Some(ClientIdentity { cert: cert.into(), key: key.into() }), ..self }
+    }
+
+    /// Requires this SPIFFE ID of the nodes, instead of a certificate for the host that is called. One `*` may stand for a
+    /// segment of the path, or for a part of one.
+    #[must_use]
+    pub fn server_id(self, id: impl Into<String>) -> Self {
+        Self { server_id: Some(id.into()), ..self }
+    }
+
+    pub(crate) fn has_identity(&self) -> bool {
+        self.identity.is_some()
+    }
+
+    pub(super) fn named_sources(&mut self) -> impl Iterator<Item = (&'static str, &mut CredentialSource)> {
+        let identity = self.identity.iter_mut().flat_map(|ClientIdentity { cert, key }| [("cert", cert), ("key", key)]);
+        std::iter::once(("ca", &mut self.ca)).chain(identity)
     }
 
     /// Checks the certificates and the key. Errors: `InvalidArgument`.
@@ -52,13 +85,16 @@ impl Tls {
             let all: std::result::Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
             all.is_ok_and(|all| !all.is_empty())
         };
-        if !is_chain(&self.ca) {
+        let ca = self.ca.content();
+        if !is_chain(ca) {
             return Err(Error::invalid("ca", "", "must be a certificate in PEM"));
         }
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']');
-        let mut config = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(&self.ca)).domain_name(host);
+        let mut config = ClientTlsConfig::new().domain_name(host);
         if let Some(ClientIdentity { cert, key }) = &self.identity {
+            let cert = cert.content();
+            let key = key.content();
             if !is_chain(cert) {
                 return Err(Error::invalid("cert", "", "must be a certificate in PEM"));
             }
@@ -70,47 +106,20 @@ impl Tls {
         }
         let endpoint = Endpoint::from_shared(format!("https://{address}"));
         let endpoint = endpoint.map_err(|error| Error::invalid("endpoint", address, error.to_string()))?;
-        endpoint.tls_config(config).map_err(|error| {
+        let endpoint = match &self.server_id {
+            Some(id) => endpoint.tls_config_with_verifier(config, Arc::new(ServerIdVerifier::new(id, ca)?)),
+            None => endpoint.tls_config(config.ca_certificate(Certificate::from_pem(ca))),
+        };
+        endpoint.map_err(|error| {
             let cause = std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string);
             Error::invalid("tls", "", format!("certificate and key must belong together: {cause}"))
         })
     }
 }
 
-/// Converts a PEM file to plain UTF-8, whatever encoding it was saved in: after a byte order mark the first certificate would
-/// be overlooked.
-fn to_utf8(file: Vec<u8>) -> Vec<u8> {
-    text_file::text(file.clone()).map_or(file, String::into_bytes)
-}
-
-/// The `authorization` header for a token. Errors: `InvalidArgument`, which never contains the token.
-pub(crate) fn bearer(token: &str) -> Result<AsciiMetadataValue> {
-    let invalid = || Error::invalid("token", "", "must be as it was given: printable characters without spaces");
-    let token = token.trim_matches(|char: char| char.is_whitespace() || char == text_file::MARK);
-    if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(invalid());
-    }
-    let mut value: AsciiMetadataValue = format!("Bearer {token}").parse().map_err(|_| invalid())?;
-    value.set_sensitive(true);
-    Ok(value)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_invalid_token_is_refused_and_never_printed() {
-        for wrong in ["", " ", "a b", "a\nb", "ä"] {
-            let error = bearer(wrong).unwrap_err();
-            assert!(
-                matches!(&error, Error::InvalidArgument { field, value, .. } if field == "token" && value.is_empty())
-            );
-        }
-        let value = bearer("\u{feff} mst_1 \r\n").unwrap();
-        assert_eq!(value.to_str().unwrap(), "Bearer mst_1");
-        assert!(!format!("{value:?}").contains("mst_1"));
-    }
 
     #[test]
     fn an_invalid_ca_is_refused() {

@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use bytes::Bytes;
 use meshstore_api::{Error, Result};
-use meshstore_client::{Builder, Client, Tls, WatchBuilder};
+use meshstore_client::{Builder, Client, CredentialSource, Tls, WatchBuilder};
 use napi::bindgen_prelude::Either;
 use napi_derive::napi;
 
@@ -33,6 +33,16 @@ pub struct Settings {
     pub cert: Option<String>,
     /// The key of that certificate, in PEM.
     pub key: Option<String>,
+    /// A path, instead of `token`.
+    pub token_file: Option<String>,
+    /// A path, instead of `ca`.
+    pub ca_file: Option<String>,
+    /// A path, instead of `cert`.
+    pub cert_file: Option<String>,
+    /// A path, instead of `key`.
+    pub key_file: Option<String>,
+    /// The SPIFFE ID that nodes must have.
+    pub server_id: Option<String>,
 }
 
 /// Opens a store.
@@ -103,12 +113,19 @@ fn builder(settings: Settings) -> Result<Builder> {
     if let Some(deadline_ms) = settings.deadline_ms {
         builder = builder.deadline(Duration::from_millis(deadline_ms.into()));
     }
-    if let Some(token) = settings.token {
-        builder = builder.token(token);
+    if let Some(token) = source(settings.token, settings.token_file) {
+        builder = builder.token_file(token);
     }
-    Ok(match (settings.ca.map(Tls::new), settings.cert.zip(settings.key)) {
-        (Some(tls), Some((cert, key))) => builder.tls(tls.identity(cert, key)),
-        (Some(tls), None) => builder.tls(tls),
-        (None, _) => builder,
-    })
+    let Some(mut tls) = source(settings.ca, settings.ca_file).map(Tls::from_file) else { return Ok(builder) };
+    if let Some((cert, key)) = source(settings.cert, settings.cert_file).zip(source(settings.key, settings.key_file)) {
+        tls = tls.identity_files(cert, key);
+    }
+    if let Some(id) = settings.server_id {
+        tls = tls.server_id(id);
+    }
+    Ok(builder.tls(tls))
+}
+
+fn source(content: Option<String>, path: Option<String>) -> Option<CredentialSource> {
+    path.map(CredentialSource::from).or_else(|| Some(CredentialSource::preloaded(content?, None)))
 }

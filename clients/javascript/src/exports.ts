@@ -36,7 +36,7 @@ export type * from './locks.js';
 export type * from './mailbox.js';
 export type { Namespace, WatchKeysOptions } from './namespace.js';
 export type { Namespaces } from './namespaces.js';
-export type { ClusterOptions, Config, DatabaseOptions, Options, Tls } from './options.js';
+export type { ClusterOptions, Config, DatabaseOptions, Options, Tls, TlsFiles } from './options.js';
 export type { CallOptions, Place, Storage } from './storage.js';
 export type { Transactions } from './transactions.js';
 export type * from './types.js';

@@ -26,6 +26,13 @@ export interface Tls {
   key?: string | Uint8Array;
 }
 
+/** The paths of the files that {@link Tls} describes. They are read again when they change. */
+export interface TlsFiles {
+  ca: string;
+  cert?: string;
+  key?: string;
+}
+
 export interface ClusterOptions {
   backend: 'cluster';
   /** The client addresses of nodes: `host:port`, `http://host:port` or `https://host:port`. */
@@ -36,8 +43,19 @@ export interface ClusterOptions {
   deadlineMs?: number;
   /** Your token. It is sent only over TLS. */
   token?: string;
+  /** Instead of `token`: the path of a file, which is read again when it changes. Not in browsers. */
+  tokenFile?: string;
+  /**
+   * Instead of `token`, in the entry for browsers. It is called for each request, so it should cache the token. After a refusal
+   * it is called once more, with `refresh`. If it throws, it is retried until the deadline, unless it throws `Unauthenticated`.
+   */
+  getToken?: (request: { refresh: boolean }) => string | Promise<string>;
   /** Not in browsers, which have their own trusted authorities. */
   tls?: Tls;
+  /** Instead of `tls`. */
+  tlsFiles?: TlsFiles;
+  /** The SPIFFE ID that nodes must have instead of a certificate for their host, like `spiffe://prod/meshstore/node/*`. */
+  serverId?: string;
   /** The service whose collections are meant by names without a dot. Default: the one that your token or certificate names. */
   service?: string;
   /** Returns the W3C header `traceparent` of your current span, if there is one. The nodes' spans then appear below it. */
@@ -90,21 +108,35 @@ const address: Check<string> = (value, argument) => {
 const pem: Check<string> = (value, argument) =>
   isBytes(value) ? new TextDecoder().decode(value) : nonEmptyText(value, argument);
 
-const tls: Check<Tls> = (value, argument) => {
-  const { ca, cert, key } = members(value, { ca: pem, cert: pem, key: pem }, argument);
-  if ((cert === undefined) !== (key === undefined)) throw invalid(argument, 'must have both cert and key, or neither');
-  return { ca: required(ca, `${argument}.ca`), cert, key };
-};
+/** `part` checks each certificate or key. */
+function tls(part: Check<string>): Check<TlsFiles> {
+  return (value, argument) => {
+    const { ca, cert, key } = members(value, { ca: part, cert: part, key: part }, argument);
+    if ((cert === undefined) !== (key === undefined))
+      throw invalid(argument, 'must have both cert and key, or neither');
+    return { ca: required(ca, `${argument}.ca`), cert, key };
+  };
+}
 
 /** A token is usually read from a file, which ends with a line break. */
 const token: Check<string> = (value, argument) => headerValue(nonEmptyText(value, argument).trim(), argument);
 
+const callable: Check<(...parameters: unknown[]) => unknown> = (value, argument) => {
+  if (typeof value !== 'function') throw invalid(argument, `must be a function, not ${kindOf(value)}`);
+  return value as () => unknown;
+};
+
+const getToken: Check<NonNullable<ClusterOptions['getToken']>> = (value, argument) => {
+  const get = callable(value, argument);
+  return async (request) => token(await get(request), `${argument}()`);
+};
+
 /** As the standard demands, a header that is not valid is left out. It does not fail the call. */
 function traceHeader(valid: RegExp): Check<() => string | undefined> {
   return (value, argument) => {
-    if (typeof value !== 'function') throw invalid(argument, `must be a function, not ${kindOf(value)}`);
+    const get = callable(value, argument);
     return () => {
-      const given = (value as () => unknown)();
+      const given = get();
       return typeof given === 'string' ? valid.exec(given)?.[0] : undefined;
     };
   };
@@ -124,7 +156,11 @@ function cluster(given: unknown): ClusterOptions {
     url: address,
     deadlineMs,
     token,
-    tls,
+    tokenFile: nonEmptyText,
+    getToken,
+    tls: tls(pem),
+    tlsFiles: tls(nonEmptyText),
+    serverId: nonEmptyText,
     service: nonEmptyText,
   };
   const options = members(given, { ...checks, traceparent, tracestate });
@@ -132,6 +168,10 @@ function cluster(given: unknown): ClusterOptions {
   if (options.url === undefined && !options.addresses?.length) {
     throw invalid('addresses', "must name at least one node, like ['127.0.0.1:7401']");
   }
+  const [first, second] = (['token', 'tokenFile', 'getToken'] as const).filter((name) => options[name]);
+  if (second) throw invalid(second, `cannot be combined with ${first}`);
+  if (options.tls && options.tlsFiles) throw invalid('tlsFiles', 'cannot be combined with tls');
+  if (options.serverId && !options.tls && !options.tlsFiles) throw invalid('serverId', 'needs tls or tlsFiles');
   return { ...options, backend: 'cluster' };
 }
 
@@ -176,7 +216,7 @@ export function checkOptions(given: unknown): Options {
 
 /** The options without secrets and functions. */
 export function publicConfig({ backend, ...options }: Options): Config {
-  const hidden = ['token', 'tls', 'traceparent', 'tracestate'];
+  const hidden = ['token', 'getToken', 'tls', 'traceparent', 'tracestate'];
   const visible = Object.fromEntries(Object.entries(options).filter(([option]) => !hidden.includes(option)));
   if (backend !== 'cluster' && 'url' in options && options.url) visible['url'] = publicUrl(options.url);
   return { backend, options: visible };

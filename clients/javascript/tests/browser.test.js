@@ -75,6 +75,47 @@ describe.skipIf(!executablePath)('in Chromium', () => {
     expect(seen).toEqual(['Unauthenticated', 'seen', 'person/admin']);
   });
 
+  test('a page refreshes its token when it is refused', async () => {
+    const secure = await Cluster.start({ tls: true, origins: [allowed.origin] });
+    await context.exposeFunction('newToken', () => secure.newToken());
+    await context.exposeFunction('revoke', (token) => secure.revoke(token));
+    const visit = async (options) => {
+      const { open: connect } = window.meshstore;
+      const refreshes = [];
+      const wrong = ({ refresh }) => `wrong-${refreshes.push(refresh)}`;
+      const refusal = await connect({ ...options, getToken: wrong }).catch(({ name }) => name);
+      const silence = await connect({ ...options, deadlineMs: 50, getToken: () => new Promise(() => {}) }).catch(
+        String,
+      );
+
+      let newest = await window.newToken();
+      const openValues = async (cached) => {
+        const getToken = async ({ refresh }) => (cached = refresh ? newest : cached);
+        return (await connect({ ...options, getToken })).namespace();
+      };
+      const values = await openValues(newest);
+      const watch = (await openValues(newest)).watch();
+      await watch.started;
+      const changes = watch[Symbol.asyncIterator]();
+      const seen = [];
+      for (const round of [1, 2]) {
+        const previous = newest;
+        newest = await window.newToken();
+        await window.revoke(previous);
+        await values.set('k', round);
+        seen.push((await changes.next()).value.value);
+      }
+      return { refusal, refreshes, silence, seen };
+    };
+    const options = { ...secure.options, addresses: [`https://${secure.addresses[0]}`] };
+    expect(await inNewTab(visit, options).finally(() => secure.stop())).toEqual({
+      refusal: 'Unauthenticated',
+      refreshes: [false, true],
+      silence: expect.stringContaining('getToken has failed'),
+      seen: [1, 2],
+    });
+  });
+
   test('a page waits for a message, and passes it on', async () => {
     const visit = async (options) => {
       const storage = await window.meshstore.open(options);

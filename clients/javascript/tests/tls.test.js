@@ -1,9 +1,11 @@
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { inspect } from 'node:util';
 
 import { InvalidArgument, open, PermissionDenied, Unauthenticated } from 'meshstore';
 import { afterAll, expect, test } from 'vitest';
 
-import { CLIENTS } from './support/backends.js';
+import { CLIENTS, take } from './support/backends.js';
 import { Cluster } from './support/cluster.js';
 
 let token;
@@ -15,6 +17,7 @@ const cluster = await Cluster.start({
 afterAll(() => cluster.stop());
 
 const base = { ...cluster.options, tls: { ca: cluster.read('tls/ca.crt') } };
+const path = (name) => join(cluster.directory, 'tls', name);
 const everything = (value) => inspect(value, { depth: null, showHidden: true });
 
 test('a service has its own collections, and nothing that was not granted', async () => {
@@ -36,7 +39,38 @@ test('a certificate names the writer', async () => {
   await storage.close();
 });
 
+test('calls and watches follow a token file', async () => {
+  const tokenFile = path('rotating.token');
+  const first = await cluster.newToken();
+  writeFileSync(tokenFile, first);
+  const storage = await open({ ...base, tokenFile });
+  const values = storage.namespace('rotation');
+  const watch = values.watch();
+  await watch.started;
+  await values.set('k', 1);
+  writeFileSync(tokenFile, await cluster.newToken());
+  await cluster.revoke(first);
+  await values.set('k', 2);
+  expect((await take(watch, 2)).map(({ value }) => value)).toEqual([1, 2]);
+  await storage.close();
+});
+
+test('certificates come from files, and nodes must have the serverId', async () => {
+  const options = {
+    ...cluster.options,
+    tlsFiles: { ca: path('ca.crt'), cert: path('admin.crt'), key: path('admin.key') },
+  };
+  await (await open(options)).close();
+  await expect(open({ ...options, serverId: 'spiffe://prod/node/*' })).rejects.toThrow('it is for meshstore://node/1');
+});
+
 test.each([
+  ['a token as tokenFile', InvalidArgument, 'native', { ...base, tokenFile: 'hush-hush' }],
+  ['two tokens', InvalidArgument, 'native', { ...base, token: 'hush-hush', tokenFile: path('admin.token') }],
+  ['getToken in Node.js', InvalidArgument, 'native', { ...base, getToken: () => 'hush-hush' }],
+  ['getToken without https', InvalidArgument, 'connect', { ...cluster.options, getToken: () => 'hush-hush' }],
+  ['a file in a browser', InvalidArgument, 'connect', { ...cluster.options, tokenFile: 'hush-hush' }],
+  ['a serverId without TLS', InvalidArgument, 'connect', { ...cluster.options, serverId: 'spiffe://prod/node/*' }],
   ['a wrong token', Unauthenticated, 'native', { ...base, token: 'hush-hush' }],
   ['a token that is no header', InvalidArgument, 'native', { ...base, token: 'hush-hush\nx' }],
   ['a token without TLS', InvalidArgument, 'native', { ...base, tls: undefined, token: 'hush-hush' }],

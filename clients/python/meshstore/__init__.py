@@ -160,7 +160,8 @@ def connect(
 
     `url` is like `meshstore://node-1,node-2:7402/?deadline=2s`; without it `MESHSTORE_ENDPOINTS` or `127.0.0.1:7401`.
     `service` owns the collections that are named without a dot. With TLS give `ca`, and `token`, `token_file`, or `cert`
-    and `key`. `env` replaces `os.environ` as the source of what is not given.
+    and `key`; files are read again when they change. `server_id` is a SPIFFE ID that the nodes must have.
+    `env` replaces `os.environ` as the source of what is not given.
     """
     target = _connecting.target(url, credentials, env)
     service = text("service", service)

@@ -19,7 +19,7 @@ Pem = Union[str, "os.PathLike[str]", bytes]
 _SCHEME = "meshstore://"
 _SECRET = re.compile(r"@|mst_[^_]+_|[?&](token|password)", re.IGNORECASE)
 _SECRET_FILES = ("key", "token_file")
-_VARIABLES = ("ca", "cert", "key", "token", "token_file")
+_VARIABLES = ("ca", "cert", "key", "token", "token_file", "server_id")
 
 
 class Credentials(TypedDict, total=False):
@@ -30,6 +30,15 @@ class Credentials(TypedDict, total=False):
     key: Pem | None
     token: str | None
     token_file: str | os.PathLike[str] | None
+    server_id: str | None
+
+
+@dataclass(frozen=True)
+class Source:
+    """A certificate, a key or a token. If it has a path, the native module reads that file again when it changes."""
+
+    content: bytes = field(repr=False)
+    path: str | None = None
 
 
 @dataclass(frozen=True)
@@ -37,9 +46,10 @@ class Settings:
     """The resolved settings of a connection, as the native module takes them."""
 
     url: str
-    ca: bytes | None = field(repr=False)
-    identity: tuple[bytes, bytes] | None = field(repr=False)
-    token: str | None = field(repr=False)
+    ca: Source | None
+    identity: tuple[Source, Source] | None
+    token: Source | None
+    server_id: str | None
 
 
 class Target:
@@ -57,7 +67,7 @@ class Target:
     def settings(self) -> Settings:
         """Reads the credentials. They are kept, since a forked worker may have given up the right to read their files."""
         if self._settings is None:
-            given = dict(self._sources)
+            given: dict[str, Any] = dict(self._sources)
             if self._token_is_in_environment:
                 given["token"] = os.environ.get("MESHSTORE_TOKEN")
                 if not given["token"]:
@@ -67,6 +77,7 @@ class Target:
                 ca=_read("ca", given["ca"]) if given else None,
                 identity=(_read("cert", given["cert"]), _read("key", given["key"])) if "cert" in given else None,
                 token=_token(given.get("token"), given.get("token_file")),
+                server_id=text("server_id", given["server_id"]) if "server_id" in given else None,
             )
             self._sources = {name: _absolute(name, source) for name, source in self._sources.items()}
         return self._settings
@@ -99,7 +110,7 @@ def target(url: str | None, credentials: Credentials, env: Mapping[str, str] | N
     if not given:
         given = {name: value for name in _VARIABLES if (value := env.get(f"MESHSTORE_{name.upper()}"))}
     if given and "ca" not in given:
-        raise invalid("ca", "is required with a token or a certificate, since they are sent only over TLS")
+        raise invalid("ca", "is required with a token, a certificate or a server_id, since they need TLS")
     if ("cert" in given) != ("key" in given):
         raise invalid("key" if "cert" in given else "cert", "is missing; give both cert and key")
     token_is_in_environment = "token" in given and credentials.get("token") is None and env is os.environ
@@ -111,7 +122,9 @@ def target(url: str | None, credentials: Credentials, env: Mapping[str, str] | N
 
 def _absolute(name: str, source: object) -> object:
     """Makes a path mean the same file in a process with another working directory."""
-    return Path(source).absolute() if name != "token" and isinstance(source, (str, os.PathLike)) else source
+    if name in ("token", "server_id") or not isinstance(source, (str, os.PathLike)):
+        return source
+    return Path(source).absolute()
 
 
 def _url(url: str) -> str:
@@ -122,25 +135,28 @@ def _url(url: str) -> str:
     return url if "://" in url else _SCHEME + url
 
 
-def _token(token: object, file: object) -> str | None:
+def _token(token: object, file: object) -> Source | None:
     if file is not None:
         if token is not None:
             raise invalid("token", "cannot be combined with token_file")
-        token = _read("token_file", file).decode("utf-8-sig", errors="replace")
-    if token is not None and not isinstance(token, str):
+        return _read("token_file", file)
+    if token is None:
+        return None
+    if not isinstance(token, str):
         raise wrong_type("token", "a str", token)
-    if token is not None and not token.isascii():
+    if not token.isascii():
         raise invalid("token", "must be as it was given: printable characters without spaces")
-    return token
+    return Source(token.encode())
 
 
-def _read(name: str, source: object) -> bytes:
+def _read(name: str, source: object) -> Source:
     if isinstance(source, bytes):
-        return source
+        return Source(source)
     if not isinstance(source, (str, os.PathLike)):
         raise wrong_type(name, "a path or bytes", source)
     try:
-        return Path(source).read_bytes()
+        path = Path(source).absolute()
+        return Source(path.read_bytes(), str(path) if path.is_file() else None)
     except (OSError, ValueError) as error:
         reason = getattr(error, "strerror", None) or "this is no path"
     # Outside of the handler, so that the original error, which shows the path, is not attached: it may be the secret itself.

@@ -1,9 +1,9 @@
 //! The Rust client as Python sees it: any unary call by its name, and the operations that need streams or several calls.
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 use meshstore_api::{Error, proto::v1, telemetry};
-use meshstore_client::{Builder, Client, Tls};
+use meshstore_client::{Builder, Client, CredentialSource, Tls};
 use prost::Message as _;
 use pyo3::prelude::*;
 
@@ -24,22 +24,39 @@ pub(crate) struct Connection(pub(crate) ProcessLocal<Client>);
 #[derive(FromPyObject)]
 struct Settings {
     url: String,
-    ca: Option<Vec<u8>>,
-    identity: Option<(Vec<u8>, Vec<u8>)>,
-    token: Option<String>,
+    ca: Option<Source>,
+    identity: Option<(Source, Source)>,
+    token: Option<Source>,
+    server_id: Option<String>,
+}
+
+/// A certificate, a key or a token, and the file from which it was read.
+#[derive(FromPyObject)]
+struct Source {
+    content: Vec<u8>,
+    path: Option<PathBuf>,
+}
+
+impl From<Source> for CredentialSource {
+    fn from(source: Source) -> Self {
+        Self::preloaded(source.content, source.path)
+    }
 }
 
 impl Settings {
     fn builder(self) -> PyResult<Builder> {
         let mut builder = Builder::parse(&self.url).map_err(errors::to_exception)?;
-        if let Some(tls) = self.ca.map(Tls::new) {
+        if let Some(mut tls) = self.ca.map(Tls::from_file) {
+            if let Some(id) = self.server_id {
+                tls = tls.server_id(id);
+            }
             builder = builder.tls(match self.identity {
-                Some((cert, key)) => tls.identity(cert, key),
+                Some((cert, key)) => tls.identity_files(cert, key),
                 None => tls,
             });
         }
         Ok(match self.token {
-            Some(token) => builder.token(token),
+            Some(token) => builder.token_file(token),
             None => builder,
         })
     }

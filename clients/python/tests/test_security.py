@@ -50,6 +50,12 @@ async def test_a_certificate_from_the_environment_names_the_service(secure, monk
         assert await client.request_collection("orders") == "shop.orders"
 
 
+def test_nodes_must_have_the_server_id(secure):
+    env = {"MESHSTORE_CA": str(secure.tls / "ca.crt"), "MESHSTORE_SERVER_ID": "spiffe://prod/node/*"}
+    with pytest.raises(meshstore.InvalidArgument, match="it is for meshstore://node/1"):
+        meshstore.connect(secure.url, env=env)
+
+
 def test_a_quota_says_when_to_try_again(secure):
     ca = (secure.tls / "ca.crt").read_bytes()
     admin = meshstore.connect(secure.url, ca=ca, token_file=secure.tls / "admin.token")

@@ -3,7 +3,7 @@
 import { fromBinary, toBinary, type DescMessage, type DescMethodUnary, type MessageShape } from '@bufbuild/protobuf';
 
 import { PAGE_LIMIT, type Abilities, type Backend, type CallControl } from '../backend.js';
-import { fromStatus } from '../errors.js';
+import { fromStatus, invalid } from '../errors.js';
 import { StatusSchema } from '../generated/google/rpc/details_pb.js';
 import { FenceSchema } from '../generated/meshstore/v1/common_pb.js';
 import {
@@ -16,8 +16,13 @@ import type { ClusterOptions, Options } from '../options.js';
 import { addon, type NativeCallControl, type NativeStore, type Refusal } from './addon.js';
 
 export async function openNative(options: Options): Promise<Backend> {
-  const settings = options.backend === 'cluster' ? { ...options, ...options.tls } : options;
+  const settings = options.backend === 'cluster' ? clusterSettings(options) : options;
   return new NativeBackend(options, unwrap(await addon().open(settings)));
+}
+
+function clusterSettings({ tls, tlsFiles, getToken, ...options }: ClusterOptions): object {
+  if (getToken) throw invalid('getToken', 'needs the entry meshstore/browser; in Node.js give a tokenFile');
+  return { ...options, ...tls, caFile: tlsFiles?.ca, certFile: tlsFiles?.cert, keyFile: tlsFiles?.key };
 }
 
 class NativeBackend implements Backend {

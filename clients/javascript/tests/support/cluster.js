@@ -108,6 +108,28 @@ export class Cluster {
     return (await run(this.#binary, parameters, { cwd: this.#home.path, env })).stdout;
   }
 
+  /** Creates a token of the administrator, and returns it once the first node accepts it. */
+  async newToken() {
+    const token = (await this.command('security', 'token', 'add', 'tls', '--person', 'admin')).trim();
+    await until('the new token', () => this.#accepts(token));
+    return token;
+  }
+
+  /** Returns once the first node refuses the token. */
+  async revoke(token) {
+    await this.command('security', 'token', 'revoke', 'tls', token.split('_')[1]);
+    await until('the revocation', async () => !(await this.#accepts(token)));
+  }
+
+  #accepts(token) {
+    this.#nodes[0].child.kill('SIGHUP');
+    const parameters = ['state', 'list', '--endpoints', this.addresses[0], '--ca', 'tls/ca.crt', '--timeout', '1m'];
+    return run(this.#binary, parameters, { cwd: this.#home.path, env: { MESHSTORE_TOKEN: token } }).then(
+      () => true,
+      () => false,
+    );
+  }
+
   /** The id of the leader. */
   leader() {
     return until('a leader', async () => {

@@ -31,6 +31,7 @@ import { call as callOptions, CallOptions_Permission as Permission } from '../..
 import type { ClusterOptions } from '../../options.js';
 import { backoffMs, onAbort, sleep } from '../../waiting.js';
 import { Patience } from './patience.js';
+import { checkCredentials, TokenSource } from './token.js';
 
 const DEADLINE_MS = 10_000;
 /** How long a node may be silent at the first attempt, so that it does not use up the deadline. It doubles each time. */
@@ -58,23 +59,16 @@ export interface Call extends CallControl {
 export class Nodes {
   readonly deadlineMs: number;
   readonly #all: Node[];
-  readonly #token: string | undefined;
-  readonly #traceparent: ClusterOptions['traceparent'];
-  readonly #tracestate: ClusterOptions['tracestate'];
+  readonly #options: ClusterOptions;
   #current = 0;
 
-  constructor({ addresses = [], url, tls, token, traceparent, tracestate, deadlineMs = DEADLINE_MS }: ClusterOptions) {
+  constructor(options: ClusterOptions) {
+    const { addresses = [], url, deadlineMs = DEADLINE_MS } = options;
     if (url !== undefined)
       throw invalid('url', "needs the entry for Node.js; give addresses, like ['https://node-1:7401']");
-    if (tls)
-      throw invalid('tls', 'needs the entry for Node.js; give addresses with https://, and trust their authority');
     this.#all = addresses.map(nodeAt);
-    if (token !== undefined && !this.#all.every((node) => node.url.startsWith('https://'))) {
-      throw invalid('token', 'needs addresses with https://, because it would be sent in plain text otherwise');
-    }
-    this.#token = token;
-    this.#traceparent = traceparent;
-    this.#tracestate = tracestate;
+    checkCredentials(options);
+    this.#options = options;
     this.deadlineMs = deadlineMs;
   }
 
@@ -91,11 +85,14 @@ export class Nodes {
     if (node === this.current) this.#current = (this.#current + 1) % this.count;
   }
 
+  tokenSource(): TokenSource {
+    return new TokenSource(this.#options);
+  }
+
   headers(transactionId?: string): Record<string, string> {
-    const traceparent = this.#traceparent?.();
-    const tracestate = traceparent && this.#tracestate?.();
+    const traceparent = this.#options.traceparent?.();
+    const tracestate = traceparent && this.#options.tracestate?.();
     return {
-      ...(this.#token && { authorization: `Bearer ${this.#token}` }),
       ...(transactionId && { 'meshstore-transaction': transactionId }),
       ...(traceparent && { traceparent }),
       ...(tracestate && { tracestate }),
@@ -118,25 +115,27 @@ export class Nodes {
     if (call.fence && leader && needs >= Permission.WRITE) {
       headers['meshstore-fence-bin'] = encodeBinaryHeader(call.fence, FenceSchema);
     }
+    const token = this.tokenSource();
     const olderNodes = new Set<Node>();
     let silences = 0;
     for (let failures = 0; ; failures += 1) {
       call.signal?.throwIfAborted();
       const node = this.current;
-      const leftMs = Math.max(1, Math.ceil(call.deadlineAt - performance.now()));
       const silenceMs = (waits ? FIRST_SILENCE_OF_WAITS_MS : FIRST_SILENCE_MS) * 2 ** silences;
       // Once an attempt was given up, one that leaves too little time for a longer one gets all that is left.
-      const isLast = silences > 0 && leftMs < 2 * silenceMs;
+      const isLast = silences > 0 && remainingMs(call) < 2 * silenceMs;
       const attempt = new AbortController();
       const stopListening = onAbort(signalsOf(call), (reason) => attempt.abort(reason));
       try {
+        const authorization = await token.header(remainingMs(call), signalsOf(call));
         const answer = await node.patience.watch(attempt, isLast ? Infinity : silenceMs, () =>
-          node.transport.unary(method, attempt.signal, leftMs, headers, request()),
+          node.transport.unary(method, attempt.signal, remainingMs(call), { ...headers, ...authorization }, request()),
         );
         return answer.message;
       } catch (thrown) {
         call.signal?.throwIfAborted();
         const error = errorAt(node, thrown);
+        if (token.refreshAfter(error)) continue;
         if (!isTransient(error)) throw finalError(error, call);
         call.mayHaveApplied ||= call.writes && error.mayHaveApplied;
         if (isUnknownCall(thrown)) olderNodes.add(node);
@@ -195,6 +194,10 @@ export function isSessionExpired(error: unknown): boolean {
 function isUnknownCall(thrown: unknown): boolean {
   const { code, rawMessage } = ConnectError.from(thrown);
   return code === Code.Unimplemented && rawMessage.startsWith('unknown method');
+}
+
+function remainingMs({ deadlineAt }: Call): number {
+  return Math.max(1, Math.ceil(deadlineAt - performance.now()));
 }
 
 function signalsOf({ signal }: Call): AbortSignal[] {

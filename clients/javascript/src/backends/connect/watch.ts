@@ -9,6 +9,7 @@ import { NoLongerCovered, QuotaExceeded, Unavailable, ViewTooOld, type Meshstore
 import { Watch, type WatchRequest, type WatchResponse } from '../../generated/meshstore/v1/watch_pb.js';
 import { backoffMs, sleep } from '../../waiting.js';
 import { errorAt, isTransient, type Node, type Nodes } from './nodes.js';
+import type { TokenSource } from './token.js';
 
 /** How often the node is asked to report its progress. */
 const PROGRESS_MS = 1_000;
@@ -19,6 +20,7 @@ const MAX_IDLE_TIMEOUT_MS = 300_000;
 export class ResumingWatch {
   readonly #nodes: Nodes;
   readonly #request: WatchRequest;
+  readonly #token: TokenSource;
   #started = false;
   /** The failures since the last message. */
   #failures = 0;
@@ -30,6 +32,7 @@ export class ResumingWatch {
 
   constructor(nodes: Nodes, request: WatchRequest) {
     this.#nodes = nodes;
+    this.#token = nodes.tokenSource();
     this.#request = { ...request, progressMs: BigInt(PROGRESS_MS) };
   }
 
@@ -65,13 +68,14 @@ export class ResumingWatch {
         performance.now() - this.#firstCompactedAt < this.#nodes.deadlineMs
       );
     }
-    return isTransient(error) || error instanceof ViewTooOld;
+    return isTransient(error) || error instanceof ViewTooOld || this.#token.refreshAfter(error);
   }
 
   /** Passes on what is complete, and notes where to continue. */
   async *#completeRevisions(stream: AsyncIterable<WatchResponse>): AsyncGenerator<WatchResponse, void> {
     const parts: WatchResponse[] = [];
     for await (const message of stream) {
+      this.#token.markAccepted();
       const { told } = message;
       if (told.case === 'started') {
         if (this.#request.start.case === undefined) this.#continueAfter(told.value.revision);
@@ -98,6 +102,8 @@ export class ResumingWatch {
 
   /** The messages of one node. The timer runs only while a message is awaited, so a slow reader is not taken for a silent node. */
   async *#stream(node: Node, signal: AbortSignal): AsyncGenerator<WatchResponse, void> {
+    const authorization = await this.#token.header(this.#nodes.deadlineMs, [signal]);
+    signal.throwIfAborted();
     const stream = new AbortController();
     const end = (): void => stream.abort();
     signal.addEventListener('abort', end, { signal: stream.signal });
@@ -107,7 +113,7 @@ export class ResumingWatch {
     };
     let timer = setTimeout(giveUp, this.#idleTimeoutMs);
     try {
-      const options = { signal: stream.signal, headers: this.#nodes.headers() };
+      const options = { signal: stream.signal, headers: { ...this.#nodes.headers(), ...authorization } };
       for await (const message of createClient(Watch, node.transport).watch(this.#request, options)) {
         clearTimeout(timer);
         if (message.told.case === 'progress') this.#idleTimeoutMs = IDLE_TIMEOUT_MS;

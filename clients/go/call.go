@@ -45,8 +45,11 @@ type call struct {
 	attempts int
 	// timeouts counts the attempts that ran out of time. Each doubles the time of the next.
 	timeouts int
-	// last is the endpoint of the latest attempt.
-	last     *endpoint
+	// last is the endpoint of the latest attempt, and began its start.
+	last  *endpoint
+	began time.Time
+	// refusals counts the attempts that failed with ErrUnauthenticated.
+	refusals int
 	failures []*failure
 	// repeatable is set if another attempt is safe even after one that may have been executed.
 	repeatable     bool
@@ -127,7 +130,7 @@ func (c *call) attempt(send sender) *Error {
 	}
 	c.last = c.choose()
 	c.attempts++
-	began := time.Now()
+	c.began = time.Now()
 	ctx, cancel := c.attemptContext(c.last)
 	err := send(ctx, c.last)
 	timedOut := ctx.Err() != nil
@@ -139,7 +142,7 @@ func (c *call) attempt(send sender) *Error {
 	}
 	if timedOut && err.status == nil {
 		err = &Error{Kind: ErrUnknownOutcome, MayHaveApplied: err.MayHaveApplied,
-			Message: fmt.Sprintf("no answer within %v", time.Since(began).Round(time.Millisecond))}
+			Message: fmt.Sprintf("no answer within %v", time.Since(c.began).Round(time.Millisecond))}
 	}
 	if timedOut || err.Kind == context.DeadlineExceeded {
 		c.timeouts++
@@ -222,6 +225,10 @@ func (c *call) record(err *Error) {
 		c.failures = append(c.failures, failed)
 	}
 	failed.count++
+	if err.Kind == ErrUnauthenticated {
+		c.refusals++
+		c.last.reconnectAfterRefusal(c.began)
+	}
 	// The end of the call says less than an earlier reason, and nothing about the node.
 	if failed.last == nil || c.ctx.Err() == nil {
 		failed.last = err
@@ -252,6 +259,10 @@ func (c *call) waitToRetry(err *Error) *Error {
 	switch {
 	case c.client.interruption(c.ctx) != nil && err.status == nil:
 		return c.interrupted()
+	case c.mayGetNewCredentials(err):
+		if deadline, _ := c.ctx.Deadline(); wait > time.Until(deadline) {
+			return c.finalError(err)
+		}
 	case isLocal(err):
 		if c.allNodesFailedLike(err) {
 			return c.finalError(err)
@@ -280,6 +291,14 @@ func (c *call) waitToRetry(err *Error) *Error {
 	case <-c.client.life.Done():
 	}
 	return c.interrupted()
+}
+
+// mayGetNewCredentials says whether the latest attempt was refused for credentials that the next may not have.
+func (c *call) mayGetNewCredentials(err *Error) bool {
+	if err.Kind == ErrUnauthenticated && c.client.config.hasCertificateCallback() && c.refusals <= len(c.client.cluster.all()) {
+		return true
+	}
+	return c.client.cluster.credentials.isDueToRotation(c.ctx, err, c.began)
 }
 
 // allNodesFailedLike says whether no node is left that could give a better answer than this local error.

@@ -29,8 +29,9 @@ const (
 // cluster is what the client knows about the nodes. The user names some; the others are learned from the nodes' lists of members,
 // and forgotten when they leave. Which node leads is a guess. A wrong one costs a hop, since followers forward writes.
 type cluster struct {
-	life   context.Context
-	config Config
+	life        context.Context
+	config      Config
+	credentials *credentialProvider
 	// nextRefresh is when the next refresh is due, as the time since created.
 	nextRefresh atomic.Int64
 	refreshes   atomic.Int64
@@ -52,6 +53,10 @@ type cluster struct {
 
 func newCluster(life context.Context, config Config) (*cluster, error) {
 	c := &cluster{life: life, config: config, created: time.Now(), byAddress: map[string]*endpoint{}, byID: map[uint64]*endpoint{}}
+	var err error
+	if c.credentials, err = startCredentialProvider(life, config); err != nil {
+		return nil, err
+	}
 	for _, address := range config.Endpoints {
 		endpoint, err := c.endpointAt(address)
 		if err != nil {
@@ -75,11 +80,12 @@ func (c *cluster) connect(ctx context.Context) error {
 	defer cancel()
 	reason := "no answer"
 	for failures := 1; ; failures++ {
+		began := time.Now()
 		err := c.discover(limited)
 		if err == nil {
 			return nil
 		}
-		if !err.retryable() {
+		if !err.retryable() && !c.credentials.isDueToRotation(limited, err, began) {
 			return err
 		}
 		if limited.Err() == nil {
@@ -190,10 +196,11 @@ func (c *cluster) startProbe(asked *endpoint, maxAge time.Duration) *probe {
 func (c *cluster) askStatus(asked *endpoint) (*pb.StatusResponse, *Error) {
 	ctx, cancel := context.WithTimeout(c.life, clamp(c.config.Deadline, probeTimeout, maxDeadline))
 	defer cancel()
-	connection, err := asked.sharedConnection()
+	connection, err := asked.share()
 	if err != nil {
 		return nil, err
 	}
+	defer asked.release(connection)
 	stream, err := openUnary(ctx, connection.ClientConn, "/meshstore.v1.Cluster/Status", nil)
 	if err != nil {
 		return nil, err
@@ -270,12 +277,12 @@ func (c *cluster) endpointAt(address string) (*endpoint, error) {
 }
 
 func (c *cluster) endpointAtLocked(address string) (*endpoint, error) {
-	address, err := normalizeAddress(address, c.config.TLS != nil)
+	address, err := normalizeAddress(address, c.config.hasTLS())
 	if err != nil {
 		return nil, err
 	}
 	if c.byAddress[address] == nil {
-		c.byAddress[address] = &endpoint{address: address, life: c.life, config: &c.config}
+		c.byAddress[address] = &endpoint{pool: &pool{address: address, life: c.life, config: &c.config, provider: c.credentials}}
 	}
 	return c.byAddress[address], nil
 }

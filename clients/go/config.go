@@ -1,9 +1,7 @@
 package meshstore
 
 import (
-	"bytes"
 	"crypto/tls"
-	"crypto/x509"
 	"math"
 	"net"
 	"net/url"
@@ -24,10 +22,9 @@ const (
 	defaultSessionTTL = time.Minute
 	defaultMaxAge     = 5 * time.Second
 	maxConnections    = 64
-	byteOrderMark     = "\ufeff"
 )
 
-// Config holds the settings of a Client. Only Endpoints is required.
+// Config holds the settings of a Client. Only Endpoints is required. Files are read again when they change.
 type Config struct {
 	// Endpoints are the client addresses of nodes, as host:port. One is enough to find the others. Name several so that the
 	// client can start while one is down.
@@ -41,6 +38,9 @@ type Config struct {
 	CAFile string
 	// CertFile and KeyFile are a certificate that identifies the client, and its private key, in PEM. They need TLS.
 	CertFile, KeyFile string
+	// ServerID is the SPIFFE ID that nodes must have, instead of a certificate for the host that is called. One * may stand for a
+	// segment of the path, or for a part of one: spiffe://prod/meshstore/node/*. It needs CAFile.
+	ServerID string
 	// TLS turns on TLS with settings of your own. The files above are added to a copy of it.
 	TLS *tls.Config
 	// Token identifies the client. TokenFile names a file with the token instead. Both need TLS.
@@ -85,7 +85,8 @@ func (m ReadMode) options() (*pb.ReadOptions, error) {
 }
 
 // ConfigFromEnv reads the variables that the meshstore command reads: MESHSTORE_ENDPOINTS (as for ParseConfig; by default ports
-// 7401 to 7403 of this machine), MESHSTORE_CA, MESHSTORE_CERT, MESHSTORE_KEY, and MESHSTORE_TOKEN_FILE or else MESHSTORE_TOKEN.
+// 7401 to 7403 of this machine), MESHSTORE_CA, MESHSTORE_CERT, MESHSTORE_KEY, MESHSTORE_SERVER_ID, and
+// MESHSTORE_TOKEN_FILE or else MESHSTORE_TOKEN.
 func ConfigFromEnv() (Config, error) {
 	endpoints := os.Getenv("MESHSTORE_ENDPOINTS")
 	if endpoints == "" {
@@ -95,6 +96,7 @@ func ConfigFromEnv() (Config, error) {
 	config.CAFile = os.Getenv("MESHSTORE_CA")
 	config.CertFile = os.Getenv("MESHSTORE_CERT")
 	config.KeyFile = os.Getenv("MESHSTORE_KEY")
+	config.ServerID = os.Getenv("MESHSTORE_SERVER_ID")
 	config.TokenFile = os.Getenv("MESHSTORE_TOKEN_FILE")
 	if config.TokenFile == "" {
 		config.Token = os.Getenv("MESHSTORE_TOKEN")
@@ -233,7 +235,7 @@ func isSwitchedOff(name, text string) (bool, error) {
 	return text == "false", nil
 }
 
-// resolved checks the settings, and returns them with defaults filled in and files read into TLS and Token.
+// resolved checks the settings, and returns them with defaults filled in.
 func (c Config) resolved() (Config, error) {
 	if c.Deadline == 0 {
 		c.Deadline = defaultDeadline
@@ -257,11 +259,9 @@ func (c Config) resolved() (Config, error) {
 		_, err = c.Read.options()
 	}
 	if err == nil {
-		c.TLS, err = c.loadTLS()
+		err = c.checkSecurity()
 	}
-	if err == nil {
-		c.Token, err = c.loadToken()
-	}
+	c.TLS = c.TLS.Clone()
 	return c, err
 }
 
@@ -270,92 +270,6 @@ func checkDeadline(deadline time.Duration) error {
 		return invalid("deadline", "must be from 1ms to %v, is %v", maxDeadline, deadline)
 	}
 	return nil
-}
-
-func (c Config) loadTLS() (*tls.Config, error) {
-	hasIdentity := c.CertFile != "" || c.KeyFile != ""
-	if c.TLS == nil && c.CAFile == "" {
-		if hasIdentity {
-			return nil, invalid("certificate", "needs TLS; also set CAFile")
-		}
-		return nil, nil
-	}
-	settings := &tls.Config{MinVersion: tls.VersionTLS12}
-	if c.TLS != nil {
-		settings = c.TLS.Clone()
-	}
-	if c.CAFile != "" {
-		authority, err := readText("ca", c.CAFile)
-		if err != nil {
-			return nil, err
-		}
-		if settings.RootCAs == nil {
-			settings.RootCAs = x509.NewCertPool()
-		}
-		settings.RootCAs = settings.RootCAs.Clone()
-		if !settings.RootCAs.AppendCertsFromPEM(authority) {
-			return nil, invalid("ca", "%s must hold a certificate in PEM", c.CAFile)
-		}
-	}
-	if hasIdentity {
-		identity, err := c.loadIdentity()
-		if err != nil {
-			return nil, err
-		}
-		settings.Certificates = append([]tls.Certificate{identity}, settings.Certificates...)
-	}
-	return settings, nil
-}
-
-func (c Config) loadIdentity() (tls.Certificate, error) {
-	if c.CertFile == "" || c.KeyFile == "" {
-		return tls.Certificate{}, invalid("certificate", "set both CertFile and KeyFile")
-	}
-	certificate, err := readText("certificate", c.CertFile)
-	if err != nil {
-		return tls.Certificate{}, err
-	}
-	key, err := readText("key", c.KeyFile)
-	if err != nil {
-		return tls.Certificate{}, err
-	}
-	identity, err := tls.X509KeyPair(certificate, key)
-	if err != nil {
-		return identity, invalid("certificate", "%s and %s must be a certificate and its key in PEM: %v", c.CertFile, c.KeyFile, err)
-	}
-	return identity, nil
-}
-
-// loadToken never puts the token into an error.
-func (c Config) loadToken() (string, error) {
-	token := c.Token
-	switch {
-	case token == "" && c.TokenFile == "":
-		return "", nil
-	case token != "" && c.TokenFile != "":
-		return "", invalid("token", "set Token or TokenFile, not both")
-	case c.TLS == nil:
-		return "", invalid("token", "needs TLS, or it would be sent in plain text; also set CAFile")
-	case c.TokenFile != "":
-		content, err := readText("token", c.TokenFile)
-		if err != nil {
-			return "", err
-		}
-		token = string(content)
-	}
-	token = strings.TrimSpace(token)
-	if token == "" || strings.IndexFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) >= 0 {
-		return "", invalid("token", "must be as it was given: printable characters without spaces")
-	}
-	return token, nil
-}
-
-func readText(field, path string) ([]byte, error) {
-	content, err := os.ReadFile(path)
-	if err != nil {
-		return nil, invalid(field, "%v", err)
-	}
-	return bytes.TrimPrefix(content, []byte(byteOrderMark)), nil
 }
 
 // normalizeAddress reduces an address, which may be written as a URL, to host:port.

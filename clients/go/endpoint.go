@@ -7,9 +7,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	grpcbackoff "google.golang.org/grpc/backoff"
-	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
 )
 
@@ -25,26 +22,14 @@ const (
 
 // endpoint is one address of a node, with its connections and what the client has seen of it.
 type endpoint struct {
-	address string
-	life    context.Context
-	config  *Config
+	*pool
 
 	mu sync.Mutex
-	// shared are the connections for calls that end soon, used in rotation.
-	shared []*connection
-	turn   int
-	// lasting are the connections for streams and calls that wait. Those would block the shared ones.
-	lasting []*lastingConnection
 	// failures counts the attempts in a row that got no answer. After each, other endpoints are preferred for a longer time.
 	failures      int
 	cooldownUntil time.Time
 	roundTrips    []time.Duration
 	lastProbe     *probe
-}
-
-type lastingConnection struct {
-	*grpc.ClientConn
-	streams int
 }
 
 // exchange makes one attempt of a unary call.
@@ -57,10 +42,11 @@ func (e *endpoint) exchange(ctx context.Context, method *method, body []byte, op
 		defer e.release(connection)
 		return unary(ctx, connection.ClientConn, method.path, body, options)
 	}
-	connection, err := e.sharedConnection()
+	connection, err := e.share()
 	if err != nil {
 		return nil, err
 	}
+	defer e.release(connection)
 	// A query would hold up the other calls in the stream, and options of gRPC apply only to ordinary calls.
 	if !e.config.DisableStreaming && len(body) <= maxMultiplexedBytes && !writesByFilter[method.name] && len(options) == 0 {
 		if answer, err := connection.multiplex(ctx, e.life, method.path, body); err != errNoMultiplexing {
@@ -167,100 +153,6 @@ func openLasting(attempt, life context.Context, open func(context.Context) (*hel
 	return stream, nil
 }
 
-func (e *endpoint) sharedConnection() (*connection, *Error) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if len(e.shared) < e.config.Connections {
-		dialed, err := e.dial()
-		if err != nil {
-			return nil, err
-		}
-		e.shared = append(e.shared, &connection{ClientConn: dialed})
-	}
-	e.turn = (e.turn + 1) % len(e.shared)
-	return e.shared[e.turn], nil
-}
-
-// reserve takes a place on a lasting connection, and opens one if all are full.
-func (e *endpoint) reserve() (*lastingConnection, *Error) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	for _, connection := range e.lasting {
-		if connection.streams < streamsPerConnection {
-			connection.streams++
-			return connection, nil
-		}
-	}
-	dialed, err := e.dial()
-	if err != nil {
-		return nil, err
-	}
-	connection := &lastingConnection{ClientConn: dialed, streams: 1}
-	e.lasting = append(e.lasting, connection)
-	return connection, nil
-}
-
-// release frees a place. One unused connection stays open for the next stream.
-func (e *endpoint) release(released *lastingConnection) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	released.streams--
-	if released.streams > 0 {
-		return
-	}
-	var kept []*lastingConnection
-	for _, connection := range e.lasting {
-		if connection.streams > 0 || connection == released {
-			kept = append(kept, connection)
-		} else {
-			go connection.Close()
-		}
-	}
-	e.lasting = kept
-}
-
-// dial uses Dial and WithInsecure, since their successors are missing in the gRPC of Debian 12.
-func (e *endpoint) dial() (*grpc.ClientConn, *Error) {
-	if e.life.Err() != nil {
-		return nil, errorf(ErrClosed, "the client is closed")
-	}
-	options := []grpc.DialOption{
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second, PermitWithoutStream: true}),
-		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           grpcbackoff.Config{BaseDelay: firstCooldown, Multiplier: 2, Jitter: 0.2, MaxDelay: maxBackoff},
-			MinConnectTimeout: probeTimeout,
-		}),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
-	}
-	if e.config.TLS == nil {
-		options = append(options, grpc.WithInsecure())
-	} else {
-		options = append(options, grpc.WithTransportCredentials(credentials.NewTLS(e.config.TLS)))
-	}
-	if e.config.Token != "" {
-		options = append(options, grpc.WithPerRPCCredentials(bearer(e.config.Token)))
-	}
-	connection, err := grpc.Dial("passthrough:///"+e.address, options...)
-	if err != nil {
-		return nil, invalid("endpoint", "%v", err)
-	}
-	return connection, nil
-}
-
-// disconnect closes all connections. The next call opens new ones, unless the client is closed.
-func (e *endpoint) disconnect() {
-	e.mu.Lock()
-	shared, lasting := e.shared, e.lasting
-	e.shared, e.lasting = nil, nil
-	e.mu.Unlock()
-	for _, connection := range shared {
-		connection.Close()
-	}
-	for _, connection := range lasting {
-		connection.Close()
-	}
-}
-
 func (e *endpoint) markFailed() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -318,15 +210,6 @@ func (e *endpoint) roundTrip() time.Duration {
 	}
 	return shortest
 }
-
-// bearer sends a token with each call.
-type bearer string
-
-func (b bearer) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
-	return map[string]string{"authorization": "Bearer " + string(b)}, nil
-}
-
-func (bearer) RequireTransportSecurity() bool { return true }
 
 // bytesCodec passes messages that are already encoded.
 type bytesCodec struct{}

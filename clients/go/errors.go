@@ -259,7 +259,9 @@ func fromHandshake(text string) *Error {
 		return invalid("ca", "the node's certificate is not signed by the given authority; give the cluster's ca.crt")
 	case strings.Contains(text, "x509: certificate is valid for"), strings.Contains(text, "x509: cannot validate certificate for"),
 		strings.Contains(text, "x509: certificate is not valid for any names"):
-		return invalid("endpoint", "call the node by a name in its certificate (%s)", text)
+		return invalid("endpoint", "call the node by a name in its certificate, or set ServerID to its SPIFFE ID (%s)", text)
+	case strings.Contains(text, wrongServerID):
+		return invalid("endpoint", "%s", strings.TrimRight(text[strings.Index(text, wrongServerID):], `"`))
 	case strings.Contains(text, "first record does not look like a TLS handshake"):
 		return invalid("endpoint", "the node does not speak TLS at this address; connect without a CA, or call its client address")
 	case strings.Contains(text, "remote error: tls: ") && strings.Contains(text, "certificate"):

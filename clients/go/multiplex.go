@@ -31,6 +31,8 @@ var errNoMultiplexing = errorf(ErrUnavailable, "the node does not know the servi
 // opens another.
 type connection struct {
 	*grpc.ClientConn
+	// users counts the calls and streams that are under way. The mutex of the pool guards it.
+	users int
 
 	// mu also guards the streams.
 	mu         sync.Mutex
@@ -139,17 +141,21 @@ func (c *connection) run(life context.Context, stream *callStream) {
 	headers, _ := wire.Header()
 	for {
 		response, err := wire.Recv()
-		switch {
-		case err == nil:
+		if err == nil {
 			c.dispatch(stream, response)
 			continue
+		}
+		switch reason := fromStatus(err); {
+		case reason.Kind == ErrUnauthenticated && reason.status != nil:
+			// The node has first answered all calls that it had begun, so the others were not executed.
+			c.end(stream, reason)
 		case len(headers) > 0:
 			// The node had accepted the stream, so whatever ended it says nothing about the calls in it.
 			c.end(stream, unknown("the connection ended: %s", status.Convert(err).Message()))
 		case status.Code(err) == codes.Unimplemented:
 			c.end(stream, errNoMultiplexing)
 		default:
-			c.end(stream, fromStatus(err))
+			c.end(stream, reason)
 		}
 		return
 	}

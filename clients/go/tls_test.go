@@ -15,16 +15,28 @@ import (
 
 // connectAs returns a client with a new token of a service.
 func connectAs(t *testing.T, cluster *Cluster, service string) *meshstore.Client {
+	return Connect(t, withToken(cluster, knownToken(t, cluster, service)))
+}
+
+// knownToken returns a new token of a service, once the node accepts it.
+func knownToken(t *testing.T, cluster *Cluster, service string) string {
+	token := cluster.NewToken(service)
+	Eventually(t, "the node knows the token", func() bool { return !isRefused(t, withToken(cluster, token)) })
+	return token
+}
+
+func withToken(cluster *Cluster, token string) meshstore.Config {
 	config := cluster.Config()
-	config.Token, config.TokenFile = cluster.NewToken(service), ""
-	Eventually(t, "the node knows the token", func() bool {
-		client, err := meshstore.ConnectConfig(Context(t), config)
-		if err == nil {
-			client.Close()
-		}
-		return !errors.Is(err, meshstore.ErrUnauthenticated)
-	})
-	return Connect(t, config)
+	config.Token, config.TokenFile = token, ""
+	return config
+}
+
+func isRefused(t *testing.T, config meshstore.Config) bool {
+	client, err := meshstore.ConnectConfig(Context(t), config)
+	if err == nil {
+		client.Close()
+	}
+	return errors.Is(err, meshstore.ErrUnauthenticated)
 }
 
 func TestTokensAndCertificates(t *testing.T) {
@@ -82,5 +94,8 @@ func TestMistakesWithTLSAreNamed(t *testing.T) {
 
 	err := connect(func(c *meshstore.Config) { c.Token, c.TokenFile = "mst_se cret", "" })
 	Fails(t, err, meshstore.ErrInvalidArgument, "token")
+	Equal(t, strings.Contains(err.Error(), "cret"), false)
+	err = connect(func(c *meshstore.Config) { c.TokenFile = "mst_secret" })
+	Fails(t, err, meshstore.ErrInvalidArgument, "no such file")
 	Equal(t, strings.Contains(err.Error(), "cret"), false)
 }

@@ -87,6 +87,8 @@ func (f *follower) run() error {
 			staleSince = time.Now()
 		case err.Kind == ErrTooStale && time.Since(staleSince) > f.client.deadline:
 			return err
+		case err.Kind == ErrUnauthenticated && worked:
+			// The credentials of this stream have ended. The next one shows whether there are new ones.
 		case !err.retryable() && err.Kind != ErrViewTooOld:
 			return err
 		}

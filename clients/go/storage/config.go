@@ -51,6 +51,7 @@ type GlobalConfig interface {
 //	storage.endpoints             a connection string, or addresses with commas between them
 //	storage.ca                    the file with the certificate of the cluster's authority
 //	storage.cert, storage.key     the files with the program's certificate and key
+//	storage.server_id             the SPIFFE ID that nodes must have
 //	storage.token_file            the file with the program's token
 //	storage.node                  Config.Node
 //	storage.log_group             Config.LogGroup
@@ -66,6 +67,7 @@ func ConfigFromGlobal(global GlobalConfig) Config {
 		*settings, config.err = meshstore.ParseConfig(endpoints)
 		settings.CAFile, settings.CertFile, settings.KeyFile = environment.CAFile, environment.CertFile, environment.KeyFile
 		settings.Token, settings.TokenFile = environment.Token, environment.TokenFile
+		settings.ServerID = environment.ServerID
 	}
 	for key, setting := range map[string]*string{
 		"storage.type":       &config.Type,
@@ -73,6 +75,7 @@ func ConfigFromGlobal(global GlobalConfig) Config {
 		"storage.cert":       &settings.CertFile,
 		"storage.key":        &settings.KeyFile,
 		"storage.token_file": &settings.TokenFile,
+		"storage.server_id":  &settings.ServerID,
 		"storage.node":       &config.Node,
 		"storage.log_group":  &config.LogGroup,
 	} {

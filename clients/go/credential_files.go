@@ -1,0 +1,87 @@
+package meshstore
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+)
+
+const byteOrderMark = "\ufeff"
+
+// descriptorPath matches the paths of file descriptors, whose numbers may later belong to other files.
+var descriptorPath = regexp.MustCompile(`^/dev/stdin$|/fd/\d+$`)
+
+// credentialFiles has what was last read from the files of a Config, usable or not.
+type credentialFiles struct {
+	ca, cert, key, token credentialFile
+}
+
+// credentialFile is always opened by its path, and compared by content. So it does not matter whether it is overwritten, renamed
+// into place, or behind a symbolic link that is swapped, as in Kubernetes.
+type credentialFile struct {
+	// path is empty if the file is read only once, as a pipe must be.
+	path       string
+	content    string
+	unreadable bool
+}
+
+func openCredentialFiles(config Config) (files credentialFiles, err error) {
+	err = files.ca.open("ca", config.CAFile)
+	if err == nil {
+		err = files.cert.open("certificate", config.CertFile)
+	}
+	if err == nil {
+		err = files.key.open("key", config.KeyFile)
+	}
+	if err == nil {
+		err = files.token.open("token", config.TokenFile)
+	}
+	return files, err
+}
+
+func (f *credentialFiles) mayChange() bool {
+	return f.ca.path != "" || f.cert.path != "" || f.key.path != "" || f.token.path != ""
+}
+
+func (f *credentialFiles) reread() {
+	for _, file := range []*credentialFile{&f.ca, &f.cert, &f.key, &f.token} {
+		if file.path != "" {
+			file.unreadable = file.read(file.path) != nil
+		}
+	}
+}
+
+func (f *credentialFile) open(field, path string) error {
+	if path == "" {
+		return nil
+	}
+	err := f.read(path)
+	if err != nil && (field == "key" || field == "token") {
+		// Without the path, which may be the secret by mistake.
+		return invalid(field, "its file cannot be read: %v", errors.Unwrap(err))
+	}
+	if err == nil && canBeReadAgain(path) {
+		// The program may change its working directory.
+		f.path, err = filepath.Abs(path)
+	}
+	if err != nil {
+		return invalid(field, "%v", err)
+	}
+	return nil
+}
+
+// read keeps the previous content if it fails.
+func (f *credentialFile) read(path string) error {
+	content, err := os.ReadFile(path)
+	if err == nil {
+		f.content = strings.TrimPrefix(string(content), byteOrderMark)
+	}
+	return err
+}
+
+func canBeReadAgain(path string) bool {
+	info, err := os.Stat(path)
+	return (err != nil || info.Mode().IsRegular()) && !descriptorPath.MatchString(path)
+}

@@ -1,0 +1,144 @@
+package meshstore
+
+import (
+	"context"
+	"crypto/tls"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	reloadInterval = 2 * time.Second
+	// gracePeriod is for how long after a change of the files refusals are retried. A token may be half written, and nodes need
+	// time to reload their own files.
+	gracePeriod = 5 * time.Second
+	// A new client reads unusable files again, since it may have started in the middle of a rotation.
+	startRereads = 4
+	startPause   = 50 * time.Millisecond
+)
+
+// credentials are what a connection is opened with. They never change; a rotation makes new ones.
+type credentials struct {
+	tls   *tls.Config
+	token string
+}
+
+// credentialProvider keeps the credentials of a client up to date. It reads their files in the background, and at once after a
+// refusal. Content that cannot be used, such as a new certificate beside the old key, leaves the previous one in use.
+type credentialProvider struct {
+	config  Config
+	current atomic.Pointer[credentials]
+	// changedAt is when a change of the files was last noticed.
+	changedAt atomic.Pointer[time.Time]
+	// reloads takes a channel, and closes it when the files have been read. It is nil if there are none to read.
+	reloads chan chan struct{}
+	// files belongs to the goroutine that reloads.
+	files credentialFiles
+}
+
+// startCredentialProvider reads the credentials, and follows their files as long as life lasts.
+func startCredentialProvider(life context.Context, config Config) (*credentialProvider, error) {
+	files, err := openCredentialFiles(config)
+	if err != nil {
+		return nil, err
+	}
+	p := &credentialProvider{config: config, files: files}
+	p.current.Store(&credentials{})
+	err = p.update()
+	if !files.mayChange() {
+		return p, err
+	}
+	for rereads := 0; err != nil; rereads++ {
+		if rereads == startRereads {
+			return nil, err
+		}
+		time.Sleep(startPause)
+		p.files.reread()
+		err = p.update()
+	}
+	p.reloads = make(chan chan struct{})
+	go p.follow(life)
+	return p, nil
+}
+
+// isDueToRotation says whether a rotation may have caused this error of an attempt, so that the next may succeed. A node checks
+// credentials before it executes anything, so a refused attempt can always be repeated.
+func (p *credentialProvider) isDueToRotation(ctx context.Context, err *Error, began time.Time) bool {
+	if p.reloads == nil || err.Kind != ErrUnauthenticated && err.Field != "ca" {
+		return false
+	}
+	// The file system may hang, or the client be closed.
+	ctx, cancel := context.WithTimeout(ctx, gracePeriod)
+	defer cancel()
+	reloaded := make(chan struct{})
+	select {
+	case p.reloads <- reloaded:
+	case <-ctx.Done():
+	}
+	select {
+	case <-reloaded:
+	case <-ctx.Done():
+	}
+	changedAt := p.changedAt.Load()
+	return changedAt != nil && began.Before(changedAt.Add(gracePeriod))
+}
+
+func (p *credentialProvider) follow(life context.Context) {
+	ticker := time.NewTicker(reloadInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ticker.C:
+			p.reload()
+		case reloaded := <-p.reloads:
+			p.reload()
+			close(reloaded)
+		case <-life.Done():
+			return
+		}
+	}
+}
+
+func (p *credentialProvider) reload() {
+	before := p.files
+	if p.files.reread(); p.files != before {
+		// The previous credentials serve until the files are mended, or a node refuses them.
+		_ = p.update()
+		now := time.Now()
+		p.changedAt.Store(&now)
+	}
+}
+
+// update takes what is usable. Certificates and token are independent, so an error in one does not block the other.
+func (p *credentialProvider) update() error {
+	next := *p.current.Load()
+	settings, tlsErr := p.config.tlsSettings(p.files)
+	if tlsErr == nil {
+		next.tls = settings
+	}
+	token, tokenErr := p.token()
+	if tokenErr == nil {
+		next.token = token
+	}
+	p.current.Store(&next)
+	if tlsErr != nil {
+		return tlsErr
+	}
+	return tokenErr
+}
+
+// token never puts the token into an error.
+func (p *credentialProvider) token() (string, error) {
+	token := p.config.Token
+	if p.config.TokenFile != "" {
+		token = p.files.token.content
+	} else if token == "" {
+		return "", nil
+	}
+	token = strings.TrimSpace(token)
+	if token == "" || strings.IndexFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) >= 0 {
+		return "", invalid("token", "must be as it was given: printable characters without spaces")
+	}
+	return token, nil
+}

@@ -172,7 +172,7 @@ groups:
           runbook: docs/reference/alerts.md#backups
 
       - alert: MeshstoreCertificateExpiring
-        expr: meshstore_certificate_expiry_seconds < 14 * 86400
+        expr: meshstore_certificate_expiry_seconds < 14 * 86400 unless meshstore_certificate_renewal_seconds > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -38,6 +38,7 @@ fn commands() -> Vec<Vec<&'static str>> {
     }
     commands.extend([vec!["security"], vec!["security", "init"], vec!["security", "cert"]]);
     commands.extend(["add", "list", "revoke"].map(|verb| vec!["security", "token", verb]));
+    commands.extend([vec!["security", "renew"], vec!["security", "ca", "add"], vec!["security", "ca", "retire"]]);
     commands.push(vec!["member"]);
     commands.extend(["list", "add", "remove", "promote", "update", "transfer"].map(|verb| vec!["member", verb]));
     commands

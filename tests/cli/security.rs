@@ -142,3 +142,28 @@ fn what_is_wrong_is_refused_before_anything_is_written() {
     }
     assert_eq!(contents(directory.path()), before);
 }
+
+#[test]
+fn tokens_expire_unless_that_is_declined() {
+    let directory = initialised();
+    let (_, _, note) = security(directory.path(), &["token", "add", "DIR", "--service", "usual"]);
+    assert!(note.contains("expires in 365 days"), "{note}");
+    security(directory.path(), &["token", "add", "DIR", "--service", "lasting", "--no-expiry"]);
+    let (_, list, _) = security(directory.path(), &["token", "list", "DIR", "--json"]);
+    let list: serde_json::Value = serde_json::from_str(&list).unwrap();
+    let days = |principal: &str| {
+        let token = list["items"].as_array().unwrap().iter().find(|token| token["principal"] == principal).unwrap();
+        Some((token["expires_ms"].as_u64()? - token["created_ms"].as_u64()?) / 86_400_000)
+    };
+    assert_eq!(["person/admin", "service/usual", "service/lasting"].map(days), [Some(365), Some(365), None]);
+}
+
+#[test]
+fn a_certificate_of_another_cluster_is_not_renewed() {
+    let directory = initialised();
+    fs::copy(initialised().path().join("admin.crt"), directory.path().join("stray.crt")).unwrap();
+    let before = contents(directory.path());
+    let (code, _, stderr) = security(directory.path(), &["renew", "DIR"]);
+    assert!(code == 1 && stderr.contains("cannot renew stray.crt: no trusted authority has signed it"), "{stderr}");
+    assert_eq!(contents(directory.path()), before);
+}

@@ -62,6 +62,11 @@ impl Node {
         self.shared.environment.net.certificate_expires_at_ms()
     }
 
+    /// By when that certificate should be replaced, in milliseconds since 1970; `None` without TLS.
+    pub fn certificate_renew_by_ms(&self) -> Option<u64> {
+        self.shared.environment.net.security().map(|security| security.renew_by_ms())
+    }
+
     async fn round_trip(&self, node_id: NodeId, member: Member) -> RoundTrip {
         let mut quickest = Duration::MAX;
         for _ in 0..ROUNDS {

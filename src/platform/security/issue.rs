@@ -5,15 +5,20 @@
 //! may pass for a node. Certificates of nodes are valid for their hosts, too, and for both ends of a connection. Those of clients
 //! are valid for the client's end only, so no client can act as a node. The authority cannot sign other authorities.
 
-use std::time::Duration;
+use std::{net::IpAddr, time::Duration};
 
+use base64::{Engine as _, prelude::BASE64_STANDARD};
 use meshstore_api::model::{Principal, pem::check_unencrypted};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PublicKeyData, SanType,
 };
-use rustls::pki_types::{CertificateDer, pem::PemObject};
+use rustls::{
+    crypto::ring,
+    pki_types::{CertificateDer, pem::PemObject},
+};
 use time::OffsetDateTime;
+use x509_parser::{extensions::GeneralName, parse_x509_certificate};
 
 use super::credentials::{SCHEME, certified};
 
@@ -33,6 +38,9 @@ pub struct Issued {
 /// A certificate authority.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
+    der: CertificateDer<'static>,
+    /// All authorities of its file.
+    trusted: Vec<CertificateDer<'static>>,
     until_ms: u64,
 }
 
@@ -51,24 +59,35 @@ impl Authority {
         let cert = params.self_signed(&key).map_err(|error| failed(&error))?;
         let issued = Issued { cert: cert.pem(), key: key.serialize_pem() };
         let until_ms = certified(cert.der()).until_ms;
-        Ok((Self { issuer: Issuer::new(params, key), until_ms }, issued))
+        Ok((
+            Self {
+                issuer: Issuer::new(params, key),
+                der: cert.der().clone(),
+                trusted: vec![cert.der().clone()],
+                until_ms,
+            },
+            issued,
+        ))
     }
 
-    /// Opens an existing authority. Errors: the files are not a certificate and key of an authority.
+    /// Opens the authority among those in `cert` that has this key. Errors: the files are not a certificate and key of an authority.
     pub fn open(cert: &str, key: &str) -> Result<Self, String> {
         check_unencrypted(key.as_bytes()).map_err(|rule| format!("the authority's key {rule}"))?;
         let key = KeyPair::from_pem(key).map_err(|error| format!("the authority's key cannot be used: {error}"))?;
-        let der = CertificateDer::from_pem_slice(cert.as_bytes())
+        let trusted = CertificateDer::pem_slice_iter(cert.as_bytes())
+            .collect::<Result<Vec<_>, _>>()
             .map_err(|error| format!("the authority's certificate is not PEM: {error}"))?;
         let own = key.subject_public_key_info();
-        let is_ours = x509_parser::parse_x509_certificate(&der)
-            .is_ok_and(|(_, parsed)| parsed.is_ca() && parsed.public_key().raw == own.as_slice());
-        if !is_ours {
+        let is_ours = |der: &&CertificateDer<'_>| {
+            parse_x509_certificate(der)
+                .is_ok_and(|(_, parsed)| parsed.is_ca() && parsed.public_key().raw == own.as_slice())
+        };
+        let Some(der) = trusted.iter().find(is_ours).cloned() else {
             return Err("this is not the certificate of an authority, or the key does not belong to it".into());
-        }
+        };
         let until_ms = certified(&der).until_ms;
         let issuer = Issuer::from_ca_cert_der(&der, key).map_err(|error| failed(&error))?;
-        Ok(Self { issuer, until_ms })
+        Ok(Self { issuer, der, trusted, until_ms })
     }
 
     /// Issues a certificate for a node that is reached at these hosts (names or IP addresses).
@@ -100,6 +119,30 @@ impl Authority {
         self.sign(&params)
     }
 
+    /// Issues a certificate for the principal and the hosts of an earlier one, which may have expired. Errors: no authority of the
+    /// file has signed that one.
+    pub fn renew(&self, cert: &str, now_ms: u64, lifetime: Duration) -> Result<Issued, String> {
+        let der = CertificateDer::from_pem_slice(cert.as_bytes()).map_err(|_| "it is not a certificate in PEM")?;
+        if !self.trusted.iter().any(|authority| is_signed_by(&der, authority)) {
+            return Err("no trusted authority has signed it".into());
+        }
+        match certified(&der).name.parse().map_err(|_| "it names nobody")? {
+            Principal::Node(id) => self.node(id, &hosts_of(&der), now_ms, lifetime),
+            client => self.client(&client, now_ms, lifetime),
+        }
+    }
+
+    /// Whether it has signed a certificate, which may have expired.
+    pub fn has_signed(&self, cert: &str) -> bool {
+        CertificateDer::from_pem_slice(cert.as_bytes()).is_ok_and(|der| is_signed_by(&der, &self.der))
+    }
+
+    /// Its own certificate, in PEM.
+    pub fn certificate(&self) -> String {
+        let lines: String = self.der.chunks(48).map(|line| BASE64_STANDARD.encode(line) + "\n").collect();
+        format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")
+    }
+
     fn params(&self, principal: &Principal, now_ms: u64, lifetime: Duration) -> Result<CertificateParams, String> {
         if self.until_ms <= now_ms {
             return Err("the authority has expired: create a new one".into());
@@ -118,6 +161,34 @@ impl Authority {
         let cert = params.signed_by(&key, &self.issuer).map_err(|error| failed(&error))?;
         Ok(Issued { cert: cert.pem(), key: key.serialize_pem() })
     }
+}
+
+/// Whether a PEM file begins with the certificate of an authority.
+pub fn is_authority(cert: &str) -> bool {
+    let der = CertificateDer::from_pem_slice(cert.as_bytes());
+    der.is_ok_and(|der| parse_x509_certificate(&der).is_ok_and(|(_, parsed)| parsed.is_ca()))
+}
+
+fn is_signed_by(cert: &[u8], authority: &[u8]) -> bool {
+    let Ok((_, cert)) = parse_x509_certificate(cert) else { return false };
+    let Ok((_, authority)) = parse_x509_certificate(authority) else { return false };
+    let key = &authority.public_key().subject_public_key.data;
+    let mut algorithms = ring::default_provider().signature_verification_algorithms.all.iter();
+    algorithms.any(|algorithm| {
+        algorithm.verify_signature(key, cert.tbs_certificate.as_ref(), &cert.signature_value.data).is_ok()
+    })
+}
+
+fn hosts_of(cert: &[u8]) -> Vec<String> {
+    let Ok((_, parsed)) = parse_x509_certificate(cert) else { return Vec::new() };
+    let Ok(Some(names)) = parsed.subject_alternative_name() else { return Vec::new() };
+    let host = |name: &GeneralName<'_>| match *name {
+        GeneralName::DNSName(host) => Some(host.to_owned()),
+        GeneralName::IPAddress(&[a, b, c, d]) => Some(IpAddr::from([a, b, c, d]).to_string()),
+        GeneralName::IPAddress(bytes) => Some(IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?).to_string()),
+        _ => None,
+    };
+    names.value.general_names.iter().filter_map(host).collect()
 }
 
 fn params(name: &str, now_ms: u64, lifetime: Duration, latest_ms: u64) -> Result<CertificateParams, String> {

@@ -41,14 +41,14 @@ pub(super) struct Trust {
 
 /// The authorities of one file.
 #[derive(Debug)]
-pub(super) struct Anchors {
+struct Anchors {
     roots: Arc<RootCertStore>,
-    pub(super) verifier: Arc<dyn ClientCertVerifier>,
+    verifier: Arc<dyn ClientCertVerifier>,
 }
 
 impl Anchors {
     /// `name` is that of the file in errors.
-    pub(super) fn parse(name: &str, pem: &str) -> Result<Self, String> {
+    fn parse(name: &str, pem: &str) -> Result<Self, String> {
         let mut roots = RootCertStore::empty();
         for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
             let certificate = certificate.map_err(|error| format!("the {name} is not PEM: {error}"))?;

@@ -14,9 +14,12 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use meshstore_api::{limits, proto::v1::peer_client::PeerClient};
+use meshstore_api::{
+    limits,
+    proto::v1::{IdentifyRequest, peer_client::PeerClient},
+};
 use meshstore_platform::net::{self, ChannelOptions, Net, to_node::to_node};
-use tokio::time::Instant;
+use tokio::{sync::oneshot, time::Instant};
 use tonic::{Code, Status, service::interceptor::InterceptedService, transport::Channel};
 
 use super::{
@@ -78,8 +81,10 @@ pub struct Peers {
 struct Connection {
     /// The address that it was opened to.
     address: String,
-    /// That of this node's certificates then. New ones get a new connection, while calls under way end on the old one.
+    /// That of this node's certificates then.
     generation: Option<u64>,
+    /// A connection with newer certificates. It takes over only once it works, and calls under way end on the old one.
+    successor: Option<oneshot::Receiver<Channel>>,
     channel: Channel,
     failures: Option<Failures>,
 }
@@ -196,15 +201,25 @@ impl Peers {
     pub fn channel(&self, node: NodeId, member: &Member, lane: Lane) -> io::Result<Channel> {
         let address = self.address_book.resolve(node, member).peer_address;
         let generation = self.net.security().map(|security| security.generation());
+        let open = || net::channel(&to_node(&self.net, node), &address, &options(lane));
         let mut connections = self.connections();
-        if let Some(connection) = connections.get(&(node, lane))
+        if let Some(connection) = connections.get_mut(&(node, lane))
             && connection.address == address
-            && connection.generation == generation
         {
+            if let Some(successor) = connection.successor.as_mut().and_then(|pending| pending.try_recv().ok()) {
+                connection.channel = successor;
+            }
+            if connection.generation != generation {
+                connection.generation = generation;
+                connection.successor = Some(once_it_answers(open()?));
+            }
             return Ok(connection.channel.clone());
         }
-        let channel = net::channel(&to_node(&self.net, node), &address, &options(lane))?;
-        connections.insert((node, lane), Connection { address, generation, channel: channel.clone(), failures: None });
+        let channel = open()?;
+        connections.insert(
+            (node, lane),
+            Connection { address, generation, successor: None, channel: channel.clone(), failures: None },
+        );
         Ok(channel)
     }
 
@@ -285,6 +300,18 @@ impl Peers {
             refusals.insert(node, status.message().into());
         }
     }
+}
+
+/// Hands a channel back after a node has answered on it.
+fn once_it_answers(channel: Channel) -> oneshot::Receiver<Channel> {
+    let (sender, receiver) = oneshot::channel();
+    tokio::spawn(async move {
+        if PeerClient::new(channel.clone()).identify(IdentifyRequest {}).await.is_ok() {
+            // Fails if it is not wanted any more.
+            let _ = sender.send(channel);
+        }
+    });
+    receiver
 }
 
 fn options(lane: Lane) -> ChannelOptions {

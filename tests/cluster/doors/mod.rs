@@ -3,8 +3,8 @@
 //! A new door is a new [`Door`], and a new limit a new row in [`keeps_the_limits`]. Each flood offers the node several times the
 //! memory that it may take.
 
-mod calls;
-mod door;
+pub mod calls;
+pub mod door;
 
 use std::{fs, io::Write as _, time::Duration};
 

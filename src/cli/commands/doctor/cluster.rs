@@ -254,7 +254,7 @@ fn credentials(nodes: &[NodeReport], client: Option<TlsEndpoint>) -> Vec<Finding
     let nodes: Vec<TlsEndpoint> = nodes.iter().map(end).collect();
     let now_ms = RealClock.wall_ms();
     let ends: Vec<&TlsEndpoint> = nodes.iter().chain(&client).collect();
-    [tls::certificates(&ends, now_ms), tls::tokens(&nodes, now_ms)].concat()
+    [tls::certificates(&ends, now_ms), tls::tokens(&nodes, now_ms), tls::issuers(&nodes)].concat()
 }
 
 /// The disk and limits of each node.

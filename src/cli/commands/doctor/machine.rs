@@ -39,6 +39,7 @@ pub(super) async fn examine(setup: &Setup) -> Result<Vec<Finding>, Failure> {
     let peers = match config.tls.as_ref().map(|files| Security::open(files, node.id, &environment.clock)) {
         None => Some(Arc::clone(&environment.net)),
         Some(Ok(security)) => {
+            security.fetch_keys().await;
             findings.extend(credentials(&security, &config, environment.clock.wall_ms()));
             Some(security.net(&environment.net, Callers::Peers))
         }
@@ -72,7 +73,8 @@ fn credentials(security: &Security, config: &Config, now_ms: u64) -> Vec<Finding
         expires_at_ms: Some(security.expires_at_ms()),
         report: Some(security.report(&config.tls_addresses())),
     };
-    [tls::certificates(&[&node], now_ms), tls::tokens(&[node], now_ms)].concat()
+    let nodes = std::slice::from_ref(&node);
+    [tls::certificates(&[&node], now_ms), tls::tokens(nodes, now_ms), tls::issuers(nodes)].concat()
 }
 
 async fn port(environment: &Environment, purpose: &str, address: &Address) -> Finding {

@@ -108,6 +108,7 @@ pub(super) fn urgency(left_ms: u64) -> Level {
 pub(super) fn expiry(left_ms: u64) -> String {
     match left_ms / DAY_MS {
         _ if left_ms == 0 => "has expired".into(),
+        0 if left_ms < DAY_MS / 12 => format!("expires in {} minutes", left_ms / 60_000),
         0 | 1 => format!("expires in {} hours", left_ms / (DAY_MS / 24)),
         days => format!("expires in {days} days"),
     }

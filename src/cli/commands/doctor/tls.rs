@@ -1,4 +1,5 @@
-//! Judges what a connection with TLS depends on: the certificates of both ends, their authorities, host names and tokens.
+//! Judges what a connection with TLS depends on: the certificates of both ends, their authorities, host names, tokens and
+//! their issuers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,9 +8,9 @@ use std::{
 
 use meshstore_api::{
     model::text_file,
-    proto::v1::{Credential, TlsReport},
+    proto::v1::{Credential, IssuerReport, TlsReport},
 };
-use meshstore_platform::security::certificates_in;
+use meshstore_platform::security::{certificates_in, newest_authority};
 
 use super::{Finding, Level, rules};
 use crate::{
@@ -17,8 +18,8 @@ use crate::{
     input::options::{Options, file},
 };
 
-const REPLACE_AUTHORITY: &str = "replace the authority, and then all certificates: see \"Changing certificates and tokens\" in the \
-                                 security manual. If it signs nothing any more, remove it from ca.crt";
+const REPLACE_AUTHORITY: &str = "replace the authority, and then all certificates: begin with `meshstore security ca add`. If it \
+                                 signs nothing any more: `meshstore security ca retire`";
 
 /// The TLS credentials of a node or of this client.
 pub(super) struct TlsEndpoint {
@@ -34,11 +35,16 @@ impl TlsEndpoint {
     /// The doctor itself as a client; `None` without TLS.
     pub(super) fn of_client(options: &Options) -> Result<Option<Self>, Failure> {
         let Some(ca) = &options.tls_ca else { return Ok(None) };
-        let chain = options.tls_cert.as_deref().map(|cert| read_certificates("--cert", cert)).transpose()?;
-        let mut chain = chain.into_iter().flatten();
-        let expires_at_ms = chain.next().and_then(|own| own.expires_at_ms);
-        let authorities = read_certificates("--ca", ca)?.into_iter().chain(chain).collect();
-        let report = TlsReport { authorities, ..TlsReport::default() };
+        let chain = options.tls_cert.as_deref().map(|cert| read_pem("--cert", cert)).transpose()?;
+        let mut chain = certificates_in(&chain.unwrap_or_default()).into_iter();
+        let Credential { expires_at_ms, renew_by_ms, .. } = chain.next().unwrap_or_default();
+        let ca = read_pem("--ca", ca)?;
+        let mut authorities = certificates_in(&ca);
+        if authorities.iter().all(|authority| authority.renew_by_ms.is_some()) {
+            authorities = Vec::from_iter(newest_authority(&ca));
+        }
+        authorities.extend(chain.filter(|_| renew_by_ms.is_none()));
+        let report = TlsReport { authorities, renew_by_ms, ..TlsReport::default() };
         Ok(Some(Self { name: "this client".into(), expires_at_ms, report: Some(report) }))
     }
 
@@ -48,6 +54,9 @@ impl TlsEndpoint {
 
     fn certificate(&self, now_ms: u64) -> Option<Finding> {
         let expires_at_ms = self.expires_at_ms?;
+        if let Some(renew_by_ms) = self.report.as_ref().and_then(|report| report.renew_by_ms) {
+            return Some(automatic_renewal(&self.name, expires_at_ms, renew_by_ms, now_ms));
+        }
         let last_authority_ms = self.authorities().filter_map(|authority| authority.expires_at_ms).max();
         // No certificate is issued for longer than its authority lasts.
         let advice = if last_authority_ms.is_some_and(|last_ms| last_ms <= expires_at_ms) {
@@ -78,9 +87,19 @@ impl TlsEndpoint {
     }
 }
 
-fn read_certificates(flag: &str, path: &Path) -> Result<Vec<Credential>, Failure> {
+fn read_pem(flag: &str, path: &Path) -> Result<Vec<u8>, Failure> {
     let text = text_file::text(file(flag, path)?).map_err(|why| Failure::usage(format!("{flag}: {why}")))?;
-    Ok(certificates_in(text.as_bytes()))
+    Ok(text.into_bytes())
+}
+
+/// Judges a certificate that an agent renews, and that may live for only an hour.
+fn automatic_renewal(subject: &str, expires_at_ms: u64, renew_by_ms: u64, now_ms: u64) -> Finding {
+    let finding =
+        Finding::ok("certificates", format!("{subject}: {}", rules::expiry(expires_at_ms.saturating_sub(now_ms))));
+    match now_ms < renew_by_ms {
+        true => finding,
+        false => finding.problem("it should have been renewed by now: check the agent that writes its file"),
+    }
 }
 
 /// The findings about the certificates of these ends, and about their authorities.
@@ -88,12 +107,16 @@ pub(super) fn certificates(ends: &[&TlsEndpoint], now_ms: u64) -> Vec<Finding> {
     let mut users = BTreeMap::<_, Vec<&str>>::new();
     for end in ends {
         for authority in end.authorities() {
-            users.entry((authority.expires_at_ms.unwrap_or(u64::MAX), &authority.name)).or_default().push(&end.name);
+            let key = (authority.expires_at_ms.unwrap_or(u64::MAX), &authority.name, authority.renew_by_ms);
+            users.entry(key).or_default().push(&end.name);
         }
     }
-    let authorities = users.into_iter().map(|((expires_at_ms, name), users)| {
+    let authorities = users.into_iter().map(|((expires_at_ms, name, renew_by_ms), users)| {
         let subject = format!("the authority {name}, used by {}", users.join(", "));
-        rules::certificate(&subject, expires_at_ms.saturating_sub(now_ms), REPLACE_AUTHORITY)
+        match renew_by_ms {
+            Some(renew_by_ms) => automatic_renewal(&subject, expires_at_ms, renew_by_ms, now_ms),
+            None => rules::certificate(&subject, expires_at_ms.saturating_sub(now_ms), REPLACE_AUTHORITY),
+        }
     });
     let own = ends.iter().flat_map(|end| end.misconfigurations().into_iter().chain(end.certificate(now_ms)));
     authorities.chain(own).collect()
@@ -134,6 +157,32 @@ pub(super) fn tokens(nodes: &[TlsEndpoint], now_ms: u64) -> Vec<Finding> {
         _ => {}
     }
     findings
+}
+
+/// The findings about the issuers whose tokens these nodes accept.
+pub(super) fn issuers(nodes: &[TlsEndpoint]) -> Vec<Finding> {
+    let reports = nodes.iter().flat_map(|node| &node.report).flat_map(|report| &report.issuers);
+    let all: BTreeSet<_> = reports.map(|report| &report.issuer).collect();
+    all.into_iter().flat_map(|name| nodes.iter().map(|node| issuer(node, name))).collect()
+}
+
+fn issuer(node: &TlsEndpoint, name: &str) -> Finding {
+    let seen = |what: &str| Finding::ok("issuers", format!("{}: {name} {what}", node.name));
+    let mut reports = node.report.iter().flat_map(|report| &report.issuers);
+    let Some(IssuerReport { keys, problem, .. }) = reports.find(|report| report.issuer == name) else {
+        return seen("is not configured, but other nodes accept its tokens")
+            .problem("give all nodes the same [[auth.jwt]]");
+    };
+    let failure = seen(&format!("cannot be asked for its keys: {problem}"));
+    match (keys, problem.is_empty()) {
+        (0, true) => {
+            seen("has no usable key").problem("have it sign with RSA of 2048 bits or more, P-256, P-384 or Ed25519")
+        }
+        (0, false) => failure.problem("none of its tokens works: check the issuer, and its table in cluster.toml"),
+        (_, false) => failure.warning("the known keys still work, but a new one would not: check the issuer"),
+        (1, true) => seen("has 1 key"),
+        (_, true) => seen(&format!("has {keys} keys")),
+    }
 }
 
 /// The first tokens by name, and the number of the others.

@@ -68,6 +68,10 @@ fn write_node(node: &Node, status: &Status, text: &mut Text) {
         let left_ms = at_ms.saturating_sub(node.wall_ms());
         text.seconds("certificate_expiry_seconds", "Time until the certificate of this node expires.", left_ms);
     }
+    if let Some(by_ms) = node.certificate_renew_by_ms() {
+        let left_ms = by_ms.saturating_sub(node.wall_ms());
+        text.seconds("certificate_renewal_seconds", "Time until the renewal of that certificate is overdue.", left_ms);
+    }
 }
 
 fn write_storage(node: &Node, status: &Status, counts: &Counts, text: &mut Text) {

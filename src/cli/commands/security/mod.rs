@@ -1,8 +1,10 @@
 //! `meshstore security`: creates a certificate authority in a directory, and the certificates and tokens that it issues.
 //! It contacts no node; the operator copies the files to the nodes.
 //!
-//! Nothing is overwritten unless `--replace` says so, and then each file is replaced atomically, so that a node that
+//! Nothing is overwritten unless `--replace` or the command says so. Each file is replaced atomically, so that a node that
 //! reads it again finds the old one or the new one. Keys and tokens can be read by their owner only.
+
+mod authority;
 
 use std::{
     fmt::Display,
@@ -35,7 +37,7 @@ const CA_CERT: &str = "ca.crt";
 const CA_KEY: &str = "ca.key";
 const TOKENS: &str = "tokens.toml";
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// How long a certificate lasts by default.
+/// How long a certificate or a token lasts by default.
 const DEFAULT_DAYS: u32 = 365;
 
 #[derive(Debug, Subcommand)]
@@ -75,6 +77,17 @@ pub(crate) enum Command {
         #[arg(long)]
         replace: bool,
     },
+    /// Replace all certificates in a directory, and their keys; names and hosts stay
+    #[command(after_help = "Example:\n  meshstore security renew tls")]
+    Renew {
+        /// Directory with ca.crt, ca.key and the certificates
+        dir: PathBuf,
+        #[command(flatten)]
+        validity: Validity,
+    },
+    /// Replace the certificate authority while the cluster runs
+    #[command(subcommand)]
+    Ca(authority::Command),
     /// Manage tokens, for clients without certificates
     #[command(subcommand)]
     Token(TokenCommand),
@@ -91,9 +104,12 @@ pub(crate) enum TokenCommand {
         dir: PathBuf,
         #[command(flatten)]
         client: Client,
-        /// Days until the token expires, up to 36500 [default: valid until it is revoked]
+        /// Days until the token expires, up to 36500 [default: 365]
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: Option<u32>,
+        /// Keep the token valid until it is revoked
+        #[arg(long, conflicts_with = "days")]
+        no_expiry: bool,
     },
     /// List all tokens, without their secrets
     #[command(after_help = "Example:\n  meshstore security token list tls")]
@@ -173,8 +189,7 @@ impl Command {
         match self {
             Self::Init { dir, config, node, validity } => init(&out, &dir, &config, node, validity, now_ms),
             Self::Cert { dir, node, client, validity, replace } => {
-                let authority = Authority::open(&text(&dir.join(CA_CERT))?, &text(&dir.join(CA_KEY))?);
-                let authority = authority.map_err(|rule| Failure::Failed(format!("{}: {rule}", dir.display())))?;
+                let authority = authority::open(&dir)?;
                 let validity = validity.days * DAY;
                 let (name, issued) = match (node, client.principal()?) {
                     (Some(Node { id, hosts }), _) => {
@@ -193,6 +208,8 @@ impl Command {
                 let names: Vec<_> = files.iter().map(|file| file.path.display().to_string()).collect();
                 out.answer(&json!({ "files": names }), || format!("wrote {}", names.join(" and ")))
             }
+            Self::Renew { dir, validity } => authority::renew(&out, &dir, validity, now_ms),
+            Self::Ca(command) => command.run(&out, now_ms),
             Self::Token(command) => command.run(&out, now_ms),
         }
     }
@@ -261,7 +278,8 @@ fn create(dir: &Path, nodes: &[Node], validity: Validity, now_ms: u64) -> Result
     let (authority, ca) = Authority::found("meshstore", now_ms).map_err(failed)?;
     let admin = Principal::Person("admin".into());
     let mut tokens = Tokens::default();
-    let token = format!("{}\n", tokens.add(admin.clone(), now_ms, None).map_err(failed)?);
+    let expires_ms = now_ms.saturating_add(millis(validity.days.max(DEFAULT_DAYS) * DAY));
+    let token = format!("{}\n", tokens.add(admin.clone(), now_ms, Some(expires_ms)).map_err(failed)?);
     let list = tokens.text();
     let validity = validity.days * DAY;
     let mut issued = Vec::new();
@@ -311,21 +329,29 @@ Next:
 
 3. Copy to each node: ca.crt, tokens.toml, and its own node-ID.crt and node-ID.key. Start the nodes.
 4. Try it: meshstore --ca {shown}/ca.crt --token-file {shown}/admin.token status
-5. person/admin may do everything, others only what you grant them: meshstore policy grant --help"
+5. person/admin may do everything, others only what you grant them: meshstore policy grant --help
+6. The certificates and the token expire. `meshstore doctor` warns 30 days before."
     )
 }
 
 impl TokenCommand {
     fn run(self, out: &Output, now_ms: u64) -> Result<(), Failure> {
         match self {
-            Self::Add { dir, client, days } => {
+            Self::Add { dir, client, days, no_expiry } => {
                 let path = dir.join(TOKENS);
                 let principal = client.required()?;
                 let mut tokens = read(&path)?;
-                let expires_ms = days.map(|days| now_ms.saturating_add(millis(days * DAY)));
+                let expires_ms =
+                    (!no_expiry).then(|| now_ms / 1_000 * 1_000 + millis(days.unwrap_or(DEFAULT_DAYS) * DAY));
                 let token = tokens.add(principal.clone(), now_ms, expires_ms).map_err(Failure::Failed)?;
                 write_all(&[File { path, content: &tokens.text(), mode: 0o600 }], true)?;
-                out.answer(&json!({ "token": token, "principal": principal.to_string() }), || token.clone())
+                let answer = json!({ "token": token, "principal": principal.to_string(), "expires_ms": expires_ms });
+                out.answer(&answer, || {
+                    if days.is_none() && !no_expiry {
+                        out.note(&format!("the token expires in {DEFAULT_DAYS} days; see --days and --no-expiry"));
+                    }
+                    token
+                })
             }
             Self::List { dir } => {
                 let tokens = read(&dir.join(TOKENS))?;

@@ -1,0 +1,146 @@
+//! Replaces the certificate authority of a running cluster in three steps: `ca add`, `renew`, `ca retire`.
+//!
+//! `ca.crt` has all authorities that are trusted; the one whose key is `ca.key` signs. Each step can be repeated after a crash.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use clap::Subcommand;
+use meshstore_platform::security::{
+    certificates_in,
+    issue::{Authority, is_authority},
+    tokens::date,
+};
+use serde_json::json;
+
+use super::{CA_CERT, CA_KEY, DAY, File, Validity, key_pair_files, text, write_all};
+use crate::{
+    failure::Failure,
+    output::{Output, shell_quote},
+};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Create a new authority that signs from now on; the old one stays trusted
+    #[command(
+        after_help = "This replaces ca.key, and adds a certificate to ca.crt.\n\nExample:\n  meshstore security ca add tls"
+    )]
+    Add {
+        /// Directory with ca.crt
+        dir: PathBuf,
+    },
+    /// Stop trusting all authorities but the one that signs
+    #[command(after_help = "Example:\n  meshstore security ca retire tls")]
+    Retire {
+        /// Directory with ca.crt and ca.key
+        dir: PathBuf,
+    },
+}
+
+impl Command {
+    pub(super) fn run(self, out: &Output, now_ms: u64) -> Result<(), Failure> {
+        match self {
+            Self::Add { dir } => add(out, &dir, now_ms),
+            Self::Retire { dir } => retire(out, &dir),
+        }
+    }
+}
+
+/// The authority that signs.
+pub(super) fn open(dir: &Path) -> Result<Authority, Failure> {
+    let authority = Authority::open(&text(&dir.join(CA_CERT))?, &text(&dir.join(CA_KEY))?);
+    authority.map_err(|rule| Failure::Failed(format!("{}: {rule}", dir.display())))
+}
+
+fn add(out: &Output, dir: &Path, now_ms: u64) -> Result<(), Failure> {
+    let path = dir.join(CA_CERT);
+    let old = text(&path)?;
+    if !is_authority(&old) {
+        return Err(Failure::Failed(format!(
+            "{} is not the certificate of an authority; nothing was written",
+            path.display()
+        )));
+    }
+    // Some libraries find an authority by its name alone.
+    let (_, new) = Authority::found(&format!("meshstore, {}", date(now_ms)), now_ms).map_err(Failure::Failed)?;
+    let both = new.cert + &old;
+    let files =
+        [File { path, content: &both, mode: 0o644 }, File { path: dir.join(CA_KEY), content: &new.key, mode: 0o600 }];
+    write_all(&files, true)?;
+    out.answer(&json!({ "files": paths(&files) }), || {
+        format!(
+            "created a new authority; ca.crt still has the old one, too\n\
+             Next: copy ca.crt to all nodes and clients. Then: meshstore security renew {}",
+            shell_quote(dir)
+        )
+    })
+}
+
+/// Issues all certificates in the directory again, with new keys.
+pub(super) fn renew(out: &Output, dir: &Path, validity: Validity, now_ms: u64) -> Result<(), Failure> {
+    let authority = open(dir)?;
+    let mut renewed = Vec::new();
+    for Certificate { name, pem } in certificates(dir)? {
+        let issued = authority.renew(&pem, now_ms, validity.days * DAY);
+        let issued =
+            issued.map_err(|why| Failure::Failed(format!("cannot renew {name}.crt: {why}; nothing was written")))?;
+        renewed.push((name, issued));
+    }
+    if renewed.is_empty() {
+        return Err(Failure::Failed(format!(
+            "{} has no certificates: make them with `meshstore security cert`",
+            dir.display()
+        )));
+    }
+    let files: Vec<_> = renewed.iter().flat_map(|(name, issued)| key_pair_files(dir, name, issued)).collect();
+    write_all(&files, true)?;
+    let names: Vec<_> = renewed.iter().map(|(name, _)| name.as_str()).collect();
+    out.answer(&json!({ "files": paths(&files) }), || {
+        format!("renewed {}\nNext: copy each certificate and its key to its node or client", names.join(", "))
+    })
+}
+
+fn retire(out: &Output, dir: &Path) -> Result<(), Failure> {
+    let authority = open(dir)?;
+    if let Some(Certificate { name, .. }) = certificates(dir)?.iter().find(|found| !authority.has_signed(&found.pem)) {
+        return Err(Failure::Failed(format!(
+            "{name}.crt is signed by an old authority; nothing was written. Run `meshstore security renew {}` first, or delete \
+             the file if nobody needs it",
+            shell_quote(dir)
+        )));
+    }
+    let path = dir.join(CA_CERT);
+    let retired = certificates_in(text(&path)?.as_bytes()).len().saturating_sub(1);
+    write_all(&[File { path, content: &authority.certificate(), mode: 0o644 }], true)?;
+    out.answer(&json!({ "retired": retired }), || match retired {
+        0 => "ca.crt has no old authority".into(),
+        _ => "ca.crt now has only the new authority\nNext: copy it to all nodes and clients".into(),
+    })
+}
+
+/// The certificate of a node or a client.
+struct Certificate {
+    /// Its file, without `.crt`.
+    name: String,
+    pem: String,
+}
+
+fn certificates(dir: &Path) -> Result<Vec<Certificate>, Failure> {
+    let unreadable = |error| Failure::Failed(format!("cannot read {}: {error}", dir.display()));
+    let mut found = Vec::new();
+    for entry in fs::read_dir(dir).map_err(unreadable)? {
+        let entry = entry.map_err(unreadable)?;
+        if let Some(name) = entry.file_name().to_str().and_then(|name| name.strip_suffix(".crt")) {
+            found.push(Certificate { name: name.into(), pem: text(&entry.path())? });
+        }
+    }
+    found.retain(|certificate| !is_authority(&certificate.pem));
+    found.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(found)
+}
+
+fn paths(files: &[File<'_>]) -> Vec<String> {
+    files.iter().map(|file| file.path.display().to_string()).collect()
+}

@@ -59,7 +59,9 @@ pub(crate) enum Command {
         paging: Paging,
     },
     /// Tell whether a service or person may do something, and list all its permissions
-    #[command(after_help = "Examples:\n  meshstore policy why-denied service/billing write namespace:orders")]
+    #[command(
+        after_help = "Roles from the groups in a caller's token are not known here: `meshstore whoami` shows them.\n\nExamples:\n  meshstore policy why-denied service/billing write namespace:orders"
+    )]
     WhyDenied {
         /// Who wants to do it: service/NAME or person/NAME
         #[arg(value_parser = principal)]

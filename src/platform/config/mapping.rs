@@ -1,7 +1,7 @@
 //! The rules that map names of other systems, SPIFFE IDs and claims of tokens, to principals.
 //!
 //! Whoever can create a service account chooses what a placeholder stands for. So the kind of a principal is always written out,
-//! a placeholder never yields an administrator, and two sets of values never yield the same principal.
+//! a placeholder never yields an administrator, and the placeholders of a principal cannot run into each other.
 
 use std::{collections::BTreeMap, fmt};
 

@@ -129,7 +129,10 @@ impl Security {
         }
         let now_ms = self.clock.wall_ms();
         let identity = match (bearer_token(headers), proof) {
-            (Some(token), _) if jwt::is_jwt(token) => return self.issuers.identify(token, now_ms),
+            // A `tokens.toml` that was written by hand may list any text.
+            (Some(token), _) if jwt::is_jwt(token) && self.tokens.load().find(token).is_none() => {
+                return self.issuers.identify(token, now_ms);
+            }
             (Some(token), _) => self.identify_token(token, now_ms),
             (None, _) if headers.contains_key(AUTHORIZATION) => {
                 Err("there must be exactly one authorization header, and it must be: Bearer TOKEN".into())

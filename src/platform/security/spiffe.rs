@@ -20,8 +20,12 @@ pub(super) fn check_svid(certificate: &X509Certificate<'_>, id: &str) -> Result<
         return Err("it must have exactly one URI among its alternative names");
     }
     let usage = certificate.key_usage().map_err(|_| "its key usage is malformed")?;
-    if certificate.is_ca() || usage.is_some_and(|usage| usage.value.key_cert_sign() || usage.value.crl_sign()) {
+    if certificate.is_ca() || usage.as_ref().is_some_and(|usage| usage.value.key_cert_sign() || usage.value.crl_sign())
+    {
         return Err("it may sign certificates or revocation lists");
+    }
+    if usage.is_some_and(|usage| !usage.value.digital_signature()) {
+        return Err("its key usage must include digitalSignature");
     }
     let is_segment = |segment: &str| {
         !matches!(segment, "" | "." | "..")

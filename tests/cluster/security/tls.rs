@@ -7,13 +7,17 @@ use std::{
     io::Write,
     path::{Path, PathBuf},
     process::Command,
+    sync::Arc,
     time::Duration,
 };
 
 use meshstore::{
     Client, Error,
     client::{Keys, Target, Tls},
+    config::{Config, Flags},
+    environment::Environment,
     proto::v1::{GetStateRequest, IdentifyRequest, mesh_client::MeshClient, peer_client::PeerClient},
+    security::Security,
 };
 use meshstore_test_support::processes::{Cluster, Settings, binary, until};
 use rustix::process::Signal;
@@ -64,13 +68,24 @@ impl Secured {
         let toml = cluster.nodes[0].toml.clone();
         let tls = toml.parent().unwrap().join("tls");
         done(&["security", "init", tls.to_str().unwrap(), "--config", toml.to_str().unwrap()]);
-        let mut text = OpenOptions::new().append(true).open(&toml).unwrap();
-        text.write_all(
-            b"[tls]\nca = \"tls/ca.crt\"\ncert = \"tls/node-{node}.crt\"\nkey = \"tls/node-{node}.key\"\n\
-              [auth]\ntokens = \"tls/tokens.toml\"\n",
-        )
-        .unwrap();
-        Self { cluster, tls }
+        let secured = Self { cluster, tls };
+        secured.configure(
+            "[tls]\nca = \"tls/ca.crt\"\ncert = \"tls/node-{node}.crt\"\nkey = \"tls/node-{node}.key\"\n\
+             [auth]\ntokens = \"tls/tokens.toml\"\n",
+        );
+        secured
+    }
+
+    /// Appends to `cluster.toml`.
+    pub fn configure(&self, text: &str) {
+        OpenOptions::new().append(true).open(&self.cluster.nodes[0].toml).unwrap().write_all(text.as_bytes()).unwrap();
+    }
+
+    /// Reads the files as node 1 does at its start.
+    pub fn security(&self) -> Arc<Security> {
+        let node = &self.cluster.nodes[0];
+        let flags = Flags { node: Some(1), data_dir: Some(node.data.clone()), ..Flags::default() };
+        Security::open(&Config::load(&node.toml, &flags).unwrap().tls.unwrap(), 1, &Environment::real().clock).unwrap()
     }
 
     pub async fn start(count: u64) -> Self {
@@ -104,7 +119,7 @@ impl Secured {
     }
 
     /// Writes a token to a file, and returns its path.
-    fn token_file(&self, name: &str, token: &str) -> String {
+    pub fn token_file(&self, name: &str, token: &str) -> String {
         fs::write(self.tls.join(name), token).unwrap();
         file(&self.tls, name)
     }
@@ -263,4 +278,32 @@ async fn files_that_do_not_fit_keep_a_node_from_starting() {
     let said = secured.cluster.nodes[0].refusal(1).await;
     assert!(said.starts_with("TLS cannot be used: cannot read the key ") && said.contains("node-1.key"), "{said}");
     assert!(!secured.cluster.nodes[0].data.exists(), "nothing was touched");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_commands_of_the_manual_replace_the_authority() {
+    let secured = Secured::start(3).await;
+    let nodes = &secured.cluster.nodes;
+    let put_as = |name: &str| {
+        let [cert, key] = ["crt", "key"].map(|kind| file(&secured.tls, &format!("{name}.{kind}")));
+        secured.put(&["--ca", &secured.ca(), "--cert", &cert, "--key", &key])
+    };
+    for name in ["admin.crt", "admin.key"] {
+        fs::copy(secured.tls.join(name), secured.tls.with_file_name(name)).unwrap();
+    }
+    let (_, section) =
+        include_str!("../../../docs/guides/security.md").split_once("### Replacing the authority").unwrap();
+    for line in section.split("```").nth(1).unwrap().lines().skip(1) {
+        assert_eq!(put_as("../admin").0, 0, "the old certificate works until the last step");
+        let reloads = || nodes.iter().map(|node| node.log().matches("certificates were reloaded").count());
+        let before: Vec<_> = reloads().collect();
+        let words = line.split_whitespace().skip(1).take_while(|word| *word != "#");
+        done(&words.map(|word| if word == "tls" { secured.tls.to_str().unwrap() } else { word }).collect::<Vec<_>>());
+        nodes.iter().for_each(|node| node.signal(Signal::HUP));
+        until(line, async || reloads().zip(&before).all(|(now, before)| now > *before).then_some(())).await;
+        let (code, _, stderr) = put_as("admin");
+        assert_eq!(code, 0, "after {line}: {stderr}");
+    }
+    let (code, _, stderr) = put_as("../admin");
+    assert!(code == 5 && stderr.contains("is not signed by a certificate of ca"), "{stderr}");
 }

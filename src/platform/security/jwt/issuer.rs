@@ -41,8 +41,10 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(5 * 60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The least time from one fetch to the next.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
+/// For the discovery document and the key set together.
+const FETCH_TIMEOUT: Duration = fetch::TIMEOUT.saturating_mul(2);
 /// Enough for a fetch that is under way, and the next one.
-const WAIT_TIMEOUT: Duration = fetch::TIMEOUT.saturating_mul(2).saturating_add(MIN_INTERVAL);
+const WAIT_TIMEOUT: Duration = FETCH_TIMEOUT.saturating_mul(2).saturating_add(MIN_INTERVAL);
 /// The most calls that wait for a fetch. Their callers are not authenticated yet.
 const MAX_WAITING: usize = 256;
 
@@ -183,7 +185,8 @@ impl Issuer {
     pub(super) async fn refresh(&self, copy: Option<&Path>) -> bool {
         let issuer = &self.config.issuer;
         let began = Instant::now();
-        let fetched = self.fetch_keys(copy).await;
+        let fetched =
+            timeout(FETCH_TIMEOUT, self.fetch_keys(copy)).await.unwrap_or_else(|_| Err("no answer in time".into()));
         let problem = fetched.as_ref().err().cloned();
         if let Some(why) = problem.as_ref().filter(|_| problem != self.problem()) {
             tracing::warn!(issuer, "cannot get the keys of an issuer, so the known ones stay in use: {why}");
@@ -210,7 +213,9 @@ impl Issuer {
         let url = match self.config.keys.clone() {
             KeySource::File(path) => return blocking(move || read_keys(&path)).await,
             KeySource::Url(url) => url,
-            KeySource::Discovery => self.discover().await?.jwks_uri.clone(),
+            KeySource::Discovery => {
+                self.discover().await.or_else(|why| self.discovery.load_full().ok_or(why))?.jwks_uri.clone()
+            }
         };
         let json = fetch::get(&self.config, &url).await?;
         let keys = KeySet::parse(&json).map_err(|why| format!("{url} {why}"))?;

@@ -70,6 +70,8 @@ impl<'a> Jwt<'a> {
     /// Checks algorithm, signature, issuer, times and audience.
     pub(super) fn verify(&self, config: &JwtIssuer, keys: &KeySet, now_ms: u64) -> Result<(), Refusal> {
         let algorithm = self.algorithm(config).map_err(Refusal::Invalid)?;
+        // The claims come first, so that an old token is told that it has expired, and causes no search for its retired key.
+        self.check_claims(config, now_ms).map_err(Refusal::Invalid)?;
         let id = self.key_id();
         let mut candidates =
             keys.0.iter().filter(|key| id.is_none() || key.id.is_none() || key.id.as_deref() == id).peekable();
@@ -79,7 +81,7 @@ impl<'a> Jwt<'a> {
         if !candidates.any(|key| key.verifies(algorithm, self.signed.as_bytes(), &self.signature)) {
             return Err(Refusal::WrongSignature);
         }
-        self.check_claims(config, now_ms).map_err(Refusal::Invalid)
+        Ok(())
     }
 
     fn algorithm(&self, config: &JwtIssuer) -> Result<Algorithm, String> {
@@ -114,6 +116,12 @@ impl<'a> Jwt<'a> {
                 date(from_ms),
                 date(now_ms)
             ));
+        }
+        if self.claims.contains_key("events") {
+            return Err("the token reports an event, such as a logout, and identifies no caller".into());
+        }
+        if self.claims.contains_key("cnf") {
+            return Err("the token is bound to a key (cnf), which is not supported: ask for a bearer token".into());
         }
         let audiences = self.texts("aud");
         if !config.audiences.iter().any(|ours| audiences.contains(ours)) {

@@ -1,0 +1,222 @@
+//! SPIFFE certificates of clients and nodes, and their rotation. The client is plain gRPC, which repeats no call.
+
+use std::{fs, sync::Arc, time::Duration};
+
+use meshstore::{
+    environment::net::{Net, RealNet, to_node::to_node},
+    proto::v1::{self, mesh_client::MeshClient, policy_client::PolicyClient, watch_client::WatchClient},
+    security::Callers,
+};
+use meshstore_test_support::processes::{Settings, json, run, text, until};
+use rcgen::{BasicConstraints, IsCa, KeyUsagePurpose, SanType};
+use rustix::process::Signal;
+use tonic::transport::{Certificate, Channel, ClientTlsConfig, Identity};
+
+use super::{
+    assert_outcomes,
+    svids::{Authority, HOUR, Svid, uri},
+    tls::Secured,
+};
+
+/// Long enough that a busy machine causes no election.
+const ELECTION: &str = "election_min_ms = 3000\nelection_max_ms = 4000\n";
+const CART: &str = "spiffe://prod/ns/shop/sa/cart";
+const OPERATOR: &str = "spiffe://prod/operator";
+const PROD: &str = "[[auth.spiffe]]\ntrust_domain = 'prod'\nbundle = 'tls/prod.pem'\nrules = [
+    { id = 'spiffe://prod/ns/shop/sa/{name}', principal = 'service/{name}' },
+    { id = 'spiffe://prod/operator', principal = 'person/admin' },
+    { id = 'spiffe://prod/node/{id}', principal = 'node/{id}' }]\n";
+
+/// A cluster whose clients may have SVIDs of this authority.
+fn trusting(count: u64, prod: &Authority) -> Secured {
+    let secured = Secured::with_settings(count, Settings { raft: ELECTION, ..Settings::default() });
+    secured.configure(PROD);
+    fs::write(secured.tls.join("prod.pem"), prod.bundle()).unwrap();
+    secured
+}
+
+/// A cluster whose nodes have SVIDs, too, and trust nothing else.
+fn of_svids(count: u64, prod: &Authority) -> Secured {
+    let secured = trusting(count, prod);
+    let toml = &secured.cluster.nodes[0].toml;
+    fs::write(toml, fs::read_to_string(toml).unwrap().replace("ca = \"tls/ca.crt\"\n", "")).unwrap();
+    issue_to_nodes(&secured, prod);
+    secured
+}
+
+/// The name `mesh` is for plain clients. Nodes are called by their IP addresses, which the SVIDs lack.
+fn issue_to_nodes(secured: &Secured, authority: &Authority) {
+    for node in &secured.cluster.nodes {
+        let name = SanType::DnsName("mesh".try_into().unwrap());
+        let svid = authority
+            .svid_with(&format!("spiffe://prod/node/{}", node.id), |params| params.subject_alt_names.push(name));
+        svid.write(&secured.tls, &format!("node-{}", node.id));
+    }
+}
+
+fn channel(address: &str, host: &str, ca: &str, svid: &Svid) -> Channel {
+    let tls = ClientTlsConfig::new().domain_name(host).ca_certificate(Certificate::from_pem(ca));
+    let tls = tls.identity(Identity::from_pem(&svid.cert, &svid.key));
+    Channel::from_shared(format!("https://{address}")).unwrap().tls_config(tls).unwrap().connect_lazy()
+}
+
+/// To the first node of a cluster with its own authority.
+fn channel_to(secured: &Secured, svid: &Svid) -> Channel {
+    channel(&secured.cluster.nodes[0].client, "127.0.0.1", &fs::read_to_string(secured.ca()).unwrap(), svid)
+}
+
+async fn who_am_i(channel: Channel) -> String {
+    match PolicyClient::new(channel).who_am_i(v1::WhoAmIRequest::default()).await.map(tonic::Response::into_inner) {
+        Ok(me) => format!("is {} by {} {}", me.principal, me.method, me.subject),
+        Err(status) => status.message().into(),
+    }
+}
+
+/// Starts a watch. The future resolves when it ends.
+async fn watch(channel: Channel) -> Option<impl Future<Output = tonic::Status>> {
+    let keys = v1::WatchKeys { keys: Some(v1::watch_keys::Keys::Key("quiet".into())) };
+    let request = v1::WatchRequest { what: Some(v1::watch_request::What::State(keys)), ..Default::default() };
+    let mut stream = WatchClient::new(channel).watch(request).await.ok()?.into_inner();
+    let end = async move {
+        loop {
+            match stream.message().await {
+                Ok(message) => assert!(message.is_some()),
+                Err(status) => return status,
+            }
+        }
+    };
+    Some(async { tokio::time::timeout(Duration::from_secs(120), end).await.expect("the watch ends") })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bundle_vouches_only_for_valid_svids_of_its_domain() {
+    let prod = Authority::new("prod");
+    let lab = Authority::new("lab");
+    let mut secured = trusting(1, &prod);
+    secured.configure("[[auth.spiffe]]\ntrust_domain = 'lab'\nbundle = 'tls/lab.pem'\n");
+    secured.configure("rules = [{ id = 'spiffe://lab/{name}', principal = 'person/{name}' }]\n");
+    fs::write(secured.tls.join("lab.pem"), lab.bundle()).unwrap();
+    secured.cluster.start_all().await;
+    let mut outcomes = Vec::new();
+    for (svid, expected) in [
+        (prod.svid(CART), "is service/cart by spiffe spiffe://prod/ns/shop/sa/cart"),
+        (lab.svid("spiffe://lab/ada"), "is person/ada"),
+        (lab.svid("spiffe://lab/admin"), "only a rule that names it in full"),
+        (lab.svid(CART), "is not signed by a certificate of the bundle of prod"),
+        (prod.svid("meshstore://person/admin"), "is not signed by a certificate of ca"),
+        (prod.svid_with(CART, |params| params.subject_alt_names.clear()), "is not signed by a certificate of ca"),
+        (prod.svid("spiffe://test/cart"), "trust domain \"test\", and that is not configured"),
+        (prod.svid("spiffe://prod/ns/bank/sa/cart"), "no rule of the trust domain prod matches"),
+        (prod.svid("spiffe://prod/ns/shop/sa/.."), "must have a path"),
+        (prod.svid("spiffe://prod"), "must have a path"),
+        (prod.svid_with(CART, |params| params.subject_alt_names.push(uri(OPERATOR))), "exactly one URI"),
+        (prod.svid_with(CART, |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained)), "it may sign"),
+        (prod.svid_with(CART, |params| params.key_usages.push(KeyUsagePurpose::CrlSign)), "it may sign"),
+        (prod.svid_with(CART, |params| params.key_usages = vec![KeyUsagePurpose::KeyAgreement]), "digitalSignature"),
+    ] {
+        outcomes.push((who_am_i(channel_to(&secured, &svid)).await, expected));
+    }
+    assert_outcomes(outcomes);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_is_made_to_reconnect_and_its_streams_end_with_its_certificate() {
+    let prod = Authority::new("prod");
+    let mut secured = trusting(1, &prod);
+    secured.cluster.start_all().await;
+    let (channel, end) = until("a watch that starts in time", async || {
+        let svid = prod.svid_with(OPERATOR, |params| params.not_after = params.not_before + Duration::from_secs(4));
+        let channel = channel_to(&secured, &svid);
+        Some((channel.clone(), watch(channel).await?))
+    })
+    .await;
+    assert_outcomes([(end.await.message().into(), "the client's certificate has expired, on")]);
+    // Only a new handshake leads to this text.
+    until("a new connection", async || who_am_i(channel.clone()).await.contains("which has expired").then_some(()))
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_change_their_svids_and_their_authority_without_a_failed_call() {
+    let old = Authority::new("old");
+    let new = Authority::new("new");
+    let both = old.bundle() + &new.bundle();
+    let mut secured = of_svids(3, &old);
+    let bundle = secured.tls.join("prod.pem");
+    fs::write(&bundle, &both).unwrap();
+    secured.cluster.start_all().await;
+    let nodes = &secured.cluster.nodes;
+    let connect = |authority: &Authority| -> Vec<_> {
+        nodes.iter().map(|node| channel(&node.client, "mesh", &both, &authority.svid(OPERATOR))).collect()
+    };
+    let channels = connect(&new);
+    let use_all_nodes = async || {
+        for mut mesh in channels.iter().cloned().map(MeshClient::new) {
+            mesh.put_state(v1::PutStateRequest { key: "key".into(), ..Default::default() }).await?;
+            mesh.get_state(v1::GetStateRequest { key: "key".into(), read: None }).await?;
+        }
+        Ok::<_, tonic::Status>(())
+    };
+    until("all nodes to serve", async || use_all_nodes().await.ok()).await;
+    let term = nodes[0].metric("term").await.unwrap();
+    let rotate = async {
+        let mut watches = Vec::new();
+        for channel in connect(&old) {
+            watches.push(watch(channel).await.unwrap());
+        }
+        issue_to_nodes(&secured, &new);
+        for node in nodes {
+            node.signal(Signal::HUP);
+            until("the new SVID", async || node.log().contains("certificates were reloaded").then_some(())).await;
+        }
+        fs::write(&bundle, new.bundle()).unwrap();
+        // They are cut together with the old connections between the nodes.
+        futures_util::future::join_all(watches).await;
+    };
+    let load = async {
+        loop {
+            use_all_nodes().await.unwrap()
+        }
+    };
+    tokio::select! {
+        () = rotate => {}
+        () = load => {}
+    }
+    use_all_nodes().await.unwrap();
+    assert_eq!(nodes[0].metric("term").await, Some(term));
+    assert_outcomes([(who_am_i(connect(&old).remove(0)).await, "is not signed by a certificate of the bundle")]);
+    assert!(nodes.iter().all(|node| !node.log().contains("renew it")));
+}
+
+#[tokio::test]
+async fn a_node_cannot_answer_for_another() {
+    let secured = of_svids(1, &Authority::new("prod"));
+    let net = secured.security().net(&(Arc::new(RealNet) as Arc<dyn Net>), Callers::Peers);
+    let mut listener = net.listen("127.0.0.1:0").await.unwrap();
+    let address = listener.local_address().unwrap().to_string();
+    tokio::spawn(async move { while listener.accept().await.is_ok() {} });
+    to_node(&net, 1).connect(&address).await.unwrap();
+    let error = to_node(&net, 2).connect(&address).await.unwrap_err();
+    assert_outcomes([(error.to_string(), "is for node/1, not for node/2")]);
+}
+
+#[test]
+fn an_svid_is_judged_by_its_id_and_its_own_lifetime() {
+    let prod = Authority::new("prod");
+    let secured = of_svids(1, &prod);
+    let node = &secured.cluster.nodes[0];
+    let check = ["config", "check", "--config", text(&node.toml)];
+    let doctor = || {
+        run(&["doctor", "machine", "--config", text(&node.toml), "--node", "1", "--data", text(&node.data), "--json"]).1
+    };
+    json(&check);
+    let findings = doctor();
+    assert!(
+        findings.contains("expires in") && !findings.contains("renew") && !findings.contains("security c"),
+        "{findings}"
+    );
+    prod.svid_with("spiffe://prod/node/1", |params| params.not_before -= 9 * HOUR).write(&secured.tls, "node-1");
+    assert_outcomes([(doctor(), "should have been renewed by now")]);
+    prod.svid(CART).write(&secured.tls, "node-1");
+    assert_outcomes([(run(&check).2, "is for service/cart, but this is node/1: it needs a SPIFFE ID")]);
+}

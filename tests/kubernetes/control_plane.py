@@ -10,16 +10,20 @@ import secrets
 import ssl
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
 T = TypeVar("T")
 
+ROOT = Path(__file__).resolve().parents[2]
+MANUAL = (ROOT / "docs/guides/kubernetes.md").read_text()
 # Seconds after which a wait is given up. Only a failure takes so long.
 PATIENCE = 240
 # The address of the test itself in the pods' network.
 GATEWAY = "10.1.0.1"
+ETCD = "http://127.0.0.1:2379"
 NAMESPACE = "/api/v1/namespaces/meshstore"
 PROGRAMS = Path(os.environ["KUBERNETES_DIRECTORY"])
 TOKEN = secrets.token_hex()
@@ -75,16 +79,30 @@ def by_name(kind: str) -> dict[str, Any]:
     return {item["metadata"]["name"]: item for item in get(f"{NAMESPACE}/{kind}")["items"]}
 
 
-def start(home: Path) -> None:
-    """Starts the control plane, and writes `home/kubeconfig`."""
+@contextmanager
+def scratch(home: Path) -> Iterator[None]:
+    """Puts `home` and /run into memory. After a failure it prints the ends of the logs in `home`."""
+    os.umask(0o022)
+    run(f"mount -t tmpfs -o mode=755 test {home}; mount -t tmpfs namespaces /run")
+    try:
+        yield
+    except Exception:
+        for log in sorted(home.glob("*.log")):
+            print(f"== {log.name}\n{log.read_text()[-4000 if 'meshstore' in log.name else -600 :]}")
+        raise
 
-    def launch(program: str, flags: str) -> None:
-        with (home / f"{program}.log").open("w") as log:
-            subprocess.Popen([PROGRAMS / program, *flags.split()], cwd=home, env={}, stdout=log, stderr=log)
 
-    run("ip link set lo up; ip link add pods address 02:00:00:00:00:01 type bridge")
-    run(f"ip address add {GATEWAY}/24 dev pods; ip link set pods up")
-    run(f"openssl ecparam -name prime256v1 -genkey -noout -out {home}/accounts.key")
+def launch(home: Path, program: str, flags: str) -> subprocess.Popen[bytes]:
+    with (home / f"{program}.log").open("w") as log:
+        return subprocess.Popen([PROGRAMS / program, *flags.split()], cwd=home, env={}, stdout=log, stderr=log)
+
+
+def start_etcd(home: Path) -> None:
+    launch(home, "etcd", f"--data-dir=etcd --listen-client-urls={ETCD} --advertise-client-urls={ETCD}")
+
+
+def start_api_server(home: Path, flags: str) -> subprocess.Popen[bytes]:
+    """Writes `home/kubeconfig`, and returns when the server is ready."""
     (home / "tokens").write_text(f"{TOKEN},admin,admin,system:masters\n")
     cluster = {"server": f"https://{GATEWAY}:6443", "certificate-authority": f"{home}/certificates/apiserver.crt"}
     kubeconfig = {
@@ -94,18 +112,26 @@ def start(home: Path) -> None:
         "current-context": "test",
     }
     (home / "kubeconfig").write_text(json.dumps(kubeconfig))
-    launch(
-        "etcd",
-        "--data-dir=etcd --listen-client-urls=http://127.0.0.1:2379 --advertise-client-urls=http://127.0.0.1:2379",
-    )
-    launch(
+    server = launch(
+        home,
         "kube-apiserver",
-        f"""--etcd-servers=http://127.0.0.1:2379 --bind-address={GATEWAY} --advertise-address={GATEWAY} --cert-dir=certificates
-        --token-auth-file=tokens --service-cluster-ip-range=10.2.0.0/24 --service-account-issuer=test
-        --service-account-key-file=accounts.key --service-account-signing-key-file=accounts.key""",
+        f"""--etcd-servers={ETCD} --bind-address={GATEWAY} --advertise-address={GATEWAY} --cert-dir=certificates
+        --token-auth-file=tokens --service-cluster-ip-range=10.2.0.0/24 {flags}""",
     )
     until("the API server", lambda: call("GET", "/readyz")[0] == 200)
+    return server
+
+
+def start(home: Path) -> None:
+    """Starts the whole control plane, in the pods' network."""
+    run("ip link set lo up; ip link add pods address 02:00:00:00:00:01 type bridge")
+    run(f"ip address add {GATEWAY}/24 dev pods; ip link set pods up")
+    run(f"openssl ecparam -name prime256v1 -genkey -noout -out {home}/accounts.key")
+    start_etcd(home)
+    keys = "--service-account-key-file=accounts.key --service-account-signing-key-file=accounts.key"
+    start_api_server(home, f"--service-account-issuer=test {keys}")
     launch(
+        home,
         "kube-controller-manager",
         f"--kubeconfig=kubeconfig --leader-elect=false --secure-port=0 --controllers={CONTROLLERS}",
     )

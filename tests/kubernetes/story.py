@@ -2,7 +2,6 @@
 
 import base64
 import json
-import os
 import re
 import shutil
 import subprocess
@@ -10,11 +9,9 @@ import sys
 from pathlib import Path
 
 import control_plane
-from control_plane import NAMESPACE, PATIENCE, PROGRAMS, by_name, call, get, run, until
+from control_plane import MANUAL, NAMESPACE, PATIENCE, PROGRAMS, ROOT, by_name, call, get, until
 from kubelet import Kubelet, lasting
 
-ROOT = Path(__file__).resolve().parents[2]
-MANUAL = (ROOT / "docs/guides/kubernetes.md").read_text()
 FUNCTIONS = "".join(re.findall(r"^\w+\(\) \{(?: [^\n]*\}|\n.*?\n\})\n", MANUAL, re.MULTILINE | re.DOTALL))
 # `kubectl exec` needs a real kubelet. As with a container runtime, standard input is a pipe that belongs to the pod's user.
 KUBECTL = """#!/bin/bash
@@ -206,9 +203,7 @@ class Story:
 
 
 def main(binary: Path, home: Path) -> None:
-    os.umask(0o022)
-    run(f"mount -t tmpfs -o mode=755 test {home}; mount -t tmpfs namespaces /run")
-    try:
+    with control_plane.scratch(home):
         story = Story(binary, home)
         story.install()
         story.console_and_metrics()
@@ -218,10 +213,6 @@ def main(binary: Path, home: Path) -> None:
         story.upgrade()
         story.members_change()
         assert not story.unused, f"commands of the manual that were not run: {story.unused}"
-    except Exception:
-        for log in sorted(home.glob("*.log")):
-            print(f"== {log.name}\n{log.read_text()[-4000 if 'meshstore' in log.name else -600 :]}")
-        raise
 
 
 if __name__ == "__main__":

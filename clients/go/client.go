@@ -149,6 +149,11 @@ func (c *Client) Endpoints() []string {
 	return addresses
 }
 
+// WhoAmI tells who this client is to the cluster, why, and what it may do. It needs no permission.
+func (c *Client) WhoAmI(ctx context.Context) (*pb.WhoAmIResponse, error) {
+	return pb.NewPolicyClient(c).WhoAmI(ctx, &pb.WhoAmIRequest{})
+}
+
 // plain returns a client with the settings of the Config, for calls that the client makes on its own behalf.
 func (c *Client) plain() *Client {
 	return &Client{shared: c.shared, deadline: c.config.Deadline}

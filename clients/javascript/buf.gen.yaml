@@ -7,6 +7,7 @@ inputs:
       - ../../proto/meshstore/v1/cluster.proto
       - ../../proto/meshstore/v1/lease.proto
       - ../../proto/meshstore/v1/mailbox.proto
+      - ../../proto/meshstore/v1/policy.proto
       - ../../proto/meshstore/v1/storage.proto
       - ../../proto/meshstore/v1/watch.proto
   - directory: proto

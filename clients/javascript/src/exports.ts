@@ -31,6 +31,7 @@ export type * from './collections.js';
 export type { CollectionInfo, Declaration, DocumentIndex, GrantOptions, Permission } from './declarations.js';
 export type * from './documents.js';
 export type { Duplicate } from './errors.js';
+export type { Identity } from './identity.js';
 export type { Lease } from './leases.js';
 export type * from './locks.js';
 export type * from './mailbox.js';

@@ -8,6 +8,7 @@ import { Connection, type Backend } from './backend.js';
 import { Collection } from './collection.js';
 import { Collections } from './collections.js';
 import { type MeshstoreError, notFound } from './errors.js';
+import { identityOf, type Identity } from './identity.js';
 import { unchecked, members, nonEmptyText, object, text } from './input.js';
 import type { JsonText } from './json.js';
 import { Lease } from './leases.js';
@@ -106,6 +107,11 @@ export class Storage {
   asService(service: string): Storage {
     const options = { ...this.#options, service: nonEmptyText(service, 'service') };
     return new Storage(this.#scope.connection.backend, options, this.#scope);
+  }
+
+  /** Who you are to the cluster, why, and what you may do. Only on a cluster. */
+  async whoami(options: t.Abortable = {}): Promise<Identity> {
+    return identityOf(this.#scope.until(options));
   }
 
   /** A distributed lock. Only on a cluster. */

@@ -53,6 +53,7 @@ const HANDLES = {
       commit: begin,
       rollback: begin,
       getStatus: [],
+      whoami: [],
       clear: [],
       lease: [600_000],
     },

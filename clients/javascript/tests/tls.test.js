@@ -60,7 +60,13 @@ test('certificates come from files, and nodes must have the serverId', async () 
     ...cluster.options,
     tlsFiles: { ca: path('ca.crt'), cert: path('admin.crt'), key: path('admin.key') },
   };
-  await (await open(options)).close();
+  const storage = await open(options);
+  expect(await storage.whoami()).toMatchObject({
+    principal: 'person/admin',
+    method: 'certificate',
+    expiresAt: expect.any(Date),
+  });
+  await storage.close();
   await expect(open({ ...options, serverId: 'spiffe://prod/node/*' })).rejects.toThrow('it is for meshstore://node/1');
 });
 

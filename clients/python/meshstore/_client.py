@@ -223,6 +223,11 @@ class Store(Data[M]):
         """The status of the leader, or of another node while there is none."""
         return await self._link.call("Cluster/Status", {})
 
+    @operation
+    async def whoami(self) -> Fields:
+        """Who you are to the cluster (`principal`), why (`method`, `issuer`, `subject`, `rule`), and what you may do (`held`)."""
+        return await self._link.call("Policy/WhoAmI", {})
+
     def with_deadline(self, deadline: Seconds) -> Store[M]:
         """Returns a handle on this connection with another deadline for each call, including its retries."""
         ms = positive_milliseconds("deadline", deadline)

@@ -37,6 +37,7 @@ def secure(tmp_path_factory):
 def test_a_token_names_the_service(secure):
     with meshstore.connect(secure.url, ca=secure.tls / "ca.crt", token=secure.token) as db:
         assert db.collection("invoices").declare() == "billing.invoices"
+        assert db.whoami()["principal"] == "service/billing"
         with pytest.raises(meshstore.PermissionDenied):
             db.state.put("a", "b")
         assert secure.token not in repr([db, vars(db), vars(db.collection("invoices"))])

@@ -31,6 +31,8 @@ type Options struct {
 	TLS bool
 	// Storage and Limits are added to these sections of cluster.toml.
 	Storage, Limits string
+	// Tables are added to cluster.toml.
+	Tables string
 }
 
 // Cluster is a set of nodes that ends with its test. Their ids begin at 1.
@@ -60,6 +62,7 @@ func Start(t testing.TB, options Options) *Cluster {
 		added := c.addNode()
 		config += fmt.Sprintf("[[node]]\nid = %d\nclient = %q\npeer = %q\nhttp = %q\n", id, added.client, added.peer, added.http)
 	}
+	config += options.Tables
 	c.writeConfig(config)
 	if options.TLS {
 		c.Command("security", "init", "tls")

@@ -77,6 +77,7 @@ fn a_wrong_command_line_is_refused_with_2_in_either_face() {
         &["state", "get", "key", "--endpoints", "127.0.0.1"],
         &["state", "get", "key", "--cert", "x", "--key", "y"],
         &["state", "get", "key", "--token-file", "x"],
+        &["state", "get", "key", "--server-id", "spiffe://prod/node/*"],
         &["state", "get", "key", "--ca", "no/such/file"],
         &["state", "get", "key", "--ca", "Cargo.toml"],
         &["state", "put", "key", "@no/such/file"],

@@ -1,8 +1,10 @@
-//! SPIFFE certificates of clients and nodes, and their rotation. The client is plain gRPC, which repeats no call.
+//! SPIFFE certificates of clients and nodes, and their rotation. Most tests use plain gRPC, which repeats no call.
 
 use std::{fs, sync::Arc, time::Duration};
 
 use meshstore::{
+    Client,
+    client::Tls,
     environment::net::{Net, RealNet, to_node::to_node},
     proto::v1::{self, mesh_client::MeshClient, policy_client::PolicyClient, watch_client::WatchClient},
     security::Callers,
@@ -219,4 +221,25 @@ fn an_svid_is_judged_by_its_id_and_its_own_lifetime() {
     assert_outcomes([(doctor(), "should have been renewed by now")]);
     prod.svid(CART).write(&secured.tls, "node-1");
     assert_outcomes([(run(&check).2, "is for service/cart, but this is node/1: it needs a SPIFFE ID")]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn our_client_verifies_nodes_by_their_id() {
+    let prod = Authority::new("prod");
+    let mut secured = of_svids(1, &prod);
+    secured.cluster.start_all().await;
+    let own = prod.svid(OPERATOR);
+    let tls = |authority: &Authority| Tls::new(authority.bundle()).identity(own.cert.as_str(), own.key.as_str());
+    let client = Client::builder().endpoints(secured.cluster.endpoints()).deadline(Duration::from_secs(120));
+    let mut outcomes = Vec::new();
+    for (tls, expected) in [
+        (tls(&prod).server_id("spiffe://prod/node/*"), "accepted"),
+        (tls(&prod), "name its SPIFFE ID (--server-id)"),
+        (tls(&prod).server_id("spiffe://prod/*"), "it is for spiffe://prod/node/1"),
+        (tls(&Authority::new("prod")).server_id("spiffe://prod/node/*"), "not signed by the given authority"),
+    ] {
+        let outcome = client.clone().tls(tls).connect().await;
+        outcomes.push((outcome.map_or_else(|error| error.to_string(), |_| "accepted".into()), expected));
+    }
+    assert_outcomes(outcomes);
 }

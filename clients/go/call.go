@@ -334,6 +334,9 @@ func (c *call) finalError(err *Error) *Error {
 	if err.aboutAddress() {
 		final.Message = c.describeFailures()
 	}
+	if err.Kind == ErrUnauthenticated {
+		final.Message = c.client.cluster.credentials.explain(final.Message)
+	}
 	return &final
 }
 

@@ -45,6 +45,10 @@ func (f *credentialFiles) mayChange() bool {
 	return f.ca.path != "" || f.cert.path != "" || f.key.path != "" || f.token.path != ""
 }
 
+func (f *credentialFiles) hasUnreadable() bool {
+	return f.ca.unreadable || f.cert.unreadable || f.key.unreadable || f.token.unreadable
+}
+
 func (f *credentialFiles) reread() {
 	for _, file := range []*credentialFile{&f.ca, &f.cert, &f.key, &f.token} {
 		if file.path != "" {

@@ -33,8 +33,11 @@ type credentialProvider struct {
 	changedAt atomic.Pointer[time.Time]
 	// reloads takes a channel, and closes it when the files have been read. It is nil if there are none to read.
 	reloads chan chan struct{}
-	// files belongs to the goroutine that reloads.
-	files credentialFiles
+	// problem says why the files, as last read, cannot be used.
+	problem atomic.Pointer[string]
+	// files, and pemInUse, from which the current TLS settings were made, belong to the goroutine that reloads.
+	files    credentialFiles
+	pemInUse [3]string
 }
 
 // startCredentialProvider reads the credentials, and follows their files as long as life lasts.
@@ -84,6 +87,14 @@ func (p *credentialProvider) isDueToRotation(ctx context.Context, err *Error, be
 	return changedAt != nil && began.Before(changedAt.Add(gracePeriod))
 }
 
+// explain adds to a refusal why the client still has its previous credentials, if that is so.
+func (p *credentialProvider) explain(refusal string) string {
+	if problem := p.problem.Load(); problem != nil && *problem != "" {
+		return refusal + "; the client's files have changed, but cannot be used: " + *problem
+	}
+	return refusal
+}
+
 func (p *credentialProvider) follow(life context.Context) {
 	ticker := time.NewTicker(reloadInterval)
 	defer ticker.Stop()
@@ -103,8 +114,13 @@ func (p *credentialProvider) follow(life context.Context) {
 func (p *credentialProvider) reload() {
 	before := p.files
 	if p.files.reread(); p.files != before {
-		// The previous credentials serve until the files are mended, or a node refuses them.
-		_ = p.update()
+		var problem string
+		if err := p.update(); err != nil {
+			problem = err.Error()
+		} else if p.files.hasUnreadable() {
+			problem = "one of them cannot be read"
+		}
+		p.problem.Store(&problem)
 		now := time.Now()
 		p.changedAt.Store(&now)
 	}
@@ -114,14 +130,18 @@ func (p *credentialProvider) reload() {
 func (p *credentialProvider) update() error {
 	next := *p.current.Load()
 	settings, tlsErr := p.config.tlsSettings(p.files)
-	if tlsErr == nil {
+	pem := [3]string{p.files.ca.content, p.files.cert.content, p.files.key.content}
+	if tlsErr == nil && (next.tls == nil || pem != p.pemInUse) {
+		p.pemInUse = pem
 		next.tls = settings
 	}
 	token, tokenErr := p.token()
 	if tokenErr == nil {
 		next.token = token
 	}
-	p.current.Store(&next)
+	if next != *p.current.Load() {
+		p.current.Store(&next)
+	}
 	if tlsErr != nil {
 		return tlsErr
 	}

@@ -62,8 +62,9 @@ func TestCallsAndWatchesOutliveTheirToken(t *testing.T) {
 		Equal(t, Next(t, watch.Events()).Revision, revision)
 	}
 
+	writeFile(t, config.TokenFile, "")
 	revoke(t, cluster, token)
-	Fails(t, ErrorOf(client.State().Put(ctx, "key", nil)), meshstore.ErrUnauthenticated, "revoked")
+	Fails(t, ErrorOf(client.State().Put(ctx, "key", nil)), meshstore.ErrUnauthenticated, "revoked", "cannot be used")
 	Next(t, watch.Events())
 	Fails(t, watch.Err(), meshstore.ErrUnauthenticated, "revoked")
 }

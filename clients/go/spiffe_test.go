@@ -11,6 +11,7 @@ import (
 	"math/big"
 	"net/url"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -82,7 +83,13 @@ func (d *trustDomain) startNode() meshstore.Config {
 func TestNodesAreVerifiedByTheirSPIFFEID(t *testing.T) {
 	t.Parallel()
 	config, ctx := newTrustDomain(t).startNode(), Context(t)
+	var verifiedChains atomic.Int64
+	config.TLS = &tls.Config{VerifyPeerCertificate: func(_ [][]byte, chains [][]*x509.Certificate) error {
+		verifiedChains.Store(int64(len(chains)))
+		return nil
+	}}
 	identity := Must(Connect(t, config).WhoAmI(ctx))(t)
+	Equal(t, verifiedChains.Load(), 1)
 	Equal(t, identity.Principal, "person/admin")
 	Equal(t, identity.Subject, "spiffe://prod/admin")
 

@@ -3,6 +3,7 @@ package meshstore
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"path"
 	"regexp"
@@ -74,26 +75,45 @@ func (c Config) tlsSettings(files credentialFiles) (*tls.Config, error) {
 }
 
 // requireServerID replaces the check of the host. Go can only turn that off along with the check of the chain.
+// The program's own callbacks come afterwards, and get the verified chains as usual.
 func requireServerID(settings *tls.Config, pattern string) {
-	verifyMore := settings.VerifyConnection
+	given := settings.Clone()
 	settings.InsecureSkipVerify = true
-	settings.VerifyConnection = func(state tls.ConnectionState) error {
-		if err := verifyServerID(state.PeerCertificates, settings.RootCAs, pattern); err != nil || verifyMore == nil {
-			return err
+	settings.VerifyPeerCertificate = nil
+	settings.VerifyConnection = func(state tls.ConnectionState) (err error) {
+		state.VerifiedChains, err = verifyChain(state.PeerCertificates, given)
+		if err == nil {
+			err = verifyServerID(state.PeerCertificates[0], pattern)
 		}
-		return verifyMore(state)
+		if err == nil && given.VerifyPeerCertificate != nil {
+			var raw [][]byte
+			for _, certificate := range state.PeerCertificates {
+				raw = append(raw, certificate.Raw)
+			}
+			err = given.VerifyPeerCertificate(raw, state.VerifiedChains)
+		}
+		if err == nil && given.VerifyConnection != nil {
+			err = given.VerifyConnection(state)
+		}
+		return err
 	}
 }
 
-// verifyServerID accepts a certificate that a trusted authority has signed, and whose only URI matches the pattern.
-func verifyServerID(chain []*x509.Certificate, roots *x509.CertPool, pattern string) error {
-	own := chain[0]
-	intermediates := x509.NewCertPool()
-	for _, certificate := range chain[1:] {
-		intermediates.AddCert(certificate)
+func verifyChain(chain []*x509.Certificate, settings *tls.Config) ([][]*x509.Certificate, error) {
+	options := x509.VerifyOptions{Roots: settings.RootCAs, Intermediates: x509.NewCertPool()}
+	if settings.Time != nil {
+		options.CurrentTime = settings.Time()
 	}
-	if _, err := own.Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates}); err != nil {
-		return err
+	for _, certificate := range chain[1:] {
+		options.Intermediates.AddCert(certificate)
+	}
+	return chain[0].Verify(options)
+}
+
+// verifyServerID accepts the certificate of a workload whose only URI matches the pattern.
+func verifyServerID(own *x509.Certificate, pattern string) error {
+	if own.IsCA || own.KeyUsage&(x509.KeyUsageCertSign|x509.KeyUsageCRLSign) != 0 {
+		return errors.New(wrongServerID + ": it is that of an authority")
 	}
 	if len(own.URIs) != 1 {
 		return fmt.Errorf("%s %s: it has %d URIs instead of one", wrongServerID, pattern, len(own.URIs))

@@ -12,6 +12,7 @@ import { currentNode, hasAccess, pollCurrentNode, type ConsoleNode } from './she
 import { useObservable } from './shell/observable';
 import { lacksQuorum, pollQuorum } from './shell/quorum';
 import { currentRoute, hrefOf, type Route } from './shell/route';
+import { finishProviderLogin } from './shell/session';
 
 type View = (props: Route) => JSX.Element;
 
@@ -75,7 +76,11 @@ function Connection({ node }: { node: ConsoleNode }): JSX.Element {
       {node.readOnly && <Badge>read-only</Badge>}
       <span class="quiet" role="status">
         {node.cluster}, through node {node.nodeId}
-        {node.principal && `, as ${node.principal}`}
+        {node.principal && (
+          <>
+            , as <a href={hrefOf(['grants', 'me'])}>{node.principal}</a>
+          </>
+        )}
       </span>
       {node.principal && <LogOut node={node} />}
     </div>
@@ -112,5 +117,5 @@ function Page({ title, route }: { title: string; route: Route }): JSX.Element {
 const root = document.querySelector('#console');
 root?.replaceChildren();
 if (root) render(<Console />, root);
-void pollCurrentNode();
+void finishProviderLogin().then(pollCurrentNode);
 void pollQuorum();

@@ -3,14 +3,14 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { appendFileSync } from 'node:fs';
-import { createServer, request } from 'node:http';
+import { createServer } from 'node:http';
 import { join, resolve } from 'node:path';
-import { text } from 'node:stream/consumers';
 
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 
 import { kill } from '../../clients/javascript/tests/support/cluster.js';
 import { Cluster, expectSound, launch, open, picture, start, until } from './support/browser.js';
+import { asPage, ask, proxyTo } from './support/http.js';
 
 const PAGES = ['Cluster', 'Mesh', 'Mailboxes', 'Data', 'Registry', 'Audit', 'Grants', 'Backups', 'Migrations'];
 const [STATUS, GET, PUT] = ['Cluster/Status', 'Mesh/GetState', 'Mesh/PutState'].map((name) => `/meshstore.v1.${name}`);
@@ -26,19 +26,6 @@ async function visit(url, options) {
   return page;
 }
 
-/** A GET, or with `message` a POST. Unlike `fetch`, this sends any `Host` and `Origin`. */
-async function ask(url, headers = {}, message = undefined) {
-  const method = message ? 'POST' : 'GET';
-  const sent = request(url, { method, headers: { 'content-type': 'application/json', ...headers }, agent: false });
-  const [answer] = await once(sent.end(message && JSON.stringify(message)), 'response');
-  return { status: answer.statusCode, headers: answer.headers, body: await text(answer) };
-}
-
-/** The header that the page sends with each POST to this console. */
-async function asPage(url) {
-  return { 'x-request-token': JSON.parse((await ask(`${url}/console/node`)).body).requestToken };
-}
-
 async function expectNotWritten(cluster) {
   await expect(cluster.command('state', 'get', RECORD.key)).rejects.toMatchObject({ code: 3 });
 }
@@ -46,25 +33,6 @@ async function expectNotWritten(cluster) {
 async function turnTo(page, title) {
   await page.getByRole('navigation', { name: 'Pages' }).getByRole('link', { name: title }).click();
   await until(`the page ${title}`, async () => (await page.title()).startsWith(title));
-}
-
-/** A proxy that serves a console below `path`, and answers 404 elsewhere. `strays` collects the requests for other paths. */
-async function proxyTo(url, path) {
-  const strays = [];
-  const proxy = createServer((asked, answer) => {
-    if (!asked.url.startsWith(`${path}/`)) {
-      strays.push({ path: asked.url, cookie: asked.headers.cookie });
-      answer.writeHead(404).end('not the console');
-      return;
-    }
-    const passed = request(url + asked.url.slice(path.length), { method: asked.method, headers: asked.headers });
-    passed.on('response', (got) => got.pipe(answer.writeHead(got.statusCode, got.headers)));
-    passed.on('error', () => answer.destroy());
-    asked.pipe(passed);
-  });
-  await once(proxy.listen(0, '127.0.0.1'), 'listening');
-  onTestFinished(() => proxy.close().closeAllConnections());
-  return { origin: `http://127.0.0.1:${proxy.address().port}`, strays };
 }
 
 describe('one node without logins', () => {
@@ -179,6 +147,12 @@ describe('one node without logins', () => {
     expect(await page.evaluate(() => document.activeElement.tagName)).toBe('MAIN');
   });
 
+  test('"Who am I?" says that everybody may do everything', async () => {
+    const page = await visit(`${url}/#/grants/me`);
+    await page.getByText('this node asks for no login').waitFor();
+    await page.getByRole('table', { name: 'Your rules' }).getByText('admin *').waitFor();
+  });
+
   test('an address that names no page says so', async () => {
     const page = await visit(`${url}/#/%3Cimg%20src=x%3E%zz`);
     await page.getByRole('heading', { name: 'There is no page' }).waitFor();
@@ -250,7 +224,7 @@ test('a call with the request token from before a restart is sent again with the
 describe('logins', () => {
   test('below the path of a proxy all pages work, and the cookie stays below it', async () => {
     const cluster = await start({ tls: true });
-    const { origin, strays } = await proxyTo(cluster.consoles[0], '/tools/mesh');
+    const { origin, strays } = await proxyTo(cluster.consoles, '/tools/mesh');
     const page = await visit(`${origin}/tools/mesh/`, { token: cluster.read('tls/admin.token') });
     await page.getByText('Healthy').waitFor();
     for (const title of PAGES) {

@@ -228,7 +228,7 @@ async fn serve_with(
     let (clients, api) =
         serve_clients(&networks, &config, &running.node, &calls, state, hooks.drops_answer, drained).await?;
     let secret = environment.clock.random();
-    let console = Arc::new(Console::new(&config, api, networks.security.clone(), secret, hooks.supervisor_url));
+    let console = Arc::new(Console::new(&config, api, networks.security.clone(), secret, hooks.supervisor_url)?);
     background.spawn(Arc::clone(&console).follow_members(running.node.clone()));
     http.set_serving(&running.node, edges::http::MetricSources { calls, backups }, console);
     let fault = tokio::select! {

@@ -1,38 +1,26 @@
-// Logging in and out. The node keeps the token in a cookie that this script cannot read.
+// The form to log in, and the button to log out.
 
 import type { JSX } from 'preact';
-import { useState } from 'preact/hooks';
+import { useEffect, useState } from 'preact/hooks';
 
 import { Notice } from '../components/Notice';
-import { PAGE_PATH, PAGE_URL, fetchNode, post, refreshCurrentNode, type ConsoleNode } from './nodes';
-
-/** Sends a request to this node and, best effort, to all others, so that the login state survives a failover. */
-async function broadcast(node: ConsoleNode, path: string, body: object): Promise<void> {
-  // The cookie is for the page's path only, so that other applications behind the same proxy do not get it.
-  const request = {
-    headers: { 'content-type': 'application/json' },
-    body: JSON.stringify({ ...body, path: PAGE_PATH }),
-  };
-  const answer = await post(node, path, request);
-  if (!answer.ok) throw new Error(((await answer.json()) as { message: string }).message);
-  const others = node.consoles.filter(({ nodeId }) => nodeId !== node.nodeId);
-  await Promise.allSettled(others.map(async ({ url }) => post(await fetchNode(url), path, request)));
-  await refreshCurrentNode();
-}
+import { PAGE_URL, type ConsoleNode } from './nodes';
+import { useObservable } from './observable';
+import { logInWithToken, logOut, loginFailure, startProviderLogin } from './session';
 
 export function LogOut({ node }: { node: ConsoleNode }): JSX.Element {
   const [failed, setFailed] = useState(false);
-  const logOut = (): Promise<void> => broadcast(node, '/console/logout', {}).catch(() => setFailed(true));
-  return <button onClick={logOut}>{failed ? 'Not logged out: try again' : 'Log out'}</button>;
+  // Somebody is logged in, perhaps through another tab. An earlier failure must not show when that login ends.
+  useEffect(() => void (loginFailure.value = undefined), []);
+  return (
+    <button onClick={() => logOut(node).catch(() => setFailed(true))}>
+      {failed ? 'Not logged out: try again' : 'Log out'}
+    </button>
+  );
 }
 
 export function Login({ node }: { node: ConsoleNode }): JSX.Element {
-  const [refusal, setRefusal] = useState<string>();
-  const submit = (event: SubmitEvent): void => {
-    event.preventDefault();
-    const token = String(new FormData(event.target as HTMLFormElement).get('token')).trim();
-    broadcast(node, '/console/login', { token }).catch((error: Error) => setRefusal(error.message));
-  };
+  const failure = useObservable(loginFailure);
   if (node.url !== PAGE_URL) {
     return (
       <Notice tone="warning" title="The node of this page does not answer">
@@ -42,20 +30,64 @@ export function Login({ node }: { node: ConsoleNode }): JSX.Element {
     );
   }
   return (
-    <form class="card login" onSubmit={submit}>
+    <div class="card login">
       <h1>Log in to {node.cluster}</h1>
-      <label>
-        Token
-        <input name="token" type="password" autocomplete="current-password" required autofocus />
-      </label>
-      {refusal && (
+      {failure && (
         <Notice tone="bad" title="Not logged in">
-          {refusal}
+          {reasonIn(failure)}
         </Notice>
       )}
-      <button class="primary">Log in</button>
+      {!failure && node.loginRefusal && (
+        <Notice tone="warning" title="Your login has ended">
+          {reasonIn(node.loginRefusal)}
+        </Notice>
+      )}
+      {node.issuer && (
+        <>
+          <ProviderButton node={node} issuer={node.issuer} />
+          <p class="quiet divider">or</p>
+        </>
+      )}
+      <TokenForm node={node} isPrimary={!node.issuer} />
+    </div>
+  );
+}
+
+/** A node's message without its kind, which the title of the notice already gives. */
+function reasonIn(message: string): string {
+  return message.replace(/^(not authenticated|unavailable): /, '');
+}
+
+function ProviderButton({ node, issuer }: { node: ConsoleNode; issuer: string }): JSX.Element {
+  const [isStarting, setStarting] = useState(false);
+  const start = async (): Promise<void> => {
+    if (isStarting) return;
+    setStarting(true);
+    await startProviderLogin(node);
+    setStarting(false);
+  };
+  return (
+    <button class="primary" aria-disabled={isStarting} onClick={start} autofocus>
+      Log in with {new URL(issuer).host}
+    </button>
+  );
+}
+
+function TokenForm({ node, isPrimary }: { node: ConsoleNode; isPrimary: boolean }): JSX.Element {
+  const submit = (event: SubmitEvent): void => {
+    event.preventDefault();
+    void logInWithToken(node, String(new FormData(event.target as HTMLFormElement).get('token')).trim());
+  };
+  return (
+    <form class="stack" onSubmit={submit}>
+      <label>
+        Token
+        <input name="token" type="password" autocomplete="current-password" required autofocus={isPrimary} />
+      </label>
+      <button class={isPrimary ? 'primary' : undefined}>Log in</button>
       <p class="quiet">
-        An operator makes tokens with <code>meshstore security token</code>. The console can do what your token allows.
+        A token of <code>meshstore security token</code>, or a JWT of an issuer that the cluster trusts. The console can
+        do what your token allows.
       </p>
     </form>
   );

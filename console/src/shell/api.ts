@@ -7,7 +7,7 @@ import { createConnectTransport } from '@connectrpc/connect-web';
 import { currentNode, fetchNode, post, type ConsoleNode } from './nodes';
 
 /** A node that has restarted has a new CSRF token, and refuses the old one before it looks at the call. So that call is sent again. */
-async function postWithFreshToken(node: ConsoleNode, path: string, request: RequestInit): Promise<Response> {
+export async function postWithFreshToken(node: ConsoleNode, path: string, request: RequestInit): Promise<Response> {
   const answer = await post(node, path, request);
   if (answer.status !== 403) return answer;
   const now = await fetchNode(node.url).catch(() => node);

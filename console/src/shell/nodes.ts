@@ -12,6 +12,10 @@ export interface ConsoleInfo {
   authenticates: boolean;
   /** Who is logged in at this node; `null`: nobody. */
   principal: string | null;
+  /** Why the node refuses the token in the browser's cookie, such as its expiry. */
+  loginRefusal?: string | null;
+  /** The URL of the identity provider at which users log in. */
+  issuer?: string | null;
   /** The CSRF token. Every POST must carry it, and other sites cannot read it. */
   requestToken: string;
   /** The supervisor of `meshstore dev`, if that has started the node. */

@@ -53,7 +53,7 @@ export async function open(browser, url, { token, ...options } = {}) {
   await page.goto(url);
   if (token) {
     await page.getByLabel('Token').fill(token);
-    await page.getByRole('button', { name: 'Log in' }).click();
+    await page.getByRole('button', { name: 'Log in', exact: true }).click();
     await page.getByRole('button', { name: 'Log out' }).waitFor();
   }
   return page;

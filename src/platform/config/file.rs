@@ -176,7 +176,7 @@ pub(super) fn read(text: &str, path: &Path) -> Result<ParsedFile, Invalid> {
     let (nodes, address_spans) = nodes(&source, &file.node)?;
     let tls = tls::read(&source, file.tls.as_ref(), file.auth.as_ref(), nodes.len())?;
     let origins = cors::read(&source, &file.cors)?;
-    let console = console::read(&source, &file.console)?;
+    let console = console::read(&source, &file.console, tls.as_ref())?;
     let cluster = Cluster { name: name.clone(), storage, raft, limits, audit, backup, nodes };
     Ok(ParsedFile {
         cluster,

@@ -28,7 +28,7 @@ use std::{
 
 pub use address::Address;
 pub use backup::Backup;
-pub use console::Console;
+pub use console::{Console, Oidc};
 pub use etcd::Etcd;
 pub use identities::{ClaimRule, JwtIssuer, KeySource, TrustDomain};
 pub use mapping::Mapping;

@@ -21,6 +21,7 @@ pub mod jwt;
 mod lifetime;
 pub mod login;
 mod net;
+pub mod oidc;
 mod reload;
 mod report;
 mod spiffe;

@@ -11,6 +11,7 @@ import { Policy, type HeldRule } from '../../generated/meshstore/v1/policy_pb';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
 import { hrefOf, type Route } from '../../shell/route';
+import { HELD_RULE_COLUMNS } from './fields';
 import { Grant } from './Rules';
 
 /** Each includes those before it. */
@@ -68,9 +69,7 @@ function Explanation({ principal, needed }: { principal: string; needed: string 
     everyMs: 2_000,
   });
   const columns: Column<HeldRule>[] = [
-    { title: 'Rule', cell: ({ rule }) => <code>{rule}</code>, sortBy: ({ rule }) => rule },
-    { title: 'Through', cell: ({ through }) => through, sortBy: ({ through }) => through },
-    { title: 'Granted to', cell: ({ to }) => to },
+    ...HELD_RULE_COLUMNS,
     { title: 'For this call', cell: ({ rule }) => <RuleMatch rule={rule} needed={needed} /> },
   ];
   const command = `meshstore policy grant ${[principal, ...splitRule(needed)].map(shellQuote).join(' ')}`;
@@ -85,7 +84,8 @@ function Explanation({ principal, needed }: { principal: string; needed: string 
             </Notice>
           ) : (
             <Notice tone="bad" title={`${principal} may not ${needed}`} command={command}>
-              Everything is denied that was not granted, and no rule covers this. To allow it:
+              Everything is denied that was not granted, and no rule covers this. Roles that the groups in a JWT give
+              are not counted here. To allow it:
             </Notice>
           )}
           <div class="row apart">

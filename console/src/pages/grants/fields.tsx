@@ -5,6 +5,7 @@ import type { JSX } from 'preact';
 import type { Column } from '../../components/Table';
 import { time } from '../../format';
 import { Permission } from '../../generated/meshstore/v1/broker_pb';
+import type { HeldRule } from '../../generated/meshstore/v1/policy_pb';
 
 const HOUR_MS = 3_600_000;
 const LIFETIMES: [string, number][] = [
@@ -72,6 +73,12 @@ export function ReasonField(): JSX.Element {
     </label>
   );
 }
+
+export const HELD_RULE_COLUMNS: Column<HeldRule>[] = [
+  { title: 'Rule', cell: ({ rule }) => <code>{rule}</code>, sortBy: ({ rule }) => rule },
+  { title: 'Through', cell: ({ through }) => through, sortBy: ({ through }) => through },
+  { title: 'Granted to', cell: ({ to }) => to },
+];
 
 interface GrantDetails {
   reason: string;

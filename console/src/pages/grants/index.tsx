@@ -15,6 +15,7 @@ import { Quotas } from './Quotas';
 import { Requests } from './Requests';
 import { Roles } from './Roles';
 import { Rules } from './Rules';
+import { WhoAmI } from './WhoAmI';
 
 const PARTS: { name: string; title: string; View: (route: Route) => JSX.Element }[] = [
   { name: 'rules', title: 'Rules', View: Rules },
@@ -23,6 +24,7 @@ const PARTS: { name: string; title: string; View: (route: Route) => JSX.Element 
   { name: 'collections', title: 'Collections', View: Collections },
   { name: 'requests', title: 'Requests', View: Requests },
   { name: 'why', title: 'Why refused?', View: ExplainRefusal },
+  { name: 'me', title: 'Who am I?', View: WhoAmI },
 ];
 
 export function GrantsPage(route: Route): JSX.Element {

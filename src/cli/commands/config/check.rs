@@ -5,7 +5,7 @@ use std::{env, path::PathBuf};
 use clap::Args;
 use meshstore_platform::{
     config::{Cluster, Config, Flags},
-    security::Security,
+    security::{Security, oidc::RelyingParty},
 };
 use meshstore_server::backup::{Backups, Schedule};
 use serde_json::json;
@@ -98,6 +98,9 @@ fn check_files(setup: &Setup, config: &Config) -> Result<(), String> {
     Schedule::new(&environment, config, Backups::default()).map_err(|fault| fault.to_string())?;
     let Some(tls) = &config.tls else { return Ok(()) };
     let security = Security::open(tls, node.id, &environment.clock).map_err(|fault| fault.to_string())?;
+    if let Some(oidc) = &config.console.oidc {
+        RelyingParty::new(oidc, &security).map_err(|fault| fault.to_string())?;
+    }
     match config.tls_addresses().into_iter().find(|address| !security.is_valid_for(address.host())) {
         None => Ok(()),
         Some(address) => Err(format!(

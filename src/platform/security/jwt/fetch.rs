@@ -24,6 +24,9 @@ pub struct Discovery {
     pub authorization_endpoint: Option<String>,
     /// Where codes are exchanged for tokens.
     pub token_endpoint: Option<String>,
+    /// Whether it names itself when it sends a browser back (RFC 9207).
+    #[serde(default)]
+    pub authorization_response_iss_parameter_supported: bool,
 }
 
 /// Parses a URL from which keys or tokens may be fetched. Errors: why they may not.
@@ -43,7 +46,7 @@ fn is_loopback(url: &Url) -> bool {
 }
 
 /// A client for the server of `url`, with the issuer's `ca` as it is now.
-pub(super) fn client(config: &JwtIssuer, url: &str) -> Result<Client, String> {
+pub(in crate::security) fn client(config: &JwtIssuer, url: &str) -> Result<Client, String> {
     let url = check_url(url)?;
     // The implementation of TLS is chosen once for the whole process; an error says that this was done.
     let _ = rustls::crypto::ring::default_provider().install_default();
@@ -113,7 +116,7 @@ pub(super) async fn get(config: &JwtIssuer, url: &str) -> Result<Vec<u8>, String
 }
 
 /// Reads an answer of an issuer. Errors: it is too long, or was cut off.
-pub async fn read_body(mut response: Response) -> Result<Vec<u8>, String> {
+pub(in crate::security) async fn read_body(mut response: Response) -> Result<Vec<u8>, String> {
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(|error| root_cause(&error))? {
         body.extend_from_slice(&chunk);
@@ -125,12 +128,12 @@ pub async fn read_body(mut response: Response) -> Result<Vec<u8>, String> {
 }
 
 /// Runs work on files, which may block for long, on another thread.
-pub(super) async fn blocking<T: Send + 'static>(
+pub(in crate::security) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
     tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
 }
 
-fn root_cause(error: &dyn Error) -> String {
+pub(in crate::security) fn root_cause(error: &dyn Error) -> String {
     error.source().map_or_else(|| error.to_string(), root_cause)
 }

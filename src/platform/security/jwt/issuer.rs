@@ -50,7 +50,7 @@ const MAX_WAITING: usize = 256;
 
 /// An issuer of tokens.
 pub struct Issuer {
-    pub(super) config: JwtIssuer,
+    pub(in crate::security) config: JwtIssuer,
     pub(super) keys: ArcSwap<KeySet>,
     clock: Arc<dyn Clock>,
     discovery: ArcSwapOption<Discovery>,
@@ -97,11 +97,6 @@ impl Issuer {
             Some(known) => Ok(known),
             None => self.discover().await.map_err(|why| self.unavailable(&why)),
         }
-    }
-
-    /// A client for requests to it. Errors: `Unavailable`.
-    pub fn http(&self) -> Result<reqwest::Client> {
-        fetch::client(&self.config, &self.config.issuer).map_err(|why| self.unavailable(&why))
     }
 
     /// The claims of one of its tokens, after checking signature, issuer, audience and times. Errors: `Unauthenticated`;

@@ -18,11 +18,8 @@ use meshstore_api::{Error, Result, model::identity::Identity, proto::v1::IssuerR
 use quick_cache::sync::Cache;
 
 pub(crate) use self::fetch::check_url;
-pub use self::{
-    fetch::{Discovery, read_body},
-    issuer::Issuer,
-    keys::Algorithm,
-};
+pub(super) use self::fetch::{blocking, client, read_body, root_cause};
+pub use self::{fetch::Discovery, issuer::Issuer, keys::Algorithm};
 use self::{keys::KeySet, token::Jwt};
 use super::{
     Security, bearer_token, quoted,

@@ -1,120 +1,196 @@
 //! Logging in: the node checks a token, and has the browser keep it in a cookie that scripts cannot read.
 //!
-//! The node keeps nothing. Each call is authenticated by its token like any other, so a revoked token ends a login at once, and a
-//! restart of the node does not.
+//! The user pastes the token, or gets it from an identity provider. The provider sends the browser back to the page, and the page
+//! posts the response here. So the node redirects nobody, and every cookie can be `SameSite=Strict`.
 //!
-//! Behind a proxy the console may share its host with other applications. Only the page knows the path at which the browser sees
-//! it, so the page names it, and the cookie is sent to no other.
+//! The node keeps nothing. Each call is authenticated by its token like any other, so a revoked token ends a login at once, a
+//! restart of the node does not, and one node can finish the login that another has started.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use axum::{
+    Json,
     body::to_bytes,
     extract::Request,
-    response::{IntoResponse as _, Response},
+    response::{AppendHeaders, IntoResponse as _, Response},
 };
 use http::{
     HeaderMap, HeaderValue, StatusCode,
-    header::{AUTHORIZATION, COOKIE, ORIGIN, SET_COOKIE},
+    header::{AUTHORIZATION, ORIGIN, SET_COOKIE},
 };
-use meshstore_api::{Error, Result, model::Principal};
-use meshstore_platform::{config::Config, net::Proof, security::Security};
+use meshstore_api::{Error, Result, error::Fault, limits, model::Principal};
+use meshstore_platform::{
+    config::{Config, Tls},
+    net::Proof,
+    security::{
+        Security,
+        jwt::TOKEN_BYTES,
+        oidc::{AuthorizationResponse, RelyingParty},
+    },
+};
 use serde::Deserialize;
-use xxhash_rust::xxh3::xxh3_64;
+use serde_json::json;
+use tokio::time::timeout;
+
+use super::cookies::{Cookies, PENDING_LOGIN_MINUTES, Scope};
 
 /// Longest request to log in, in bytes.
-const REQUEST_BYTES: usize = 4_096;
+const REQUEST_BYTES: usize = TOKEN_BYTES + 4_096;
+/// How long it may take to arrive.
+const REQUEST_TIME: Duration = Duration::from_millis(limits::SILENCE_MS);
+/// How long the page's poll waits for the keys of an issuer. After 6 s the page would take this node for dead.
+const POLL_KEY_WAIT: Duration = Duration::from_secs(4);
 
 pub(super) struct Login {
     security: Arc<Security>,
-    has_tokens: bool,
-    /// Browsers share cookies among the ports of a host, so clusters of different names have different ones.
-    cookie: String,
-    is_secure: bool,
+    accepts_tokens: bool,
+    cookies: Cookies,
+    relying_party: Option<RelyingParty>,
 }
 
-#[derive(Deserialize)]
+/// A request to log in or out.
 struct LoginRequest {
-    token: String,
+    headers: HeaderMap,
+    body: LoginBody,
+    scope: Scope,
 }
 
-/// Where the browser is to send the cookie.
 #[derive(Default, Deserialize)]
-struct CookieScope {
+struct LoginBody {
     /// The path of the page; `/` if there is none.
     path: Option<String>,
+    /// What the user has pasted.
+    token: Option<String>,
+    /// What the provider has put into the page's URL.
+    response: Option<AuthorizationResponse>,
 }
 
 impl Login {
-    pub(super) fn new(config: &Config, security: Arc<Security>) -> Self {
-        Self {
+    /// Errors: the client secret cannot be read.
+    pub(super) fn new(config: &Config, security: Arc<Security>) -> Result<Self, Fault> {
+        let relying_party = config.console.oidc.as_ref().map(|oidc| RelyingParty::new(oidc, &security));
+        Ok(Self {
             security,
-            has_tokens: config.tls.as_ref().is_some_and(|tls| tls.tokens.is_some()),
-            cookie: format!("meshstore-{:016x}", xxh3_64(config.cluster.name.as_bytes())),
-            is_secure: config.tls.as_ref().is_some_and(|tls| tls.http),
-        }
+            accepts_tokens: config.tls.as_ref().is_some_and(Tls::accepts_tokens),
+            cookies: Cookies::new(config),
+            relying_party: relying_party.transpose()?,
+        })
     }
 
-    /// Checks the token in the body, and sets the cookie. Errors: `InvalidArgument`; `Unauthenticated`.
+    /// Checks the token in the body, and sets the cookie. Errors: `InvalidArgument`; `Unauthenticated`; `Unavailable`.
     pub(super) async fn log_in(&self, request: Request) -> Result<Response> {
-        if !self.has_tokens {
+        if !self.accepts_tokens {
             return Err(Error::Unauthenticated("this cluster has no tokens; add [auth] to cluster.toml".into()));
         }
-        let (head, body) = request.into_parts();
-        let body = to_bytes(body, REQUEST_BYTES).await.unwrap_or_default();
-        let LoginRequest { token } = serde_json::from_slice(&body)
-            .map_err(|_| Error::invalid("request", "", "must be JSON with a short string \"token\""))?;
-        let authorization = bearer(&token)
-            .ok_or_else(|| Error::Unauthenticated("a token consists of letters, digits, _ and -".into()))?;
-        self.authenticate(authorization)?;
-        Ok(self.set_cookie(&token, &self.attributes(&head.headers, &body)?))
+        let request = self.read(request).await?;
+        let token = request.body.token.ok_or_else(|| {
+            let rule = format!("must be JSON with a string \"token\" of at most {TOKEN_BYTES} bytes");
+            Error::invalid("request", "", rule)
+        })?;
+        Ok(set_cookies(self.accept(&token, &request.scope).await?))
+    }
+
+    /// Answers with the URL at which the user logs in. Errors: `InvalidArgument`; `Unauthenticated`; `Unavailable`.
+    pub(super) async fn start_at_provider(&self, request: Request) -> Result<Response> {
+        let relying_party = self.relying_party()?;
+        let request = self.read(request).await?;
+        let started = relying_party.start(&request.page_url()?).await?;
+        let cookie = self.cookies.set_verifier(&request.scope, &started.state, &started.verifier);
+        Ok(([(SET_COOKIE, cookie)], Json(json!({ "url": started.url }))).into_response())
+    }
+
+    /// Exchanges the provider's response for a token, and sets the cookie. Errors: as [`Self::start_at_provider`].
+    pub(super) async fn finish_at_provider(&self, request: Request) -> Result<Response> {
+        let relying_party = self.relying_party()?;
+        let request = self.read(request).await?;
+        let Some(response) = &request.body.response else {
+            return Err(Error::invalid("request", "", "must be JSON with the provider's parameters in \"response\""));
+        };
+        // Anybody can write a link with a response. Before this check nothing in it counts, not even the text of an error.
+        let verifier = self.cookies.verifier(&request.headers, &response.state).ok_or_else(|| {
+            Error::Unauthenticated(format!(
+                "this login was not started in this browser, or more than {PENDING_LOGIN_MINUTES} minutes ago; log in again"
+            ))
+        })?;
+        let token = relying_party.finish(response, verifier, &request.page_url()?).await?;
+        let mut cookies = self.accept(&token, &request.scope).await?;
+        cookies.push(self.cookies.delete_verifier(&request.scope, &response.state));
+        Ok(set_cookies(cookies))
     }
 
     /// Deletes the cookie. Errors: `InvalidArgument`.
     pub(super) async fn log_out(&self, request: Request) -> Result<Response> {
-        let (head, body) = request.into_parts();
-        let body = to_bytes(body, REQUEST_BYTES).await.unwrap_or_default();
-        Ok(self.set_cookie("", &(self.attributes(&head.headers, &body)? + "; Max-Age=0")))
+        Ok(set_cookies(self.cookies.delete_token(&self.read(request).await?.scope)))
+    }
+
+    /// The URL of the provider, if there is one.
+    pub(super) fn issuer(&self) -> Option<&str> {
+        self.relying_party.as_ref().map(RelyingParty::issuer)
     }
 
     /// The `authorization` header for the token in a request's cookie.
     pub(super) fn authorization(&self, headers: &HeaderMap) -> Option<HeaderValue> {
-        // Other servers of the host may have set cookies that are not UTF-8.
-        let cookies = headers.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-        let mut cookies = cookies.filter_map(|cookie| str::from_utf8(cookie).ok()?.trim().split_once('='));
-        bearer(cookies.find(|(name, _)| *name == self.cookie)?.1)
+        bearer(&self.cookies.token(headers)?)
     }
 
-    /// The name of who is logged in.
-    pub(super) fn principal(&self, headers: &HeaderMap) -> Option<String> {
-        Some(self.authenticate(self.authorization(headers)?).ok()?.to_string())
+    /// Who is logged in; `None` without a cookie. Errors: why the token in the cookie is refused.
+    pub(super) async fn user(&self, headers: &HeaderMap) -> Result<Option<Principal>> {
+        let Some(authorization) = self.authorization(headers) else { return Ok(None) };
+        let headers = HeaderMap::from_iter([(AUTHORIZATION, authorization)]);
+        // If the key is still missing then, `authenticate` says so.
+        timeout(POLL_KEY_WAIT, self.security.fetch_missing_key(&headers)).await.ok();
+        self.security.authenticate(&Proof::Encrypted, &headers).map(Some)
     }
 
-    fn authenticate(&self, authorization: HeaderValue) -> Result<Principal> {
-        self.security.authenticate(&Proof::Encrypted, &HeaderMap::from_iter([(AUTHORIZATION, authorization)]))
+    /// Checks a token as the door will, and returns the cookies that keep it.
+    async fn accept(&self, token: &str, scope: &Scope) -> Result<Vec<String>> {
+        let authorization = bearer(token)
+            .ok_or_else(|| Error::Unauthenticated("a token consists of letters, digits, dots, _ and -".into()))?;
+        let headers = HeaderMap::from_iter([(AUTHORIZATION, authorization)]);
+        self.security.fetch_missing_key(&headers).await;
+        self.security.authenticate(&Proof::Encrypted, &headers)?;
+        Ok(self.cookies.set_token(scope, token))
     }
 
-    /// The attributes of the cookie, for the page that sent a request with these headers and this body.
-    fn attributes(&self, headers: &HeaderMap, body: &[u8]) -> Result<String> {
-        let CookieScope { path } = serde_json::from_slice(body).unwrap_or_default();
-        let path = path.unwrap_or_else(|| "/".into());
-        if !path.starts_with('/') || !path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b';') {
-            return Err(Error::invalid("path", path, "must be the path of a URL, without a semicolon"));
-        }
-        // A proxy may serve the page over TLS although this node does not.
-        let is_https = headers.get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https://"));
-        let secure = if self.is_secure || is_https { "; Secure" } else { "" };
-        Ok(format!("Path={path}; HttpOnly; SameSite=Strict{secure}"))
+    fn relying_party(&self) -> Result<&RelyingParty> {
+        self.relying_party.as_ref().ok_or_else(|| {
+            Error::Unauthenticated("this node knows no identity provider; add [console.oidc] to cluster.toml".into())
+        })
     }
 
-    fn set_cookie(&self, token: &str, attributes: &str) -> Response {
-        let cookie = format!("{}={token}; {attributes}", self.cookie);
-        (StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)]).into_response()
+    /// A body that is too long, or not of this form, counts as one without fields.
+    async fn read(&self, request: Request) -> Result<LoginRequest> {
+        let (head, body) = request.into_parts();
+        let timed_out = |_| Error::invalid("request", "", format!("must arrive within {} s", REQUEST_TIME.as_secs()));
+        let body = timeout(REQUEST_TIME, to_bytes(body, REQUEST_BYTES)).await.map_err(timed_out)?.unwrap_or_default();
+        let body: LoginBody = serde_json::from_slice(&body).unwrap_or_default();
+        let scope = self.cookies.scope(&head.headers, body.path())?;
+        Ok(LoginRequest { headers: head.headers, body, scope })
     }
+}
+
+impl LoginRequest {
+    /// The URL of the page as the browser sees it, to which the provider sends the user back. `Sites::admit` has checked the
+    /// origin, and the provider takes only URLs that are registered with it.
+    fn page_url(&self) -> Result<String> {
+        let origin = self.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok());
+        let origin = origin.ok_or_else(|| Error::invalid("request", "", "must have the page's Origin header"))?;
+        Ok(format!("{origin}{}", self.body.path()))
+    }
+}
+
+impl LoginBody {
+    fn path(&self) -> &str {
+        self.path.as_deref().unwrap_or("/")
+    }
+}
+
+fn set_cookies(cookies: Vec<String>) -> Response {
+    (StatusCode::NO_CONTENT, AppendHeaders(cookies.into_iter().map(|cookie| (SET_COOKIE, cookie)))).into_response()
 }
 
 /// `None` if the text has characters that no token has, and that could end a cookie.
 fn bearer(token: &str) -> Option<HeaderValue> {
-    let is_plain = token.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-'));
+    let is_plain = token.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.'));
     HeaderValue::try_from(format!("Bearer {token}")).ok().filter(|_| is_plain)
 }

@@ -7,6 +7,7 @@
 //!
 //! The page fails over to another member when its node dies. So the consoles of one cluster trust each other's origins.
 
+mod cookies;
 mod files;
 mod login;
 mod sites;
@@ -22,7 +23,7 @@ use http::{
     HeaderMap, HeaderValue, Method, StatusCode,
     header::{AUTHORIZATION, CACHE_CONTROL, COOKIE, ORIGIN},
 };
-use meshstore_api::{Error, Result, limits};
+use meshstore_api::{Error, Result, error::Fault};
 use meshstore_node::Node;
 use meshstore_platform::{
     config::Config,
@@ -44,8 +45,6 @@ use crate::protocol::methods;
 const REQUEST_TOKEN: &str = "x-request-token";
 /// How often the list of consoles is compared with the members. This also asks a new member again if it has not answered.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a request to log in may take to arrive.
-const LOGIN_TIME: Duration = Duration::from_millis(limits::SILENCE_MS);
 
 /// The console of a node.
 pub(crate) struct Console {
@@ -66,27 +65,29 @@ pub(crate) struct Console {
 
 impl Console {
     /// Creates the console. `secret` becomes the CSRF token, and must be unguessable.
+    ///
+    /// Errors: the client secret of `[console.oidc]` cannot be read.
     pub(crate) fn new(
         config: &Config,
         api: Api,
         security: Option<Arc<Security>>,
         secret: u128,
         supervisor_url: Option<String>,
-    ) -> Self {
+    ) -> Result<Self, Fault> {
         if let Some(url) = config.console_url(&config.node) {
             tracing::info!(%url, "serving the console");
         }
-        Self {
+        Ok(Self {
             disabled_reason: config.console_is_off(&config.node),
             node_id: config.node.id,
             cluster: config.cluster.name.clone(),
             read_only: config.console.read_only,
             request_token: format!("{secret:032x}"),
             sites: Sites::new(config),
-            login: security.map(|security| Login::new(config, security)),
+            login: security.map(|security| Login::new(config, security)).transpose()?,
             api,
             supervisor_url,
-        }
+        })
     }
 
     /// Learns the consoles of members that are not in the configuration, and forgets those of removed ones.
@@ -130,32 +131,46 @@ impl Console {
         let headers = request.headers();
         match *request.method() {
             Method::OPTIONS => return Ok(sites::preflight(headers)),
-            Method::GET | Method::HEAD if path == "/console/node" => return Ok(self.node_info(headers, members)),
+            Method::GET | Method::HEAD if path == "/console/node" => return Ok(self.node_info(headers, members).await),
             Method::GET | Method::HEAD => return Ok(files::answer(path, headers)),
             Method::POST => {}
             _ => return Ok(StatusCode::METHOD_NOT_ALLOWED.into_response()),
         }
-        if headers.get(REQUEST_TOKEN).is_none_or(|token| *token != self.request_token) {
+        let is_accepted =
+            |token: &HeaderValue| *token == self.request_token || self.sites.is_own_page_behind_proxy(headers);
+        if !headers.get(REQUEST_TOKEN).is_some_and(is_accepted) {
             return Err(Error::PermissionDenied(format!(
                 "the request lacks the current {REQUEST_TOKEN} of this console: reload the page. Programs call the client address"
             )));
         }
         match (path, &self.login) {
-            ("/console/login", Some(login)) => with_login_timeout(login.log_in(request)).await,
-            ("/console/logout", Some(login)) => with_login_timeout(login.log_out(request)).await,
+            ("/console/login", Some(login)) => login.log_in(request).await,
+            ("/console/logout", Some(login)) => login.log_out(request).await,
+            ("/console/oidc/start", Some(login)) => login.start_at_provider(request).await,
+            ("/console/oidc/finish", Some(login)) => login.finish_at_provider(request).await,
             _ => self.call(request, connection).await,
         }
     }
 
     /// What the page needs to know before its first call.
-    fn node_info(&self, headers: &HeaderMap, members: &[(u64, String)]) -> Response {
+    async fn node_info(&self, headers: &HeaderMap, members: &[(u64, String)]) -> Response {
         let consoles = members.iter().map(|(id, url)| json!({ "nodeId": id.to_string(), "url": url }));
+        let user = match &self.login {
+            Some(login) => login.user(headers).await,
+            None => Ok(None),
+        };
+        let (principal, login_refusal) = match user {
+            Ok(principal) => (principal.as_ref().map(ToString::to_string), None),
+            Err(error) => (None, Some(error.to_string())),
+        };
         Json(json!({
             "nodeId": self.node_id.to_string(),
             "cluster": self.cluster,
             "readOnly": self.read_only,
             "authenticates": self.login.is_some(),
-            "principal": self.login.as_ref().and_then(|login| login.principal(headers)),
+            "principal": principal,
+            "loginRefusal": login_refusal,
+            "issuer": self.login.as_ref().and_then(Login::issuer),
             "requestToken": self.request_token,
             "supervisorUrl": self.supervisor_url,
             "consoles": consoles.collect::<Vec<_>>(),
@@ -182,12 +197,6 @@ impl Console {
         let Ok(answer) = self.api.clone().oneshot(request.map(Body::new)).await;
         Ok(answer.into_response())
     }
-}
-
-/// Gives up on a request to log in or out whose body does not arrive.
-async fn with_login_timeout(answer: impl Future<Output = Result<Response>>) -> Result<Response> {
-    let timed_out = |_| Error::invalid("request", "", format!("must arrive within {} s", LOGIN_TIME.as_secs()));
-    tokio::time::timeout(LOGIN_TIME, answer).await.map_err(timed_out)?
 }
 
 /// Every call that changes something goes to the leader. A multiplexed stream may carry any call.

@@ -79,6 +79,14 @@ impl Sites {
         }
     }
 
+    /// Whether the browser vouches that the console's own page has sent a request, at an address that is no member's. A load
+    /// balancer there may pick another node for each request, so the page cannot know whose CSRF token to send. No script can set
+    /// these headers.
+    pub(super) fn is_own_page_behind_proxy(&self, headers: &HeaderMap) -> bool {
+        headers.get("sec-fetch-site").is_some_and(|site| site == "same-origin")
+            && headers.get(ORIGIN).is_some_and(|origin| !self.is_member_origin(origin))
+    }
+
     fn is_member_origin(&self, origin: &HeaderValue) -> bool {
         let mut urls = self.consoles().into_values().flatten();
         urls.any(|url| *origin == as_origin(&url) || *origin == as_origin(&with_localhost(&url)))

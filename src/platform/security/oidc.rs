@@ -1,0 +1,251 @@
+//! The console's side of OpenID Connect: the authorisation code flow with PKCE (RFC 7636).
+//!
+//! [`RelyingParty::start`] makes the URL at which the user logs in, and [`RelyingParty::finish`] exchanges the provider's code
+//! for an ID token. Nothing is kept in between: the browser holds the verifier under the `state`, and the nonce is derived from
+//! the verifier. So a code, and the token for it, serve only the browser that started the login.
+//!
+//! Access tokens and refresh tokens are not used. A login lasts as long as its ID token.
+
+use std::{path::Path, sync::Arc};
+
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use http::header::{ACCEPT, CONTENT_TYPE};
+use meshstore_api::error::{Error, Fault, Result};
+use reqwest::{RequestBuilder, Url};
+use ring::rand::{SecureRandom as _, SystemRandom};
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::{
+    Security,
+    jwt::{Issuer, blocking, client, read_body, root_cause},
+    reload::read,
+    tokens::hash_of,
+};
+use crate::config::Oidc;
+
+/// Most requests to log in that wait for the provider. Their callers are not authenticated yet.
+const MAX_WAITING: usize = 16;
+/// Most characters of a provider's error that are passed on.
+const MAX_ERROR_CHARS: usize = 500;
+/// Largest file with a client secret, in bytes.
+const SECRET_BYTES: u64 = 64 << 10;
+
+/// The console as a client of its provider.
+pub struct RelyingParty {
+    config: Oidc,
+    issuer: Arc<Issuer>,
+    waiting: Semaphore,
+}
+
+/// A login that has been started.
+#[non_exhaustive]
+pub struct AuthorizationRequest {
+    /// Where the browser goes next.
+    pub url: String,
+    /// Identifies the login, and comes back in the response.
+    pub state: String,
+    /// The secret that [`RelyingParty::finish`] needs.
+    pub verifier: String,
+}
+
+/// The parameters with which the provider sends the browser back.
+#[derive(Deserialize)]
+pub struct AuthorizationResponse {
+    /// That of the request; empty if there is none.
+    #[serde(default)]
+    pub state: String,
+    code: Option<String>,
+    iss: Option<String>,
+    error: Option<String>,
+    error_description: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+struct TokenResponse {
+    id_token: Option<String>,
+    error: Option<String>,
+    error_description: Option<String>,
+}
+
+impl RelyingParty {
+    /// Does not call the provider. Errors: `security` does not know the issuer; the client secret cannot be read.
+    pub fn new(config: &Oidc, security: &Security) -> Result<Self, Fault> {
+        let unknown = || Fault::new(format!("no [[auth.jwt]] has the console's issuer {}", config.issuer));
+        let issuer = security.issuer(&config.issuer).ok_or_else(unknown)?;
+        if let Some(file) = &config.client_secret_file {
+            read_secret(file).map_err(Fault::new)?;
+        }
+        Ok(Self { config: config.clone(), issuer: Arc::clone(issuer), waiting: Semaphore::new(MAX_WAITING) })
+    }
+
+    /// The URL of the provider.
+    pub fn issuer(&self) -> &str {
+        &self.config.issuer
+    }
+
+    /// Starts a login that ends at `redirect_uri`. Errors: `Unavailable` if the provider cannot be discovered.
+    pub async fn start(&self, redirect_uri: &str) -> Result<AuthorizationRequest> {
+        let _permit = self.permit()?;
+        let discovery = self.issuer.discovery().await?;
+        let mut url = self.endpoint("authorization_endpoint", discovery.authorization_endpoint.as_deref())?;
+        let state = random_text()?;
+        let verifier = random_text()?;
+        url.query_pairs_mut()
+            .append_pair("response_type", "code")
+            .append_pair("client_id", &self.config.client_id)
+            .append_pair("redirect_uri", redirect_uri)
+            .append_pair("scope", &self.config.scopes.join(" "))
+            .append_pair("state", &state)
+            .append_pair("nonce", &nonce(&verifier))
+            .append_pair("code_challenge", &sha256(&verifier))
+            .append_pair("code_challenge_method", "S256");
+        Ok(AuthorizationRequest { url: url.into(), state, verifier })
+    }
+
+    /// The verified ID token for a response. `verifier` and `redirect_uri` are those of the request with the same `state`.
+    ///
+    /// Errors: `Unauthenticated`, with the provider's reason if it gives one; `Unavailable`.
+    pub async fn finish(&self, response: &AuthorizationResponse, verifier: &str, redirect_uri: &str) -> Result<String> {
+        let _permit = self.permit()?;
+        let discovery = self.issuer.discovery().await?;
+        // RFC 9207: the code of another provider must not be sent to this one.
+        let is_from_issuer = match &response.iss {
+            Some(issuer) => issuer == self.issuer(),
+            None => !discovery.authorization_response_iss_parameter_supported,
+        };
+        if !is_from_issuer {
+            return Err(Error::Unauthenticated(format!("the response does not name {} as its issuer", self.issuer())));
+        }
+        if let Some(error) = &response.error {
+            return Err(self.refusal(error, response.error_description.as_deref()));
+        }
+        let code = response.code.as_ref().ok_or_else(|| Error::Unauthenticated("the response has no code".into()))?;
+        let form = form_urlencoded::Serializer::new(String::new())
+            .append_pair("grant_type", "authorization_code")
+            .append_pair("client_id", &self.config.client_id)
+            .append_pair("code", code)
+            .append_pair("code_verifier", verifier)
+            .append_pair("redirect_uri", redirect_uri)
+            .finish();
+        let endpoint = self.endpoint("token_endpoint", discovery.token_endpoint.as_deref())?;
+        let token = self.exchange(endpoint, form).await?;
+        check_id_token(&self.issuer.verified_claims(&token).await?, &self.config.client_id, verifier)?;
+        Ok(token)
+    }
+
+    /// Posts the form with a code, and returns the ID token.
+    async fn exchange(&self, endpoint: Url, form: String) -> Result<String> {
+        let failed = |why: String| unavailable(format!("{} gives no token: {why}", self.issuer()));
+        let config = self.config.clone();
+        let issuer = Arc::clone(&self.issuer);
+        let request = blocking(move || token_request(&config, &issuer, endpoint)).await.map_err(|why| {
+            // The cause names files, which is nothing for an unknown caller.
+            tracing::warn!("cannot ask the console's provider for a token: {why}");
+            unavailable(format!("this node cannot ask {} for a token; its log says why", self.issuer()))
+        })?;
+        let answer = request.body(form).send().await.map_err(|error| failed(root_cause(&error)))?;
+        let status = answer.status();
+        let body = read_body(answer).await.map_err(failed)?;
+        let answer: TokenResponse = serde_json::from_slice(&body).unwrap_or_default();
+        if let Some(error) = &answer.error {
+            return Err(self.refusal(error, answer.error_description.as_deref()));
+        }
+        answer.id_token.ok_or_else(|| failed(format!("its answer ({status}) has no id_token")))
+    }
+
+    fn permit(&self) -> Result<SemaphorePermit<'_>> {
+        let busy = |_| unavailable(format!("{MAX_WAITING} logins already wait for {}; try again", self.issuer()));
+        self.waiting.try_acquire().map_err(busy)
+    }
+
+    fn endpoint(&self, name: &str, discovered: Option<&str>) -> Result<Url> {
+        let missing =
+            || unavailable(format!("{} offers no login: its discovery document has no {name}", self.issuer()));
+        discovered.and_then(|url| url.parse().ok()).ok_or_else(missing)
+    }
+
+    fn refusal(&self, error: &str, description: Option<&str>) -> Error {
+        let reason = description.map_or_else(|| error.to_owned(), |description| format!("{error}: {description}"));
+        let reason: String = reason.chars().take(MAX_ERROR_CHARS).collect();
+        Error::Unauthenticated(format!("{} refuses the login: {reason}", self.issuer()))
+    }
+}
+
+/// What OpenID Connect asks of an ID token beyond the checks of every JWT: it is for this client, and for this login.
+fn check_id_token(claims: &Map<String, Value>, client_id: &str, verifier: &str) -> Result<()> {
+    let is_audience = claims.get("aud").is_some_and(|audience| match audience {
+        Value::Array(audiences) => audiences.iter().any(|audience| audience == client_id),
+        single => single == client_id,
+    });
+    if !is_audience || claims.get("azp").is_some_and(|party| party != client_id) {
+        return Err(Error::Unauthenticated(format!("the ID token was not issued to the client {client_id:?}")));
+    }
+    if claims.get("nonce").is_none_or(|given| *given != nonce(verifier)) {
+        return Err(Error::Unauthenticated("the ID token lacks the nonce of this login; log in again".into()));
+    }
+    Ok(())
+}
+
+/// A request for tokens, without its form. A client with a secret authenticates by `client_secret_basic`, which every provider
+/// must accept. The file is read each time, so that the secret can be rotated.
+fn token_request(config: &Oidc, issuer: &Issuer, endpoint: Url) -> Result<RequestBuilder, String> {
+    let request = client(&issuer.config, endpoint.as_str())?
+        .post(endpoint)
+        .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
+        .header(ACCEPT, "application/json");
+    let Some(file) = &config.client_secret_file else { return Ok(request) };
+    let encode = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
+    Ok(request.basic_auth(encode(&config.client_id), Some(encode(&read_secret(file)?))))
+}
+
+fn read_secret(file: &Path) -> Result<String, String> {
+    match read("client_secret_file", file, SECRET_BYTES)?.trim() {
+        "" => Err(format!("the client_secret_file {} is empty", file.display())),
+        secret => Ok(secret.to_owned()),
+    }
+}
+
+/// 256 random bits.
+fn random_text() -> Result<String> {
+    let mut random = [0; 32];
+    SystemRandom::new().fill(&mut random).map_err(|_| unavailable("the system provides no random bytes".into()))?;
+    Ok(URL_SAFE_NO_PAD.encode(random))
+}
+
+fn nonce(verifier: &str) -> String {
+    sha256(&format!("nonce {verifier}"))
+}
+
+fn sha256(text: &str) -> String {
+    URL_SAFE_NO_PAD.encode(hash_of(text))
+}
+
+fn unavailable(reason: String) -> Error {
+    Error::Unavailable { reason, leader: None }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_id_token_is_for_this_client_and_this_login() {
+        let check = |claims: Value| check_id_token(claims.as_object().unwrap(), "console", "verifier");
+        let ours = nonce("verifier");
+        check(json!({ "aud": "console", "nonce": ours })).unwrap();
+        check(json!({ "aud": ["api", "console"], "azp": "console", "nonce": ours })).unwrap();
+        for (claims, reason) in [
+            (json!({ "aud": "api", "nonce": ours }), "not issued to"),
+            (json!({ "aud": ["api"], "nonce": ours }), "not issued to"),
+            (json!({ "aud": ["api", "console"], "azp": "api", "nonce": ours }), "not issued to"),
+            (json!({ "aud": "console", "nonce": nonce("another") }), "nonce"),
+            (json!({ "aud": "console" }), "nonce"),
+        ] {
+            assert!(check(claims.clone()).unwrap_err().to_string().contains(reason), "{claims}");
+        }
+    }
+}

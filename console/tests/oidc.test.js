@@ -364,7 +364,15 @@ test('an outage of the provider stops only new logins, and its new key replaces 
   await ada.getByText('You are person/ada').waitFor();
   expect(await commandWith(cluster, await provider.issue('bob@example.com', CLIENT), 'whoami')).toContain('person/bob');
 
+  // Behind a load balancer, a login may have a key that only another node has fetched.
   provider.rotateKey();
+  const [cookie] = await consoleCookies(ada);
+  await ada.context().addCookies([{ ...cookie, value: await provider.issue('ada@example.com', CLIENT) }]);
+  await ada.getByRole('alert').getByText('cannot be asked').waitFor();
+  await ada.waitForResponse('**/console/node');
+  expect(await ada.getByRole('banner').textContent()).toContain('as person/ada');
+  await ada.context().addCookies([cookie]);
+
   await provider.resume();
   await logIn(`${url}/#/backups`, 'bob');
   await ada.getByText('Your login has ended').waitFor();

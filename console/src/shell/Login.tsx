@@ -38,7 +38,10 @@ export function Login({ node }: { node: ConsoleNode }): JSX.Element {
         </Notice>
       )}
       {!failure && node.loginRefusal && (
-        <Notice tone="warning" title="Your login has ended">
+        <Notice
+          tone="warning"
+          title={node.isLoginUndecided ? 'Your login cannot be checked now' : 'Your login has ended'}
+        >
           {reasonIn(node.loginRefusal)}
         </Notice>
       )}

@@ -14,6 +14,8 @@ export interface ConsoleInfo {
   principal: string | null;
   /** Why the node refuses the token in the browser's cookie, such as its expiry. */
   loginRefusal?: string | null;
+  /** The node cannot check that token now, since it lacks a key of its issuer. */
+  isLoginUndecided?: boolean;
   /** The URL of the identity provider at which users log in. */
   issuer?: string | null;
   /** The CSRF token. Every POST must carry it, and other sites cannot read it. */
@@ -108,6 +110,8 @@ export async function refreshCurrentNode(): Promise<void> {
   // An answer from before a login must not replace one from after it.
   if (sequence < lastApplied) return;
   lastApplied = sequence;
+  // The login may well be valid, and the form to log in would take the place of unsaved edits.
+  if (next?.isLoginUndecided) next.principal = currentNode.value?.principal ?? null;
   if (JSON.stringify(next) !== JSON.stringify(currentNode.value)) currentNode.value = next;
 }
 

@@ -175,11 +175,14 @@ impl RelyingParty {
 
 /// What OpenID Connect asks of an ID token beyond the checks of every JWT: it is for this client, and for this login.
 fn check_id_token(claims: &Map<String, Value>, client_id: &str, verifier: &str) -> Result<()> {
-    let is_audience = claims.get("aud").is_some_and(|audience| match audience {
-        Value::Array(audiences) => audiences.iter().any(|audience| audience == client_id),
-        single => single == client_id,
-    });
-    if !is_audience || claims.get("azp").is_some_and(|party| party != client_id) {
+    let audiences = match claims.get("aud") {
+        Some(Value::Array(audiences)) => audiences.as_slice(),
+        Some(single) => std::slice::from_ref(single),
+        None => &[],
+    };
+    // A token for several audiences must say to which of them it was issued.
+    let is_authorized_party = claims.get("azp").map_or(audiences.len() == 1, |party| party == client_id);
+    if !is_authorized_party || !audiences.iter().any(|audience| audience == client_id) {
         return Err(Error::Unauthenticated(format!("the ID token was not issued to the client {client_id:?}")));
     }
     if claims.get("nonce").is_none_or(|given| *given != nonce(verifier)) {
@@ -240,6 +243,7 @@ mod tests {
         check(json!({ "aud": ["api", "console"], "azp": "console", "nonce": ours })).unwrap();
         for (claims, reason) in [
             (json!({ "aud": "api", "nonce": ours }), "not issued to"),
+            (json!({ "aud": ["api", "console"], "nonce": ours }), "not issued to"),
             (json!({ "aud": ["api"], "nonce": ours }), "not issued to"),
             (json!({ "aud": ["api", "console"], "azp": "api", "nonce": ours }), "not issued to"),
             (json!({ "aud": "console", "nonce": nonce("another") }), "nonce"),

@@ -133,12 +133,13 @@ impl Login {
         bearer(&self.cookies.token(headers)?)
     }
 
-    /// Who is logged in; `None` without a cookie. Errors: why the token in the cookie is refused.
+    /// Who is logged in; `None` without a cookie. Errors: `Unauthenticated`; `Unavailable` if the token cannot be checked now.
     pub(super) async fn user(&self, headers: &HeaderMap) -> Result<Option<Principal>> {
         let Some(authorization) = self.authorization(headers) else { return Ok(None) };
         let headers = HeaderMap::from_iter([(AUTHORIZATION, authorization)]);
-        // If the key is still missing then, `authenticate` says so.
-        timeout(POLL_KEY_WAIT, self.security.fetch_missing_key(&headers)).await.ok();
+        let timed_out =
+            |_| Error::Unavailable { reason: "the token's issuer has not sent its keys yet".into(), leader: None };
+        timeout(POLL_KEY_WAIT, self.security.fetch_missing_key(&headers)).await.map_err(timed_out)?;
         self.security.authenticate(&Proof::Encrypted, &headers).map(Some)
     }
 

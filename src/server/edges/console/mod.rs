@@ -159,6 +159,7 @@ impl Console {
             Some(login) => login.user(headers).await,
             None => Ok(None),
         };
+        let is_login_undecided = matches!(user, Err(Error::Unavailable { .. }));
         let (principal, login_refusal) = match user {
             Ok(principal) => (principal.as_ref().map(ToString::to_string), None),
             Err(error) => (None, Some(error.to_string())),
@@ -170,6 +171,7 @@ impl Console {
             "authenticates": self.login.is_some(),
             "principal": principal,
             "loginRefusal": login_refusal,
+            "isLoginUndecided": is_login_undecided,
             "issuer": self.login.as_ref().and_then(Login::issuer),
             "requestToken": self.request_token,
             "supervisorUrl": self.supervisor_url,

@@ -7,8 +7,8 @@ use std::{collections::BTreeMap, fmt};
 
 use meshstore_api::model::Principal;
 
-/// The principals that a rule must name in full: ours who may do everything, and etcd's.
-const ADMINISTRATORS: [&str; 2] = ["person/admin", "service/root"];
+/// The principals that a rule must name in full: ours who may do everything, etcd's, and the owner of the registry.
+const ADMINISTRATORS: [&str; 3] = ["person/admin", "service/root", "service/registry"];
 
 /// Maps the names that match a pattern to principals.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -23,6 +23,7 @@ use x509_parser::{certificate::X509Certificate, extensions::GeneralName};
 
 use super::{
     report::{certificates_in, newest_authority},
+    spiffe::trust_domain_of,
     trust::{CallerVerifier, Trust},
 };
 use crate::{Clock, config::Tls, net::Certified};
@@ -212,7 +213,8 @@ fn name_of(certificate: &X509Certificate<'_>) -> Option<String> {
     }
     let mut ours = uris(certificate).into_iter().filter_map(|uri| uri.strip_prefix(SCHEME));
     let name = ours.next()?.to_owned();
-    ours.next().is_none().then_some(name)
+    // A name of ours must not pass for a SPIFFE ID.
+    (ours.next().is_none() && trust_domain_of(&name).is_none()).then_some(name)
 }
 
 /// The URIs among the alternative names.

@@ -70,7 +70,18 @@ impl PeerChain {
                 // One that comes back with the same certificate is asked again, but not in a busy loop.
                 let lifetime = (left - RECONNECT_BEFORE.min(left / 4)).max(Duration::from_secs(1));
                 let retired = timeout(lifetime, self.clone().distrusted()).map(drop);
-                io.retire_when(retired.boxed()).cut_when(self.distrusted().then(|()| sleep(GRACE)).boxed())
+                io.retire_when(retired.boxed()).cut_when(self.distrusted_for_good().boxed())
+            }
+        }
+    }
+
+    /// Resolves when their authority is still gone after [`GRACE`]. A file may have been read while it was written.
+    async fn distrusted_for_good(self) {
+        loop {
+            self.clone().distrusted().await;
+            sleep(GRACE).await;
+            if matches!(self.proof(), Proof::Foreign(_)) {
+                return;
             }
         }
     }

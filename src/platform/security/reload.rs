@@ -24,6 +24,7 @@ use super::{
     Security,
     credentials::{Credentials, Pem},
     tokens::{self, Tokens},
+    trust::is_bundle,
 };
 use crate::{Clock, config::Tls};
 
@@ -66,8 +67,13 @@ impl Security {
         // Files that were refused are tried again, since a certificate may not have been valid yet.
         match new.pem.as_ref().map_err(Clone::clone).and_then(|pem| self.use_certificates(pem)) {
             Ok(is_new) if is_new || has_changed => results.push(Reloaded::Taken("certificates")),
-            Err(rule) if has_changed => results.push(Reloaded::Kept(rule)),
-            _ => {}
+            Ok(_) => {}
+            Err(rule) => {
+                results.extend(has_changed.then_some(Reloaded::Kept(rule)));
+                if self.use_all_but_broken_bundles() == Ok(true) {
+                    results.push(Reloaded::Taken("certificates"));
+                }
+            }
         }
         if new.tokens != contents.tokens {
             results.push(match new.parse_tokens(&self.files) {
@@ -90,6 +96,17 @@ impl Security {
         self.credentials.store(Arc::new(parse_credentials(pem, &self.files, self.node, &self.clock)?));
         self.generation.send_modify(|generation| *generation += 1);
         Ok(true)
+    }
+
+    /// Keeps the previous content of broken bundles only. Otherwise one of another domain would let this node's SVID expire.
+    fn use_all_but_broken_bundles(&self) -> Result<bool, String> {
+        let mut bundles = self.credentials().pem.bundles.clone();
+        for (bundle, domain) in bundles.iter_mut().zip(&self.files.spiffe) {
+            if let Some(new) = read("bundle", &domain.bundle, PEM_BYTES).ok().filter(|new| is_bundle(new)) {
+                *bundle = new;
+            }
+        }
+        self.use_certificates(&read_pem_with(&self.files, bundles)?)
     }
 
     /// Reads the certificates ahead of time, since the other end of a connection may have got a new authority a moment earlier. The
@@ -203,10 +220,15 @@ fn parse_credentials(pem: &Pem, files: &Tls, node: u64, clock: &Arc<dyn Clock>) 
 }
 
 fn read_pem(files: &Tls) -> Result<Pem, String> {
+    let bundles = files.spiffe.iter().map(|domain| read("bundle", &domain.bundle, PEM_BYTES));
+    read_pem_with(files, bundles.collect::<Result<_, _>>()?)
+}
+
+fn read_pem_with(files: &Tls, bundles: Vec<String>) -> Result<Pem, String> {
     let read = |name: &str, path: &Path| read(name, path, PEM_BYTES);
     Ok(Pem {
         ca: files.authority().map(|ca| read("ca", ca)).transpose()?,
-        bundles: files.spiffe.iter().map(|domain| read("bundle", &domain.bundle)).collect::<Result<_, _>>()?,
+        bundles,
         cert: read("cert", &files.cert)?,
         key: read("key", &files.key)?,
     })

@@ -134,6 +134,11 @@ impl Trust {
     }
 }
 
+/// Whether a text has usable certificates of authorities.
+pub(super) fn is_bundle(pem: &str) -> bool {
+    Anchors::parse("bundle", pem).is_ok()
+}
+
 fn describe(error: &Error, authorities: &str) -> String {
     match error {
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {

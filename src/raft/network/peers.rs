@@ -302,14 +302,20 @@ impl Peers {
     }
 }
 
+/// The pause between attempts to connect with new certificates.
+const SUCCESSOR_RETRY: Duration = Duration::from_secs(2);
+
 /// Hands a channel back after a node has answered on it.
 fn once_it_answers(channel: Channel) -> oneshot::Receiver<Channel> {
     let (sender, receiver) = oneshot::channel();
     tokio::spawn(async move {
-        if PeerClient::new(channel.clone()).identify(IdentifyRequest {}).await.is_ok() {
-            // Fails if it is not wanted any more.
-            let _ = sender.send(channel);
+        let mut client = PeerClient::new(channel.clone());
+        // The other node may get a new authority later than this one.
+        while !sender.is_closed() && client.identify(IdentifyRequest {}).await.is_err() {
+            tokio::time::sleep(SUCCESSOR_RETRY).await;
         }
+        // Fails if it is not wanted any more.
+        let _ = sender.send(channel);
     });
     receiver
 }

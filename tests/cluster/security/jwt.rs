@@ -88,6 +88,7 @@ fn each_refusal_has_its_reason() {
         (claims(json!({ "sub": "bank:cart" })), "email is missing and whose sub is \"bank:cart\""),
         (claims(json!({ "exp": 1_700_000_000 })), "has expired, on 2023-11-14T22:13:20Z"),
         (Key(2).sign("test", &json!({}), &json!({ "exp": 1 })), "has expired, on 1970"),
+        (claims(json!({ "sub": "shop:registry" })), "only a rule that names it in full"),
         (claims(json!({ "exp": null })), "has no expiry"),
         (claims(json!({ "exp": "never" })), "exp must be a number"),
         (claims(json!({ "nbf": now() + 3_000 })), "is not valid before"),

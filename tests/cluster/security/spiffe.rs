@@ -203,6 +203,19 @@ async fn a_node_cannot_answer_for_another() {
 }
 
 #[test]
+fn a_broken_bundle_does_not_keep_an_svid_from_being_renewed() {
+    let prod = Authority::new("prod");
+    let secured = of_svids(1, &prod);
+    let security = secured.security();
+    let before = security.expires_at_ms();
+    fs::write(secured.tls.join("prod.pem"), "").unwrap();
+    prod.svid_with("spiffe://prod/node/1", |params| params.not_after += HOUR).write(&secured.tls, "node-1");
+    security.reload();
+    assert!(security.expires_at_ms() > before);
+    assert_outcomes([(security.report(&[]).files_problem, "there is no certificate in bundle")]);
+}
+
+#[test]
 fn an_svid_is_judged_by_its_id_and_its_own_lifetime() {
     let prod = Authority::new("prod");
     let secured = of_svids(1, &prod);

@@ -95,7 +95,10 @@ impl Issuer {
     pub async fn discovery(&self) -> Result<Arc<Discovery>> {
         match self.discovery.load_full() {
             Some(known) => Ok(known),
-            None => self.discover().await.map_err(|why| self.unavailable(&why)),
+            None => self.discover().await.map_err(|why| {
+                tracing::warn!(issuer = self.config.issuer, "cannot get the discovery document: {why}");
+                self.unavailable("the node's log says why")
+            }),
         }
     }
 
@@ -112,19 +115,20 @@ impl Issuer {
 
     pub(super) fn verify(&self, token: &Jwt<'_>, keys: &KeySet) -> Result<()> {
         let issuer = &self.config.issuer;
+        let is_crowded = self.waiting.available_permits() == 0;
         let reason = match token.verify(&self.config, keys, self.clock.wall_ms()) {
             Ok(()) => return Ok(()),
             Err(Refusal::Invalid(reason)) => reason,
-            Err(Refusal::WrongSignature) => {
+            Err(Refusal::WrongSignature) if !is_crowded && (token.key_id().is_some() || self.problem().is_none()) => {
                 format!("the token's signature is wrong: it was changed, or {issuer} has not made it")
             }
             // The cause may name files and internal hosts, which is nothing for an unknown caller.
-            Err(Refusal::UnknownKey) if self.problem().is_some() || self.waiting.available_permits() == 0 => {
+            Err(_) if is_crowded || self.problem().is_some() => {
                 return Err(self.unavailable(
                     "the token's key is not known here yet; `meshstore doctor` and the node's log say more",
                 ));
             }
-            Err(Refusal::UnknownKey) => {
+            Err(_) => {
                 format!(
                     "the token is signed with the key {}, which {issuer} does not list",
                     quoted(token.key_id().unwrap_or_default())

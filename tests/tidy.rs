@@ -47,7 +47,10 @@ const HOMES: &[(&str, &[&str])] = &[
     ("serde_saphyr", &["src/domain/yaml/"]),
     ("jsonschema", &["src/domain/registry/", "src/domain/documents/schema/"]),
     // Seals of the audit trail, and the UUIDs that schemas generate, are SHA-256.
-    ("ring", &["src/platform/security/", "src/domain/audit/", "src/domain/documents/schema/"]),
+    (
+        "ring",
+        &["src/platform/security/", "src/platform/encryption/", "src/domain/audit/", "src/domain/documents/schema/"],
+    ),
     ("tokio_rustls", &["src/platform/security/"]),
     ("x509_parser", &["src/platform/security/"]),
     ("std::time::SystemTime", &["src/platform/"]),

@@ -296,8 +296,9 @@ fn operation(input: &mut Input<'_>) -> Operation {
             },
         },
         13 => Operation::DropScope { scope: scope(input) },
-        14 => match input.below(2) {
+        14 => match input.below(3) {
             0 => Operation::Get { key: key(input) },
+            2 => Operation::DropVersions { key: key(input), until: u64::from(input.byte()) },
             _ => Operation::Referrers { key: key(input), limit: u32::from(input.byte()) },
         },
         _ => {

@@ -29,9 +29,9 @@ use opentelemetry::trace::FutureExt;
 
 use self::{
     commands::{
-        audit, backup, bench, broker, completions, config, data, dev, doc, doctor, election, etcd, follow, history,
-        init, kv, lease, lock, log, mailbox, manual, member, mesh, message, node_state, policy, recover, registry,
-        route, security, serve, state, status, studio, txn, verify, watch, whoami,
+        audit, backup, bench, broker, completions, config, data, dev, doc, doctor, election, encryption, erase, etcd,
+        follow, history, init, kv, lease, lock, log, mailbox, manual, member, mesh, message, node_state, policy,
+        recover, registry, route, security, serve, state, status, studio, txn, verify, watch, whoami,
     },
     failure::Failure,
     input::{
@@ -150,6 +150,11 @@ enum Command {
     /// Create, check, restore and prune backups of the whole cluster
     #[command(subcommand)]
     Backup(backup::Command),
+    /// Create and rotate the keys that encrypt the files of nodes
+    #[command(subcommand)]
+    Encryption(encryption::Command),
+    /// Make sure that deleted data is gone from all nodes
+    Erase(erase::Erase),
     /// Copy keys and leases from an etcd cluster, or back to one
     #[command(subcommand)]
     Etcd(etcd::Command),
@@ -282,6 +287,8 @@ async fn run_with_session(command: Command, session: &Session) -> Result<(), Fai
         | Command::Init(_)
         | Command::Security(_) => Ok(()),
         Command::Backup(command) => command.run(session).await,
+        Command::Encryption(command) => command.run(session).await,
+        Command::Erase(erase) => erase.run(session).await,
         Command::Status(status) => status.run(session).await,
         Command::Doctor(doctor) => doctor.run(session).await,
         Command::Whoami => whoami::run(session).await,

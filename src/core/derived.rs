@@ -1,8 +1,8 @@
 //! The pairs that the core derives from records, for lookups in the other direction: secondary index entries, unique entries,
 //! referrers, expiries and older versions.
 //!
-//! Older versions and referrers of a scope's records are in scopes with the same number. So they disappear with the scope, and
-//! nothing of it is left when it is dropped.
+//! Older versions and referrers of a scope's records are in scopes with the same number. So they disappear with the scope. The
+//! expiries of its records, and their references to other scopes, stay behind as *orphans*, which readers skip.
 
 use std::collections::BTreeMap;
 
@@ -85,6 +85,17 @@ pub(crate) fn parse_expiry(pair_key: &Bytes) -> Option<(u64, Key)> {
     let (at, _) = pair_key.get(PREFIX_BYTES..)?.split_first_chunk::<8>()?;
     let record_key = Key::from_bytes(pair_key.slice(PREFIX_BYTES + 8..))?;
     Some((u64::from_be_bytes(*at), record_key))
+}
+
+/// The scope of the record that an expiry or a referrer is derived from; `None` for any other pair.
+pub(crate) fn owner_scope(pair_key: &Bytes) -> Option<ScopeId> {
+    match key::scope_of(pair_key)?.keyspace {
+        keyspace::EXPIRY => parse_expiry(pair_key).map(|(_, record_key)| record_key.scope()),
+        keyspace::REFERRERS => {
+            key::unescape(pair_key.get(PREFIX_BYTES..)?).and_then(|(_, referrer)| key::scope_of(referrer))
+        }
+        _ => None,
+    }
 }
 
 /// The common prefix of all referrers of a record.

@@ -329,6 +329,30 @@ impl View {
         Ok(versions)
     }
 
+    /// The first key of a scope that has [older versions](View::versions), after `after` if given. It may have no record.
+    pub fn next_key_with_versions(&self, scope: ScopeId, after: Option<&Key>) -> Result<Option<Key>> {
+        let all = derived::history_scope(scope).key(&[scope.keyspace]).as_bytes().clone();
+        let start =
+            after.and_then(|after| key::prefix_end(&derived::history_prefix(after))).unwrap_or_else(|| all.clone());
+        let Some((pair_key, _)) = self.source.range(&start, key::prefix_end(&all).as_deref(), 1)?.pop() else {
+            return Ok(None);
+        };
+        let unescaped = pair_key.get(all.len()..).and_then(key::unescape);
+        let (user_bytes, _) =
+            unescaped.ok_or_else(|| self.source.fault(Fault::bug("an older version without a key")))?;
+        Ok(Some(scope.key(&user_bytes)))
+    }
+
+    /// The keys of up to `limit` referrers and expiries of all scopes, after `after` if given, each with the scope of its record.
+    pub fn expiries_and_referrers(&self, after: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, ScopeId)>> {
+        let start = after.map_or_else(|| vec![keyspace::REFERRERS], key::successor);
+        let pairs = self.source.range(&start, Some(&[keyspace::EXPIRY + 1]), limit)?;
+        let malformed = || self.source.fault(Fault::new("a referrer or an expiry is malformed"));
+        let with_owner =
+            |(pair_key, _)| derived::owner_scope(&pair_key).map(|owner| (pair_key, owner)).ok_or_else(malformed);
+        pairs.into_iter().map(with_owner).collect()
+    }
+
     /// Up to `limit` keys of records that reference a record. Records of dropped scopes may be among them.
     pub fn referrers(&self, target: &Key, limit: usize) -> Result<Vec<Key>> {
         self.referrers_from(target, &[], None, limit)

@@ -18,6 +18,7 @@ mod check;
 mod compat;
 pub mod consensus_log;
 pub mod documents;
+pub mod erasure;
 pub mod history;
 pub mod json;
 pub mod kv;

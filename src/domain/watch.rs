@@ -274,7 +274,9 @@ impl Subscription {
                     mailbox.decode_change(view, key, old.as_ref(), new.as_ref(), self.include_previous)?
                 }
                 Source::History => {
-                    let entry = new.as_ref().map(|record| history::entry(view, key, record)).transpose()?;
+                    // An entry is written again only to be compacted, which changes no topology.
+                    let added = new.as_ref().filter(|_| old.is_none());
+                    let entry = added.map(|record| history::entry(view, key, record)).transpose()?;
                     entry.map(Change::Topology)
                 }
                 Source::Graph(graph) => graph.decode_change(view, key, old.as_ref(), new.as_ref())?,
@@ -333,6 +335,15 @@ impl TopologyReplay {
     /// Begins after a revision.
     pub fn after(revision: u64) -> Self {
         Self { next: history::after(revision), buffered: VecDeque::new() }
+    }
+
+    /// Begins after a revision, unless an erasure has taken some of the changes since. Errors: `NoLongerCovered`.
+    pub fn begin(view: &View, revision: u64) -> Result<Self> {
+        if let Some(oldest) = history::erased_up_to(view, revision)? {
+            return Err(Error::NoLongerCovered { revision, oldest });
+        }
+        let past = if revision == 0 { history::erased_past(view)? } else { Vec::new() };
+        Ok(Self { next: history::after(past.last().map_or(revision, |last| last.revision)), buffered: past.into() })
     }
 
     /// The next transaction: its revision and entries; `None` if the view has no more.

@@ -12,7 +12,7 @@ use meshstore_api::error::Fault;
 use meshstore_node::{backup::BackupFile, recover};
 use meshstore_platform::{
     Environment, Net,
-    config::{Config, Engine, Flags},
+    config::{Config, Encryption, Engine, Flags},
     net::{Io, Listener, RealNet, accepting},
 };
 use tokio::{
@@ -66,8 +66,17 @@ impl Loopback {
     ///
     /// Errors: also if the backup cannot be restored.
     pub async fn restore(backup: BackupFile, directory: &Path) -> Result<Self, Fault> {
+        Self::restore_with(backup, directory, None).await
+    }
+
+    /// Like [`restore`](Self::restore), into files that only this process can decrypt.
+    pub async fn restore_temporarily(backup: BackupFile, directory: &Path) -> Result<Self, Fault> {
+        Self::restore_with(backup, directory, Some(Encryption::temporary())).await
+    }
+
+    async fn restore_with(backup: BackupFile, directory: &Path, encryption: Option<Encryption>) -> Result<Self, Fault> {
         let net = ReservedPorts::default();
-        let config = Config { retires: false, ..config(directory, Engine::Sled, &net)? };
+        let config = Config { retires: false, encryption, ..config(directory, Engine::Sled, &net)? };
         recover::restore(&Environment::real(), &config, backup, false).await?;
         Self::start(config, net).await
     }

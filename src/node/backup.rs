@@ -3,7 +3,7 @@
 //! The files of a node are its state as of a flush, so a backup is a flush and a pass over them: no view is held, no write
 //! waits, and any node can make one. Sessions and members are in it, the log is not: no entry is needed to restore it.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{io, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream::BoxStream};
@@ -12,7 +12,7 @@ use meshstore_api::{
     model::{Position, ReadMode},
 };
 use meshstore_core::{Meta, integrity::Accounts};
-use meshstore_platform::disk::File;
+use meshstore_platform::{Disk, Environment, config::Encryption, disk::File};
 use meshstore_raft::{
     network::snapshot,
     state_machine::snapshot::Pieces,
@@ -21,6 +21,7 @@ use meshstore_raft::{
 use meshstore_store::{
     Checkpoint,
     codec::{self, Kind},
+    encryption,
 };
 use tokio::time::Instant;
 
@@ -142,6 +143,37 @@ impl BackupFile {
     pub fn inspect(self) -> std::result::Result<(Contents, u64, u64), Fault> {
         let found = meshstore_store::Backup::inspect(self.file, &self.path, &Accounts)?;
         Ok((Contents::from_checkpoint(found.cluster, &found.checkpoint)?, found.pairs, found.bytes))
+    }
+}
+
+/// A backup that is being written to a file which only this process can decrypt.
+pub struct TemporaryBackup {
+    disk: Arc<dyn Disk>,
+    file: Box<dyn File>,
+    path: PathBuf,
+}
+
+impl TemporaryBackup {
+    /// Creates the file. The caller removes it.
+    pub fn create(environment: &Environment, path: PathBuf) -> std::result::Result<Self, Fault> {
+        let disk = environment.with_encryption(Some(&Encryption::temporary()))?.disk;
+        Ok(Self { file: encryption::create(&*disk, &path)?, disk, path })
+    }
+
+    /// Completes the file, and opens it.
+    pub fn finish(self) -> std::result::Result<BackupFile, Fault> {
+        self.file.sync().map_err(|error| Fault::io("writing", &self.path, &error))?;
+        Ok(BackupFile { file: encryption::open(&*self.disk, &self.path)?, path: self.path })
+    }
+}
+
+impl io::Write for TemporaryBackup {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.file.write_all_at(bytes, self.file.len()?).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

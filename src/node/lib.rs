@@ -9,6 +9,7 @@
 
 pub mod backup;
 mod compat;
+mod files;
 pub mod identity;
 mod jobs;
 mod lifecycle;
@@ -29,6 +30,7 @@ use std::{
 };
 
 use arc_swap::ArcSwapOption;
+pub use files::inventory::check_keys;
 pub use jobs::leader::Decide;
 pub use lifecycle::{
     fault::Faults,
@@ -120,6 +122,8 @@ struct Shared {
     measures: Arc<Measures>,
     faults: Faults,
     disk_layout: monitor::disk_space::DiskLayout,
+    keys: files::keys::Keys,
+    rewrites: files::rewrite::Rewrites,
     divergence: monitor::divergence::Divergence,
     membership: members::Membership,
     ids: write::ids::IdGenerator,

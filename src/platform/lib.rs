@@ -6,9 +6,11 @@
 //! tasks of the simulated host.
 //!
 //! Nothing else in a node may ask the machine for time or random numbers, write files or open connections. Exceptions: sled opens
-//! its own files, and configuration, certificates and the input of the command line are read as plain files.
+//! its own files, and configuration, certificates, keys and the input of the command line are read as plain files.
+//! Secrets and nonces come straight from the kernel.
 
 pub mod config;
+pub mod encryption;
 pub mod metrics;
 pub mod security;
 

@@ -221,6 +221,7 @@ async fn serve_with(
         let expiry = DocumentExpiry { archives, audited: config.cluster.audit };
         background.spawn(expiry.run(running.node.clone()));
     }
+    background.spawn(services::erasure::run(running.node.clone()));
     background.spawn(size_samples::run(running.node.clone()));
     background.spawn(transactions.run(running.node.clone()));
     background.spawn(trail.clone().run(running.node.clone()));
@@ -273,6 +274,7 @@ pub fn start_leader_jobs(node: &Node, audited: Rules) {
     node.spawn_sweep("building of indexes of documents", documents::index::Build::default());
     node.spawn_sweep("migrations of collections", documents::migration::Migrate::default());
     node.spawn_sweep("trimming of histories", meshstore_domain::history::Trim::default());
+    node.spawn_sweep("erasure", meshstore_domain::erasure::Erase::default());
     node.spawn_sweep("seals of the audit trail", audit::seal::Seals::new(audited));
 }
 

@@ -153,6 +153,8 @@ pub enum Kind {
     Padding = 96,
     /// A user with a password.
     User = 97,
+    /// The last erasure.
+    Erasure = 98,
 }
 
 /// Why bytes cannot be decoded.

@@ -21,6 +21,7 @@
 //! * A [`Snapshot`] is a list of files, merged while it streams. Run, base, snapshot and backup share [one format](mod@file).
 //! * After each [start](recovery::start) the files and the index are verified. Damage in a data file is a fault that names file
 //!   and offset; damage in the index only costs a rebuild in the background.
+//! * Runs, bases and maps may be [encrypted](encryption), and then so are the values of the index.
 //! * The first sync that fails stops the worker, and with it the node: after a failed sync, a later one that succeeds proves
 //!   nothing. A full disk is no such fault. Work that finds no room and has changed nothing is tried again later; a file whose
 //!   sync found no room is deleted and written anew, never synced again.
@@ -30,6 +31,7 @@
 
 mod checkpoint;
 pub mod codec;
+pub mod encryption;
 mod files;
 mod index;
 pub mod integrity;
@@ -46,6 +48,7 @@ pub use self::files::format as file;
 pub use self::index::engine;
 pub use checkpoint::Checkpoint;
 pub use files::holds_data;
+pub use files::rewrite::{Rewrite, RewriteProgress};
 pub use index::engine::Pair;
 pub use read::view::{View, ViewError};
 pub use recovery::offline::{Archive, Pairs};

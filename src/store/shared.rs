@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use crate::{
     Options,
-    files::Files,
+    files::{Files, rewrite::Rewrite},
     integrity::Auditor,
     pace::Progress,
     read::{open_views::OpenViews, tables::Tables},
@@ -35,6 +35,8 @@ pub(crate) struct Shared {
     views: Mutex<OpenViews>,
     /// Tables that were replaced. They stay here until no reader has them, so that the flusher is the one who frees them.
     retired: Mutex<Vec<Arc<Tables>>>,
+    /// The last rewrite that was requested.
+    rewrite: Mutex<Rewrite>,
     /// Whether a flush was requested.
     pub(crate) flush_requested: AtomicBool,
     /// When the active memtable became active, and when it was first written to, on the monotonic clock.
@@ -78,6 +80,7 @@ impl Shared {
             tables: ArcSwap::from_pointee(Tables::new(set)),
             update_lock: Mutex::default(),
             retired: Mutex::default(),
+            rewrite: Mutex::default(),
             flush_requested: AtomicBool::new(false),
             ages: Mutex::new(Ages { active_since, written_since: None }),
             short_of_space: AtomicBool::new(false),
@@ -95,6 +98,10 @@ impl Shared {
 
     pub(crate) fn views(&self) -> MutexGuard<'_, OpenViews> {
         self.views.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn rewrite(&self) -> MutexGuard<'_, Rewrite> {
+        self.rewrite.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn retired(&self) -> MutexGuard<'_, Vec<Arc<Tables>>> {

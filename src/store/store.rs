@@ -16,7 +16,10 @@ use tokio::sync::watch;
 
 use crate::{
     checkpoint::Checkpoint,
-    files::compact::Compactor,
+    files::{
+        compact::Compactor,
+        rewrite::{Rewrite, RewriteProgress},
+    },
     index::{engine::Pair, merger::Merger},
     integrity::Auditor,
     memtable::flush::Flusher,
@@ -363,6 +366,25 @@ impl Store {
     /// Requests a flush: [`Store::freeze_due`] answers true until the next freeze.
     pub fn request_flush(&self) {
         self.0.flush_requested.store(true, Ordering::Release);
+    }
+
+    /// Has all that is flushed written anew in the background, and the index built anew. A restart forgets the request.
+    pub fn rewrite(&self) -> Rewrite {
+        let revision = self.0.files.set().revision();
+        // The merger builds from the files that readers have, which must not be older.
+        self.0.publish_files();
+        let rewrite = Rewrite { first_number: self.0.files.new_number(), revision };
+        *self.0.rewrite() = rewrite;
+        self.0.wake_workers();
+        rewrite
+    }
+
+    /// How far a rewrite is. Uses the disk: do not call this from an async task.
+    pub fn rewrite_progress(&self, rewrite: Rewrite) -> Result<RewriteProgress, Fault> {
+        if self.0.views().any_within(0, rewrite.revision) {
+            return Ok(RewriteProgress::OldViews);
+        }
+        rewrite.progress(&self.0.files)
     }
 
     /// Tells the store whether the disk is short of space. While it is, the store frees what it can: it compacts files with

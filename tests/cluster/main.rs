@@ -11,6 +11,7 @@
 //! | `backups` | backups, and the object stores that hold them |
 //! | `monitoring` | health, metrics, traces, systemd |
 //! | `security` | TLS and tokens, invalid input from the network |
+//! | `encryption` | encryption at rest, rotation of keys, erasure |
 //! | `doors` | the limits of memory, time and credentials at every door |
 //! | `commands` | the command line: first steps, `doctor`, pipes, input files, the runbooks |
 //! | `dev` | `meshstore dev`: each fault, starts and stops, `dev check`, the fixture |
@@ -34,6 +35,7 @@ mod commands;
 mod dev;
 mod disks;
 mod doors;
+mod encryption;
 mod faults;
 mod lifecycle;
 mod members;

@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs, reason = "a test")]
 
+mod encryption;
 mod history;
 
 use std::{collections::BTreeMap, fmt::Write, path::PathBuf};
@@ -78,6 +79,15 @@ impl Golden {
             }
             None => panic!("{name} is not pinned in {}: run with MESHSTORE_NEW_GOLDEN=1", self.path.display()),
         }
+    }
+
+    /// The pinned bytes, for what differs each time that it is made. `new` is pinned if there are none.
+    fn pinned_or(&mut self, name: &str, new: &[u8]) -> Vec<u8> {
+        let Some(hex) = self.lines.get(name) else {
+            self.pin(name, new);
+            return new.to_vec();
+        };
+        (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
     }
 
     /// Compares the sealed value with the pinned bytes, and checks that they decode to the same value.
@@ -182,6 +192,8 @@ fn operations() -> Vec<Operation> {
         },
         Operation::IndexKeys { scope: ScopeId::new(0x41, 1_024) },
         Operation::PutUntil { key: k(b"a"), put: Put::value("v"), expires_at_ms: 70_000 },
+        Operation::DropOrphans { pairs: vec!["a".into(), "b".into()] },
+        Operation::DropVersions { key: k(b"a"), until: 70_000 },
     ]
 }
 
@@ -205,6 +217,8 @@ fn operation_name(operation: &Operation) -> &'static str {
         Operation::Import { .. } => "import",
         Operation::IndexKeys { .. } => "index_keys",
         Operation::PutUntil { .. } => "put_until",
+        Operation::DropVersions { .. } => "drop_versions",
+        Operation::DropOrphans { .. } => "drop_orphans",
     }
 }
 
@@ -212,7 +226,7 @@ fn operation_name(operation: &Operation) -> &'static str {
 fn operations_in_a_log_entry() {
     let mut golden = Golden::open("operations");
     let samples = operations();
-    all_named(&samples, operation_name, 18);
+    all_named(&samples, operation_name, 20);
     for operation in samples {
         let name = operation_name(&operation);
         golden.pin_sealed(Kind::Batch, name, &transact(Transaction::blind(vec![operation])));

@@ -17,7 +17,7 @@ const LENGTH: Duration = Duration::from_secs(30);
 fn run(seed: u64, distance_ms: u64, faults: Vec<(Duration, Fault)>) -> (usize, usize) {
     let mut all = vec![(Duration::ZERO, Fault::Distance(Duration::from_millis(distance_ms)))];
     all.extend(faults);
-    let script = Script { nodes: Some(3), faults: Some(all), workload: Some("freshness") };
+    let script = Script { nodes: Some(3), faults: Some(all), workload: Some("freshness"), ..Script::default() };
     let report = run_script(seed, LENGTH, script);
     invariants::check(&report).unwrap_or_else(|broken| panic!("seed {seed}: {broken}\n{}", report.ledger.history()));
     println!("{distance_ms} ms apart: {} calls answered, {} elections", report.answered, report.ledger.elections());

@@ -13,7 +13,7 @@ use super::{
 fn run(seed: u64, nodes: u64, faults: Vec<Fault>) -> Vec<u64> {
     let faults = faults.into_iter().map(|fault| (Duration::from_secs(5), fault)).collect();
     // This workload writes the same few records again and again, so a lost one is noticed.
-    let script = Script { nodes: Some(nodes), faults: Some(faults), workload: Some("freshness") };
+    let script = Script { nodes: Some(nodes), faults: Some(faults), workload: Some("freshness"), ..Script::default() };
     let report = run_script(seed, Duration::from_secs(20), script);
     invariants::check_but_states(&report)
         .unwrap_or_else(|broken| panic!("seed {seed}: {broken}\n{}", report.ledger.history()));

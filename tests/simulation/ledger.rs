@@ -26,6 +26,8 @@ pub enum Event {
     Stopped { node: u64, reason: String },
     /// The result of an operator's change of the membership.
     Churned { change: String, told: String },
+    /// A node has said that it needs no old key.
+    Rotated { node: u64 },
     /// The members of the cluster at the end.
     Members { nodes: Vec<u64> },
     /// The status that a node reported at the end.

@@ -25,6 +25,7 @@ mod churn;
 mod clients;
 mod distance;
 mod divergence;
+mod encryption;
 mod environment;
 mod faults;
 mod invariants;

@@ -28,7 +28,10 @@ use meshstore_check::{
     history::Verdict,
     workloads::{self, Stage, Workload},
 };
-use meshstore_test_support::sim_disk::{Loss, SimDisk};
+use meshstore_test_support::{
+    keys::KeyFile,
+    sim_disk::{Loss, SimDisk},
+};
 use openraft::entry::RaftEntry;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 use tokio::sync::Notify;
@@ -40,6 +43,7 @@ use super::{
     clients::{
         Ended, Plan, {self},
     },
+    encryption,
     environment::{
         Knobs, {self},
     },
@@ -108,6 +112,7 @@ enum Then {
 /// A node, as the world sees it.
 struct Host {
     disk: SimDisk,
+    keys: Option<KeyFile>,
     knobs: Arc<Knobs>,
     /// Tells the node to shut down gracefully.
     stop: Arc<Notify>,
@@ -147,6 +152,7 @@ struct Settings {
     check_entries: u64,
     /// Whether the leader answers reads without asking a quorum.
     lease_reads: bool,
+    encrypted: bool,
 }
 
 impl Settings {
@@ -163,6 +169,7 @@ impl Settings {
             keep_entries: 1 << rng.random_range(0..12),
             check_entries: 1 << rng.random_range(4..9),
             lease_reads: false,
+            encrypted: false,
         }
     }
 }
@@ -193,6 +200,8 @@ pub struct Script {
     pub faults: Option<Vec<(Duration, Fault)>>,
     /// The only workload.
     pub workload: Option<&'static str>,
+    /// Whether the nodes [encrypt](encryption).
+    pub encrypted: bool,
 }
 
 /// The command that runs a failed seed again.
@@ -207,6 +216,7 @@ pub fn run_script(seed: u64, length: Duration, script: Script) -> Report {
     let mut settings = Settings::of(&mut rng);
     settings.nodes = script.nodes.unwrap_or(settings.nodes);
     settings.lease_reads = seed.is_multiple_of(LEASE_READS);
+    settings.encrypted = script.encrypted;
     let mut chance = StdRng::seed_from_u64(seed ^ CHURN);
     let scripted = script.faults.is_some();
     let coming = match script.faults {
@@ -243,6 +253,10 @@ pub fn run_script(seed: u64, length: Duration, script: Script) -> Report {
     faults.sort_by_key(|(at, _)| *at);
     if !coming.changes.is_empty() {
         seat_newcomers(&mut sim, &mut hosts, coming, &plan, settings, &mut chance);
+    }
+    if let Some(keys) = hosts.iter().map(|host| host.keys.clone()).collect() {
+        plan.working.fetch_add(1, Ordering::SeqCst);
+        sim.client("keeper", encryption::operate(plan.clone(), keys, seed));
     }
     let count = faults.len();
     let mut world = World { sim, hosts, ledger, distant: false, coup: None, later: Vec::new() };
@@ -293,6 +307,7 @@ fn seat_newcomers(
 fn host(sim: &mut turmoil::Sim<'_>, id: u64, settings: Settings, ledger: &Ledger, rng: &mut StdRng) -> Host {
     let host = Host {
         disk: SimDisk::new(rng.random()),
+        keys: settings.encrypted.then(KeyFile::generate),
         knobs: Arc::default(),
         stop: Arc::default(),
         running: true,
@@ -303,6 +318,7 @@ fn host(sim: &mut turmoil::Sim<'_>, id: u64, settings: Settings, ledger: &Ledger
     };
     let ended = host.ended.clone();
     let disk = host.disk.clone();
+    let keys = host.keys.clone();
     let knobs = host.knobs.clone();
     let stop = host.stop.clone();
     let excused = host.excused.clone();
@@ -311,7 +327,15 @@ fn host(sim: &mut turmoil::Sim<'_>, id: u64, settings: Settings, ledger: &Ledger
     let gate = host.gate.clone();
     let gone = host.gone.clone();
     sim.host(format!("n{id}"), move || {
-        let life = Life { id, settings, disk: disk.clone(), knobs: knobs.clone(), stop: stop.clone(), seed };
+        let life = Life {
+            id,
+            settings,
+            disk: disk.clone(),
+            keys: keys.clone(),
+            knobs: knobs.clone(),
+            stop: stop.clone(),
+            seed,
+        };
         let running = life.run(ledger.clone(), excused.clone(), ended.clone());
         let gate = gate.clone();
         let gone = gone.get();
@@ -541,7 +565,7 @@ impl World<'_> {
             logs: (1..)
                 .zip(&self.hosts)
                 .filter(|(_, host)| host.gate.is_open())
-                .map(|(id, host)| (id, stored_log(&host.disk.fork())))
+                .map(|(id, host)| (id, stored_log(host)))
                 .collect(),
             simulated: self.sim.elapsed(),
             ledger: self.ledger,
@@ -550,8 +574,9 @@ impl World<'_> {
 }
 
 /// Reads the log from a disk, as a starting node would.
-fn stored_log(disk: &SimDisk) -> StoredLog {
-    let environment = environment::offline(disk);
+fn stored_log(host: &Host) -> StoredLog {
+    let encryption = host.keys.as_ref().map(KeyFile::config);
+    let environment = environment::offline(&host.disk.fork()).with_encryption(encryption.as_ref()).unwrap();
     let (log, _writer, _signal) =
         Log::open(&environment, Path::new("/data/node/mesh_consensus_log"), log::Options::default()).unwrap();
     let last = log.last().map_or(0, |last| last.index);
@@ -568,6 +593,7 @@ struct Life {
     id: u64,
     settings: Settings,
     disk: SimDisk,
+    keys: Option<KeyFile>,
     knobs: Arc<Knobs>,
     stop: Arc<Notify>,
     seed: u64,
@@ -577,7 +603,7 @@ impl Life {
     async fn run(self, ledger: Ledger, excused: Rc<RefCell<bool>>, then: Rc<Cell<Option<Then>>>) -> turmoil::Result {
         let id = self.id;
         ledger.record(Event::Started { node: id });
-        let config = config(id, self.settings);
+        let config = Config { encryption: self.keys.as_ref().map(KeyFile::config), ..config(id, self.settings) };
         // Each start makes other random choices, but the same ones in every run of the seed.
         let life = self.seed ^ turmoil::sim_elapsed().unwrap_or_default().as_nanos() as u64;
         let environment = environment::environment(&self.disk, &self.knobs, life);

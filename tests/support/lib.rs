@@ -13,6 +13,7 @@
 
 pub mod failing_disk;
 pub mod faketime;
+pub mod keys;
 #[cfg(feature = "raft")]
 pub mod lag;
 #[cfg(feature = "cluster")]

@@ -3,6 +3,7 @@
 //! `scripts/bench` installs what is missing, and runs this program.
 
 mod chart;
+mod encryption;
 mod engines;
 mod footprint;
 mod growth;
@@ -23,6 +24,7 @@ use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::{
+    encryption::Encryption,
     engines::Engines,
     footprint::Footprint,
     growth::Growth,
@@ -66,6 +68,8 @@ enum Other {
     Queue(Queue),
     /// Keep thousands of engines present, with link reports and messages, and kill the leader meanwhile
     Engines(Engines),
+    /// Measure what encryption at rest costs
+    Encryption(Encryption),
     /// Run meshstore under load for a long time, and record speed, memory and disk space
     Timeline(Timeline),
 }
@@ -156,6 +160,7 @@ async fn main() -> ExitCode {
             Some(Other::Large(plan)) => large::run(&shared, plan).await,
             Some(Other::Queue(plan)) => queue::run(&shared, plan).await,
             Some(Other::Engines(plan)) => engines::run(&shared, plan).await,
+            Some(Other::Encryption(plan)) => encryption::run(&shared, plan).await,
             Some(Other::Timeline(plan)) => timeline::run(&shared, plan).await,
         }
     };

@@ -208,6 +208,10 @@ type ClusterClient interface {
 	// Returns everything that the cluster holds at one revision, as one file: first its description, then its bytes. Any node can
 	// answer. The backup is complete only if the stream ends without an error.
 	Backup(ctx context.Context, in *BackupRequest, opts ...grpc.CallOption) (Cluster_BackupClient, error)
+	// Has this node read its master keys again, and begin to rewrite the files that are not under the first one; `Status` shows how
+	// far it is. Old keys may go once this call shows no rotation and no bytes under them. It is never forwarded.
+	// FAILED_PRECONDITION if the node has no `[encryption]`, or the keys do not open its files.
+	RotateKey(ctx context.Context, in *RotateKeyRequest, opts ...grpc.CallOption) (*EncryptionStatus, error)
 }
 
 type clusterClient struct {
@@ -331,6 +335,15 @@ func (x *clusterBackupClient) Recv() (*BackupPart, error) {
 	return m, nil
 }
 
+func (c *clusterClient) RotateKey(ctx context.Context, in *RotateKeyRequest, opts ...grpc.CallOption) (*EncryptionStatus, error) {
+	out := new(EncryptionStatus)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Cluster/RotateKey", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ClusterServer is the server API for Cluster service.
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility
@@ -361,6 +374,10 @@ type ClusterServer interface {
 	// Returns everything that the cluster holds at one revision, as one file: first its description, then its bytes. Any node can
 	// answer. The backup is complete only if the stream ends without an error.
 	Backup(*BackupRequest, Cluster_BackupServer) error
+	// Has this node read its master keys again, and begin to rewrite the files that are not under the first one; `Status` shows how
+	// far it is. Old keys may go once this call shows no rotation and no bytes under them. It is never forwarded.
+	// FAILED_PRECONDITION if the node has no `[encryption]`, or the keys do not open its files.
+	RotateKey(context.Context, *RotateKeyRequest) (*EncryptionStatus, error)
 	mustEmbedUnimplementedClusterServer()
 }
 
@@ -397,6 +414,9 @@ func (UnimplementedClusterServer) Examine(context.Context, *ExamineRequest) (*Ex
 }
 func (UnimplementedClusterServer) Backup(*BackupRequest, Cluster_BackupServer) error {
 	return status.Errorf(codes.Unimplemented, "method Backup not implemented")
+}
+func (UnimplementedClusterServer) RotateKey(context.Context, *RotateKeyRequest) (*EncryptionStatus, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method RotateKey not implemented")
 }
 func (UnimplementedClusterServer) mustEmbedUnimplementedClusterServer() {}
 
@@ -594,6 +614,24 @@ func (x *clusterBackupServer) Send(m *BackupPart) error {
 	return x.ServerStream.SendMsg(m)
 }
 
+func _Cluster_RotateKey_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RotateKeyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).RotateKey(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Cluster/RotateKey",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).RotateKey(ctx, req.(*RotateKeyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 var _Cluster_serviceDesc = grpc.ServiceDesc{
 	ServiceName: "meshstore.v1.Cluster",
 	HandlerType: (*ClusterServer)(nil),
@@ -633,6 +671,10 @@ var _Cluster_serviceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Examine",
 			Handler:    _Cluster_Examine_Handler,
+		},
+		{
+			MethodName: "RotateKey",
+			Handler:    _Cluster_RotateKey_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -662,7 +662,7 @@ type WatchRequest_Config struct {
 }
 
 type WatchRequest_Topology struct {
-	// The history of the topology. It is stored completely, so you can begin after any revision.
+	// The history of the topology. You can begin after 0, and after any other revision that was not erased.
 	Topology *WatchTopology `protobuf:"bytes,7,opt,name=topology,proto3,oneof"`
 }
 

@@ -14,6 +14,8 @@ pub(crate) mod dev;
 pub(crate) mod doc;
 pub(crate) mod doctor;
 pub(crate) mod election;
+pub(crate) mod encryption;
+pub(crate) mod erase;
 pub(crate) mod etcd;
 pub(crate) mod follow;
 pub(crate) mod history;

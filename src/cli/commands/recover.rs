@@ -13,7 +13,10 @@ use meshstore_node::{
 use meshstore_platform::{Environment, config::Config};
 use serde_json::{Value, json};
 
-use super::serve::{NodeArgs, Setup};
+use super::{
+    encryption::KeyFileArgs,
+    serve::{NodeArgs, Setup},
+};
 use crate::{
     failure::Failure,
     output::{
@@ -33,6 +36,8 @@ pub(crate) enum Command {
         /// Surviving data directory, or a copy of it; repeat --data for each
         #[arg(long, value_name = "DIR", required = true)]
         data: Vec<PathBuf>,
+        #[command(flatten)]
+        keys: KeyFileArgs,
     },
     /// Turn a surviving data directory into the only node of a new cluster, which old members cannot join
     #[command(
@@ -69,8 +74,8 @@ impl Command {
         let environment = Environment::real();
         let out = Output::new(json);
         match self {
-            Self::Plan { data } => {
-                let survey = recover::survey(&environment, &data)?;
+            Self::Plan { data, keys } => {
+                let survey = recover::survey(&keys.environment()?, &data)?;
                 out.answer(&survey_json(&survey), || survey_text(&survey))?;
                 match survey.chosen {
                     Some(_) => Ok(()),

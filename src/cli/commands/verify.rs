@@ -4,10 +4,12 @@ use std::path::PathBuf;
 
 use clap::Args;
 use meshstore_node::recover::{self, Survivor};
-use meshstore_platform::Environment;
 use serde_json::Value;
 
-use super::recover::{hex, position_text, survivor_json};
+use super::{
+    encryption::KeyFileArgs,
+    recover::{hex, position_text, survivor_json},
+};
 use crate::{
     failure::Failure,
     output::{self, Output, fields},
@@ -25,11 +27,13 @@ pub(crate) struct Verify {
     /// Data directory of a stopped node, or a copy of one
     #[arg(value_name = "DIR", required = true)]
     directories: Vec<PathBuf>,
+    #[command(flatten)]
+    keys: KeyFileArgs,
 }
 
 impl Verify {
     pub(crate) fn run(self, json: bool) -> Result<(), Failure> {
-        let environment = Environment::real();
+        let environment = self.keys.environment()?;
         let mut found = Vec::new();
         for directory in self.directories {
             found.extend(recover::survey(&environment, &[directory])?.survivors);

@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File, Permissions},
     io::{self, Write},
-    os::unix::fs::{OpenOptionsExt, PermissionsExt},
+    os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown},
     path::{Path, PathBuf},
 };
 
@@ -20,12 +20,26 @@ pub(crate) struct AtomicFile {
 impl AtomicFile {
     /// Creates the temporary file. Errors: `Usage` if `file` exists; `what`, such as "a backup", is used in that message.
     pub(crate) fn create(file: &Path, what: &str) -> Result<Self, Failure> {
-        let mut name = file.file_name().ok_or_else(|| Failure::usage("FILE must be the name of a file"))?.to_owned();
-        name.push(".part");
-        let temporary = file.with_file_name(name);
         if file.exists() {
             return Err(Failure::usage(format!("{} already exists; {what} does not overwrite files", file.display())));
         }
+        Self::begin(file)
+    }
+
+    /// Creates the temporary file for an existing one, with the same owner and permissions. A symbolic link to it stays.
+    pub(crate) fn replace(file: &Path) -> Result<Self, Failure> {
+        let failed = |error| file_error(&error, file);
+        let old = fs::metadata(file).map_err(failed)?;
+        let new = Self::begin(&file.canonicalize().map_err(failed)?)?;
+        fchown(&new.out, Some(old.uid()), Some(old.gid())).map_err(failed)?;
+        new.out.set_permissions(old.permissions()).map_err(failed)?;
+        Ok(new)
+    }
+
+    fn begin(file: &Path) -> Result<Self, Failure> {
+        let mut name = file.file_name().ok_or_else(|| Failure::usage("FILE must be the name of a file"))?.to_owned();
+        name.push(".part");
+        let temporary = file.with_file_name(name);
         // The file contains data of the cluster, so only its owner may read it.
         let out = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary);
         let out = out.map_err(|error| file_error(&error, &temporary))?;

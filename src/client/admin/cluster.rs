@@ -1,6 +1,9 @@
 //! The cluster itself: its status, membership changes, leadership transfer, and backups.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -135,14 +138,51 @@ impl Cluster {
     /// Makes a backup: all data of the cluster at one revision, as one file. Any node can provide it, at least as fresh as this
     /// client's read mode demands.
     ///
-    /// Errors: as for [any read](crate#errors); `Unavailable` if the node's disk is too slow.
+    /// Errors: as for [any read](crate#errors); `Unavailable` if the node's disk is too slow; `Refused` if the node encrypts its
+    /// data, since the file is not encrypted.
     pub async fn backup(&self) -> Result<Backup> {
-        let request = v1::BackupRequest { read: Some(self.client.mode.into()) };
+        self.request_backup(false).await
+    }
+
+    /// Like [`backup`](Self::backup), also from a node that encrypts its data. It is up to the caller to protect the file.
+    pub async fn unencrypted_backup(&self) -> Result<Backup> {
+        self.request_backup(true).await
+    }
+
+    async fn request_backup(&self, unencrypted: bool) -> Result<Backup> {
+        let request = v1::BackupRequest { read: Some(self.client.mode.into()), unencrypted };
         let mut parts = self.client.call(Preference::Any, request).await?;
         match next_part(&mut parts).await? {
             Some(Part::Head(head)) => Ok(Backup { head, parts }),
             _ => Err(Error::Unexpected("the backup does not begin with its head".into())),
         }
+    }
+
+    /// Has the leader, or the node to which this client is [pinned](Client::pin), read its master keys again and begin to rewrite
+    /// the files that are not under the first one. Its [status](Self::status) shows how far it is.
+    ///
+    /// Errors: `Refused` if the node has no `[encryption]`, or the keys do not open its files.
+    pub async fn rotate_key(&self) -> Result<v1::EncryptionStatus> {
+        self.client.call(Preference::Leader, v1::RotateKeyRequest {}).await
+    }
+
+    /// Begins to erase all that was deleted or overwritten so far. This gives up all histories and older versions, except those
+    /// of the targets in `keep`; with `audit`, the audit trail, too. [`erasure`](Self::erasure) tells when it is complete.
+    ///
+    /// Errors: `InvalidArgument` or `NotFound` for a target.
+    pub async fn erase(&self, keep: Vec<String>, audit: bool) -> Result<Written> {
+        self.client.write(v1::EraseRequest { attempt: None, keep, audit }).await
+    }
+
+    /// How far the last erasure is.
+    pub async fn erasure(&self) -> Result<v1::ShowErasureResponse> {
+        self.client.call(Preference::Leader, v1::ShowErasureRequest { with_backups: false }).await
+    }
+
+    /// The same from each node that answers, by its id, and if wanted with the earlier backups that it sees.
+    pub async fn erasure_of_all(&self, with_backups: bool) -> BTreeMap<u64, v1::ShowErasureResponse> {
+        let answers = self.broadcast(v1::ShowErasureRequest { with_backups }).await;
+        answers.into_iter().filter_map(|(_, answer)| answer.ok()).map(|answer| (answer.node_id, answer)).collect()
     }
 
     /// Sends a request to every node once, without retries. A node that is reachable at several addresses is asked once.

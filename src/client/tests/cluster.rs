@@ -52,4 +52,5 @@ cluster! {
     transfer_leadership(TransferLeadershipRequest) -> MemberResponse;
     finish_upgrade(FinishUpgradeRequest) -> MemberResponse;
     examine(ExamineRequest) -> ExamineResponse;
+    rotate_key(RotateKeyRequest) -> EncryptionStatus;
 }

@@ -60,6 +60,8 @@ impl<B: Base> Overlay<'_, B> {
             }
             Operation::IndexKeys { scope } => self.index_keys(*scope),
             Operation::KeepChanges { scope, keep } => self.keep_changes(*scope, *keep),
+            Operation::DropOrphans { pairs } => Ok(OperationResult::Deleted(self.drop_orphans(pairs)?)),
+            Operation::DropVersions { key, until } => Ok(OperationResult::Deleted(self.drop_versions(key, *until)?)),
             Operation::DropChanges { scope, from, until } => self.drop_changes(*scope, *from, *until),
             Operation::RaiseLimits { deleted_records, replaced_bytes } => {
                 self.max_deleted_records = self.max_deleted_records.max(*deleted_records as usize);

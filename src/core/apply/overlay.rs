@@ -350,11 +350,7 @@ impl<'a, B: Base> Overlay<'a, B> {
             let deletion = derived::deletion(self.revision, self.wall_ms);
             self.set_history(&derived::history(record_key, self.revision), None, Some(&deletion))?;
         }
-        let prefix = derived::history_prefix(record_key);
-        let max_entries = 2 * (HISTORY as usize + 1);
-        let pairs = self.pairs_in(&prefix, key::prefix_end(&prefix).as_deref(), max_entries)?;
-        let all = pairs.into_iter().map(|(pair_key, bytes)| Ok((stored::decode(&pair_key, &bytes)?, pair_key)));
-        let all = all.collect::<Result<Vec<_>, Fault>>()?;
+        let all = self.versions(record_key)?;
         let mut excess = all.iter().filter(|(version, _)| !derived::is_deletion(version)).count().saturating_sub(keep);
         for (version, pair_key) in &all {
             if derived::is_deletion(version) {
@@ -367,6 +363,43 @@ impl<'a, B: Base> Overlay<'a, B> {
             }
         }
         Ok(())
+    }
+
+    /// The older versions of a record and the markers of its deletions, oldest first, each with the key of its pair.
+    fn versions(&self, record_key: &Key) -> Result<Vec<(Record, Bytes)>, Fault> {
+        let prefix = derived::history_prefix(record_key);
+        let max_entries = 2 * (HISTORY as usize + 1);
+        let pairs = self.pairs_in(&prefix, key::prefix_end(&prefix).as_deref(), max_entries)?;
+        pairs.into_iter().map(|(pair_key, bytes)| Ok((stored::decode(&pair_key, &bytes)?, pair_key))).collect()
+    }
+
+    /// Drops those up to a revision, and returns their number.
+    pub(crate) fn drop_versions(&mut self, record_key: &Key, until: u64) -> Result<u64, Fault> {
+        // The pairs of a dropped scope stay until a compaction, which each replica makes at another time.
+        if !self.is_live(derived::history_scope(record_key.scope())) {
+            return Ok(0);
+        }
+        let mut dropped = self.versions(record_key)?;
+        dropped.retain(|(version, _)| version.mod_revision <= until);
+        for (version, pair_key) in &dropped {
+            self.set_history(pair_key, Some(version), None)?;
+        }
+        Ok(dropped.len() as u64)
+    }
+
+    /// Drops those of these pairs that have outlived the scope of their record, and returns their number.
+    pub(crate) fn drop_orphans(&mut self, pair_keys: &[Bytes]) -> Result<u64, Fault> {
+        let mut dropped = 0;
+        for pair_key in pair_keys {
+            if key::scope_of(pair_key).is_some_and(|scope| self.is_live(scope))
+                && derived::owner_scope(pair_key).is_some_and(|owner| !self.is_live(owner))
+                && let Some(value) = self.pair(pair_key)?
+            {
+                self.set_derived(pair_key, Some(&value), None);
+                dropped += 1;
+            }
+        }
+        Ok(dropped)
     }
 
     /// Creates the scope for data derived from the records of scope `parent`, unless it exists. It is dropped with `parent`.

@@ -12,6 +12,7 @@
 //! only cluster administrators may read the trail. Operations are recorded as text, so that an older program can read records of
 //! operations that it does not know.
 
+pub(crate) mod erase;
 pub mod list;
 pub mod seal;
 pub mod verify;

@@ -244,7 +244,7 @@ impl Seals {
     }
 
     /// Deletes the oldest range if it is too old, or if the trail is too large.
-    fn drop_oldest(&self, view: &View, wall_ms: u64, trail_bytes: u64) -> Result<Option<Step>> {
+    pub(super) fn drop_oldest(&self, view: &View, wall_ms: u64, trail_bytes: u64) -> Result<Option<Step>> {
         let (dropped, guard) = read_mark(view, DROPPED)?;
         let Some((key, record)) = view.records(SEALS, &successor(&dropped), None, 1)?.pop() else { return Ok(None) };
         let Some(seal) = StoredSeal::decode(&record) else { return Ok(None) };

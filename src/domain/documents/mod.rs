@@ -33,6 +33,7 @@ pub mod index;
 mod json;
 pub mod manifest;
 pub mod migration;
+pub(crate) mod outdated;
 pub mod read;
 pub mod retention;
 mod schema;

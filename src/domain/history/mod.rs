@@ -5,12 +5,13 @@
 //! collections, keep a history for as far back as one of them does.
 
 mod changes;
+mod erase;
 mod trim;
 
 use meshstore_api::{
     Error, Result, limits,
     model::{
-        Key, Record, ScopeId,
+        Key, Principal, Record, ScopeId,
         document::Permission,
         history::{HistoryLimits, HistoryTarget},
         keyspace::{self, NO_SCOPE},
@@ -23,6 +24,7 @@ use meshstore_core::{
     history::{self, History, Start},
 };
 
+pub(crate) use self::erase::erase;
 pub use self::{changes::changes, trim::Trim};
 use crate::{
     Write,
@@ -81,6 +83,12 @@ impl Location {
         };
         kept.ok_or_else(|| Error::NotFound { kind: kind::HISTORY, name: target.to_string() })
     }
+}
+
+/// The scopes of a target, whoever asks. Errors: `InvalidArgument`, `NotFound`.
+pub(crate) fn scopes_of(view: &View, target: &HistoryTarget) -> Result<Vec<ScopeId>> {
+    let actor = Actor::new(&Principal::Anonymous, "")?.by_rule();
+    Ok(Location::find(view, &actor, target, Permission::Read)?.scopes())
 }
 
 /// The history of a namespace's values, since they have had its name.

@@ -123,7 +123,7 @@ impl Trim {
 }
 
 /// The earliest start of the histories that need these definitions; `None` if there is none.
-fn oldest_start_defined_in(view: &View, definitions: ScopeId) -> Result<Option<u64>> {
+pub(super) fn oldest_start_defined_in(view: &View, definitions: ScopeId) -> Result<Option<u64>> {
     let needing = History::all(view)?.into_iter().filter(|history| definitions_of(history.scope) == Some(definitions));
     Ok(needing.map(|history| history.start.revision).min())
 }

@@ -128,6 +128,16 @@ pub(super) fn record_key(name: &str) -> Key {
     SCOPE.key(name.as_bytes())
 }
 
+/// The scopes of the values and attributes of all namespaces.
+pub(crate) fn all_scopes(view: &View) -> Result<Vec<ScopeId>> {
+    let mut scopes = Vec::new();
+    for (key, record) in view.records(SCOPE, &[], None, usize::MAX)? {
+        let namespace = decode(view, &String::from_utf8_lossy(&key.user_bytes()), record)?;
+        scopes.extend([namespace.values(), namespace.attributes()]);
+    }
+    Ok(scopes)
+}
+
 fn missing(name: &str) -> Error {
     Error::NotFound { kind: kind::NAMESPACE, name: name.into() }
 }

@@ -85,6 +85,7 @@ fn attributes_as_of(
     if let Some(position) = all.iter().rposition(|record| belongs_to_value(record) && record.mod_revision <= revision) {
         return Ok(Some(all.swap_remove(position)));
     }
+    check_not_erased(view, key, revision)?;
     // No version from then is stored. The value had no attributes then if its attributes are known from their first version on,
     // or if nothing can be missing from the history.
     let value_exists = view
@@ -96,6 +97,19 @@ fn attributes_as_of(
         false if !may_be_incomplete => Ok(None),
         _ => Err(too_old(namespace, revision)),
     }
+}
+
+/// Errors: `InvalidArgument` if an erasure may have dropped the version that a key had at a revision.
+fn check_not_erased(view: &View, key: &Key, revision: u64) -> Result<()> {
+    let floor = crate::erasure::floor(view, key.scope())?;
+    if revision >= floor {
+        return Ok(());
+    }
+    Err(Error::invalid(
+        "as_of_revision",
+        revision.to_string(),
+        format!("is too old: the past before revision {floor} was erased"),
+    ))
 }
 
 fn too_old(namespace: &Namespace, revision: u64) -> Error {
@@ -123,6 +137,7 @@ fn as_of_revision(view: &View, namespace: &Namespace, key: &Key, revision: u64) 
         Some(Version::Deleted { .. }) => return Ok(None),
         None => {}
     }
+    check_not_erased(view, key, revision)?;
     // No version that old is stored. There was no value then if the oldest stored version is a creation and no version was
     // discarded.
     let records: Vec<Record> = versions.into_iter().filter_map(Version::record).collect();

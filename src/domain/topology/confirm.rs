@@ -150,6 +150,9 @@ fn find_waiting(view: &View, revision: u64) -> Result<Waiting> {
 
 /// Why the change at a revision does not wait.
 fn describe_end(view: &View, revision: u64) -> Result<String> {
+    if history::erased_up_to(view, revision.saturating_sub(1))?.is_some() {
+        return Ok(format!("nothing waits at revision {revision}, whose past was erased"));
+    }
     Ok(match history::resolution(view, revision)? {
         None => format!("no change of the topology was made at revision {revision}"),
         Some(Resolution { change: Cause::ApplyUnconfirmed(_), end: Some((at, end)) }) => match end {

@@ -18,7 +18,10 @@ use meshstore_store::codec::{self, Kind};
 #[doc(hidden)] // Released name.
 pub use self::uncommitted_edits as told;
 use super::draft::{Draft, corrupt};
-use crate::list::{Pager, Range, records, successor};
+use crate::{
+    erasure,
+    list::{Pager, Range, records, successor},
+};
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::TOPOLOGY_CHANGES, keyspace::NO_SCOPE);
 /// The size of edits at which a change continues in another entry. An entry may exceed it by one edit.
@@ -28,8 +31,8 @@ const READ_BATCH: usize = 64;
 /// How many entries are read at once for a watcher, which may be slow and hold them for long.
 const WATCH_BATCH: usize = 16;
 
-/// The operations that store the history entries of a change.
-pub(super) fn entries(note: &Note, cause: &Cause, edits: Vec<Edit>) -> Vec<Operation> {
+/// Divides the edits of a change among entries.
+fn split(edits: Vec<Edit>) -> Vec<Vec<Edit>> {
     let mut parts = vec![Vec::new()];
     let mut bytes = 0;
     for edit in edits {
@@ -42,13 +45,18 @@ pub(super) fn entries(note: &Note, cause: &Cause, edits: Vec<Edit>) -> Vec<Opera
             part.push(edit);
         }
     }
+    parts
+}
+
+/// The operations that store the history entries of a change.
+pub(super) fn entries(note: &Note, cause: &Cause, edits: Vec<Edit>) -> Vec<Operation> {
     let entry = |edits| {
         let Note { author, reason } = note.clone();
         let change = Change { author, reason, cause: cause.clone(), edits };
         let put = Put::value(codec::encode(Kind::TopologyChange, &change));
         Operation::PutStamped { prefix: SCOPE.key(&[]), put }
     };
-    parts.into_iter().map(entry).collect()
+    split(edits).into_iter().map(entry).collect()
 }
 
 /// The edits in the entries that an uncommitted transaction has written under these keys.
@@ -78,12 +86,15 @@ fn decode(view: &View, key: &Key, value: &[u8], at_ms: u64) -> Result<HistoryEnt
 
 /// A request for a page of the history, oldest entries first.
 #[derive(Debug)]
-pub struct List(Pager);
+pub struct List {
+    since: u64,
+    pager: Pager,
+}
 
 /// Requests a page of the entries after a revision. Errors: `InvalidArgument`.
 pub fn list(since: u64, page: &PageRequest) -> Result<List> {
     let range = Range { start: after(since), end: None };
-    Ok(List(Pager::open(keyspace::TOPOLOGY_CHANGES, &since, range, page)?))
+    Ok(List { since, pager: Pager::open(keyspace::TOPOLOGY_CHANGES, &since, range, page)? })
 }
 
 /// The position right after the entries of a revision.
@@ -94,12 +105,13 @@ pub(crate) fn after(revision: u64) -> Vec<u8> {
 impl List {
     /// The revision at which the page must be read, if it continues a list; `None` for the first page.
     pub fn revision(&self) -> Option<u64> {
-        self.0.revision()
+        self.pager.revision()
     }
 
-    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make.
+    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make, or an erased revision.
     pub fn read(&self, view: &View) -> Result<Page<HistoryEntry>> {
-        self.0.read(view, records(view, SCOPE), |_, (key, record)| {
+        check_not_erased(view, "since_revision", self.since)?;
+        self.pager.read(view, records(view, SCOPE), |_, (key, record)| {
             Ok((decode(view, &key, &record.value, record.created_at_ms)?, record.value.len()))
         })
     }
@@ -122,7 +134,7 @@ pub(crate) fn read_from(view: &View, position: &[u8]) -> Result<Vec<(Bytes, Hist
 }
 
 /// Calls `visit` for the entries with `since < revision <= until`, in order.
-fn for_each_entry(view: &View, since: u64, until: u64, mut visit: impl FnMut(HistoryEntry)) -> Result<()> {
+pub(super) fn for_each_entry(view: &View, since: u64, until: u64, mut visit: impl FnMut(HistoryEntry)) -> Result<()> {
     let mut start = after(since);
     let end = after(until);
     loop {
@@ -138,19 +150,22 @@ fn for_each_entry(view: &View, since: u64, until: u64, mut visit: impl FnMut(His
     }
 }
 
-/// The difference between two revisions, item by item. Errors: `InvalidArgument` for future revisions.
+/// The difference between two revisions, item by item. Errors: `InvalidArgument` for future or erased revisions.
 pub fn diff(view: &View, from: u64, to: u64) -> Result<Vec<Edit>> {
     let to = if to == 0 { view.revision() } else { to };
     check_revision(view, "to", to)?;
     if from > to {
         return Err(Error::invalid("from", from.to_string(), format!("must not be after revision {to}")));
     }
+    check_not_erased(view, "from", from)?;
     let mut edits: BTreeMap<String, Edit> = BTreeMap::new();
     for_each_entry(view, from, to, |entry| {
         for edit in entry.change.edits {
             let Some(id) = edit.item().map(|item| item.id().to_owned()) else {
                 continue;
             };
+            // While the history is being compacted, its first edit of an item may not be the creation.
+            let edit = Edit { before: edit.before.filter(|_| from > 0), ..edit };
             edits.entry(id).and_modify(|earlier| earlier.after.clone_from(&edit.after)).or_insert(edit);
         }
     })?;
@@ -159,15 +174,37 @@ pub fn diff(view: &View, from: u64, to: u64) -> Result<Vec<Edit>> {
     Ok(edits)
 }
 
+/// If an erasure has [compacted](super::compaction) the history beyond a revision: the oldest one that it still has, apart from 0.
+pub(crate) fn erased_up_to(view: &View, revision: u64) -> Result<Option<u64>> {
+    Ok(Some(erasure::floor(view, SCOPE)?).filter(|floor| (1..*floor).contains(&revision)))
+}
+
+/// One change that stands for the compacted past, and creates each item after those that it refers to. Empty if there is no such past.
+pub(crate) fn erased_past(view: &View) -> Result<Vec<HistoryEntry>> {
+    let revision = erasure::floor(view, SCOPE)?;
+    let Some(last) = erasure::Erasure::last(view)?.filter(|_| revision > 0) else { return Ok(Vec::new()) };
+    let entry = |edits| {
+        let change =
+            Change { author: String::new(), reason: "earlier changes were erased".into(), cause: Cause::Edit, edits };
+        HistoryEntry { revision, at_ms: last.begun().at_ms, change }
+    };
+    Ok(split(diff(view, 0, revision)?).into_iter().map(entry).collect())
+}
+
+fn check_not_erased(view: &View, field: &str, revision: u64) -> Result<()> {
+    let Some(floor) = erased_up_to(view, revision)? else { return Ok(()) };
+    Err(Error::invalid(field, revision.to_string(), format!("is too old: the past before revision {floor} was erased")))
+}
+
 fn check_revision(view: &View, field: &str, revision: u64) -> Result<()> {
     if revision <= view.revision() {
-        return Ok(());
+        return check_not_erased(view, field, revision);
     }
     let rule = format!("must not be after the current revision, {}", view.revision());
     Err(Error::invalid(field, revision.to_string(), rule))
 }
 
-/// Makes the draft restore the topology of a revision. Errors: `InvalidArgument` for a future revision.
+/// Makes the draft restore the topology of a revision. Errors: `InvalidArgument` for a future or erased revision.
 pub(super) fn revert_to(draft: &mut Draft<'_>, view: &View, revision: u64) -> Result<()> {
     check_revision(view, "revision", revision)?;
     undo(draft, diff(view, revision, 0)?);
@@ -233,18 +270,19 @@ pub fn last_change_of(view: &View, mesh_id: &str) -> Result<u64> {
         Item::Route(route) => nodes.iter().any(|node| node.id == route.source_node_id),
         Item::Region(region) => nodes.iter().any(|node| node.region_id.as_ref() == Some(&region.id)),
     };
+    let erased = erasure::read_revision(view, &erasure::last_change_key(mesh_id))?;
     let mut end = None;
     loop {
         let records = view.records_back(SCOPE, &[], end.as_deref(), READ_BATCH)?;
         for (key, record) in &records {
             let HistoryEntry { revision, change, .. } = entry(view, key, record)?;
             if change.edits.iter().any(|edit| edit.before.iter().chain(&edit.after).any(concerns)) {
-                return Ok(revision);
+                return Ok(revision.max(erased));
             }
         }
         match records.last() {
             Some((oldest, _)) if records.len() == READ_BATCH => end = Some(oldest.user_bytes()),
-            _ => return Ok(0),
+            _ => return Ok(erased),
         }
     }
 }

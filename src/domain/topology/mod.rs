@@ -11,6 +11,7 @@
 pub mod applied;
 mod apply;
 pub mod change;
+pub(crate) mod compaction;
 pub mod confirm;
 mod draft;
 pub mod history;

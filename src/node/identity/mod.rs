@@ -33,6 +33,7 @@ use meshstore_raft::{
 use meshstore_store::codec::{self, DecodeError, Kind};
 pub use recognise::recognise;
 pub use replace_data::LockedDirectory;
+pub(crate) use replace_data::is_set_aside;
 use serde::{Deserialize, Serialize};
 
 use crate::RESERVE_FILE;

@@ -153,6 +153,12 @@ impl LockedDirectory {
     }
 }
 
+/// Whether a name in a data directory is that of data which the node does not use: replaced, or left by an interrupted replacement.
+pub(crate) fn is_set_aside(name: &str) -> bool {
+    let is_other_storage = name.strip_prefix(STORAGE_DIR).is_some_and(|rest| rest.starts_with('.'));
+    is_other_storage || [OLD_EPOCH_PREFIX, SET_ASIDE_PREFIX, STAGING_DIR].iter().any(|prefix| name.starts_with(prefix))
+}
+
 /// `PREFIX-N` with the next higher number. Old parts go to the directory with the highest one.
 fn free_name(path: &Path, prefix: &str, names: &[String]) -> Result<PathBuf, Fault> {
     let highest = names.iter().filter_map(|name| name.strip_prefix(prefix)?.parse::<u32>().ok()).max();

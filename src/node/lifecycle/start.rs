@@ -17,6 +17,8 @@ use meshstore_platform::{
     Environment, Signal,
     config::{self, Config},
     disk::reserve::Reserve,
+    encryption::Keyring,
+    executor::run_blocking,
 };
 use meshstore_raft::{
     consensus::{Consensus, Timing},
@@ -37,6 +39,7 @@ use super::{
 };
 use crate::{
     LOG_DIR, Node, RESERVE_FILE, STORAGE_DIR, Shared,
+    files::{inventory::Inventory, keys},
     identity::{self, Directory, Formed, Joining, address_check, form_cluster, join_cluster},
     jobs, members,
     monitor::{
@@ -84,8 +87,12 @@ pub struct Running {
 /// not know this directory.
 pub async fn start(parts: Parts, config: Config) -> Result<Running, Fault> {
     let (Parts { environment, observer, faults, calls }, reserve) = with_reserve(parts, &config);
+    let environment = with_keys(environment, &config).await?;
     let directory = Directory::open(&environment, &config.data_dir, config.node.id);
     let directory = Arc::new(directory.map_err(with_rejoin_advice)?);
+    // Before anything is recovered, repaired or removed.
+    let inventory = Inventory::take(&*environment.disk, &config.data_dir)?;
+    inventory.check_keys(environment.disk.keyring())?;
     let log = open_log(&environment, &config, &faults)?;
     let disk_layout = disk_layout(&config, &log, reserve);
     let freshness = Arc::new(Freshness::new(Arc::clone(&environment.clock)));
@@ -139,6 +146,8 @@ pub async fn start(parts: Parts, config: Config) -> Result<Running, Fault> {
         measures,
         faults,
         disk_layout,
+        keys: keys::Keys::new(&config, inventory),
+        rewrites: Default::default(),
         divergence: Default::default(),
         membership: Default::default(),
         ids: Default::default(),
@@ -181,6 +190,16 @@ async fn listen(node: &Node, calls: Routes, config: &Config) -> Result<PeerListe
     let environment = &node.shared.environment;
     let faults = node.shared.faults.clone();
     PeerListener::start(environment, &config.node.peer.to_string(), gate, routes, stop, faults).await
+}
+
+/// Gives the node's disk its master keys, if it has any.
+async fn with_keys(environment: Environment, config: &Config) -> Result<Environment, Fault> {
+    let Some(encryption) = config.encryption.clone() else { return Ok(environment) };
+    let keyring = run_blocking(&*environment.executor, "read-keys", move || Keyring::open(&encryption)).await?;
+    if let Some(key_id) = keyring.current() {
+        tracing::info!(%key_id, "read the key that encrypts new files");
+    }
+    Ok(environment.with_keyring(keyring))
 }
 
 /// Gives the node's disk a reserve, which its writes may use when the disk is full.
@@ -301,6 +320,10 @@ fn start_jobs(node: &Node, config: &Config) {
     let mut tasks = shared.tasks.lock().unwrap_or_else(PoisonError::into_inner);
     if config.cluster.raft.lease_reads {
         tasks.push(tokio::spawn(leader_lease::enable_when_supported(node.clone(), lease)));
+    }
+    if config.encryption.is_some() {
+        tasks.push(tokio::spawn(keys::count_files(node.clone())));
+        tasks.push(tokio::spawn(keys::rotate_on_request(node.clone())));
     }
     tasks.push(tokio::spawn(shared.read_index.clone().run(rounds)));
     tasks.push(tokio::spawn(Arc::clone(&shared.watches).run()));

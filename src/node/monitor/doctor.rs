@@ -38,12 +38,14 @@ impl Node {
         let received_at_ms = self.wall_ms();
         let others = self.shared.consensus.members().all.into_iter().filter(|(id, _)| *id != self.id());
         let round_trips = join_all(others.map(|(id, member)| self.round_trip(id, member))).await;
+        let key_problem = self.key_problem().await.unwrap_or_default();
         let vitals = self.vitals();
         let syncs = self.log_syncs();
         let config = &self.shared.doctor_config;
         ExamineResponse {
             received_at_ms,
             round_trips,
+            key_problem,
             syncs: syncs.count(),
             sync_median_us: microseconds(syncs.quantile(50)),
             sync_p99_us: microseconds(syncs.quantile(99)),

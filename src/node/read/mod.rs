@@ -167,7 +167,7 @@ impl Node {
         Ok(term)
     }
 
-    fn applied_index(&self) -> u64 {
+    pub(crate) fn applied_index(&self) -> u64 {
         self.shared.machine.progress().borrow().position.index
     }
 

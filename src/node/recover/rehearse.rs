@@ -4,7 +4,7 @@ use std::path::Path;
 
 use meshstore_api::{error::Fault, model::key::successor};
 use meshstore_core::integrity::Accounts;
-use meshstore_platform::Environment;
+use meshstore_platform::{Environment, config::Encryption};
 use meshstore_store::{Store, integrity::Auditor};
 
 use super::restore::{OfflineStore, copy, open};
@@ -17,7 +17,7 @@ use crate::{
 const PAGE_PAIRS: usize = 1_000;
 
 /// Restores a backup into a directory that is created for it and removed afterwards. Needs as much space as a node with this
-/// data. Returns the contents of the backup, and the number of its pairs.
+/// data. Only this process can decrypt its files. Returns the contents of the backup, and the number of its pairs.
 ///
 /// Errors: why it could not be restored.
 pub async fn rehearse(
@@ -25,6 +25,7 @@ pub async fn rehearse(
     backup: BackupFile,
     directory: &Path,
 ) -> Result<(Contents, u64), Fault> {
+    let environment = &environment.with_encryption(Some(&Encryption::temporary()))?;
     let disk = &*environment.disk;
     let failed = |error| Fault::io("using", directory, &error);
     if disk.exists(directory).map_err(failed)? {

@@ -34,6 +34,7 @@ use super::survey::{Survivor, examine};
 use crate::{
     Faults, LOG_DIR, STORAGE_DIR,
     backup::{BackupFile, Contents},
+    check_keys,
     identity::LockedDirectory,
     lifecycle::{open::engine, start::supervise},
     members,
@@ -78,7 +79,9 @@ pub struct NewCluster {
 /// Errors: the directory is in use, damaged, or of another cluster or node; then nothing is changed. After an interruption,
 /// too, either the old files are in use, or the new ones.
 pub async fn apply(environment: &Environment, config: &Config, confirm: u128) -> Result<NewEpoch, Fault> {
+    let environment = &environment.with_encryption(config.encryption.as_ref())?;
     let locked = LockedDirectory::hold(environment, &config.data_dir)?;
+    check_keys(&*environment.disk, locked.path())?;
     let survivor = examine(environment, &locked);
     let (old_cluster, last) = check_survivor(&survivor, config, confirm)?;
     let builder = EpochBuilder::begin(environment, config, &locked)?;
@@ -106,6 +109,7 @@ pub async fn restore(
 ) -> Result<Restored, Fault> {
     let (cluster, checkpoint, pairs) = meshstore_store::Backup::open(backup.file, &backup.path)?;
     let contents = Contents::from_checkpoint(cluster, &checkpoint)?;
+    let environment = &environment.with_encryption(config.encryption.as_ref())?;
     let locked = LockedDirectory::hold_for_new(environment, &config.data_dir, set_aside)?;
     let builder = EpochBuilder::begin(environment, config, &locked)?;
     let build = async {

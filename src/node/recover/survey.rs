@@ -21,7 +21,7 @@ use meshstore_raft::{
 };
 use meshstore_store::{Archive, codec};
 
-use crate::{LOG_DIR, STORAGE_DIR, identity::LockedDirectory, lifecycle::repair, monitor::divergence};
+use crate::{LOG_DIR, STORAGE_DIR, check_keys, identity::LockedDirectory, lifecycle::repair, monitor::divergence};
 
 /// One data directory, as it was found.
 #[derive(Clone, Debug, Default)]
@@ -65,13 +65,14 @@ pub struct Survey {
 
 /// Examines these directories, which are locked meanwhile. Reads everything in them.
 ///
-/// Errors: one is no data directory, or in use; they are of several clusters; two are copies of one.
+/// Errors: one is no data directory, in use, or encrypted with a missing key; they are of several clusters; two are copies of one.
 pub fn survey(environment: &Environment, paths: &[PathBuf]) -> Result<Survey, Fault> {
     let mut survivors = Vec::<Survivor>::new();
     let mut paths_by_directory = BTreeMap::new();
     let mut locked = Vec::new();
     for path in paths {
         let hold = LockedDirectory::hold(environment, path)?;
+        check_keys(&*environment.disk, path)?;
         let survivor = examine(environment, &hold);
         if let Some((_, directory, _)) = hold.identity()
             && let Some(copy) = paths_by_directory.insert(directory, path)

@@ -136,6 +136,16 @@ impl Hub {
         }
     }
 
+    /// Drops the changes up to a revision from memory, so that no watch can start before it and show them.
+    pub fn forget(&self, until: u64) {
+        {
+            let Recent { ring, index, .. } = &mut *lock(&self.recent);
+            ring.forget(until);
+            index.evict(ring.oldest_of_all());
+        }
+        lock(&self.message_cache).clear();
+    }
+
     /// Ends all watches, and takes no more: the node stops.
     pub fn close(&self) {
         self.closed.store(true, SeqCst);

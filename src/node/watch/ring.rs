@@ -178,16 +178,28 @@ impl Ring {
         }
         self.groups.push_back(Arc::new(group));
         while self.bytes > self.max_bytes && self.groups.len() > 1 {
-            let Some(oldest) = self.groups.pop_front() else { break };
-            self.bytes -= oldest.bytes;
-            self.evicted = oldest.last_revision();
-            for scope in &oldest.scopes {
-                self.scopes.entry(*scope).or_default().evicted = oldest.last_revision();
-            }
+            self.evict_oldest();
         }
         if self.scopes.len() > MAX_SCOPES {
             self.complete_after = self.evicted;
             self.scopes.retain(|_, known| known.newest > self.evicted);
+        }
+    }
+
+    /// Drops the groups that have changes up to a revision.
+    pub(super) fn forget(&mut self, until: u64) {
+        while self.groups.front().and_then(|oldest| oldest.commits.first()).is_some_and(|first| first.revision <= until)
+        {
+            self.evict_oldest();
+        }
+    }
+
+    fn evict_oldest(&mut self) {
+        let Some(oldest) = self.groups.pop_front() else { return };
+        self.bytes -= oldest.bytes;
+        self.evicted = oldest.last_revision();
+        for scope in &oldest.scopes {
+            self.scopes.entry(*scope).or_default().evicted = oldest.last_revision();
         }
     }
 

@@ -1,18 +1,35 @@
 //! Opens, keeps alive and closes client sessions, by which apply deduplicates retried writes (exactly once).
 
+use futures_util::future::try_join_all;
 use meshstore_api::{
     Error, Result, limits,
     model::{
         Outcome,
-        proposal::{Action, Guards, Proposal},
+        proposal::{Action, Call, Guards, Proposal},
     },
 };
 use meshstore_core::{constants::SESSIONS, session::Session};
 use tokio::time::Instant;
 
-use crate::Node;
+use crate::{INTERNAL_TIMEOUT, Node};
+
+/// How many sessions are made to forget at once.
+const FORGET_BATCH: usize = 256;
 
 impl Node {
+    /// On the leader: has all sessions forget the outcomes up to a revision, as if their clients had confirmed them. A client that
+    /// still repeats such a call is told that its session has expired, and the call is not executed again.
+    pub async fn forget_outcomes(&self, until: u64) -> Result<()> {
+        let proposals: Vec<Proposal> = self.shared.machine.with_state(|_, meta| {
+            meta.sessions.all().iter().filter_map(|(id, session)| confirmation(*id, session, until)).collect()
+        });
+        for batch in proposals.chunks(FORGET_BATCH) {
+            let deadline = Instant::now() + INTERNAL_TIMEOUT;
+            try_join_all(batch.iter().map(|proposal| self.shared.propose(proposal.clone(), deadline))).await?;
+        }
+        Ok(())
+    }
+
     /// How many sessions a principal has open, by the newest state here. Those that have expired do not count, though they
     /// stay in the state until the next entry.
     pub fn sessions_of(&self, principal: &str) -> usize {
@@ -56,4 +73,18 @@ impl Node {
         let proposal = Proposal { principal, call: None, guards, action };
         self.shared.propose(proposal, deadline).await
     }
+}
+
+/// The proposal that confirms the outcomes of a session up to a revision; `None` if none of them holds data.
+fn confirmation(id: u64, session: &Session, until: u64) -> Option<Proposal> {
+    let (last, _) = session.outcomes.iter().rfind(|(_, call)| match call.outcome {
+        Outcome::Applied { revision, .. } | Outcome::Refused { revision, .. } => revision <= until,
+        Outcome::AppliedEarlier { .. } | Outcome::Raced | Outcome::SessionExpired => false,
+    })?;
+    let (call, action) = match last.checked_add(1) {
+        // Sequence 0 is below every bound, so the proposal itself is neither executed nor remembered.
+        Some(answered_below) => (Some(Call { session: id, sequence: 0, answered_below, request: None }), Action::Tick),
+        None => (None, Action::CloseSession { session: id }),
+    };
+    Some(Proposal { principal: session.principal.clone(), call, guards: Guards::default(), action })
 }

@@ -17,6 +17,7 @@ use super::{
     backup::{self, BackupTable},
     console::{self, ConsoleTable},
     cors::{self, CorsTable},
+    encryption::{self, Encryption, EncryptionTable},
     etcd::{self, Etcd, EtcdTable},
     syntax,
     tls::{self, AuthTable, TlsTable},
@@ -30,6 +31,7 @@ pub(super) struct ParsedFile {
     pub(super) console: Console,
     pub(super) audits_etcd: bool,
     pub(super) etcd: Etcd,
+    pub(super) encryption: Option<Encryption>,
     pub(super) memory_bytes: usize,
     pub(super) address_spans: AddressSpans,
 }
@@ -49,6 +51,7 @@ struct File {
     limits: LimitsTable,
     #[serde(default)]
     audit: AuditTable,
+    encryption: Option<Spanned<EncryptionTable>>,
     backup: Option<BackupTable>,
     tls: Option<TlsTable>,
     auth: Option<AuthTable>,
@@ -173,6 +176,7 @@ pub(super) fn read(text: &str, path: &Path) -> Result<ParsedFile, Invalid> {
     let memory_bytes = memory_bytes(&source, &file.limits)?;
     let audit = audit(&source, &file.audit)?;
     let backup = file.backup.as_ref().map(|table| backup::read(&source, table)).transpose()?;
+    let encryption = file.encryption.map(|table| encryption::read(&source, &table, backup.as_ref())).transpose()?;
     let (nodes, address_spans) = nodes(&source, &file.node)?;
     let tls = tls::read(&source, file.tls.as_ref(), file.auth.as_ref(), nodes.len())?;
     let origins = cors::read(&source, &file.cors)?;
@@ -185,6 +189,7 @@ pub(super) fn read(text: &str, path: &Path) -> Result<ParsedFile, Invalid> {
         console,
         audits_etcd: file.audit.etcd.unwrap_or(false),
         etcd: etcd::read(&source, &file.etcd)?,
+        encryption,
         memory_bytes,
         address_spans,
     })

@@ -12,6 +12,7 @@ mod address;
 mod backup;
 mod console;
 mod cors;
+mod encryption;
 mod etcd;
 mod file;
 mod identities;
@@ -29,6 +30,7 @@ use std::{
 pub use address::Address;
 pub use backup::Backup;
 pub use console::{Console, Oidc};
+pub use encryption::{Encryption, MasterKeySource};
 pub use etcd::Etcd;
 pub use identities::{ClaimRule, JwtIssuer, KeySource, TrustDomain};
 pub use mapping::Mapping;
@@ -59,6 +61,8 @@ pub struct Config {
     pub retires: bool,
     /// Where its data lies.
     pub data_dir: PathBuf,
+    /// Encryption at rest; `None`: its files are plain.
+    pub encryption: Option<Encryption>,
     /// The files for TLS; `None`: callers are not authenticated, and whoever reaches it may do everything.
     pub tls: Option<Tls>,
     /// The origins of the web pages that may call this node, as browsers send them.
@@ -254,6 +258,13 @@ impl Config {
         if data_dir.as_os_str().is_empty() {
             return Err(Invalid::without_location("the data directory must not be an empty path"));
         }
+        let encryption = file.encryption.map(|encryption| encryption.for_node(node.id));
+        if let Some(Encryption { keys: keys @ MasterKeySource::File(key_file), .. }) = &encryption
+            && key_file.starts_with(&data_dir)
+        {
+            let rule = format!("{keys} is inside the data directory, where it protects nothing: keep it elsewhere");
+            return Err(Invalid::at(path, None, rule));
+        }
         if let Some(engine) = flags.engine {
             cluster.storage.engine = engine;
         }
@@ -276,6 +287,7 @@ impl Config {
             etcd: file.etcd,
             memory_bytes: file.memory_bytes,
             retires: true,
+            encryption,
             data_dir,
             tls,
             log: Log { filter, json: flags.log_json, slow_call },

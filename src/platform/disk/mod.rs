@@ -12,7 +12,7 @@ use std::{
 
 use meshstore_api::error::Fault;
 
-use crate::os;
+use crate::{encryption::Keyring, os};
 
 /// How to open a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +74,10 @@ pub trait Disk: Send + Sync + 'static {
     fn same_file_system(&self, one: &Path, other: &Path) -> io::Result<bool> {
         let _ = (one, other);
         Ok(true)
+    }
+    /// The keys for the files on this disk, if it has any. A disk that wraps another must pass them on.
+    fn keyring(&self) -> Option<&Keyring> {
+        None
     }
 }
 

@@ -4,6 +4,7 @@
 use std::{io, path::Path, sync::Arc};
 
 use super::{Disk, File, OpenMode};
+use crate::encryption::Keyring;
 
 #[doc(hidden)] // Released name.
 pub use self::ReadOnlyDisk as Untouched;
@@ -15,6 +16,10 @@ pub struct ReadOnlyDisk(pub Arc<dyn Disk>);
 struct ReadOnlyFile(Option<Box<dyn File>>);
 
 impl Disk for ReadOnlyDisk {
+    fn keyring(&self) -> Option<&Keyring> {
+        self.0.keyring()
+    }
+
     fn create_dir_all(&self, _: &Path) -> io::Result<()> {
         Ok(())
     }

@@ -16,6 +16,7 @@ use std::{
 use meshstore_api::error::is_disk_full;
 
 use super::{Disk, File, OpenMode};
+use crate::encryption::Keyring;
 
 /// Bytes that are released at once. Other programs may take what is not needed.
 const RELEASE_BYTES: u64 = 1 << 20;
@@ -88,6 +89,10 @@ impl ReserveFile {
 }
 
 impl Disk for Reserve {
+    fn keyring(&self) -> Option<&Keyring> {
+        self.0.disk.keyring()
+    }
+
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         self.0.retry_on_full(|| self.0.disk.create_dir_all(path))
     }

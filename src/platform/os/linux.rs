@@ -13,7 +13,7 @@ use std::{
 
 use rustix::{
     fs::{FallocateFlags, fallocate, statfs},
-    process::{Signal, set_parent_process_death_signal},
+    process::{DumpableBehavior, Signal, set_dumpable_behavior, set_parent_process_death_signal},
 };
 
 use super::FileSystem;
@@ -46,6 +46,11 @@ pub(super) fn allocate_beyond_end(file: &File, bytes: u64) -> io::Result<()> {
 
 pub(super) fn highest_file_limit(hard_limit: Option<u64>) -> Option<u64> {
     hard_limit
+}
+
+/// The limit on the size of a core dump does not hold if it goes to a program, such as systemd-coredump.
+pub(super) fn hide_memory() -> io::Result<()> {
+    Ok(set_dumpable_behavior(DumpableBehavior::NotDumpable)?)
 }
 
 pub(super) fn resident_bytes() -> Option<u64> {

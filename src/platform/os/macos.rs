@@ -49,6 +49,11 @@ pub(super) fn highest_file_limit(hard_limit: Option<u64>) -> Option<u64> {
     Some(hard_limit.map_or(OPEN_MAX, |limit| limit.min(OPEN_MAX)))
 }
 
+/// The limit on the size of a core dump always holds.
+pub(super) fn hide_memory() -> io::Result<()> {
+    Ok(())
+}
+
 /// Asking the kernel would need `unsafe` code.
 pub(super) fn resident_bytes() -> Option<u64> {
     None

@@ -27,6 +27,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use rustix::process::{Resource, Rlimit, setrlimit};
+
 #[cfg(target_os = "linux")]
 use self::linux as system;
 #[cfg(target_os = "macos")]
@@ -74,6 +76,12 @@ pub fn allocate_beyond_end(file: &File, bytes: u64) -> io::Result<()> {
 /// The highest soft limit of open files that the system accepts under a hard limit. `None` means no limit.
 pub(crate) fn highest_file_limit(hard_limit: Option<u64>) -> Option<u64> {
     system::highest_file_limit(hard_limit)
+}
+
+/// Keeps the memory of this process out of core dumps. On Linux it is also hidden from debuggers without privileges.
+pub(crate) fn forbid_core_dumps() -> io::Result<()> {
+    setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
+    system::hide_memory()
 }
 
 /// The resident memory of this process, in bytes. `None` on macOS.

@@ -3,7 +3,7 @@
 //! ```text
 //! <sequence, 8 digits>-<index of the first entry that it may hold, 20 digits>.log
 //!
-//! LogSegment header | batch | batch | LogSynced | batch ... | zeros
+//! key header, if it is encrypted | LogSegment header | batch | batch | LogSynced | batch ... | zeros
 //! batch = LogBatch header | records: LogEntry, LogVote, LogCommitted, LogTruncate, LogPurge
 //! ```
 //!

@@ -13,6 +13,7 @@ use meshstore_platform::disk::File;
 use meshstore_store::codec::{self, HEADER_BYTES};
 use openraft::entry::RaftEntry;
 
+use super::cipher::Cipher;
 use crate::types::LogEntry;
 
 /// A segment, and the readable entries that stand in it.
@@ -20,6 +21,7 @@ pub(super) struct Segment {
     sequence: u64,
     path: Arc<Path>,
     file: Arc<dyn File>,
+    cipher: Cipher,
     /// The highest index that was ever written to it, even if that entry is truncated.
     highest: Option<u64>,
     /// The index of the first of `offsets`.
@@ -38,14 +40,15 @@ pub(super) struct Index {
 pub(super) struct Run {
     path: Arc<Path>,
     file: Arc<dyn File>,
+    cipher: Cipher,
     first: u64,
     offsets: Vec<u32>,
 }
 
 impl Segment {
     /// A segment without entries.
-    pub(super) fn new(sequence: u64, path: PathBuf, file: Arc<dyn File>) -> Self {
-        Self { sequence, path: Arc::from(path), file, highest: None, first: 0, offsets: Vec::new() }
+    pub(super) fn new(sequence: u64, path: PathBuf, file: Arc<dyn File>, cipher: Cipher) -> Self {
+        Self { sequence, path: Arc::from(path), file, cipher, highest: None, first: 0, offsets: Vec::new() }
     }
 
     fn end(&self) -> u64 {
@@ -130,6 +133,16 @@ impl Index {
         self.segments.front().map(|segment| segment.sequence)
     }
 
+    /// The sequence number of the newest segment.
+    pub(super) fn newest_sequence(&self) -> Option<u64> {
+        self.segments.back().map(|segment| segment.sequence)
+    }
+
+    /// The highest index that was written to the segments before this one.
+    pub(super) fn highest_before(&self, sequence: u64) -> Option<u64> {
+        self.segments.iter().filter(|segment| segment.sequence < sequence).filter_map(|segment| segment.highest).max()
+    }
+
     /// Plans to read the entries of `range`, all of which are on disk: about `max_bytes` (one or two entries more, and at
     /// least one). Returns how many bytes are left, too. Errors: the index of an entry that is missing.
     pub(super) fn runs(&self, range: Range<u64>, max_bytes: usize) -> Result<(Vec<Run>, usize), u64> {
@@ -159,7 +172,8 @@ impl Index {
         let fit = offsets.partition_point(|offset| (offset - start) as usize <= max_bytes).max(1);
         let cut = fit < offsets.len();
         let offsets = offsets.iter().copied().take(fit).collect();
-        Some((Run { path: segment.path.clone(), file: segment.file.clone(), first: range.start, offsets }, cut))
+        let Segment { path, file, cipher, .. } = segment;
+        Some((Run { path: path.clone(), file: file.clone(), cipher: cipher.clone(), first: range.start, offsets }, cut))
     }
 }
 
@@ -191,7 +205,7 @@ impl Run {
             let Some(end) = end.filter(|end| *end <= bytes.len()) else {
                 return Err(self.damaged(offset, "no entry begins here"));
             };
-            let entry = LogEntry::open(bytes.slice(at..end)).map_err(|error| self.damaged(offset, error))?;
+            let entry = self.cipher.read(bytes.slice(at..end)).map_err(|error| self.damaged(offset, error))?;
             if entry.log_id_parts().1 != index {
                 return Err(self.damaged(offset, format!("entry {index} should stand here")));
             }
@@ -247,7 +261,7 @@ mod tests {
     fn index(segments: &[Range<u64>]) -> Index {
         let mut index = Index::default();
         for (sequence, range) in (1..).zip(segments) {
-            index.add(Segment::new(sequence, format!("{sequence}").into(), Arc::new(NoFile)));
+            index.add(Segment::new(sequence, format!("{sequence}").into(), Arc::new(NoFile), Cipher::default()));
             for at in range.clone() {
                 index.note_written(at);
                 index.push(at, (at - range.start) * 100).unwrap();

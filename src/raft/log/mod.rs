@@ -7,6 +7,7 @@
 //! * Appended entries can be read at once, from an in-memory tail ([`tail`]); the caller is told when they are durable. Older
 //!   ones are read from the segments through an index of four bytes an entry ([`index`]).
 //! * Segments are files filled with zeros ahead of time ([`segment`]); the bytes in them are [`mod@format`].
+//!   Their entries may be encrypted ([`cipher`]).
 //! * What cannot be read at start is either the torn end of the last batch, which was never reported as durable and is cut,
 //!   or damage, which is a fault that names file and offset ([`recovery`]).
 //! * Nothing is purged beyond the *purge floor*, whatever Raft asks. Storage raises the floor when a run of its own is
@@ -16,6 +17,7 @@
 //! The caller has to make sure that no other process uses the directory.
 
 pub mod adapter;
+mod cipher;
 mod format;
 mod index;
 pub mod offline;
@@ -84,6 +86,17 @@ pub struct Statistics {
     pub tail_bytes: u64,
 }
 
+/// What keeps [retired](Log::retire_segments) segments on disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retirement {
+    /// The writer has not begun a new segment yet.
+    Rolling,
+    /// The log has to be purged up to this index. It may be beyond the last entry, if they hold truncated ones.
+    AwaitsPurge(u64),
+    /// Nothing: they are gone for good.
+    Done,
+}
+
 /// A handle on the log. Cheap to clone.
 #[derive(Clone)]
 pub struct Log(Arc<Shared>);
@@ -99,6 +112,10 @@ struct Shared {
     durable: watch::Sender<u64>,
     /// Notifies when the purge floor rises, and when the log ends.
     floor: watch::Sender<()>,
+    /// Segments with lower sequence numbers are retired.
+    first_wanted_segment: AtomicU64,
+    /// Segments with lower sequence numbers are removed, durably.
+    first_stored_segment: AtomicU64,
     statistics: Counters,
     /// How long syncs take.
     syncs: Histogram,
@@ -146,6 +163,8 @@ impl Log {
             appended: watch::Sender::new(durable),
             durable: watch::Sender::new(durable),
             floor: watch::Sender::new(()),
+            first_wanted_segment: AtomicU64::new(0),
+            first_stored_segment: AtomicU64::new(0),
             statistics: Counters::default(),
             syncs: Histogram::default(),
             timeline: Timeline::default(),
@@ -163,6 +182,7 @@ impl Log {
             unmarked: recovered.unmarked,
             last_write_at: environment.clock.monotonic(),
             buffer: Vec::new(),
+            entries: Vec::new(),
             callbacks: Vec::new(),
         };
         let signal = shared.signal.clone();
@@ -357,6 +377,26 @@ impl Log {
     pub fn excess(&self, bytes: u64) -> Option<u64> {
         let full = usize::try_from(bytes.div_ceil(self.segment_bytes())).ok()?;
         self.0.state().index.last_before(full.saturating_add(1))
+    }
+
+    /// Has the writer go on in a new segment, so that all present ones can be removed once their entries are purged.
+    pub fn retire_segments(&self) {
+        let newest = self.0.state().index.newest_sequence().unwrap_or(0);
+        self.0.first_wanted_segment.store(newest + 1, Relaxed);
+        self.0.signal.raise();
+    }
+
+    /// What keeps those segments.
+    pub fn retirement(&self) -> Retirement {
+        let first_wanted = self.0.first_wanted_segment.load(Relaxed);
+        let index = &self.0.state().index;
+        if index.newest_sequence() < Some(first_wanted) {
+            Retirement::Rolling
+        } else if self.0.first_stored_segment.load(Relaxed) < first_wanted {
+            Retirement::AwaitsPurge(index.highest_before(first_wanted).unwrap_or(0))
+        } else {
+            Retirement::Done
+        }
     }
 
     /// What the log has done since it was opened.

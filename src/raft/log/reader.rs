@@ -11,9 +11,11 @@ use meshstore_platform::disk::File;
 use meshstore_store::codec::{self, DecodeError, Envelope, Kind};
 
 use super::{
+    cipher::Cipher,
     format::{BATCH_BYTES, Batch, SECTOR, SegmentHeader},
     segment::write_zeros,
 };
+use crate::types::LogEntry;
 
 /// The newest version of the log's records that this program knows.
 const MAX_VERSION: u8 = 1;
@@ -25,6 +27,7 @@ pub(super) struct SegmentReader {
     path: PathBuf,
     sequence: u64,
     log: u128,
+    cipher: Cipher,
     bytes: Bytes,
     /// Everything before this is known to be synced.
     synced: u64,
@@ -63,8 +66,8 @@ pub(super) fn check_version(path: &Path, offset: u64, envelope: &Envelope<&[u8]>
 
 impl SegmentReader {
     /// A reader over the whole content of a segment file.
-    pub(super) fn new(path: PathBuf, bytes: Bytes, header: &SegmentHeader, header_end: u64) -> Self {
-        Self { path, sequence: header.sequence, log: header.log, bytes, synced: header_end }
+    pub(super) fn new(path: PathBuf, bytes: Bytes, header: &SegmentHeader, header_end: u64, cipher: Cipher) -> Self {
+        Self { path, sequence: header.sequence, log: header.log, cipher, bytes, synced: header_end }
     }
 
     /// The bytes from an offset on.
@@ -83,10 +86,10 @@ impl SegmentReader {
         codec::open_any(self.bytes_from(at))
     }
 
-    /// The bytes of the record at `at`.
-    pub(super) fn sealed(&self, at: u64, length: usize) -> Bytes {
+    /// The entry in the record at `at`.
+    pub(super) fn entry(&self, at: u64, length: usize) -> Result<LogEntry, DecodeError> {
         let record = self.slice(at..at.saturating_add(length as u64));
-        self.bytes.slice_ref(record)
+        self.cipher.read(self.bytes.slice_ref(record))
     }
 
     /// A damage fault that names this file and an offset.

@@ -25,10 +25,14 @@ use meshstore_platform::{
     Environment,
     disk::{File, OpenMode},
 };
-use meshstore_store::codec::{self, DecodeError, Envelope, Kind};
+use meshstore_store::{
+    codec::{self, DecodeError, Envelope, Kind},
+    encryption::FileKey,
+};
 
 use super::{
     Options,
+    cipher::Cipher,
     format::{BATCH_BYTES, Checkpoint, SPARE, SegmentHeader, index_of, next_header_offset, parse_segment_name},
     index::{Index, Segment},
     reader::{HeaderSlot, SegmentReader, check_version},
@@ -37,7 +41,6 @@ use super::{
     terms::Terms,
     writer::ActiveSegment,
 };
-use crate::types::LogEntry;
 
 /// A log that was read and repaired, ready to be written to.
 pub(super) struct Recovered {
@@ -97,10 +100,9 @@ fn create(environment: &Environment, directory: &Path, options: Options) -> Resu
     let checkpoint = Checkpoint::default();
     let bytes = options.segment_bytes;
     let header = SegmentHeader { log, sequence: 1, bytes, previous_end: 0, checkpoint };
-    let created = Spare::begin(disk, directory, bytes)?.into_segment(disk, directory, &header)?;
+    let current = Spare::begin(disk, directory, bytes)?.into_segment(disk, directory, &header)?;
     let mut index = Index::default();
-    index.add(Segment::new(1, created.path.clone(), created.file.clone()));
-    let current = ActiveSegment { sequence: 1, path: created.path, file: created.file, bytes, end: created.header_end };
+    index.add(current.for_index());
     Ok(Recovered { log, checkpoint, index, terms: Terms::default(), current, unmarked: false })
 }
 
@@ -108,6 +110,7 @@ fn create(environment: &Environment, directory: &Path, options: Options) -> Resu
 struct OpenSegment {
     path: PathBuf,
     file: Arc<dyn File>,
+    cipher: Cipher,
     header: SegmentHeader,
     header_end: u64,
     length: u64,
@@ -119,9 +122,10 @@ impl OpenSegment {
         let file: Arc<dyn File> = Arc::from(environment.disk.open(&path, OpenMode::Write).map_err(failed)?);
         let length = file.len().map_err(failed)?;
         let mut start = vec![0; usize::try_from(length.min(4096)).unwrap_or(0)];
-        let read = file.read_at(&mut start, 0).map_err(failed)?;
+        let cipher = Cipher::new(FileKey::read(environment.disk.keyring(), &*file, &path)?);
+        let read = file.read_at(&mut start, cipher.header_offset()).map_err(failed)?;
         start.truncate(read);
-        let (envelope, header_end) = codec::open_any(&start).map_err(|error| Fault::damaged(&path, 0, error))?;
+        let (envelope, header_bytes) = codec::open_any(&start).map_err(|error| Fault::damaged(&path, 0, error))?;
         check_version(&path, 0, &envelope)?;
         if envelope.kind != Kind::LogSegment as u8 {
             return Err(Fault::damaged(&path, 0, "no segment header stands here"));
@@ -136,7 +140,8 @@ impl OpenSegment {
             let what = format!("it has {length} bytes instead of {}", header.bytes);
             return Err(Fault::damaged(&path, header.bytes.min(length), what));
         }
-        Ok(Self { path, file, header, header_end: header_end as u64, length })
+        let header_end = cipher.header_offset() + header_bytes as u64;
+        Ok(Self { path, file, cipher, header, header_end, length })
     }
 
     fn read(&self) -> Result<Bytes, Fault> {
@@ -177,16 +182,17 @@ impl Replay {
         } else if self.checkpoint != header.checkpoint {
             return Err(Fault::damaged(&opened.path, 0, "its header disagrees with the segments before it"));
         }
-        self.index.add(Segment::new(header.sequence, opened.path.clone(), opened.file.clone()));
+        self.index.add(Segment::new(header.sequence, opened.path.clone(), opened.file.clone(), opened.cipher.clone()));
         let bytes = opened.read()?;
-        let mut reader = SegmentReader::new(opened.path.clone(), bytes, header, opened.header_end);
+        let mut reader =
+            SegmentReader::new(opened.path.clone(), bytes, header, opened.header_end, opened.cipher.clone());
         self.unmarked = false;
         let found = self.replay_batches(&mut reader, opened.header_end, end)?;
         if end.is_none() {
             reader.repair_end(&*opened.file, found)?;
         }
-        let OpenSegment { path, file, header, length, .. } = opened;
-        Ok(ActiveSegment { sequence: header.sequence, path, file, bytes: length, end: found })
+        let OpenSegment { path, file, cipher, header, length, .. } = opened;
+        Ok(ActiveSegment { sequence: header.sequence, path, file, cipher, bytes: length, end: found })
     }
 
     /// Reads batches from `at` on, and returns where they end.
@@ -234,8 +240,7 @@ impl Replay {
         let payload = envelope.payload;
         let text = |error: DecodeError| error.to_string();
         if envelope.kind == Kind::LogEntry as u8 {
-            let entry = LogEntry::open(reader.sealed(at, length)).map_err(text)?;
-            let entry = position(&entry);
+            let entry = position(&reader.entry(at, length).map_err(text)?);
             self.checkpoint.append(entry)?;
             self.terms.push(entry);
             self.index.note_written(entry.index);

@@ -11,9 +11,16 @@ use meshstore_platform::{
     Disk,
     disk::{File, OpenMode},
 };
-use meshstore_store::codec::{self, Kind};
+use meshstore_store::{
+    codec::{self, Kind},
+    encryption::FileKey,
+};
 
-use super::format::{SPARE, SegmentHeader, segment_name};
+use super::{
+    cipher::Cipher,
+    format::{SPARE, SegmentHeader, segment_name},
+    writer::ActiveSegment,
+};
 
 /// Zeros are written in pieces of this size, in bytes.
 const FILL_BYTES: u64 = 256 << 10;
@@ -24,16 +31,6 @@ pub(super) struct Spare {
     file: Arc<dyn File>,
     filled: u64,
     bytes: u64,
-}
-
-/// A segment that has its name and its header.
-pub(super) struct NewSegment {
-    /// Its path.
-    pub(super) path: PathBuf,
-    /// The open file.
-    pub(super) file: Arc<dyn File>,
-    /// Where its header ends.
-    pub(super) header_end: u64,
 }
 
 impl Spare {
@@ -86,17 +83,19 @@ impl Spare {
         disk: &dyn Disk,
         directory: &Path,
         header: &SegmentHeader,
-    ) -> Result<NewSegment, Fault> {
+    ) -> Result<ActiveSegment, Fault> {
         self.fill(self.bytes)?;
         let first = header.checkpoint.next_index().unwrap_or(0);
         let path = directory.join(segment_name(header.sequence, first));
         let sealed = codec::encode(Kind::LogSegment, header);
-        let created = self.file.write_all_at(&sealed, 0).and_then(|()| self.file.sync());
+        let cipher = Cipher::new(FileKey::write_new(disk, &*self.file, &self.path)?);
+        let created = self.file.write_all_at(&sealed, cipher.header_offset()).and_then(|()| self.file.sync());
         created
             .and_then(|()| disk.rename(&self.path, &path))
             .and_then(|()| disk.sync_dir(directory))
             .map_err(|error| Fault::io("cannot create", &path, &error))?;
-        Ok(NewSegment { path, file: self.file, header_end: sealed.len() as u64 })
+        let end = cipher.header_offset() + sealed.len() as u64;
+        Ok(ActiveSegment { sequence: header.sequence, path, file: self.file, cipher, bytes: header.bytes, end })
     }
 }
 

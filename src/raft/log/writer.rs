@@ -9,17 +9,20 @@
 
 use std::{
     mem,
+    ops::Range,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
+use bytes::Bytes;
 use meshstore_api::{error::Fault, model::Position};
-use meshstore_platform::{Disk, Environment, Step, Worker, disk::File};
+use meshstore_platform::{Disk, Environment, Step, Worker, disk::File, encryption::Keyring};
 use meshstore_store::codec::{self, Kind};
 
 use super::{
     Shared,
+    cipher::Cipher,
     format::{BATCH_BYTES, Batch, Checkpoint, Location, SegmentHeader, index_of, next_header_offset},
     index::Segment,
     segment::Spare,
@@ -59,6 +62,8 @@ pub(super) struct Writer {
     pub(super) last_write_at: Duration,
     /// The bytes of the batch being built.
     pub(super) buffer: Vec<u8>,
+    /// The entries that belong into `buffer`.
+    pub(super) entries: Vec<PlacedEntry>,
     /// The callbacks to run once the batch in `buffer` is durable.
     pub(super) callbacks: Vec<Callback>,
 }
@@ -68,8 +73,21 @@ pub(super) struct ActiveSegment {
     pub(super) sequence: u64,
     pub(super) path: PathBuf,
     pub(super) file: Arc<dyn File>,
+    pub(super) cipher: Cipher,
     pub(super) bytes: u64,
     pub(super) end: u64,
+}
+
+impl ActiveSegment {
+    pub(super) fn for_index(&self) -> Segment {
+        Segment::new(self.sequence, self.path.clone(), self.file.clone(), self.cipher.clone())
+    }
+}
+
+/// An entry, and the place in the buffer that is kept for it. It is put there once its segment, and so its key, is known.
+pub(super) struct PlacedEntry {
+    sealed: Bytes,
+    place: Range<usize>,
 }
 
 impl Worker for Writer {
@@ -93,7 +111,8 @@ impl Drop for Writer {
 
 impl Writer {
     fn try_step(&mut self) -> Result<Step, Fault> {
-        match self.ensure_space() {
+        let must_roll = self.must_roll();
+        match self.ensure_space(must_roll) {
             // Whoever closes the log waits until the queue is written, and would wait for ever on a full disk.
             Err(fault) if fault.is_full() && !self.shared.state().is_closing() => {
                 if !mem::replace(&mut self.disk_full, true) {
@@ -104,6 +123,11 @@ impl Writer {
             result => result?,
         }
         self.disk_full = false;
+        if must_roll {
+            self.begin_segment(0, self.checkpoint)?;
+            self.remove_purged()?;
+            return Ok(Step::Again);
+        }
         let (operations, committed, closing) = {
             let mut state = self.shared.state();
             state.idle = false;
@@ -132,13 +156,21 @@ impl Writer {
         Ok(if self.shared.state().try_go_idle() { Step::Wait } else { Step::Again })
     }
 
-    /// Prepares the next segment, if what is queued may not fit into the current one.
+    /// Whether the current segment has to end before it is full: it is retired, or not under the current key.
+    fn must_roll(&self) -> bool {
+        self.current.sequence < self.shared.first_wanted_segment.load(Relaxed)
+            || self.current.cipher.master_key() != self.environment.disk.keyring().and_then(Keyring::current)
+    }
+
+    /// Prepares the next segment, if the current one must end, or what is queued may not fit into it.
     ///
     /// Errors: if [there is no room](Fault::is_full) nothing was written and nothing taken from the queue.
-    fn ensure_space(&mut self) -> Result<(), Fault> {
+    fn ensure_space(&mut self, must_roll: bool) -> Result<(), Fault> {
         let queued = self.shared.state().next_bytes(self.shared.options.batch_bytes);
         let needed = queued.saturating_add(BATCH_OVERHEAD_BYTES);
-        if (queued == 0 && !self.needs_marker()) || self.current.end.saturating_add(needed) <= self.current.bytes {
+        let fits =
+            (queued == 0 && !self.needs_marker()) || self.current.end.saturating_add(needed) <= self.current.bytes;
+        if fits && !must_roll {
             return Ok(());
         }
         let disk = &*self.environment.disk;
@@ -147,7 +179,8 @@ impl Writer {
             Some(spare) if spare.bytes() >= min_bytes => spare,
             _ => Spare::begin(disk, &self.directory, self.shared.options.segment_bytes.max(min_bytes))?,
         };
-        if free_bytes(disk, &self.directory)? < spare.missing() {
+        // Writers wait while it is filled, and for a roll little of it may be prepared.
+        if must_roll || free_bytes(disk, &self.directory)? < spare.missing() {
             spare.shrink(min_bytes.max(MIN_SEGMENT_BYTES.min(self.shared.options.segment_bytes)))?;
         }
         let bytes = spare.bytes();
@@ -166,6 +199,9 @@ impl Writer {
         self.put_committed(committed);
         let start = if self.buffer.len() as u64 == BATCH_BYTES { None } else { Some(self.allocate(&before)?) };
         if let Some(start) = start {
+            for PlacedEntry { sealed, place } in self.entries.drain(..) {
+                self.current.cipher.write(&sealed, self.buffer.get_mut(place).unwrap_or_default())?;
+            }
             self.seal_batch(start);
             self.write_and_sync(start)?;
             self.unmarked = true;
@@ -196,7 +232,9 @@ impl Writer {
             Operation::Entry(position, sealed) => {
                 self.checkpoint.append(position).map_err(Fault::bug)?;
                 written.push(Written::Entry { index: position.index, offset: self.buffer.len() as u64 });
-                self.buffer.extend_from_slice(&sealed);
+                let place = self.buffer.len()..self.buffer.len() + self.current.cipher.record_bytes(&sealed);
+                self.buffer.resize(place.end, 0);
+                self.entries.push(PlacedEntry { sealed, place });
                 self.shared.statistics.count_entry();
             }
             Operation::Vote(vote) => {
@@ -251,11 +289,8 @@ impl Writer {
         let sequence = self.current.sequence + 1;
         let header =
             SegmentHeader { log: self.log, sequence, bytes: spare.bytes(), previous_end: self.current.end, checkpoint };
-        let bytes = spare.bytes();
-        let created = spare.into_segment(disk, directory, &header)?;
-        self.shared.state().index.add(Segment::new(sequence, created.path.clone(), created.file.clone()));
-        self.current =
-            ActiveSegment { sequence, path: created.path, file: created.file, bytes, end: created.header_end };
+        self.current = spare.into_segment(disk, directory, &header)?;
+        self.shared.state().index.add(self.current.for_index());
         Ok(())
     }
 
@@ -322,9 +357,12 @@ impl Writer {
     /// crash leaves no gap between two segments.
     fn remove_purged(&mut self) -> Result<(), Fault> {
         loop {
-            let Some(path) = self.shared.state().index.remove_purged(index_of(self.checkpoint.purged)) else {
+            let mut state = self.shared.state();
+            let Some(path) = state.index.remove_purged(index_of(self.checkpoint.purged)) else {
+                self.shared.first_stored_segment.store(state.index.oldest_sequence().unwrap_or(0), Relaxed);
                 return Ok(());
             };
+            drop(state);
             let disk = &self.environment.disk;
             disk.remove_file(&path)
                 .and_then(|()| disk.sync_dir(&self.directory))

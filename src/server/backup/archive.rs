@@ -76,7 +76,8 @@ impl Archives {
         Ok(Some(Self { disk: Arc::clone(&environment.disk), place: backup.place.clone(), recipients }))
     }
 
-    fn open(&self) -> Result<Location, Fault> {
+    /// The place that they share with the backups.
+    pub(crate) fn open(&self) -> Result<Location, Fault> {
         Location::make(&self.disk, &self.place)
     }
 

@@ -9,6 +9,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::FutureExt;
 use meshstore_api::error::Fault;
+use meshstore_core::history::EPOCH_GAP;
 use meshstore_platform::{
     Disk,
     disk::{File, OpenMode, create_dir_durably},
@@ -128,10 +129,9 @@ impl Location {
 
     /// The complete backups, and those of which only the data file is there: they are being written, or were interrupted.
     pub async fn look(&self) -> Result<(Vec<Name>, Vec<Name>), Fault> {
-        let found = self.store.list_with_delimiter(Some(&self.prefix).filter(|prefix| !prefix.is_root())).await;
-        let found = found.map_err(|error| self.fault("cannot list", &error))?;
+        let found = self.file_names().await?;
         let names = |ending: &str| {
-            let names = found.objects.iter().filter_map(|object| object.location.filename()?.strip_suffix(ending));
+            let names = found.iter().filter_map(|file| file.strip_suffix(ending));
             let mut names: Vec<Name> = names.filter_map(|name| name.parse().ok()).collect();
             names.sort();
             names
@@ -140,6 +140,30 @@ impl Location {
         let files = names(DATA_EXTENSION);
         let is_described = |name: &Name| described.binary_search(name).is_ok();
         Ok(files.into_iter().partition(is_described))
+    }
+
+    async fn file_names(&self) -> Result<Vec<String>, Fault> {
+        let found = self.store.list_with_delimiter(Some(&self.prefix).filter(|prefix| !prefix.is_root())).await;
+        let found = found.map_err(|error| self.fault("cannot list", &error))?;
+        Ok(found.objects.iter().filter_map(|object| object.location.filename()).map(Into::into).collect())
+    }
+
+    /// The paths of the backups, complete or not, that may have the data of a cluster from before the revision `before`, or from any.
+    /// Among them are those whose names do not tell, and, if the cluster was restored or recovered, those of any other cluster: it
+    /// does not know which one it comes from.
+    pub async fn backups_before(
+        &self,
+        cluster_id: &str,
+        current_revision: u64,
+        before: Option<u64>,
+    ) -> Result<Vec<String>, Fault> {
+        let is_related = |name: &Name| cluster_id.starts_with(name.cluster()) || current_revision >= EPOCH_GAP;
+        let is_earlier = |name: Name| before.is_none_or(|before| name.revision() < before) && is_related(&name);
+        let mut files = self.file_names().await?;
+        files
+            .retain(|file| file.strip_suffix(DATA_EXTENSION).is_some_and(|stem| stem.parse().map_or(true, is_earlier)));
+        files.sort();
+        Ok(files.iter().map(|file| format!("{self}/{file}")).collect())
     }
 
     /// The description of a backup.

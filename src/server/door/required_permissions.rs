@@ -308,6 +308,9 @@ needs! {
 needs!(|request, _access| history_rules(Permission::Read, &request.target, None); ShowHistoryRequest);
 needs!(|request, _access| history_rules(Permission::Read, &request.target, Some(&request.key)); ListChangesRequest);
 
+// It gives up the past of everything.
+needs!(|_request, _access| vec![Rule { permission: Permission::Admin, resource: Resource::everything() }]; EraseRequest);
+
 // Whoever can change a role can gain any permission.
 needs! {
     |_request, _access| vec![Rule { permission: Permission::Admin, resource: Resource::everything() }];

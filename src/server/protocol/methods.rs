@@ -90,7 +90,9 @@ mod tests {
         let reads =
             ["Audit/List", "Audit/Verify", "Broker/ValidateCollection", "Cluster/Backup", "Insight/ShowQueries"]
                 .into_iter()
-                .chain(["Insight/ListArchives", "Insight/ReadArchive", "Cluster/Examine"]);
+                .chain(["Insight/ListArchives", "Insight/ReadArchive", "Cluster/Examine", "Erasure/ShowErasure"])
+                // This changes only the files of the node that is called.
+                .chain(["Cluster/RotateKey"]);
         let reads: Vec<String> = reads.map(|name| format!("/meshstore.v1.{name}")).collect();
         for method in of_clients() {
             let changes = match method.access {

@@ -77,12 +77,21 @@ impl handlers::Cluster for Cluster {
         let to_message = |ledger| backups_message(ledger, self.backups.running(), self.node.wall_ms());
         status.backups = self.backups.ledger(&self.node).map(to_message);
         status.console_url = self.console_url.clone().unwrap_or_default();
+        status.encryption = self.node.encryption_status();
         Ok(Response::new(status))
     }
 
     async fn examine(self: Arc<Self>, request: Request<v1::ExamineRequest>) -> handlers::Answer<v1::ExamineResponse> {
         Call::open(request).await?;
         Ok(Response::new(self.node.examine().await))
+    }
+
+    async fn rotate_key(
+        self: Arc<Self>,
+        request: Request<v1::RotateKeyRequest>,
+    ) -> handlers::Answer<v1::EncryptionStatus> {
+        Call::open(request).await?;
+        Ok(Response::new(self.node.rotate_key().await?))
     }
 
     async fn finish_upgrade(
@@ -144,7 +153,10 @@ impl handlers::Cluster for Cluster {
         self: Arc<Self>,
         request: Request<BackupRequest>,
     ) -> handlers::Answer<BoxStream<'static, Result<BackupPart, Status>>> {
-        let (call, BackupRequest { read }) = Call::open(request).await?;
+        let (call, BackupRequest { read, unencrypted }) = Call::open(request).await?;
+        if !unencrypted {
+            self.node.check_unencrypted_backups()?;
+        }
         let outgoing = self.node.backup(read.into(), call.deadline).await?;
         // A backup begins with a flush, which may take longer than the caller waits for the first answer.
         let messages = async move {
@@ -241,6 +253,7 @@ pub fn status_message(status: meshstore_node::Status) -> StatusResponse {
             .map(|(number, records, bytes)| keyspace_status(number, records, bytes))
             .collect(),
         backups: None,
+        encryption: None,
         console_url: String::new(),
         without_quorum: status.without_quorum,
         verifying_percent: status.verifying_percent.map(u32::from),

@@ -7,6 +7,7 @@ mod audit;
 pub mod cluster;
 mod consensus_log;
 pub mod documents;
+pub(crate) mod erasure;
 pub mod etcd;
 pub mod handlers;
 mod history;
@@ -78,6 +79,8 @@ pub fn handlers(node: &Arc<Node>, state: ServiceState) -> Handlers {
     handlers.broker(&auditor.audited(broker));
     handlers.registry(&auditor.audited(registry::Registry::new(node(), searches())));
     handlers.migrations(&auditor.audited(migrations::Migrations(node())));
+    let archives = insight.archives.clone();
+    handlers.erasure(&Arc::new(erasure::Erasure { node: node(), auditor: auditor.clone(), archives }));
     handlers.insight(&auditor.audited(insight::Insight::new(node(), searches(), insight)));
     handlers.policy(&auditor.audited(policy::Policy::new(node())));
     handlers.audit(&Arc::new(audit::Audit::new(node(), searches())));

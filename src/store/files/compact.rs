@@ -143,6 +143,7 @@ impl Compactor {
         let garbage = garbage_bytes(set, &*auditor.begin(&checkpoint.meta)?);
         let base = set.base.as_ref().map_or(0, |base| base.bytes);
         Ok(base_is_due(base, run_sizes, garbage, options.compact_bytes, options.compact_runs)
+            || self.shared.rewrite().needs_base(set)
             || (garbage > 0 && self.shared.is_short_of_space())
             || set.newest_first().any(|file| file.map().is_coarse))
     }

@@ -7,6 +7,7 @@ pub(crate) mod compact;
 pub(crate) mod disposable;
 pub mod format;
 pub(crate) mod manifest;
+pub(crate) mod rewrite;
 pub(crate) mod scrub;
 mod set;
 
@@ -112,7 +113,12 @@ impl Files {
 
     /// The path of the index that the manifest names, whether or not it exists.
     pub(crate) fn index_path(&self) -> PathBuf {
-        self.directory.join(index_name(self.committed().index))
+        self.directory.join(index_name(self.index_number()))
+    }
+
+    /// The number of that index.
+    pub(crate) fn index_number(&self) -> u64 {
+        self.committed().index
     }
 
     /// Begins a data file.

@@ -2,7 +2,7 @@
 //!
 //! Readers get an index only after a [pass](super::pass) has compared it with the files. One that a start has found usually lacks
 //! the newest runs; what differs is written, and a second pass must then find no difference. An index is thrown away if it breaks,
-//! if a snapshot has replaced the files, or if the disk is short of space. A new one is built when there is room for it.
+//! if a snapshot or a rewrite has replaced the files, or if the disk is short of space. A new one is built when there is room for it.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -44,6 +44,7 @@ pub(crate) struct Merger {
 /// The index that the merger works on.
 struct Current {
     index: Arc<Index>,
+    number: u64,
     /// The generation of the files that it copies.
     generation: u64,
     stage: Stage,
@@ -90,7 +91,7 @@ impl Merger {
         let files = &self.shared.files;
         let current = |stage| {
             let index = Arc::new(Index::open(&self.shared));
-            Some(Current { index, generation: set.generation, stage, pass: None })
+            Some(Current { index, number: files.index_number(), generation: set.generation, stage, pass: None })
         };
         let path = files.index_path();
         if !std::mem::replace(&mut self.has_tried_existing, true)
@@ -132,7 +133,8 @@ impl Merger {
         if takes_needed_room {
             self.floor_bytes = self.floor_bytes.max(self.shared.files.unreserved_bytes()?);
         }
-        if takes_needed_room || current.index.is_broken() || current.generation != set.generation {
+        let is_replaced = current.generation != set.generation || current.number < self.shared.rewrite().first_number;
+        if takes_needed_room || current.index.is_broken() || is_replaced {
             // If even a new index breaks, so may the next one.
             let is_hopeless = current.stage == Stage::Building && current.index.is_broken();
             self.discard(current);

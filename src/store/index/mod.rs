@@ -4,6 +4,7 @@
 //! no room, readers use the files, as they do for all other keyspaces and for ranges. The [`merger`] keeps it up to date, one
 //! [`pass`] over the files at a time. [`engine`] is its interface, implemented by [`sled`] and [`memory`].
 
+mod encrypted;
 pub mod engine;
 mod memory;
 pub(crate) mod merger;
@@ -21,9 +22,9 @@ use meshstore_api::{
     error::Fault,
     model::keyspace::{self, Keyspace},
 };
-use meshstore_platform::Signal;
+use meshstore_platform::{Signal, encryption::Keyring};
 
-use self::{engine::Engine, memory::Memory, sled::Sled};
+use self::{encrypted::Encrypted, engine::Engine, memory::Memory, sled::Sled};
 use crate::{EngineKind, files::disposable::Disposable, shared::Shared};
 
 /// The keyspaces that the index holds: messages, state, node state, routing, runtime configuration and topology.
@@ -61,8 +62,11 @@ impl Index {
             EngineKind::Memory => index.engine = Some(Box::new(Memory::default())),
             EngineKind::Sled => {
                 let path = files.index_path();
-                let opened = index.guarded(|| Sled::open(&path, options.index_cache_bytes()));
-                index.engine = opened.map(|sled| Box::new(sled) as Box<dyn Engine>);
+                let encrypts = files.disk.keyring().and_then(Keyring::current).is_some();
+                index.engine = index.guarded(|| {
+                    let sled: Box<dyn Engine> = Box::new(Sled::open(&path, options.index_cache_bytes())?);
+                    Ok(if encrypts { Box::new(Encrypted::new(sled)?) } else { sled })
+                });
                 index.directory = Some(Disposable::directory(files.disk.clone(), path));
             }
         }

@@ -89,7 +89,7 @@ impl OpenViews {
     }
 
     /// Whether a view is open at a revision in `from..before`.
-    fn any_within(&self, from: u64, before: u64) -> bool {
+    pub(crate) fn any_within(&self, from: u64, before: u64) -> bool {
         from < before && self.open.range(from..before).next().is_some()
     }
 

@@ -13,11 +13,12 @@ use std::{
 use meshstore_api::error::Fault;
 use meshstore_platform::{
     Environment,
-    disk::{Disk, File, OpenMode, sync_parent},
+    disk::{Disk, File, sync_parent},
 };
 
 use crate::{
     checkpoint::Checkpoint,
+    encryption,
     files::{
         file_name,
         format::{FileKind, Writer},
@@ -80,10 +81,7 @@ impl Replacement {
         let path = self.base();
         let file = match &mut self.file {
             Some(file) => file,
-            None => {
-                let opened = self.disk.open(&path, OpenMode::Create);
-                self.file.insert(opened.map_err(|error| Fault::io("creating", &path, &error))?)
-            }
+            None => self.file.insert(encryption::create(&*self.disk, &path)?),
         };
         file.write_all_at(bytes, self.length).map_err(|error| Fault::io("writing", &path, &error))?;
         self.length += bytes.len() as u64;

@@ -158,8 +158,8 @@ fn remove_orphans(
     listed: &[ListedFile],
 ) -> Result<(), Fault> {
     let mut live: Vec<PathBuf> = listed.iter().flat_map(|file| [file.path.clone(), Map::path(&file.path)]).collect();
-    // An index of all keyspaces is of no use: see `ManifestEntry::indexed`.
-    if !listed.iter().any(|file| file.entry.indexed) {
+    // An index of all keyspaces is of no use: see `ManifestEntry::indexed`. With encryption, each start builds its own.
+    if disk.keyring().is_none() && !listed.iter().any(|file| file.entry.indexed) {
         live.push(directory.join(index_name(manifest.index)));
     }
     for name in disk.list(directory).map_err(|error| Fault::io("listing", directory, &error))? {

@@ -12,11 +12,12 @@ use std::{
 };
 
 use meshstore_api::error::Fault;
-use meshstore_platform::disk::{Disk, File, OpenMode};
+use meshstore_platform::disk::{Disk, File};
 
 use super::backup::verify_base;
 use crate::{
     checkpoint::Checkpoint,
+    encryption,
     files::{
         disposable::Disposable,
         format::{FileKind, Map, MappedFile, Reader},
@@ -60,8 +61,7 @@ impl Incoming {
     pub(crate) fn begin(shared: Arc<Shared>) -> Result<Self, Fault> {
         let number = shared.files.new_number();
         let path = shared.files.path(number, FileKind::Base);
-        let opened = shared.files.disk.open(&path, OpenMode::Create);
-        let file = opened.map_err(|error| Fault::io("creating", &path, &error))?;
+        let file = encryption::create(&*shared.files.disk, &path)?;
         let guard = Disposable::file(shared.files.disk.clone(), path);
         guard.dispose();
         Ok(Self { shared, file, guard, number, length: 0 })

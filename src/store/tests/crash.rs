@@ -60,7 +60,7 @@ fn check(disk: &SimDisk, promise: &Promise, what: &str) {
     }
 }
 
-fn losses() -> impl Iterator<Item = (Loss, u64)> {
+pub fn losses() -> impl Iterator<Item = (Loss, u64)> {
     let torn = (0..6).map(|seed| (Loss::Torn, seed));
     [(Loss::Everything, 0), (Loss::Nothing, 0)].into_iter().chain(torn)
 }

@@ -15,6 +15,7 @@ mod crash;
 mod damage;
 mod dead_ranges;
 mod disk_space;
+mod encryption;
 mod harness;
 mod index;
 mod index_in_use;

@@ -5,5 +5,5 @@ mod doctor;
 mod file_encodings;
 mod first_steps;
 mod long_running;
-mod pipes;
+pub mod pipes;
 mod runbooks;

@@ -11,7 +11,7 @@ use meshstore_test_support::processes::{Cluster, Settings, binary};
 use crate::{backups::restore::key, security::tls::Secured};
 
 /// Runs a shell script in a directory, with `m` as the command. Returns its exit code, and all that it printed.
-fn shell(cluster: &Cluster, home: &Path, script: &str) -> (i32, String) {
+pub fn shell(cluster: &Cluster, home: &Path, script: &str) -> (i32, String) {
     let mut command = Command::new("sh");
     command.args(["-ec", &format!("exec 2>&1; m() {{ \"$0\" \"$@\"; }}; {script}")]).arg(binary());
     command.env("MESHSTORE_ENDPOINTS", cluster.endpoints().join(",")).env("TOML", &cluster.nodes[0].toml);

@@ -94,6 +94,10 @@ pub async fn start(binary: &Path, home: &Path, kind: Kind, setup: Setup) -> Resu
     if kind == Kind::Lease {
         config += "[raft]\nlease_reads = true\n";
     }
+    if kind == Kind::Encrypted {
+        fs::write(home.join("keys"), STANDARD.encode(rand::random::<[u8; 32]>()))?;
+        config += "[encryption]\nkey_file = \"keys\"\n";
+    }
     let mut endpoints = Vec::new();
     let mut http = Vec::new();
     for id in 1..=setup.nodes {

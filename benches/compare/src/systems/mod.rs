@@ -47,6 +47,8 @@ pub enum Kind {
     Stream,
     /// Like `stream`, with `lease_reads`: the leader answers linearizable reads without asking a quorum
     Lease,
+    /// Like `stream`, with encryption at rest
+    Encrypted,
     /// meshstore with three nodes, called by the client of etcd
     #[value(name = "meshstore-etcd")]
     #[serde(rename = "meshstore-etcd")]
@@ -71,6 +73,7 @@ impl Kind {
             Self::Unary => "meshstore, unary",
             Self::Stream => "meshstore",
             Self::Lease => "meshstore, lease reads",
+            Self::Encrypted => "meshstore, encrypted",
             Self::AsEtcd => "meshstore, etcd's API",
             Self::Postgres => "PostgreSQL",
             Self::IndexedPostgres => "PostgreSQL, same indexes",
@@ -83,7 +86,7 @@ impl Kind {
     pub fn program(self, options: &Shared) -> PathBuf {
         match self {
             Self::Etcd => options.etcd.clone(),
-            Self::Unary | Self::Stream | Self::Lease | Self::AsEtcd => options.meshstore.clone(),
+            Self::Unary | Self::Stream | Self::Lease | Self::Encrypted | Self::AsEtcd => options.meshstore.clone(),
             Self::Postgres | Self::IndexedPostgres => options.postgres.join("postgres"),
             Self::Nats | Self::JetStream => options.nats.clone(),
         }
@@ -95,7 +98,7 @@ impl Kind {
             Self::Etcd => op.data() == Some(Data::Keys),
             // A batch has more operations than etcd's API takes by default.
             Self::AsEtcd => Self::Etcd.does(op) && op != Op::Batch,
-            Self::Unary | Self::Stream => true,
+            Self::Unary | Self::Stream | Self::Encrypted => true,
             Self::Lease => matches!(op, Op::Get | Op::Find),
             Self::Nats => matches!(op, Op::Put | Op::Stale),
             Self::JetStream | Self::IndexedPostgres => false,
@@ -186,7 +189,7 @@ impl System {
                 let (nodes, etcd) = etcd::start(&options.etcd, home).await?;
                 (nodes, Target::Etcd(etcd))
             }
-            Kind::Unary | Kind::Stream | Kind::Lease => {
+            Kind::Unary | Kind::Stream | Kind::Lease | Kind::Encrypted => {
                 let (nodes, meshstore) = meshstore::start(&options.meshstore, home, kind, setup).await?;
                 (nodes, Target::Meshstore(meshstore))
             }

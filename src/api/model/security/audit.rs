@@ -40,7 +40,7 @@ impl Entry {
 }
 
 /// The names of all operations that are recorded.
-pub const OPERATIONS: [&str; 64] = [
+pub const OPERATIONS: [&str; 65] = [
     "declare",
     "drop",
     "swap",
@@ -103,6 +103,7 @@ pub const OPERATIONS: [&str; 64] = [
     "compact-history",
     "show-history",
     "list-changes",
+    "erase",
     "left-out",
     "unreadable",
 ];

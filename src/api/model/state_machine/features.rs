@@ -32,6 +32,7 @@ pub const LEVELS: &[(u32, &str)] = &[
     (ENGINES, "mailboxes and presence"),
     (HISTORY, "history, large deletions and users"),
     (APPLICATIONS, "expiring values, generated defaults, and the types uuid and decimal"),
+    (ERASURE, "erasure"),
 ];
 /// Messages with large content, and retention rules for messages.
 pub const LARGE_MESSAGES: u32 = 2;
@@ -73,8 +74,10 @@ pub const ENGINES: u32 = 18;
 pub const HISTORY: u32 = 19;
 /// Values with a time to live, writes that keep it, and schemas with generated defaults or the types `uuid` and `decimal`.
 pub const APPLICATIONS: u32 = 20;
+/// Erasures, which every member must take part in, and the dropping of older versions.
+pub const ERASURE: u32 = 21;
 /// The highest level that this program supports.
-pub const LEVEL: u32 = APPLICATIONS;
+pub const LEVEL: u32 = ERASURE;
 
 /// A short description of what a level introduced.
 pub fn describe_level(level: u32) -> &'static str {

@@ -64,6 +64,11 @@ pub const FEATURES: Keyspace = 0x31;
 /// Scheduled backups: `ledger` with their results, and `claim` with the node that is making one, which expires.
 pub const CLUSTER_BACKUPS: Keyspace = 0x32;
 
+/// `last`: how far the last erasure is. `floor/` and the prefix of a scope: the revision (u64 BE) before which its past is erased.
+/// `node/` and an id (u64 BE): the revision (u64 BE) from before which that node has no file. `mesh/` and an id: the revision
+/// (u64 BE) of its last change in the erased past.
+pub const ERASURE: Keyspace = 0x33;
+
 /// Namespaces of the storage contract, by name.
 pub const NAMESPACES: Keyspace = 0x40;
 /// The values of a namespace, by key; a scope for each namespace.
@@ -227,6 +232,7 @@ pub fn name(keyspace: Keyspace) -> Option<&'static str> {
         MEMBERS => Some("cluster_members"),
         FEATURES => Some("cluster_features"),
         CLUSTER_BACKUPS => Some("cluster_backups"),
+        ERASURE => Some("cluster_erasure"),
         NAMESPACES => Some("storage_namespaces"),
         VALUES => Some("storage_values"),
         ATTRIBUTES => Some("storage_attributes"),

@@ -323,6 +323,18 @@ pub enum Operation {
         /// The log time at which it expires, in milliseconds.
         expires_at_ms: u64,
     },
+    /// Drops older versions of a record, and the markers of its deletions.
+    DropVersions {
+        /// The key.
+        key: Key,
+        /// The revision of the last one to drop.
+        until: u64,
+    },
+    /// Drops expiries and referrers whose records were dropped with their scope.
+    DropOrphans {
+        /// The keys of the derived pairs. Any others are ignored.
+        pairs: Vec<Bytes>,
+    },
 }
 
 /// When a record was created and written, and how often.
@@ -364,8 +376,12 @@ impl Operation {
         match self {
             // Consumers must be able to claim messages, or they could not make room.
             Self::Reindex { key, .. } if key.scope().keyspace == keyspace::MESSAGES => false,
-            // Compacting a history is a way to make room.
-            Self::Put { key, .. } if matches!(key.scope().keyspace, keyspace::HISTORIES | keyspace::ETCD) => false,
+            // Compacting a history, or erasing, is a way to make room.
+            Self::Put { key, .. }
+                if matches!(key.scope().keyspace, keyspace::HISTORIES | keyspace::ETCD | keyspace::ERASURE) =>
+            {
+                false
+            }
             Self::Put { .. }
             | Self::PutUntil { .. }
             | Self::Import { .. }
@@ -380,6 +396,8 @@ impl Operation {
             | Self::Range { .. }
             | Self::KeepChanges { .. }
             | Self::DropChanges { .. }
+            | Self::DropVersions { .. }
+            | Self::DropOrphans { .. }
             | Self::IndexKeys { .. }
             | Self::RaiseLimits { .. }
             | Self::RaiseRevision { .. }

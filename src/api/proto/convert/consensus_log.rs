@@ -128,6 +128,8 @@ fn operation(operation: &Operation) -> v1::RaftOperation {
         Operation::DropChanges { scope, .. } => on_scope("drop_changes", *scope),
         Operation::RaiseLimits { .. } => v1::RaftOperation { kind: "raise_limits".into(), ..Default::default() },
         Operation::RaiseRevision { .. } => v1::RaftOperation { kind: "raise_revision".into(), ..Default::default() },
+        Operation::DropOrphans { .. } => v1::RaftOperation { kind: "drop_orphans".into(), ..Default::default() },
+        Operation::DropVersions { key, .. } => on_key("drop_versions", key, 0),
         Operation::PutUntil { key, put, .. } => on_key("put", key, put.value.len()),
         Operation::Import { key, put, .. } => on_key("import", key, put.value.len()),
     }

@@ -9,7 +9,7 @@ use std::{
 
 use futures_util::{StreamExt, stream};
 use meshstore_client::Backup;
-use meshstore_node::backup::BackupFile;
+use meshstore_node::backup::{BackupFile, TemporaryBackup};
 use meshstore_platform::{Environment, disk::OpenMode};
 use meshstore_server::backup::{
     Location, Recipients, Sealing, {self},
@@ -24,18 +24,29 @@ use crate::{
     session::Session,
 };
 
-pub(super) async fn create(session: &Session, to: &str, recipients: &[String]) -> Result<(), Failure> {
+pub(super) async fn create(
+    session: &Session,
+    to: &str,
+    recipients: &[String],
+    unencrypted: bool,
+) -> Result<(), Failure> {
     let environment = Environment::real();
     let recipients = Recipients::parse(recipients)?;
+    // It is sent only once the destination is known to be usable.
+    let request = async {
+        let cluster = session.reader()?.cluster();
+        let has_chosen = unencrypted || !recipients.names().is_empty();
+        Ok(if has_chosen { cluster.unencrypted_backup().await? } else { cluster.backup().await? })
+    };
     if pipe::is_dash(to) {
-        return into_pipe(session, &recipients).await;
+        return into_pipe(session, request, &recipients).await;
     }
     let is_place = to.contains("://") || to.ends_with('/') || backup::is_directory(&environment.disk, Path::new(to));
     if is_place {
-        return into_place(session, &environment, to, &recipients).await;
+        return into_place(session, request, &environment, to, &recipients).await;
     }
     let mut out = AtomicFile::create(Path::new(to), "a backup")?;
-    let revision = fetch(session, &mut out, &recipients).await?;
+    let revision = fetch(request.await?, &mut out, &recipients).await?;
     if recipients.names().is_empty() {
         let check = |file: &Path| {
             let opened = environment.disk.open(file, OpenMode::Read)?;
@@ -58,7 +69,11 @@ pub(super) async fn create(session: &Session, to: &str, recipients: &[String]) -
 }
 
 /// Writes the backup to standard output, and nothing else.
-async fn into_pipe(session: &Session, recipients: &Recipients) -> Result<(), Failure> {
+async fn into_pipe(
+    session: &Session,
+    request: impl Future<Output = Result<Backup, Failure>>,
+    recipients: &Recipients,
+) -> Result<(), Failure> {
     if session.out.json {
         return Err(Failure::usage("the backup itself goes to standard output: leave out --json"));
     }
@@ -66,7 +81,7 @@ async fn into_pipe(session: &Session, recipients: &Recipients) -> Result<(), Fai
     if out.is_terminal() {
         return Err(Failure::usage("standard output is a terminal: pipe the backup into a program, or name a file"));
     }
-    let written = fetch(session, &mut out, recipients).await.and_then(|_| Ok(out.flush()?));
+    let written = fetch(request.await?, &mut out, recipients).await.and_then(|_| Ok(out.flush()?));
     // Other commands exit with 0 on a broken pipe. Here that would report a truncated backup as a success.
     written.map_err(|failure| match failure {
         Failure::OutputClosed => Failure::Failed("standard output was closed before the backup was complete".into()),
@@ -75,8 +90,7 @@ async fn into_pipe(session: &Session, recipients: &Recipients) -> Result<(), Fai
 }
 
 /// Writes a backup of the cluster to `out`, and returns its revision.
-async fn fetch(session: &Session, out: &mut impl Write, recipients: &Recipients) -> Result<u64, Failure> {
-    let mut backup = session.reader()?.cluster().backup().await?;
+async fn fetch(mut backup: Backup, out: &mut impl Write, recipients: &Recipients) -> Result<u64, Failure> {
     let revision = backup.revision();
     let mut sealing = Sealing::begin(recipients)?;
     let bar = bar(backup.about_bytes(), "about ");
@@ -89,25 +103,26 @@ async fn fetch(session: &Session, out: &mut impl Write, recipients: &Recipients)
     Ok(revision)
 }
 
-/// Writes an unencrypted backup to a temporary file, and opens it.
+/// Writes a backup to a temporary file, and opens it.
 pub(crate) async fn fetch_to_file(
     session: &Session,
     environment: &Environment,
     file: &Path,
 ) -> Result<BackupFile, Failure> {
-    let mut out = std::fs::File::create_new(file)?;
-    fetch(session, &mut out, &Recipients::parse(&[])?).await?;
-    Ok(BackupFile { file: environment.disk.open(file, OpenMode::Read)?, path: file.into() })
+    let mut out = TemporaryBackup::create(environment, file.into())?;
+    fetch(session.reader()?.cluster().unencrypted_backup().await?, &mut out, &Recipients::default()).await?;
+    Ok(out.finish()?)
 }
 
 async fn into_place(
     session: &Session,
+    request: impl Future<Output = Result<Backup, Failure>>,
     environment: &Environment,
     to: &str,
     recipients: &Recipients,
 ) -> Result<(), Failure> {
     let place = Location::make(&environment.disk, to)?;
-    let backup = session.reader()?.cluster().backup().await?;
+    let backup = request.await?;
     let estimated_bytes = backup.about_bytes();
     let bar = bar(estimated_bytes, "about ");
     let chunks = stream::try_unfold(backup, |mut backup: Backup| async {

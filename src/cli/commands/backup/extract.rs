@@ -51,7 +51,7 @@ impl Extract {
         let environment = Environment::real();
         let backup = self.source.open(&environment, &self.room).await?;
         with_private_dir(&environment, &self.room, async |directory: PathBuf| {
-            let node = Loopback::restore(backup, &directory).await?;
+            let node = Loopback::restore_temporarily(backup, &directory).await?;
             let done = match Client::connect([node.endpoint()]).await {
                 Ok(client) => self.extract(session, client).await,
                 Err(error) => Err(error.into()),

@@ -55,6 +55,9 @@ pub(crate) enum Command {
         /// Encrypt the backup for this public key (from `age-keygen`). May be repeated
         #[arg(long, value_name = "KEY")]
         recipient: Vec<String>,
+        /// Make the backup in plain text, although the node encrypts its data
+        #[arg(long, conflicts_with = "recipient")]
+        unencrypted: bool,
     },
     /// List the backups in a place, oldest first
     #[command(after_help = format!("\
@@ -150,7 +153,7 @@ pub(crate) enum Command {
 impl Command {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         match self {
-            Self::Create { to, recipient } => create::create(session, &to, &recipient).await,
+            Self::Create { to, recipient, unencrypted } => create::create(session, &to, &recipient, unencrypted).await,
             Self::List { place } => list::list(&session.out, &place).await,
             Self::Inspect(source) => inspect::inspect(&session.out, &source).await,
             Self::Verify { source, restore, room } => {
@@ -168,7 +171,7 @@ impl Command {
 }
 
 /// Creates a directory in `parent` that only the owner can read, and calls `work` with an unused path in it. Removes the
-/// directory afterwards, also after Ctrl-C: what is unpacked there is not encrypted, even if the backup is.
+/// directory afterwards, also after Ctrl-C.
 pub(crate) async fn with_private_dir<T>(
     environment: &Environment,
     parent: &Path,

@@ -5,6 +5,7 @@ use std::{env, path::PathBuf};
 use clap::Args;
 use meshstore_platform::{
     config::{Cluster, Config, Flags},
+    encryption::Keyring,
     security::{Security, oidc::RelyingParty},
 };
 use meshstore_server::backup::{Backups, Schedule};
@@ -55,6 +56,15 @@ impl Check {
             let mut shared_files = config.tls.iter().flat_map(|tls| [tls.authority(), tls.tokens.as_ref()]).flatten();
             if let Some(missing) = shared_files.find(|file| !file.exists()) {
                 return Err(Failure::usage(format!("{} does not exist, and every node needs it", missing.display())));
+            }
+            match &config.encryption {
+                Some(encryption) if ids.len() == 1 => {
+                    Keyring::open(encryption).map_err(|fault| Failure::usage(format!("node {id}: {fault}")))?;
+                }
+                Some(_) => {
+                    notes.push(format!("the master keys of node {id} were not read: pass --node {id} on its machine"))
+                }
+                None => {}
             }
             let has_key = config.tls.as_ref().is_none_or(|tls| tls.key.exists());
             if has_key || ids.len() == 1 {

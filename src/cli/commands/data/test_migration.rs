@@ -64,7 +64,7 @@ pub(super) async fn run(session: &Session, service: &str, directory: &Path, temp
     let environment = Environment::real();
     with_private_dir(&environment, temp_root, async |directory| {
         let backup = fetch_to_file(session, &environment, &directory.with_extension("backup")).await?;
-        let node = Loopback::restore(backup, &directory).await?;
+        let node = Loopback::restore_temporarily(backup, &directory).await?;
         let result = match Client::connect([node.endpoint()]).await {
             Ok(client) => test_all(session, &client, service, &pending, after.unwrap_or(0)).await,
             Err(error) => Err(error.into()),

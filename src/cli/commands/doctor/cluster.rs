@@ -14,7 +14,7 @@ use meshstore_client::{Client, Status};
 use meshstore_platform::{Clock, clock::RealClock};
 
 use super::{
-    Finding, Level,
+    Finding, Level, encryption,
     quorum::{Quorum, reason},
     rules::{
         SyncLatency, format_duration, {self},
@@ -97,6 +97,9 @@ pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> 
     findings.extend(clocks(&nodes));
     findings.extend(distances(&nodes));
     findings.extend(reconnections(&nodes));
+    if nodes.iter().any(|node| node.status.encryption.is_some()) {
+        findings.extend(nodes.iter().map(|node| encryption::of_node(&node.status, &node.answer.key_problem)));
+    }
     findings.extend(machines(&nodes));
     findings.extend(credentials(&nodes, TlsEndpoint::of_client(&session.options)?));
     quorum.postpone(&mut findings);

@@ -62,6 +62,7 @@ pub(super) async fn examine(setup: &Setup) -> Result<Vec<Finding>, Failure> {
         let finding = Finding::ok("disks", format!("cannot write to {}: {error}", config.data_dir.display()));
         vec![finding.problem("run this as the user of the node, and give that user the directory")]
     }));
+    findings.extend(super::encryption::of_machine(&environment, &config));
     net::raise_file_limit();
     findings.push(rules::open_files("this shell", net::file_limit()));
     Ok(findings)

@@ -5,6 +5,7 @@
 //! changed.
 
 mod cluster;
+mod encryption;
 mod machine;
 mod quorum;
 mod rules;

@@ -10,6 +10,7 @@ use meshstore_client::{Client, DiskSpace, ReadMode, ScheduledBackups, Status as 
 use serde_json::{Value, json};
 
 use self::compare::{Comparison, compare, poll_until_comparable, without_quorum};
+use super::encryption;
 use crate::{
     failure::Failure,
     input::options::duration,
@@ -152,6 +153,7 @@ fn node_json((address, answer): &(String, meshstore_api::Result<NodeStatus>)) ->
         "members": members, "keyspaces": keyspaces, "disk": status.disk.as_ref().map(disk_json),
         "divergence": Some(&status.divergence).filter(|reason| !reason.is_empty()),
         "writes_refused": Some(&status.writes_refused).filter(|reason| !reason.is_empty()),
+        "encryption": status.encryption.as_ref().map(encryption::status_json),
         "backups": status.backups.as_ref().map(scheduled_json),
     })
 }
@@ -228,6 +230,13 @@ fn verifying(responses: &Responses) -> Option<String> {
     (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
+/// How much each node has under which key, if any has `[encryption]`.
+fn encryption_text(responses: &Responses) -> Option<String> {
+    alive(responses).find(|status| status.encryption.is_some())?;
+    let lines = alive(responses).map(|status| encryption::describe(status.node_id, status.encryption.as_ref()));
+    Some(lines.collect::<Vec<_>>().join("\n"))
+}
+
 /// The versions that the nodes run, if these differ because the cluster is being upgraded.
 fn version_mismatch(responses: &Responses) -> Option<String> {
     let program = |status: &NodeStatus| (status.version.clone(), status.known_feature_level);
@@ -283,6 +292,7 @@ fn text(responses: &Responses, hash: Option<&Comparison>) -> String {
         parts.push(alarms.join("\n"));
     }
     parts.extend(verifying(responses));
+    parts.extend(encryption_text(responses));
     parts.extend(version_mismatch(responses));
     parts.extend(most_current(responses).map(cluster_text));
     parts.extend(hash.map(|comparison| match comparison {

@@ -396,6 +396,7 @@ impl Attempt {
                 let found = self.now.referrers(key).into_iter().take(*limit as usize);
                 OperationResult::Keys(found.map(|(referrer, _)| referrer).collect())
             }
+            Operation::DropVersions { key, until } => self.drop_versions(key, *until),
             other => panic!("no script has {other:?}; `past.rs` tests it"),
         })
     }
@@ -519,6 +520,14 @@ impl Attempt {
         }
         self.written.insert(key.clone(), (old, visible));
         Ok(())
+    }
+
+    fn drop_versions(&mut self, key: &Key, until: u64) -> OperationResult {
+        let versions = self.now.history.entry(key.clone()).or_default();
+        let before = versions.len();
+        versions.retain(|revision, _| *revision > until);
+        self.changed |= versions.len() < before;
+        OperationResult::Deleted((before - versions.len()) as u64)
     }
 
     fn set_scope(&mut self, scope: ScopeId, settings: ScopeSettings) -> Result<bool, Refusal> {

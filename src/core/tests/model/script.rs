@@ -61,6 +61,7 @@ pub(crate) enum Step {
     Get(KeyAt),
     Range(KeyAt, KeyAt, u32),
     Referrers(KeyAt, u32),
+    DropVersions(KeyAt, u64),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -186,6 +187,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => key_at().prop_map(Step::Get),
         3 => (key_at(), key_at(), 0..5u32).prop_map(|(start, end, limit)| Step::Range(start, end, limit)),
         2 => (key_at(), 0..4u32).prop_map(|(key, limit)| Step::Referrers(key, limit)),
+        2 => (key_at(), 0..60u64).prop_map(|(key, until)| Step::DropVersions(key, until)),
     ]
 }
 
@@ -383,6 +385,7 @@ impl Step {
                 let start = from.key(naive);
                 Operation::Range { end: end(&start, *to), start, limit: *limit }
             }
+            Self::DropVersions(key, until) => Operation::DropVersions { key: key.key(naive), until: *until },
             Self::Referrers(key, limit) => Operation::Referrers { key: key.key(naive), limit: *limit },
         }
     }

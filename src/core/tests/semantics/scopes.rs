@@ -1,10 +1,10 @@
 //! Scopes: they get new numbers, may have limits, and are dropped at once.
 
 use meshstore_api::model::{
-    OperationResult, Refusal, ScopeId, keyspace,
+    Key, OperationResult, Refusal, ScopeId, keyspace,
     transaction::{Operation, ScopeSettings},
 };
-use meshstore_core::{Change, scope::Account};
+use meshstore_core::{Change, View, scope::Account};
 use meshstore_test_support::state_machine::*;
 
 const NONE: ScopeSettings = ScopeSettings { history: 0, max_keys: 0, max_bytes: 0 };
@@ -224,4 +224,21 @@ fn a_dropped_index_lets_its_entries_go_and_one_to_come_cannot_be_entered() {
     store.done(with(1_024));
     assert_eq!(store.account(index), Account::default());
     assert_eq!(store.refused(with(1_025)), Refusal::NoSuchScope(ScopeId::new(keyspace::ENTRIES, 1_025)));
+}
+
+#[test]
+fn only_the_pairs_that_have_outlived_their_records_are_orphans() {
+    let mut store = Store::new();
+    let doomed = ScopeId::new(0x40, 1_024);
+    let attached = |record: &Key, target: &Key| put_ttl(record, 60_000, vec![cascade(target)]);
+    store.done(vec![set_scope(doomed, NONE), put(&key("lease"), ""), attached(&key("stays"), &key("lease"))]);
+    let of_live_record = [keyspace::EXPIRY, keyspace::REFERRERS].map(|keyspace| store.derived(keyspace, 0));
+    store.done(vec![attached(&doomed.key(b"a"), &key("lease")), attached(&doomed.key(b"b"), &doomed.key(b"a"))]);
+    let derived = View::new(store.revision(), Box::new(store.readable())).expiries_and_referrers(None, 99).unwrap();
+    let pairs = derived.into_iter().map(|(pair, _)| pair).chain([key("stays").as_bytes().clone(), "".into()]).collect();
+    let drop_orphans = Operation::DropOrphans { pairs };
+    assert_eq!(store.done_one(drop_orphans.clone()), OperationResult::Deleted(0));
+    store.done(vec![drop_scope(doomed)]);
+    assert_eq!(store.done(vec![drop_orphans; 2]), [OperationResult::Deleted(3), OperationResult::Deleted(0)]);
+    assert_eq!([keyspace::EXPIRY, keyspace::REFERRERS].map(|keyspace| store.derived(keyspace, 0)), of_live_record);
 }

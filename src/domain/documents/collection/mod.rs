@@ -263,6 +263,11 @@ impl Collection {
         self.shapes.current()
     }
 
+    /// Whether a document of this shape may store something that migrations have removed or changed since.
+    pub(super) fn discards_since(&self, shape: u32) -> bool {
+        self.shapes.discard_since(shape)
+    }
+
     /// Decodes a document and brings it to its current shape. Errors: `Unexpected` if it cannot be migrated.
     pub(super) fn try_decode(&self, key: &Key, record: &Record) -> Result<Result<DecodedDocument>, Fault> {
         let mut decoded = decode_document(key, record)?;
@@ -300,7 +305,7 @@ impl Collection {
         Operation::SetScope { scope: self.documents(), settings }
     }
 
-    fn settings(&self) -> CollectionSettings {
+    pub(super) fn settings(&self) -> CollectionSettings {
         let StoredCollection { ttl_ms, max_documents, max_bytes, .. } = self.stored;
         CollectionSettings { ttl_ms, max_documents, max_bytes }
     }

@@ -327,6 +327,12 @@ impl Shapes {
         self.current
     }
 
+    /// Whether a step after this shape may remove or change a value.
+    pub(super) fn discard_since(&self, shape: u32) -> bool {
+        let later = self.steps.iter().filter(|(stored, _)| stored.shape > shape);
+        later.flat_map(|(_, steps)| &steps.actions).any(|action| !matches!(action, Action::Fill(..)))
+    }
+
     pub(super) fn stored(&self) -> Vec<StoredShape> {
         self.steps.iter().map(|(shape, _)| shape.clone()).collect()
     }

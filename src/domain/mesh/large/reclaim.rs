@@ -42,7 +42,17 @@ impl Sweep for Reclaim {
             self.begin_anew();
             return Ok(Step::Rest(PAUSE_MS));
         }
-        let view = &(context.view)()?;
+        self.examine(&(context.view)()?)
+    }
+
+    fn begin_anew(&mut self) {
+        self.from.clear();
+    }
+}
+
+impl Reclaim {
+    /// Examines the next uploads, whatever the counts say. It rests once it has seen all.
+    pub(crate) fn examine(&mut self, view: &View) -> Result<Step> {
         let page = view.records(UPLOADS, &self.from, None, UPLOADS_PER_STEP)?;
         let ended = page.len() < UPLOADS_PER_STEP;
         for (key, _) in page {
@@ -59,10 +69,6 @@ impl Sweep for Reclaim {
             return Ok(Step::Rest(PAUSE_MS));
         }
         Ok(Step::Next)
-    }
-
-    fn begin_anew(&mut self) {
-        self.from.clear();
     }
 }
 

@@ -29,6 +29,8 @@ fn action() -> impl Strategy<Value = Action> {
         6 => (1..3usize).prop_map(Action::Step),
         4 => Just(Action::Settle),
         2 => Just(Action::Idle),
+        1 => Just(Action::NewKey),
+        1 => Just(Action::Retire),
         1 => Just(Action::Reopen),
         2 => loss().prop_map(Action::Crash),
         2 => (1..30u64, 0..12u64, loss()).prop_map(|(after, again, loss)| Action::Kill(after, again, loss)),
@@ -100,10 +102,22 @@ fn scenario() -> Vec<Action> {
 
 #[test]
 fn a_kill_at_any_change_of_the_disk_loses_nothing_acknowledged() {
+    kill_at_every_change(&scenario());
+}
+
+#[test]
+fn a_kill_at_any_change_during_rotations_loses_nothing_acknowledged() {
+    use Action::*;
+    let turned_on = vec![Append(vec![30]), NewKey, Reopen];
+    let rotated = scenario().chunks(10).collect::<Vec<_>>().join([NewKey, Retire].as_slice());
+    kill_at_every_change(&[turned_on, rotated].concat());
+}
+
+fn kill_at_every_change(scenario: &[Action]) {
     let changes = {
         let mut run = Run::new(0);
         let before = run.disk.operations();
-        scenario().iter().for_each(|action| run.act(action));
+        scenario.iter().for_each(|action| run.act(action));
         run.disk.operations() - before
     };
     assert!(changes > 60, "{changes} changes");
@@ -114,7 +128,7 @@ fn a_kill_at_any_change_of_the_disk_loses_nothing_acknowledged() {
             for again in [0, 1 + at % 7] {
                 let mut run = Run::new(seed * 1000 + at);
                 run.act(&Action::Kill(at, again, loss));
-                scenario().iter().for_each(|action| run.act(action));
+                scenario.iter().for_each(|action| run.act(action));
                 run.crash(Loss::Everything, 0);
             }
         }

@@ -2,6 +2,7 @@
 
 mod crashes;
 mod damage;
+mod encryption;
 mod model;
 mod use_cases;
 
@@ -63,8 +64,11 @@ pub struct Stepped {
 
 impl Stepped {
     pub fn open(disk: &SimDisk, options: Options) -> Result<Self, Fault> {
+        Self::open_on(Arc::new(disk.clone()), options)
+    }
+
+    pub fn open_on(disk: Arc<dyn Disk>, options: Options) -> Result<Self, Fault> {
         let clock = Arc::new(HandClock::default());
-        let disk: Arc<dyn Disk> = Arc::new(disk.clone());
         let executor = Arc::new(Tasks::default());
         let environment = Environment { disk, clock: clock.clone(), executor, ..Environment::real() };
         let (log, worker, _) = Log::open(&environment, Path::new(DIRECTORY), options)?;

@@ -1,12 +1,18 @@
 //! Compares the log with a model. After any crash, the log must equal its state after some prefix of the changes, and that prefix
 //! must include every acknowledged change.
 
+use std::sync::Arc;
+
 use meshstore_api::{error::Fault, model::Position};
+use meshstore_platform::Disk;
 use meshstore_raft::{
     log::Options,
     types::{LogEntry, StoredVote},
 };
-use meshstore_test_support::sim_disk::{Loss, SimDisk};
+use meshstore_test_support::{
+    keys::KeyFile,
+    sim_disk::{Loss, SimDisk},
+};
 use openraft::entry::RaftEntry;
 
 use super::{AppendResult, SMALL, Stepped, at, entry};
@@ -34,6 +40,10 @@ pub enum Action {
     Settle,
     /// Lets some time pass without writes.
     Idle,
+    /// Adds a master key. The first one turns encryption on when the log is opened again.
+    NewKey,
+    /// Retires the segments.
+    Retire,
     /// Closes and reopens the log.
     Reopen,
     /// Kills the program, with or without a power cut, and reopens the log.
@@ -83,6 +93,9 @@ fn higher(known: Option<Position>, new: Position) -> Option<Position> {
 
 pub struct Run {
     pub disk: SimDisk,
+    keys: Option<KeyFile>,
+    /// `disk` with those keys.
+    keyed_disk: Arc<dyn Disk>,
     options: Options,
     log: Option<Stepped>,
     /// The expected states since the log was opened, one after each change.
@@ -101,6 +114,8 @@ impl Run {
         let disk = SimDisk::new(seed);
         let log = Some(Stepped::open(&disk, SMALL).unwrap());
         Self {
+            keys: None,
+            keyed_disk: Arc::new(disk.clone()),
             disk,
             options: SMALL,
             log,
@@ -239,6 +254,8 @@ impl Run {
             }
             Action::Settle => drop(log.settle()?),
             Action::Idle => drop(log.idle()?),
+            Action::NewKey => self.add_key(),
+            Action::Retire => log.log.retire_segments(),
             Action::Reopen => {
                 let committed = log.log.committed();
                 let handle = log.log.clone();
@@ -255,6 +272,15 @@ impl Run {
             _ => {}
         }
         Ok(())
+    }
+
+    fn add_key(&mut self) {
+        let keys = self.keys.get_or_insert_with(KeyFile::generate);
+        keys.add_key();
+        match self.keyed_disk.keyring() {
+            Some(keyring) => keyring.replace(keyring.read_again().unwrap()),
+            None => self.keyed_disk = keys.attach(self.disk.clone()),
+        }
     }
 
     /// Adds a purge to the history, if the requested and allowed position has moved.
@@ -280,7 +306,7 @@ impl Run {
         self.disk.crash();
         if again > 0 {
             self.disk.fail_at(again);
-            if let Err(fault) = Stepped::open(&self.disk, self.options).and_then(Stepped::close) {
+            if let Err(fault) = Stepped::open_on(self.keyed_disk.clone(), self.options).and_then(Stepped::close) {
                 assert!(self.disk.is_dead(), "{fault}");
             }
             self.disk.crash();
@@ -293,7 +319,7 @@ impl Run {
     /// Opens the log, and finds which prefix of the changes it holds. That must include everything acknowledged.
     fn open(&mut self) -> Result<(), Fault> {
         let acknowledged = self.acknowledged();
-        let mut log = Stepped::open(&self.disk, self.options)?;
+        let mut log = Stepped::open_on(self.keyed_disk.clone(), self.options)?;
         let found = Model::of(&log);
         let Some(kept) = self.history.iter().rposition(|model| *model == found) else {
             panic!("the log holds what it never was: {found:#?} instead of one of {:#?}", self.history);

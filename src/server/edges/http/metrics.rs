@@ -92,6 +92,13 @@ fn write_storage(node: &Node, status: &Status, counts: &Counts, text: &mut Text)
     gauges(text, rows);
     let flushed = "How long ago storage last reached further on disk, or the node started.";
     text.seconds("flush_age_seconds", flushed, counts.since_flush_ms);
+    if let Some(files) = node.encryption_status() {
+        let rows = [
+            ("old_key_bytes", "Bytes of the log and data files under an old master key.", files.old_key_bytes),
+            ("unencrypted_bytes", "Bytes of the log and data files under no key.", files.unencrypted_bytes),
+        ];
+        gauges(text, rows);
+    }
 }
 
 fn write_log(node: &Node, status: &Status, counts: &Counts, text: &mut Text) {

@@ -28,6 +28,7 @@ impl Etcd {
         request: Request<Empty>,
     ) -> Answer<BoxStream<'static, Result<SnapshotResponse, Status>>> {
         let (call, _) = Call::open(request).await?;
+        self.node.check_unencrypted_backups()?;
         let outgoing = self.node.backup(ReadMode::Linearizable, call.deadline).await?;
         let messages = async move {
             let Outgoing { contents, bytes: about_bytes, pieces } = outgoing.await?;

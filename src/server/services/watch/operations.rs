@@ -181,7 +181,7 @@ impl Watch {
                         return Err(Error::NoLongerCovered { revision, oldest: current_view.revision() });
                     }
                     let view = node.view_of(current_view.revision())?;
-                    (revision, Phase::TopologyReplay { view, replay: TopologyReplay::after(revision) })
+                    (revision, Phase::TopologyReplay { replay: TopologyReplay::begin(&view, revision)?, view })
                 } else {
                     resolve_at(node, &mut subscription, &mut watcher, revision, &current_view).await?;
                     (revision, Phase::Changes)
@@ -327,7 +327,7 @@ impl Watch {
                 // What the ring has dropped is still in the topology's history.
                 Err(Error::NoLongerCovered { .. }) if self.subscription.is_history() => {
                     let view = self.node.view_of(self.node.local_view()?.revision())?;
-                    self.phase = Phase::TopologyReplay { view, replay: TopologyReplay::after(self.position) };
+                    self.phase = Phase::TopologyReplay { replay: TopologyReplay::begin(&view, self.position)?, view };
                     return Ok(Step::Again);
                 }
                 batch => batch?,

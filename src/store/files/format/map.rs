@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use meshstore_api::{error::Fault, model::key::PREFIX_BYTES};
-use meshstore_platform::{Disk, disk::OpenMode};
+use meshstore_platform::Disk;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -19,7 +19,10 @@ use super::{
     block::RawPair,
     filter::{Filter, KeyHash},
 };
-use crate::codec::{self, Kind};
+use crate::{
+    codec::{self, Kind},
+    encryption,
+};
 
 /// Files of at least this many bytes have a saved map. Smaller ones are read through in a moment.
 pub(crate) const MAPPED_BYTES: u64 = 64 << 10;
@@ -158,7 +161,7 @@ impl Map {
 
     /// The saved map of a data file, if there is one that is intact and belongs to this file.
     pub(crate) fn load(disk: &dyn Disk, file: &Path) -> Option<Self> {
-        let saved = disk.open(&Self::path(file), OpenMode::Read).ok()?;
+        let saved = encryption::open(disk, &Self::path(file)).ok()?;
         let mut sealed = vec![0; usize::try_from(saved.len().ok()?).ok()?];
         saved.read_at(&mut sealed, 0).ok()?;
         let envelope = codec::open(&sealed, Kind::FileMap, VERSION).ok().filter(|opened| opened.version == VERSION)?;
@@ -169,17 +172,14 @@ impl Map {
     /// Saves the map beside its data file, unless that is small or the disk is full.
     pub(crate) fn save(&self, disk: &dyn Disk, file: &Path) -> Result<(), Fault> {
         let path = Self::path(file);
-        let save = || {
-            let fingerprint = Fingerprint::read(disk, file)?;
-            if fingerprint.bytes < MAPPED_BYTES {
-                return Ok(());
-            }
-            let payload = codec::encode_payload(&(fingerprint, self));
-            let saved = disk.open(&path, OpenMode::Create)?;
-            saved.write_all_at(&codec::seal(Kind::FileMap, VERSION, 0, &payload), 0)?;
-            saved.sync()
-        };
-        let saved = save().map_err(|error| Fault::io("writing", &path, &error));
+        let failed = |error| Fault::io("writing", &path, &error);
+        let fingerprint = Fingerprint::read(disk, file)?;
+        if fingerprint.bytes < MAPPED_BYTES {
+            return Ok(());
+        }
+        let sealed = codec::seal(Kind::FileMap, VERSION, 0, &codec::encode_payload(&(fingerprint, self)));
+        let saved = encryption::create(disk, &path)
+            .and_then(|saved| saved.write_all_at(&sealed, 0).and_then(|()| saved.sync()).map_err(failed));
         saved.or_else(|fault| if fault.is_full() { Ok(()) } else { Err(fault) })
     }
 
@@ -198,11 +198,12 @@ impl Map {
 }
 
 impl Fingerprint {
-    fn read(disk: &dyn Disk, path: &Path) -> io::Result<Self> {
-        let file = disk.open(path, OpenMode::Read)?;
-        let bytes = file.len()?;
+    fn read(disk: &dyn Disk, path: &Path) -> Result<Self, Fault> {
+        let failed = |error| Fault::io("reading", path, &error);
+        let file = encryption::open(disk, path)?;
+        let bytes = file.len().map_err(failed)?;
         let mut end = [0; END_BYTES];
-        file.read_at(&mut end, bytes.saturating_sub(END_BYTES as u64))?;
+        file.read_at(&mut end, bytes.saturating_sub(END_BYTES as u64)).map_err(failed)?;
         Ok(Self { bytes, end })
     }
 }

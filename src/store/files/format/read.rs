@@ -24,6 +24,7 @@ use crate::{
     codec::{
         DecodeError, Kind, {self},
     },
+    encryption,
     index::engine::Pair,
 };
 
@@ -68,7 +69,8 @@ impl Reader {
             std::io::ErrorKind::NotFound => Fault::damaged(path, 0, "it is missing"),
             _ => Fault::io("opening", path, &error),
         };
-        Self::of(disk.open(path, OpenMode::Read).map_err(failed)?, path)
+        let file = disk.open(path, OpenMode::Read).map_err(failed)?;
+        Self::of(encryption::decrypted(&**disk, file, path)?, path)
     }
 
     /// Reads the header of an open file. `path` is only used in messages.

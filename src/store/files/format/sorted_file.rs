@@ -4,10 +4,7 @@ use std::{ops, path::Path, sync::Arc};
 
 use bytes::Bytes;
 use meshstore_api::error::Fault;
-use meshstore_platform::{
-    Disk,
-    disk::{File, OpenMode},
-};
+use meshstore_platform::{Disk, disk::File};
 
 use super::{
     KeyHash, Map, Reader,
@@ -15,7 +12,7 @@ use super::{
     map::Entry,
     read::read_exactly,
 };
-use crate::index::engine::Pair;
+use crate::{encryption, index::engine::Pair};
 
 /// Size of the cache of a file that is opened on its own, in bytes.
 const OWN_CACHE_BYTES: u64 = 2 << 20;
@@ -57,7 +54,7 @@ impl SortedFile {
         number: u64,
         cache: Arc<BlockCache>,
     ) -> Result<Self, Fault> {
-        let file = disk.open(path, OpenMode::Read).map_err(|error| Fault::io("opening", path, &error))?;
+        let file = encryption::open(&**disk, path)?;
         Ok(Self { disk: Arc::clone(disk), file, path: path.into(), number, cache, map })
     }
 

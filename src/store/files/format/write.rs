@@ -3,10 +3,7 @@
 use std::{path::Path, sync::Arc};
 
 use meshstore_api::error::Fault;
-use meshstore_platform::{
-    Disk,
-    disk::{File, OpenMode},
-};
+use meshstore_platform::{Disk, disk::File};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
@@ -16,6 +13,7 @@ use super::{
 use crate::{
     checkpoint::Checkpoint,
     codec::{self, Kind},
+    encryption,
     files::disposable::Disposable,
 };
 
@@ -144,7 +142,7 @@ impl Writer {
         cluster: u128,
         checkpoint: &Checkpoint,
     ) -> Result<Self, Fault> {
-        let file = disk.open(path, OpenMode::Create).map_err(|error| Fault::io("creating", path, &error))?;
+        let file = encryption::create(&**disk, path)?;
         let guard = Disposable::file(disk.clone(), path.to_owned());
         guard.dispose();
         let mut buffer = Vec::with_capacity(BUFFER_BYTES + CHUNK_BYTES);

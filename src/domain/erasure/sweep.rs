@@ -1,0 +1,77 @@
+//! The leader's sweep that takes an erasure through the stages that concern records.
+
+use meshstore_api::{Result, model::transaction::Transaction};
+use meshstore_core::{
+    View,
+    sweep::{Step, Sweep, SweepContext},
+};
+
+use super::{Erasure, Progress, Stage, orphans::Orphans, versions::OlderVersions};
+use crate::{audit, documents::outdated::OutdatedDocuments, history, mesh::large::Reclaim, topology};
+
+/// The pause while there is no work, in milliseconds.
+const IDLE_MS: u64 = 1_000;
+/// The pause while a stage waits for something else.
+const WAIT_MS: u64 = 200;
+
+/// Drops the past for the last erasure.
+#[derive(Default)]
+pub struct Erase {
+    /// The revision at which the stage began to which the positions below belong.
+    stage_revision: u64,
+    documents: OutdatedDocuments,
+    versions: OlderVersions,
+    orphans: Orphans,
+    topology: topology::compaction::Compaction,
+    messages: Reclaim,
+}
+
+impl Sweep for Erase {
+    fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
+        let view = (context.view)()?;
+        let erasure = Erasure::last(&view)?.filter(|erasure| erasure.stage() != Stage::Files);
+        let Some(erasure) = erasure else { return Ok(Step::Rest(IDLE_MS)) };
+        if self.stage_revision != erasure.record.mod_revision {
+            *self = Self { stage_revision: erasure.record.mod_revision, ..Self::default() };
+        }
+        Ok(match self.work(context, &view, &erasure)? {
+            Progress::Write(mut guards, operations) => {
+                guards.push(erasure.guard());
+                Step::Propose(guards, Transaction::blind(operations))
+            }
+            Progress::More => Step::Next,
+            Progress::Wait => Step::Rest(WAIT_MS),
+            Progress::Done => {
+                let mut write = erasure.advance(&view);
+                if erasure.stage() == Stage::Audit && erasure.order().audit {
+                    write.transaction.then.push(audit::erase::record_of(&erasure));
+                }
+                Step::Propose(write.guards, write.transaction)
+            }
+        })
+    }
+
+    /// What was seen clean stays clean, whoever has led meanwhile.
+    fn begin_anew(&mut self) {}
+}
+
+impl Erase {
+    fn work(&mut self, context: &SweepContext<'_>, view: &View, erasure: &Erasure) -> Result<Progress> {
+        match erasure.stage() {
+            Stage::Documents => self.documents.step(view, erasure),
+            Stage::Histories => history::erase(view, erasure.until(), |scope| erasure.keeps(scope)),
+            Stage::Versions => self.versions.step(context, view, erasure),
+            Stage::Orphans => self.orphans.step(context, view),
+            Stage::Topology if erasure.keeps(topology::history::scope()) => Ok(Progress::Done),
+            Stage::Topology => self.topology.step(view, erasure.until()),
+            Stage::Messages => Ok(match self.messages.examine(view)? {
+                Step::Propose(guards, transaction) => Progress::Write(guards, transaction.then),
+                Step::Next => Progress::More,
+                Step::Rest(_) => Progress::Done,
+            }),
+            Stage::Audit if erasure.order().audit => audit::erase::step(view, erasure, context.wall_ms),
+            Stage::Audit => Ok(Progress::Done),
+            Stage::Sessions | Stage::Files => Ok(Progress::Wait),
+        }
+    }
+}

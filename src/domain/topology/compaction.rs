@@ -1,0 +1,125 @@
+//! For an [erasure](crate::erasure): compacts the history of the topology, so that it has nothing that was removed or replaced.
+//!
+//! Of each item that exists, its last edit stays, as if it had created the item. So the history still leads from nothing to the
+//! present topology, and a watcher can begin at revision 0.
+
+use std::collections::BTreeMap;
+
+use meshstore_api::{
+    Error, Result,
+    model::{
+        topology::{Change, Edit, HistoryEntry, ItemKind},
+        transaction::{Operation, Put},
+    },
+};
+use meshstore_core::View;
+use meshstore_store::codec::{self, Kind};
+
+use super::{confirm, history};
+use crate::{
+    erasure::{self, Progress},
+    list::successor,
+};
+
+/// A step writes no further entry after this many bytes.
+const STEP_BYTES: usize = 1 << 20;
+
+/// Compacts the oldest entries first, so that a new leader still finds the last edit of each item.
+#[derive(Default)]
+pub(crate) struct Compaction {
+    /// `None` before the first step.
+    survey: Option<Survey>,
+    /// The entries before this position are compact.
+    from: Vec<u8>,
+}
+
+#[derive(Default)]
+struct Survey {
+    /// The revision of the last edit of each item, by its id.
+    last_edits: BTreeMap<String, u64>,
+    /// The last revision that has removed or replaced an item. Later entries stay as they are.
+    floor: u64,
+    /// The ids of the meshes whose last change may still have to be noted.
+    meshes: Vec<String>,
+}
+
+impl Compaction {
+    pub(crate) fn step(&mut self, view: &View, until: u64) -> Result<Progress> {
+        if obstacle(view, until)?.is_some() {
+            return Ok(Progress::Wait);
+        }
+        let survey = match &mut self.survey {
+            Some(survey) => survey,
+            None => self.survey.insert(Survey::of(view, until)?),
+        };
+        if let Some(mesh_id) = survey.meshes.last() {
+            let note = note_last_change(view, mesh_id, survey.floor)?;
+            survey.meshes.pop_if(|_| note.is_none());
+            return Ok(note.map_or(Progress::More, |note| Progress::Write(vec![], vec![note])));
+        }
+        let mut page = history::read_from(view, &self.from)?;
+        page.retain(|(_, entry)| entry.revision <= survey.floor);
+        let Some((last, _)) = page.last() else { return Ok(Progress::Done) };
+        let mut operations = Vec::new();
+        let mut bytes = 0;
+        for (position, entry) in &page {
+            let key = history::scope().key(position);
+            let change = Change { edits: survey.surviving_edits(entry), ..entry.change.clone() };
+            if bytes >= STEP_BYTES {
+                break;
+            } else if change.edits.is_empty() {
+                operations.push(Operation::Delete { key });
+            } else if change != entry.change {
+                let value = codec::encode(Kind::TopologyChange, &change);
+                bytes += value.len();
+                operations.push(Operation::Put { key, put: Put::value(value) });
+            }
+        }
+        if operations.is_empty() {
+            self.from = successor(last);
+            return Ok(Progress::More);
+        }
+        operations.push(erasure::put_floor(history::scope(), survey.floor));
+        Ok(Progress::Write(vec![], operations))
+    }
+}
+
+/// What holds up the compaction: the rollback of an unconfirmed change needs what that has replaced.
+pub(crate) fn obstacle(view: &View, until: u64) -> Result<Option<String>> {
+    let pending = confirm::pending(view)?.filter(|(revision, _)| *revision <= until);
+    Ok(pending.map(|(revision, _)| format!("the change of revision {revision} waits for its confirmation")))
+}
+
+/// The last change of a mesh may be a removal, whose entry goes. Its nodes must still apply that to count as converged.
+fn note_last_change(view: &View, mesh_id: &str, floor: u64) -> Result<Option<Operation>> {
+    let last = match history::last_change_of(view, mesh_id) {
+        Err(Error::NotFound { .. }) => return Ok(None),
+        last => last?,
+    };
+    let key = erasure::last_change_key(mesh_id);
+    let is_needed = last <= floor && erasure::read_revision(view, &key)? < last;
+    Ok(is_needed.then(|| erasure::put_revision(key, last)))
+}
+
+impl Survey {
+    fn of(view: &View, until: u64) -> Result<Self> {
+        let mut survey = Self { floor: erasure::floor(view, history::scope())?, ..Self::default() };
+        history::for_each_entry(view, 0, until, |HistoryEntry { revision, change, .. }| {
+            for edit in &change.edits {
+                survey.last_edits.extend(edit.item().map(|item| (item.id().to_owned(), revision)));
+                if edit.before.is_some() {
+                    survey.floor = survey.floor.max(revision);
+                }
+            }
+        })?;
+        survey.meshes =
+            survey.last_edits.keys().filter(|id| id.starts_with(ItemKind::Mesh.prefix())).cloned().collect();
+        Ok(survey)
+    }
+
+    fn surviving_edits(&self, entry: &HistoryEntry) -> Vec<Edit> {
+        let items = entry.change.edits.iter().filter_map(|edit| edit.after.as_ref());
+        let surviving = items.filter(|item| self.last_edits.get(item.id()) == Some(&entry.revision));
+        surviving.map(|item| Edit { before: None, after: Some(item.clone()) }).collect()
+    }
+}

@@ -1,0 +1,95 @@
+//! Which master key each file of a data directory needs. It is read from the files themselves, so it overlooks none that a reader
+//! keeps or a crash has left.
+
+use std::{
+    io::{self, ErrorKind},
+    path::{Path, PathBuf},
+};
+
+use meshstore_api::error::Fault;
+use meshstore_platform::{
+    Disk,
+    disk::OpenMode,
+    encryption::{KeyId, Keyring},
+};
+use meshstore_store::encryption;
+
+use crate::{LOG_DIR, STORAGE_DIR, identity};
+
+/// The files that hold data.
+const EXTENSIONS: [&str; 4] = [".log", ".run", ".base", ".map"];
+
+pub(crate) struct Inventory {
+    files: Vec<DataFile>,
+    /// Directories with data that a repair or a recovery has set aside. Only a person removes them.
+    pub(crate) set_aside: Vec<String>,
+}
+
+struct DataFile {
+    path: PathBuf,
+    /// `None` if it is plain.
+    key: Option<KeyId>,
+    bytes: u64,
+}
+
+impl Inventory {
+    pub(crate) fn take(disk: &dyn Disk, data_dir: &Path) -> Result<Self, Fault> {
+        let mut files = Vec::new();
+        for directory in [LOG_DIR, STORAGE_DIR].map(|name| data_dir.join(name)) {
+            let names = if_present(disk.list(&directory), &directory)?.unwrap_or_default();
+            for name in names.iter().filter(|name| EXTENSIONS.iter().any(|extension| name.ends_with(extension))) {
+                let path = directory.join(name);
+                let Some(file) = if_present(disk.open(&path, OpenMode::Read), &path)? else { continue };
+                // The length first: a new file is empty until it has its key header.
+                let bytes = file.len().map_err(|error| Fault::io("looking into", &path, &error))?;
+                files.push(DataFile { key: encryption::master_key_of(&*file, &path)?, path, bytes });
+            }
+        }
+        let names = if_present(disk.list(data_dir), data_dir)?.unwrap_or_default();
+        let set_aside = names.iter().filter(|name| identity::is_set_aside(name));
+        Ok(Self { files, set_aside: set_aside.map(|name| data_dir.join(name).display().to_string()).collect() })
+    }
+
+    /// The size of the files whose key is selected.
+    pub(crate) fn bytes(&self, selects: impl Fn(Option<KeyId>) -> bool) -> u64 {
+        self.files.iter().filter(|file| selects(file.key)).map(|file| file.bytes).sum()
+    }
+
+    /// Checks that these keys open all files, and that a key which is used for the first time can be had again.
+    pub(crate) fn check_keys(&self, keyring: Option<&Keyring>) -> Result<(), Fault> {
+        for DataFile { path, key, .. } in &self.files {
+            let required = key.map(|key| encryption::require_key(keyring, key, path)).transpose();
+            required.map_err(|fault| fault.with_advice("nothing was changed"))?;
+        }
+        if let Some(keyring) = keyring
+            && let Some(current) = keyring.current()
+            && self.bytes(|key| key == Some(current)) == 0
+            && !keyring.read_again()?.ids().contains(&current)
+        {
+            return Err(Fault::new(format!(
+                "{} gives another key each time, so no file could be opened again: it must fetch a key, not create one",
+                keyring.source()
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// Makes sure that the files which are gone stay gone.
+pub(super) fn sync_removals(disk: &dyn Disk, data_dir: &Path) -> Result<(), Fault> {
+    let sync = |directory: PathBuf| disk.sync_dir(&directory).map_err(|error| Fault::io("syncing", &directory, &error));
+    [LOG_DIR, STORAGE_DIR].into_iter().try_for_each(|name| sync(data_dir.join(name)))
+}
+
+/// A running node removes files at any time.
+fn if_present<T>(result: io::Result<T>, path: &Path) -> Result<Option<T>, Fault> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some).map_err(|error| Fault::io("looking into", path, &error)),
+    }
+}
+
+/// Checks that the keys of an environment open a data directory, if that exists. Changes nothing.
+pub fn check_keys(disk: &dyn Disk, data_dir: &Path) -> Result<(), Fault> {
+    Inventory::take(disk, data_dir)?.check_keys(disk.keyring())
+}

@@ -1,0 +1,116 @@
+//! The keys of encryption at rest (envelope encryption).
+//!
+//! Each file has a random [`DataKey`] of its own. Its header holds that key, wrapped by a *master key*, and the id of the master
+//! key. So a file needs no other file to be read, and no list of keys has to survive a crash. The master keys come from the
+//! operator (`source.rs`): the first one wraps new data keys, the others only open old files.
+//!
+//! Code that writes files finds the [`Keyring`] at its [`Disk`](crate::Disk::keyring). `store/encryption` has the formats.
+//!
+//! Invariant: no type here can be printed or gives its secret away, and no error repeats what a source of keys holds.
+
+mod cipher;
+mod disk;
+mod source;
+
+use std::{fmt, sync::Arc};
+
+use arc_swap::ArcSwap;
+use meshstore_api::error::Fault;
+
+pub(crate) use self::source::is_key;
+use self::{cipher::MasterKey, disk::KeyedDisk};
+pub use self::{
+    cipher::{DataKey, NONCE_BYTES, TAG_BYTES, WrappedKey},
+    source::new_key,
+};
+use crate::{
+    Environment,
+    config::{Encryption, MasterKeySource},
+};
+
+/// The public name of a master key. It is derived from the key, and tells nothing about it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct KeyId(pub [u8; 8]);
+
+impl fmt::Display for KeyId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", u64::from_be_bytes(self.0))
+    }
+}
+
+/// The master keys of a node.
+pub struct Keyring {
+    source: MasterKeySource,
+    encrypts: bool,
+    /// The current one first; never empty.
+    keys: ArcSwap<Vec<MasterKey>>,
+}
+
+impl Keyring {
+    /// Reads the keys that a configuration names, which may take as long as its command does. From then on this process leaves no
+    /// core dump.
+    pub fn open(config: &Encryption) -> Result<Self, Fault> {
+        Self::read(config.keys.clone(), config.on)
+    }
+
+    /// Like [`Keyring::open`], for keys that only open files.
+    pub fn for_reading(source: MasterKeySource) -> Result<Self, Fault> {
+        Self::read(source, false)
+    }
+
+    fn read(source: MasterKeySource, encrypts: bool) -> Result<Self, Fault> {
+        let keys = source::read(&source).map_err(|problem| Fault::new(format!("{source} {problem}")))?;
+        Ok(Self { source, encrypts, keys: ArcSwap::from_pointee(keys) })
+    }
+
+    /// Another keyring, with the keys that the source has now.
+    pub fn read_again(&self) -> Result<Self, Fault> {
+        Self::read(self.source.clone(), self.encrypts)
+    }
+
+    /// Uses the keys of another keyring from now on.
+    pub fn replace(&self, other: Self) {
+        self.keys.store(other.keys.into_inner());
+    }
+
+    /// Where the keys come from.
+    pub fn source(&self) -> &MasterKeySource {
+        &self.source
+    }
+
+    /// The ids of all keys.
+    pub fn ids(&self) -> Vec<KeyId> {
+        self.keys.load().iter().map(MasterKey::id).collect()
+    }
+
+    /// The key for new files; `None` if they are not encrypted.
+    pub fn current(&self) -> Option<KeyId> {
+        self.keys.load().first().filter(|_| self.encrypts).map(MasterKey::id)
+    }
+
+    /// Makes the key for a new file; `None` if new files are not encrypted.
+    pub fn new_data_key(&self) -> Result<Option<(DataKey, WrappedKey)>, Fault> {
+        self.keys.load().first().filter(|_| self.encrypts).map(MasterKey::new_data_key).transpose()
+    }
+
+    /// Unwraps the key of a file; `None` if no key here has wrapped it.
+    pub fn unwrap_key(&self, wrapped: &WrappedKey) -> Option<DataKey> {
+        self.keys.load().iter().find(|key| key.id() == wrapped.master)?.unwrap_key(wrapped)
+    }
+}
+
+impl Environment {
+    /// This environment with keys for its files.
+    #[must_use]
+    pub fn with_keyring(&self, keyring: Keyring) -> Self {
+        Self { disk: Arc::new(KeyedDisk { disk: Arc::clone(&self.disk), keyring }), ..self.clone() }
+    }
+
+    /// This environment with the keys that a configuration names, if it does; see [`Keyring::open`].
+    pub fn with_encryption(&self, config: Option<&Encryption>) -> Result<Self, Fault> {
+        config.map_or_else(|| Ok(self.clone()), |config| Ok(self.with_keyring(Keyring::open(config)?)))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,57 @@
+//! A rewrite replaces all files of a store, and its index, by new ones. These are under the current key, and have nothing that was
+//! deleted or overwritten before. The compactor and the merger do the work.
+
+use meshstore_api::error::Fault;
+
+use super::{FileSet, Files};
+
+/// Tells old files from new ones; see [`Store::rewrite`](crate::Store::rewrite).
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Rewrite {
+    /// Files and indexes with lower numbers are old.
+    pub(crate) first_number: u64,
+    /// The revision of the old files.
+    pub(crate) revision: u64,
+}
+
+/// What a rewrite waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RewriteProgress {
+    /// Views of earlier revisions are open.
+    OldViews,
+    /// A new base has to be written.
+    Compacting,
+    /// The file or directory of this name is still being used or removed.
+    InUse(String),
+    /// Nothing: the old files are gone for good.
+    Done,
+}
+
+impl Rewrite {
+    pub(crate) fn needs_base(&self, set: &FileSet) -> bool {
+        // New numbers are not enough: joined runs keep their tombstones, and a base that was begun too early keeps what they delete.
+        set.base.as_ref().map_or(0, |base| base.revision) < self.revision
+            || set.newest_first().any(|file| file.number < self.first_number)
+    }
+
+    /// Judges by the names in the directory, so that nothing is overlooked that a reader keeps.
+    pub(crate) fn progress(&self, files: &Files) -> Result<RewriteProgress, Fault> {
+        if self.needs_base(&files.set()) {
+            return Ok(RewriteProgress::Compacting);
+        }
+        let Files { disk, directory, .. } = files;
+        let names = disk.list(directory).map_err(|error| Fault::io("listing", directory, &error))?;
+        if let Some(old) =
+            names.into_iter().find(|name| number_in(name).is_some_and(|number| number < self.first_number))
+        {
+            return Ok(RewriteProgress::InUse(old));
+        }
+        disk.sync_dir(directory).map_err(|error| Fault::io("syncing", directory, &error))?;
+        Ok(RewriteProgress::Done)
+    }
+}
+
+/// The number of a run, base, map or index.
+fn number_in(name: &str) -> Option<u64> {
+    name.trim_start_matches("index-").split('.').next()?.parse().ok()
+}

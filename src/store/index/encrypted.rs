@@ -1,0 +1,93 @@
+//! Encrypts the values of an index on disk. Its keys stay readable, since the engine has to sort them.
+//!
+//! The data key is stored nowhere, and each start builds a new index. So a counter is a safe nonce however much is written, and no
+//! index is ever left under an old master key.
+//!
+//! ```text
+//! value: ciphertext | tag, which also covers the key | number of the nonce u64 (little-endian)
+//! ```
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use meshstore_api::error::Fault;
+use meshstore_platform::encryption::{DataKey, TAG_BYTES};
+
+use super::engine::{Engine, Page, Pair};
+
+pub(super) struct Encrypted {
+    engine: Box<dyn Engine>,
+    key: DataKey,
+    next_number: AtomicU64,
+}
+
+impl Encrypted {
+    /// Wraps an empty engine.
+    pub(super) fn new(engine: Box<dyn Engine>) -> Result<Self, Fault> {
+        Ok(Self { engine, key: DataKey::generate()?, next_number: AtomicU64::new(0) })
+    }
+
+    fn encrypt(&self, key: &[u8], value: &[u8]) -> Result<Bytes, Fault> {
+        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+        let mut stored = Vec::with_capacity(value.len() + TAG_BYTES + size_of::<u64>());
+        self.key.encrypt_numbered(number, key, value, &mut stored)?;
+        stored.extend_from_slice(&number.to_le_bytes());
+        Ok(stored.into())
+    }
+
+    fn decrypt(&self, key: &[u8], stored: Bytes) -> Result<Bytes, Fault> {
+        let altered = || Fault::new("an encrypted value is not what was written");
+        let mut value = Vec::from(stored);
+        let (message, number) = value.split_last_chunk_mut().ok_or_else(altered)?;
+        let length = self.key.decrypt_numbered(u64::from_le_bytes(*number), key, message).ok_or_else(altered)?.len();
+        value.truncate(length);
+        Ok(value.into())
+    }
+
+    fn decrypt_page(&self, mut page: Page) -> Result<Page, Fault> {
+        for (key, value) in &mut page.pairs {
+            *value = self.decrypt(key, std::mem::take(value))?;
+        }
+        Ok(page)
+    }
+}
+
+impl Engine for Encrypted {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        self.engine.get(key)?.map(|stored| self.decrypt(key, stored)).transpose()
+    }
+
+    fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Page, Fault> {
+        self.decrypt_page(self.engine.range(start, end, limit)?)
+    }
+
+    fn range_back(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Page, Fault> {
+        self.decrypt_page(self.engine.range_back(start, end, limit)?)
+    }
+
+    fn write(&self, pairs: &[Pair]) -> Result<(), Fault> {
+        let encrypt =
+            |(key, value): &Pair| Ok((key.clone(), value.as_ref().map(|value| self.encrypt(key, value)).transpose()?));
+        self.engine.write(&pairs.iter().map(encrypt).collect::<Result<Vec<_>, Fault>>()?)
+    }
+
+    fn sync(&self) -> Result<(), Fault> {
+        self.engine.sync()
+    }
+
+    fn close(self: Box<Self>) -> Result<(), Fault> {
+        self.engine.close()
+    }
+
+    fn ran_out(&self) -> bool {
+        self.engine.ran_out()
+    }
+
+    fn is_damaged(&self) -> bool {
+        self.engine.is_damaged()
+    }
+
+    fn abandon(self: Box<Self>) {
+        self.engine.abandon();
+    }
+}

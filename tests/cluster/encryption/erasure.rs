@@ -1,0 +1,181 @@
+//! After an erasure no file has what was deleted, and all else is as it was.
+
+use std::fs;
+
+use meshstore_test_support::{
+    keys::KeyFile,
+    processes::{Cluster, EAGER, Settings, until},
+};
+use serde_json::Value;
+
+use super::{
+    expect,
+    marks::{self, Found, mark},
+    start, succeed,
+};
+use crate::support::{
+    load::Load,
+    verify::{prove, settle},
+};
+
+async fn revision(cluster: &Cluster) -> u64 {
+    cluster.client().state().put("tick", "").await.unwrap().revision
+}
+
+async fn erase_every_surface(keys: Option<&KeyFile>) {
+    let mut cluster = start(3, EAGER, keys).await;
+    marks::write_all(&cluster).await;
+    // sled has its keys in plain text.
+    succeed(&cluster, &format!("m state put {} {}; m state put live {1}", mark("key"), mark("live")));
+    settle(&cluster).await;
+    assert!(cluster.node(3).terminate().await.success());
+    let all = marks::all_names().into_iter().chain(["key".into(), "live".into()]);
+    Found::within(&cluster.nodes[2].data, keys).assert_only(all);
+    marks::delete_all(&cluster);
+    succeed(&cluster, &format!("m state delete {}; m erase --confirm --audit --no-wait", mark("key")));
+    let client = cluster.client();
+    let only_3_is_left = async || client.cluster().erasure().await.ok().filter(|erasure| erasure.pending_nodes == [3]);
+    until("the running nodes to finish", only_3_is_left).await;
+    expect(&cluster, "m erase --status", 5, "node 3 does not answer");
+    cluster.start_all().await;
+    wait_until_complete(&cluster).await;
+    cluster.kill_all();
+    for node in &cluster.nodes {
+        Found::within(&node.data, keys).assert_only(["live"]);
+    }
+    cluster.start_all().await;
+    settle(&cluster).await;
+    expect(&cluster, "m erase --status", 0, "is gone from every node");
+    expect(&cluster, "m doc get hr.staff s --raw", 0, r#"{"_id":"s","name":"Ada"}"#);
+    expect(&cluster, "m kv get k -n v --raw", 0, "2");
+    expect(&cluster, "m mesh nodes lab", 0, "first");
+    expect(&cluster, "m audit verify; m audit list --operation erase", 0, "erase");
+}
+
+async fn wait_until_complete(cluster: &Cluster) {
+    let client = cluster.client();
+    until("the erasure", async || client.cluster().erasure().await.ok().filter(|erasure| erasure.stage.is_empty()))
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_file_has_what_was_deleted() {
+    erase_every_surface(None).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_keys_bring_nothing_back() {
+    erase_every_surface(Some(&KeyFile::generate())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn it_goes_on_after_a_kill_and_loses_no_write() {
+    let mut cluster = start(3, EAGER, None).await;
+    let mut load = Load::start(&cluster, 200);
+    succeed(&cluster, &format!("m config save c '\"{}\"'; m config delete c", mark("config")));
+    succeed(&cluster, "m erase --confirm --no-wait");
+    for _ in 0..2 {
+        load.more(300).await;
+        cluster.kill_all();
+        cluster.start_all().await;
+    }
+    wait_until_complete(&cluster).await;
+    prove(&cluster, &load.finish().await, 200).await;
+    cluster.kill_all();
+    cluster.nodes.iter().for_each(|node| Found::within(&node.data, None).assert_none());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reads_of_the_erased_past_fail_and_those_of_a_kept_one_do_not() {
+    let cluster = start(1, Settings::default(), None).await;
+    let prepare = "m history keep config --max-age 1d; m history keep route --max-age 1d
+        m kv namespace create erased --history 5; m kv namespace create kept --history 5
+        m mesh seed lab first --address 10.0.0.1 --join open";
+    let write = |value: u32| {
+        let script = "m config save c $V; m route save r $V; m kv set k $V -n erased; m kv set k $V -n kept
+            m mesh change-node first --address 10.0.0.$V";
+        succeed(&cluster, &format!("V={value}; {script}"));
+    };
+    succeed(&cluster, prepare);
+    write(111);
+    let before = revision(&cluster).await;
+    write(122);
+    expect(&cluster, "m erase --confirm --keep namespace:absent", 3, "absent");
+    expect(&cluster, "m erase --confirm --keep route --keep namespace:kept", 0, "the past of route, which was kept");
+    let after = revision(&cluster).await;
+    write(133);
+    for (read, why) in [
+        ("config get c --at", "no longer readable"),
+        ("kv get k -n erased --as-of", "was erased"),
+        ("mesh diff", "was erased"),
+    ] {
+        expect(&cluster, &format!("! m {read} {before}"), 0, why);
+        expect(&cluster, &format!("m {read} {after}"), 0, "122");
+    }
+    for read in ["route get r --at", "kv get k -n kept --as-of"] {
+        expect(&cluster, &format!("m {read} {before}"), 0, "111");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn it_names_the_backups_that_still_have_the_data() {
+    let cluster =
+        start(1, Settings { storage: "", raft: "[backup]\nplace = 'scheduled'\ntrial_every = 0\n" }, None).await;
+    succeed(
+        &cluster,
+        "m state put s value; mkdir -p scheduled manual
+        for to in scheduled manual manual/own.backup; do m backup create $to; done; m state delete s",
+    );
+    let named = |script: &str| serde_json::from_str::<Value>(&succeed(&cluster, script)).unwrap()["backups"].clone();
+    let before = named("m erase --confirm --backups manual --json 2>/dev/null");
+    assert!(
+        ["scheduled/2", "manual/2", "manual/own.backup"].iter().all(|place| before.to_string().contains(place)),
+        "{before}"
+    );
+    succeed(&cluster, "m backup create scheduled; m backup create manual");
+    assert_eq!(named("m erase --status --backups manual --json"), before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn it_is_not_complete_while_data_is_set_aside() {
+    let cluster = start(1, Settings::default(), None).await;
+    let set_aside = cluster.nodes[0].data.join("set-aside-1");
+    fs::create_dir(&set_aside).unwrap();
+    succeed(&cluster, "m erase --confirm --no-wait");
+    until("the rewrite", async || cluster.nodes[0].log().contains("rewrote all files").then_some(())).await;
+    expect(&cluster, "m erase --status", 5, "waiting for you to remove");
+    fs::remove_dir(set_aside).unwrap();
+    wait_until_complete(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn it_waits_for_a_transaction_that_can_still_read_the_data() {
+    let cluster = start(1, Settings::default(), None).await;
+    succeed(&cluster, "m kv set k 1; m kv begin --open 2m >open; m kv get k --transaction $(cat open); m kv delete k");
+    succeed(&cluster, "m erase --confirm --no-wait");
+    let client = cluster.client();
+    let waits =
+        async || client.cluster().erasure().await.ok().filter(|erasure| erasure.node_stage.contains("transactions"));
+    until("the erasure to wait", waits).await;
+    succeed(&cluster, "m kv rollback $(cat open)");
+    wait_until_complete(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mesh_still_has_to_converge_and_is_replayed_in_order() {
+    let cluster = start(1, Settings::default(), None).await;
+    let prepare = "m mesh seed lab first --address 10.0.0.1 --join open; m mesh join lab second --address 10.0.0.2
+        m mesh change lab --description new";
+    succeed(&cluster, prepare);
+    succeed(
+        &cluster,
+        &format!("m mesh report first {}; m mesh evict lab second --reason broken", revision(&cluster).await),
+    );
+    let behind =
+        || expect(&cluster, "m mesh converged lab --within 1s 2>&1 | grep -o 'not applied revision [0-9]*'", 0, "");
+    let before = behind();
+    succeed(&cluster, "m erase --confirm");
+    assert_eq!(behind(), before);
+    let replayed = succeed(&cluster, "m watch topology --after 0 --count 1");
+    assert!(replayed.find("mesh lab").unwrap() < replayed.find("node first").unwrap(), "{replayed}");
+}

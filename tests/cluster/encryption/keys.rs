@@ -1,0 +1,149 @@
+//! Encryption is turned on and off, and keys are rotated, missing or wrong.
+
+use meshstore_test_support::{
+    keys::KeyFile,
+    processes::{Cluster, EAGER, Settings, assert_unchanged, contents, until},
+};
+
+use super::{
+    configure, expect, key_file_line,
+    marks::{Found, mark},
+    start, succeed,
+};
+use crate::support::{load::Load, verify::prove};
+
+const BYTES: usize = 200;
+
+async fn restart_one_by_one(cluster: &mut Cluster) {
+    for id in 1..=cluster.nodes.len() as u64 {
+        assert!(cluster.node(id).terminate().await.success());
+        cluster.start_all().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn it_is_turned_on_and_rotated_without_a_failed_write() {
+    let mut cluster = start(3, EAGER, None).await;
+    succeed(&cluster, &format!("m config save c '\"{}\"'", mark("config")));
+    expect(&cluster, "m encryption rotate", 5, "node 1 has no [encryption]");
+    let mut load = Load::start(&cluster, BYTES);
+    load.more(300).await;
+    let keys = KeyFile::generate();
+    configure(&cluster, Some(&format!("key_command = ['cat', {:?}]", keys.path())));
+    restart_one_by_one(&mut cluster).await;
+    expect(&cluster, "m status", 0, "B unencrypted");
+    expect(&cluster, "m doctor || true", 0, "run `meshstore encryption rotate`");
+    assert!(cluster.nodes[0].metric("unencrypted_bytes").await > Some(0));
+    succeed(&cluster, "m encryption rotate");
+    assert_eq!(cluster.nodes[0].metric("unencrypted_bytes").await, Some(0));
+    let id = keys.add_key();
+    expect(&cluster, "m encryption rotate", 0, &format!("node 3 has all its files under the key {id}"));
+    let ledger = load.finish().await;
+    assert_eq!(ledger.failures(), []);
+    cluster.kill_all();
+    keys.drop_old_keys();
+    for node in &cluster.nodes {
+        Found::within(&node.data, None).assert_none();
+        Found::within(&node.data, Some(&keys)).assert_only(["config"]);
+    }
+    cluster.start_all().await;
+    prove(&cluster, &ledger, BYTES).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kills_during_rotations_lose_nothing() {
+    let keys = KeyFile::generate();
+    let mut cluster = start(3, EAGER, Some(&keys)).await;
+    let mut load = Load::start(&cluster, BYTES);
+    for writes_before_kill in [0, 20, 100] {
+        load.more(200).await;
+        keys.add_key();
+        for node in &cluster.nodes {
+            node.pinned().cluster().rotate_key().await.unwrap();
+        }
+        load.more(writes_before_kill).await;
+        cluster.kill_all();
+        cluster.start_all().await;
+    }
+    succeed(&cluster, "m encryption rotate");
+    cluster.kill_all();
+    keys.drop_old_keys();
+    cluster.start_all().await;
+    prove(&cluster, &load.finish().await, BYTES).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_or_wrong_key_is_told_and_changes_nothing() {
+    let keys = KeyFile::generate();
+    // With others from which the node could repair itself.
+    let mut cluster = start(3, EAGER, Some(&keys)).await;
+    succeed(&cluster, "m state put s value");
+    until("a flush", async || cluster.nodes[0].metric("flushed_index").await.filter(|index| *index > 0)).await;
+    cluster.node(1).kill();
+    let before = contents(&cluster.nodes[0].data);
+    let wrong = KeyFile::generate();
+    let failing = format!("key_command = ['sh', '-c', 'cat $0; cat $0 >&2; exit 3', {:?}]", keys.path());
+    cluster.node(1).log_level = "trace";
+    for (table, part) in [
+        (None, "but no key is given"),
+        (Some(key_file_line(&wrong)), "add the missing key there"),
+        (Some("key_file = 'absent'".into()), "absent cannot be read"),
+        (Some(failing), "the key command sh has failed"),
+    ] {
+        configure(&cluster, table.as_deref());
+        let said = cluster.node(1).refusal(1).await;
+        assert!(said.contains(part), "{said}");
+        let log = cluster.node(1).log();
+        assert!(["damage", &keys.read(), &wrong.read()].iter().all(|text| !log.contains(text)), "{log}");
+        assert_unchanged(&before, &cluster.nodes[0].data);
+    }
+    for command in ["verify", "recover plan --data"] {
+        assert!(!expect(&cluster, &format!("m {command} node-1"), 1, "but no key is given").contains("damage"));
+    }
+    succeed(&cluster, &format!("m verify node-1 --key-file - <{:?}", keys.path()));
+    assert_unchanged(&before, &cluster.nodes[0].data);
+    configure(&cluster, Some(&key_file_line(&keys)));
+    cluster.start_all().await;
+    assert!(!cluster.node(1).log().contains(&keys.read()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_node_keeps_a_key_that_was_removed_too_early() {
+    let keys = KeyFile::generate();
+    let cluster = start(1, Settings::default(), Some(&keys)).await;
+    keys.add_key();
+    keys.drop_old_keys();
+    expect(&cluster, "m encryption rotate", 5, "node 1 keeps its keys");
+    expect(&cluster, "m doctor || true", 0, "node 1 could not start again");
+    succeed(&cluster, "m state put s value; m backup create last --unencrypted");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_that_creates_a_key_each_time_is_refused() {
+    let mut cluster = Cluster::new(1, Settings::default());
+    configure(&cluster, Some(&format!("key_command = [{:?}, 'encryption', 'new-key', '-']", cluster.nodes[0].binary)));
+    assert!(cluster.node(1).refusal(1).await.contains("gives another key each time"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn it_is_turned_off_again() {
+    let keys = KeyFile::generate();
+    let mut cluster = start(1, Settings::default(), Some(&keys)).await;
+    succeed(&cluster, "m state put s value");
+    configure(&cluster, Some(&(key_file_line(&keys) + "\non = false")));
+    restart_one_by_one(&mut cluster).await;
+    expect(&cluster, "m status", 0, "under old keys");
+    succeed(&cluster, "m encryption rotate");
+    configure(&cluster, None);
+    restart_one_by_one(&mut cluster).await;
+    expect(&cluster, "m state get s", 0, "value");
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_keys_cannot_dump_core() {
+    let cluster = start(1, Settings::default(), Some(&KeyFile::generate())).await;
+    let limits = std::fs::read_to_string(format!("/proc/{}/limits", cluster.nodes[0].process_id())).unwrap();
+    let core = limits.lines().find_map(|line| line.strip_prefix("Max core file size")).unwrap();
+    assert_eq!(core.split_whitespace().collect::<Vec<_>>(), ["0", "0", "bytes"]);
+}

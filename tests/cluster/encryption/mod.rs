@@ -1,0 +1,51 @@
+//! Encryption at rest and erasure, judged by what the files of the nodes give away.
+
+mod at_rest;
+mod erasure;
+mod keys;
+mod marks;
+
+use std::{fs, path::Path};
+
+use meshstore_test_support::{
+    keys::KeyFile,
+    processes::{Cluster, Settings},
+};
+
+use crate::commands::pipes::shell;
+
+/// Replaces the table `[encryption]`, for the next start of each node.
+fn configure(cluster: &Cluster, table: Option<&str>) {
+    let path = &cluster.nodes[0].toml;
+    let text = fs::read_to_string(path).unwrap();
+    let table = table.map(|table| format!("[encryption]\n{table}\n")).unwrap_or_default();
+    fs::write(path, text.split("[encryption]").next().unwrap().to_owned() + &table).unwrap();
+}
+
+fn key_file_line(keys: &KeyFile) -> String {
+    format!("key_file = {:?}", keys.path())
+}
+
+async fn start(count: u64, settings: Settings, keys: Option<&KeyFile>) -> Cluster {
+    let mut cluster = Cluster::new(count, settings);
+    configure(&cluster, keys.map(key_file_line).as_deref());
+    cluster.start_all().await;
+    cluster
+}
+
+fn home(cluster: &Cluster) -> &Path {
+    cluster.nodes[0].toml.parent().unwrap()
+}
+
+/// Runs a script beside `cluster.toml`, with `m` as the command, and checks its exit code and a part of what it prints.
+#[track_caller]
+fn expect(cluster: &Cluster, script: &str, code: i32, part: &str) -> String {
+    let (found, said) = shell(cluster, home(cluster), script);
+    assert!(found == code && said.contains(part), "{script}: exit code {found}: {said}");
+    said
+}
+
+#[track_caller]
+fn succeed(cluster: &Cluster, script: &str) -> String {
+    expect(cluster, script, 0, "")
+}

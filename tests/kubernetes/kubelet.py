@@ -56,7 +56,8 @@ class Pod:
             (self.root / directory).mkdir(parents=True)
         (self.root / "etc/resolv.conf").write_text(RESOLV_CONF)
         (self.root / "dev/stdin").symlink_to("/proc/self/fd/0")
-        for file, source in (("usr/bin/meshstore", binary), ("dev/null", "/dev/null"), ("dev/urandom", "/dev/urandom")):
+        devices = [(f"dev/{name}", f"/dev/{name}") for name in ("null", "random", "urandom")]
+        for file, source in [("usr/bin/meshstore", binary), *devices]:
             run(f"touch {self.root / file}; mount --bind {shlex.quote(str(source))} {self.root / file}")
         for directory in filter(os.path.exists, ("/lib", "/lib64", "/usr/lib", "/proc")):
             run(f"mount --mkdir --bind -o ro {directory} {self.root}{directory}")

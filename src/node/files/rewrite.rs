@@ -11,7 +11,7 @@ use meshstore_api::{
     error::{Error, Fault, Result},
     model::transaction::Transaction,
 };
-use meshstore_raft::log::Retirement;
+use meshstore_raft::{log::Retirement, monitor::space::Level};
 use meshstore_store::RewriteProgress;
 use tokio::{
     sync::Mutex,
@@ -113,6 +113,9 @@ impl Node {
             match progress.map_err(|fault| self.stop_for(fault))? {
                 RewriteProgress::Done => return Ok(()),
                 RewriteProgress::OldViews => self.enter_stage("waiting for earlier transactions and cursors to end")?,
+                RewriteProgress::Compacting if self.shared.network.space().level() >= Level::Short => {
+                    self.enter_stage("short of disk space for a new copy of its data")?;
+                }
                 RewriteProgress::Compacting => self.enter_stage("writing a new copy of its data")?,
                 RewriteProgress::InUse(name) => self.enter_stage(format!("waiting for the last reader of {name}"))?,
             }

@@ -146,9 +146,8 @@ fn what_is_wrong_is_refused_before_anything_is_written() {
 #[test]
 fn tokens_expire_unless_that_is_declined() {
     let directory = initialised();
-    let (_, _, note) = security(directory.path(), &["token", "add", "DIR", "--service", "usual"]);
-    assert!(note.contains("expires in 365 days"), "{note}");
-    security(directory.path(), &["token", "add", "DIR", "--service", "lasting", "--no-expiry"]);
+    security(directory.path(), &["token", "create", "DIR", "--service", "usual"]);
+    security(directory.path(), &["token", "add", "DIR", "--service", "lasting"]);
     let (_, list, _) = security(directory.path(), &["token", "list", "DIR", "--json"]);
     let list: serde_json::Value = serde_json::from_str(&list).unwrap();
     let days = |principal: &str| {

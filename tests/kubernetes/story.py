@@ -138,7 +138,7 @@ class Story:
         until(f"a budget of {disruptions}", lambda: get(path)["status"]["disruptionsAllowed"] == disruptions)
 
     def tokens_and_certificates(self) -> None:
-        token = re.search(r"\S{40,}", self.follow("token add"))
+        token = re.search(r"\S{40,}", self.follow("token create"))
         assert token
         put = "meshstore --endpoints meshstore.meshstore.svc:7401 --token-file /dev/stdin kv set key 1 --namespace billing"
         self.insist(f"echo {token[0]} | kubectl -n meshstore exec -i service/meshstore -- {put}")

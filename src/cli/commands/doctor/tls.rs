@@ -148,7 +148,7 @@ pub(super) fn tokens(nodes: &[TlsEndpoint], now_ms: u64) -> Vec<Finding> {
             // Only a warning, since many tokens are meant to expire.
             findings.push(
                 Finding::ok("tokens", seen)
-                    .warning("replace those that are still needed: `meshstore security token add`"),
+                    .warning("replace those that are still needed: `meshstore security token create`"),
             );
         }
         Some(_) if findings.is_empty() => {

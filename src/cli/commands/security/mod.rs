@@ -97,19 +97,23 @@ pub(crate) enum Command {
 pub(crate) enum TokenCommand {
     /// Create a token and print it; it is stored nowhere, so it cannot be shown again
     #[command(
-        after_help = "Then copy tokens.toml to all nodes. They read it without a restart.\n\nExample:\n  meshstore security token add tls --service billing --days 90 > billing.token"
+        after_help = "Then copy tokens.toml to all nodes. They read it without a restart.\n\nExample:\n  meshstore security token create tls --service billing --days 90 > billing.token"
     )]
-    Add {
-        /// Directory with tokens.toml
-        dir: PathBuf,
+    Create {
         #[command(flatten)]
-        client: Client,
-        /// Days until the token expires, up to 36500 [default: 365]
+        token: NewToken,
+        /// Days until the token expires, up to 36500
+        #[arg(long, value_name = "N", default_value_t = DEFAULT_DAYS, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+        days: u32,
+    },
+    /// Like `create`, but without --days the token never expires
+    #[command(after_help = "Example:\n  meshstore security token add tls --service billing > billing.token")]
+    Add {
+        #[command(flatten)]
+        token: NewToken,
+        /// Days until the token expires, up to 36500 [default: valid until it is revoked]
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: Option<u32>,
-        /// Keep the token valid until it is revoked
-        #[arg(long, conflicts_with = "days")]
-        no_expiry: bool,
     },
     /// List all tokens, without their secrets
     #[command(after_help = "Example:\n  meshstore security token list tls")]
@@ -127,6 +131,14 @@ pub(crate) enum TokenCommand {
         /// Id of the token, as `token list` shows it. It is also the part of the token between the underscores
         id: String,
     },
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct NewToken {
+    /// Directory with tokens.toml
+    dir: PathBuf,
+    #[command(flatten)]
+    client: Client,
 }
 
 /// The client that gets a certificate or token.
@@ -334,25 +346,24 @@ Next:
     )
 }
 
+impl NewToken {
+    fn issue(self, out: &Output, days: Option<u32>, now_ms: u64) -> Result<(), Failure> {
+        let path = self.dir.join(TOKENS);
+        let principal = self.client.required()?;
+        let mut tokens = read(&path)?;
+        let expires_ms = days.map(|days| now_ms / 1_000 * 1_000 + millis(days * DAY));
+        let token = tokens.add(principal.clone(), now_ms, expires_ms).map_err(Failure::Failed)?;
+        write_all(&[File { path, content: &tokens.text(), mode: 0o600 }], true)?;
+        let answer = json!({ "token": token, "principal": principal.to_string(), "expires_ms": expires_ms });
+        out.answer(&answer, || token)
+    }
+}
+
 impl TokenCommand {
     fn run(self, out: &Output, now_ms: u64) -> Result<(), Failure> {
         match self {
-            Self::Add { dir, client, days, no_expiry } => {
-                let path = dir.join(TOKENS);
-                let principal = client.required()?;
-                let mut tokens = read(&path)?;
-                let expires_ms =
-                    (!no_expiry).then(|| now_ms / 1_000 * 1_000 + millis(days.unwrap_or(DEFAULT_DAYS) * DAY));
-                let token = tokens.add(principal.clone(), now_ms, expires_ms).map_err(Failure::Failed)?;
-                write_all(&[File { path, content: &tokens.text(), mode: 0o600 }], true)?;
-                let answer = json!({ "token": token, "principal": principal.to_string(), "expires_ms": expires_ms });
-                out.answer(&answer, || {
-                    if days.is_none() && !no_expiry {
-                        out.note(&format!("the token expires in {DEFAULT_DAYS} days; see --days and --no-expiry"));
-                    }
-                    token
-                })
-            }
+            Self::Create { token, days } => token.issue(out, Some(days), now_ms),
+            Self::Add { token, days } => token.issue(out, days, now_ms),
             Self::List { dir } => {
                 let tokens = read(&dir.join(TOKENS))?;
                 let mut tokens: Vec<&Token> = tokens.iter().collect();

@@ -1,18 +1,23 @@
-//! What encryption at rest costs. A plain and an encrypted cluster take turns in short measurements, since the difference is smaller
-//! than the changes of a machine's speed from minute to minute.
+//! What encryption at rest costs. A plain and an encrypted cluster take short turns, since the difference is smaller than the
+//! changes of a machine's speed from second to second. The background work of one also slows the other, so only the processor time
+//! shows that part of the cost.
 
 use std::{collections::BTreeSet, fmt::Write as _, fs, time::Duration};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use tempfile::TempDir;
+use tokio::time::Instant;
 
 use crate::{
     Shared,
-    load::{Op, Plan, Rate},
-    one,
-    report::{self, median, spread},
+    load::{self, Cost, Op, Plan},
+    report,
     systems::{Kind, Setup, System},
 };
+
+const TURN: Duration = Duration::from_millis(100);
+/// Short, so that a measurement has several flushes and compactions.
+const FLUSH_AFTER_S: u64 = 5;
 
 /// The load.
 #[derive(Debug, clap::Args)]
@@ -29,64 +34,47 @@ pub struct Encryption {
     /// Size of a value, in bytes
     #[arg(long, default_value_t = 256)]
     value_bytes: usize,
-    /// Duration of each measurement in seconds, after a warm-up of a fifth of it
-    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..))]
-    seconds: u64,
-    /// Number of turns of each cluster; the table has the medians
-    #[arg(long, default_value_t = 9, value_parser = clap::value_parser!(u32).range(1..))]
-    rounds: u32,
+    /// Number of turns of each cluster
+    #[arg(long, default_value_t = 250, value_parser = clap::value_parser!(u64).range(1..))]
+    turns: u64,
 }
 
 struct Cluster {
-    kind: Kind,
     system: System,
     _home: TempDir,
 }
 
-struct Round {
-    plain: Rate,
-    encrypted: Rate,
+#[derive(Clone, Copy, Default)]
+struct Calls {
+    count: u64,
+    elapsed: Duration,
 }
 
 impl Cluster {
     async fn start(shared: &Shared, load: &Encryption, kind: Kind) -> Result<Self> {
         let home = shared.home()?;
-        let setup = Setup::for_window(Duration::from_secs(load.seconds));
+        let setup = Setup { flush_after_s: FLUSH_AFTER_S, ..Setup::default() };
         let system = System::start_with(kind, setup, shared, home.path()).await?;
         for data in load.ops.iter().filter_map(|op| op.data()).collect::<BTreeSet<_>>() {
             system.fill(data, load.keys, load.value_bytes).await?;
         }
         system.settle().await?;
-        Ok(Self { kind, system, _home: home })
-    }
-
-    async fn measure(&self, load: &Encryption, op: Op, round: u32) -> Result<Rate> {
-        let Encryption { clients, keys, value_bytes, seconds, .. } = *load;
-        let plan = Plan { op, clients, keys, value_bytes, seconds: Duration::from_secs(seconds), run: round.into() };
-        Ok(one(&self.system, &plan, self.kind, round).await?.rate)
+        Ok(Self { system, _home: home })
     }
 }
 
 pub async fn run(shared: &Shared, load: &Encryption) -> Result<()> {
+    ensure!(!load.ops.contains(&Op::Watch), "watches cannot take turns: use --systems stream,encrypted --ops watch");
     let plain = Cluster::start(shared, load, Kind::Stream).await?;
     let encrypted = Cluster::start(shared, load, Kind::Encrypted).await?;
     let mut text = format!(
-        "`{}`. {}\n\n| operation | plain, calls/s | encrypted, calls/s | ratio (of all rounds) | ratio of processor time |\n\
-         |---|---|---|---|---|\n",
+        "`{}`. {}\n\n| encrypted / plain (ratio) | calls a second | µs of the nodes' processors for a call |\n|---|---:|---:|\n",
         report::command(),
         shared.environment(&[Kind::Stream])?
     );
     for &op in &load.ops {
-        let mut rounds = Vec::new();
-        for round in 0..load.rounds {
-            let [plain, encrypted] = [&plain, &encrypted].map(|cluster| cluster.measure(load, op, round));
-            // Each goes first in every other round.
-            rounds.push(match round % 2 {
-                0 => Round { plain: plain.await?, encrypted: encrypted.await? },
-                _ => Round { encrypted: encrypted.await?, plain: plain.await? },
-            });
-        }
-        writeln!(text, "| {} | {} |", op.name(), cells(&rounds).context("nothing was measured")?)?;
+        eprintln!("measuring {}", op.name());
+        writeln!(text, "| {} | {} |", op.name(), compare(load, op, &encrypted.system, &plain.system).await?)?;
     }
     tokio::join!(plain.system.stop(), encrypted.system.stop());
     println!("{text}");
@@ -94,14 +82,30 @@ pub async fn run(shared: &Shared, load: &Encryption) -> Result<()> {
     fs::write(shared.out.join("encryption.md"), text).context("cannot write the results")
 }
 
-fn cells(rounds: &[Round]) -> Option<String> {
-    let ratios = rounds.iter().map(|round| round.encrypted.per_second / round.plain.per_second);
-    let (lowest, highest) = spread(ratios.clone());
-    Some(format!(
-        "{:.0} | {:.0} | {:.2} ({lowest:.2} to {highest:.2}) | {:.2}",
-        median(rounds.iter().map(|round| round.plain.per_second))?,
-        median(rounds.iter().map(|round| round.encrypted.per_second))?,
-        median(ratios)?,
-        median(rounds.iter().map(|round| round.encrypted.server_cpu_us / round.plain.server_cpu_us))?,
+async fn compare(load: &Encryption, op: Op, encrypted: &System, plain: &System) -> Result<String> {
+    let turns = take_turns(load, op, [encrypted, plain]);
+    let (([encrypted_calls, plain_calls], plain_cost), encrypted_cost) = encrypted.meter(plain.meter(turns)).await?;
+    let per_second = |calls: Calls| calls.count as f64 / calls.elapsed.as_secs_f64();
+    let cpu_us = |cost: &Cost, calls: Calls| cost.used.server_cpu.as_secs_f64() * 1e6 / calls.count as f64;
+    let cell = |encrypted: f64, plain: f64| format!("{encrypted:.0} / {plain:.0} ({:.2})", encrypted / plain);
+    Ok(format!(
+        "{} | {}",
+        cell(per_second(encrypted_calls), per_second(plain_calls)),
+        cell(cpu_us(&encrypted_cost, encrypted_calls), cpu_us(&plain_cost, plain_calls))
     ))
+}
+
+async fn take_turns(load: &Encryption, op: Op, systems: [&System; 2]) -> Result<[Calls; 2]> {
+    let Encryption { clients, keys, value_bytes, turns, .. } = *load;
+    let mut totals = [Calls::default(); 2];
+    for run in 0..turns {
+        for (system, total) in systems.iter().zip(&mut totals) {
+            let began = Instant::now();
+            let turn = load::run_clients(system, &Plan { op, clients, keys, value_bytes, seconds: TURN, run }).await?;
+            ensure!(turn.errors == 0, "{} calls have failed", turn.errors);
+            total.elapsed += began.elapsed();
+            total.count += turn.all_calls;
+        }
+    }
+    Ok(totals)
 }

@@ -328,6 +328,15 @@ pub async fn run(system: &System, plan: &Plan) -> Result<Measured> {
     if plan.op == Op::Watch {
         return watch(system, plan).await;
     }
+    let measured = run_clients(system, plan).await?;
+    if measured.latency_us.is_empty() {
+        bail!("no call succeeded");
+    }
+    Ok(measured)
+}
+
+/// Runs the loops of the clients. If the system stalls, no call may begin within the measured time.
+pub async fn run_clients(system: &System, plan: &Plan) -> Result<Measured> {
     let from = Instant::now() + warm_up(plan.seconds);
     let end = from + plan.seconds;
     let calls = Arc::new(AtomicU64::new(0));
@@ -372,9 +381,6 @@ pub async fn run(system: &System, plan: &Plan) -> Result<Measured> {
     all.all_calls = calls.load(Relaxed);
     for (text, times) in &said {
         eprintln!("    {times} times: {text}");
-    }
-    if all.latency_us.is_empty() {
-        bail!("no call succeeded");
     }
     Ok(all)
 }

@@ -26,7 +26,7 @@ fn key_file_line(keys: &KeyFile) -> String {
     format!("key_file = {:?}", keys.path())
 }
 
-async fn start(count: u64, settings: Settings, keys: Option<&KeyFile>) -> Cluster {
+pub async fn start(count: u64, settings: Settings, keys: Option<&KeyFile>) -> Cluster {
     let mut cluster = Cluster::new(count, settings);
     configure(&cluster, keys.map(key_file_line).as_deref());
     cluster.start_all().await;

@@ -7,7 +7,10 @@ use meshstore::{
     client::ReadMode,
     proto::v1::{GetStateRequest, PutStateRequest, mesh_client::MeshClient},
 };
-use meshstore_test_support::processes::{Cluster, Settings, http_get, until};
+use meshstore_test_support::{
+    keys::KeyFile,
+    processes::{Cluster, Settings, http_get, until},
+};
 use serde_json::Value;
 use tokio_stream::StreamExt;
 use tonic::{Request, transport::Channel};
@@ -108,7 +111,7 @@ fn metrics_in(text: &str) -> BTreeSet<&str> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_the_dashboard_and_the_documents_name_is_measured() {
-    let cluster = Cluster::start(3, Settings::default()).await;
+    let cluster = crate::encryption::start(3, Settings::default(), Some(&KeyFile::generate())).await;
     let client = cluster.client();
     let leader = cluster.leader().await;
     client.state().put("key", "value").await.unwrap();

@@ -96,7 +96,7 @@ fn unknown_and_missing_keys_are_named_by_line() {
     refused(
         13,
         "[rafts]",
-        "13: unknown field `rafts`, expected one of `cluster`, `storage`, `raft`, `limits`, `audit`, `backup`, `tls`, `auth`, `cors`, `console`, `etcd`, `node`",
+        "13: unknown field `rafts`, expected one of `cluster`, `storage`, `raft`, `limits`, `audit`, `encryption`, `backup`, `tls`, `auth`, `cors`, `console`, `etcd`, `node`",
     );
     refused(24, "", "23: missing field `id`");
     refused(26, "", "23: missing field `peer`");

@@ -95,7 +95,7 @@ pub async fn start(binary: &Path, home: &Path, kind: Kind, setup: Setup) -> Resu
         config += "[raft]\nlease_reads = true\n";
     }
     if kind == Kind::Encrypted {
-        fs::write(home.join("keys"), STANDARD.encode(rand::random::<[u8; 32]>()))?;
+        fs::write(home.join("keys"), STANDARD.encode([7; 32]))?;
         config += "[encryption]\nkey_file = \"keys\"\n";
     }
     let mut endpoints = Vec::new();

@@ -28,6 +28,7 @@ use crate::{config::MasterKeySource, os};
 const MAX_BYTES: u64 = 64 << 10;
 /// How long a command may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often it is checked for its end, since `Child` cannot wait with a timeout.
 const COMMAND_POLL: Duration = Duration::from_millis(5);
 
 /// Makes a master key. Returns its id, and its line for a key file.

@@ -17,6 +17,7 @@ use crate::{
     session::Session,
 };
 
+/// How often progress is asked for. Nodes offer no stream of it.
 const POLL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Subcommand)]

@@ -55,6 +55,8 @@ pub(crate) struct CredentialProvider {
     current: Mutex<Arc<Credentials>>,
     /// When a change of the files was last noticed.
     changed_at: Mutex<Option<Instant>>,
+    /// Why some of their previous content stays in use.
+    problem: Mutex<Option<Error>>,
 }
 
 impl CredentialProvider {
@@ -72,6 +74,7 @@ impl CredentialProvider {
             credentials = sources.credentials();
         }
         let provider = Arc::new(Self {
+            problem: Mutex::new(sources.problem()),
             sources: Arc::new(sources.into()),
             has_files,
             current: Mutex::new(Arc::new(credentials?)),
@@ -109,13 +112,23 @@ impl CredentialProvider {
         lock(&self.changed_at).is_some_and(|changed_at| started_at < changed_at + GRACE_PERIOD)
     }
 
+    /// Adds to a node's refusal why the client still has its previous credentials, if that is so. Many programs show no log.
+    pub(crate) fn explain(&self, error: Error) -> Error {
+        match (error, &*lock(&self.problem)) {
+            (Error::Unauthenticated(refusal), Some(problem)) => {
+                Error::Unauthenticated(format!("{refusal}; the client cannot reload its files: {problem}"))
+            }
+            (error, _) => error,
+        }
+    }
+
     async fn reload(self: Arc<Self>) {
         let mut sources = Arc::clone(&self.sources).lock_owned().await;
         let reload = move || {
             let before = sources.clone();
             sources.reread();
             if *sources != before {
-                self.update(&sources);
+                self.update(&mut sources);
             }
         };
         // It fails only when the runtime shuts down.
@@ -123,16 +136,21 @@ impl CredentialProvider {
     }
 
     /// Takes what is usable. Certificates and token are independent, so an error in one does not block the other.
-    fn update(&self, sources: &Sources) {
+    fn update(&self, sources: &mut Sources) {
         let old = self.current();
         let new = Credentials {
-            tls: or_previous(sources.checked_tls(), &old.tls),
-            authorization: or_previous(sources.authorization(), &old.authorization),
+            tls: sources.checked_tls().unwrap_or_else(|_| old.tls.clone()),
+            authorization: sources.authorization().unwrap_or_else(|_| old.authorization.clone()),
         };
         if new != *old {
             tracing::debug!("the credentials were reloaded");
             *lock(&self.current) = Arc::new(new);
         }
+        let problem = sources.problem();
+        if let Some(problem) = &problem {
+            tracing::warn!("the changed files cannot be used, so the previous content stays in use: {problem}");
+        }
+        *lock(&self.problem) = problem;
         *lock(&self.changed_at) = Some(Instant::now());
     }
 }
@@ -144,7 +162,12 @@ impl Sources {
     }
 
     fn reread(&mut self) {
-        self.named().for_each(|(name, source)| source.reread(name));
+        self.named().for_each(|(_, source)| source.reread());
+    }
+
+    fn problem(&mut self) -> Option<Error> {
+        let unreadable = self.named().find_map(|(name, source)| source.read_error(name));
+        unreadable.or_else(|| self.credentials().err())
     }
 
     fn credentials(&self) -> Result<Credentials> {
@@ -160,13 +183,6 @@ impl Sources {
         let Some(token) = &self.token else { return Ok(None) };
         token::bearer(&String::from_utf8_lossy(token.content()), self.tls.is_some()).map(Some)
     }
-}
-
-fn or_previous<T: Clone>(reloaded: Result<T>, previous: &T) -> T {
-    reloaded.unwrap_or_else(|error| {
-        tracing::warn!("the changed files cannot be used, so the previous content stays in use: {error}");
-        previous.clone()
-    })
 }
 
 async fn reload_periodically(provider: Weak<CredentialProvider>) {
@@ -211,6 +227,21 @@ mod tests {
         assert!(!is_retried(&refusal, Instant::now()).await);
         assert!(is_retried(&refusal, before).await, "a stream that is older than the change");
         assert!(!is_retried(&Error::PermissionDenied("no".into()), before).await);
+    }
+
+    #[tokio::test]
+    async fn a_refusal_names_an_unusable_file_until_it_is_mended() {
+        let (provider, file) = provider();
+        let refusal = async || {
+            Arc::clone(&provider).reload().await;
+            provider.explain(Error::Unauthenticated("expired".into())).to_string()
+        };
+        fs::write(&file, login_token("a b")).unwrap();
+        assert!(refusal().await.ends_with("printable characters without spaces"));
+        fs::remove_file(&file).unwrap();
+        assert!(refusal().await.contains("its file cannot be read"));
+        fs::write(&file, login_token("second")).unwrap();
+        assert!(refusal().await.ends_with("expired"));
     }
 
     #[tokio::test]

@@ -19,12 +19,13 @@ pub struct CredentialSource {
     path: Option<PathBuf>,
     /// `None` until the file was read.
     content: Option<Vec<u8>>,
-    is_unreadable: bool,
+    /// Why the last read has failed.
+    read_error: Option<String>,
 }
 
 impl<P: AsRef<Path>> From<P> for CredentialSource {
     fn from(path: P) -> Self {
-        Self { path: Some(path.as_ref().into()), content: None, is_unreadable: false }
+        Self { path: Some(path.as_ref().into()), content: None, read_error: None }
     }
 }
 
@@ -32,7 +33,7 @@ impl CredentialSource {
     /// Content that you have read already, and the path of its file, if it has one. The content is used for as long as the file
     /// cannot be read, for example in a process that has given up its privileges.
     pub fn preloaded(content: impl Into<Vec<u8>>, path: Option<PathBuf>) -> Self {
-        Self { path, content: Some(to_utf8(content.into())), is_unreadable: false }
+        Self { path, content: Some(to_utf8(content.into())), read_error: None }
     }
 
     pub(super) fn content(&self) -> &[u8] {
@@ -43,37 +44,39 @@ impl CredentialSource {
         self.path.is_some()
     }
 
-    /// Reads the file for the first time. Errors: `InvalidArgument`, without the path, which may be the secret by mistake.
+    /// Reads the file for the first time. Errors: `InvalidArgument`.
     pub(super) fn open(&mut self, name: &str) -> Result<()> {
         let Some(path) = self.path.take() else { return Ok(()) };
-        let unreadable = |error: io::Error| Error::invalid(name, "", format!("its file cannot be read: {error}"));
+        let failed = |error: io::Error| unreadable(name, &error.to_string());
         if !can_be_read_only_once(&path) {
             // The program may change its working directory. Links are not resolved, since they may be swapped.
-            self.path = Some(std::path::absolute(&path).map_err(unreadable)?);
+            self.path = Some(std::path::absolute(&path).map_err(failed)?);
         }
         match self.content {
-            Some(_) => self.reread(name),
-            None => self.content = Some(to_utf8(fs::read(path).map_err(unreadable)?)),
+            Some(_) => self.reread(),
+            None => self.content = Some(to_utf8(fs::read(path).map_err(failed)?)),
         }
         Ok(())
     }
 
     /// Reads the file again. If that fails, the content stays.
-    pub(super) fn reread(&mut self, name: &str) {
+    pub(super) fn reread(&mut self) {
         let Some(path) = &self.path else { return };
         let content = fs::read(path);
-        let was_unreadable = std::mem::replace(&mut self.is_unreadable, content.is_err());
-        match content {
-            Ok(content) => self.content = Some(to_utf8(content)),
-            Err(_) if was_unreadable => {}
-            Err(error) => {
-                tracing::warn!(
-                    "cannot read the {name} {}, so its previous content stays in use: {error}",
-                    path.display()
-                );
-            }
+        self.read_error = content.as_ref().err().map(ToString::to_string);
+        if let Ok(content) = content {
+            self.content = Some(to_utf8(content));
         }
     }
+
+    pub(super) fn read_error(&self, name: &str) -> Option<Error> {
+        self.read_error.as_ref().map(|why| unreadable(name, why))
+    }
+}
+
+/// Without the path, which may be the secret by mistake.
+fn unreadable(name: &str, why: &str) -> Error {
+    Error::invalid(name, "", format!("its file cannot be read: {why}"))
 }
 
 /// A second read of a pipe would block, and the number of a descriptor may later belong to another file.

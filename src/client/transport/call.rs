@@ -252,7 +252,7 @@ impl<'a> Call<'a> {
         let remaining = self.deadline.saturating_duration_since(Instant::now());
         self.failed_by_rotation =
             self.client.shared.credentials.is_due_to_rotation(&error, started_at, remaining).await;
-        Err(error)
+        Err(self.client.shared.credentials.explain(error))
     }
 
     /// Starts the OpenTelemetry span of an attempt, if the caller has one, and makes it the parent of the node's span.

@@ -83,7 +83,7 @@ impl Client {
     /// Makes the error of a stream retryable if it may be due to a rotation of the credentials.
     pub(crate) async fn retryable_if_rotated(&self, error: Error, opened_at: Instant) -> Error {
         if !self.shared.credentials.is_due_to_rotation(&error, opened_at, self.deadline).await {
-            return error;
+            return self.shared.credentials.explain(error);
         }
         Error::Unavailable { reason: format!("the credentials were replaced during the call ({error})"), leader: None }
     }

@@ -127,6 +127,9 @@ async fn all_that_a_client_has_begun_outlives_its_token() {
     let refusal = Error::Unauthenticated("the token is unknown here, or was revoked".into());
     assert_eq!(client.state().put("key", "value").await.unwrap_err(), refusal);
     assert_eq!(next_revision(&mut watch).await, Err(refusal));
+    fs::remove_file(path).unwrap();
+    let refusal = client.state().put("key", "value").await.unwrap_err().to_string();
+    assert!(refusal.contains("was revoked; the client cannot reload its files"), "{refusal}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

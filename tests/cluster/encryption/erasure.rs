@@ -144,8 +144,10 @@ async fn it_is_not_complete_while_data_is_set_aside() {
     succeed(&cluster, "m erase --confirm --no-wait");
     until("the rewrite", async || cluster.nodes[0].log().contains("rewrote all files").then_some(())).await;
     expect(&cluster, "m erase --status", 5, "waiting for you to remove");
+    expect(&cluster, "m doctor --json || true", 0, "is not erased yet");
     fs::remove_dir(set_aside).unwrap();
     wait_until_complete(&cluster).await;
+    assert!(!expect(&cluster, "m doctor --json || true", 0, "members").contains("erasure"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,6 +8,7 @@ use std::{
 use futures_util::future::join_all;
 use meshstore_api::{
     Error,
+    model::features,
     proto::{status::is_endpoint_error, v1::ExamineResponse},
 };
 use meshstore_client::{Client, Status};
@@ -23,7 +24,11 @@ use super::{
         TlsEndpoint, {self},
     },
 };
-use crate::{failure::Failure, output::visible, session::Session};
+use crate::{
+    failure::Failure,
+    output::{time, visible},
+    session::Session,
+};
 
 /// A node that has answered.
 struct NodeReport {
@@ -100,6 +105,9 @@ pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> 
     if nodes.iter().any(|node| node.status.encryption.is_some()) {
         findings.extend(nodes.iter().map(|node| encryption::of_node(&node.status, &node.answer.key_problem)));
     }
+    if newest.feature_level >= features::ERASURE && !quorum.is_lost() {
+        findings.extend(unfinished_erasure(client).await);
+    }
     findings.extend(machines(&nodes));
     findings.extend(credentials(&nodes, TlsEndpoint::of_client(&session.options)?));
     quorum.postpone(&mut findings);
@@ -110,6 +118,16 @@ async fn examine_node(client: &Client, address: &str, status: &Status) -> meshst
     let sent_ms = RealClock.wall_ms();
     let answer = client.clone().pin(address)?.cluster().examine().await?;
     Ok(NodeReport { status: status.clone(), answer, sent_ms, received_ms: RealClock.wall_ms() })
+}
+
+/// An erasure goes on by itself, so nobody may notice that something holds it up.
+async fn unfinished_erasure(client: &Client) -> Option<Finding> {
+    let seen = match client.cluster().erasure().await {
+        Ok(erasure) if erasure.stage.is_empty() => return None,
+        Ok(erasure) => format!("what was deleted before {} is not erased yet", time(erasure.at_ms)),
+        Err(error) => format!("cannot tell whether the last erasure is complete: {error}"),
+    };
+    Some(Finding::ok("erasure", seen).warning("`meshstore erase --status` says what it waits for"))
 }
 
 fn no_answer_failure(answers: &Answers) -> Failure {

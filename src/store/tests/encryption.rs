@@ -108,6 +108,17 @@ fn damage_and_a_missing_key_are_never_taken_for_each_other() {
     }
 }
 
+#[test]
+fn a_snapshot_is_encrypted_while_it_arrives() {
+    let disk = SimDisk::new(1);
+    let bench = open(KeyFile::generate().attach(disk.clone()), &Model::default()).unwrap();
+    let mut incoming = bench.store.receive().unwrap();
+    incoming.push(&b"personal".repeat(1_000)).unwrap();
+    let base = disk.list(Path::new(DIRECTORY)).unwrap().into_iter().find(|name| name.ends_with(".base")).unwrap();
+    let stored = disk.bytes(Path::new(DIRECTORY).join(base));
+    assert!(stored.len() > STORED_PAGE_BYTES && !String::from_utf8_lossy(&stored).contains("personal"));
+}
+
 fn rewrite(disk: Arc<dyn Disk>, model: &Model) -> Result<(), Fault> {
     let mut bench = open(disk, model)?;
     let reader = bench.store.snapshot();

@@ -1,8 +1,16 @@
 //! Encryption is turned on and off, and keys are rotated, missing or wrong.
 
+use std::sync::Arc;
+
+use meshstore::{
+    config::{Config, Engine, Flags},
+    environment::{Disk as _, Environment, disk::OpenMode},
+    node::{self, Faults, Parts},
+};
 use meshstore_test_support::{
     keys::KeyFile,
     processes::{Cluster, EAGER, Settings, assert_unchanged, contents, until},
+    sim_disk::{Loss, SimDisk},
 };
 
 use super::{
@@ -146,4 +154,31 @@ async fn a_node_with_keys_cannot_dump_core() {
     let limits = std::fs::read_to_string(format!("/proc/{}/limits", cluster.nodes[0].process_id())).unwrap();
     let core = limits.lines().find_map(|line| line.strip_prefix("Max core file size")).unwrap();
     assert_eq!(core.split_whitespace().collect::<Vec<_>>(), ["0", "0", "bytes"]);
+}
+
+/// An ordinary compaction removes files without a sync, and may leave nothing for a rotation to rewrite.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_power_cut_brings_back_no_file_that_a_rotation_has_not_counted() {
+    let cluster = Cluster::new(1, Settings::default());
+    let keys = KeyFile::generate();
+    configure(&cluster, Some(&key_file_line(&keys)));
+    let data = &cluster.nodes[0].data;
+    let flags = Flags { data_dir: Some(data.clone()), engine: Some(Engine::Memory), ..Flags::default() };
+    let disk = SimDisk::new(1);
+    disk.set_loss(Loss::Everything);
+    let environment = Environment { disk: Arc::new(disk.clone()), ..Environment::real() };
+    let calls = Box::new(|_: &_| tonic::service::Routes::default());
+    let parts = Parts { environment, observer: None, faults: Faults::default(), calls };
+    let running = node::start(parts, Config::load(&cluster.nodes[0].toml, &flags).unwrap()).await.unwrap();
+    running.node.can_be_read().await.unwrap();
+
+    let removed = data.join("storage/old.run");
+    disk.open(&removed, OpenMode::Create).unwrap().sync().unwrap();
+    disk.sync_dir(removed.parent().unwrap()).unwrap();
+    disk.remove_file(&removed).unwrap();
+    assert_eq!(running.node.rotate_key().await.unwrap().rotation, None);
+    let after_power_cut = disk.fork();
+    after_power_cut.crash();
+    assert!(!after_power_cut.exists(&removed).unwrap());
+    running.stop().await.unwrap();
 }

@@ -1,7 +1,7 @@
 //! Older versions: each scope sets how many are kept.
 
 use meshstore_api::model::{
-    Key, ScopeId, keyspace,
+    Key, OperationResult, ScopeId, keyspace,
     transaction::{Operation, ScopeSettings},
 };
 use meshstore_core::stored;
@@ -172,4 +172,20 @@ fn keys_that_are_fronts_of_others_keep_apart() {
     store.done(vec![set_scope(scope, keep(0))]);
     store.done(vec![delete(&keys[0])]);
     assert_eq!(store.account(ScopeId::new(keyspace::HISTORY, scope.scope)).count, 5);
+}
+
+#[test]
+fn versions_are_dropped_up_to_and_including_a_revision() {
+    let mut store = Store::new();
+    let scope = store.new_scope(keep(5));
+    let a = scope.key(b"a");
+    for operation in [put(&a, "2"), delete(&a), put(&a, "4"), put(&a, "5")] {
+        store.done(vec![operation]);
+    }
+    let drop_until = |until| Operation::DropVersions { key: a.clone(), until };
+    assert_eq!(store.done_one(drop_until(3)), OperationResult::Deleted(2));
+    assert_eq!(versions(&store, &a), of(&[(4, "4")]));
+    // Replicas remove the pairs of a dropped scope at different times, so the result must not count them.
+    store.done(vec![Operation::DropScope { scope }]);
+    assert_eq!(store.done_one(drop_until(4)), OperationResult::Deleted(0));
 }

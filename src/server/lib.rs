@@ -29,7 +29,12 @@ use std::{
     time::Duration,
 };
 
-use meshstore_api::{error::Fault, limits, model::audit::Rules, proto::status::status_from_error};
+use meshstore_api::{
+    error::Fault,
+    limits,
+    model::{audit::Rules, features},
+    proto::status::status_from_error,
+};
 use meshstore_core::View;
 use meshstore_domain::{audit, documents, kv, mesh, topology};
 use meshstore_node::{Faults, Node, Running};
@@ -61,6 +66,7 @@ use crate::{
         call_metrics::{CallMetrics, MetricsLayer},
         drop_answers::{DropAnswersLayer, DropsAnswer},
         forward::{self, Forward, ForwardLayer, LeaderView},
+        identity_audit::IdentityAudit,
         load_limits::{LimitLayer, LoadLimits},
         logins::Logins,
         trace::Trace,
@@ -225,6 +231,10 @@ async fn serve_with(
     background.spawn(size_samples::run(running.node.clone()));
     background.spawn(transactions.run(running.node.clone()));
     background.spawn(trail.clone().run(running.node.clone()));
+    // Identities are recorded even if no audited change ever starts the trail.
+    if config.cluster.audit.on && config.tls.as_ref().is_some_and(|tls| !tls.spiffe.is_empty() || !tls.jwt.is_empty()) {
+        background.spawn(running.node.clone().reach_when_supported(features::AUDIT));
+    }
     let (drain, drained) = watch::channel(false);
     let (clients, api) =
         serve_clients(&networks, &config, &running.node, &calls, state, hooks.drops_answer, drained).await?;
@@ -365,7 +375,8 @@ async fn serve_clients(
         .layer(forwarding)
         .into_inner();
     let logins = Logins::new(node.clone(), config.etcd.token_ttl_ms);
-    let authenticate = Authenticate::new(networks.security.clone()).with_logins(logins);
+    let audit = IdentityAudit::new(node.clone(), state.trail);
+    let authenticate = Authenticate::new(networks.security.clone()).with_logins(logins).with_audit(audit);
     let direct_service = per_call_layers.layer(Direct::new(table, routes.clone()));
     let handlers = metrics.layer(direct_service.clone());
     let door = BoxCloneSyncService::new(metrics.layer(authenticate.layer(direct_service)));

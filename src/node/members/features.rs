@@ -41,7 +41,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::{Node, Target, record};
-use crate::NODE_PRINCIPAL;
+use crate::{INTERNAL_TIMEOUT, NODE_PRINCIPAL};
 
 /// How often members are polled that have not yet reported this program's feature level. Restarts and upgrades cause no event.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -148,6 +148,16 @@ impl Node {
             cached_level.fetch_max(reached, Ordering::Relaxed);
         }
         cached_level.load(Ordering::Relaxed) >= level
+    }
+
+    /// Returns once a level is reached. While this node leads, it raises the level as soon as all members support it.
+    pub async fn reach_when_supported(self, level: u32) {
+        while !self.has_reached(level) {
+            if self.leads().is_some() {
+                self.reach_if_known(level, Instant::now() + INTERNAL_TIMEOUT).await;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Makes sure that a level is reached, before anything is proposed that needs it.

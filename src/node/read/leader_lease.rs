@@ -3,22 +3,16 @@
 //!
 //! The leases that clients attach to keys and locks are something else: see `domain/lease`.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
 };
 
 use meshstore_api::model::features;
 use meshstore_raft::{consensus::Consensus, state_machine::Progress};
-use tokio::{sync::watch, time::Instant};
+use tokio::sync::watch;
 
-use crate::{INTERNAL_TIMEOUT, Node};
-
-/// How often the feature level is polled until it allows lease reads.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+use crate::Node;
 
 /// Whether reads may be answered under the lease.
 pub(crate) struct LeaseReads {
@@ -41,11 +35,6 @@ impl LeaseReads {
 
 /// Enables lease reads once the feature level guarantees that every member withholds its vote during a lease.
 pub(crate) async fn enable_when_supported(node: Node, reads: Arc<LeaseReads>) {
-    while !node.has_reached(features::LEASE_READS) {
-        if node.leads().is_some() {
-            node.reach_if_known(features::LEASE_READS, Instant::now() + INTERNAL_TIMEOUT).await;
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    node.reach_when_supported(features::LEASE_READS).await;
     reads.allowed.store(true, Ordering::Release);
 }

@@ -28,6 +28,7 @@ use tower::Layer;
 
 use super::{
     gate::{Gate, Gated},
+    identity_audit::IdentityAudit,
     logins::Logins,
 };
 use crate::protocol::{methods::HEALTH_PREFIX, signature::Signature};
@@ -40,17 +41,23 @@ const EXPIRY_CHECK: Duration = Duration::from_secs(10);
 pub struct Authenticate {
     security: Option<Arc<Security>>,
     logins: Option<Arc<Logins>>,
+    audit: Option<Arc<IdentityAudit>>,
 }
 
 impl Authenticate {
     /// `None` if the node has no TLS.
     pub fn new(security: Option<Arc<Security>>) -> Self {
-        Self { security, logins: None }
+        Self { security, logins: None, audit: None }
     }
 
     /// Accepts the tokens of users, too.
     pub(crate) fn with_logins(self, logins: Logins) -> Self {
         Self { logins: Some(Arc::new(logins)), ..self }
+    }
+
+    /// Records the identities of other systems that it admits.
+    pub(crate) fn with_audit(self, audit: IdentityAudit) -> Self {
+        Self { audit: Some(Arc::new(audit)), ..self }
     }
 
     /// Whether a call with these headers is anonymous, now and later.
@@ -82,7 +89,13 @@ impl Authenticate {
             (Some(_), Some((logins, token))) if is_trusted_tls && token.starts_with(LOGIN_TOKEN_PREFIX) => {
                 logins.authenticate(token, is_open).map(user)
             }
-            (Some(security), _) => security.identify(proof, headers),
+            (Some(security), _) => {
+                let identity = security.identify(proof, headers)?;
+                if let Some(audit) = &self.audit {
+                    audit.record(&identity);
+                }
+                Ok(identity)
+            }
             (None, Some((logins, token))) => match logins.authenticate(token, is_open) {
                 Err(Error::Unauthenticated(_)) if !logins.are_required()? => Ok(Arc::new(Identity::anonymous())),
                 principal => principal.map(user),

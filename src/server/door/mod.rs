@@ -22,6 +22,7 @@ pub mod call_metrics;
 pub(crate) mod drop_answers;
 pub mod forward;
 pub mod gate;
+pub(crate) mod identity_audit;
 pub mod load_limits;
 pub(crate) mod logins;
 pub(crate) mod required_permissions;

@@ -302,6 +302,13 @@ impl Trail {
         written.map_err(|_| unwritten())?.map(drop).map_err(|_| unwritten())
     }
 
+    /// Gathers an entry that belongs to no call. It waits in the queue until the cluster has the feature level of the trail.
+    pub(crate) fn add(&self, entry: Entry) {
+        if self.0.rules.on {
+            self.enqueue(entry);
+        }
+    }
+
     /// Adds an entry to the queue. Returns its number; `None` if the queue is full.
     fn enqueue(&self, entry: Entry) -> Option<u64> {
         let (number, queued) = {
@@ -331,6 +338,11 @@ impl Trail {
     pub async fn run(self, node: Node) {
         loop {
             self.gather().await;
+            if !node.has_reached(features::AUDIT) {
+                // Nothing announces a new level, and `gather` may return at once.
+                tokio::time::sleep(RETRY_PAUSE).await;
+                continue;
+            }
             let mut numbering = self.0.numbering.lock().await;
             lock(&self.0.queue).add_summaries(node.id(), node.wall_ms(), false);
             self.write_batch(&node, &mut numbering).await;
@@ -364,7 +376,7 @@ impl Trail {
     async fn flush(&self, node: &Node) {
         let mut numbering = self.0.numbering.lock().await;
         lock(&self.0.queue).add_summaries(node.id(), node.wall_ms(), true);
-        while self.queued() > 0 {
+        while self.queued() > 0 && node.has_reached(features::AUDIT) {
             self.write_batch(node, &mut numbering).await;
         }
     }

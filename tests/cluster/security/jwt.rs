@@ -232,6 +232,26 @@ async fn roles_of_groups_hold_at_every_edge_of_every_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn subjects_of_every_edge_stand_in_the_audit_trail() {
+    let issuer = Issuer::start().await;
+    let secured = start(1, &issuer).await;
+    let token = |subject: &str| issuer.token(Key(1), &json!({ "sub": subject, "groups": ["dba"] }));
+    let mut expected = Vec::new();
+    for door in [Door::Grpc, Door::StreamOfCalls, Door::Connect, Door::GrpcWeb, Door::EtcdGrpc, Door::EtcdGateway] {
+        let subject = format!("shop:{door:?}").to_lowercase();
+        assert_eq!(put(&secured, door, &token(&subject)).await.code(), Code::Ok, "{door:?}");
+        expected.push(json!({ "subject": subject, "issuer": issuer.url, "method": "jwt", "roles": ["admin"] }));
+    }
+    let forged = issuer.token(Key(2), &json!({ "sub": "shop:forged" }));
+    assert_eq!(put(&secured, Door::Grpc, &forged).await.code(), Code::Unauthenticated);
+    assert_eq!(command(&secured, &token("shop:last"), "whoami").0, 0);
+    let mut recorded = secured.audited_identities_before("service/last").await;
+    // An hour may have begun during a call.
+    recorded.dedup();
+    assert_eq!(recorded, expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn keys_rotate_and_outlast_their_issuer() {
     let issuer = Issuer::start().await;
     let mut secured = start(1, &issuer).await;

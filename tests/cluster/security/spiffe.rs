@@ -9,10 +9,16 @@ use meshstore::{
     proto::v1::{self, mesh_client::MeshClient, policy_client::PolicyClient, watch_client::WatchClient},
     security::Callers,
 };
+use meshstore_etcd::wire::{self, watch_request::RequestUnion};
 use meshstore_test_support::processes::{Settings, json, run, text, until};
 use rcgen::{BasicConstraints, IsCa, KeyUsagePurpose, SanType};
 use rustix::process::Signal;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Identity};
+use tonic::{
+    Code, Request,
+    client::Grpc,
+    transport::{Certificate, Channel, ClientTlsConfig, Identity},
+};
+use tonic_prost::ProstCodec;
 
 use super::{
     assert_outcomes,
@@ -22,6 +28,7 @@ use super::{
 
 /// Long enough that a busy machine causes no election.
 const ELECTION: &str = "election_min_ms = 3000\nelection_max_ms = 4000\n";
+const PATIENCE: Duration = Duration::from_secs(120);
 const CART: &str = "spiffe://prod/ns/shop/sa/cart";
 const OPERATOR: &str = "spiffe://prod/operator";
 const PROD: &str = "[[auth.spiffe]]\ntrust_domain = 'prod'\nbundle = 'tls/prod.pem'\nrules = [
@@ -56,6 +63,10 @@ fn issue_to_nodes(secured: &Secured, authority: &Authority) {
     }
 }
 
+fn short_lived(prod: &Authority) -> Svid {
+    prod.svid_with(OPERATOR, |params| params.not_after = params.not_before + Duration::from_secs(4))
+}
+
 fn channel(address: &str, host: &str, ca: &str, svid: &Svid) -> Channel {
     let tls = ClientTlsConfig::new().domain_name(host).ca_certificate(Certificate::from_pem(ca));
     let tls = tls.identity(Identity::from_pem(&svid.cert, &svid.key));
@@ -87,7 +98,7 @@ async fn watch(channel: Channel) -> Option<impl Future<Output = tonic::Status>> 
             }
         }
     };
-    Some(async { tokio::time::timeout(Duration::from_secs(120), end).await.expect("the watch ends") })
+    Some(async { tokio::time::timeout(PATIENCE, end).await.expect("the watch ends") })
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -127,8 +138,7 @@ async fn a_client_is_made_to_reconnect_and_its_streams_end_with_its_certificate(
     let mut secured = trusting(1, &prod);
     secured.cluster.start_all().await;
     let (channel, end) = until("a watch that starts in time", async || {
-        let svid = prod.svid_with(OPERATOR, |params| params.not_after = params.not_before + Duration::from_secs(4));
-        let channel = channel_to(&secured, &svid);
+        let channel = channel_to(&secured, &short_lived(&prod));
         Some((channel.clone(), watch(channel).await?))
     })
     .await;
@@ -136,6 +146,39 @@ async fn a_client_is_made_to_reconnect_and_its_streams_end_with_its_certificate(
     // Only a new handshake leads to this text.
     until("a new connection", async || who_am_i(channel.clone()).await.contains("which has expired").then_some(()))
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_of_etcd_ends_with_its_certificate_in_a_way_that_clients_resume() {
+    let prod = Authority::new("prod");
+    let mut secured = trusting(1, &prod);
+    secured.cluster.start_all().await;
+    let mut events = until("a watch that starts in time", async || {
+        let create = wire::WatchCreateRequest { key: "quiet".into(), ..Default::default() };
+        let request = wire::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let mut etcd = Grpc::new(channel_to(&secured, &short_lived(&prod)));
+        etcd.ready().await.ok()?;
+        let codec = ProstCodec::<_, wire::WatchResponse>::default();
+        let opened = etcd.server_streaming(Request::new(request), wire::path::WATCH.parse().unwrap(), codec);
+        let mut events = opened.await.ok()?.into_inner();
+        events.message().await.ok()?.filter(|created| !created.canceled).map(|_| events)
+    })
+    .await;
+    let status = tokio::time::timeout(PATIENCE, events.message()).await.expect("the watch ends").unwrap_err();
+    assert_eq!(status.code(), Code::Unavailable, "{status}");
+    assert_eq!(status.message(), "the client's certificate has expired");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_id_stands_in_the_audit_trail() {
+    let prod = Authority::new("prod");
+    let mut secured = trusting(1, &prod);
+    secured.cluster.start_all().await;
+    for id in [OPERATOR, CART] {
+        assert_outcomes([(who_am_i(channel_to(&secured, &prod.svid(id))).await, id)]);
+    }
+    let expected = serde_json::json!({ "subject": OPERATOR, "issuer": "prod", "method": "spiffe", "roles": [] });
+    assert_eq!(secured.audited_identities_before("service/cart").await, [expected]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -243,7 +286,7 @@ async fn our_client_verifies_nodes_by_their_id() {
     secured.cluster.start_all().await;
     let own = prod.svid(OPERATOR);
     let tls = |authority: &Authority| Tls::new(authority.bundle()).identity(own.cert.as_str(), own.key.as_str());
-    let client = Client::builder().endpoints(secured.cluster.endpoints()).deadline(Duration::from_secs(120));
+    let client = Client::builder().endpoints(secured.cluster.endpoints()).deadline(PATIENCE);
     let mut outcomes = Vec::new();
     for (tls, expected) in [
         (tls(&prod).server_id("spiffe://prod/node/*"), "accepted"),

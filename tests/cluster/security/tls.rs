@@ -16,6 +16,7 @@ use meshstore::{
     client::{Keys, Target, Tls},
     config::{Config, Flags},
     environment::Environment,
+    model::audit::AuditFilter,
     proto::v1::{GetStateRequest, IdentifyRequest, mesh_client::MeshClient, peer_client::PeerClient},
     security::Security,
 };
@@ -116,6 +117,19 @@ impl Secured {
 
     pub fn ca(&self) -> String {
         file(&self.tls, "ca.crt")
+    }
+
+    /// Waits until the audit trail has an identity of this principal, and returns those that were recorded before it.
+    pub async fn audited_identities_before(&self, principal: &str) -> Vec<serde_json::Value> {
+        let client = Client::builder().endpoints(self.cluster.endpoints()).tls(Tls::from_file(self.ca()));
+        let audit = client.token_file(self.tls.join("admin.token")).connect_lazy().unwrap().audit();
+        let filter = AuditFilter { operation: "authenticate".into(), ..AuditFilter::default() };
+        until("an identity in the trail", async || {
+            let all = audit.list_all(&filter).await.ok()?;
+            let end = all.iter().position(|audited| audited.entry.principal == principal)?;
+            Some(all[..end].iter().map(|audited| serde_json::from_str(&audited.entry.filter).unwrap()).collect())
+        })
+        .await
     }
 
     /// Writes a token to a file, and returns its path.

@@ -40,7 +40,7 @@ impl Entry {
 }
 
 /// The names of all operations that are recorded.
-pub const OPERATIONS: [&str; 65] = [
+pub const OPERATIONS: [&str; 66] = [
     "declare",
     "drop",
     "swap",
@@ -104,6 +104,7 @@ pub const OPERATIONS: [&str; 65] = [
     "show-history",
     "list-changes",
     "erase",
+    "authenticate",
     "left-out",
     "unreadable",
 ];

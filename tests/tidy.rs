@@ -418,3 +418,12 @@ fn this_test_reads_code_as_it_is_meant() {
     assert_eq!(paths("use self::{\n    a,\n    sled::Sled,\n};", "sled"), []);
     assert_eq!(without_tests("a\n#[cfg(test)]\nmod tests {\nb"), "a\n");
 }
+
+/// The console would hide an unknown change under "only changes", and name a wrong rule for its refusal.
+#[test]
+fn the_console_knows_every_audited_operation() {
+    let path = "console/src/pages/audit/operations.ts";
+    let text = fs::read_to_string(root().join(path)).unwrap();
+    let unknown = meshstore::model::audit::OPERATIONS.iter().filter(|name| !text.contains(&format!("'{name}'")));
+    assert_none_broken(&unknown.map(|name| format!("{path}: list the operation {name}")).collect::<Vec<_>>());
+}

@@ -155,6 +155,10 @@ describe('a public client', () => {
     const trail = (outcome) => expect.poll(() => asAda('audit', 'list', '--outcome', outcome), { timeout: 60_000 });
     await trail('done').toMatch(/person\/ada.*grant/);
     await trail('denied').toMatch(/person\/bob.*grant/);
+    await trail('done').toMatch(/person\/ada.*authenticate/);
+    await ada.goto(`${url}/#/audit?operation=authenticate`);
+    await ada.getByText('"subject":"ada@').first().waitFor();
+    await picture(ada, 'identities-in-the-trail');
   });
 
   test('a token with 200 groups is kept in several cookies, and a shorter one replaces them all', async () => {

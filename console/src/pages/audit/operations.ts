@@ -9,9 +9,10 @@ export const WRITE_OPERATIONS: Record<string, string[]> = {
   Access: ['grant', 'revoke', 'decide-request'],
   Permissions: ['grant-rule', 'revoke-rule', 'put-role', 'delete-role', 'put-quota', 'delete-quota'],
   Users: ['put-user', 'delete-user', 'enable-auth', 'disable-auth'],
-  History: ['keep-history', 'drop-history', 'compact-history'],
+  History: ['keep-history', 'drop-history', 'compact-history', 'erase'],
   Migrations: ['migrate', 'undo-migration', 'steer-migration'],
   Registry: ['push', 'create', 'act', 'configure', 'rebuild'],
+  etcd: ['etcd-put', 'etcd-delete', 'etcd-txn', 'etcd-import'],
 };
 
 export const OTHER_OPERATIONS: Record<string, string[]> = {
@@ -30,6 +31,8 @@ export const OTHER_OPERATIONS: Record<string, string[]> = {
   'Reads of history': ['show-history', 'list-changes'],
   'Reads of access': ['list-grants', 'list-requests'],
   'Reads of the registry': ['search', 'diff', 'statistics'],
+  'Reads of etcd': ['etcd-range'],
+  Identities: ['authenticate'],
   'The trail itself': ['left-out', 'unreadable'],
 };
 
@@ -67,7 +70,8 @@ export function reasonOf({ operation, principal, service, collection, filter }: 
   const permission = WRITES.includes(operation) ? 'write' : needsAdmin ? 'admin' : 'read';
   if (operation === 'left-out') return { remark: 'There were too many refusals to record each.' };
   if (operation.endsWith('-rule')) return { needed: `admin ${grantedResource(filter)}` };
-  if (/-(role|user|auth)$/.test(operation)) return { needed: 'admin *' };
+  if (operation === 'erase' || /-(role|user|auth)$/.test(operation)) return { needed: 'admin *' };
+  if (operation.startsWith('etcd-')) return { remark: 'It needs a permission for each key that it names.' };
   if (operation.endsWith('-quota')) return { needed: 'admin policy' };
   if (operation.includes('migrat')) return { needed: `${permission} ${collectionsOf(service)}` };
   if (collection.startsWith('registry.') && operation !== 'watch') {

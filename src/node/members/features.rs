@@ -156,6 +156,7 @@ impl Node {
             if self.leads().is_some() {
                 self.reach_if_known(level, Instant::now() + INTERNAL_TIMEOUT).await;
             }
+            // Neither the upgrade of a member nor a new level causes an event.
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }

@@ -1,8 +1,7 @@
 //! Records in the audit trail which identities of other systems stand behind a principal.
 //!
-//! The entry of a call has only the principal, which several SPIFFE IDs or subjects of tokens may share. So the node that admits such
-//! an identity records it once an hour, whatever it calls. Its expiry does not count, or a caller could flood the trail with new
-//! tokens.
+//! The entry of a call has only the principal, which several SPIFFE IDs or subjects of tokens may share. So each node records the
+//! identities that call it, once an hour. A renewed token counts as the same identity; otherwise a caller could flood the trail.
 
 use std::{
     collections::HashSet,

@@ -206,7 +206,7 @@ pub const ETCD_REQUEST_BYTES: usize = 1_536 << 10;
 pub const ETCD_REQUEST_MAX_BYTES: usize = 3 << 20;
 /// Most operations or compares of an etcd transaction, as in etcd.
 pub const ETCD_OPERATIONS: usize = 128;
-/// Most bytes of the keys and values in an answer of etcd's API that is built whole: of a transaction, a sorted range, or in JSON.
+/// Most bytes of the keys and values in an answer of etcd's API that is built whole: of a transaction, or a sorted range.
 pub const ETCD_RANGE_BYTES: usize = 128 << 20;
 /// Most keys that etcd's API attaches to one lease.
 pub const ETCD_LEASE_KEYS: usize = 60_000;

@@ -32,6 +32,18 @@ pub fn list(door: Door, letter: u8) -> Call {
     Call::new(path::RANGE, &range).at_gateway("/v3/kv/range", json)
 }
 
+/// Like [`list`] at etcd's doors, from the last key to the first. Such an answer is built whole.
+pub fn list_descending(letter: u8) -> Call {
+    let json = json!({ "key": base64([letter]), "range_end": base64([letter + 1]), "sort_order": "DESCEND" });
+    let range = wire::RangeRequest {
+        key: vec![letter].into(),
+        range_end: vec![letter + 1].into(),
+        sort_order: wire::range_request::SortOrder::Descend.into(),
+        ..Default::default()
+    };
+    Call::new(path::RANGE, &range).at_gateway("/v3/kv/range", json)
+}
+
 /// Waits for a revision that never comes.
 pub fn read_of_the_future() -> Call {
     let mode = Some(v1::read_options::Mode::AtLeastRevision(1 << 40));

@@ -321,25 +321,37 @@ async fn a_compressed_body_is_decoded_whole_or_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ranges_that_are_too_large_together_are_served_in_turn() {
+    many_read_large_values(20, calls::list_descending(b'l')).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_range_in_json_may_be_larger_than_the_memory_of_a_call() {
+    many_read_large_values(40, calls::list(Door::EtcdGateway, b'l')).await;
+}
+
+async fn many_read_large_values(keys: usize, range: Call) {
     let mut bench = Bench::start().await;
     let caller = bench.caller(Door::EtcdGateway, "greedy").await;
-    for number in 0..20 {
+    for number in 0..keys {
         assert_eq!(caller.ask(&calls::put(caller.door, &format!("large/{number}"), BYTES)).await.code(), Code::Ok);
     }
     // The data is not what is measured.
     bench.resident = bench.memory("VmHWM:");
-    let range = caller.write(&calls::list(caller.door, b'l').within(Duration::from_secs(300)));
+    let range = caller.write(&range.within(Duration::from_secs(300)));
     let read = async |_| {
         let mut answer = caller.connect_with_window(1 << 20).await.send(range.clone()).await;
-        assert!(answer.read(20 * BYTES).await.is_none(), "{}", answer.text());
+        assert!(answer.read(keys * BYTES).await.is_none(), "{}", answer.text());
         answer.into_body().await
     };
     let answers = join_all((0..12).map(read)).await;
     assert!(answers.iter().all(|answer| answer.len() == answers[0].len()));
     let said: Value = serde_json::from_slice(&answers[0]).unwrap();
-    assert_eq!((said["kvs"].as_array().unwrap().len(), said["count"].as_str()), (20, Some("20")));
-    assert_eq!(said["kvs"][19]["value"], door::base64(vec![b'x'; BYTES]));
+    assert_eq!(said["kvs"].as_array().unwrap().len(), keys);
+    assert_eq!(said["count"], keys.to_string());
+    assert!(said["header"]["revision"].is_string());
+    assert_eq!(said["kvs"][keys - 1]["value"], door::base64(vec![b'x'; BYTES]));
     bench.check_it_goes_on(caller.door, "large ranges").await;
+    bench.until_nothing_is_reserved().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

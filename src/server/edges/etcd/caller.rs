@@ -202,7 +202,7 @@ impl Caller {
         self.open_stream(request).await.map(answers_of).map_err(to_etcd_status)
     }
 
-    /// The answer to a range; `None` if it must be read by [`Self::large_range`].
+    /// The answer to a range; `None` if it must be read by [`Self::large_range`] or [`Self::range_chunks`].
     pub(super) async fn small_range(&self, request: Bytes) -> Result<Option<Bytes>, Status> {
         let answer = self.unary(path::RANGE, request, self.time_allowed, Some(InChunks)).await?;
         Ok(Some(answer).filter(|answer| !answer.is_empty()))
@@ -214,9 +214,18 @@ impl Caller {
         let length = answer.headers().get(RANGE_BYTES).and_then(|length| length.to_str().ok()?.parse::<i32>().ok());
         let too_large = "the answer would have more than the 2 GiB of a gRPC message; use a limit, or RangeStream";
         let length = length.ok_or_else(|| Status::resource_exhausted(too_large))?;
+        Ok((length.cast_unsigned(), self.chunks_of(answer)))
+    }
+
+    /// The parts of the encoded answer to a range. Without their length they are read only once.
+    pub(super) async fn range_chunks(&self, request: Bytes) -> Result<Messages, Status> {
+        Ok(self.chunks_of(self.download(path::RANGE_STREAM, request, None).await?))
+    }
+
+    fn chunks_of(&self, range_stream: Response<Body>) -> Messages {
         // As a message, `Bytes` stands for the content of field 1.
-        let chunks = answers_of(answer).map(|wrapped| decode::<Bytes>(wrapped?));
-        Ok((length.cast_unsigned(), self.with_stream_end(chunks.boxed())))
+        let chunks = answers_of(range_stream).map(|wrapped| decode::<Bytes>(wrapped?));
+        self.with_stream_end(chunks.boxed())
     }
 
     /// Makes a call that is answered with a stream.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header::CONTENT_TYPE};
 use http_body_util::{Full, StreamBody};
-use meshstore_api::limits;
+use meshstore_api::{limits, proto::json::reflect::MessageDescriptor};
 use meshstore_etcd::{CLUSTER_VERSION, VERSION, errors::TIMED_OUT, wire};
 use serde_json::{Value, json};
 use tokio::time::timeout_at;
@@ -19,6 +19,7 @@ use super::{
     Shared,
     caller::{Answer, Caller},
     json::{range_in_parts, requests, to_json},
+    single,
 };
 use crate::{
     edges::web::http_status,
@@ -91,22 +92,17 @@ async fn call(shared: Arc<Shared>, path: &'static str, request: Request<Body>) -
     let empty = stream::iter([Ok(Bytes::new())]);
     let method = method.ok_or_else(|| Status::unimplemented(path))?;
     let requests = requests(body, &method, max_bytes, caller.memory.clone());
-    let requests = if method.is_client_streaming() { requests } else { requests.chain(empty).boxed() };
+    let mut requests = if method.is_client_streaming() { requests } else { requests.chain(empty).boxed() };
+    let kind = method.output();
+    if path == wire::path::RANGE {
+        return range(&caller, kind, single(&mut requests).await?).await;
+    }
     let mut answers = match caller.call(path, requests).await? {
         Answer::One(message) => stream::iter([Ok(message)]).boxed(),
         Answer::Many(messages) => messages,
     };
-    let kind = method.output();
     if !method.is_server_streaming() {
-        let message = answers.try_next().await?.unwrap_or_default();
-        if path == wire::path::RANGE && message.len() > WHOLE_RANGE_BYTES {
-            let parts = range_in_parts(&kind, message, &caller.memory)?.map_ok(http_body::Frame::data);
-            return Ok(caller.in_pieces(Body::new(StreamBody::new(parts))));
-        }
-        let json = to_json(&kind, message, &caller.memory)?;
-        let is_short = json.len() < limits::PIECE_BYTES;
-        let body = Body::new(Full::from(Bytes::from(json)));
-        return Ok(if is_short { body } else { caller.in_pieces(body) });
+        return whole(&caller, &kind, answers.try_next().await?.unwrap_or_default());
     }
     let memory = caller.memory.clone();
     let answers = answers.map(move |message| to_json(&kind, message?, &memory)).boxed();
@@ -118,6 +114,25 @@ async fn call(shared: Arc<Shared>, path: &'static str, request: Request<Body>) -
         Some((Ok::<_, Status>(http_body::Frame::data(line(answer))), open))
     });
     Ok(caller.in_pieces(Body::new(StreamBody::new(lines))))
+}
+
+/// The answer to a range. A large one is read while it is sent, and an error then breaks off its JSON.
+async fn range(caller: &Caller, kind: MessageDescriptor, request: Bytes) -> Result<Body, Status> {
+    let chunks = match caller.small_range(request.clone()).await? {
+        Some(message) if message.len() <= WHOLE_RANGE_BYTES => return whole(caller, &kind, message),
+        Some(message) => stream::iter([Ok(message)]).boxed(),
+        None => Box::pin(caller.range_chunks(request)).await?,
+    };
+    let parts = range_in_parts(kind, chunks, caller.memory.clone())?.map_ok(http_body::Frame::data);
+    Ok(caller.in_pieces(Body::new(StreamBody::new(parts))))
+}
+
+/// An answer that is converted at once.
+fn whole(caller: &Caller, kind: &MessageDescriptor, message: Bytes) -> Result<Body, Status> {
+    let json = to_json(kind, message, &caller.memory)?;
+    let is_short = json.len() < limits::PIECE_BYTES;
+    let body = Body::new(Full::from(Bytes::from(json)));
+    Ok(if is_short { body } else { caller.in_pieces(body) })
 }
 
 /// An answer in a stream, or the error that ends it.

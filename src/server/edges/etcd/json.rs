@@ -149,48 +149,84 @@ pub(super) fn to_json(kind: &MessageDescriptor, message: Bytes, memory: &Memory)
 }
 
 /// The answer to a range as JSON, in parts that are made when they are asked for. Converted at once, many short keys would take
-/// twenty times their size.
-pub(super) fn range_in_parts(kind: &MessageDescriptor, message: Bytes, memory: &Memory) -> Result<Messages, Status> {
+/// twenty times their size. Each of the `chunks` is an encoded answer with some of the fields.
+pub(super) fn range_in_parts(kind: MessageDescriptor, chunks: Messages, memory: Memory) -> Result<Messages, Status> {
     let keys = kind.get_field_by_name("kvs").map(|field| (field.number(), field.kind()));
-    let Some((number, Kind::Message(key_kind))) = keys else { return Err(Status::internal("a range has no keys")) };
-    memory.count(Part::State, message.len());
-    let other_fields = fields(&message).filter(|field| field.number != number).flat_map(|field| field.encoded);
-    let mut beginning = to_json(kind, other_fields.copied().collect(), memory)?;
-    // The header is always there, so the closing brace can be replaced by a comma and the list.
-    beginning.pop();
-    beginning.extend_from_slice(b",\"kvs\":[");
-    let mut keys = RangeKeys { rest: message, number, kind: key_kind, is_first: true, memory: memory.clone() };
-    let parts = std::iter::from_fn(move || keys.next_part().transpose());
-    let end = Ok(Bytes::from_static(b"]}"));
-    Ok(stream::iter([Ok(beginning.into())].into_iter().chain(parts).chain([end])).boxed())
+    let Some((keys_number, Kind::Message(key_kind))) = keys else {
+        return Err(Status::internal("a range has no keys"));
+    };
+    let parts = RangeParts {
+        chunks: Some(chunks),
+        rest: Bytes::new(),
+        other_fields: BytesMut::new(),
+        kind,
+        keys_number,
+        key_kind,
+        is_first: true,
+        memory,
+    };
+    let next = |mut parts: RangeParts| async move { Ok(parts.next().await?.map(|part| (part, parts))) };
+    Ok(stream::try_unfold(parts, next).boxed())
 }
 
-/// The keys of a range that were not converted yet.
-struct RangeKeys {
-    /// Encoded fields of the answer.
+/// What was not converted yet of a range.
+struct RangeParts {
+    /// `None` after the last part.
+    chunks: Option<Messages>,
+    /// Encoded fields of the current chunk.
     rest: Bytes,
-    /// The number of the field with the keys.
-    number: u32,
+    /// The encoded fields that are not keys. They end the JSON, because only the last chunk has them.
+    other_fields: BytesMut,
     kind: MessageDescriptor,
+    /// The number of the field with the keys.
+    keys_number: u32,
+    key_kind: MessageDescriptor,
     is_first: bool,
     memory: Memory,
 }
 
-impl RangeKeys {
-    fn next_part(&mut self) -> Result<Option<Bytes>, Status> {
+impl RangeParts {
+    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        loop {
+            let keys = self.convert_keys()?;
+            if !keys.is_empty() {
+                return Ok(Some(keys));
+            }
+            // The next chunk may wait for memory, so this one is given up first. Even an empty rest would keep it alive.
+            self.rest = Bytes::new();
+            self.memory.count(Part::State, 0);
+            let Some(chunks) = &mut self.chunks else { return Ok(None) };
+            let Some(chunk) = chunks.try_next().await? else { return self.finish().map(Some) };
+            self.memory.count(Part::State, chunk.len());
+            self.rest = chunk;
+        }
+    }
+
+    /// The next keys of the current chunk; empty if it has no more.
+    fn convert_keys(&mut self) -> Result<Bytes, Status> {
         let mut part = Vec::new();
         while part.len() < limits::PIECE_BYTES {
             let Some(field) = fields(&self.rest).next() else { break };
             let length = field.encoded.len();
-            if let Some(key) = field.content.filter(|_| field.number == self.number) {
-                if !self.is_first {
-                    part.push(b',');
-                }
+            if let Some(key) = field.content.filter(|_| field.number == self.keys_number) {
+                part.extend_from_slice(if self.is_first { br#"{"kvs":["# } else { b"," });
                 self.is_first = false;
-                part.append(&mut to_json(&self.kind, self.rest.slice_ref(key), &self.memory)?);
+                part.append(&mut to_json(&self.key_kind, self.rest.slice_ref(key), &self.memory)?);
+            } else {
+                self.other_fields.extend_from_slice(field.encoded);
             }
             self.rest.advance(length);
         }
-        Ok((!part.is_empty()).then(|| part.into()))
+        Ok(part.into())
+    }
+
+    fn finish(&mut self) -> Result<Bytes, Status> {
+        self.chunks = None;
+        let mut json = to_json(&self.kind, self.other_fields.split().freeze(), &self.memory)?;
+        if !self.is_first {
+            // The header is always there, so the end of the list and a comma can replace the opening brace.
+            json.splice(..1, *b"],");
+        }
+        Ok(json.into())
     }
 }

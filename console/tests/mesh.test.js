@@ -302,7 +302,7 @@ test('a large mesh and a large routing table say what they leave out', async () 
   const routes = names.flatMap((source, index) =>
     [1, 2, 24, 25].filter((step) => index + step < 600).map((step) => ({ source, target: `n${index + step}` })),
   );
-  await apply({ mesh: { name: 'large', allow_join: 'OPEN' }, nodes: named(names), routes });
+  await apply({ mesh: { name: 'large', allow_join: 'OPEN' }, nodes: named(names), routes }, '--timeout=1m');
   await saveRoutes([
     ...Array.from({ length: 5_000 }, (_, index) => [`10.0.${index}`, {}]),
     ['n0/n50', { next_hop: 'n25' }],

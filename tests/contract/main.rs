@@ -41,13 +41,15 @@ use tokio::task::JoinSet;
 const AT_ONCE: usize = 4;
 /// Cases whose names contain one of these texts run alone. They check the state or the counters of the whole cluster; or hold a
 /// transaction open that would be aborted if another case created a namespace; or change the leader, which would fail the calls
-/// that other cases make without retries.
+/// that other cases make without retries; or keep a slow node busy for seconds, or need it to answer within one.
 const ALONE: &[&str] = &[
+    "a_lease_that_is_kept_outlives_its_time",
     "a_namespace_is_watched_by_its_name",
     "an_index_that_is_created_while_others_write",
     "insight",
     "interactive",
     "keys_are_attached_in_transactions",
+    "large_documents_are_changed_in_smaller_batches",
     "locks_and_queues_outlive_a_change_of_the_leader",
     "members",
     "messages::large::",

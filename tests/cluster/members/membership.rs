@@ -316,8 +316,10 @@ async fn a_newcomer_catches_up_with_what_is_written_meanwhile() {
             }
         });
     }
-    // About 80 MB, much more than the 1 MiB after which the memtable is flushed.
-    until("enough to be sent", async || (written.load(SeqCst) >= 500 * WRITERS).then_some(())).await;
+    // About 80 MB, much more than the 1 MiB after which the memtable is flushed. In steps, since a wait has a time limit.
+    for each in (50..=500).step_by(50) {
+        until("more to be written", async || (written.load(SeqCst) >= each * WRITERS).then_some(())).await;
+    }
     cluster.lay_out(2).start();
     cluster.voter(2).await;
     stop.send_replace(true);

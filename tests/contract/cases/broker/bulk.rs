@@ -100,6 +100,7 @@ pub async fn any_number_is_changed_and_deleted_in_batches(client: &Client) {
 
 /// The size of the batches adapts to large documents.
 pub async fn large_documents_are_changed_in_smaller_batches(client: &Client) {
+    let client = &patient(client);
     let (_, files) = collection(client, Declaration::new()).await;
     let text = "x".repeat(limits::VALUE_BYTES / 2);
     for n in 0..12 {

@@ -41,7 +41,7 @@ use tokio::task::JoinSet;
 const AT_ONCE: usize = 4;
 /// Cases whose names contain one of these texts run alone. They check the state or the counters of the whole cluster; or hold a
 /// transaction open that would be aborted if another case created a namespace; or change the leader, which would fail the calls
-/// that other cases make without retries; or keep a slow node busy for seconds, or need it to answer within one.
+/// that other cases make without retries; or keep a slow node busy for seconds; or need an answer within a second.
 const ALONE: &[&str] = &[
     "a_lease_that_is_kept_outlives_its_time",
     "a_namespace_is_watched_by_its_name",

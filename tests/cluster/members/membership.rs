@@ -316,7 +316,8 @@ async fn a_newcomer_catches_up_with_what_is_written_meanwhile() {
             }
         });
     }
-    // About 80 MB, much more than the 1 MiB after which the memtable is flushed. In steps, since a wait has a time limit.
+    // About 80 MB, much more than the 1 MiB after which the memtable is flushed.
+    // A slow machine cannot write that much within the time limit of one wait.
     for each in (50..=500).step_by(50) {
         until("more to be written", async || (written.load(SeqCst) >= each * WRITERS).then_some(())).await;
     }

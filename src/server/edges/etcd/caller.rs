@@ -217,7 +217,7 @@ impl Caller {
         Ok((length.cast_unsigned(), self.chunks_of(answer)))
     }
 
-    /// The parts of the encoded answer to a range. Without their length they are read only once.
+    /// Like [`Self::large_range`], but without the length, which costs a second read of the range.
     pub(super) async fn range_chunks(&self, request: Bytes) -> Result<Messages, Status> {
         Ok(self.chunks_of(self.download(path::RANGE_STREAM, request, None).await?))
     }

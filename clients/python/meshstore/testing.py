@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 import os
+import secrets
 import shutil
 import socket
 import subprocess
+import weakref
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import timedelta
@@ -25,6 +27,9 @@ _Self = TypeVar("_Self", bound="Cluster")
 
 # A single node has nobody to wait for, so it may elect itself at once.
 _SINGLE_NODE_CONFIG = "[raft]\nheartbeat_ms = 10\nelection_min_ms = 25\nelection_max_ms = 30\n"
+
+# The ports of `meshstore dev`. The kernel gives none of them to an outgoing connection.
+_PORTS = range(10_000, 20_000)
 
 
 def command() -> str:
@@ -244,12 +249,11 @@ class LocalCluster(Cluster):
         tables = [f'[cluster]\nname = "test"\n[storage]\nengine = "{engine}"\nreserve_mib = 16\n', config]
         if size == 1 and "[raft]" not in config:
             tables.append(_SINGLE_NODE_CONFIG)
-        addresses = (f"127.0.0.1:{port}" for port in _free_ports(3 * size))
-        clients = [next(addresses) for _ in range(size)]
+        clients = [self._claim_address() for _ in range(size)]
         for id, client in enumerate(clients, start=1):
-            tables.append(
-                f'[[node]]\nid = {id}\nclient = "{client}"\npeer = "{next(addresses)}"\nhttp = "{next(addresses)}"\n'
-            )
+            peer = self._claim_address()
+            http = self._claim_address()
+            tables.append(f'[[node]]\nid = {id}\nclient = "{client}"\npeer = "{peer}"\nhttp = "{http}"\n')
         self.directory.mkdir(parents=True, exist_ok=True)
         self.config_file.write_text("\n".join(tables))
         self._environment = {"MESHSTORE_ENDPOINTS": ",".join(clients)}
@@ -265,6 +269,22 @@ class LocalCluster(Cluster):
                     (self.directory / f"node-{name}").symlink_to(name)
         super().start()
 
+    def _claim_address(self) -> str:
+        """A free address that no other cluster chooses while this object lives, also while its nodes are down.
+
+        As in `meshstore dev`, the claim is a UDP socket with the number of the TCP port.
+        """
+        start = secrets.randbelow(len(_PORTS))
+        for port in (*_PORTS[start:], *_PORTS[:start]):
+            with ExitStack() as cleanup:
+                claim = cleanup.enter_context(socket.socket(type=socket.SOCK_DGRAM))
+                with suppress(OSError):
+                    claim.bind(("127.0.0.1", port))
+                    socket.create_server(("127.0.0.1", port)).close()
+                    weakref.finalize(self, cleanup.pop_all().close)
+                    return f"127.0.0.1:{port}"
+        raise RuntimeError(f"cannot listen at 127.0.0.1 on any port from {_PORTS[0]} to {_PORTS[-1]}")
+
 
 def _nodes(nodes: Nodes) -> str:
     return str(nodes) if isinstance(nodes, (int, str)) else ",".join(map(str, nodes))
@@ -279,8 +299,3 @@ def _failure(stderr: str) -> RuntimeError:
     with suppress(ValueError):
         stderr = json.loads(stderr)["error"]["message"]
     return RuntimeError(f"meshstore dev: {stderr.strip().removeprefix('error: ')}")
-
-
-def _free_ports(count: int) -> list[int]:
-    with ExitStack() as sockets:
-        return [sockets.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]

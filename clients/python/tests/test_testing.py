@@ -1,6 +1,7 @@
 """The fixture passes every fault on. What the faults do is tested with the command."""
 
 import re
+import socket
 from datetime import timedelta
 
 import pytest
@@ -52,3 +53,22 @@ def test_a_local_cluster_keeps_its_data_and_its_address(tmp_path):
     assert "serving clients" in (tmp_path / "1.log").read_text()
     with node, node.connect() as db:
         assert (node.url, db.state.get("greeting")) == (url, b"hello")
+
+
+def test_the_ports_of_a_local_cluster_are_claimed_before_it_starts(tmp_path):
+    cluster = LocalCluster(tmp_path, size=3)
+    ports = {int(port) for port in re.findall(r"127.0.0.1:(\d+)", cluster.config_file.read_text())}
+    assert len(ports) == 9
+    for port in ports:
+        assert 10_000 <= port < 20_000
+        with socket.socket(type=socket.SOCK_DGRAM) as claim, pytest.raises(OSError, match="in use"):
+            claim.bind(("127.0.0.1", port))
+
+
+def test_a_local_cluster_takes_no_port_at_which_somebody_listens(tmp_path, monkeypatch):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
+        # The two after it would do, but a node needs three.
+        monkeypatch.setattr("meshstore.testing._PORTS", range(port, port + 3))
+        with pytest.raises(RuntimeError, match=f"any port from {port} to {port + 2}"):
+            LocalCluster(tmp_path)

@@ -336,17 +336,18 @@ async fn the_past_is_kept_until_it_is_compacted() {
     let etcd = Etcd::of(&nodes).await;
     let client = nodes.client().connect().await.unwrap();
     let first = etcd.put(put("k", "first")).await.unwrap();
+    let mut written = Vec::new();
     for _ in 0..20 {
-        etcd.put(put("k", vec![1; 100_000])).await.unwrap();
+        written.push(etcd.put(put("k", vec![1; 100_000])).await.unwrap());
     }
     assert_eq!(etcd.range(first).await.unwrap().kvs[0].value, "first");
     assert_eq!(next(&mut etcd.watch(1).await).await.events[0].kv.as_ref().unwrap().value, "first");
-    etcd.call::<wire::Done>(path::COMPACT, wire::CompactionRequest { revision: first + 5, physical: false })
-        .await
-        .unwrap();
+    // The node's own jobs take revisions, too, so not every one has an event.
+    let revision = written[4];
+    etcd.call::<wire::Done>(path::COMPACT, wire::CompactionRequest { revision, physical: false }).await.unwrap();
     assert!(errors::COMPACTED.is(&etcd.range(first).await.unwrap_err()));
     let ended = next(&mut etcd.watch(first).await).await;
-    assert!(ended.canceled && ended.compact_revision > first);
+    assert_eq!((ended.canceled, ended.compact_revision), (true, revision));
     let mut watch = etcd.watch(ended.compact_revision).await;
     assert_eq!(next(&mut watch).await.events[0].kv.as_ref().unwrap().mod_revision, ended.compact_revision);
     // No event could describe this.

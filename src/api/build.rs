@@ -3,10 +3,18 @@
 
 mod calls;
 
-use std::{env, error::Error, fs, path::PathBuf};
+use std::{
+    env,
+    error::Error,
+    fmt::Write as _,
+    fs,
+    path::{Path, PathBuf},
+};
 
 /// Where the protos are, from this crate.
 const PROTO: &str = "../../proto";
+/// The file that prost writes.
+const GENERATED: &str = "meshstore.v1.rs";
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={PROTO}");
@@ -37,5 +45,21 @@ fn main() -> Result<(), Box<dyn Error>> {
         .bytes(".")
         .build_server(env::var_os("CARGO_FEATURE_SERVER").is_some())
         .compile_fds(files)?;
-    Ok(())
+    add_default_methods(&directory.join(GENERATED))
+}
+
+/// Gives each method of tonic's service traits a default body, so that a new call does not break their implementations. tonic's
+/// own `generate_default_stubs` would remove the associated stream types, which those implementations name.
+fn add_default_methods(file: &Path) -> Result<(), Box<dyn Error>> {
+    // The methods of clients are `pub`, so this matches only those of traits.
+    const METHOD: &str = "\n        async fn ";
+    let generated = fs::read_to_string(file)?;
+    let mut parts = generated.split(METHOD);
+    let mut code = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let (signature, rest) = part.split_once(';').ok_or("a generated method does not end with a semicolon")?;
+        let (name, _) = signature.split_once('(').ok_or("a generated method has no parameters")?;
+        write!(code, "{METHOD}{signature} {{ {} }}{rest}", calls::unimplemented(name))?;
+    }
+    Ok(fs::write(file, code)?)
 }

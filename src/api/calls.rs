@@ -5,6 +5,7 @@
 //! * `methods.rs`, for `src/server/protocol/methods.rs`: a table of all calls.
 //! * `needs.rs`, for `src/server/door/required_permissions.rs`: the permissions that each request needs.
 //! * `handlers.rs`, for `src/server/services/handlers.rs`: a trait for each service, and the registration of its handlers.
+//! * `released_handlers.rs`, for `src/server/compat.rs`: the exported form of those traits, with default methods.
 //! * `requests.rs`, for `src/client/transport/rpc.rs`: how a client makes each call.
 //! * `paths.rs`, for `src/client/transport/by_path.rs`: the same as a table, for calls with encoded messages.
 //! * `storage_calls.rs`, for `proto/storage_service.rs`: the calls of the storage contract, which embedded stores answer, too.
@@ -89,6 +90,27 @@ impl Call {
     fn is_streaming(&self) -> bool {
         self.method.is_client_streaming() || self.method.is_server_streaming()
     }
+
+    /// The signature of the call's handler, with the messages of this module.
+    fn handler_signature(&self, module: &str) -> String {
+        let function = self.function_name();
+        let mut request = format!("{module}::{}", self.method.input().name());
+        let mut response = format!("{module}::{}", self.method.output().name());
+        if self.method.is_client_streaming() {
+            request = format!("Streaming<{request}>");
+        }
+        if self.method.is_server_streaming() {
+            response = format!("BoxStream<'static, Result<{response}, Status>>");
+        }
+        format!(
+            "fn {function}(self: Arc<Self>, _: Request<{request}>) -> impl Future<Output = Answer<{response}>> + Send"
+        )
+    }
+}
+
+/// The result of a default method, as an expression.
+pub(crate) fn unimplemented(function: &str) -> String {
+    format!("Err(tonic::Status::unimplemented(\"this service does not implement {function}\"))")
 }
 
 /// For example `put_state` for `PutState`.
@@ -108,10 +130,11 @@ fn has_field(message: &MessageDescriptor, field: &str) -> bool {
 }
 
 /// The names of the generated files, with their content.
-pub(crate) fn code(pool: &DescriptorPool) -> Result<[(&'static str, String); 6], Box<dyn Error>> {
+pub(crate) fn code(pool: &DescriptorPool) -> Result<[(&'static str, String); 7], Box<dyn Error>> {
     let mut methods = String::from("&[");
     let mut needs = String::new();
     let mut handlers = String::new();
+    let mut released_handlers = String::new();
     let mut requests = String::new();
     let mut paths = String::from("&[");
     for service in pool.services().filter(|service| service.parent_file().package_name() == PACKAGE) {
@@ -125,6 +148,7 @@ pub(crate) fn code(pool: &DescriptorPool) -> Result<[(&'static str, String); 6],
                 write_client_call(call, &mut requests, &mut paths)?;
             }
             write_service_trait(&service, &calls, &mut handlers)?;
+            write_released_trait(&service, &calls, &mut released_handlers)?;
         }
     }
     methods.push(']');
@@ -133,6 +157,7 @@ pub(crate) fn code(pool: &DescriptorPool) -> Result<[(&'static str, String); 6],
         ("methods.rs", methods),
         ("needs.rs", needs),
         ("handlers.rs", handlers),
+        ("released_handlers.rs", released_handlers),
         ("requests.rs", requests),
         ("paths.rs", paths),
         ("storage_calls.rs", storage_calls(pool)?),
@@ -236,7 +261,8 @@ fn check_first_fields(response: &MessageDescriptor, names: &[&str]) -> Result<()
     Ok(())
 }
 
-/// The trait of a service, and a function that registers its handlers.
+/// The trait of a service, and a function that registers its handlers. It has no default methods, so the server does not compile
+/// if it lacks a handler.
 fn write_service_trait(service: &ServiceDescriptor, calls: &[Call], code: &mut String) -> Result<(), Box<dyn Error>> {
     let name = service.name();
     writeln!(code, "/// The calls of `{name}`.\npub trait {name}: Send + Sync + 'static {{")?;
@@ -244,30 +270,29 @@ fn write_service_trait(service: &ServiceDescriptor, calls: &[Call], code: &mut S
     for call in calls {
         let function = call.function_name();
         let path = call.path();
-        let mut request = format!("v1::{}", call.method.input().name());
-        let mut response = format!("v1::{}", call.method.output().name());
         let kind = match (call.method.is_client_streaming(), call.method.is_server_streaming()) {
             (false, false) => "unary",
             (true, false) => "upload",
             (false, true) => "download",
             (true, true) => return Err(format!("{path} streams both ways, which only `Calls` does").into()),
         };
-        if call.method.is_client_streaming() {
-            request = format!("Streaming<{request}>");
-        }
-        if call.method.is_server_streaming() {
-            response = format!("BoxStream<'static, Result<{response}, Status>>");
-        }
-        writeln!(
-            code,
-            "    /// `{path}`.\n    fn {function}(self: Arc<Self>, request: Request<{request}>) -> impl Future<Output = Answer<{response}>> + Send;"
-        )?;
+        writeln!(code, "    /// `{path}`.\n    {};", call.handler_signature("v1"))?;
         writeln!(entries, "        self.{kind}({path:?}, service, S::{function});")?;
     }
     let register = snake_case(name);
     writeln!(code, "}}\nimpl Handlers {{\n    /// Registers the calls of `{name}`.")?;
     writeln!(code, "    pub(super) fn {register}<S: {name}>(&mut self, service: &Arc<S>) {{\n{entries}    }}\n}}")?;
     Ok(())
+}
+
+/// The trait of a service as it is exported. A new call must not break its implementations, so each method has a default.
+fn write_released_trait(service: &ServiceDescriptor, calls: &[Call], code: &mut String) -> Result<(), Box<dyn Error>> {
+    writeln!(code, "pub trait {}: Send + Sync + 'static {{", service.name())?;
+    for call in calls {
+        let result = unimplemented(&call.function_name());
+        writeln!(code, "    {} {{ std::future::ready({result}) }}", call.handler_signature("v1"))?;
+    }
+    Ok(writeln!(code, "}}")?)
 }
 
 /// A macro that lists the calls of the service `Storage`, from which client, server and embedded stores derive their dispatch.

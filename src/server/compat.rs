@@ -198,6 +198,19 @@ impl Archives {
     }
 }
 
+/// The traits of [`crate::services::handlers`](mod@crate::services::handlers), with default methods.
+pub mod handler_traits {
+    use std::sync::Arc;
+
+    use futures_util::stream::BoxStream;
+    use meshstore_api::proto::v1;
+    use tonic::{Request, Status, Streaming};
+
+    use crate::services::handlers::Answer;
+
+    include!(concat!(env!("GENERATED"), "/released_handlers.rs"));
+}
+
 pub(crate) mod backup {
     use futures_util::Stream;
 

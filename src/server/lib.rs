@@ -10,7 +10,8 @@
 #![recursion_limit = "256"]
 
 pub mod backup;
-mod compat;
+#[doc(hidden)]
+pub mod compat;
 pub mod door;
 pub mod edges;
 pub mod execution;

@@ -158,6 +158,7 @@ impl<C: Consensus> PeerService<C> {
 }
 
 #[tonic::async_trait]
+#[deny(clippy::missing_trait_methods, reason = "a default method would refuse the call")]
 impl<C: Consensus> Peer for PeerService<C> {
     async fn identify(&self, _: Request<IdentifyRequest>) -> Result<Response<IdentifyResponse>, Status> {
         let PeerParts { identity, standing, addresses, .. } = &*self.parts;

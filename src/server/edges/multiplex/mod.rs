@@ -84,6 +84,7 @@ impl Multiplex {
 }
 
 #[tonic::async_trait]
+#[deny(clippy::missing_trait_methods, reason = "a default method would refuse the call")]
 impl calls_server::Calls for Multiplex {
     type MultiplexStream = Exchange;
 

@@ -2,6 +2,7 @@
 //! protos, so no system `protoc` is needed.
 
 mod calls;
+mod successors;
 
 use std::{
     env,
@@ -41,10 +42,18 @@ fn main() -> Result<(), Box<dyn Error>> {
     last.oneof_index = None;
     last.default_value = Some(u64::MAX.to_string());
     delete.oneof_decl.clear();
-    tonic_prost_build::configure()
-        .bytes(".")
-        .build_server(env::var_os("CARGO_FEATURE_SERVER").is_some())
-        .compile_fds(files)?;
+    let builder = tonic_prost_build::configure().bytes(".").build_server(env::var_os("CARGO_FEATURE_SERVER").is_some());
+
+    let successors = successors::Successors::find(compiler.descriptor_pool());
+    let latest = directory.join("latest");
+    fs::create_dir_all(&latest)?;
+    // prost writes no file if there are no successors.
+    fs::write(latest.join(GENERATED), "")?;
+    successors.generate(builder.clone().out_dir(&latest), files.clone())?;
+    fs::write(latest.join("conversions.rs"), successors.conversions()?)?;
+
+    successors::remove_additions(&mut files)?;
+    builder.compile_fds(files)?;
     add_default_methods(&directory.join(GENERATED))
 }
 

@@ -19,7 +19,7 @@ use protox::prost_reflect::{
     DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor, ReflectMessage as _, ServiceDescriptor,
 };
 
-const PACKAGE: &str = "meshstore.v1";
+pub(crate) const PACKAGE: &str = "meshstore.v1";
 /// Services without generated handlers: `Calls` multiplexes the calls of the others, and `Peer` is for nodes among themselves.
 /// They consist mostly of streams, and tonic's own code serves them.
 const SERVED_BY_TONIC: [&str; 2] = ["Calls", "Peer"];
@@ -61,7 +61,7 @@ impl Call {
         let value = self.options.get_field_by_name(field)?.as_enum_number().filter(|number| *number != 0)?;
         let kind = self.options.descriptor().get_field_by_name(field)?.kind();
         let name = kind.as_enum()?.get_value(value)?.name().to_owned();
-        Some(name.split('_').map(|word| word[..1].to_owned() + &word[1..].to_lowercase()).collect())
+        Some(camel_case(&name))
     }
 
     /// For example `/meshstore.v1.Mesh/PutState`.
@@ -114,7 +114,7 @@ pub(crate) fn unimplemented(function: &str) -> String {
 }
 
 /// For example `put_state` for `PutState`.
-fn snake_case(name: &str) -> String {
+pub(crate) fn snake_case(name: &str) -> String {
     let mut function = String::new();
     for (at, letter) in name.char_indices() {
         if letter.is_uppercase() && at > 0 {
@@ -123,6 +123,11 @@ fn snake_case(name: &str) -> String {
         function.extend(letter.to_lowercase());
     }
     function
+}
+
+/// For example `NodeState` for `node_state` or `NODE_STATE`.
+pub(crate) fn camel_case(name: &str) -> String {
+    name.split('_').map(|word| word[..1].to_uppercase() + &word[1..].to_lowercase()).collect()
 }
 
 fn has_field(message: &MessageDescriptor, field: &str) -> bool {
@@ -276,7 +281,7 @@ fn write_service_trait(service: &ServiceDescriptor, calls: &[Call], code: &mut S
             (false, true) => "download",
             (true, true) => return Err(format!("{path} streams both ways, which only `Calls` does").into()),
         };
-        writeln!(code, "    /// `{path}`.\n    {};", call.handler_signature("v1"))?;
+        writeln!(code, "    /// `{path}`.\n    {};", call.handler_signature("latest"))?;
         writeln!(entries, "        self.{kind}({path:?}, service, S::{function});")?;
     }
     let register = snake_case(name);

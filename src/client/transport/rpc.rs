@@ -10,7 +10,10 @@ use std::time::Duration;
 use meshstore_api::{
     Result, limits,
     model::session::Attempt,
-    proto::v1::{self, cluster_client::ClusterClient, mesh_client::MeshClient},
+    proto::{
+        latest,
+        v1::{self, cluster_client::ClusterClient, mesh_client::MeshClient},
+    },
 };
 use tonic::{Request, Streaming};
 
@@ -66,13 +69,13 @@ pub(crate) trait Read: Rpc {
 
 macro_rules! rpc {
     ($path:literal, $name:ident($request:ident) -> $response:ident, $kind:expr) => {
-        impl Rpc for v1::$request {
-            type Response = v1::$response;
+        impl Rpc for latest::$request {
+            type Response = latest::$response;
             const NAME: &'static str = stringify!($name);
             const PATH: &'static str = $path;
             const KIND: Kind = $kind;
 
-            async fn attempt(self, call: &mut Call<'_>, timeout: Duration) -> Result<v1::$response> {
+            async fn attempt(self, call: &mut Call<'_>, timeout: Duration) -> Result<latest::$response> {
                 call.exchange($path, self, timeout).await
             }
         }
@@ -81,12 +84,12 @@ macro_rules! rpc {
 
 macro_rules! write {
     ($request:ident -> $response:ident) => {
-        impl Write for v1::$request {
+        impl Write for latest::$request {
             fn set_attempt(&mut self, attempt: Attempt) {
                 self.attempt = Some(attempt.into());
             }
 
-            fn written(response: &v1::$response) -> Written {
+            fn written(response: &latest::$response) -> Written {
                 Written { revision: response.revision, leader_id: response.leader_id }
             }
         }
@@ -95,12 +98,12 @@ macro_rules! write {
 
 macro_rules! read {
     ($request:ident -> $response:ident) => {
-        impl Read for v1::$request {
+        impl Read for latest::$request {
             fn set_options(&mut self, options: v1::ReadOptions) {
                 self.read = Some(options);
             }
 
-            fn revision(response: &v1::$response) -> Option<u64> {
+            fn revision(response: &latest::$response) -> Option<u64> {
                 response.header.map(|header| header.revision)
             }
         }

@@ -135,7 +135,7 @@ macro_rules! audited {
         $(const _: () = assert!(meshstore_api::model::audit::is_operation($read_name));)*
 
         impl $trait for Audited<$service> {
-            $(async fn $change(self: std::sync::Arc<Self>, mut request: Request<v1::$change_request>) -> Answer<v1::$change_response> {
+            $(async fn $change(self: std::sync::Arc<Self>, mut request: Request<meshstore_api::proto::latest::$change_request>) -> Answer<meshstore_api::proto::latest::$change_response> {
                 $(if !$change_if(request.get_ref()) {
                     return self.service.clone().$change(request).await;
                 })?
@@ -144,20 +144,20 @@ macro_rules! audited {
                 self.auditor.end(pending, answer, |_| Summary::default()).await
             })*
 
-            $(async fn $read(self: std::sync::Arc<Self>, mut request: Request<v1::$read_request>) -> Answer<v1::$read_response> {
+            $(async fn $read(self: std::sync::Arc<Self>, mut request: Request<meshstore_api::proto::latest::$read_request>) -> Answer<meshstore_api::proto::latest::$read_response> {
                 $(if !$read_if(request.get_ref()) {
                     return self.service.clone().$read(request).await;
                 })?
                 let pending = self.auditor.begin(&mut request, $read_name, false, |$read_binding| $subject).await?;
                 let answer = self.service.clone().$read(request).await;
-                let summary = |$answer: &v1::$read_response| Summary {
+                let summary = |$answer: &meshstore_api::proto::latest::$read_response| Summary {
                     revision: $answer.header.map_or(0, |header| header.revision),
                     count: $count as u64,
                 };
                 self.auditor.end(pending, answer, summary).await
             })*
 
-            $(async fn $other(self: std::sync::Arc<Self>, request: Request<v1::$other_request>) -> Answer<v1::$other_response> {
+            $(async fn $other(self: std::sync::Arc<Self>, request: Request<meshstore_api::proto::latest::$other_request>) -> Answer<meshstore_api::proto::latest::$other_response> {
                 self.service.clone().$other(request).await
             })*
         }

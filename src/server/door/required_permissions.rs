@@ -11,7 +11,7 @@ use meshstore_api::{
         kv::DEFAULT_NAMESPACE,
         policy::{Granted, Resource, Rule, Surface},
     },
-    proto::v1,
+    proto::{latest, v1},
 };
 use meshstore_platform::security::Access;
 use prost::Message;
@@ -65,7 +65,7 @@ fn rule(permission: Permission, surface: Surface, name: &str) -> Rule {
 /// Implements [`RequiredPermissions`] for requests.
 macro_rules! needs {
     (|$request:ident, $access:ident| $needs:expr; $($name:ident)*) => {$(
-        impl RequiredPermissions for v1::$name {
+        impl RequiredPermissions for latest::$name {
             fn required_rules(&self, $access: Access) -> Vec<Rule> {
                 let $request = self;
                 $needs
@@ -106,7 +106,7 @@ pub(crate) trait CollectionRequest {
 
 macro_rules! owned {
     ($collections:ident($field:ident): $($request:ident)*) => {$(
-        impl CollectionRequest for v1::$request {
+        impl CollectionRequest for latest::$request {
             fn collections(&self) -> (&str, Collections<'_>) {
                 (&self.service, Collections::$collections(&self.$field))
             }
@@ -127,7 +127,7 @@ impl CollectionRequest for v1::SwapCollectionsRequest {
 /// Requests that concern all collections of a service, whoever makes them.
 macro_rules! of_a_service {
     ($($request:ident)*) => {$(
-        impl CollectionRequest for v1::$request {
+        impl CollectionRequest for latest::$request {
             fn collections(&self) -> (&str, Collections<'_>) {
                 ("", Collections::Owner(&self.service))
             }

@@ -19,7 +19,7 @@ use futures_util::{
     future::{BoxFuture, ready},
     stream::BoxStream,
 };
-use meshstore_api::{limits, proto::v1};
+use meshstore_api::{limits, proto::latest};
 use prost::Message;
 use tonic::{
     Request, Response, Status, Streaming,

@@ -3,7 +3,6 @@
 //! The table gives the operation, what a call concerns, and how many items it shows. The handlers do not know about the audit
 //! trail; what must be recorded with a change is passed along in the request ([`Auditor::begin`]).
 
-use meshstore_api::proto::v1;
 use serde_json::json;
 use tonic::Request;
 

@@ -16,7 +16,7 @@ use meshstore_api::{
         features,
         mesh::PageRequest,
     },
-    proto::{documents::permission, v1},
+    proto::{documents::permission, latest, v1},
 };
 use meshstore_core::View;
 use meshstore_domain::documents::{access, access::requests, collection, manifest::Manifest, read};
@@ -68,7 +68,7 @@ impl Broker {
 
 macro_rules! pass_to_handler {
     ($($name:ident($request:ident) -> $response:ident, $method:literal, $operation:expr;)*) => {$(
-        async fn $name(self: Arc<Self>, request: Request<v1::$request>) -> Answer<v1::$response> {
+        async fn $name(self: Arc<Self>, request: Request<latest::$request>) -> Answer<latest::$response> {
             let (handler, request) = self.handler(request, $operation).await?;
             Ok(Response::new(handler.$name(request).await?))
         }

@@ -14,6 +14,7 @@ use meshstore_api::{
     proto::{
         ReadResponse,
         convert::read_header,
+        latest,
         registry::{Commands, Questions},
         v1,
     },
@@ -138,11 +139,11 @@ macro_rules! calls {
         asks { $($question:ident($query:ident);)* }
     ) => {
         impl handlers::Registry for Registry {
-            $(async fn $command(self: Arc<Self>, request: Request<v1::$sent>) -> Answer<v1::RegistryItem> {
+            $(async fn $command(self: Arc<Self>, request: Request<latest::$sent>) -> Answer<v1::RegistryItem> {
                 self.execute(request).await
             })*
 
-            $(async fn $question(self: Arc<Self>, request: Request<v1::$query>) -> Answer<v1::RegistryItems> {
+            $(async fn $question(self: Arc<Self>, request: Request<latest::$query>) -> Answer<v1::RegistryItems> {
                 self.ask(request).await
             })*
         }

@@ -4,11 +4,15 @@
 use crate::{
     Result,
     model::{
+        OperationResult, Outcome,
         audit::AuditFilter,
         digits::Digits,
-        document::{AppliedManifest, Declaration, DocumentQuery, FindAndUpdate, FoundDocuments, Modification},
+        document::{
+            AppliedManifest, Declaration, DocumentQuery, FindAndUpdate, FoundDocuments, Modification, Modified,
+        },
         insight::{DocumentRetention, Queries},
         isolation::TransactionStart,
+        keyspace,
         mesh::{Condition, Extent, Listed, PageRequest, RecordId},
         migration::Steer,
         query::Found,
@@ -129,5 +133,29 @@ impl Digits {
     #[deprecated(note = "use `insert_placeholders`")]
     pub fn held(&mut self, text: &str) -> String {
         self.insert_placeholders(text)
+    }
+}
+
+impl Modified {
+    // The successor is in a crate above this one, so this cannot forward to it.
+    #[doc(hidden)]
+    #[deprecated(note = "use `layers::documents::write::modified_from_outcome`")]
+    pub fn before(outcome: Option<&Outcome>) -> Self {
+        let mut counts = Self::default();
+        let Some(Outcome::Applied { results, .. }) = outcome else { return counts };
+        for result in results {
+            match result {
+                OperationResult::Put { key, version: 1 } if key.scope().keyspace == keyspace::DOCUMENTS => {
+                    counts.upserted_id = String::from_utf8_lossy(&key.user_bytes()).into_owned();
+                }
+                OperationResult::Put { .. } => {
+                    counts.matched += 1;
+                    counts.modified += 1;
+                }
+                OperationResult::Records(records) if results.len() == 1 => counts.matched = records.len() as u64,
+                _ => {}
+            }
+        }
+        counts
     }
 }

@@ -17,6 +17,8 @@
 #[cfg(feature = "sqlite")]
 pub mod sqlite;
 
+#[doc(hidden)]
+pub mod compat;
 mod encoded;
 pub mod local;
 mod loopback;

@@ -9,7 +9,7 @@ use crate::{
     log::adapter::LogStore,
     network::{Lane, PeerNetwork, Peers},
     state_machine::{Machine, SnapshotData},
-    types::NodeId,
+    types::{Member, NodeId},
 };
 
 impl Consensus {
@@ -24,6 +24,12 @@ impl Consensus {
         network: PeerNetwork<SnapshotData>,
     ) -> Result<Self, Fault> {
         Self::recover(node_id, cluster_name, timing, seed, log, machine, network).await
+    }
+
+    /// Forwards to [`Self::replace_addresses`].
+    #[deprecated(note = "use `replace_addresses`")]
+    pub async fn replace_address(&self, node: NodeId, member: Member) -> meshstore_api::Result<()> {
+        self.replace_addresses([(node, member)].into()).await
     }
 }
 

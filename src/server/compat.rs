@@ -13,11 +13,15 @@ use meshstore_domain::documents::access::Actor;
 use meshstore_node::Node;
 use meshstore_platform::executor::Executor;
 use tokio::time::Instant;
+use tonic::service::Routes;
 
 use crate::{
     backup::{Archives, DocumentExpiry, Schedule, archive::Series},
     door::{call_metrics::CallMetrics, load_limits::LoadLimits, transaction::TransactionLayer},
-    edges::http::Http,
+    edges::{
+        http::{Http, MetricSources},
+        multiplex::direct::Direct,
+    },
     execution::{
         Caller, Core,
         audit::{CallResult, PendingEntry, Trail},
@@ -26,7 +30,42 @@ use crate::{
         searches::{CancelOnDrop, Search, Searches},
         transactions::{Home, Inside, Target, Transactions},
     },
+    protocol::methods,
+    services::{self, ServiceState, handlers::Handlers},
 };
+
+/// The services of a node.
+#[deprecated(note = "use `services::handlers`")]
+pub struct Services(Handlers);
+
+#[allow(deprecated, reason = "the type's own methods")]
+impl Services {
+    /// Creates the handlers of all calls.
+    pub fn new(node: Arc<Node>, state: ServiceState) -> Self {
+        Self(services::handlers(&node, state))
+    }
+
+    /// Serves gRPC calls.
+    pub fn routes(&self) -> Routes {
+        self.0.clone().routes()
+    }
+
+    /// Serves multiplexed calls.
+    pub fn direct(&self, routes: Routes) -> Direct {
+        Direct::new(self.0.clone(), routes)
+    }
+}
+
+/// Forwards to `services::handlers`, which cannot be exported without the module of the same name.
+pub fn handlers(node: &Arc<Node>, state: ServiceState) -> Handlers {
+    services::handlers(node, state)
+}
+
+/// The paths of the calls that clients may make.
+#[deprecated(note = "use `methods::of_clients`")]
+pub fn client_paths() -> impl Iterator<Item = &'static str> {
+    methods::of_clients().map(|method| method.path)
+}
 
 impl Authority {
     /// Forwards to `authorise`.
@@ -135,6 +174,12 @@ impl DocumentExpiry {
 }
 
 impl Http {
+    /// Serves the node's health and metrics, without a console.
+    #[deprecated(note = "use `server::serve`")]
+    pub fn serves(&self, node: &Node, sources: MetricSources) {
+        self.set_serving(node, sources, None);
+    }
+
     /// Forwards to `set_stopping`.
     #[deprecated(note = "use `set_stopping`")]
     pub fn stops(&self) {

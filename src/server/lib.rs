@@ -242,7 +242,7 @@ async fn serve_with(
     let secret = environment.clock.random();
     let console = Arc::new(Console::new(&config, api, networks.security.clone(), secret, hooks.supervisor_url)?);
     background.spawn(Arc::clone(&console).follow_members(running.node.clone()));
-    http.set_serving(&running.node, edges::http::MetricSources { calls, backups }, console);
+    http.set_serving(&running.node, edges::http::MetricSources { calls, backups }, Some(console));
     let fault = tokio::select! {
         fault = faults.wait() => Some(fault),
         () = &mut stop => None,

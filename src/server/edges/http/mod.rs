@@ -51,7 +51,7 @@ enum Phase {
         sources: MetricSources,
         /// Permits for requests for metrics.
         scrapes: Arc<Semaphore>,
-        console: Arc<Console>,
+        console: Option<Arc<Console>>,
     },
     Stopping,
 }
@@ -121,7 +121,7 @@ impl Http {
     }
 
     /// Switches to the state of a node that serves calls.
-    pub(crate) fn set_serving(&self, node: &Node, sources: MetricSources, console: Arc<Console>) {
+    pub(crate) fn set_serving(&self, node: &Node, sources: MetricSources, console: Option<Arc<Console>>) {
         let scrapes = Arc::new(Semaphore::new(MAX_SCRAPES));
         self.phase.send_replace(Phase::Serving { node: node.clone(), sources, scrapes, console });
     }
@@ -171,7 +171,8 @@ async fn console(
     }
     let current = phase.borrow().clone();
     match current {
-        Phase::Serving { console, .. } => console.answer(request, connection).await,
+        Phase::Serving { console: Some(console), .. } => console.answer(request, connection).await,
+        Phase::Serving { console: None, .. } => StatusCode::NOT_FOUND.into_response(),
         _ => ([("refresh", "2")], ready(State(phase)).await).into_response(),
     }
 }
@@ -181,7 +182,7 @@ async fn allow_consoles(State(phase): State<watch::Receiver<Phase>>, request: Re
     let origin = request.headers().get(ORIGIN).cloned();
     let mut answer = next.run(request).await;
     if let Some(origin) = origin
-        && let Phase::Serving { console, .. } = &*phase.borrow()
+        && let Phase::Serving { console: Some(console), .. } = &*phase.borrow()
     {
         console.share(origin, answer.headers_mut());
     }

@@ -1,32 +1,111 @@
 //! `meshstore`: a Raft-replicated storage node for service meshes.
 //!
-//! This package shows what the crates of the workspace have for programs, under names that stay when the crates change
-//! (`ARCHITECTURE.md`). Without the feature `server` it is the client library.
+//! | to | start with |
+//! |---|---|
+//! | call a cluster | [`client`] |
+//! | write key-value code that runs on any backend | [`contract`] |
+//! | run a store inside your process | `backends` (feature `server`), `sqlite` (feature `sqlite`) |
+//! | manage data contracts | [`registry`] |
+//! | test against real nodes, with faults | [`testing`] |
+//! | use gRPC directly | [`proto`] |
+//!
+//! Without its default features, `server` and `cli`, this package is the client library.
 
-pub use meshstore_api::{Error, Result, error, limits, model, proto, telemetry};
-#[cfg(feature = "cli")]
-pub use meshstore_cli as cli;
-pub use meshstore_client::{
-    self as client, Client, repositories as registry, storage as contract, storage::Storage, testing,
-};
+// Every item is exported by name, and is released from then on: see "Released names" in ARCHITECTURE.md.
+#![allow(deprecated, reason = "deprecated items stay exported")]
+
 #[cfg(feature = "server")]
-pub use meshstore_core as state;
+#[path = "exports/backends.rs"]
+pub mod backends;
+#[path = "exports/client.rs"]
+pub mod client;
 #[cfg(feature = "server")]
-pub use meshstore_domain as layers;
-#[cfg(feature = "server")]
-pub use meshstore_embedded as backends;
+#[path = "exports/config.rs"]
+pub mod config;
+#[path = "exports/contract.rs"]
+pub mod contract;
+#[path = "exports/error.rs"]
+pub mod error;
+#[path = "exports/limits.rs"]
+pub mod limits;
+#[path = "exports/model.rs"]
+pub mod model;
+#[path = "exports/proto.rs"]
+pub mod proto;
+#[path = "exports/registry.rs"]
+pub mod registry;
 #[cfg(feature = "sqlite")]
-pub use meshstore_embedded::sqlite::{self, Sqlite};
+#[path = "exports/sqlite.rs"]
+pub mod sqlite;
+#[path = "exports/telemetry.rs"]
+pub mod telemetry;
+#[path = "exports/testing.rs"]
+pub mod testing;
+
+// Internals that programs of earlier releases may name.
 #[cfg(feature = "server")]
-pub use meshstore_node as node;
+#[doc(hidden)]
+#[path = "exports/backup.rs"]
+pub mod backup;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+#[path = "exports/cli.rs"]
+pub mod cli;
 #[cfg(feature = "server")]
-pub use meshstore_platform::{self as environment, config, metrics, security};
+#[doc(hidden)]
+#[path = "exports/environment.rs"]
+pub mod environment;
 #[cfg(feature = "server")]
-pub use meshstore_raft as raft;
+#[doc(hidden)]
+#[path = "exports/layers.rs"]
+pub mod layers;
 #[cfg(feature = "server")]
-pub use meshstore_server::{self as server, backup, operations, operations as service, rpc};
+#[doc(hidden)]
+#[path = "exports/metrics.rs"]
+pub mod metrics;
 #[cfg(feature = "server")]
-pub use meshstore_store as storage;
+#[doc(hidden)]
+#[path = "exports/node.rs"]
+pub mod node;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+#[path = "exports/operations.rs"]
+pub mod operations;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+#[path = "exports/raft.rs"]
+pub mod raft;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+#[path = "exports/rpc.rs"]
+pub mod rpc;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+#[path = "exports/security.rs"]
+pub mod security;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+#[path = "exports/server.rs"]
+pub mod server;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+#[path = "exports/state.rs"]
+pub mod state;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+#[path = "exports/storage.rs"]
+pub mod storage;
+
+#[doc(no_inline)]
+pub use crate::error::{Error, Result};
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub use crate::operations as service;
+#[cfg(feature = "sqlite")]
+#[doc(no_inline)]
+pub use crate::sqlite::Sqlite;
+#[doc(no_inline)]
+pub use crate::{client::Client, contract::Storage};
 
 /// The examples of the documentation, which are compiled with the tests.
 #[cfg(doctest)]

@@ -1,36 +1,6 @@
 //! The Rust client.
 //!
-//! A [`Client`] is a handle on a whole cluster, and cheap to clone. It is given a few endpoints, learns the others from the
-//! nodes, finds and follows the leader, and retries what can be retried until the call's deadline.
-//!
-//! * **Writes happen once.** They are made in a session, so that an attempt whose response was lost can be
-//!   repeated without being executed twice. A call that ends with an unknown outcome says so:
-//!   [`Error::may_have_applied`](meshstore_api::Error::may_have_applied).
-//! * **Reads say how fresh they must be**: [`ReadMode`].
-//! * **Every call has a deadline**, which is sent along with it.
-//!
-//! ```no_run
-//! use meshstore::{Client, client::Message};
-//!
-//! # async fn example() -> meshstore::Result<()> {
-//! let client = Client::connect(["127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403"]).await?;
-//!
-//! let hello = Message {
-//!     id: "m-1".into(), from: "node-1".into(), to: "node-2".into(), content: "hello".into(), timestamp: 1,
-//!     ..Message::default()
-//! };
-//! let written = client.messages().store(hello).await?;
-//! println!("stored at revision {} by leader {}", written.revision, written.leader_id);
-//! let message = client.messages().get("m-1").await?.value;
-//! assert_eq!(message.content, "hello");
-//!
-//! client.routes().save("10.0.0.0/8", &serde_json::json!({ "via": "node-2", "metric": 5 })).await?;
-//! let route: serde_json::Value = client.routes().get("10.0.0.0/8").await?.value.parse()?;
-//! assert_eq!(route["via"], "node-2");
-//! # Ok(())
-//! # }
-//! ```
-//! # Where to start
+//! The documentation for users is that of `meshstore::client`, in `src/exports/client.rs`.
 //!
 //! | for | start with | source |
 //! |---|---|---|
@@ -46,16 +16,6 @@
 //! | members, backups, RBAC, audit | [`Client::cluster`], [`Client::policy`], [`Client::audit`] | `admin/` |
 //! | data contracts | [`repositories`] | `repositories/` |
 //! | your tests, on real nodes with faults | [`testing`] | `testing.rs` |
-//!
-//! # Errors
-//!
-//! Each method names the variants of [`Error`](meshstore_api::Error) that are particular to it. In addition:
-//!
-//! * **Any call** can fail with `DeadlineExceeded` if no attempt succeeded in time, with `Unauthenticated` or `PermissionDenied`
-//!   if the nodes authenticate their callers, and with `ResourceExhausted` if a quota or a node's capacity is used up.
-//! * **Any read** can fail with `TooStale` if no node is as fresh as the read mode demands.
-//! * **Any write** can fail with `Unknown` or `SessionExpired` if its outcome could not be determined, and with `Fenced` if the
-//!   client has a [fence](Client::with_fence) whose lock was lost.
 //!
 //! The client depends on nothing of the server, so it also builds without the feature `server`.
 
@@ -208,6 +168,16 @@ use self::{
 };
 
 /// A handle on a cluster. Clones share connections and the session. The session is kept alive until the last clone is dropped.
+///
+/// # Errors
+///
+/// Each method names the variants of [`Error`](meshstore_api::Error) that are particular to it. In addition:
+///
+/// * **Any call** can fail with `DeadlineExceeded` if no attempt succeeded in time, with `Unauthenticated` or `PermissionDenied`
+///   if the nodes authenticate their callers, and with `ResourceExhausted` if a quota or a node's capacity is used up.
+/// * **Any read** can fail with `TooStale` if no node is as fresh as the read mode demands.
+/// * **Any write** can fail with `Unknown` or `SessionExpired` if its outcome could not be determined, and with `Fenced` if the
+///   client has a [fence](Client::with_fence) whose lock was lost.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -486,7 +456,7 @@ impl Client {
 
     /// Closes the session now, instead of letting it expire. The client can still be used: its next write opens a new session.
     ///
-    /// Errors: as for [any call](crate#errors); the session then expires by itself.
+    /// Errors: as for [any call](crate::Client#errors); the session then expires by itself.
     pub async fn close_session(&self) -> Result<()> {
         match self.shared.session.take() {
             None => Ok(()),

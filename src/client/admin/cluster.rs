@@ -38,7 +38,7 @@ impl Cluster {
     /// The status of the leader and the members, or that of another node if the leader does not answer. With `with_hash` it
     /// includes the hash of the node's state.
     ///
-    /// Errors: as for [any call](crate#errors).
+    /// Errors: as for [any call](crate::Client#errors).
     pub async fn status(&self, with_hash: bool) -> Result<Status> {
         self.client.call(Preference::Leader, v1::StatusRequest { with_hash }).await
     }
@@ -63,7 +63,7 @@ impl Cluster {
 
     /// The members, and what the leader knows about them: which of them lag, which are unreachable, and which were removed.
     ///
-    /// Errors: as for [any call](crate#errors).
+    /// Errors: as for [any call](crate::Client#errors).
     pub async fn members(&self) -> Result<Members> {
         self.client.call(Preference::Leader, v1::ListMembersRequest {}).await
     }
@@ -130,7 +130,7 @@ impl Cluster {
     /// Diagnostics: the clock, disk, limits and settings of the leader, or of the node to which this client is
     /// [pinned](Client::pin), and its round trips to the other members.
     ///
-    /// Errors: as for [any call](crate#errors).
+    /// Errors: as for [any call](crate::Client#errors).
     pub async fn examine(&self) -> Result<v1::ExamineResponse> {
         self.client.call(Preference::Leader, v1::ExamineRequest {}).await
     }
@@ -138,7 +138,7 @@ impl Cluster {
     /// Makes a backup: all data of the cluster at one revision, as one file. Any node can provide it, at least as fresh as this
     /// client's read mode demands.
     ///
-    /// Errors: as for [any read](crate#errors); `Unavailable` if the node's disk is too slow; `Refused` if the node encrypts its
+    /// Errors: as for [any read](crate::Client#errors); `Unavailable` if the node's disk is too slow; `Refused` if the node encrypts its
     /// data, since the file is not encrypted.
     pub async fn backup(&self) -> Result<Backup> {
         self.request_backup(false).await

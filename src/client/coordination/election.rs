@@ -61,7 +61,7 @@ impl Election {
 
     /// The leader; `None` if there is none.
     ///
-    /// Errors: as for [any read](crate#errors).
+    /// Errors: as for [any read](crate::Client#errors).
     pub async fn leader(&self) -> Result<Option<Holder>> {
         self.lock.holder().await
     }

@@ -118,7 +118,7 @@ impl Leases {
 
     /// All leases.
     ///
-    /// Errors: as for [any read](crate#errors).
+    /// Errors: as for [any read](crate::Client#errors).
     pub async fn list_all(&self) -> Result<Vec<Lease>> {
         pages::all(move |page| self.list(page)).await
     }
@@ -191,7 +191,7 @@ impl LeaseHandle {
 
     /// Ends the lease now, and deletes all keys that are attached to it. It is not an error if the lease has already expired.
     ///
-    /// Errors: as for [any call](crate#errors); the lease then expires by itself.
+    /// Errors: as for [any call](crate::Client#errors); the lease then expires by itself.
     pub async fn revoke(self) -> Result<()> {
         revoke(&self.client, self.id).await
     }

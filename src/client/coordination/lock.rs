@@ -189,14 +189,14 @@ impl Lock {
 
     /// The holder of the lock; `None` if it is free.
     ///
-    /// Errors: as for [any read](crate#errors).
+    /// Errors: as for [any read](crate::Client#errors).
     pub async fn holder(&self) -> Result<Option<Holder>> {
         self.show().await.map(|(holder, _)| holder)
     }
 
     /// The holder of the lock, and how many wait for it, counted up to 1,000.
     ///
-    /// Errors: as for [any read](crate#errors).
+    /// Errors: as for [any read](crate::Client#errors).
     pub async fn show(&self) -> Result<(Option<Holder>, u64)> {
         Ok(self.client.read(v1::ShowLockRequest { read: None, name: self.name.clone() }).await?.into())
     }
@@ -343,7 +343,7 @@ impl LockGuard {
 
     /// Releases the lock. It is not an error if it has already been lost.
     ///
-    /// Errors: as for [any call](crate#errors); the lock is then free when its lease expires.
+    /// Errors: as for [any call](crate::Client#errors); the lock is then free when its lease expires.
     pub async fn release(self) -> Result<()> {
         self.lock_lease.revoke().await
     }
@@ -363,7 +363,7 @@ impl Observer {
     /// Returns the current holder at first, and then waits until there is another; `None` if there is none. A holder who had
     /// the lock only briefly may be skipped.
     ///
-    /// Errors: as for [any read](crate#errors). The observer can still be used after an error.
+    /// Errors: as for [any read](crate::Client#errors). The observer can still be used after an error.
     pub async fn next(&mut self) -> Result<Option<Holder>> {
         loop {
             // Never reads a revision older than the last one that was returned.

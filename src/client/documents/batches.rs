@@ -1,9 +1,6 @@
 //! Bulk inserts, updates and deletions, in batches: one transaction for each, since a single transaction is limited in size.
 //!
-//! Updates and deletions go through the documents in the order of their ids, which never change, and each batch covers the next
-//! range of ids. So each document is changed once, whatever is written in the meantime, and whichever calls are repeated. **The
-//! whole is not a transaction**: others can see it half done, and it stays half done if it fails. The error then says how far
-//! it got, and the work can be continued from there.
+//! The documentation for users is that of `meshstore::client::batches`, in `src/exports/client.rs`.
 
 use std::{collections::BTreeMap, fmt};
 

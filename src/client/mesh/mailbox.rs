@@ -1,15 +1,6 @@
 //! Mailboxes: the messages to one receiver, as a work queue.
 //!
-//! ```no_run
-//! # async fn example(client: meshstore::Client) -> meshstore::Result<()> {
-//! client.mailbox("de1").send("nl1", "hello").await?;
-//!
-//! let delivery = client.mailbox("nl1").next().await?;
-//! println!("{} says {:?}", delivery.message().from, delivery.message().content);
-//! delivery.ack().await?;
-//! # Ok(())
-//! # }
-//! ```
+//! The documentation for users is that of `meshstore::client::mailbox`, in `src/exports/client.rs`.
 
 use std::time::Duration;
 

@@ -250,7 +250,7 @@ impl Presence {
     /// Ends the presence now, with the node's state and link reports. The node stays in the topology. It is not an error if the
     /// presence has already ended, and a process that has replaced this one stays.
     ///
-    /// Errors: as for [any call](crate#errors); the presence then expires by itself.
+    /// Errors: as for [any call](crate::Client#errors); the presence then expires by itself.
     pub async fn leave(self) -> Result<()> {
         self.lease.revoke().await
     }

@@ -369,7 +369,7 @@ impl Topology {
 
     /// All meshes, in the order in which they were created.
     ///
-    /// Errors: as for [any read](crate#errors).
+    /// Errors: as for [any read](crate::Client#errors).
     pub async fn meshes(&self) -> Result<Vec<Stored<Mesh>>> {
         pages::all(async |page_request| {
             let response =
@@ -416,7 +416,7 @@ impl Topology {
 
     /// All regions, in the order in which they were created.
     ///
-    /// Errors: as for [any read](crate#errors).
+    /// Errors: as for [any read](crate::Client#errors).
     pub async fn regions(&self) -> Result<Vec<Stored<Region>>> {
         pages::all(async |page_request| {
             let response =
@@ -468,7 +468,7 @@ impl Topology {
     /// The mesh node to which a storage node belongs. Returns the storage node's id, and the mesh node's id or `None` if it
     /// belongs to none, which is a valid state. 0 means the storage node that answers.
     ///
-    /// Errors: as for [any read](crate#errors).
+    /// Errors: as for [any read](crate::Client#errors).
     pub async fn local_identity(&self, storage_node_id: u64) -> Result<(u64, Option<String>)> {
         let response = self.client.read(v1::GetLocalIdentityRequest { read: None, storage_node_id }).await?;
         Ok((response.storage_node_id, Some(response.identity_id).filter(|id| !id.is_empty())))

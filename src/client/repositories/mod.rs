@@ -1,30 +1,7 @@
 //! The contract registry as repositories: contracts, the catalog of their schemas, validations, runs, issues, comments and
 //! approvals.
 //!
-//! A program holds a [`StorageBackend`], and does not know what is behind it. [`Registry`] implements it over anything that
-//! takes the registry's [`Calls`]: a cluster through the client, or with the feature `server` a node inside the process or a
-//! store in memory (`meshstore::backends`). A call has the same effect on each of them, because they run the same code.
-//!
-//! There are only a few calls, which take and return JSON, since a contract is a document whose members are defined by a
-//! standard. The repositories here add the types.
-//!
-//! ```no_run
-//! use meshstore::{
-//!     Client,
-//!     registry::{ContractFilter, Part, Push, Registry, StorageBackend},
-//! };
-//!
-//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! let client = Client::connect_to("meshstore://127.0.0.1:7401").await?;
-//! let registry = Registry::new(client).acting_as("ada");
-//! let contract = std::fs::read_to_string("orders.odcs.yaml")?;
-//! let pushed = registry.contracts().push(&contract, Push::default()).await?;
-//! println!("{} {}: {} changes", pushed.id, pushed.version, pushed.changes.len());
-//! let (contracts, total) = registry.contracts().list(ContractFilter::default(), Part::default()).await?;
-//! println!("{} of {total}", contracts.len());
-//! # Ok(())
-//! # }
-//! ```
+//! The documentation for users is that of `meshstore::registry`, in `src/exports/registry.rs`.
 
 mod calls;
 mod contracts;

@@ -1,35 +1,7 @@
 //! The storage contract as a Rust trait: one interface for all backends.
 //!
-//! A program holds an `Arc<dyn `[`Storage`]`>`, which may be a store in memory, a SQLite file, a node inside the process, or a
-//! cluster. [`Remote`] is a cluster, accessed through the client. The other backends need the feature `server`, and are in
-//! `meshstore::backends`. Every call has the same effect on all of them, because they run the same code: [`transport`]
-//! turns it into a request, which the server's handlers answer, in a cluster or in this process.
-//!
-//! Two things are built on the trait, and so work with every backend: [`Typed`] for values of a Rust type, with
-//! read-modify-write, and [`transfer`], which exports a namespace to a file of JSON lines, imports such a file, or copies a
-//! namespace to another backend.
-//!
+//! The documentation for users is that of `meshstore::contract`, in `src/exports/contract.rs`.
 //! The tests in `tests/contract/storage` check the promises of the trait on every backend.
-//!
-//! ```no_run
-//! use std::sync::Arc;
-//!
-//! use meshstore::{
-//!     Client,
-//!     contract::{Remote, SetOptions, Storage, Value},
-//! };
-//!
-//! # async fn example() -> meshstore::Result<()> {
-//! let client = Client::connect_to("meshstore://127.0.0.1:7401").await?;
-//! let storage: Arc<dyn Storage> = Arc::new(Remote::new(client));
-//!
-//! let ada = Value::json(&serde_json::json!({ "name": "Ada", "born": 1815 }))?;
-//! storage.set("user:1", ada, SetOptions { overwrite: false, ..SetOptions::from("users") }).await?;
-//! let entry = storage.get("user:1", "users".into()).await?;
-//! println!("version {}: {:?}", entry.metadata.version, entry.value);
-//! # Ok(())
-//! # }
-//! ```
 
 mod compat;
 mod options;

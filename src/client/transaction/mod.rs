@@ -1,15 +1,6 @@
 //! Transactions that read before they write. There are two kinds:
 //!
-//! | | [`OpenTransaction`] (optimistic) | [`InteractiveTransaction`] |
-//! |---|---|---|
-//! | begin with | [`begin`](crate::Client::begin) | [`begin_interactive`](crate::Client::begin_interactive) |
-//! | with retries | [`transact`](crate::Client::transact) | [`transact_interactive`](crate::Client::transact_interactive) |
-//! | writes are buffered | in the client | on the leader |
-//! | covers | mesh storage and group logs | also key-value namespaces, documents and topology |
-//! | isolation | serializable | the chosen [`Isolation`](crate::Isolation) |
-//! | error after a conflict | `Conflict` | `TransactionAborted` |
-//!
-//! If the preconditions and changes are known in advance, [`Client::commit`](crate::Client::commit) applies them in one call.
+//! The documentation for users is that of `meshstore::client::transaction`, in `src/exports/client.rs`.
 
 mod failed_writes;
 mod interactive;

@@ -32,7 +32,7 @@ pub struct Declaration {
     /// A description of the documents for human readers: a JSON object with the types of fields. It is not enforced. Empty if
     /// there is none.
     pub schema_hint: String,
-    /// The [schema](super::schema) to which documents must conform, as JSON; empty for none. `None` leaves it as it is.
+    /// The schema (`model::schema`) to which documents must conform, as JSON; empty for none. `None` leaves it as it is.
     pub schema: Option<String>,
     /// The limits of the collection. `None` leaves them as they are; a new collection then has none. See also
     /// [`CollectionSettings::UNCHANGED`].

@@ -1,13 +1,6 @@
 //! Filters: trees of conditions on the fields of values, and their JSON form.
 //!
-//! ```json
-//! [ {"field": "age", "operator": "gte", "value": 18},
-//!   {"or": [ {"field": "$key", "operator": "startsWith", "value": "user:"},
-//!            {"not": {"field": "address.city", "operator": "in", "value": ["Rome", "Oslo"]}} ]} ]
-//! ```
-//!
-//! A list means that all its conditions hold. `domain/query` evaluates filters, and documents the operators and the notation
-//! for fields. The operand of a condition is kept as the original JSON text, so that no number is rounded.
+//! The documentation for users is that of `meshstore::model::filter`, in `src/exports/model.rs`.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 

@@ -1,20 +1,6 @@
 //! Exports a namespace to a file of JSON lines, imports such a file, or copies a namespace to another backend.
 //!
-//! ```text
-//! {"meshstore_export":1,"namespace":"users","revision":42}            what this is, and of which revision
-//! {"key":"logo","bytes":"iVBORw0KGgo="}                                bytes, in base64
-//! {"key":"user:1","value":{"name": "Ada"},"metadata":{"source":"x"}}   JSON, exactly as it is stored
-//! {"key":"user:2","json":"{\n  \"name\": \"Alan\"\n}"}                 JSON with line breaks, as a string
-//! {"end":true,"values":3}                                              so a file that was cut off is noticed
-//! ```
-//!
-//! An export shows one revision. An import checks the whole file before it writes anything, so a mistake is reported with its
-//! line, and nothing has changed. Then it writes in batches, each at one revision. If it is interrupted it can simply be
-//! repeated: values that were already written are written again with the same result, or skipped. Files that are written by
-//! hand may omit the header and trailer lines of an export.
-//!
-//! **What is included**: values, their attributes, and as `ttl_ms` the time that an expiring one still had. Times, version
-//! numbers and older versions are managed by the store, and start anew.
+//! The documentation for users is that of `meshstore::contract::transfer`, in `src/exports/contract.rs`.
 
 mod compare;
 mod export;

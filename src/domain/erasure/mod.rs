@@ -36,7 +36,7 @@ const FLOOR_PREFIX: &[u8] = b"floor/";
 const MESH_PREFIX: &[u8] = b"mesh/";
 const NODE_PREFIX: &[u8] = b"node/";
 
-/// What an erasure is doing. Frozen: new variants go at the end.
+/// What an erasure is doing. Frozen: new variants go into a successor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
     /// Rewrites documents that still store what a migration has removed.

@@ -97,7 +97,7 @@ pub struct Route {
     pub status: Status,
 }
 
-/// An item of the topology. Frozen: new variants go at the end.
+/// An item of the topology. Frozen: new variants go into a successor.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Item {
     /// A mesh.
@@ -186,7 +186,7 @@ impl Edit {
     }
 }
 
-/// The kind of a change of the topology. Frozen: new variants go at the end.
+/// The kind of a change of the topology. Frozen: new variants go into a successor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cause {
     /// Single items were changed.
@@ -452,7 +452,7 @@ pub struct RouteSpec {
 /// Defines the statuses and their names. The order of the variants never changes.
 macro_rules! statuses {
     ($($variant:ident $name:literal,)*) => {
-        /// The status of a mesh, node, route or region. Frozen: new variants go at the end.
+        /// The status of a mesh, node, route or region. Frozen: new variants go into a successor.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
         #[allow(missing_docs, reason = "the names say it")]
         pub enum Status {

@@ -130,7 +130,7 @@ const fn bytes_equal(one: &[u8], other: &[u8]) -> bool {
     }
 }
 
-/// The result of an operation. Frozen: new variants go at the end.
+/// The result of an operation. Frozen: new variants go into a successor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// It succeeded.

@@ -22,9 +22,10 @@ use crate::support::{load::Load, verify::prove};
 
 /// Log message of a node after all members have reported their feature level.
 const ALL_REPORTED: &str = "every member supports the features of this program";
-/// The feature levels of 221b1da and of 2c66961.
+/// The feature levels of 221b1da, 2c66961 and a2701bd.
 const FIRST_RELEASE_LEVEL: u32 = features::DATA_LAYER;
-const LAST_RELEASE_LEVEL: u32 = features::ETCD;
+const SECOND_RELEASE_LEVEL: u32 = features::ETCD;
+const LAST_RELEASE_LEVEL: u32 = features::ERASURE;
 const RULE: Retention = Retention { max_age_ms: None, max_count: Some(1_000_000) };
 
 /// The program of a release, from the variable that `scripts/upgrade` sets.
@@ -225,6 +226,12 @@ async fn upgrade_and_go_back(old: &Path, level: u32) {
 #[ignore = "scripts/upgrade runs it"]
 async fn the_first_release_is_upgraded_under_load_and_comes_back() {
     upgrade_and_go_back(&release("MESHSTORE_RELEASED_BINARY"), FIRST_RELEASE_LEVEL).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "scripts/upgrade runs it"]
+async fn the_second_release_is_upgraded_under_load_and_comes_back() {
+    upgrade_and_go_back(&release("MESHSTORE_SECOND_RELEASED_BINARY"), SECOND_RELEASE_LEVEL).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -31,7 +31,7 @@ use self::{
     commands::{
         audit, backup, bench, broker, completions, config, data, dev, doc, doctor, election, encryption, erase, etcd,
         follow, history, init, kv, lease, lock, log, mailbox, manual, member, mesh, message, node_state, policy,
-        recover, registry, route, security, serve, state, status, studio, txn, verify, watch, whoami,
+        recover, registry, route, security, serve, state, status, studio, txn, verify, version, watch, whoami,
     },
     failure::Failure,
     input::{
@@ -180,6 +180,9 @@ enum Command {
     /// Create certificates and tokens for nodes and clients
     #[command(subcommand)]
     Security(security::Command),
+    /// Show the version, data format and feature level of this binary
+    #[command(after_help = "Example:\n  meshstore version --json")]
+    Version,
 }
 
 impl Command {
@@ -249,6 +252,7 @@ fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
         Command::Verify(verify) => return verify.run(options.json),
         Command::Completions { shell } => return completions::run(shell),
         Command::Manual { dir } => return manual::run(&dir, options.json),
+        Command::Version => return version::run(&Output::chosen(&options)),
         Command::Init(init) => return init.run(options.json),
         Command::Security(security) => return security.run(Output::chosen(&options)),
         other => other,
@@ -284,6 +288,7 @@ async fn run_with_session(command: Command, session: &Session) -> Result<(), Fai
         | Command::Verify(_)
         | Command::Completions { .. }
         | Command::Manual { .. }
+        | Command::Version
         | Command::Init(_)
         | Command::Security(_) => Ok(()),
         Command::Backup(command) => command.run(session).await,

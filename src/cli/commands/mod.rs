@@ -41,5 +41,6 @@ pub(crate) mod status;
 pub(crate) mod studio;
 pub(crate) mod txn;
 pub(crate) mod verify;
+pub(crate) mod version;
 pub(crate) mod watch;
 pub(crate) mod whoami;

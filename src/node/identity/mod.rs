@@ -42,7 +42,7 @@ use crate::RESERVE_FILE;
 pub use self::LockedDirectory as Held;
 
 /// The layout of data directories that this program writes, and the newest that it reads.
-const FORMAT: u32 = 1;
+pub const FORMAT: u32 = 1;
 const IDENTITY_FILE: &str = "IDENTITY";
 const IDENTITY_TMP_FILE: &str = "IDENTITY.tmp";
 const LOCK_FILE: &str = "LOCK";

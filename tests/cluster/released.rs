@@ -25,3 +25,13 @@ fn what_a_release_promised_is_kept() {
         println!("{told}");
     }
 }
+
+#[test]
+fn every_package_has_the_release_number() {
+    if !has_program("python3") {
+        return;
+    }
+    let output = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/version")).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), env!("CARGO_PKG_VERSION"));
+}

@@ -35,6 +35,7 @@ pub(crate) struct Shared {
     pub(crate) trace_ids: backoff::Jitter,
     pub(crate) failed_writes: crate::transaction::FailedWrites,
     pub(crate) exactly_once: bool,
+    pub(crate) strict_namespaces: bool,
     pub(crate) deadline: Duration,
     pub(crate) mode: ReadMode,
     /// The highest revision in any response.

@@ -25,7 +25,8 @@ use crate::{
     Client, Page, PageRequest, ReadMode, Written, pages,
     storage::{
         DeleteManyOptions, DeleteOptions, GetManyOptions, GetOptions, IncrementOptions, ListOptions, Remote,
-        RestoreOptions, Storage, transport::set_value,
+        RestoreOptions, Storage,
+        transport::{Transport, set_value},
     },
 };
 
@@ -66,7 +67,7 @@ impl Kv {
             include_metadata: true,
             ..Default::default()
         };
-        expected("entry", self.client().read(request).await?.entry)?.try_into()
+        expected("entry", self.storage.call(None, request).await?.entry)?.try_into()
     }
 
     /// Reads the version of a value that was current at a revision.

@@ -13,7 +13,7 @@ use meshstore_api::{
 use super::Kv;
 use crate::{
     Page, PageRequest, Written, pages,
-    storage::{CountOptions, QueryOptions, Storage},
+    storage::{CountOptions, QueryOptions, Storage, transport::Transport},
 };
 
 /// The pages of a query; see [`KvQuery::pages`].
@@ -155,7 +155,7 @@ impl KvQuery {
     async fn fetch(self) -> Result<Page<Entry>> {
         let Self { kv, query } = self;
         query.filter.check()?;
-        let response = kv.client().read(v1::StorageQueryRequest::of(kv.name(), query, false)).await?;
+        let response = kv.storage.call(None, v1::StorageQueryRequest::of(kv.name(), query, false)).await?;
         response.try_into()
     }
 

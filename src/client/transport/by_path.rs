@@ -19,7 +19,7 @@ use super::{
     requests::{RetryableWrite, min_revision},
     rpc::Kind,
 };
-use crate::{Client, WatchBuilder, Written};
+use crate::{Client, WatchBuilder, Written, strict_namespaces::NamespaceCheck};
 
 /// A unary call.
 struct Method {
@@ -95,6 +95,18 @@ impl Client {
     /// Errors: `InvalidArgument` if there is no such call, if it is a stream, or if this client has a [lease](Self::with_lease);
     /// those of the call.
     pub async fn call_encoded(&self, path: &str, message: Bytes) -> Result<Bytes> {
+        let check = if self.shared.strict_namespaces { NamespaceCheck::of_encoded(path, &message) } else { None };
+        if let Some(check) = check.as_ref().filter(|check| check.is_needed_before()) {
+            self.require_namespace(check).await?;
+        }
+        let outcome = self.send_by_path(path, message).await;
+        if let Some(check) = check.as_ref().filter(|check| check.is_needed_after(&outcome)) {
+            self.require_namespace(check).await?;
+        }
+        outcome
+    }
+
+    async fn send_by_path(&self, path: &str, message: Bytes) -> Result<Bytes> {
         let unknown = || Error::invalid("path", path, "must name a unary call, like /meshstore.v1.Storage/Get");
         let method = *BY_PATH.get(path).ok_or_else(unknown)?;
         if self.lease != 0 {

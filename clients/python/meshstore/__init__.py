@@ -28,10 +28,11 @@ from ._arguments import text
 from ._bulk import BulkWriteResult, DeleteMany, DeleteOne, InsertOne, ReplaceOne, UpdateMany, UpdateOne, WriteRequest
 from ._connector import Connector
 from ._contract import Contract
+from ._declared import check_dates
 from ._documents import Index, Updated
 from ._engine import LinkReport, ReportedLinks
 from ._graph import FoundPaths, Path
-from ._link import Link
+from ._link import Dates, Link
 from ._locks import Holder
 from ._mailbox import Committed, DeadLetter, MailboxSettings, MailboxStatus, Outgoing, Sent, Writes
 from ._mesh import Message
@@ -154,6 +155,7 @@ def connect(
     *,
     service: str = "",
     env: Mapping[str, str] | None = None,
+    dates: Dates = "declared",
     **credentials: Unpack[_connecting.Credentials],
 ) -> Client:
     """Connects to a cluster, and returns once a node has answered.
@@ -162,8 +164,10 @@ def connect(
     `service` owns the collections that are named without a dot. With TLS give `ca`, and `token`, `token_file`, or `cert`
     and `key`; files are read again when they change. `server_id` is a SPIFFE ID that the nodes must have.
     `env` replaces `os.environ` as the source of what is not given.
+    With `dates="written"` a string stays a `str`, even in a field that a schema declares as `datetime` or `date`.
     """
     target = _connecting.target(url, credentials, env)
     service = text("service", service)
+    dates = check_dates(dates)
     connection = block_on(_native.Connection.open(target.settings()))
-    return _client.Client(Link(Blocking(), Connector(target, connection), service))
+    return _client.Client(Link(Blocking(), Connector(target, connection), service, dates=dates))

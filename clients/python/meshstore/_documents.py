@@ -137,7 +137,7 @@ class Collection(Handle[M], Generic[M, T]):
             "projection": projection(fields),
             "related": as_list("related", related),
         }
-        decoder = Decoder(self._model)
+        decoder = Decoder(self._model, self._link.dates)
         return Pages(
             self._link,
             "Broker/Find",
@@ -166,12 +166,13 @@ class Collection(Handle[M], Generic[M, T]):
     async def distinct(self, field: str, filter: Filter) -> list[Any]:
         """The different values of a field in the documents that match. A time is a str unless the schema declares it."""
         response = await self._call("Distinct", field=field, filter_json=filter_json(filter))
-        return [_declared.loads(value, response["typed_fields"]) for value in response["values_json"]]
+        typed_fields = _declared.fields_to_convert(response, self._link.dates)
+        return [_declared.loads(value, typed_fields) for value in response["values_json"]]
 
     def aggregate(self, pipeline: Iterable[Mapping[str, Any]]) -> Pages[M, dict[str, Any]]:
         """The results of an aggregation pipeline, which a node runs at one revision. They are always dicts."""
         request = {**self._target, "pipeline_json": _json.dumps("pipeline", as_list("pipeline", pipeline))}
-        decoder: Decoder[dict[str, Any]] = Decoder(None)
+        decoder: Decoder[dict[str, Any]] = Decoder(None, self._link.dates)
         return Pages(
             self._link,
             "Broker/Aggregate",
@@ -284,7 +285,7 @@ class Collection(Handle[M], Generic[M, T]):
     def watch(self, filter: Filter, *, after: int | None = None, current: bool = False) -> Watch[M, T]:
         """The changes of documents that match. One that no longer matches appears as deleted."""
         query = {**self._target, "filter_json": filter_json(filter)}
-        return _DocumentWatch(self._link, query, Decoder(self._model), after=after, current=current)
+        return _DocumentWatch(self._link, query, Decoder(self._model, self._link.dates), after=after, current=current)
 
     def __repr__(self) -> str:
         return f"<Collection {self.name!r}{'' if self._model is None else ' of ' + self._model.__name__}>"
@@ -318,7 +319,7 @@ class Collection(Handle[M], Generic[M, T]):
         return int((await self._call("DeleteDocuments", **request))["deleted"])
 
     def _document_of(self, response: Fields) -> T:
-        decoder = Decoder(self._model)
+        decoder = Decoder(self._model, self._link.dates)
         decoder.use_types_of(response)
         return decoder.document(response["document"])
 

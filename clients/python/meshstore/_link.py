@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Awaitable
 from dataclasses import dataclass, replace
-from typing import Any, Generic
+from typing import Any, Generic, Literal
 
 from . import _native
 from ._connector import Connector, Resources
@@ -15,6 +15,9 @@ from .errors import Closed, NotFound, UnsupportedType
 
 Fields = dict[str, Any]
 """A protobuf message, by the names of its fields."""
+
+Dates = Literal["declared", "written"]
+"""Whether a field that a schema declares as a date or a time is read as that type, or as the type that was written."""
 
 
 def _trace_headers() -> dict[str, str]:
@@ -44,6 +47,7 @@ class Link(Generic[M]):
     """Set for what belongs to one process, such as a transaction or a lock. In a forked child it raises `Closed`."""
     writes: WriteTracker | None = None
     """Set inside a transaction."""
+    dates: Dates = "declared"
 
     @property
     def closed(self) -> bool:

@@ -17,10 +17,11 @@ from ._arguments import text
 from ._bulk import BulkWriteResult, DeleteMany, DeleteOne, InsertOne, ReplaceOne, UpdateMany, UpdateOne, WriteRequest
 from ._connector import Connector
 from ._contract import Contract
+from ._declared import check_dates
 from ._documents import Index, Updated
 from ._engine import LinkReport, ReportedLinks
 from ._graph import FoundPaths, Path
-from ._link import Link
+from ._link import Dates, Link
 from ._locks import Holder
 from ._mailbox import Committed, DeadLetter, MailboxSettings, MailboxStatus, Outgoing, Sent, Writes
 from ._mesh import Message
@@ -157,31 +158,34 @@ def connect(
     *,
     service: str = "",
     env: Mapping[str, str] | None = None,
+    dates: Dates = "declared",
     **credentials: Unpack[_connecting.Credentials],
 ) -> Connecting:
     """Like `meshstore.connect`, for `await` or `async with`."""
-    return Connecting(_connecting.target(url, credentials, env), text("service", service))
+    return Connecting(_connecting.target(url, credentials, env), text("service", service), check_dates(dates))
 
 
 class Connecting:
     """A client that `await` or `async with` connects."""
 
-    def __init__(self, target: _connecting.Target, service: str) -> None:
+    def __init__(self, target: _connecting.Target, service: str, dates: Dates = "declared") -> None:
         self._target = target
         self._settings = target.settings()
         self._service = service
+        self._dates = dates
 
     def __await__(self) -> Generator[Any, None, Client]:
         return self.__aenter__().__await__()
 
     async def __aenter__(self) -> Client:
         connection = await Asyncio.wait(_native.Connection.open(self._settings))
-        self._client = _client.Client(Link(Asyncio(), Connector(self._target, connection), self._service))
+        connector = Connector(self._target, connection)
+        self._client = _client.Client(Link(Asyncio(), connector, self._service, dates=self._dates))
         return self._client
 
     def __reduce__(self) -> tuple[object, ...]:
         # Without the settings, which hold the secrets.
-        return Connecting, (self._target, self._service)
+        return Connecting, (self._target, self._service, self._dates)
 
     async def __aexit__(self, *_: object) -> None:
         await self._client.close()

@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from . import _connecting, _native, aio, errors
 from ._arguments import Sort, as_list, text
 from ._connector import Connector
+from ._declared import check_dates
 from ._documents import Index, Permission
-from ._link import Link
+from ._link import Dates, Link
 from ._modes import Asyncio
 from ._requests import Filter, Projection
 
@@ -42,13 +43,19 @@ class AOLDataClient:
     """The collections of a service. It connects when it is first used. A call takes up to 30 seconds, a query 60."""
 
     def __init__(
-        self, aol_core_endpoint: str, service_name: str, **credentials: Unpack[_connecting.Credentials]
+        self,
+        aol_core_endpoint: str,
+        service_name: str,
+        *,
+        dates: Dates = "declared",
+        **credentials: Unpack[_connecting.Credentials],
     ) -> None:
         """`aol_core_endpoint` is `host:port`, several of them with commas, or a `meshstore://` URL."""
         with _translate_errors(""):
             target = _connecting.target(aol_core_endpoint, credentials)
             connector = Connector(target, _native.Connection.lazy(target.settings()))
-            self._client = aio.Client(Link(Asyncio(), connector, text("service_name", service_name)))
+            service = text("service_name", service_name)
+            self._client = aio.Client(Link(Asyncio(), connector, service, dates=check_dates(dates)))
         self.aol_core_endpoint = aol_core_endpoint
         self.service_name = service_name
         self._calls = self._client.with_deadline(_TIMEOUT_S)

@@ -1,7 +1,7 @@
 // The `{ success, ... }` answers of the storage contract.
 
 import { Aborted, MeshstoreError, refused } from './errors.js';
-import { serializable } from './serializable.js';
+import type { Scope } from './scope.js';
 import type { Abortable } from './types.js';
 
 /** The fields of `Result` after a success. After a failure the error, and the fields that the contract demands all the same. */
@@ -22,6 +22,7 @@ export interface BatchAnswer {
 
 /** Runs a call that throws, and wraps its result or its `MeshstoreError`. Other errors, as of a caller's getter, are rethrown. */
 export async function answer<Result, Empty>(
+  scope: Scope,
   call: () => Promise<Result>,
   empty: Empty,
   options?: Abortable | null,
@@ -29,7 +30,7 @@ export async function answer<Result, Empty>(
   const signal = options?.signal;
   const wasAborted = signal?.aborted;
   try {
-    return serializable({ success: true, ...(await call()) });
+    return scope.result({ success: true, ...(await call()) });
   } catch (thrown) {
     let error = thrown;
     if (signal?.aborted && thrown === signal.reason) {
@@ -42,13 +43,17 @@ export async function answer<Result, Empty>(
 }
 
 /** Makes the answer for several keys. `given` is the caller's argument, which names the keys if the whole call has failed. */
-export function batchAnswer(outcome: Answer<{ keys: { key: string; error?: string }[] }>, given: unknown): BatchAnswer {
+export function batchAnswer(
+  scope: Scope,
+  outcome: Answer<{ keys: { key: string; error?: string }[] }>,
+  given: unknown,
+): BatchAnswer {
   if (!outcome.success) {
     const { error } = outcome;
-    const results = serializable(new Map(keysOf(given).map((key) => [key, { success: false as const, error }])));
+    const results = scope.result(new Map(keysOf(given).map((key) => [key, { success: false as const, error }])));
     return { success: false, results, errors: [error], error };
   }
-  const results = serializable(new Map<string, KeyAnswer>());
+  const results = scope.result(new Map<string, KeyAnswer>());
   for (const { key, error } of outcome.keys) {
     results.set(key, error === undefined ? { success: true } : { success: false, error: refused(error) });
   }

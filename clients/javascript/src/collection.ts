@@ -28,7 +28,6 @@ import { pages, resultsOf, type PageRequest } from './pages.js';
 import { LINEARIZABLE, modification, projection, sort, type CollectionName } from './requests.js';
 import * as results from './results.js';
 import type { Scope } from './scope.js';
-import { serializable } from './serializable.js';
 import { Transactions } from './transactions.js';
 import type { Abortable, AbortableOrIndex, Page, Results } from './types.js';
 import { changeOf, Watch, WATCH, type WatchOptions } from './watch.js';
@@ -123,7 +122,7 @@ export class Collection<T extends object = Record<string, unknown>> {
       .call(method.getDocument, { ...this.#collection, id: text(id, 'id') });
     const { json, revision, version, createdAtMs, updatedAtMs } = expected(answer.document);
     const times = { createdAt: results.date(createdAtMs), updatedAt: results.date(updatedAtMs) };
-    return serializable({
+    return this.#scope.result({
       document: this.#scope.parse<Stored<T>>(json, answer.typedFields),
       revision,
       version: Number(version),
@@ -142,7 +141,7 @@ export class Collection<T extends object = Record<string, unknown>> {
       const read = async ({ offset, ...page }: PageRequest): Promise<Page<Found<T, P, R>>> => {
         const answer = await scope.call(method.find, { ...request, ...page, skip: offset });
         const documents = answer.documents.map(({ json }) => scope.parse<Found<T, P, R>>(json, answer.typedFields));
-        return results.page(documents, answer);
+        return this.#scope.result(results.page(documents, answer));
       };
       return pages(read, { pageLimit: scope.pageLimit, limit, offset: skip });
     });
@@ -363,7 +362,7 @@ export class Collection<T extends object = Record<string, unknown>> {
   async #update(filter: unknown, update: unknown, { scope, upsert, ...rest }: CheckedChange): Promise<Updated> {
     const request = { ...this.#collection, ...modification({ filter, update, upsert }), ...rest };
     const { revision, matched, modified, upsertedId } = await scope.call(method.update, request);
-    return serializable({
+    return this.#scope.result({
       revision,
       matched: Number(matched),
       modified: Number(modified),

@@ -5,6 +5,7 @@
 
 import type { KeyvStoreAdapter, StoredData } from 'keyv';
 
+import { unlessMissing } from './errors.js';
 import { members, nonEmptyText } from './input.js';
 import type { Namespace } from './namespace.js';
 import type { Storage } from './storage.js';
@@ -36,14 +37,14 @@ export class KeyvMeshstore implements KeyvStoreAdapter {
     return true;
   }
 
-  delete(key: string): Promise<boolean> {
-    return this.#values.delete(key);
+  async delete(key: string): Promise<boolean> {
+    return (await unlessMissing(this.#values.delete(key))) ?? false;
   }
 
   /** Deletes the keys of keyv's namespace. */
   async clear(): Promise<void> {
     const pattern = this.namespace ? `${this.namespace.replaceAll(/[\\*]/g, '\\$&')}:*` : undefined;
-    const keys = await this.#values.list({ pattern });
+    const keys = (await unlessMissing(this.#values.list({ pattern }))) ?? [];
     for (let start = 0; start < keys.length; start += BATCH)
       await this.#values.deleteMany(keys.slice(start, start + BATCH));
   }
@@ -52,7 +53,8 @@ export class KeyvMeshstore implements KeyvStoreAdapter {
     const filter = { field: '$key', operator: 'startsWith' as const, value: namespace ? `${namespace}:` : '' };
     let cursor: string | undefined;
     do {
-      const page = await this.#values.queryPage(filter, { cursor });
+      const page = await unlessMissing(this.#values.queryPage(filter, { cursor }));
+      if (!page) return;
       for (const { key, value } of page.items) yield [key, value as Awaited<Value>];
       cursor = page.nextCursor;
     } while (cursor);

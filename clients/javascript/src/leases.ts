@@ -8,7 +8,6 @@ import { LockLost, NotFound, unlessMissing } from './errors.js';
 import { Lease as Service } from './generated/meshstore/v1/lease_pb.js';
 import { between } from './input.js';
 import { Scope } from './scope.js';
-import { serializable } from './serializable.js';
 import type { Abortable } from './types.js';
 import { LONGEST_TIMER_MS, onAbort } from './waiting.js';
 
@@ -46,7 +45,7 @@ export class Lease {
     scope.connection.need('locks');
     const sinceRequestMs = stopwatch();
     const { id } = await scope.call(method.grant, { ttlMs: BigInt(leaseTtlMs(ttlMs, 'ttlMs')) });
-    return serializable(new Lease(scope.connection, id, ttlMs, sinceRequestMs));
+    return scope.result(new Lease(scope.connection, id, ttlMs, sinceRequestMs));
   }
 
   /** Whether the lease may have expired, or was released. Once true, it stays true. */

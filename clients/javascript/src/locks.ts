@@ -13,7 +13,6 @@ import { between, bytes, callback, members, nonEmptyText } from './input.js';
 import { Lease, leaseTtlMs } from './leases.js';
 import { date } from './results.js';
 import type { Scope } from './scope.js';
-import { serializable } from './serializable.js';
 import type { Storage } from './storage.js';
 import type { Abortable } from './types.js';
 import { abortable, backoffMs, LONGEST_TIMER_MS, sleep } from './waiting.js';
@@ -111,7 +110,7 @@ export class Lock {
     const { holder } = await this.#scope.until(options).call(method.show, { name: this.name });
     if (!holder) return undefined;
     const { token, lease, principal, value, sinceMs } = holder;
-    return serializable({ token, lease, principal, value: new Uint8Array(value), since: date(sinceMs) });
+    return this.#scope.result({ token, lease, principal, value: new Uint8Array(value), since: date(sinceMs) });
   }
 
   /** One waiter of a store at a time asks the cluster. More would take all of a browser's connections, and starve the holder. */

@@ -30,7 +30,6 @@ import type { Lease } from './leases.js';
 import { pages, resultsOf } from './pages.js';
 import { lease, LINEARIZABLE } from './requests.js';
 import type { Scope } from './scope.js';
-import { serializable } from './serializable.js';
 import type { Abortable, AbortableOrIndex, Results } from './types.js';
 import { changeOf, Watch, WATCH, type WatchOptions } from './watch.js';
 
@@ -198,7 +197,9 @@ export class Mailboxes {
       ...start,
       what: { case: 'mailbox', value: { to, from } },
       convert: ({ case: kind, value }, revision) =>
-        kind === 'message' ? changeOf({ ...value, key: value.id, revision }, messageOf) : undefined,
+        kind === 'message'
+          ? changeOf({ ...value, key: value.id, revision }, (stored) => messageOf(stored, this.#scope))
+          : undefined,
     });
   }
 }
@@ -231,7 +232,7 @@ export class Mailbox implements AsyncIterable<Delivery> {
   /** Sends up to 1,000 messages from this mailbox's owner, all or none, in this order. */
   async sendMany(messages: readonly OutgoingMessage[], options: AbortableOrIndex = {}): Promise<Sent[]> {
     const request = { messages: this.#outgoing(messages, 'messages') };
-    return sentOf(await this.#scope.until(options).call(method.send, request));
+    return sentOf(await this.#scope.until(options).call(method.send, request), this.#scope);
   }
 
   /** Claims the next message; `undefined` if none comes within `waitMs`. */
@@ -248,7 +249,8 @@ export class Mailbox implements AsyncIterable<Delivery> {
     for (;;) {
       const deliveries = await this.#poll(maxMessages, Math.min(leftMs, POLL_MS), stop);
       leftMs = Math.round(endAt - performance.now());
-      if (deliveries.length > 0 || leftMs <= 0) return deliveries.map((fields) => new Delivery(this, fields));
+      if (deliveries.length > 0 || leftMs <= 0)
+        return deliveries.map((fields) => new Delivery(this, fields, this.#scope));
     }
   }
 
@@ -272,7 +274,7 @@ export class Mailbox implements AsyncIterable<Delivery> {
       send: (value, argument) => this.#outgoing(value, argument),
     });
     const answer = await scope.call(method.ack, { ...this.#claims(deliveries), send });
-    return serializable({ revision: answer.revision, sent: sentOf(answer) });
+    return scope.result({ revision: answer.revision, sent: sentOf(answer, scope) });
   }
 
   /** Gives claimed messages back, to be delivered again, and returns the revision. */
@@ -301,7 +303,7 @@ export class Mailbox implements AsyncIterable<Delivery> {
       return pages(async (page) => {
         const { deadLetters, nextCursor } = await scope.call(method.listDeadLetters, { mailbox: this.name, page });
         const items = deadLetters.map((letter) => ({
-          message: messageOf(letter),
+          message: messageOf(letter, scope),
           deliveryCount: letter.deliveryCount,
           reason: letter.reason,
         }));
@@ -400,11 +402,11 @@ export class Delivery {
   readonly #mailbox: Mailbox;
 
   /** @internal */
-  constructor(mailbox: Mailbox, fields: DeliveryMessage) {
-    this.message = messageOf(fields);
+  constructor(mailbox: Mailbox, fields: DeliveryMessage, scope: Scope) {
+    this.message = messageOf(fields, scope);
     this.deliveryCount = fields.deliveryCount;
     this.claimMs = Number(fields.claimMs);
-    this.claim = serializable({ id: this.message.id, token: fields.token });
+    this.claim = scope.result({ id: this.message.id, token: fields.token });
     this.#mailbox = mailbox;
   }
 
@@ -441,15 +443,15 @@ function claimOf(value: unknown, argument: string): Claim {
   throw invalid(argument, `must be a delivery that a mailbox has returned, not ${kindOf(value)}`);
 }
 
-function messageOf(stored: Pick<GetMessageResponse, 'message' | 'version'>): Message {
+function messageOf(stored: Pick<GetMessageResponse, 'message' | 'version'>, scope: Scope): Message {
   const { id, from, to, content, large, timestamp } = expected(stored.message);
   const arrivedAt = new Date(Number(expected(stored.version).updatedAtMs));
   // A copy, so that it is a plain `Uint8Array` on every backend, and does not keep the whole answer in memory.
-  return serializable({ id, from, to, ...(!large && { content: new Uint8Array(content) }), timestamp, arrivedAt });
+  return scope.result({ id, from, to, ...(!large && { content: new Uint8Array(content) }), timestamp, arrivedAt });
 }
 
-function sentOf({ sent, revision }: { sent: SentMessage[]; revision: bigint }): Sent[] {
-  return sent.map(({ id, duplicate }) => serializable({ id, duplicate, revision }));
+function sentOf({ sent, revision }: { sent: SentMessage[]; revision: bigint }, scope: Scope): Sent[] {
+  return sent.map(({ id, duplicate }) => scope.result({ id, duplicate, revision }));
 }
 
 function statusOf(status: StatusMessage): MailboxStatus {

@@ -9,7 +9,6 @@ import { allPages, type PageRequest } from './pages.js';
 import * as requests from './requests.js';
 import * as results from './results.js';
 import type { Scope } from './scope.js';
-import { serializable } from './serializable.js';
 import type * as t from './types.js';
 import { changeOf, Watch, WATCH, type Change, type WatchOptions } from './watch.js';
 
@@ -28,7 +27,7 @@ export interface WatchKeysOptions extends WatchOptions {
 /**
  * The values of a namespace: JSON, or bytes as a `Uint8Array`. `T` is their declared type, and is not checked at run time.
  *
- * The first write creates the namespace. Until then it is empty.
+ * The first write creates the namespace. Until then it is empty, unless the store has the option `strictNamespaces`.
  */
 export class Namespace<T = unknown> {
   readonly name: string;
@@ -55,7 +54,7 @@ export class Namespace<T = unknown> {
   async getEntry(key: string, options: t.GetOptions = {}): Promise<t.Entry<T>> {
     const { scope, ...checked } = this.#scope.forCall(options, { includeMetadata: flag, asOfRevision: uint64 });
     const { entry } = await scope.call(method.get, { ...this.#keyRequest(key), ...checked });
-    return results.entry(expected(entry), this.#scope.parse);
+    return results.entry(expected(entry), this.#scope);
   }
 
   /** Creates or overwrites a value. Throws `AlreadyExists` or `ConditionFailed` if the options forbid that. */
@@ -64,7 +63,7 @@ export class Namespace<T = unknown> {
       const { scope, metadata: metadataJson, ...rules } = this.#scope.forCall(options, SET);
       const set = { key: text(key, 'key'), value: requests.value(value, 'value'), metadataJson, ...rules };
       if (set.lease) this.#scope.connection.need('locks');
-      return results.saved(await scope.call(method.set, { namespace: this.name, set }));
+      return results.saved(await scope.call(method.set, { namespace: this.name, set }), scope);
     });
   }
 
@@ -103,7 +102,7 @@ export class Namespace<T = unknown> {
   /** Reads up to 1,000 values at one revision. Keys without a value are left out. */
   async getMany(keys: readonly string[], options: t.AbortableOrIndex = {}): Promise<Map<string, T>> {
     const { entries } = await new Namespace<T>(this.#scope.until(options), this.name).getEntries(keys);
-    return serializable(new Map(entries.map(({ key, value }) => [key, value])));
+    return this.#scope.result(new Map(entries.map(({ key, value }) => [key, value])));
   }
 
   /** Like `getMany`, with versions, times and revisions. */
@@ -121,7 +120,7 @@ export class Namespace<T = unknown> {
       includeMetadata,
       read: revision === undefined ? undefined : { revision, keep: true },
     });
-    return { entries: entries.map((entry) => results.entry(entry, this.#scope.parse)), missing };
+    return { entries: entries.map((entry) => results.entry(entry, this.#scope)), missing };
   }
 
   /** Writes up to 1,024 values at one revision. */
@@ -181,7 +180,7 @@ export class Namespace<T = unknown> {
     } = this.#scope.forCall(options, { ...LIST, cursor: text, keepRevision: flag });
     const read = keep ? { keep } : undefined;
     const answer = await scope.call(method.list, { namespace: this.name, read, ...request });
-    return results.page(answer.keys, answer);
+    return this.#scope.result(results.page(answer.keys, answer));
   }
 
   /** The matching values of all pages, at one revision. */
@@ -190,7 +189,7 @@ export class Namespace<T = unknown> {
     const request = { namespace: this.name, filter: requests.filter(filter, 'filter'), ...rest };
     const read = async (page: PageRequest): Promise<t.Page<t.Entry<T>>> => {
       const answer = await scope.call(method.query, { ...request, ...page });
-      return results.page(this.#entries(answer), answer);
+      return this.#scope.result(results.page(this.#entries(answer), answer));
     };
     return allPages(read, { pageLimit: this.#scope.pageLimit, limit, offset });
   }
@@ -198,7 +197,7 @@ export class Namespace<T = unknown> {
   /** One page of `query`. */
   async queryPage(filter: t.Filter, options: t.QueryOptions & t.Cursor = {}): Promise<t.Page<t.Entry<T>>> {
     const answer = await this.#query(filter, options, { explain: false });
-    return results.page(this.#entries(answer), answer);
+    return this.#scope.result(results.page(this.#entries(answer), answer));
   }
 
   /** One page of `query`, and how its values were found. */
@@ -222,7 +221,7 @@ export class Namespace<T = unknown> {
 
   async getMetadata(key: string, options: t.AbortableOrIndex = {}): Promise<{ metadata: t.Metadata; info: t.Info }> {
     const answer = await this.#scope.until(options).call(method.getMetadata, this.#keyRequest(key));
-    const { metadata, info } = results.metadataAndInfo(expected(answer.metadata), this.#scope.parse);
+    const { metadata, info } = results.metadataAndInfo(expected(answer.metadata), this.#scope);
     return { metadata: expected(metadata), info };
   }
 
@@ -246,7 +245,7 @@ export class Namespace<T = unknown> {
     let before: bigint | undefined;
     do {
       const answer = await this.#scope.until(options).call(method.history, { ...this.#keyRequest(key), before });
-      versions.push(...answer.versions.map((version) => results.version<T>(version, this.#scope.parse)));
+      versions.push(...answer.versions.map((version) => results.version<T>(version, this.#scope)));
       before = answer.moreBefore;
     } while (before !== undefined);
     return versions;
@@ -262,7 +261,7 @@ export class Namespace<T = unknown> {
         asOfRevision: uint64(revision, 'revision'),
         ...checked,
       };
-      return results.saved(await scope.call(method.restore, request));
+      return results.saved(await scope.call(method.restore, request), scope);
     });
   }
 
@@ -326,7 +325,7 @@ export class Namespace<T = unknown> {
   }
 
   #entries({ entries }: StorageQueryResponse): t.Entry<T>[] {
-    return entries.map((entry) => results.entry(entry, this.#scope.parse));
+    return entries.map((entry) => results.entry(entry, this.#scope));
   }
 
   #change(change: WatchChange['change'], revision: bigint): Change<T> | undefined {

@@ -53,7 +53,7 @@ export class Namespaces {
     const answer = await this.#scope
       .until(options)
       .call(method.showNamespace, { name: nonEmptyText(namespace, 'namespace') });
-    return results.namespace(expected(answer.namespace), this.#scope.parse);
+    return results.namespace(expected(answer.namespace), this.#scope);
   }
 
   /** All namespaces, in the order of their names. */
@@ -67,8 +67,8 @@ export class Namespaces {
   async listPage(options: Cursor & Abortable & { limit?: number } = {}): Promise<Page<NamespaceInfo>> {
     const { scope, ...page } = this.#scope.forCall(options, { limit: between(1, this.#scope.pageLimit), cursor: text });
     const answer = await scope.call(method.listNamespaces, { page });
-    const items = answer.namespaces.map((namespace) => results.namespace(namespace, this.#scope.parse));
-    return results.page(items, answer);
+    const items = answer.namespaces.map((namespace) => results.namespace(namespace, this.#scope));
+    return this.#scope.result(results.page(items, answer));
   }
 
   /** Deletes the values of all namespaces. The namespaces stay. */

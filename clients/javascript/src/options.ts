@@ -4,6 +4,7 @@ import { databaseUrl, publicUrl } from './database-url.js';
 import { invalid, LONGEST_DEADLINE_MS } from './errors.js';
 import {
   between,
+  flag,
   headerValue,
   isBytes,
   kindOf,
@@ -33,7 +34,15 @@ export interface TlsFiles {
   key?: string;
 }
 
-export interface ClusterOptions {
+/** The options of every backend. */
+interface CommonOptions {
+  /** Reading, deleting from or indexing a namespace that does not exist fails with `NotFound`. Default: it reads as empty. */
+  strictNamespaces?: boolean;
+  /** Results have no `toJSON`, so a replacer of `JSON.stringify` sees each `bigint` and `Map`, and has to convert them. */
+  plainResults?: boolean;
+}
+
+export interface ClusterOptions extends CommonOptions {
   backend: 'cluster';
   /** The client addresses of nodes: `host:port`, `http://host:port` or `https://host:port`. */
   addresses?: readonly string[];
@@ -64,7 +73,7 @@ export interface ClusterOptions {
   tracestate?: () => string | undefined;
 }
 
-interface EmbeddedOptions {
+interface EmbeddedOptions extends CommonOptions {
   /** The service whose collections are meant by names without a dot. */
   service?: string;
 }
@@ -75,7 +84,7 @@ interface MemoryOptions extends EmbeddedOptions {
 }
 
 /** A store inside a database that you have. It needs the package `pg`, `mongodb` or `redis`. */
-export interface DatabaseOptions {
+export interface DatabaseOptions extends CommonOptions {
   backend: 'postgresql' | 'mongodb' | 'redis';
   /** The connection string, as the driver takes it. */
   url: string;
@@ -89,7 +98,7 @@ export interface DatabaseOptions {
 export type Options =
   | ({ backend: 'memory' } & MemoryOptions)
   | ({ backend: 'file' | 'sqlite'; path: string } & EmbeddedOptions)
-  | { backend: 'indexeddb'; name?: string }
+  | ({ backend: 'indexeddb'; name?: string } & CommonOptions)
   | DatabaseOptions
   | ClusterOptions;
 
@@ -149,9 +158,11 @@ const tracestate = traceHeader(/^[\t -~]{1,512}(?=,|$)/);
 const deadlineMs = between(1, LONGEST_DEADLINE_MS);
 const capacity = between(1, 2 ** 32 - 1);
 
+const COMMON = { backend: unchecked, strictNamespaces: flag, plainResults: flag };
+
 function cluster(given: unknown): ClusterOptions {
   const checks = {
-    backend: unchecked,
+    ...COMMON,
     addresses: listOf(address),
     url: address,
     deadlineMs,
@@ -175,7 +186,7 @@ function cluster(given: unknown): ClusterOptions {
   return { ...options, backend: 'cluster' };
 }
 
-const EMBEDDED = { backend: unchecked, service: nonEmptyText };
+const EMBEDDED = { ...COMMON, service: nonEmptyText };
 
 function onDisk(backend: 'file' | 'sqlite'): (given: unknown) => Options {
   return (given) => {
@@ -193,7 +204,7 @@ const storeName: Check<string> = (value, argument) => {
 
 function inDatabase(backend: DatabaseOptions['backend'], schemes: string[]): (given: unknown) => Options {
   return (given) => {
-    const options = members(given, { backend: unchecked, url: databaseUrl(schemes), name: storeName, deadlineMs });
+    const options = members(given, { ...COMMON, url: databaseUrl(schemes), name: storeName, deadlineMs });
     return { ...options, backend, url: required(options.url, 'url') };
   };
 }
@@ -202,7 +213,7 @@ const readerOf = oneOf<(given: unknown) => Options>({
   memory: (given) => ({ ...members(given, { ...EMBEDDED, capacity }), backend: 'memory' }),
   file: onDisk('file'),
   sqlite: onDisk('sqlite'),
-  indexeddb: (given) => ({ ...members(given, { backend: unchecked, name: nonEmptyText }), backend: 'indexeddb' }),
+  indexeddb: (given) => ({ ...members(given, { ...COMMON, name: nonEmptyText }), backend: 'indexeddb' }),
   postgresql: inDatabase('postgresql', ['postgresql', 'postgres']),
   mongodb: inDatabase('mongodb', ['mongodb', 'mongodb+srv']),
   redis: inDatabase('redis', ['redis', 'rediss']),

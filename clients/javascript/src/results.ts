@@ -6,7 +6,7 @@ import type { TypedField } from './generated/meshstore/v1/broker_pb.js';
 import type { ReadHeader, Version as WireVersion } from './generated/meshstore/v1/common_pb.js';
 import type * as v1 from './generated/meshstore/v1/storage_pb.js';
 import { JsonText } from './json.js';
-import { serializable } from './serializable.js';
+import type { Scope } from './scope.js';
 import type {
   Entry,
   Explanation,
@@ -37,34 +37,34 @@ export function value<T>(wire: v1.StorageEntry | undefined, parse: Parse): T {
   return stored.case === 'json' ? parse(stored.value) : (new Uint8Array(expected(stored.value)) as T);
 }
 
-export function entry<T>(stored: v1.StorageEntry, parse: Parse): Entry<T> {
-  return serializable({
+export function entry<T>(stored: v1.StorageEntry, scope: Scope): Entry<T> {
+  return scope.result({
     key: stored.key,
-    value: value(stored, parse),
-    ...metadataAndInfo(expected(stored.metadata), parse),
+    value: value(stored, scope.parse),
+    ...metadataAndInfo(expected(stored.metadata), scope),
   });
 }
 
-export function metadataAndInfo(stored: v1.StorageMetadata, parse: Parse): { metadata?: Metadata; info: Info } {
-  const info = serializable({
+export function metadataAndInfo(stored: v1.StorageMetadata, scope: Scope): { metadata?: Metadata; info: Info } {
+  const info = scope.result({
     ...times(stored),
     metadataRevision: stored.attributesRevision,
     principal: stored.principal,
   });
-  return stored.attributesJson === undefined ? { info } : { metadata: parse(stored.attributesJson), info };
+  return stored.attributesJson === undefined ? { info } : { metadata: scope.parse(stored.attributesJson), info };
 }
 
-export function version<T>({ version: stored }: v1.StorageVersion, parse: Parse): Version<T> {
-  if (stored.case !== 'deletion') return serializable({ deleted: false, ...entry<T>(expected(stored.value), parse) });
-  return serializable({ deleted: true, revision: stored.value.revision, deletedAt: date(stored.value.deletedAtMs) });
+export function version<T>({ version: stored }: v1.StorageVersion, scope: Scope): Version<T> {
+  if (stored.case !== 'deletion') return scope.result({ deleted: false, ...entry<T>(expected(stored.value), scope) });
+  return scope.result({ deleted: true, revision: stored.value.revision, deletedAt: date(stored.value.deletedAtMs) });
 }
 
-export function saved(answer: v1.StorageSetResponse): Saved {
-  return serializable({ revision: answer.revision, version: Number(answer.version) });
+export function saved(answer: v1.StorageSetResponse, scope: Scope): Saved {
+  return scope.result({ revision: answer.revision, version: Number(answer.version) });
 }
 
 export function page<T>(items: T[], { header, nextCursor }: { header?: ReadHeader; nextCursor: string }): Page<T> {
-  return serializable({ items, revision: expected(header).revision, ...(nextCursor && { nextCursor }) });
+  return { items, revision: expected(header).revision, ...(nextCursor && { nextCursor }) };
 }
 
 export function explanation(plan: v1.QueryExplanation): Explanation {
@@ -89,18 +89,18 @@ export function index({ name, fields, ready, built }: v1.IndexInfo): Index {
   };
 }
 
-export function namespace(stored: v1.NamespaceInfo, parse: Parse): NamespaceInfo {
+export function namespace(stored: v1.NamespaceInfo, scope: Scope): NamespaceInfo {
   const { history, maxEntries, maxBytes } = expected(stored.settings);
   return {
     name: stored.name,
-    metadata: parse(stored.metadataJson),
+    metadata: scope.parse(stored.metadataJson),
     history,
     maxEntries: Number(maxEntries),
     maxBytes: Number(maxBytes),
     entries: Number(stored.entries),
     bytes: Number(stored.bytes),
     indexes: stored.indexes.map(index),
-    info: serializable(times(expected(stored.version))),
+    info: scope.result(times(expected(stored.version))),
   };
 }
 

@@ -5,7 +5,10 @@ import type { DescMessage, DescMethodUnary, MessageInitShape, MessageShape } fro
 import type { CallContext, Connection } from './backend.js';
 import { refused } from './errors.js';
 import { flag, headerValue, members, oneOf, signal, type Check, type Checked } from './input.js';
+import type { Options } from './options.js';
 import { parser, type Parse } from './results.js';
+import { serializable } from './serializable.js';
+import { callStrictly } from './strict-namespaces.js';
 import type { Abortable, AbortableOrIndex, Dates, ScopeOptions } from './types.js';
 import type { Signals } from './waiting.js';
 
@@ -13,7 +16,7 @@ export const transactionId = headerValue;
 
 const dates = oneOf<Dates>({ written: 'written', declared: 'declared', none: 'none' });
 
-type Settings = CallContext & Pick<ScopeOptions, 'raw' | 'dates'>;
+type Settings = CallContext & Pick<ScopeOptions, 'raw' | 'dates'> & Pick<Options, 'strictNamespaces' | 'plainResults'>;
 
 export class Scope {
   readonly connection: Connection;
@@ -63,7 +66,13 @@ export class Scope {
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
   ): Promise<MessageShape<O>> {
+    if (this.settings.strictNamespaces) return callStrictly(this.connection, method, request, this.settings);
     return this.connection.call(method, request, this.settings);
+  }
+
+  /** Prepares a result for `JSON.stringify`, unless the store has the option `plainResults`. */
+  result<const T extends object>(result: T): T {
+    return this.settings.plainResults ? result : serializable(result);
   }
 
   /** Runs a write, including the validation of its arguments. In a transaction a failure is recorded, and blocks the commit. */

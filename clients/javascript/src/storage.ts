@@ -18,7 +18,6 @@ import { Namespace } from './namespace.js';
 import { Namespaces } from './namespaces.js';
 import { publicConfig, type Config, type Options } from './options.js';
 import { Scope } from './scope.js';
-import { serializable } from './serializable.js';
 import { Transactions } from './transactions.js';
 import type * as t from './types.js';
 
@@ -61,7 +60,7 @@ export class Storage {
   readonly #service: string;
 
   /** @internal */
-  constructor(backend: Backend, options: Options, scope = new Scope(new Connection(backend))) {
+  constructor(backend: Backend, options: Options, scope = rootScope(backend, options)) {
     this.#scope = scope;
     this.#options = options;
     this.#service = ('service' in options && options.service) || (options.backend === 'cluster' ? '' : LOCAL_SERVICE);
@@ -154,7 +153,7 @@ export class Storage {
       const { value: data, metadata, info } = await values.getEntry(key, rest);
       return { data, ...(metadata && { metadata }), info };
     };
-    return answer(read, {}, options);
+    return answer(this.#scope, read, {}, options);
   }
 
   set(key: string, value: unknown, options: CallOptions & t.SetOptions = {}): Promise<Answer<t.Saved>> {
@@ -167,7 +166,12 @@ export class Storage {
   }
 
   has(key: string, options: CallOptions = {}): Promise<Answer<{ exists: boolean }, { exists: boolean }>> {
-    return answer(async () => ({ exists: await this.#namespaceOf(options).has(key) }), { exists: false }, options);
+    return answer(
+      this.#scope,
+      async () => ({ exists: await this.#namespaceOf(options).has(key) }),
+      { exists: false },
+      options,
+    );
   }
 
   /** Adds to a number, atomically. `data` is the sum. A missing value counts as 0. */
@@ -187,7 +191,7 @@ export class Storage {
       if (ttlMs === undefined) throw notFound('value', `${key} in namespace ${values.name}`);
       return { ttlMs };
     };
-    return answer(read, {}, options);
+    return answer(this.#scope, read, {}, options);
   }
 
   /** Reads up to 1,000 values at one revision. Keys without a value are in `errors`, and the call is still a success. */
@@ -198,17 +202,17 @@ export class Storage {
     const read = async (): Promise<Values<T>> => {
       const [values, rest] = this.#splitOptions<T, t.GetManyOptions>(options);
       const { entries, missing } = await values.getEntries(keys, rest);
-      const found: Values<T> = { data: serializable(new Map(entries.map(({ key, value }) => [key, value]))) };
+      const found: Values<T> = { data: this.#scope.result(new Map(entries.map(({ key, value }) => [key, value]))) };
       if (rest.includeMetadata)
-        found.metadata = serializable(new Map(entries.map(({ key, metadata = {} }) => [key, metadata])));
+        found.metadata = this.#scope.result(new Map(entries.map(({ key, metadata = {} }) => [key, metadata])));
       if (missing.length > 0) {
-        found.errors = serializable(
+        found.errors = this.#scope.result(
           new Map(missing.map((key) => [key, notFound('value', `${key} in namespace ${values.name}`)])),
         );
       }
       return found;
     };
-    return answer(read, { data: new Map<string, T>() }, options);
+    return answer(this.#scope, read, { data: new Map<string, T>() }, options);
   }
 
   /** Writes up to 1,024 values at one revision: all or none, or with `perKey` those that can be written. */
@@ -217,13 +221,13 @@ export class Storage {
     options: CallOptions & t.SetManyOptions = {},
   ): Promise<BatchAnswer> {
     const outcome = await this.#write(options, async (values, rest) => ({ keys: await values.setMany(entries, rest) }));
-    return batchAnswer(outcome, entries);
+    return batchAnswer(this.#scope, outcome, entries);
   }
 
   /** Deletes up to 1,024 values at one revision: all or none, or with `perKey` those that can be deleted. */
   async deleteMany(keys: readonly t.Deletion[], options: CallOptions & t.BatchOptions = {}): Promise<BatchAnswer> {
     const outcome = await this.#write(options, async (values, rest) => ({ keys: await values.deleteMany(keys, rest) }));
-    return batchAnswer(outcome, keys);
+    return batchAnswer(this.#scope, outcome, keys);
   }
 
   /** Lists all keys, or `limit` of them, ordered by their bytes. */
@@ -232,7 +236,7 @@ export class Storage {
       const [values, rest] = this.#splitOptions<unknown, t.ListOptions>(options);
       return { keys: await values.list(rest) };
     };
-    return answer(read, { keys: [] as string[] }, options);
+    return answer(this.#scope, read, { keys: [] as string[] }, options);
   }
 
   query<T = unknown>(
@@ -243,7 +247,7 @@ export class Storage {
       const [values, rest] = this.#splitOptions<T, t.QueryOptions>(options);
       return { results: await values.query(filter, rest) };
     };
-    return answer(read, { results: [] as t.Entry<T>[] }, options);
+    return answer(this.#scope, read, { results: [] as t.Entry<T>[] }, options);
   }
 
   count(options: CallOptions & { filter?: t.Filter } = {}): Promise<Answer<{ count: number }, { count: number }>> {
@@ -252,7 +256,7 @@ export class Storage {
       members(rest, { filter: unchecked });
       return { count: await values.count(rest.filter) };
     };
-    return answer(read, { count: 0 }, options);
+    return answer(this.#scope, read, { count: 0 }, options);
   }
 
   createNamespace(
@@ -277,11 +281,11 @@ export class Storage {
     const read = async (): Promise<{ namespaces: string[] }> => {
       return { namespaces: (await this.namespaces().list(options)).map(({ name }) => name) };
     };
-    return answer(read, { namespaces: [] as string[] }, options);
+    return answer(this.#scope, read, { namespaces: [] as string[] }, options);
   }
 
   beginTransaction(options: t.TransactionOptions = {}): Promise<Answer<t.Begun>> {
-    return answer(() => this.transactions.begin(options), {}, options);
+    return answer(this.#scope, () => this.transactions.begin(options), {}, options);
   }
 
   /** Commits a transaction. If one of its writes has failed, rolls it back instead, unless `despiteFailures` is set. */
@@ -289,17 +293,27 @@ export class Storage {
     transactionId: string,
     options: { despiteFailures?: boolean } & t.Abortable = {},
   ): Promise<Answer<{ revision: bigint }>> {
-    return answer(async () => ({ revision: await this.transactions.commit(transactionId, options) }), {}, options);
+    return answer(
+      this.#scope,
+      async () => ({ revision: await this.transactions.commit(transactionId, options) }),
+      {},
+      options,
+    );
   }
 
   rollback(transactionId: string, options: t.AbortableOrIndex = {}): Promise<Answer<object>> {
     const abortable = typeof options === 'number' ? {} : options;
-    return answer(() => this.transactions.rollback(transactionId, abortable).then(() => ({})), {}, abortable);
+    return answer(
+      this.#scope,
+      () => this.transactions.rollback(transactionId, abortable).then(() => ({})),
+      {},
+      abortable,
+    );
   }
 
   /** Reads the metadata that callers have set, and in `info` what the store knows. */
   getMetadata(key: string, options: CallOptions = {}): Promise<Answer<{ metadata: t.Metadata; info: t.Info }>> {
-    return answer(() => this.#namespaceOf(options).getMetadata(key), {}, options);
+    return answer(this.#scope, () => this.#namespaceOf(options).getMetadata(key), {}, options);
   }
 
   setMetadata(
@@ -325,7 +339,7 @@ export class Storage {
     const read = async (): Promise<{ status: t.Status }> => {
       return { status: await this.namespaces().status(options) };
     };
-    return answer(read, { status: { healthy: false } }, options);
+    return answer(this.#scope, read, { status: { healthy: false } }, options);
   }
 
   /** Splits options into the namespace that they name, and the rest. */
@@ -352,6 +366,10 @@ export class Storage {
   /** Also used by calls that take no `transactionId`: if one is passed anyway, the call fails, and that must block the commit. */
   #answerWrite<Result>(options: object | null, write: () => Promise<Result>): Promise<Answer<Result>> {
     const transactionId = (options as CallOptions | null)?.transactionId;
-    return answer(() => this.#scope.connection.writes.trackStrictly(transactionId, write), {}, options);
+    return answer(this.#scope, () => this.#scope.connection.writes.trackStrictly(transactionId, write), {}, options);
   }
+}
+
+function rootScope(backend: Backend, { strictNamespaces, plainResults }: Options): Scope {
+  return new Scope(new Connection(backend), { strictNamespaces, plainResults });
 }

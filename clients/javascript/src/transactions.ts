@@ -6,7 +6,6 @@ import { refused, TransactionAborted } from './errors.js';
 import { Isolation, Storage as Service, type BeginTransactionResponse } from './generated/meshstore/v1/storage_pb.js';
 import { callback, flag, oneOf, positive } from './input.js';
 import { transactionId, type Scope } from './scope.js';
-import { serializable } from './serializable.js';
 import type { Abortable, AbortableOrIndex, Begun, RunOptions, TransactionOptions } from './types.js';
 import { abortable, backoffMs, sleep, throwIfAborted } from './waiting.js';
 
@@ -34,7 +33,7 @@ export class Transactions {
     this.#scope.connection.need('transactions');
     const { scope, ...request } = this.#scope.forCall(options, BEGIN);
     const { transaction, revision, expiresInMs } = await beginUnlessAborted(scope, request);
-    return serializable({ transactionId: transaction, revision, expiresInMs: Number(expiresInMs) });
+    return this.#scope.result({ transactionId: transaction, revision, expiresInMs: Number(expiresInMs) });
   }
 
   /**

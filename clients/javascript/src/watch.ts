@@ -11,7 +11,6 @@ import {
 } from './generated/meshstore/v1/watch_pb.js';
 import { flag, signal, uint64 } from './input.js';
 import type { Scope } from './scope.js';
-import { serializable } from './serializable.js';
 import { onAbort } from './waiting.js';
 
 /**
@@ -59,7 +58,7 @@ export class Watch<T> implements AsyncIterable<Change<T>> {
     onAbort([this.#stop.signal], stopListening);
     this.started = messages.next().then(() => this.#prepare(source));
     this.started.catch(() => this.close());
-    this.#changes = this.#read(messages, source.convert);
+    this.#changes = this.#read(scope, messages, source.convert);
   }
 
   [Symbol.asyncIterator](): AsyncIterator<Change<T>, void> {
@@ -86,7 +85,11 @@ export class Watch<T> implements AsyncIterable<Change<T>> {
     }
   }
 
-  async *#read(messages: AsyncIterable<WatchResponse>, convert: Source<T>['convert']): AsyncGenerator<Change<T>, void> {
+  async *#read(
+    scope: Scope,
+    messages: AsyncIterable<WatchResponse>,
+    convert: Source<T>['convert'],
+  ): AsyncGenerator<Change<T>, void> {
     try {
       await this.started;
       for await (const { told } of messages) {
@@ -94,7 +97,7 @@ export class Watch<T> implements AsyncIterable<Change<T>> {
         for (const { change } of told.case === 'content' ? told.value.records : told.value.changes) {
           if (this.#stop.signal.aborted) return;
           const converted = convert(change, told.value.revision);
-          if (converted) yield serializable(converted);
+          if (converted) yield scope.result(converted);
         }
       }
     } finally {

@@ -235,7 +235,6 @@ fn write_client_call(call: &Call, code: &mut String, paths: &mut String) -> Resu
     let path = call.path();
     let name = call.function_name();
     let kind = format!("Kind {{ is_write: {is_write}, is_fenced: {is_fenced}, is_read: {is_read} }}");
-    writeln!(code, "rpc!({path:?}, {name}({}) -> {}, {kind});", request.name(), response.name())?;
     let injected_field = if is_write && let Some(attempt) = request.get_field_by_name("attempt") {
         check_first_fields(&response, &["revision", "leader_id"])?;
         writeln!(code, "write!({} -> {});", request.name(), response.name())?;
@@ -249,10 +248,11 @@ fn write_client_call(call: &Call, code: &mut String, paths: &mut String) -> Resu
     } else {
         "None".into()
     };
-    writeln!(
-        paths,
-        "Method {{ path: {path:?}, name: {name:?}, kind: {kind}, injected_field: InjectedField::{injected_field} }},"
-    )?;
+    let method = format!(
+        "Method {{ path: {path:?}, name: {name:?}, kind: {kind}, injected_field: InjectedField::{injected_field} }}"
+    );
+    writeln!(code, "rpc!({} -> {}, {method});", request.name(), response.name())?;
+    writeln!(paths, "{method},")?;
     Ok(())
 }
 

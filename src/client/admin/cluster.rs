@@ -19,6 +19,7 @@ use tonic::Streaming;
 use crate::{
     Client, Members, Status, Written,
     transport::{
+        call::Call,
         endpoints::{Endpoint, Preference},
         rpc::Rpc,
     },
@@ -151,7 +152,7 @@ impl Cluster {
 
     async fn request_backup(&self, unencrypted: bool) -> Result<Backup> {
         let request = v1::BackupRequest { read: Some(self.client.mode.into()), unencrypted };
-        let mut parts = self.client.call(Preference::Any, request).await?;
+        let mut parts = Call::new(&self.client, "backup", Preference::Any).run(&request).await?;
         match next_part(&mut parts).await? {
             Some(Part::Head(head)) => Ok(Backup { head, parts }),
             _ => Err(Error::Unexpected("the backup does not begin with its head".into())),

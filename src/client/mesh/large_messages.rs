@@ -28,11 +28,10 @@ use tonic::{Status, Streaming, codegen::tokio_stream::Stream};
 use crate::{
     Client, Message, Messages, Stored, Written,
     transport::{
-        call::{Call, attempt_timeout},
+        call::{Call, Retryable, attempt_timeout},
         endpoints::Preference,
         liveness::{LivenessProbe, Work},
         multiplex::Connection,
-        requests::RetryableWrite,
         rpc::Kind,
     },
 };
@@ -108,7 +107,8 @@ impl Messages {
         let client = self.client();
         let request = v1::ReadLargeMessageRequest { read: Some(client.mode.into()), id: id.into() };
         let opened_at = Instant::now();
-        let (mut frames, connection) = client.call(client.read_preference(), request).await?;
+        let (mut frames, connection) =
+            Call::new(client, "read_large_message", client.read_preference()).run(&request).await?;
         let first = next_frame(client, &connection, &mut frames, opened_at).await?;
         let (header, mut message) = large::first_frame(first.ok_or_else(|| interrupted("the node sent no answer"))?)?;
         client.shared.observe_revision(header.revision);
@@ -159,7 +159,7 @@ struct Upload {
     progress: Progress,
 }
 
-impl RetryableWrite for Upload {
+impl Retryable for Upload {
     type Response = v1::WriteResponse;
 
     async fn attempt(&self, call: &mut Call<'_>, attempt: Option<Attempt>) -> Result<v1::WriteResponse> {

@@ -6,39 +6,17 @@
 use std::{collections::HashMap, sync::LazyLock};
 
 use bytes::Bytes;
-use meshstore_api::{
-    Error, Result,
-    model::{session::Attempt, watch::WatchRequest},
-    proto::v1,
-};
+use meshstore_api::{Error, Result, model::watch::WatchRequest, proto::v1};
 use prost::Message;
 
 use super::{
     call::Call,
     endpoints::Preference,
-    requests::{RetryableWrite, min_revision},
-    rpc::Kind,
+    requests::min_revision,
+    rpc::{InjectedField, Kind, Method},
+    unary::{EncodedRequest, decode, encode_field},
 };
 use crate::{Client, WatchBuilder, Written, strict_namespaces::NamespaceCheck};
-
-/// A unary call.
-struct Method {
-    path: &'static str,
-    name: &'static str,
-    kind: Kind,
-    injected_field: InjectedField,
-}
-
-/// Which field the client adds to a request.
-#[derive(Clone, Copy)]
-enum InjectedField {
-    /// A write in the session. Holds the protobuf field number of the request's `attempt`.
-    Attempt(u32),
-    /// A read in the client's read mode. Holds the protobuf field number of the request's `read`.
-    ReadOptions(u32),
-    /// The request is sent unchanged.
-    None,
-}
 
 static METHODS: &[Method] = include!(concat!(env!("GENERATED"), "/paths.rs"));
 
@@ -50,40 +28,6 @@ static BY_PATH: LazyLock<HashMap<&str, &Method>> =
 struct ReadResponse {
     #[prost(message, optional, tag = "1")]
     header: Option<v1::ReadHeader>,
-}
-
-/// An encoded request, and its method.
-struct EncodedRequest {
-    method: &'static Method,
-    message: Bytes,
-}
-
-impl RetryableWrite for EncodedRequest {
-    type Response = Bytes;
-
-    async fn attempt(&self, call: &mut Call<'_>, attempt: Option<Attempt>) -> Result<Bytes> {
-        let Self { method, message } = self;
-        let message = match (method.injected_field, attempt) {
-            (InjectedField::Attempt(number), Some(attempt)) => {
-                [message.as_ref(), &encode_field(number, &v1::Attempt::from(attempt))].concat().into()
-            }
-            _ => message.clone(),
-        };
-        call.attempt_encoded(method.kind, method.path, message).await
-    }
-}
-
-impl EncodedRequest {
-    async fn run(&self, mut call: Call<'_>) -> Result<Bytes> {
-        // A change without a sequence number is not sent again once it may have been executed.
-        call.is_idempotent = !self.method.kind.is_write;
-        loop {
-            match self.attempt(&mut call, None).await {
-                Ok(response) => return Ok(response),
-                Err(error) => call.wait_to_retry(error).await?,
-            }
-        }
-    }
 }
 
 impl Client {
@@ -119,8 +63,8 @@ impl Client {
         let call = |preference| Call::new(self, method.name, preference);
         match method.injected_field {
             InjectedField::Attempt(_) => {
-                let response = self.retry_write(call(Preference::Leader), &EncodedRequest { method, message }).await?;
-                let v1::WriteResponse { revision, leader_id } = decode_common_fields(&response)?;
+                let response = EncodedRequest { method, message }.write(self).await?;
+                let v1::WriteResponse { revision, leader_id } = decode(response.clone())?;
                 self.observe_write(Written { revision, leader_id });
                 Ok(response)
             }
@@ -128,13 +72,18 @@ impl Client {
                 let options = self.read_options();
                 let message = [encode_field(number, &options).as_slice(), &message].concat().into();
                 let call = call(self.read_preference()).with_min_revision(min_revision(&options));
-                let response = EncodedRequest { method, message }.run(call).await?;
-                if let ReadResponse { header: Some(header) } = decode_common_fields(&response)? {
+                let response = EncodedRequest { method, message }.send(call).await?;
+                if let ReadResponse { header: Some(header) } = decode(response.clone())? {
                     self.shared.observe_revision(header.revision);
                 }
                 Ok(response)
             }
-            InjectedField::None => EncodedRequest { method, message }.run(call(Preference::Leader)).await,
+            InjectedField::None => {
+                let mut call = call(Preference::Leader);
+                // A change without a sequence number is not sent again once it may have been executed.
+                call.is_idempotent = !method.kind.is_write;
+                EncodedRequest { method, message }.send(call).await
+            }
         }
     }
 
@@ -147,16 +96,4 @@ impl Client {
         request.read.get_or_insert_with(|| self.mode.into());
         Ok(WatchBuilder::from_request(self.clone(), WatchRequest::try_from(request)?))
     }
-}
-
-/// Encodes a message as the field with this number.
-fn encode_field(number: u32, message: &impl Message) -> Vec<u8> {
-    let mut encoded = Vec::new();
-    prost::encoding::message::encode(number, message, &mut encoded);
-    encoded
-}
-
-/// Decodes the fields that all responses of a kind have, and skips the others.
-fn decode_common_fields<M: Message + Default>(response: &Bytes) -> Result<M> {
-    M::decode(response.clone()).map_err(|error| Error::Unexpected(format!("the answer cannot be read: {error}")))
 }

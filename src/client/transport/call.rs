@@ -17,7 +17,7 @@ use std::{error::Error as _, pin::pin, sync::Arc, time::Duration};
 use bytes::Bytes;
 use meshstore_api::{
     Error, Result, limits,
-    model::{isolation::TRANSACTION, millis, trace::TraceParent},
+    model::{isolation::TRANSACTION, millis, session::Attempt, trace::TraceParent},
     proto::{
         error_from_status,
         lease::{FENCE, fence_header},
@@ -31,7 +31,6 @@ use opentelemetry::{
         SpanBuilder, SpanKind, TraceContextExt, {self},
     },
 };
-use prost::Message;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 use tracing::Instrument;
@@ -41,7 +40,7 @@ use super::{
     failures::{FailedAttempts, FailureKind},
     liveness::{LivenessProbe, Work},
     multiplex::Connection,
-    rpc::{Kind, Rpc},
+    rpc::{Kind, Method},
 };
 use crate::Client;
 
@@ -52,6 +51,17 @@ const WRITES_BY_FILTER: [&str; 3] =
     ["/meshstore.v1.Broker/Update", "/meshstore.v1.Broker/FindAndUpdate", "/meshstore.v1.Broker/DeleteDocuments"];
 /// The id field of a document, as it appears in the JSON of a filter.
 const ID_FIELD: &[u8] = b"\"_id\"";
+
+/// A request that can be sent repeatedly: a unary one, or one that opens a stream.
+pub(crate) trait Retryable: Sync {
+    type Response: Send;
+    /// Makes one attempt. `attempt` identifies that of a write within the session; `None` without a session.
+    fn attempt(
+        &self,
+        call: &mut Call<'_>,
+        attempt: Option<Attempt>,
+    ) -> impl Future<Output = Result<Self::Response>> + Send;
+}
 
 /// A call under way.
 pub(crate) struct Call<'a> {
@@ -130,20 +140,8 @@ impl<'a> Call<'a> {
         self.deadline
     }
 
-    /// Makes the next attempt.
-    pub(crate) async fn attempt<R: Rpc>(&mut self, message: R) -> Result<R::Response> {
-        let timeout = self.prepare_attempt(message.encoded_len())?;
-        message.attempt(self, timeout).await
-    }
-
-    /// Makes the next attempt of a unary call whose message is encoded.
-    pub(crate) async fn attempt_encoded(&mut self, kind: Kind, path: &'static str, message: Bytes) -> Result<Bytes> {
-        let timeout = self.prepare_attempt(message.len())?;
-        self.exchange_bytes(kind, path, message, timeout).await
-    }
-
     /// The timeout of the next attempt, whose message has `size` bytes. Errors: the message is too large; no time is left.
-    fn prepare_attempt(&self, size: usize) -> Result<Duration> {
+    pub(super) fn prepare_attempt(&self, size: usize) -> Result<Duration> {
         if size > limits::CLIENT_DECODE_BYTES {
             let rule = format!("must be at most {} bytes (it has {size})", limits::CLIENT_DECODE_BYTES);
             return Err(Error::invalid("request", "", rule));
@@ -156,23 +154,9 @@ impl<'a> Call<'a> {
     }
 
     /// Makes the next attempt of a unary call.
-    pub(crate) async fn exchange<R: Rpc<Response: Message + Default>>(
-        &mut self,
-        path: &'static str,
-        message: R,
-        timeout: Duration,
-    ) -> Result<R::Response> {
-        let response = self.exchange_bytes(R::KIND, path, message.encode_to_vec().into(), timeout).await?;
-        R::Response::decode(response).map_err(|error| Error::Unexpected(format!("the answer cannot be read: {error}")))
-    }
-
-    async fn exchange_bytes(
-        &mut self,
-        kind: Kind,
-        path: &'static str,
-        message: Bytes,
-        timeout: Duration,
-    ) -> Result<Bytes> {
+    pub(super) async fn attempt_unary(&mut self, method: &Method, message: Bytes) -> Result<Bytes> {
+        let Method { path, kind, .. } = *method;
+        let timeout = self.prepare_attempt(message.len())?;
         let names_ids = || message.windows(ID_FIELD.len()).any(|part| part == ID_FIELD);
         self.runs_query = WRITES_BY_FILTER.contains(&path) && !names_ids();
         let runs_query = self.runs_query;
@@ -377,10 +361,10 @@ impl<'a> Call<'a> {
         Err(self.deadline_exceeded(&error.to_string()))
     }
 
-    /// Retries an idempotent call until it succeeds, fails for good, or its deadline passes. Writes use `Client::retry_write`.
-    pub(crate) async fn run<R: Rpc>(mut self, request: R) -> Result<R::Response> {
+    /// Retries a request until it succeeds, fails for good, or the deadline passes. Writes of a session use `Client::retry_write`.
+    pub(crate) async fn run<R: Retryable>(&mut self, request: &R) -> Result<R::Response> {
         loop {
-            match self.attempt(request.clone()).await {
+            match request.attempt(self, None).await {
                 Ok(response) => return Ok(response),
                 Err(error) => self.wait_to_retry(error).await?,
             }

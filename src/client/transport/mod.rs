@@ -1,7 +1,7 @@
 //! How a request reaches the cluster: choice of a node, retries, sessions and connections.
 //!
-//! Every part of the API sends its requests through `requests.rs`; bindings for other languages enter through `by_path.rs`. From
-//! there on:
+//! Every part of the API sends its requests through `requests.rs`; bindings for other languages enter through `by_path.rs`. Both
+//! pass the encoded request to `unary.rs`. From there on:
 //!
 //! 1. `session.rs` numbers a write, so that a retry is not executed twice.
 //! 2. `call.rs` makes attempts until one succeeds or the deadline passes. `rpc.rs` tells it the gRPC method of the request,
@@ -22,3 +22,4 @@ pub(crate) mod pool;
 pub(crate) mod requests;
 pub(crate) mod rpc;
 pub(crate) mod session;
+mod unary;

@@ -9,7 +9,6 @@ use meshstore_api::{
     Error, Result,
     model::{
         ReadMode,
-        session::Attempt,
         trace::{TRACEPARENT, TRACESTATE, TraceParent},
     },
     proto::v1::{self, read_options::Mode},
@@ -19,7 +18,7 @@ use tokio::time::Instant;
 use tonic::{Request, transport::Channel};
 
 use super::{
-    call::Call,
+    call::{Call, Retryable},
     endpoints::{Endpoint, Preference},
     failures::FailedAttempts,
     multiplex::AUTHORIZATION,
@@ -29,32 +28,6 @@ use crate::{Client, Written};
 
 /// How many sessions a write tries. An expired session is replaced only if no attempt can have been executed in it.
 const MAX_SESSIONS: u32 = 4;
-
-/// A write that [`Client::retry_write`] can send repeatedly: a single message, or a streamed upload.
-pub(crate) trait RetryableWrite: Sync {
-    type Response: Send;
-    /// Makes one attempt. `attempt` identifies it within the session; `None` without a session.
-    fn attempt(
-        &self,
-        call: &mut Call<'_>,
-        attempt: Option<Attempt>,
-    ) -> impl Future<Output = Result<Self::Response>> + Send;
-}
-
-/// A write that consists of one request message.
-struct Unary<R>(R);
-
-impl<R: Write> RetryableWrite for Unary<R> {
-    type Response = R::Response;
-
-    async fn attempt(&self, call: &mut Call<'_>, attempt: Option<Attempt>) -> Result<R::Response> {
-        let mut request = self.0.clone();
-        if let Some(attempt) = attempt {
-            request.set_attempt(attempt);
-        }
-        call.attempt(request).await
-    }
-}
 
 impl Client {
     /// A request with the headers for authentication and tracing.
@@ -90,7 +63,8 @@ impl Client {
 
     /// Makes an idempotent call, with retries.
     pub(crate) async fn call<R: Rpc>(&self, preference: Preference, request: R) -> Result<R::Response> {
-        Call::new(self, R::NAME, preference).run(request).await
+        let call = Call::new(self, R::METHOD.name, preference);
+        R::decode(request.encode().send(call).await?)
     }
 
     /// Like [`call`](Self::call), with the deadline of another call that waits for it.
@@ -101,24 +75,19 @@ impl Client {
         request: R,
     ) -> Result<R::Response> {
         let remaining = deadline.saturating_duration_since(Instant::now());
-        Call::new(self, R::NAME, preference).with_budget(remaining).run(request).await
+        let call = Call::new(self, R::METHOD.name, preference).with_budget(remaining);
+        R::decode(request.encode().send(call).await?)
     }
 
     /// Like [`call`](Self::call), for a request that the leader may hold for `wait` before it answers.
     pub(crate) async fn long_poll<R: Rpc>(&self, wait: Duration, request: R) -> Result<R::Response> {
-        Call::new(self, R::NAME, Preference::Leader).with_wait(wait).run(request).await
+        let call = Call::new(self, R::METHOD.name, Preference::Leader).with_wait(wait);
+        R::decode(request.encode().send(call).await?)
     }
 
     /// Makes one attempt at one endpoint. It is repeated only after a rotation of the credentials.
     pub(crate) async fn call_once<R: Rpc>(&self, endpoint: Arc<Endpoint>, request: R) -> Result<R::Response> {
-        let mut call = Call::new(self, R::NAME, Preference::Any);
-        call.preference = Preference::Only(endpoint);
-        loop {
-            match call.attempt(request.clone()).await {
-                Err(error) if call.failed_by_rotation => call.wait_to_retry(error).await?,
-                outcome => return outcome,
-            }
-        }
+        R::decode(request.encode().send_once(self, endpoint).await?)
     }
 
     /// Reads in this client's read mode.
@@ -160,8 +129,8 @@ impl Client {
         mut request: R,
     ) -> Result<R::Response> {
         request.set_options(options);
-        let response =
-            Call::new(self, R::NAME, preference).with_min_revision(min_revision(&options)).run(request).await?;
+        let call = Call::new(self, R::METHOD.name, preference).with_min_revision(min_revision(&options));
+        let response = R::decode(request.encode().send(call).await?)?;
         if let Some(revision) = R::revision(&response) {
             self.shared.observe_revision(revision);
         }
@@ -175,23 +144,18 @@ impl Client {
 
     /// Like [`write`](Self::write), and returns the whole reply.
     pub(crate) async fn execute<R: Write>(&self, request: R) -> Result<R::Response> {
-        let write = self.begin_write(R::PATH.trim_start_matches("/meshstore.v1."));
-        let response = self.retry_write(Call::new(self, R::NAME, Preference::Leader), &Unary(request)).await;
+        let write = self.begin_write(R::METHOD.path.trim_start_matches("/meshstore.v1."));
+        let response = request.encode().write(self).await.and_then(R::decode);
         let response = write.finish(response)?;
         self.observe_write(R::written(&response));
         Ok(response)
     }
 
     /// Repeats the attempts of a write until one is answered. Without a session it gives up after the first unknown outcome.
-    pub(crate) async fn retry_write<A: RetryableWrite>(&self, mut call: Call<'_>, write: &A) -> Result<A::Response> {
+    pub(crate) async fn retry_write<A: Retryable>(&self, mut call: Call<'_>, write: &A) -> Result<A::Response> {
         if !self.shared.exactly_once {
             call.is_idempotent = false;
-            loop {
-                match write.attempt(&mut call, None).await {
-                    Ok(response) => return Ok(response),
-                    Err(error) => call.wait_to_retry(error).await?,
-                }
-            }
+            return call.run(write).await;
         }
         for _ in 0..MAX_SESSIONS {
             let mut sequence = self.shared.session.next_sequence(self, &call).await?;

@@ -5,8 +5,7 @@
 //! below; only calls that answer with a stream are written here by hand. `call.rs` sends and receives bytes, and the types
 //! exist only here, which keeps the compile time per method low.
 
-use std::time::Duration;
-
+use bytes::Bytes;
 use meshstore_api::{
     Result, limits,
     model::session::Attempt,
@@ -15,22 +14,44 @@ use meshstore_api::{
         v1::{self, cluster_client::ClusterClient, mesh_client::MeshClient},
     },
 };
+use prost::Message as _;
 use tonic::{Request, Streaming};
 
-use super::{call::Call, multiplex::Connection};
+use super::{
+    call::{Call, Retryable},
+    multiplex::Connection,
+    unary::{EncodedRequest, decode},
+};
 use crate::Written;
 
-/// A request, together with the method that takes it.
-pub(crate) trait Rpc: prost::Message + Clone + 'static {
+/// A unary request, together with the method that takes it.
+pub(crate) trait Rpc: Clone + Send + Sync + 'static {
     /// The response.
     type Response: Send;
-    /// The method's name, for error messages.
-    const NAME: &'static str;
-    /// The method's path, if it is a unary call.
-    const PATH: &'static str = Self::NAME;
-    const KIND: Kind;
-    /// Makes one attempt, which may take `timeout`.
-    fn attempt(self, call: &mut Call<'_>, timeout: Duration) -> impl Future<Output = Result<Self::Response>> + Send;
+    const METHOD: &'static Method;
+    // These two have no default bodies, which would be compiled again in each crate that makes the call.
+    fn encode(self) -> EncodedRequest;
+    fn decode(response: Bytes) -> Result<Self::Response>;
+}
+
+/// A unary method.
+pub(crate) struct Method {
+    pub(super) path: &'static str,
+    /// Its name in error messages.
+    pub(super) name: &'static str,
+    pub(super) kind: Kind,
+    pub(super) injected_field: InjectedField,
+}
+
+/// Which field the client adds to a request.
+#[derive(Clone, Copy)]
+pub(super) enum InjectedField {
+    /// A write in the session. Holds the protobuf field number of the request's `attempt`.
+    Attempt(u32),
+    /// A read in the client's read mode. Holds the protobuf field number of the request's `read`.
+    ReadOptions(u32),
+    /// The request is sent unchanged.
+    None,
 }
 
 /// The properties of a method that decide how it is retried and which headers it gets.
@@ -53,8 +74,6 @@ impl Kind {
 
 /// A request that changes the store, and therefore gets a sequence number of the session.
 pub(crate) trait Write: Rpc {
-    /// Sets the session, the sequence and the number of the attempt.
-    fn set_attempt(&mut self, attempt: Attempt);
     /// The revision and the leader that the response names.
     fn written(response: &Self::Response) -> Written;
 }
@@ -68,15 +87,17 @@ pub(crate) trait Read: Rpc {
 }
 
 macro_rules! rpc {
-    ($path:literal, $name:ident($request:ident) -> $response:ident, $kind:expr) => {
+    ($request:ident -> $response:ident, $method:expr) => {
         impl Rpc for latest::$request {
             type Response = latest::$response;
-            const NAME: &'static str = stringify!($name);
-            const PATH: &'static str = $path;
-            const KIND: Kind = $kind;
+            const METHOD: &'static Method = &$method;
 
-            async fn attempt(self, call: &mut Call<'_>, timeout: Duration) -> Result<latest::$response> {
-                call.exchange($path, self, timeout).await
+            fn encode(self) -> EncodedRequest {
+                EncodedRequest { method: Self::METHOD, message: self.encode_to_vec().into() }
+            }
+
+            fn decode(response: Bytes) -> Result<latest::$response> {
+                decode(response)
             }
         }
     };
@@ -85,10 +106,6 @@ macro_rules! rpc {
 macro_rules! write {
     ($request:ident -> $response:ident) => {
         impl Write for latest::$request {
-            fn set_attempt(&mut self, attempt: Attempt) {
-                self.attempt = Some(attempt.into());
-            }
-
             fn written(response: &latest::$response) -> Written {
                 Written { revision: response.revision, leader_id: response.leader_id }
             }
@@ -112,30 +129,28 @@ macro_rules! read {
 
 include!(concat!(env!("GENERATED"), "/requests.rs"));
 
-impl Rpc for v1::ReadLargeMessageRequest {
+impl Retryable for v1::ReadLargeMessageRequest {
     /// The content, and the connection over which it arrives.
     type Response = (Streaming<v1::ReadLargeMessageResponse>, Connection);
-    const NAME: &'static str = "read_large_message";
-    const KIND: Kind = Kind::READ;
 
-    async fn attempt(self, call: &mut Call<'_>, timeout: Duration) -> Result<Self::Response> {
+    async fn attempt(&self, call: &mut Call<'_>, _: Option<Attempt>) -> Result<Self::Response> {
+        let timeout = call.prepare_attempt(self.encoded_len())?;
         let send = |request: Request<Self>, connection: Connection| async {
             let response = MeshClient::new(connection.channel.clone()).read_large_message(request).await;
             response.map(|response| response.map(|frames| (frames, connection)))
         };
-        call.attempt_via(Self::KIND, self, timeout, send).await
+        call.attempt_via(Kind::READ, self.clone(), timeout, send).await
     }
 }
 
-impl Rpc for v1::BackupRequest {
+impl Retryable for v1::BackupRequest {
     type Response = Streaming<v1::BackupPart>;
-    const NAME: &'static str = "backup";
-    const KIND: Kind = Kind::READ;
 
-    async fn attempt(self, call: &mut Call<'_>, timeout: Duration) -> Result<Self::Response> {
+    async fn attempt(&self, call: &mut Call<'_>, _: Option<Attempt>) -> Result<Self::Response> {
+        let timeout = call.prepare_attempt(self.encoded_len())?;
         let send = |request, Connection { channel, .. }| async {
             ClusterClient::new(channel).max_decoding_message_size(limits::PEER_DECODE_BYTES).backup(request).await
         };
-        call.attempt_via(Self::KIND, self, timeout, send).await
+        call.attempt_via(Kind::READ, *self, timeout, send).await
     }
 }

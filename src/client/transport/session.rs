@@ -87,7 +87,7 @@ impl Session {
             let _opening = timeout_at(deadline, self.opening.lock()).await.map_err(deadline_exceeded)?;
             if lock(&self.open).is_none() {
                 // No timeout here: the call has the same deadline, and its own error is more specific.
-                Box::pin(self.start(client, deadline)).await?;
+                self.start(client, deadline).await?;
             }
         }
     }

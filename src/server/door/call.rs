@@ -28,7 +28,7 @@ use meshstore_domain::{Meaning, Write, WriteResult, lock, mesh::mailbox};
 use meshstore_node::Node;
 use meshstore_platform::{executor::Executor, security::Access};
 use tokio::time::Instant;
-use tonic::{Request, Response, Status};
+use tonic::{Extensions, Request, Response, Status, metadata::MetadataMap};
 
 use super::{
     authorise::AccessCheck,
@@ -57,7 +57,11 @@ const MARGIN: Duration = Duration::from_millis(20);
 /// When the handler must answer: the caller's deadline less a margin, or the default; never later than the longest time that a
 /// node waits. Errors: `InvalidArgument` if the header is malformed.
 pub fn deadline<T>(request: &Request<T>) -> Result<Instant> {
-    let time = time_allowed(request.metadata().as_ref())?;
+    deadline_of(request.metadata())
+}
+
+fn deadline_of(metadata: &MetadataMap) -> Result<Instant> {
+    let time = time_allowed(metadata.as_ref())?;
     Ok(Instant::now() + (time - MARGIN.min(time / 10)))
 }
 
@@ -88,20 +92,32 @@ impl Call {
 
     /// Opens a request. Errors: `PermissionDenied` if the caller may not make it.
     pub(crate) async fn open<T: RequiredPermissions>(request: Request<T>) -> Result<(Self, T)> {
-        let principal = principal_of(request.extensions());
-        let deadline = deadline(&request)?;
-        let transaction = request.extensions().get().cloned();
-        let audit_entry = request.extensions().get().cloned();
-        let fence = fence(request.metadata())?;
-        let permit = match request.extensions().get::<AccessCheck>().cloned() {
+        let (metadata, extensions, message) = request.into_parts();
+        let needed =
+            extensions.get::<AccessCheck>().map_or_else(Vec::new, |check| message.required_rules(check.access));
+        Ok((Self::admit(metadata, extensions, needed, message.request_hash()).await?, message))
+    }
+
+    /// The part of [`open`](Self::open) that is compiled once for all types of requests.
+    async fn admit(
+        metadata: MetadataMap,
+        extensions: Extensions,
+        mut needed: Vec<Rule>,
+        request_hash: Option<u64>,
+    ) -> Result<Self> {
+        let principal = principal_of(&extensions);
+        let deadline = deadline_of(&metadata)?;
+        let transaction = extensions.get().cloned();
+        let audit_entry = extensions.get().cloned();
+        let fence = fence(&metadata)?;
+        let permit = match extensions.get::<AccessCheck>().cloned() {
             Some(AccessCheck { access, authority, is_upkeep }) => {
-                let mut needed = request.get_ref().required_rules(access);
                 // The result of a fenced call reveals whether the lock is held, so the caller must be allowed to read it. A presence
                 // is exempt: grants name nodes, and its fence has only an id, which the caller must have been told.
                 let lock = fence.as_ref().filter(|fence| fenced_node(&fence.lock).is_none());
                 let lock = lock.map(|fence| Resource::one(Surface::Locks, &fence.lock));
                 needed.extend(lock.map(|resource| Rule { permission: Permission::Read, resource }));
-                let grantee = grantee_of(request.extensions());
+                let grantee = grantee_of(&extensions);
                 if is_upkeep && principal.is_known() {
                     authority.count_upkeep(&grantee)?;
                 }
@@ -113,9 +129,8 @@ impl Call {
             }
             None => None,
         };
-        let request_hash = request.get_ref().request_hash();
-        let memory = request.extensions().get().cloned().unwrap_or_default();
-        let call = Self {
+        let memory = extensions.get().cloned().unwrap_or_default();
+        Ok(Self {
             principal: principal.to_string(),
             deadline,
             fence,
@@ -124,8 +139,7 @@ impl Call {
             permit,
             request_hash,
             memory,
-        };
-        Ok((call, request.into_inner()))
+        })
     }
 
     /// A call of the program that embeds a store, in the transaction with the given id if there is one. It has all permissions.

@@ -39,9 +39,11 @@ impl RequiredPermissions for Rule {
 
 /// Hashes a request with the name of its type. The field `attempt`, which comes first in each request that has one, is left out.
 pub(crate) fn request_hash(name: &str, request: &impl Message) -> Option<u64> {
+    hash_encoded(name, &request.encode_to_vec())
+}
+
+fn hash_encoded(name: &str, mut content: &[u8]) -> Option<u64> {
     const ATTEMPT: u8 = 0x0A;
-    let encoded = request.encode_to_vec();
-    let mut content = encoded.as_slice();
     if content.first() == Some(&ATTEMPT) {
         content = content.get(1..)?;
         let length = prost::decode_length_delimiter(&mut content).ok()?;

@@ -26,6 +26,8 @@ mod rate_limiter;
 pub mod searches;
 pub mod transactions;
 
+use std::mem;
+
 use meshstore_api::{
     Error, Result,
     model::{
@@ -194,11 +196,11 @@ pub struct Caller {
 
 impl Caller {
     /// Checks the fence, lets the layer decide, and adds the guards and records that fence, leases, queues and audit trail need.
-    fn decide<T>(&self, view: &View, decide: impl Fn(&View) -> Result<Decision<T>>) -> Result<Decision<T>> {
+    fn decide(&self, view: &View, decide: &mut dyn FnMut(&View) -> Result<Option<Write>>) -> Result<Option<Write>> {
         if let Some(fence) = &self.fence {
             fencing::check_fence(view, fence)?;
         }
-        let Decision { mut write, found } = decide(view)?;
+        let mut write = decide(view)?;
         if let Some(write) = &mut write
             && let Some(permit) = &self.permit
         {
@@ -224,7 +226,7 @@ impl Caller {
         if let Some(audit_entry) = &self.slip {
             write = write.map(|write| write.audited(audit_entry.entry()));
         }
-        Ok(Decision { write, found })
+        Ok(write)
     }
 
     /// Marks the call's audit entry as written if the change was applied, and removes the result of that record from the outcome.
@@ -243,12 +245,6 @@ pub struct Decision<T> {
     pub write: Option<Write>,
     /// What the layer found on the way, for the answer.
     pub found: T,
-}
-
-impl<T> Decision<T> {
-    fn into_unchanged(self, revision: u64) -> Done<T> {
-        Done { revision, outcome: None, found: Some(self.found) }
-    }
 }
 
 /// The result of a change.
@@ -314,80 +310,132 @@ pub(crate) async fn change_depending<C: Core, T>(
     depends_on: DependsOn,
     decide: impl Fn(&View) -> Result<Decision<T>>,
 ) -> Result<Done<T>> {
-    let Caller { principal, attempt, deadline, .. } = caller.clone();
-    let session = attempt.map(|attempt| attempt.session);
-    // Guards do not detect phantoms, so such a decision waits until the local state is complete.
-    let term = match depends_on {
-        DependsOn::Guards => None,
-        DependsOn::View => core.catch_up(deadline).await?,
-    };
-    let mut needs_newest = !core.is_current();
-    let mut awaited_turn = None;
+    let mut change = Change::begin(core, caller, depends_on).await?;
     loop {
-        let view = match needs_newest {
-            true => core.read(ReadMode::Linearizable, None, deadline).await?.0,
-            false => core.at_hand_until(deadline)?,
-        };
+        let view = change.next_view().await?;
+        let mut found = None;
+        let decision = change.caller.decide(&view, &mut |view| {
+            let decision = decide(view)?;
+            found = Some(decision.found);
+            Ok(decision.write)
+        });
+        let found = found.filter(|_| decision.is_ok());
         let current_revision = view.revision();
-        let decision = caller.decide(&view, &decide);
         drop(view);
-        let changes_scopes = matches!(&decision, Ok(Decision { write: Some(write), .. }) if write.changes_scopes());
-        let turn = awaited_turn.take().filter(|_| changes_scopes);
-        let _turn = match core.scope_turn().filter(|_| changes_scopes && turn.is_none()) {
-            None => turn,
-            Some(lock) => match lock.try_lock() {
-                Ok(turn) => Some(turn),
-                // Whoever has the turn is about to make this decision obsolete.
+        match change.conclude(decision).await? {
+            Conclusion::DecideAgain => {}
+            Conclusion::Unchanged => return Ok(Done { revision: current_revision, outcome: None, found }),
+            Conclusion::Applied { revision, outcome } => return Ok(Done { revision, outcome: Some(outcome), found }),
+        }
+    }
+}
+
+/// The steps of [`change`] around a layer's decision. They do not depend on its types, so all calls share one compiled copy.
+struct Change<'c, C> {
+    core: &'c C,
+    caller: Caller,
+    /// The term in which the local state was complete, if the decision needs that.
+    term: Option<u64>,
+    /// Whether the next view must be linearizable.
+    needs_newest: bool,
+    scope_lock: ScopeLock<'c>,
+}
+
+/// Where a change stands with the lock of [`Core::scope_turn`].
+enum ScopeLock<'c> {
+    Unlocked,
+    /// Another change held it, so this one waits for it before it decides again.
+    Contended(&'c Mutex<()>),
+    Locked(MutexGuard<'c, ()>),
+}
+
+/// What became of a decision.
+enum Conclusion {
+    DecideAgain,
+    Unchanged,
+    Applied { revision: u64, outcome: Outcome },
+}
+
+impl<'c, C: Core> Change<'c, C> {
+    async fn begin(core: &'c C, caller: Caller, depends_on: DependsOn) -> Result<Self> {
+        // Guards do not detect phantoms, so such a decision waits until the local state is complete.
+        let term = match depends_on {
+            DependsOn::Guards => None,
+            DependsOn::View => core.catch_up(caller.deadline).await?,
+        };
+        Ok(Self { core, caller, term, needs_newest: !core.is_current(), scope_lock: ScopeLock::Unlocked })
+    }
+
+    /// Opens the view for the next decision.
+    async fn next_view(&mut self) -> Result<View> {
+        let deadline = self.caller.deadline;
+        if let ScopeLock::Contended(lock) = self.scope_lock {
+            let others = "other calls to create or delete their namespaces, collections or indexes";
+            self.scope_lock = ScopeLock::Locked(wait_for_turn(lock, others, deadline).await?);
+        }
+        match self.needs_newest {
+            true => Ok(self.core.read(ReadMode::Linearizable, None, deadline).await?.0),
+            false => self.core.at_hand_until(deadline),
+        }
+    }
+
+    /// Proposes a write, or makes sure that a refusal or a no-op is final.
+    async fn conclude(&mut self, decision: Result<Option<Write>>) -> Result<Conclusion> {
+        let Self { core, term, .. } = *self;
+        let Caller { attempt, deadline, .. } = self.caller;
+        let changes_scopes = matches!(&decision, Ok(Some(write)) if write.changes_scopes());
+        let needed_lock = core.scope_turn().filter(|_| changes_scopes);
+        let _scope_guard = match (needed_lock, mem::replace(&mut self.scope_lock, ScopeLock::Unlocked)) {
+            (None, _) => None,
+            (Some(_), ScopeLock::Locked(guard)) => Some(guard),
+            (Some(lock), _) => match lock.try_lock() {
+                Ok(guard) => Some(guard),
+                // The holder of the lock is about to make this decision obsolete.
                 Err(_) => {
-                    drop(decision);
-                    let others = "other calls to create or delete their namespaces, collections or indexes";
-                    awaited_turn = Some(wait_for_turn(lock, others, deadline).await?);
-                    continue;
+                    self.scope_lock = ScopeLock::Contended(lock);
+                    return Ok(Conclusion::DecideAgain);
                 }
             },
         };
-        let (found, outcome, meaning) = match decision {
-            Ok(Decision { write: Some(write), found }) => {
-                let Write { transaction, guards: compares, meaning, .. } = write;
+        let principal = self.caller.principal.clone();
+        match decision {
+            Ok(Some(Write { transaction, guards: compares, meaning, .. })) => {
                 let guards = Guards { compares, ..Guards::default() };
-                let principal = principal.clone();
-                let permit = permissions::proposal_permit(caller.permit.as_ref());
+                let permit = permissions::proposal_permit(self.caller.permit.as_ref());
                 let request = Request { principal, attempt, guards, transaction, permit };
                 match core.propose_in(term, request, deadline).await? {
-                    Outcome::Raced => {
-                        needs_newest = true;
-                        continue;
-                    }
-                    outcome => (Some(found), caller.finish_audit(core, outcome), meaning),
+                    Outcome::Raced => Ok(self.retry_on_newest()),
+                    outcome => self.interpret(outcome, meaning),
                 }
             }
-            // A refusal or a no-op may be due to a stale state, so it is decided again on the newest.
-            _ if !needs_newest => {
-                needs_newest = true;
-                continue;
-            }
+            // A refusal or a no-op may be due to a stale state.
+            _ if !self.needs_newest => Ok(self.retry_on_newest()),
             // Such an error decides nothing: the next attempt uses the same sequence number, and may succeed.
-            Err(error) if error.is_retryable() && !error.is_full() => return Err(error),
-            decision => match attempt.filter(|attempt| attempt.attempt > 1) {
+            Err(error) if error.is_retryable() && !error.is_full() => Err(error),
+            decision => {
                 // The refusal may be due to what an earlier attempt did. If one was executed, its outcome is the answer.
-                Some(attempt) => {
+                if let Some(attempt) = attempt.filter(|attempt| attempt.attempt > 1) {
                     let reason = decision.as_ref().err().map_or_else(String::new, ToString::to_string);
-                    match core.refuse(principal.clone(), attempt, reason, deadline).await? {
-                        Outcome::Refused { .. } => {
-                            return decision.map(|decision| decision.into_unchanged(current_revision));
-                        }
-                        outcome => (
-                            decision.ok().map(|decision| decision.found),
-                            caller.finish_audit(core, outcome),
-                            Meaning::default(),
-                        ),
+                    let outcome = core.refuse(principal, attempt, reason, deadline).await?;
+                    if !matches!(outcome, Outcome::Refused { .. }) {
+                        return self.interpret(outcome, Meaning::default());
                     }
                 }
-                None => return decision.map(|decision| decision.into_unchanged(current_revision)),
-            },
-        };
+                decision.map(|_| Conclusion::Unchanged)
+            }
+        }
+    }
+
+    fn retry_on_newest(&mut self) -> Conclusion {
+        self.needs_newest = true;
+        Conclusion::DecideAgain
+    }
+
+    fn interpret(&self, outcome: Outcome, meaning: Meaning) -> Result<Conclusion> {
+        let outcome = self.caller.finish_audit(self.core, outcome);
+        let session = self.caller.attempt.map(|attempt| attempt.session);
         let WriteResult { revision, .. } = meaning.translate(outcome.clone(), session)?;
-        return Ok(Done { revision, outcome: Some(outcome), found });
+        Ok(Conclusion::Applied { revision, outcome })
     }
 }
 

@@ -100,8 +100,9 @@ impl Handlers {
             let (metadata, extensions, message) = request.into_parts();
             match Q::decode(message) {
                 Ok(message) => {
-                    let answer = call(Arc::clone(&service), Request::from_parts(metadata, extensions, message));
-                    answer.map(|answer| answer.map(|answer| answer.map(|answer| Box::new(answer) as _))).boxed()
+                    let service = Arc::clone(&service);
+                    let request = Request::from_parts(metadata, extensions, message);
+                    Box::pin(async move { into_reply(call(service, request).await) })
                 }
                 Err(error) => ready(Err(Status::internal(error.to_string()))).boxed(),
             }
@@ -183,6 +184,10 @@ impl Handlers {
     pub fn routes(self) -> Routes {
         Routes::from(axum::Router::new().fallback_service(self)).prepare()
     }
+}
+
+fn into_reply<A: Message + 'static>(answer: Answer<A>) -> Answer<Box<dyn Reply>> {
+    Ok(answer?.map(|message| Box::new(message) as _))
 }
 
 fn grpc<C: Codec>(codec: C) -> Grpc<C> {

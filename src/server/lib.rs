@@ -30,6 +30,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::BoxFuture;
 use meshstore_api::{
     error::Fault,
     limits,
@@ -52,7 +53,7 @@ use meshstore_raft::{
 };
 use tokio::{
     runtime::Handle,
-    sync::watch,
+    sync::{oneshot, watch},
     task::{JoinHandle, JoinSet},
 };
 use tonic::service::Routes;
@@ -177,6 +178,36 @@ async fn serve_with(
     raft: Handle,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Fault> {
+    let (keep_serving, stop_requested) = oneshot::channel();
+    let mut serving = serve_boxed(http, environment, config, hooks, raft, stop_requested);
+    tokio::select! {
+        biased;
+        () = stop => drop(keep_serving),
+        result = &mut serving => return result,
+    }
+    serving.await
+}
+
+/// Not generic and boxed, so that the server is compiled here, and not again in each crate that starts one.
+fn serve_boxed(
+    http: Http,
+    environment: Environment,
+    config: Config,
+    hooks: Hooks,
+    raft: Handle,
+    stop: oneshot::Receiver<()>,
+) -> BoxFuture<'static, Result<(), Fault>> {
+    Box::pin(serve_until(http, environment, config, hooks, raft, stop))
+}
+
+async fn serve_until(
+    http: Http,
+    environment: Environment,
+    config: Config,
+    hooks: Hooks,
+    raft: Handle,
+    mut stop: oneshot::Receiver<()>,
+) -> Result<(), Fault> {
     let faults = Faults::default();
     let networks = Arc::new(Networks::open(&environment, &config)?);
     let backups = Backups::default();
@@ -187,7 +218,6 @@ async fn serve_with(
         background.spawn(security.watch());
     }
     let http = http.listen(&networks.http, &config.node.http.to_string()).await?;
-    tokio::pin!(stop);
     let transactions = Transactions::default();
     let trail = Trail::new(config.cluster.audit);
     let archives = Archives::new(&environment, &config)?;
@@ -214,7 +244,7 @@ async fn serve_with(
     let starting = raft.spawn(meshstore_node::start(parts, config.clone()));
     let running = tokio::select! {
         started = starting => started.map_err(|error| Fault::new(format!("starting panicked: {error}")))??,
-        () = &mut stop => return Ok(()),
+        _ = &mut stop => return Ok(()),
     };
     // Only now is the data directory known to be this node's.
     if let Some(security) = networks.security.clone() {
@@ -245,7 +275,7 @@ async fn serve_with(
     http.set_serving(&running.node, edges::http::MetricSources { calls, backups }, Some(console));
     let fault = tokio::select! {
         fault = faults.wait() => Some(fault),
-        () = &mut stop => None,
+        _ = &mut stop => None,
     };
     http.set_stopping();
     if let Some(fault) = fault.filter(|fault| !fault.asks_for_rebuild()) {

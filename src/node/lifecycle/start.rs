@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::BoxFuture;
 use meshstore_api::{error::Fault, limits};
 use meshstore_core::cache::Cache;
 use meshstore_platform::{
@@ -85,7 +86,11 @@ pub struct Running {
 ///
 /// Errors: the directory cannot be used, is damaged, or is not this node's; an address is taken; the cluster does
 /// not know this directory.
-pub async fn start(parts: Parts, config: Config) -> Result<Running, Fault> {
+pub fn start(parts: Parts, config: Config) -> BoxFuture<'static, Result<Running, Fault>> {
+    Box::pin(open_and_run(parts, config))
+}
+
+async fn open_and_run(parts: Parts, config: Config) -> Result<Running, Fault> {
     let (Parts { environment, observer, faults, calls }, reserve) = with_reserve(parts, &config);
     let environment = with_keys(environment, &config).await?;
     let directory = Directory::open(&environment, &config.data_dir, config.node.id);
@@ -359,35 +364,37 @@ impl Running {
     }
 
     /// Drains the writes in flight, then stops everything and closes the files with their clean-shutdown marks.
-    pub async fn stop(self) -> Result<(), Fault> {
-        let shared = self.node.shared;
-        shared.stopping.store(true, Ordering::Release);
-        // The packer ends when all proposers are dropped and nothing is in flight.
-        drop(shared.proposer.lock().unwrap_or_else(PoisonError::into_inner).take());
-        if tokio::time::timeout(DRAIN_TIMEOUT, self.packer).await.is_err() {
-            tracing::warn!("some writes were still in flight when the node stopped");
-        }
-        let tasks = std::mem::take(&mut *shared.tasks.lock().unwrap_or_else(PoisonError::into_inner));
-        for task in &tasks {
-            task.abort();
-        }
-        // Each ends with its current step. None may still run when Raft stops, since it would take that for a fault.
-        for task in tasks {
-            let _ = task.await;
-        }
-        shared.read_index.close();
-        // Raft first finishes a purge that it has begun, which may have to wait until this job raises the purge floor.
-        let purge_floor_job = tokio::spawn(jobs::advance_snapshot(Arc::clone(&shared)));
-        self.listener.stop().await;
-        shared.pages.clear();
-        shared.consensus.shutdown().await;
-        purge_floor_job.abort();
-        shared.machine.stop_applying();
-        shared.machine.store().close().await;
-        shared.log.close().await?;
-        // Explicitly, since somebody may still have a handle on this node. Its calls are refused.
-        shared.directory.unlock();
-        tracing::info!("stopped");
-        shared.faults.first().map_or(Ok(()), Err)
+    pub fn stop(self) -> BoxFuture<'static, Result<(), Fault>> {
+        Box::pin(async move {
+            let shared = self.node.shared;
+            shared.stopping.store(true, Ordering::Release);
+            // The packer ends when all proposers are dropped and nothing is in flight.
+            drop(shared.proposer.lock().unwrap_or_else(PoisonError::into_inner).take());
+            if tokio::time::timeout(DRAIN_TIMEOUT, self.packer).await.is_err() {
+                tracing::warn!("some writes were still in flight when the node stopped");
+            }
+            let tasks = std::mem::take(&mut *shared.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+            for task in &tasks {
+                task.abort();
+            }
+            // Each ends with its current step. None may still run when Raft stops, since it would take that for a fault.
+            for task in tasks {
+                let _ = task.await;
+            }
+            shared.read_index.close();
+            // Raft first finishes a purge that it has begun, which may have to wait until this job raises the purge floor.
+            let purge_floor_job = tokio::spawn(jobs::advance_snapshot(Arc::clone(&shared)));
+            self.listener.stop().await;
+            shared.pages.clear();
+            shared.consensus.shutdown().await;
+            purge_floor_job.abort();
+            shared.machine.stop_applying();
+            shared.machine.store().close().await;
+            shared.log.close().await?;
+            // Explicitly, since somebody may still have a handle on this node. Its calls are refused.
+            shared.directory.unlock();
+            tracing::info!("stopped");
+            shared.faults.first().map_or(Ok(()), Err)
+        })
     }
 }

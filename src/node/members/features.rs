@@ -21,6 +21,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::BoxFuture;
 use meshstore_api::{
     error::{Error, Fault, Result},
     model::{
@@ -236,21 +237,23 @@ impl Node {
     }
 
     /// Records that a level is reached, unless the records of the members have changed since a revision.
-    async fn record_level(&self, level: u32, since: u64) -> Result<()> {
-        let unchanged = Compare::Scope {
-            scope: record::SCOPE,
-            field: ScopeField::LastRevision,
-            relation: Relation::LessOrEqual,
-            to: since,
-        };
-        let reached = LevelRecord { by_version: env!("CARGO_PKG_VERSION").into() };
-        let value = codec::encode(Kind::FeatureLevel, &reached);
-        if self.put_if(unchanged, features::key(level), value, NODE_PRINCIPAL.into()).await?.is_none() {
-            let reason = "the members of the cluster have just changed".into();
-            return Err(Error::Unavailable { reason, leader: None });
-        }
-        tracing::info!(level, brought = describe_level(level), "every member supports a new feature level");
-        Ok(())
+    fn record_level(&self, level: u32, since: u64) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let unchanged = Compare::Scope {
+                scope: record::SCOPE,
+                field: ScopeField::LastRevision,
+                relation: Relation::LessOrEqual,
+                to: since,
+            };
+            let reached = LevelRecord { by_version: env!("CARGO_PKG_VERSION").into() };
+            let value = codec::encode(Kind::FeatureLevel, &reached);
+            if self.put_if(unchanged, features::key(level), value, NODE_PRINCIPAL.into()).await?.is_none() {
+                let reason = "the members of the cluster have just changed".into();
+                return Err(Error::Unavailable { reason, leader: None });
+            }
+            tracing::info!(level, brought = describe_level(level), "every member supports a new feature level");
+            Ok(())
+        })
     }
 
     /// Checks that a new node can read what the cluster may have written. Errors: `Refused`.

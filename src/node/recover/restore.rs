@@ -17,6 +17,7 @@ use std::{
     sync::Arc,
 };
 
+use futures_util::future::BoxFuture;
 use meshstore_api::{error::Fault, limits, model::Position};
 use meshstore_core::{View, integrity::Accounts};
 use meshstore_platform::{Environment, config::Config};
@@ -101,23 +102,25 @@ pub async fn apply(environment: &Environment, config: &Config, confirm: u128) ->
 ///
 /// Errors: the backup is damaged, or a newer program made it; the directory is in use, or not empty and may not be set aside.
 /// Then nothing is changed, as with [`apply`].
-pub async fn restore(
-    environment: &Environment,
-    config: &Config,
+pub fn restore<'a>(
+    environment: &'a Environment,
+    config: &'a Config,
     backup: BackupFile,
     set_aside: bool,
-) -> Result<Restored, Fault> {
-    let (cluster, checkpoint, pairs) = meshstore_store::Backup::open(backup.file, &backup.path)?;
-    let contents = Contents::from_checkpoint(cluster, &checkpoint)?;
-    let environment = &environment.with_encryption(config.encryption.as_ref())?;
-    let locked = LockedDirectory::hold_for_new(environment, &config.data_dir, set_aside)?;
-    let builder = EpochBuilder::begin(environment, config, &locked)?;
-    let build = async {
-        builder.copy(&checkpoint, pairs)?;
-        builder.start(None, checkpoint.position).await
-    };
-    let first_revision = build.await;
-    Ok(Restored { contents, made: builder.put_in_place(locked, first_revision)? })
+) -> BoxFuture<'a, Result<Restored, Fault>> {
+    Box::pin(async move {
+        let (cluster, checkpoint, pairs) = meshstore_store::Backup::open(backup.file, &backup.path)?;
+        let contents = Contents::from_checkpoint(cluster, &checkpoint)?;
+        let environment = &environment.with_encryption(config.encryption.as_ref())?;
+        let locked = LockedDirectory::hold_for_new(environment, &config.data_dir, set_aside)?;
+        let builder = EpochBuilder::begin(environment, config, &locked)?;
+        let build = async {
+            builder.copy(&checkpoint, pairs)?;
+            builder.start(None, checkpoint.position).await
+        };
+        let first_revision = build.await;
+        Ok(Restored { contents, made: builder.put_in_place(locked, first_revision)? })
+    })
 }
 
 /// Checks that the survivor can be recovered as this node. Returns its cluster and its last entry.

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::BoxFuture;
 use meshstore_api::error::{Error, Fault, Result};
 use openraft::{
     ChangeMembers,
@@ -100,8 +101,8 @@ impl Consensus {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), false).await
     }
 
-    async fn change(&self, changes: Changes, retain: bool) -> Result<()> {
-        self.raft().change_membership(changes, retain).await.map(drop).map_err(change_error)
+    fn change(&self, changes: Changes, retain: bool) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move { self.raft().change_membership(changes, retain).await.map(drop).map_err(change_error) })
     }
 }
 

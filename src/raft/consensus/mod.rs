@@ -17,6 +17,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use meshstore_api::{
     error::{Error, Fault},
     model::Outcome,
@@ -126,7 +127,7 @@ impl RaftStatus {
 impl Consensus {
     /// Recovers Raft from log and state. Nothing runs before [`Consensus::run`]. `seed` decides its random
     /// choices (election timeouts).
-    pub async fn recover(
+    pub fn recover(
         node_id: NodeId,
         cluster_name: &str,
         timing: Timing,
@@ -134,42 +135,47 @@ impl Consensus {
         log: LogStore,
         machine: Machine,
         network: PeerNetwork<SnapshotData>,
-    ) -> Result<Self, Fault> {
-        let config = Config {
-            cluster_name: cluster_name.into(),
-            heartbeat_interval: timing.heartbeat_ms,
-            election_timeout_min: timing.election_min_ms,
-            election_timeout_max: timing.election_max_ms,
-            enable_pre_vote: Some(true),
-            // A leader that restarts has to be elected again. Entries are sent to the followers while they are still being
-            // written here, so a leader that was killed may lack entries that followers hold, and that are committed and
-            // acknowledged. If it resumed its old term it would write other entries under the same term and index.
-            enable_leader_restore: Some(false),
-            max_payload_entries: 1_024,
-            max_append_entries: Some(4_096),
-            // A snapshot is the files of the last flush; the node triggers one when there is a new flush.
-            snapshot_policy: SnapshotPolicy::Never,
-            max_in_snapshot_log_to_keep: timing.keep_entries,
-            replication_lag_threshold: 250_000,
-            // Less than a batch is not purged, so the log keeps at most twice as many entries as it should.
-            purge_batch_size: timing.keep_entries.clamp(1, 4_096),
-            // Long enough for a large snapshot: the transport itself ends a transfer that makes no progress.
-            install_snapshot_timeout: 3_600_000,
-            ..Config::default()
-        };
-        let config = config.validate().map_err(|error| Fault::new(format!("the Raft timing is invalid: {error}")))?;
-        let followers = Arc::clone(network.followers());
-        let hold = VoteHold::begin(log.vote(), node_id, Duration::from_millis(timing.election_min_ms));
-        let build = Raft::build(node_id, Arc::new(config), network, log, machine);
-        let raft = Runtime::scope(seed, build).await;
-        let raft = raft.map_err(|fatal| Fault::new(format!("Raft cannot start from what is on disk: {fatal}")))?;
-        Ok(Self { raft, node_id, followers, hold, transfer_term: Arc::default() })
+    ) -> BoxFuture<'_, Result<Self, Fault>> {
+        Box::pin(async move {
+            let config = Config {
+                cluster_name: cluster_name.into(),
+                heartbeat_interval: timing.heartbeat_ms,
+                election_timeout_min: timing.election_min_ms,
+                election_timeout_max: timing.election_max_ms,
+                enable_pre_vote: Some(true),
+                // A leader that restarts has to be elected again. Entries are sent to the followers while they are still being
+                // written here, so a leader that was killed may lack entries that followers hold, and that are committed and
+                // acknowledged. If it resumed its old term it would write other entries under the same term and index.
+                enable_leader_restore: Some(false),
+                max_payload_entries: 1_024,
+                max_append_entries: Some(4_096),
+                // A snapshot is the files of the last flush; the node triggers one when there is a new flush.
+                snapshot_policy: SnapshotPolicy::Never,
+                max_in_snapshot_log_to_keep: timing.keep_entries,
+                replication_lag_threshold: 250_000,
+                // Less than a batch is not purged, so the log keeps at most twice as many entries as it should.
+                purge_batch_size: timing.keep_entries.clamp(1, 4_096),
+                // Long enough for a large snapshot: the transport itself ends a transfer that makes no progress.
+                install_snapshot_timeout: 3_600_000,
+                ..Config::default()
+            };
+            let config =
+                config.validate().map_err(|error| Fault::new(format!("the Raft timing is invalid: {error}")))?;
+            let followers = Arc::clone(network.followers());
+            let hold = VoteHold::begin(log.vote(), node_id, Duration::from_millis(timing.election_min_ms));
+            let build = Raft::build(node_id, Arc::new(config), network, log, machine);
+            let raft = Runtime::scope(seed, build).await;
+            let raft = raft.map_err(|fatal| Fault::new(format!("Raft cannot start from what is on disk: {fatal}")))?;
+            Ok(Self { raft, node_id, followers, hold, transfer_term: Arc::default() })
+        })
     }
 
     /// Starts the tasks of Raft on the current runtime.
-    pub async fn run(&self, seed: u64) {
-        let raft = self.raft.clone();
-        Runtime::scope(seed, async move { raft.run() }).await;
+    pub fn run(&self, seed: u64) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let raft = self.raft.clone();
+            Runtime::scope(seed, async move { raft.run() }).await;
+        })
     }
 
     /// Whether this node may stand for election. It votes for others, and takes their entries, in either case.

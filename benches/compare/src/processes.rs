@@ -1,8 +1,8 @@
 //! Starts and stops the processes of a system, and measures their use of processor time, memory and disk.
 
 use std::{
-    collections::BTreeSet,
-    fs,
+    fs, mem,
+    net::{Ipv4Addr, TcpListener, UdpSocket},
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
@@ -13,8 +13,7 @@ use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process_group, setrlimit};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpListener, TcpStream},
-    sync::Mutex,
+    net::TcpStream,
     time::{Instant, sleep},
 };
 
@@ -200,15 +199,18 @@ pub fn version(program: &Path) -> Result<String> {
     Ok(text.lines().next().with_context(|| format!("{} tells no version", program.display()))?.to_owned())
 }
 
-/// A port that is free at the moment, and that was not given out before: its process may not have bound it yet.
-pub async fn free_port() -> Result<u16> {
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::const_new(BTreeSet::new());
-    loop {
-        let port = TcpListener::bind("127.0.0.1:0").await?.local_addr()?.port();
-        if GIVEN.lock().await.insert(port) {
+/// A free port, claimed as `meshstore dev` does: by a UDP socket with the same number, until this process ends.
+pub fn free_port() -> Result<u16> {
+    for port in 10_000..20_000 {
+        let address = (Ipv4Addr::LOCALHOST, port);
+        if let Ok(claim) = UdpSocket::bind(address)
+            && TcpListener::bind(address).is_ok()
+        {
+            mem::forget(claim);
             return Ok(port);
         }
     }
+    bail!("no port from 10000 to 19999 is free on 127.0.0.1")
 }
 
 /// Gets a page by HTTP, with its status line and headers.

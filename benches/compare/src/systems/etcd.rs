@@ -25,7 +25,7 @@ pub async fn start(binary: &Path, home: &Path) -> Result<(Nodes, Etcd)> {
     let mut nodes = Nodes::new(home);
     let mut ports = Vec::new();
     for _ in 0..3 {
-        ports.push((free_port().await?, free_port().await?));
+        ports.push((free_port()?, free_port()?));
     }
     let addresses: Vec<String> = ports.iter().map(|(client, _)| format!("127.0.0.1:{client}")).collect();
     let members: Vec<String> =

@@ -101,7 +101,7 @@ pub async fn start(binary: &Path, home: &Path, kind: Kind, setup: Setup) -> Resu
     let mut endpoints = Vec::new();
     let mut http = Vec::new();
     for id in 1..=setup.nodes {
-        let [client, peer, page] = [free_port().await?, free_port().await?, free_port().await?];
+        let [client, peer, page] = [free_port()?, free_port()?, free_port()?];
         config += &format!(
             "[[node]]\nid = {id}\nclient = \"127.0.0.1:{client}\"\npeer = \"127.0.0.1:{peer}\"\nhttp = \"127.0.0.1:{page}\"\n"
         );

@@ -70,8 +70,8 @@ async fn start_servers(binary: &Path, home: &Path, stream: stream::Config) -> Re
     let mut ports = Vec::new();
     let mut routes = Vec::new();
     for _ in 0..3 {
-        ports.push(free_port().await?.to_string());
-        routes.push(format!("nats://127.0.0.1:{}", free_port().await?));
+        ports.push(free_port()?.to_string());
+        routes.push(format!("nats://127.0.0.1:{}", free_port()?));
     }
     for (port, route) in ports.iter().zip(&routes) {
         let name = format!("nats-{port}");

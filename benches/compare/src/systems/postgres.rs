@@ -84,7 +84,7 @@ pub async fn start(bin: &Path, home: &Path) -> Result<(Nodes, Postgres)> {
     if rustix::process::geteuid().is_root() {
         run(Command::new("chown").arg("postgres:").arg(&data))?;
     }
-    let port = free_port().await?;
+    let port = free_port()?;
     let primary = data.join("primary");
     run(command(bin, "initdb").args(["--auth=trust", "--username=postgres", "-D"]).arg(&primary))?;
     let mut serving = serve(bin, &primary, port);
@@ -98,7 +98,7 @@ pub async fn start(bin: &Path, home: &Path) -> Result<(Nodes, Postgres)> {
         run(command(bin, "pg_basebackup")
             .args(["--write-recovery-conf", "--checkpoint=fast", "-d", &source, "-D"])
             .arg(&standby))?;
-        nodes.spawn(name, serve(bin, &standby, free_port().await?))?;
+        nodes.spawn(name, serve(bin, &standby, free_port()?))?;
     }
     let (client, connection) = tokio_postgres::connect(&config, NoTls).await?;
     tokio::spawn(connection);

@@ -179,12 +179,17 @@ impl Found {
 
     fn search(&mut self, path: &Path, bytes: &[u8]) {
         let mut decompressed = Vec::new();
-        for frame in Regex::new(r"(?-u)\x28\xB5\x2F\xFD").unwrap().find_iter(bytes) {
-            // What a broken frame yields before its error counts, too.
-            let _ = zstd::Decoder::new(&bytes[frame.start()..]).unwrap().single_frame().read_to_end(&mut decompressed);
+        let mut uncompressed = bytes.to_vec();
+        for magic in Regex::new(r"(?-u)\x28\xB5\x2F\xFD").unwrap().find_iter(bytes) {
+            let mut frame = zstd::Decoder::with_buffer(&bytes[magic.start()..]).unwrap().single_frame();
+            // Of a broken frame, both its bytes and what it yields before the error count. Of an intact one only the content
+            // does: its bytes lack whatever repeats earlier text, so a mark there can lose letters and read like another.
+            if frame.read_to_end(&mut decompressed).is_ok() {
+                uncompressed[magic.start()..bytes.len() - frame.finish().len()].fill(0);
+            }
         }
         let marks = Regex::new(&mark("([a-z]+?)")).unwrap();
-        for mark in marks.captures_iter(bytes).chain(marks.captures_iter(&decompressed)) {
+        for mark in marks.captures_iter(&uncompressed).chain(marks.captures_iter(&decompressed)) {
             self.0.entry(String::from_utf8_lossy(&mark[1]).into()).or_default().insert(path.into());
         }
     }
@@ -219,4 +224,14 @@ fn decrypt(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Option<Vec<u8>> {
     // A kill may have cut the last page; those before it are read.
     let _ = file.read_at(&mut plain, 0);
     Some(plain)
+}
+
+#[test]
+fn a_mark_that_compression_shortens_is_found_under_its_whole_name() {
+    let text = format!("Collection, Collection, Collection: {} and more text", mark("collection"));
+    let frame = zstd::bulk::compress(text.as_bytes(), 19).unwrap();
+    assert!(Regex::new(&mark("c")).unwrap().is_match(&frame), "the sample must have a shortened mark");
+    let mut found = Found::default();
+    found.search(Path::new("run"), &[mark("before").as_bytes(), &frame, mark("after").as_bytes()].concat());
+    found.assert_only(["before", "collection", "after"]);
 }

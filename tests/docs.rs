@@ -3,8 +3,6 @@
 //! Each row of `limits.md` ends with a comment that names its constants, in the order in which their values appear in the row:
 //! `<!-- VALUE_BYTES domain/json.rs:DEPTH SCOPES/2 -->`. Names without a file refer to `api/limits.rs`.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs, reason = "a test")]
-
 use std::{collections::BTreeSet, fs, path::Path};
 
 use regex::{Match, Regex};

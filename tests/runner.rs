@@ -1,7 +1,5 @@
 //! Tests the runner of `scripts/test` with small parts of its own: a run may be green only if everything in it has run and passed.
 
-#![allow(clippy::unwrap_used, missing_docs, reason = "a test")]
-
 use std::process::Command;
 
 const SCRIPT: &str = r#"
@@ -14,7 +12,7 @@ part_lacks_a_tool() { need no-such-program; }
 part_leaves_out() { report_skip "one case"; }
 part_gives_no_reason() { exit $EXIT_SKIPPED; }
 part_loses_its_lane() { kill -KILL 0; }
-part_rust() { "$TEST_PROGRAM" --ignored --exact needs_a_missing_program; }
+part_rust() { "$TEST_PROGRAM" --ignored --exact runner::driven_needs_a_missing_program; }
 begin_run "$DIRECTORY/results"
 echo 'leaves_out: one .*' >"$DIRECTORY/allowed"
 run_lanes "$@"
@@ -38,7 +36,7 @@ fn run(ci: &str, lanes: &[&str]) -> Run {
 
 #[test]
 #[ignore = "run by other tests, as a process"]
-fn needs_a_missing_program() {
+fn driven_needs_a_missing_program() {
     assert!(!meshstore_test_support::has_program("no-such-program"));
 }
 
@@ -53,7 +51,11 @@ fn a_failed_part_fails_the_run_and_the_others_still_run() {
 fn skips_are_counted_with_their_reasons() {
     let Run { is_green, output } = run("", &["lacks_a_tool passes", "leaves_out rust"]);
     assert!(is_green && output.ends_with("1 passed, 0 failed, 3 skipped\n"), "{output}");
-    for reason in ["no-such-program is not installed", "one case", "needs_a_missing_program: no-such-program is not"] {
+    for reason in [
+        "no-such-program is not installed",
+        "one case",
+        "runner::driven_needs_a_missing_program: no-such-program is not",
+    ] {
         assert!(output.contains(&format!("skipped: {reason}")), "{output}");
     }
 }

@@ -4,15 +4,6 @@
 //! Paths are found in the text: comments and strings are blanked out, and `use` trees are expanded. Everything from the first
 //! unit test of a file on is ignored, since tests may use what they like.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::print_stdout,
-    missing_docs,
-    reason = "a test"
-)]
-
 use std::{
     fmt::Write,
     fs,

@@ -40,7 +40,7 @@ pub fn missing(root: bool, programs: &[&str]) -> Option<String> {
     programs.iter().find(|program| !has(program)).map(|program| format!("needs the program {program}"))
 }
 
-/// Removes what killed test processes left behind: namespaces with the processes in them, volumes, and directories. All of them
+/// Removes what killed test processes left behind: network namespaces, and directories with their nodes. These
 /// have the id of the test process in their names.
 pub fn sweep() {
     let is_gone =
@@ -50,9 +50,6 @@ pub fn sweep() {
             let space = line.split(' ').next().unwrap_or_default();
             let process = space.strip_prefix("meshstore-").and_then(|rest| rest.split('-').next());
             if process.is_some_and(is_gone) {
-                for pid in run("ip", &["netns", "pids", space]).unwrap_or_default().lines() {
-                    let _ = run("kill", &["-KILL", pid]);
-                }
                 let _ = run("ip", &["netns", "delete", space]);
             }
         }
@@ -62,9 +59,8 @@ pub fn sweep() {
         let name = entry.file_name();
         let process = name.to_str().and_then(|name| name.strip_prefix(super::cluster::DIRECTORY)?.split('-').next());
         if process.is_some_and(is_gone) {
-            for inside in std::fs::read_dir(&path).unwrap().flatten().filter(|inside| inside.path().is_dir()) {
-                let _ = run("umount", &["-l", inside.path().to_str().unwrap()]);
-            }
+            // Each node has this directory in its arguments. The volumes are unmounted when the last node ends.
+            let _ = run("pkill", &["-KILL", "--full", &format!("serve .*--config {}/", path.display())]);
             let _ = std::fs::remove_dir_all(path);
         }
     }

@@ -4,9 +4,11 @@
 //! unsynced data is gone after the next mount.
 
 use std::{
-    fs,
+    env, fs,
     io::Write,
     path::{Path, PathBuf},
+    process::Command,
+    thread,
     time::Duration,
 };
 
@@ -32,13 +34,36 @@ const MIB: u64 = 1_024;
 /// Space that preallocation leaves free. The rest is filled by writing, which is slower but exact.
 const ROUGHLY_KIB: u64 = 16_384;
 
+/// Set in a test process that has a mount namespace of its own.
+const PRIVATE_MOUNTS: &str = "CHAOS_PRIVATE_MOUNTS";
+
+/// Runs the calling test in a new process with private mounts, and returns `true` once it has passed there. Returns `false` in
+/// that process, and on a machine without volumes.
+///
+/// A process that creates a mount namespace gets a copy of each mount that it sees. Such a copy would keep a file system alive
+/// after its power cut, and the next mount would return that dead file system.
+pub fn rerun_with_private_mounts() -> bool {
+    if env::var_os(PRIVATE_MOUNTS).is_some() || Volume::missing().is_some() {
+        return false;
+    }
+    let test = thread::current().name().unwrap().to_owned();
+    assert!(test.starts_with("chaos::"), "the thread {test} is not named after its test");
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "--propagation", "private"]).arg(env::current_exe().unwrap());
+    command.args(["--exact", &test, "--include-ignored", "--nocapture", "--quiet"]).env(PRIVATE_MOUNTS, "1");
+    assert!(command.status().unwrap().success(), "{test} failed; see its output above");
+    true
+}
+
 impl Volume {
     /// Why this is not possible here; `None` if it is.
     pub fn missing() -> Option<String> {
-        missing(true, &["mkfs.ext4", "xfs_io", "mount", "umount", "fallocate"])
+        missing(true, &["mkfs.ext4", "xfs_io", "mount", "umount", "unshare", "fallocate"])
+            .or_else(|| run("unshare", &["--mount", "losetup", "--find"]).err())
     }
 
     pub fn create(directory: &Path, name: &str, kind: FileSystem) -> Self {
+        assert!(env::var_os(PRIVATE_MOUNTS).is_some(), "a test with volumes must begin with rerun_with_private_mounts");
         let image = directory.join(format!("{name}.image"));
         let mount = directory.join(format!("{name}.mount"));
         fs::create_dir(&mount).unwrap();
@@ -82,7 +107,7 @@ impl Volume {
                 return Err(error);
             }
             // A process that was just killed may still be closing its files.
-            std::thread::sleep(Duration::from_millis(20));
+            thread::sleep(Duration::from_millis(20));
         }
         self.mounted = false;
         Ok(())

@@ -18,7 +18,7 @@ use meshstore_test_support::processes::{Cluster, EAGER, Settings, binary, run, u
 use tonic::{Request, Status, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 
-use crate::support::{load::Load, verify::prove};
+use crate::cluster::support::{load::Load, verify::prove};
 
 /// Log message of a node after all members have reported their feature level.
 const ALL_REPORTED: &str = "every member supports the features of this program";
@@ -82,7 +82,7 @@ async fn what_is_used_first_waits_for_who_has_not_said_what_it_knows() {
 #[ignore = "scripts/upgrade runs it"]
 async fn what_only_newer_builds_can_read_waits_for_all_of_them() {
     let older = release("MESHSTORE_RELEASED_BINARY");
-    let mut cluster = Cluster::new(3, Settings::default());
+    let mut cluster = Cluster::with_default_segments(3, Settings::default());
     for id in [2, 3] {
         cluster.node(id).binary = older.clone();
     }
@@ -167,7 +167,7 @@ fn fill(program: &Path, cluster: &Cluster, name: &str) -> Vec<String> {
 /// Upgrades a cluster of a release under load, goes back, and upgrades it for good. `level` is the release's feature level.
 async fn upgrade_and_go_back(old: &Path, level: u32) {
     let new = binary();
-    let mut cluster = Cluster::new(3, EAGER);
+    let mut cluster = Cluster::with_default_segments(3, EAGER);
     cluster.nodes.iter_mut().for_each(|node| node.binary = old.into());
     cluster.start_all().await;
     let mut load = Load::start(&cluster, 256);

@@ -1,10 +1,16 @@
-//! The clusters that the cases run against. To add a kind, add a variant of [`Kind`], an arm in [`with_cluster`], and a test in
-//! `main.rs`; the cases do not change.
+//! Runs a case against a cluster of its own.
+//!
+//! `MESHSTORE_TEST_CLUSTER` selects the kind of cluster: `three-nodes-tls` (the default), `three-nodes`, `single-node`,
+//! `memory-engine`, or `running` for the one at `MESHSTORE_ENDPOINTS`. The cases share that one, so run them one at a time.
 
-use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+use std::{collections::BTreeMap, env, sync::Mutex};
 
+use futures_util::future::LocalBoxFuture;
 use meshstore::Client;
-use meshstore_test_support::nodes::{Access, Nodes};
+use meshstore_test_support::{
+    nodes::{Access, Nodes},
+    simulated,
+};
 use tonic::{
     Request, Status,
     service::{Interceptor, interceptor::InterceptedService},
@@ -14,37 +20,52 @@ use tonic::{
 /// Credentials for the nodes of this process that use TLS, by address.
 static WITH_TLS: Mutex<BTreeMap<String, Access>> = Mutex::new(BTreeMap::new());
 
-/// Lifetimes for something that must be used before it expires. A case tries the next one if a busy machine was too slow.
-pub const GROWING_TTLS: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(5), Duration::from_secs(25)];
+/// A test case; `T` is what it runs against.
+pub type Case<T> = for<'a> fn(&'a T) -> LocalBoxFuture<'a, ()>;
 
-/// A kind of cluster.
-pub enum Kind {
-    /// A running cluster, by its comma-separated endpoints.
-    Running(String),
-    /// Nodes in this process: their number, and the storage engine.
-    Embedded(usize, &'static str),
-    /// Like `Embedded`, with TLS for peers and clients, and tokens for clients.
-    EmbeddedTls(usize, &'static str),
+/// Runs a case on real sockets and clocks.
+pub fn real_time(case: Case<Client>) {
+    block_on(with_cluster(async |client| case(&client).await));
 }
 
-/// Starts a cluster, runs the cases with a client of it, and stops it.
-pub async fn with_cluster<F: Future<Output = ()>>(kind: Kind, run: impl FnOnce(Client) -> F) {
-    match kind {
-        Kind::Running(endpoints) => {
-            run(Client::connect(endpoints.split(',').map(str::trim)).await.expect("the cluster answers")).await;
-        }
-        Kind::Embedded(count, engine) => run_on(Nodes::start(count, engine).await, run).await,
-        Kind::EmbeddedTls(count, engine) => {
-            let nodes = Nodes::start_with_tls(count, engine).await;
-            let access = nodes.access.clone().unwrap();
-            WITH_TLS.lock().unwrap().extend(nodes.endpoints.iter().map(|address| (address.clone(), access.clone())));
-            run_on(nodes, run).await;
-        }
+/// Runs a case in which something expires. Its clock advances only while all tasks wait, so a busy machine changes nothing.
+pub fn simulated_time(case: Case<Client>) {
+    if cluster_kind() == "running" {
+        return real_time(case);
     }
+    simulated::run(with_cluster(async move |client| case(&client).await));
 }
 
-async fn run_on<F: Future<Output = ()>>(nodes: Nodes, run: impl FnOnce(Client) -> F) {
-    run(nodes.client().connect().await.expect("the cluster answers")).await;
+pub fn block_on(test: impl Future<Output = ()>) {
+    tokio::runtime::Runtime::new().unwrap().block_on(test);
+}
+
+fn cluster_kind() -> String {
+    env::var("MESHSTORE_TEST_CLUSTER").unwrap_or("three-nodes-tls".into())
+}
+
+/// Runs a test with a client of a cluster of the selected kind.
+pub async fn with_cluster(test: impl AsyncFnOnce(Client)) {
+    let nodes = match cluster_kind().as_str() {
+        "three-nodes-tls" => Nodes::start_with_tls(3, "sled").await,
+        "three-nodes" => Nodes::start(3, "sled").await,
+        "single-node" => Nodes::start(1, "sled").await,
+        "memory-engine" => Nodes::start(1, "memory").await,
+        "running" => {
+            let endpoints = env::var("MESHSTORE_ENDPOINTS").expect("MESHSTORE_ENDPOINTS must name the cluster");
+            return test(Client::connect(endpoints.split(',').map(str::trim)).await.unwrap()).await;
+        }
+        other => panic!("MESHSTORE_TEST_CLUSTER={other} is not a kind of cluster; {} lists them", file!()),
+    };
+    with_nodes(nodes, test).await;
+}
+
+/// Runs a test with a client of these nodes, and stops them.
+pub async fn with_nodes(nodes: Nodes, test: impl AsyncFnOnce(Client)) {
+    if let Some(access) = &nodes.access {
+        WITH_TLS.lock().unwrap().extend(nodes.endpoints.iter().map(|address| (address.clone(), access.clone())));
+    }
+    test(nodes.ready().await).await;
     nodes.stop().await;
 }
 
@@ -83,12 +104,14 @@ pub async fn wire(address: &str) -> Wire {
 }
 
 async fn connect(address: &str, access: Option<Access>) -> Wire {
-    let channel = match &access {
+    let endpoint = match &access {
         None => Channel::from_shared(format!("http://{address}")).unwrap(),
         Some(Access { ca, .. }) => Channel::from_shared(format!("https://{address}"))
             .unwrap()
             .tls_config(ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca)))
             .unwrap(),
     };
-    InterceptedService::new(channel.connect().await.unwrap(), Introduction(access))
+    let channel =
+        if simulated::is_running() { simulated::channel(endpoint) } else { endpoint.connect().await.unwrap() };
+    InterceptedService::new(channel, Introduction(access))
 }

@@ -9,7 +9,7 @@ use meshstore::{
 };
 use meshstore_test_support::nodes::Nodes;
 
-use super::harness::{Kind, with_cluster};
+use super::harness::with_nodes;
 
 fn message(id: impl Into<String>, from: &str, to: &str) -> Message {
     Message { id: id.into(), from: from.into(), to: to.into(), ..Message::default() }
@@ -19,7 +19,7 @@ fn message(id: impl Into<String>, from: &str, to: &str) -> Message {
 async fn messages_from_before_the_first_use_of_queues_are_delivered_in_order() {
     const TRANSACTIONS: usize = 30;
     const EACH: usize = 100;
-    with_cluster(Kind::Embedded(1, "sled"), async |client: Client| {
+    with_nodes(Nodes::start(1, "sled").await, async |client: Client| {
         let mut expected = Vec::new();
         for transaction in (0..TRANSACTIONS).rev() {
             let ids: Vec<String> = (0..EACH).map(|number| format!("{transaction:02}-{number:03}")).collect();

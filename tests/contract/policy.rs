@@ -15,7 +15,7 @@ use meshstore::{
     security::Access,
     server::protocol::{methods, methods::Method},
 };
-use meshstore_test_support::nodes::Nodes;
+use meshstore_test_support::{nodes::Nodes, simulated};
 use serde_json::json;
 use tonic::{
     Code, Request,
@@ -90,7 +90,7 @@ async fn ask<T: prost::Message + Default + 'static>(
     if let Some(token) = token {
         request.metadata_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
     }
-    request.set_timeout(Duration::from_secs(10));
+    request.set_timeout(Duration::from_secs(2));
     let codec = tonic_prost::ProstCodec::<T, ()>::default();
     let answer = grpc.streaming(request, path.parse().unwrap(), codec).await;
     let read = async |mut answer: Streaming<()>| match answer.message().await {
@@ -301,21 +301,27 @@ async fn nothing_outlives_the_grant_that_allowed_it() {
     denied(open.commit().await);
     denied(billing.state().put("jobs/3", "c").await);
     assert_eq!(admin.state().list_all("").await.unwrap().len(), 1);
-
-    // A grant can have a time limit.
-    for ttl in crate::harness::GROWING_TTLS {
-        admin.policy().add_grant("service/billing", granted("write state"), "a test", Some(ttl)).await.unwrap();
-        if billing.state().put("jobs/4", "d").await.is_ok() {
-            break;
-        }
-    }
-    admin.state().get("jobs/4").await.expect("a grant with a time limit allows the write");
-    while billing.state().put("jobs/3", "c").await.is_ok() {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    denied(billing.state().put("jobs/3", "c").await);
-    assert!(admin.policy().all_grants("").await.unwrap().is_empty());
     cluster.nodes.stop().await;
+}
+
+#[test]
+fn a_grant_expires() {
+    simulated::run(async {
+        let cluster = Cluster::start(3).await;
+        let policy = cluster.admin.policy();
+        let billing = cluster.client("service/billing").await;
+        policy
+            .add_grant("service/billing", granted("write state"), "a test", Some(Duration::from_secs(1)))
+            .await
+            .unwrap();
+        billing.state().put("jobs/3", "c").await.unwrap();
+        while billing.state().put("jobs/3", "c").await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        denied(billing.state().put("jobs/3", "c").await);
+        assert!(policy.all_grants("").await.unwrap().is_empty());
+        cluster.nodes.stop().await;
+    });
 }
 
 #[tokio::test(flavor = "multi_thread")]

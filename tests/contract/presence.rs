@@ -10,7 +10,7 @@ use meshstore::{
         topology::{JoinPolicy, MeshChange, NodeChange, NodeSpec, RouteChange, RouteSpec, Spec},
     },
 };
-use meshstore_test_support::{nodes::Nodes, processes::until};
+use meshstore_test_support::{nodes::Nodes, processes::until, simulated};
 use tokio::task::JoinSet;
 
 const MESH: &str = "ring";
@@ -129,30 +129,23 @@ async fn a_large_mesh_is_removed_although_its_nodes_are_present() {
     nodes.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_unconfirmed_change_is_rolled_back_however_much_its_nodes_have_attached() {
+#[test]
+fn an_unconfirmed_change_is_rolled_back_however_much_its_nodes_have_attached() {
     const COUNT: usize = 12;
-    let nodes = Nodes::start(1, "memory").await;
-    let client = nodes.client().connect().await.unwrap().with_deadline(Duration::from_mins(2));
-    let topology = client.topology();
-    for time in crate::harness::GROWING_TTLS {
-        topology.apply_to_confirm(ring(COUNT), None, time).await.unwrap();
-        let fill = async {
-            for number in 0..COUNT {
-                let presence = client.presence(MESH, name(number)).ttl(HOUR).join().await?;
-                let put = |key| Change::PutState { key: format!("{number}/{key}"), value: "1".into() };
-                let changes = (0..400).map(|key| put(key).attached_to(presence.lease())).collect();
-                let keys = Transaction { changes, ..Transaction::default() };
-                assert!(client.commit(keys).await?.succeeded);
-            }
-            Ok::<_, Error>(())
-        };
-        let was_in_time = fill.await.is_ok();
+    simulated::run(async {
+        let nodes = Nodes::start(1, "memory").await;
+        let client = nodes.ready().await;
+        let topology = client.topology();
+        topology.apply_to_confirm(ring(COUNT), None, Duration::from_secs(1)).await.unwrap();
+        for number in 0..COUNT {
+            let presence = client.presence(MESH, name(number)).ttl(HOUR).join().await.unwrap();
+            let put = |key| Change::PutState { key: format!("{number}/{key}"), value: "1".into() };
+            let changes = (0..400).map(|key| put(key).attached_to(presence.lease())).collect();
+            let keys = Transaction { changes, ..Transaction::default() };
+            assert!(client.commit(keys).await.unwrap().succeeded);
+        }
         until("the rollback", async || topology.meshes().await.unwrap().is_empty().then_some(())).await;
         assert!(client.state().list_all("").await.unwrap().is_empty());
-        if was_in_time {
-            return nodes.stop().await;
-        }
-    }
-    panic!("the nodes never had the time to join");
+        nodes.stop().await;
+    });
 }

@@ -1,6 +1,6 @@
 //! Tests of the data contract registry: one set of cases, run on an in-memory store, an embedded node, and every kind of cluster.
 
-use std::{future::Future, pin::Pin, sync::Arc};
+use std::{future::Future, pin::Pin};
 
 use meshstore::{
     Error,
@@ -14,73 +14,94 @@ use meshstore::{
 };
 use serde_json::{Value, json};
 
-use super::{Case, cases::unique};
+use super::{
+    cases::unique,
+    harness::{Case, block_on, with_cluster},
+};
 
-macro_rules! cases {
-    ($($case:ident),+ $(,)?) => {
-        vec![$((concat!("registry::", stringify!($case)), (|registry| Box::pin($case(registry))) as Case<Registry>)),+]
+/// Declares a module `$run` with a test for each case, which the function of that name runs.
+macro_rules! registry_tests {
+    ($run:ident) => {
+        registry_tests! {
+            $run:
+            a_contract_is_created_read_and_changed,
+            the_same_contract_changes_nothing,
+            whatever_differs_is_told,
+            a_version_is_used_once_and_grows,
+            what_breaks_others_is_refused_with_a_list,
+            names_are_unique_if_that_is_asked_for,
+            a_status_follows_another_or_is_refused,
+            a_review_is_decided_by_its_reviewers,
+            who_submitted_a_contract_takes_it_back,
+            who_made_a_contract_overrules_no_rejection,
+            a_retired_contract_gives_its_name_free,
+            contracts_follow_the_defaults_of_the_registry,
+            contracts_of_all_versions_come_back_as_they_were,
+            a_contract_goes_from_the_older_layout_to_the_newer,
+            a_deprecated_contract_names_another,
+            a_contract_goes_back_to_what_it_was,
+            sections_change_without_a_version,
+            contracts_are_listed_with_their_total,
+            contracts_are_found_by_words_in_their_fields,
+            the_catalog_follows_the_contracts,
+            the_large_example_is_taken_whole,
+            validations_are_kept_and_counted,
+            runs_go_on_and_end,
+            issues_are_resolved_by_saying_how,
+            comments_are_oldest_first_and_reactions_count_once,
+            approvals_need_all_and_one_rejection_decides,
+            what_is_not_there_is_told,
+            what_is_wrong_is_told_and_changes_nothing,
+        }
+    };
+    ($run:ident: $($case:ident,)+) => {
+        mod $run {
+            $(
+                #[test]
+                fn $case() {
+                    super::$run(|backend| Box::pin(super::$case(&backend.registry)));
+                }
+            )+
+
+            #[test]
+            fn numbers_keep_all_their_digits() {
+                super::$run(|backend| Box::pin(super::numbers_keep_all_their_digits(&*backend.calls)));
+            }
+        }
     };
 }
 
-/// All cases, with their names.
-fn all() -> Vec<(&'static str, Case<Registry>)> {
-    cases![
-        a_contract_is_created_read_and_changed,
-        the_same_contract_changes_nothing,
-        whatever_differs_is_told,
-        a_version_is_used_once_and_grows,
-        what_breaks_others_is_refused_with_a_list,
-        names_are_unique_if_that_is_asked_for,
-        a_status_follows_another_or_is_refused,
-        a_review_is_decided_by_its_reviewers,
-        who_submitted_a_contract_takes_it_back,
-        who_made_a_contract_overrules_no_rejection,
-        a_retired_contract_gives_its_name_free,
-        contracts_follow_the_defaults_of_the_registry,
-        contracts_of_all_versions_come_back_as_they_were,
-        a_contract_goes_from_the_older_layout_to_the_newer,
-        a_deprecated_contract_names_another,
-        a_contract_goes_back_to_what_it_was,
-        sections_change_without_a_version,
-        contracts_are_listed_with_their_total,
-        contracts_are_found_by_words_in_their_fields,
-        the_catalog_follows_the_contracts,
-        the_large_example_is_taken_whole,
-        validations_are_kept_and_counted,
-        runs_go_on_and_end,
-        issues_are_resolved_by_saying_how,
-        comments_are_oldest_first_and_reactions_count_once,
-        approvals_need_all_and_one_rejection_decides,
-        what_is_not_there_is_told,
-        what_is_wrong_is_told_and_changes_nothing,
-    ]
+registry_tests!(in_memory);
+registry_tests!(embedded);
+registry_tests!(on_cluster);
+
+/// A registry, and the untyped calls below it.
+struct Backend {
+    registry: Registry,
+    calls: Box<dyn Calls>,
 }
 
-/// Runs all cases on a registry. Returns the failed ones.
-pub async fn run(calls: impl Calls + Clone) -> Vec<String> {
-    let mut failed = super::run(&Registry::new(calls.clone()), all()).await;
-    let calls: Arc<dyn Calls> = Arc::new(calls);
-    let case: Case<Arc<dyn Calls>> = |calls| Box::pin(numbers_keep_all_their_digits(&**calls));
-    failed.extend(super::run(&calls, vec![("registry::numbers_keep_all_their_digits", case)]).await);
-    failed
+impl Backend {
+    fn new(calls: impl Calls + Clone) -> Self {
+        Self { registry: Registry::new(calls.clone()), calls: Box::new(calls) }
+    }
 }
 
-async fn run_on(calls: impl Calls + Clone) {
-    let failed = run(calls).await;
-    assert!(failed.is_empty(), "{} cases failed:\n{}", failed.len(), failed.join("\n"));
+fn in_memory(case: Case<Backend>) {
+    block_on(async { case(&Backend::new(Memory::new().unwrap())).await });
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn in_memory() {
-    run_on(Memory::new().unwrap()).await;
+fn embedded(case: Case<Backend>) {
+    block_on(async {
+        let directory = tempfile::tempdir().unwrap();
+        let node = Embedded::open(directory.path()).await.unwrap();
+        case(&Backend::new(node.clone())).await;
+        node.close().await.unwrap();
+    });
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn embedded() {
-    let directory = tempfile::tempdir().unwrap();
-    let node = Embedded::open(directory.path()).await.unwrap();
-    run_on(node.clone()).await;
-    node.close().await.unwrap();
+fn on_cluster(case: Case<Backend>) {
+    block_on(with_cluster(async |client| case(&Backend::new(client)).await));
 }
 
 /// A data contract with one table that has these fields.

@@ -14,13 +14,11 @@ use meshstore::{
     client::{MemberStatus, Status},
 };
 use meshstore_check::workloads::{Seat, Stage, Workload};
+use meshstore_test_support::simulated;
 use rand::{SeedableRng, rngs::StdRng};
 use tonic::transport::{Channel, Endpoint};
 
-use super::{
-    environment,
-    ledger::{Event, Ledger},
-};
+use super::ledger::{Event, Ledger};
 
 /// What the clients share with the world.
 #[derive(Clone)]
@@ -52,7 +50,7 @@ pub fn now_ns() -> u64 {
 
 /// A connection to a node's client listener.
 pub fn channel(endpoint: &str) -> Channel {
-    environment::channel(Endpoint::from_shared(format!("http://{endpoint}")).unwrap())
+    simulated::channel(Endpoint::from_shared(format!("http://{endpoint}")).unwrap())
 }
 
 impl Plan {
@@ -61,8 +59,8 @@ impl Plan {
             .endpoints(self.stage.endpoints.clone())
             .deadline(Duration::from_secs(5))
             .seed(seed)
-            .connector(environment::channel)
-            .clock(|| turmoil::sim_elapsed().unwrap_or_default())
+            .connector(simulated::channel)
+            .clock(simulated::elapsed)
             .connect_lazy()
     }
 

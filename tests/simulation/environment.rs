@@ -1,8 +1,6 @@
 //! The environment of a simulated node: turmoil's network and clock, a simulated disk, and randomness from a seed.
 
 use std::{
-    io,
-    net::SocketAddr,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
@@ -10,19 +8,15 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
-use hyper_util::rt::TokioIo;
 use meshstore::{
     environment::{
         Clock, Environment,
         executor::{Executor, Running, Signal, Step, Worker},
-        net::{Io, Listener, Net},
     },
     error::Fault,
 };
-use meshstore_test_support::sim_disk::SimDisk;
+use meshstore_test_support::{sim_disk::SimDisk, simulated::SimNet};
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use tonic::transport::{Channel, Endpoint};
 
 use super::faults::DISK_STEP;
 
@@ -109,14 +103,6 @@ pub fn offline(disk: &SimDisk) -> Environment {
     environment(disk, &Arc::default(), 0)
 }
 
-/// A client's connection over the simulated network.
-pub fn channel(endpoint: Endpoint) -> Channel {
-    endpoint.connect_with_connector_lazy(tower::service_fn(|uri: http::Uri| async move {
-        let authority = uri.authority().map(ToString::to_string).unwrap_or_default();
-        turmoil::net::TcpStream::connect(authority).await.map(TokioIo::new)
-    }))
-}
-
 struct SimClock {
     rng: Mutex<StdRng>,
     knobs: Arc<Knobs>,
@@ -179,41 +165,4 @@ fn pause(rng: &mut StdRng, knobs: &Knobs) -> Duration {
     let step_us = knobs.disk_step_us.load(Ordering::SeqCst).max(1);
     let most_us = if rng.random_bool(0.01) { step_us * 20 } else { step_us };
     Duration::from_micros(rng.random_range(0..most_us))
-}
-
-struct SimNet;
-
-impl Net for SimNet {
-    fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
-        Box::pin(async move {
-            let port: u16 = address.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).unwrap();
-            let listener = turmoil::net::TcpListener::bind(("0.0.0.0", port)).await?;
-            Ok(Box::new(SimListener(listener)) as Box<dyn Listener>)
-        })
-    }
-
-    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Io>> {
-        Box::pin(async move {
-            let stream = turmoil::net::TcpStream::connect(address).await?;
-            let local = stream.local_addr().ok();
-            let remote = stream.peer_addr().ok();
-            Ok(Io::new(stream, local, remote))
-        })
-    }
-}
-
-struct SimListener(turmoil::net::TcpListener);
-
-impl Listener for SimListener {
-    fn accept(&mut self) -> BoxFuture<'_, io::Result<Io>> {
-        Box::pin(async move {
-            let (stream, remote) = self.0.accept().await?;
-            let local = stream.local_addr().ok();
-            Ok(Io::new(stream, local, Some(remote)))
-        })
-    }
-
-    fn local_address(&self) -> io::Result<SocketAddr> {
-        self.0.local_addr()
-    }
 }

@@ -23,12 +23,14 @@ pub mod ports;
 #[cfg(feature = "cluster")]
 pub mod processes;
 pub mod sim_disk;
+#[cfg(feature = "cluster")]
+pub mod simulated;
 mod skip;
 pub mod state_machine;
 
 use std::path::PathBuf;
 
-pub use self::skip::{has_program, skip};
+pub use self::skip::{has_program, skip, strace_unavailable};
 
 /// The folder of the profile that the running test was built with, such as `target/checked`.
 fn profile_directory() -> PathBuf {

@@ -1,4 +1,4 @@
-//! Nodes inside the test's process: the real server on real sockets and files.
+//! Nodes inside the test's process: the real server on real sockets and files, or [in simulated time](simulated::run).
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +19,10 @@ use meshstore::{
 use tempfile::TempDir;
 use tokio::{sync::oneshot, task::JoinHandle};
 
-use crate::ports::{addresses, listed};
+use crate::{
+    ports::{addresses, listed},
+    simulated,
+};
 
 /// A cluster that runs inside this process, until it is stopped.
 pub struct Nodes {
@@ -71,7 +74,10 @@ impl Nodes {
 
     /// Configures a client for all nodes.
     pub fn client(&self) -> Builder {
-        let builder = Client::builder().endpoints(&self.endpoints);
+        let mut builder = Client::builder().endpoints(&self.endpoints);
+        if simulated::is_running() {
+            builder = builder.connector(simulated::channel).clock(simulated::elapsed);
+        }
         match &self.access {
             None => builder,
             Some(Access { ca, token, .. }) => builder.tls(Tls::new(ca.as_str())).token(token),
@@ -81,9 +87,8 @@ impl Nodes {
     /// Waits until every node listens and follows a leader, for callers that do not retry. Returns a client for all nodes.
     pub async fn ready(&self) -> Client {
         let client = self.client().connect().await.unwrap();
-        client.state().put("ready", "").await.unwrap();
         for node in &self.endpoints {
-            client.clone().pin(node).unwrap().state().get("ready").await.unwrap();
+            client.clone().pin(node).unwrap().state().list_all("ready").await.unwrap();
         }
         client
     }
@@ -113,8 +118,9 @@ impl Nodes {
                 let _ = stopped.await;
             };
             let raft = tokio::runtime::Handle::current();
+            let environment = if simulated::is_running() { simulated::environment() } else { Environment::real() };
             let node = tokio::spawn(async move {
-                server::serve(Environment::real(), config, None, raft, stopped).await.expect("the node runs");
+                server::serve(environment, config, None, raft, stopped).await.expect("the node runs");
             });
             nodes.running.push((stop, node));
         }
@@ -174,7 +180,10 @@ fn issue(directory: &Path, count: usize) -> Access {
 
 /// A `cluster.toml` for `count` nodes, on free ports of the loopback interface.
 fn configuration(count: usize, engine: &str) -> String {
-    let mut text = format!("[cluster]\nname = \"test\"\n[storage]\nengine = \"{engine}\"\n");
+    // As small a reserve and segments as in `meshstore dev`.
+    let mut text = format!(
+        "[cluster]\nname = 'test'\n[storage]\nengine = '{engine}'\nreserve_mib = 16\n[raft]\nsegment_mib = 4\n"
+    );
     for id in 1..=count {
         text += &listed(id as u64, addresses().each_ref().map(String::as_str));
     }

@@ -10,12 +10,13 @@ use std::{
     },
     io::Write,
     path::{Path, PathBuf},
-    process::{Child, Command, ExitStatus, Stdio},
+    process::{Command, ExitStatus, Stdio},
     time::Duration,
 };
 
 use meshstore::{Client, client::Status};
-use rustix::process::{Pid, Signal, kill_process};
+use meshstore_dev::Process;
+use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::{
@@ -90,18 +91,27 @@ pub struct Node {
     log: PathBuf,
     /// Offset in the log at which the current run begins.
     began: usize,
-    process: Option<Child>,
-    paused: bool,
+    process: Option<Process>,
 }
 
 impl Cluster {
-    /// Prepares a cluster of `count` nodes, without starting them.
+    /// Prepares a cluster of `count` nodes, without starting them. Unless the settings say otherwise, its log segments are as small
+    /// as those of `meshstore dev`: a new node fills two of them with zeros.
     pub fn new(count: u64, settings: Settings) -> Self {
+        let segments = if settings.raft.contains("segment_mib") { "" } else { "segment_mib = 4\n" };
+        Self::configure(count, settings.storage, &[segments, settings.raft].concat())
+    }
+
+    /// Like [`new`](Self::new), with the segments of a node in production.
+    pub fn with_default_segments(count: u64, settings: Settings) -> Self {
+        Self::configure(count, settings.storage, settings.raft)
+    }
+
+    fn configure(count: u64, storage: &str, raft: &str) -> Self {
         let directory = TempDir::new().unwrap();
         let toml = directory.path().join("cluster.toml");
         let mut text = format!(
-            "[cluster]\nname = \"test\"\n[storage]\nengine = \"sled\"\n{}[raft]\nheartbeat_ms = 100\n{}",
-            settings.storage, settings.raft
+            "[cluster]\nname = \"test\"\n[storage]\nengine = \"sled\"\n{storage}[raft]\nheartbeat_ms = 100\n{raft}"
         );
         let mut nodes = Vec::new();
         for id in 1..=count {
@@ -132,7 +142,7 @@ impl Cluster {
 
     /// Kills all nodes at the same time with SIGKILL.
     pub fn kill_all(&mut self) {
-        for node in &self.nodes {
+        for node in &mut self.nodes {
             node.signal(Signal::KILL);
         }
         for node in &mut self.nodes {
@@ -142,7 +152,7 @@ impl Cluster {
 
     /// Stops all nodes at the same time with SIGTERM. All must exit successfully.
     pub async fn terminate_all(&mut self) {
-        for node in &self.nodes {
+        for node in &mut self.nodes {
             node.signal(Signal::TERM);
         }
         for node in &mut self.nodes {
@@ -198,7 +208,9 @@ impl Cluster {
     pub async fn leader(&self) -> u64 {
         until("a leader that a majority follows", async || {
             let mut statuses = Vec::new();
-            for node in self.nodes.iter().filter(|node| node.process.is_some() && !node.paused) {
+            for node in
+                self.nodes.iter().filter(|node| node.process.as_ref().is_some_and(|process| !process.is_paused()))
+            {
                 statuses.extend(node.status(false).await);
             }
             // Followers that were restarted may still name an earlier leader.
@@ -254,7 +266,6 @@ impl Node {
             log: home.join(format!("node-{id}.log")),
             began: 0,
             process: None,
-            paused: false,
         }
     }
 
@@ -287,29 +298,21 @@ impl Node {
         if !self.join.is_empty() {
             command.args(["--join", &self.join.join(",")]);
         }
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        self.process = Some(command.spawn().unwrap());
-    }
-
-    fn child(&self) -> &Child {
-        self.process.as_ref().unwrap_or_else(|| panic!("node {} does not run", self.id))
+        command.stdout(Stdio::null()).stderr(log);
+        self.process = Some(Process::spawn(command).unwrap());
     }
 
     pub fn process_id(&self) -> u32 {
-        self.child().id()
+        self.process.as_ref().expect("the node runs").id()
     }
 
-    pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(self.child()), signal).unwrap();
+    pub fn signal(&mut self, signal: Signal) {
+        self.process.as_mut().expect("the node runs").signal(signal);
     }
 
     /// Kills the process with SIGKILL, if it is running.
     pub fn kill(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            process.kill().unwrap();
-            process.wait().unwrap();
-        }
-        self.paused = false;
+        self.process = None;
     }
 
     /// Stops the process with SIGTERM, and returns its exit status.
@@ -321,19 +324,17 @@ impl Node {
     /// Pauses the process with SIGSTOP. Its connections stay open.
     pub fn pause(&mut self) {
         self.signal(Signal::STOP);
-        self.paused = true;
     }
 
     /// Resumes the process with SIGCONT.
     pub fn resume(&mut self) {
         self.signal(Signal::CONT);
-        self.paused = false;
     }
 
     /// Waits until the process has ended, and returns its exit status.
     pub async fn exit(&mut self) -> ExitStatus {
         let process = self.process.as_mut().unwrap();
-        let status = until("the end of a process", async || process.try_wait().unwrap()).await;
+        let status = until("the end of a process", async || process.exit_status()).await;
         self.process = None;
         status
     }
@@ -343,7 +344,7 @@ impl Node {
         let id = self.id;
         let http = self.http.clone();
         until(&format!("node {id} to be ready"), async || {
-            let ended = self.process.as_mut().unwrap().try_wait().unwrap();
+            let ended = self.process.as_mut().unwrap().exit_status();
             assert!(ended.is_none(), "node {id} has ended: {}", self.log());
             http_get(&http, "/readyz").await.filter(|(code, _)| *code == 200).map(drop)
         })

@@ -30,3 +30,19 @@ pub fn has_program(name: &str) -> bool {
     }
     is_installed
 }
+
+/// Why strace cannot inject faults into a running node; `None` if it can. Containers and Yama often forbid that.
+pub fn strace_unavailable() -> Option<String> {
+    // The tracee is a sibling of strace, as a node would be. strace kills it at its next system call.
+    let mut tracee = Command::new("sh").args(["-c", "while sleep 0.01; do :; done"]).spawn().unwrap();
+    let mut strace = Command::new("strace");
+    strace.args(["-qq", "-o", "/dev/null", "-e", "inject=all:signal=KILL", "-p", &tracee.id().to_string()]);
+    let output = strace.output();
+    tracee.kill().unwrap();
+    tracee.wait().unwrap();
+    match output {
+        Ok(output) if output.status.success() => None,
+        Ok(_) => Some("strace may not attach to a process (ptrace is restricted)".into()),
+        Err(_) => Some("strace is not installed".into()),
+    }
+}

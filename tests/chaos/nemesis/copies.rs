@@ -6,7 +6,7 @@
 use std::{fs, time::Duration};
 
 use super::World;
-use crate::cluster::within;
+use crate::chaos::cluster::within;
 
 /// Time limit for the original to answer, and for the copy to stop.
 const LIMIT: Duration = Duration::from_secs(20);

@@ -9,7 +9,7 @@ use std::{fs, path::Path, time::Duration};
 use rand::Rng;
 
 use super::{Nemesis, World};
-use crate::{
+use crate::chaos::{
     cluster::{copy, within},
     damage::{
         Kind, {self},
@@ -56,7 +56,7 @@ pub async fn inject(nemesis: Nemesis, world: &mut World) -> String {
             world.broken.insert(id);
             let node = world.cluster.node(id);
             node.may_end = true;
-            match node.volume.as_ref().map(crate::volume::Volume::turn_read_only) {
+            match node.volume.as_ref().map(crate::chaos::volume::Volume::turn_read_only) {
                 Some(Ok(())) => format!("disk of node {id} takes no writes"),
                 failed => format!("disk of node {id} could not be made read-only: {failed:?}"),
             }

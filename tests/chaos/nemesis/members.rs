@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::{Nemesis, World};
-use crate::cluster::{LIMIT, within};
+use crate::chaos::cluster::{LIMIT, within};
 
 /// Time limit of a change while other faults last.
 const DEADLINE: Duration = Duration::from_secs(5);

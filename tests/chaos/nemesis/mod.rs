@@ -261,7 +261,7 @@ impl Nemesis {
             Needs::Nothing => None,
             Needs::Network => Network::missing(),
             Needs::Volumes => Volume::missing(),
-            Needs::Tracing => missing(true, &["strace"]),
+            Needs::Tracing => meshstore_test_support::strace_unavailable(),
             Needs::Inner => other_binary.then(|| "the other build may not take the faults of `meshstore dev`".into()),
             Needs::Links => Network::missing().filter(|_| other_binary),
             Needs::Groups => {

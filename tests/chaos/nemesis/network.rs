@@ -7,7 +7,7 @@ use meshstore_dev::{Links, Party};
 use rand::Rng;
 
 use super::{Nemesis, World, processes::names};
-use crate::network::{Link, Network};
+use crate::chaos::network::{Link, Network};
 
 pub async fn inject(nemesis: Nemesis, world: &mut World) -> String {
     let id = match nemesis {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rand::Rng;
 
 use super::{Nemesis, World};
-use crate::cluster::within;
+use crate::chaos::cluster::within;
 
 /// How long each node has to become ready before the next one is stopped.
 const READY: Duration = Duration::from_secs(5);

@@ -8,7 +8,7 @@ use std::{
 use meshstore_test_support::processes::{Cluster, EAGER, assert_unchanged, contents, json, run, text, until};
 use serde_json::Value;
 
-use crate::support::load::Load;
+use crate::cluster::support::load::Load;
 
 const BYTES: usize = 300;
 

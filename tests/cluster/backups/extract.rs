@@ -3,8 +3,10 @@
 use std::{collections::BTreeMap, fs};
 
 use meshstore::client::{Declaration, Event, IndexSpec, Keys, Set, SortField, Target, Value, Watch, Watched};
-use meshstore_test_support::processes::{Cluster, EAGER, json, run, text, until};
+use meshstore_test_support::processes::{json, run, text, until};
 use serde_json::json;
+
+use crate::cluster::support::fixture;
 
 fn target(namespace: &str) -> Target {
     Target::Values { namespace: namespace.into(), keys: Keys::All, attributes: false }
@@ -32,7 +34,7 @@ async fn shown(watch: &mut Watch) -> (bool, BTreeMap<String, bool>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_namespace_comes_back_beside_the_live_one_and_takes_its_place() {
-    let cluster = Cluster::start(3, EAGER).await;
+    let cluster = fixture::start(3, fixture::EAGER);
     let client = cluster.client();
     let home = tempfile::tempdir().unwrap();
     let users = client.kv("users");
@@ -89,7 +91,7 @@ async fn a_namespace_comes_back_beside_the_live_one_and_takes_its_place() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_collection_comes_back_under_another_name() {
-    let cluster = Cluster::start(1, EAGER).await;
+    let cluster = fixture::start(1, fixture::EAGER);
     let client = cluster.client();
     let home = tempfile::tempdir().unwrap();
     let orders = client.broker("shop").collection("orders");

@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use tokio::net::TcpListener;
 
 use super::restore::run_with;
-use crate::support::bucket::Bucket;
+use crate::cluster::support::bucket::Bucket;
 
 /// A local address with a listener that never answers.
 async fn nowhere() -> (String, TcpListener) {

@@ -15,7 +15,7 @@ use meshstore_test_support::{
 };
 use serde_json::Value;
 
-use crate::support::{
+use crate::cluster::support::{
     bucket::Bucket,
     load::{Load, content},
 };

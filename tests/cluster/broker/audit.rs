@@ -8,12 +8,16 @@ use std::{
     },
 };
 
-use meshstore::client::{AuditFilter, AuditOutcome, Declaration, Documents, Verified};
-use meshstore_test_support::processes::{Cluster, Settings, until};
+use meshstore::{
+    client::{AuditFilter, AuditOutcome, Declaration, Documents, Verified},
+    testing::Cluster,
+};
+use meshstore_check::run::compare_replicas;
+use meshstore_test_support::processes::until;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::support::verify::settle;
+use crate::cluster::support::fixture;
 
 const WRITERS: usize = 8;
 
@@ -76,20 +80,19 @@ async fn sealed(cluster: &Cluster, known_seal: &str) -> Verified {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_trail_is_complete_and_its_seals_hold_after_nodes_were_killed() {
-    let mut cluster = Cluster::start(3, Settings::default()).await;
+    let cluster = fixture::start(3, &[]);
     orders(&cluster).declare(Declaration::new()).await.unwrap();
     let before = sealed(&cluster, "").await.last_seal;
     let writers = Writers::start(&cluster);
     for _ in 0..2 {
         writers.more(300).await;
-        let leader = cluster.leader().await;
-        cluster.node(leader).kill();
+        let leader = cluster.leader();
+        cluster.kill(leader);
         writers.more(300).await;
-        cluster.node(leader).start();
-        cluster.node(leader).ready().await;
+        cluster.restart(leader);
     }
-    cluster.kill_all();
-    cluster.start_all().await;
+    cluster.kill("all");
+    cluster.heal();
     writers.more(300).await;
     let acknowledged = writers.finish().await;
 
@@ -110,5 +113,5 @@ async fn the_trail_is_complete_and_its_seals_hold_after_nodes_were_killed() {
     let mut revisions: Vec<u64> = documents.iter().map(|document| document.revision).collect();
     revisions.sort_unstable();
     assert_eq!(written, revisions);
-    settle(&cluster).await;
+    compare_replicas(&cluster.endpoints()).await.unwrap();
 }

@@ -1,10 +1,11 @@
 //! Indexes are built correctly while documents are written and leaders are killed.
 
 use meshstore::client::{CollectionIndex, Declaration, Documents, IndexSpec, IndexState};
-use meshstore_test_support::processes::{Cluster, Settings, until};
+use meshstore_check::run::compare_replicas;
+use meshstore_test_support::processes::until;
 use serde_json::{Value as Json, json};
 
-use crate::support::verify::settle;
+use crate::cluster::support::fixture;
 
 const DOCUMENTS: usize = 20_000;
 /// Number of different values in the indexed field.
@@ -30,7 +31,7 @@ async fn found(things: &Documents, filter: Json) -> (Vec<String>, String) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_index_is_whole_though_leaders_are_killed_while_it_is_built() {
-    let mut cluster = Cluster::start(3, Settings { storage: "", raft: "" }).await;
+    let cluster = fixture::start(3, &[]);
     let things = cluster.client().broker("shop").collection("things");
     things.declare(Declaration::new()).await.unwrap();
     insert(&things, 0, DOCUMENTS).await;
@@ -39,12 +40,11 @@ async fn an_index_is_whole_though_leaders_are_killed_while_it_is_built() {
     for round in 0..2 {
         let begun = |index: &CollectionIndex| index.built > 0 || index.state == IndexState::Ready;
         until("the indexes to be begun", async || indexes(&things).await?.iter().any(begun).then_some(())).await;
-        let leader = cluster.leader().await;
-        cluster.node(leader).kill();
+        let leader = cluster.leader();
+        cluster.kill(leader);
         // The new leader continues the build, while documents are inserted.
         insert(&things, DOCUMENTS + round * 500, DOCUMENTS + (round + 1) * 500).await;
-        cluster.node(leader).start();
-        cluster.node(leader).ready().await;
+        cluster.restart(leader);
     }
     let ready = |index: &CollectionIndex| index.state == IndexState::Ready;
     until("the indexes to be built", async || indexes(&things).await?.iter().all(ready).then_some(())).await;
@@ -57,5 +57,5 @@ async fn an_index_is_whole_though_leaders_are_killed_while_it_is_built() {
         assert!(how.contains("n_1"), "{how}");
     }
     assert!(things.insert(&json!({ "number": 7 })).await.is_err(), "another has that number");
-    settle(&cluster).await;
+    compare_replicas(&cluster.endpoints()).await.unwrap();
 }

@@ -7,10 +7,11 @@ use meshstore::{
     client::{Declaration, Documents, IndexSpec},
     model::migration::{Migration, MigrationState, NewMigration},
 };
-use meshstore_test_support::processes::{Cluster, Settings, run, text, until};
+use meshstore_check::run::compare_replicas;
+use meshstore_test_support::processes::{run, text, until};
 use serde_json::{Value as Json, json};
 
-use crate::support::verify::settle;
+use crate::cluster::support::fixture;
 
 const DOCUMENTS: usize = 12_000;
 
@@ -43,7 +44,7 @@ async fn kinds(users: &Documents) -> (usize, usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_migration_takes_effect_as_a_whole_though_leaders_are_killed_in_it() {
-    let mut cluster = Cluster::start(3, Settings { storage: "", raft: "" }).await;
+    let cluster = fixture::start(3, &[]);
     let client = cluster.client();
     let users = client.broker("shop").collection("users");
     let migrations = client.migrations("shop");
@@ -63,14 +64,13 @@ async fn a_migration_takes_effect_as_a_whole_though_leaders_are_killed_in_it() {
             one.state == MigrationState::Applied || one.work.iter().any(|work| work.done > round * 3_000)
         };
         until("the migration to go on", async || migrations.all().await.ok()?.iter().any(moved).then_some(())).await;
-        let leader = cluster.leader().await;
-        cluster.node(leader).kill();
+        let leader = cluster.leader();
+        cluster.kill(leader);
         insert(&users, total, total + 500).await;
         total += 500;
         let (old, new) = kinds(&users).await;
         assert!((old, new) == (total, 0) || (old, new) == (0, total), "{old} and {new} of {total}");
-        cluster.node(leader).start();
-        cluster.node(leader).ready().await;
+        cluster.restart(leader);
     }
     let ended = migrations.wait(1, |_| {}).await.unwrap();
     assert_eq!((ended.state, ended.failed.as_str()), (MigrationState::Applied, ""));
@@ -86,13 +86,13 @@ async fn a_migration_takes_effect_as_a_whole_though_leaders_are_killed_in_it() {
         );
     }
     assert!(matches!(users.insert(&json!({ "email": "7@x", "n": 1 })).await, Err(Error::AlreadyExists { .. })));
-    settle(&cluster).await;
+    compare_replicas(&cluster.endpoints()).await.unwrap();
 }
 
 /// `examples/accounts/types.rs` must be what `meshstore data rust` prints after the migrations of the example.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_types_of_the_example_are_those_that_the_command_prints() {
-    let cluster = Cluster::start(1, Settings { storage: "", raft: "" }).await;
+    let cluster = fixture::start(1, &[]);
     let endpoints = cluster.endpoints().join(",");
     let home = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/accounts");
     let data = |arguments: &[&str]| {

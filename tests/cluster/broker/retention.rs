@@ -10,7 +10,7 @@ use meshstore::client::{Declaration, DocumentRetention, Documents};
 use meshstore_test_support::processes::{Cluster, Settings, json as answered, run, text, until};
 use serde_json::{Value as Json, json, value::RawValue};
 
-use crate::{backups::restore::key, support::bucket::Bucket};
+use crate::cluster::{backups::restore::key, support::bucket::Bucket};
 
 /// A place for backups next to `cluster.toml`, shared by all nodes.
 const KEPT: Settings = Settings { storage: "", raft: "[backup]\nplace = \"kept\"\ntrial_every = 0\n" };

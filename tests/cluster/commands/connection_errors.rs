@@ -4,7 +4,7 @@ use std::{fs, io::Write};
 
 use meshstore_test_support::processes::{Cluster, Settings, http_get, run, text, until};
 
-use crate::security::tls::Secured;
+use crate::cluster::security::tls::Secured;
 
 #[track_caller]
 fn assert_says(arguments: &[&str], part: &str) {

@@ -11,7 +11,7 @@ use meshstore::security::issue::Authority;
 use meshstore_test_support::processes::{Cluster, Settings, json, run, text, until};
 use serde_json::Value;
 
-use crate::security::tls::Secured;
+use crate::cluster::security::tls::Secured;
 
 /// Runs the doctor. Returns its exit code, and each finding as `level topic: seen`.
 pub fn doctor(arguments: &[&str]) -> (i32, String) {

@@ -2,7 +2,10 @@
 
 use std::{fs, path::Path, process::Command};
 
-use meshstore_test_support::processes::{Cluster, Settings, binary, text};
+use meshstore::testing::Cluster;
+use meshstore_test_support::processes::{binary, text};
+
+use crate::cluster::support::fixture;
 
 const MANIFEST: &str = "\
 # What the service needs
@@ -103,9 +106,9 @@ fn say(cluster: &Cluster, home: &Path, command: &str) -> (Option<i32>, String) {
     (output.status.code(), said)
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_file_says_the_same_however_it_is_saved() {
-    let cluster = Cluster::start(1, Settings { storage: "", raft: "" }).await;
+#[test]
+fn a_file_says_the_same_however_it_is_saved() {
+    let cluster = fixture::start(1, &[]);
     let home = tempfile::tempdir().unwrap();
     for (command, content, look) in READERS {
         let mut first = None;
@@ -124,9 +127,9 @@ async fn a_file_says_the_same_however_it_is_saved() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn what_is_wrong_in_a_file_is_named_with_file_and_line() {
-    let cluster = Cluster::start(1, Settings { storage: "", raft: "" }).await;
+#[test]
+fn what_is_wrong_in_a_file_is_named_with_file_and_line() {
+    let cluster = fixture::start(1, &[]);
     let home = tempfile::tempdir().unwrap();
     say(
         &cluster,
@@ -172,9 +175,9 @@ async fn what_is_wrong_in_a_file_is_named_with_file_and_line() {
     assert!(said.contains("file: line 1 is not UTF-8: save the file as UTF-8"), "{said}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn every_reader_says_what_is_the_matter_with_a_file() {
-    let cluster = Cluster::start(1, Settings { storage: "", raft: "" }).await;
+#[test]
+fn every_reader_says_what_is_the_matter_with_a_file() {
+    let cluster = fixture::start(1, &[]);
     let home = tempfile::tempdir().unwrap();
     say(&cluster, home.path(), "meshstore broker declare shop.orders");
     for command in [
@@ -207,9 +210,9 @@ async fn every_reader_says_what_is_the_matter_with_a_file() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn what_people_type_is_kept_or_refused_in_their_own_terms() {
-    let cluster = Cluster::start(1, Settings { storage: "", raft: "" }).await;
+#[test]
+fn what_people_type_is_kept_or_refused_in_their_own_terms() {
+    let cluster = fixture::start(1, &[]);
     let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join("manifest"), MANIFEST.replace("1.0.0", "1.10")).unwrap();
     for (command, part) in [

@@ -2,13 +2,16 @@
 
 use std::{fs, net::TcpListener, process::Stdio, time::Duration};
 
-use meshstore_test_support::processes::{Cluster, Settings, binary, json, run, text, until};
+use meshstore::testing::Cluster;
+use meshstore_test_support::processes::{binary, json, run, text, until};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, BufReader},
     process::{Child, Command},
     time::timeout,
 };
+
+use crate::cluster::support::fixture;
 
 fn start(cluster: &Cluster, arguments: &[&str]) -> Child {
     let mut command = Command::new(binary());
@@ -24,7 +27,7 @@ async fn line(from: &mut BufReader<impl AsyncRead + Unpin>) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_is_kept_alive_through_an_outage_until_it_is_revoked_or_interrupted() {
-    let mut cluster = Cluster::start(1, Settings::default()).await;
+    let cluster = fixture::start(1, &[]);
     let leases = cluster.client().leases();
     let id = leases.grant_only(Duration::from_secs(9), None).await.unwrap();
     let keep = ["lease", "keep-alive", &id.to_string(), "--forever", "--timeout", "1s"];
@@ -38,9 +41,9 @@ async fn a_lease_is_kept_alive_through_an_outage_until_it_is_revoked_or_interrup
     kill_process(Pid::from_raw(interrupted.id().unwrap().try_into().unwrap()).unwrap(), Signal::INT).unwrap();
     assert!(interrupted.wait().await.unwrap().success());
 
-    cluster.node(1).kill();
+    cluster.kill(1);
     assert!(line(&mut notes).await.starts_with("the renewal has failed, trying again"));
-    cluster.start_all().await;
+    cluster.heal();
     assert_eq!(line(&mut out).await, renewed);
     leases.revoke(id).await.unwrap();
     assert_eq!(keeping.wait().await.unwrap().code(), Some(3));
@@ -48,7 +51,7 @@ async fn a_lease_is_kept_alive_through_an_outage_until_it_is_revoked_or_interrup
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_from_an_etcd_that_hangs_ends_at_its_timeout() {
-    let cluster = Cluster::start(1, Settings::default()).await;
+    let cluster = fixture::start(1, &[]);
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let import = ["etcd", "import", &silent.local_addr().unwrap().to_string(), "--timeout", "3s"];
     let output = start(&cluster, &import).wait_with_output().await.unwrap();
@@ -57,7 +60,7 @@ async fn an_import_from_an_etcd_that_hangs_ends_at_its_timeout() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_waits_for_a_lock_is_told_who_has_it() {
-    let cluster = Cluster::start(1, Settings::default()).await;
+    let cluster = fixture::start(1, &[]);
     let guard = cluster.client().lock("deploy").acquire(Duration::from_secs(30)).await.unwrap();
     let mut waiting = start(&cluster, &["lock", "deploy", "--wait", "2m", "--", "true"]);
     let notice = line(&mut BufReader::new(waiting.stderr.take().unwrap())).await;
@@ -68,7 +71,7 @@ async fn who_waits_for_a_lock_is_told_who_has_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_gives_changes_to_its_command_as_data() {
-    let cluster = Cluster::start(1, Settings::default()).await;
+    let cluster = fixture::start(1, &[]);
     let home = tempfile::tempdir().unwrap();
     let state = cluster.client().state();
     let seen = home.path().join("seen");
@@ -90,7 +93,7 @@ async fn a_watch_gives_changes_to_its_command_as_data() {
     assert_eq!(line(&mut said).await, "");
 
     // Scripts write `--` before a key that may begin with a minus.
-    let endpoints = ["--endpoints", &cluster.nodes[0].client];
+    let endpoints = ["--endpoints", &cluster.endpoints()[0]];
     json(&[&endpoints[..], &["state", "put", "false", "a key"]].concat());
     let (code, out, _) =
         run(&[&endpoints[..], &["watch", "state", "--current", "--count", "1", "--", "false"]].concat());
@@ -99,7 +102,7 @@ async fn a_watch_gives_changes_to_its_command_as_data() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_benchmark_deletes_its_keys_unless_it_is_to_keep_them() {
-    let cluster = Cluster::start(1, Settings::default()).await;
+    let cluster = fixture::start(1, &[]);
     let state = cluster.client().state();
     state.put("bench/notes", "of a user").await.unwrap();
     let keys = async || state.list_all("bench/").await.unwrap().len();

@@ -8,7 +8,7 @@ use std::{
 
 use meshstore_test_support::processes::{Cluster, Settings, binary};
 
-use crate::{backups::restore::key, security::tls::Secured};
+use crate::cluster::{backups::restore::key, security::tls::Secured};
 
 /// Runs a shell script in a directory, with `m` as the command. Returns its exit code, and all that it printed.
 pub fn shell(cluster: &Cluster, home: &Path, script: &str) -> (i32, String) {

@@ -9,7 +9,7 @@ use meshstore::{
 use meshstore_test_support::processes::{Cluster, Settings, binary, http_get, json as answered, run, until};
 use serde_json::json;
 
-use crate::disks::full_disk::{self, short};
+use crate::cluster::disks::full_disk::{self, short};
 
 /// Runs a command from the documentation, or one that another command suggested, in a shell.
 fn suggested(cluster: &Cluster, command: &str) {

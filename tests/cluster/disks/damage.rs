@@ -8,7 +8,7 @@ use std::{
 
 use meshstore_test_support::processes::{Cluster, EAGER, contents, until};
 
-use crate::support::{
+use crate::cluster::support::{
     load::{Ledger, Load},
     verify::prove,
 };

@@ -20,7 +20,7 @@ use meshstore_test_support::{
 use rustix::fs::{CWD, FallocateFlags, RenameFlags, fallocate, renameat_with, statvfs};
 use tempfile::TempDir;
 
-use crate::support::{
+use crate::cluster::support::{
     load::{Load, content},
     verify::prove,
 };
@@ -108,7 +108,7 @@ pub async fn cluster(count: u64) -> Option<(Vec<Mount>, Cluster)> {
 
 /// Starts a cluster whose nodes have disks of this size; `None` if this process may not mount.
 pub async fn cluster_on(mib: u64, count: u64, settings: Settings) -> Option<(Vec<Mount>, Cluster)> {
-    let mut cluster = Cluster::new(count, settings);
+    let mut cluster = Cluster::with_default_segments(count, settings);
     let mut mounts = Vec::new();
     for node in &mut cluster.nodes {
         let mount = Mount::new(mib)?;

@@ -4,7 +4,7 @@ use meshstore::{Client, Error};
 use meshstore_test_support::processes::{Cluster, Settings, until};
 
 use super::full_disk::{cluster_on, short, status_where};
-use crate::support::{
+use crate::cluster::support::{
     load::{Load, content},
     verify::prove,
 };

@@ -12,11 +12,11 @@ use meshstore_test_support::{
     processes::{
         Cluster, EAGER, Settings, assert_unchanged, binary, contents, copy, text, until, {self},
     },
-    skip,
+    skip, strace_unavailable,
 };
 use serde_json::Value;
 
-use crate::support::load::{Ledger, Load, WriteOutcome, content};
+use crate::cluster::support::load::{Ledger, Load, WriteOutcome, content};
 
 const BYTES: usize = 300;
 /// Added to the revision when a cluster is recovered. More revisions than a cluster ever writes in one epoch, so that the new
@@ -158,7 +158,10 @@ async fn an_apply_that_is_cut_off_leaves_the_old_or_the_new() {
     let (toml, client, http) = alone(&home, 1);
     let old_identity = fs::read(node.data.join("IDENTITY")).unwrap();
     let mut seen = [0, 0];
-    // strace kills the command at its n-th rename, until it has fewer renames than that. Without strace, this part is skipped.
+    if let Some(why) = strace_unavailable() {
+        return skip(&why);
+    }
+    // strace kills the command at its n-th rename, until it has fewer renames than that.
     for at in (1..).step_by(1) {
         let copied = home.join(format!("copy-{at}"));
         copy(&node.data, &copied);
@@ -166,9 +169,7 @@ async fn an_apply_that_is_cut_off_leaves_the_old_or_the_new() {
         let inject = format!("inject=rename:signal=SIGKILL:when={at}");
         strace.args(["-f", "-q", "-o", "/dev/null", "-e", "trace=rename", "-e", &inject]).arg(binary());
         strace.args(["recover", "apply", "--data", text(&copied), "--config", text(&toml), "--confirm", &id]);
-        let Ok(output) = strace.stdin(Stdio::null()).output() else {
-            return skip("strace is not installed");
-        };
+        let output = strace.stdin(Stdio::null()).output().unwrap();
         let done = output.status.success();
         // The next command either completes the interrupted recovery, or finds the old state.
         let plan = json(&["plan", "--data", text(&copied)]);

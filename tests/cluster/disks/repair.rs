@@ -9,11 +9,11 @@ use std::{
 
 use meshstore_test_support::{
     processes::{Cluster, EAGER, Node, Settings, until},
-    skip,
+    skip, strace_unavailable,
 };
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{load::Load, verify::prove};
+use crate::cluster::support::{load::Load, verify::prove};
 
 const BYTES: usize = 500;
 /// Flushes often, and purges the log after each flush, so that the storage cannot be rebuilt from the log.
@@ -211,19 +211,13 @@ async fn if_nobody_has_the_data_the_fault_says_so() {
 struct Strace(Child);
 
 impl Strace {
-    /// Makes all system calls of this name on this file fail; `None` if strace is not installed.
-    fn fail(process: u32, call: &str, path: &Path) -> Option<Self> {
+    /// Makes all system calls of this name on this file fail.
+    fn fail(process: u32, call: &str, path: &Path) -> Self {
         let inject = format!("inject={call}:error=EIO");
         let mut strace = Command::new("strace");
         strace.args(["-f", "-q", "-e", &format!("trace={call}"), "-e", &inject, "-P"]).arg(path);
         strace.args(["-p", &process.to_string()]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        match strace.spawn() {
-            Ok(child) => Some(Self(child)),
-            Err(error) => {
-                skip(&format!("strace cannot be started: {error}"));
-                None
-            }
-        }
+        Self(strace.spawn().unwrap())
     }
 }
 
@@ -236,6 +230,9 @@ impl Drop for Strace {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_real_sync_that_fails_ends_the_process_and_the_others_go_on() {
+    if let Some(why) = strace_unavailable() {
+        return skip(&why);
+    }
     let mut cluster = Cluster::start(3, EAGER).await;
     let mut load = Load::start(&cluster, BYTES);
     load.more(100).await;
@@ -251,7 +248,7 @@ async fn a_real_sync_that_fails_ends_the_process_and_the_others_go_on() {
         } else {
             (files(&node.data.join("mesh_consensus_log"), ".log").pop().unwrap(), "fdatasync")
         };
-        let Some(strace) = Strace::fail(node.process_id(), call, &path) else { return };
+        let strace = Strace::fail(node.process_id(), call, &path);
         assert_eq!(node.exit().await.code(), Some(1));
         drop(strace);
         let log = node.log();

@@ -24,7 +24,7 @@ use tokio::{
 use tonic::Code;
 
 use self::door::{Answer, Call, Caller, Door, Written, connect_tls, tls};
-use crate::security::tls::{Secured, done, file};
+use crate::cluster::security::tls::{Secured, done, file};
 
 const SETTINGS: Settings = Settings {
     storage: "",

@@ -10,7 +10,7 @@ use super::{
     marks::{self, Found},
     start, succeed,
 };
-use crate::{backups::restore::key, support::verify::settle};
+use crate::cluster::{backups::restore::key, support::verify::settle};
 
 /// Writes all marks, has them flushed and sent to node 3 in a snapshot, and kills the nodes.
 async fn crashed_cluster(keys: Option<&KeyFile>) -> Cluster {

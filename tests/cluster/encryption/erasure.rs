@@ -13,7 +13,7 @@ use super::{
     marks::{self, Found, mark},
     start, succeed,
 };
-use crate::support::{
+use crate::cluster::support::{
     load::Load,
     verify::{prove, settle},
 };

@@ -18,7 +18,7 @@ use super::{
     marks::{Found, mark},
     start, succeed,
 };
-use crate::support::{load::Load, verify::prove};
+use crate::cluster::support::{load::Load, verify::prove};
 
 const BYTES: usize = 200;
 

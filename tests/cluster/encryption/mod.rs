@@ -12,7 +12,7 @@ use meshstore_test_support::{
     processes::{Cluster, Settings},
 };
 
-use crate::commands::pipes::shell;
+use crate::cluster::commands::pipes::shell;
 
 /// Replaces the table `[encryption]`, for the next start of each node.
 fn configure(cluster: &Cluster, table: Option<&str>) {

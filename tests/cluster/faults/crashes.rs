@@ -2,7 +2,7 @@
 
 use meshstore_test_support::processes::{Cluster, Settings, until};
 
-use crate::support::{load::Load, verify::prove};
+use crate::cluster::support::{load::Load, verify::prove};
 
 /// Bytes of each value.
 const BYTES: usize = 200;

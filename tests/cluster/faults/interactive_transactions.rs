@@ -6,7 +6,8 @@ use meshstore::{
     Client, Error, Result,
     client::{InteractiveTransaction, Isolation, Set, Value},
 };
-use meshstore_test_support::processes::{Cluster, Settings};
+
+use crate::cluster::support::fixture;
 
 const OPEN: Duration = Duration::from_secs(120);
 
@@ -34,19 +35,18 @@ async fn lost(client: &Client, open: InteractiveTransaction) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_is_lost_with_its_leader() {
-    let mut cluster = Cluster::start(3, Settings::default()).await;
+    let cluster = fixture::start(3, &[]);
     let client = cluster.client();
     let open = begin(&client).await;
-    let killed = cluster.leader().await;
-    cluster.node(killed).kill();
+    let killed = cluster.leader();
+    cluster.kill(killed);
     lost(&client, open).await;
 
     // A leader that hands over loses its transactions as well, even if it becomes the leader again.
-    cluster.node(killed).start();
-    cluster.node(killed).ready().await;
+    cluster.restart(killed);
     let open = begin(&client).await;
-    let leader = cluster.leader().await;
-    let next = cluster.follower().await;
+    let leader = cluster.leader();
+    let next = leader % 3 + 1;
     client.cluster().transfer_leadership(next).await.unwrap();
     client.cluster().transfer_leadership(leader).await.unwrap();
     lost(&client, open).await;

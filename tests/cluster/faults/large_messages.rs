@@ -13,7 +13,9 @@ use meshstore::{
     Error,
     client::{Client, Message, Stored},
 };
-use meshstore_test_support::processes::{Cluster, Settings, until};
+use meshstore_test_support::processes::until;
+
+use crate::cluster::support::fixture;
 
 const MIB: usize = 1 << 20;
 const UPLOADS: usize = 3;
@@ -32,7 +34,7 @@ async fn held(client: &Client) -> Option<[u64; 3]> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_leader_is_killed_while_large_messages_arrive() {
-    let mut cluster = Cluster::start(3, Settings::default()).await;
+    let cluster = fixture::start(3, &[]);
     let client = cluster.client().with_deadline(Duration::from_secs(120));
     let sent = Arc::new(AtomicU64::new(0));
     let mut uploads = tokio::task::JoinSet::new();
@@ -48,10 +50,9 @@ async fn the_leader_is_killed_while_large_messages_arrive() {
     }
     // The client only knows what it has sent, so this is approximately in the middle of an upload.
     until("two MiB that are on their way", async || (sent.load(Ordering::SeqCst) > 2 * MIB as u64).then_some(())).await;
-    let leader = cluster.leader().await;
-    cluster.node(leader).kill();
-    cluster.node(leader).start();
-    cluster.node(leader).ready().await;
+    let leader = cluster.leader();
+    cluster.kill(leader);
+    cluster.restart(leader);
     let mut chunks = 0;
     let reader = cluster.client();
     while let Some(done) = uploads.join_next().await {

@@ -10,7 +10,9 @@ use meshstore::{
         topology::{JoinPolicy, MeshChange, NodeChange, NodeSpec, RouteChange, RouteSpec, Spec},
     },
 };
-use meshstore_test_support::processes::{Cluster, Settings, until};
+use meshstore_test_support::processes::until;
+
+use crate::cluster::support::fixture;
 
 const MESH: &str = "ring";
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -51,14 +53,18 @@ async fn square(client: &Client) -> Vec<Presence> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_cut_off_still_serves_paths() {
-    let mut cluster = Cluster::start(3, Settings::default()).await;
+    let cluster = fixture::start(3, &[]);
     let client = cluster.client();
     let presences = square(&client).await;
-    let left = cluster.follower().await;
-    let caught_up = cluster.node(left).pinned().with_read(ReadMode::AtLeast(client.last_seen_revision()));
+    let left = cluster.leader() % 3 + 1;
+    let caught_up = client
+        .clone()
+        .pin(&cluster.endpoints()[left as usize - 1])
+        .unwrap()
+        .with_read(ReadMode::AtLeast(client.last_seen_revision()));
     caught_up.topology().graph(MESH).await.unwrap();
     for id in (1..=3).filter(|id| *id != left) {
-        cluster.node(id).kill();
+        cluster.kill(id);
     }
     assert_eq!(presences[0].paths().await.unwrap().next_hop("n2").as_deref(), Some("n1"));
     let stale = cluster.client().with_read(ReadMode::Stale(HOUR));
@@ -68,7 +74,7 @@ async fn a_node_that_is_cut_off_still_serves_paths() {
 /// The test has one thread, which it blocks to keep the copy from following.
 #[tokio::test]
 async fn paths_catch_up_with_changes_that_no_node_has_any_more() {
-    let cluster = Cluster::start(1, Settings { storage: "", raft: "[limits]\nwatch_mib = 1\n" }).await;
+    let cluster = fixture::start(1, &["limits.watch_mib=1"]);
     let client = cluster.client();
     let presences = square(&client).await;
     let paths = presences[0].paths().await.unwrap();

@@ -28,7 +28,7 @@ use tokio::{
     task::{JoinHandle, JoinSet},
 };
 
-use crate::monitoring::health::{ServingStatus, channel, health};
+use crate::cluster::monitoring::health::{ServingStatus, channel, health};
 
 /// Blocks callers of `pass` while it is shut.
 #[derive(Clone, Default)]

@@ -5,8 +5,12 @@ use std::time::Duration;
 use meshstore::{
     Client,
     client::topology::{Cause, JoinPolicy, MeshChange, MeshTopology, NodeChange, NodeSpec, Spec},
+    testing::Cluster,
 };
-use meshstore_test_support::processes::{Cluster, EAGER, until};
+use meshstore_check::run::compare_replicas;
+use meshstore_test_support::processes::until;
+
+use crate::cluster::support::fixture;
 
 /// Time for the confirmation: long enough to kill and replace a leader.
 const WITHIN: Duration = Duration::from_secs(5);
@@ -39,31 +43,16 @@ async fn waiting(cluster: &Cluster) -> (u64, u64, MeshTopology) {
     let client = cluster.client();
     client.topology().apply(lab(&["first"]), None).await.unwrap();
     let before = shown(&client).await.unwrap();
-    let leader = cluster.leader().await;
+    let leader = cluster.leader();
     let changed = client.topology().apply_to_confirm(lab(&["first", "second"]), None, WITHIN).await.unwrap();
     (leader, changed.revision, before)
 }
 
-/// Waits until all nodes have the same state.
-async fn agree(cluster: &Cluster) {
-    until("equal hashes at one index", async || {
-        let mut all = Vec::new();
-        for node in &cluster.nodes {
-            let status = node.status(true).await?;
-            all.push((status.applied_index, status.state_hash));
-        }
-        let same_index = all.iter().all(|(index, _)| *index == all[0].0);
-        assert!(!same_index || all.iter().all(|(_, hash)| *hash == all[0].1), "{all:?}");
-        same_index.then_some(())
-    })
-    .await;
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_that_nobody_confirms_is_rolled_back_though_its_leader_died() {
-    let mut cluster = Cluster::start(3, EAGER).await;
+    let cluster = fixture::start(3, fixture::EAGER);
     let (leader, revision, before) = waiting(&cluster).await;
-    cluster.node(leader).kill();
+    cluster.kill(leader);
     let client = cluster.client();
     let back = until("the way back", async || {
         let entries = client.topology().history(revision, Default::default()).await.ok()?.items;
@@ -74,22 +63,20 @@ async fn a_change_that_nobody_confirms_is_rolled_back_though_its_leader_died() {
     assert_eq!(shown(&client).await, Some(before), "exactly as it was");
     // The next change is accepted, since no change is waiting any more.
     client.topology().apply(lab(&["first", "third"]), None).await.unwrap();
-    cluster.node(leader).start();
-    cluster.start_all().await;
-    agree(&cluster).await;
+    cluster.restart(leader);
+    compare_replicas(&cluster.endpoints()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_that_is_confirmed_by_the_next_leader_stays() {
-    let mut cluster = Cluster::start(3, EAGER).await;
+    let cluster = fixture::start(3, fixture::EAGER);
     let (leader, revision, _) = waiting(&cluster).await;
-    cluster.node(leader).kill();
+    cluster.kill(leader);
     let client = cluster.client();
     client.topology().confirm(revision).await.unwrap();
     let with_two = shown(&client).await.unwrap();
     assert_eq!(with_two.nodes.len(), 2);
-    cluster.node(leader).start();
-    cluster.start_all().await;
+    cluster.restart(leader);
     // The time for the confirmation passes without a rollback: the next entry of the history is the later change.
     let from = client.cluster().status(false).await.unwrap().log_time_ms;
     until("the time to pass in which it was to be confirmed", async || {
@@ -101,5 +88,5 @@ async fn a_change_that_is_confirmed_by_the_next_leader_stays() {
     client.topology().apply(lab(&["first", "second", "third"]), None).await.unwrap();
     let entries = client.topology().history(revision, Default::default()).await.unwrap().items;
     assert!(!entries.iter().any(|entry| matches!(entry.change.cause, Cause::Unconfirmed(_))), "{entries:?}");
-    agree(&cluster).await;
+    compare_replicas(&cluster.endpoints()).await.unwrap();
 }

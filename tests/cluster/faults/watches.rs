@@ -21,7 +21,7 @@ use meshstore_test_support::processes::{Cluster, EAGER, Settings, until};
 use serde_json::json;
 use tokio::{sync::watch, task::JoinHandle};
 
-use crate::{
+use crate::cluster::{
     monitoring::health::channel,
     support::load::{Ledger, Load, NAMESPACE},
 };
@@ -127,7 +127,8 @@ async fn prove(cluster: &Cluster, [messages, states, values]: [Watcher; 3], ledg
     let until = cluster.client().state().put("last", "last").await.unwrap().revision;
     let seen = [messages.end(until).await, states.end(until).await, values.end(until).await];
     for (seen, of) in seen.iter().zip([&ledger.messages, &ledger.states, &ledger.values]) {
-        let acknowledged = of.iter().filter(|(_, told)| **told == crate::support::load::WriteOutcome::Acknowledged);
+        let acknowledged =
+            of.iter().filter(|(_, told)| **told == crate::cluster::support::load::WriteOutcome::Acknowledged);
         let lost: Vec<_> = acknowledged.filter(|(key, _)| !seen.keys.contains(*key)).collect();
         assert!(lost.is_empty(), "{} were not told: {lost:?}", lost.len());
     }

@@ -4,7 +4,7 @@ use std::fs;
 
 use meshstore_test_support::processes::{Cluster, EAGER, Node, Settings, until};
 
-use crate::support::load::Load;
+use crate::cluster::support::load::Load;
 
 /// Checks the log of the node's current or last run. Warnings of slowness are allowed, since the machine may be busy.
 fn check(node: &Node) {

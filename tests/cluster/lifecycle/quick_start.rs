@@ -5,7 +5,7 @@ use std::fs;
 use meshstore_test_support::processes::{Cluster, EAGER, Settings, until};
 use rand::{RngCore, SeedableRng, rngs::StdRng};
 
-use crate::support::verify::settle;
+use crate::cluster::support::verify::settle;
 
 const KEYS: u64 = 200;
 

@@ -5,12 +5,12 @@ use std::{fs, net::TcpListener};
 
 use meshstore_test_support::processes::{Cluster, Settings, assert_unchanged, contents, copy};
 
-use crate::support::{load::Load, verify::prove};
+use crate::cluster::support::{load::Load, verify::prove};
 
 const BYTES: usize = 100;
 
 /// Starts a cluster with one node, writes some data, and stops it gracefully.
-pub async fn stopped(settings: Settings) -> (Cluster, crate::support::load::Ledger) {
+pub async fn stopped(settings: Settings) -> (Cluster, crate::cluster::support::load::Ledger) {
     let mut cluster = Cluster::start(1, settings).await;
     let mut load = Load::start(&cluster, BYTES);
     load.more(100).await;

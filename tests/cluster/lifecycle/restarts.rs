@@ -3,7 +3,7 @@
 use meshstore::client::{NamespaceSettings, Set, Value};
 use meshstore_test_support::processes::{Cluster, EAGER, Settings, http_get, http_post, until};
 
-use crate::support::{load::Load, verify::prove};
+use crate::cluster::support::{load::Load, verify::prove};
 
 /// Bytes of each value.
 const BYTES: usize = 200;

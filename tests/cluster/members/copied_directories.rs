@@ -4,7 +4,7 @@ use std::fs;
 
 use meshstore_test_support::processes::{Cluster, Node, Settings, copy, run, until};
 
-use crate::support::{
+use crate::cluster::support::{
     load::{Ledger, Load},
     verify::prove,
 };

@@ -21,7 +21,7 @@ use meshstore_test_support::{
 use tokio::{sync::watch, task::JoinSet};
 use tonic::{Code, transport::Endpoint};
 
-use crate::support::{
+use crate::cluster::support::{
     load::{Load, content},
     verify::{prove, settle},
 };
@@ -317,10 +317,7 @@ async fn a_newcomer_catches_up_with_what_is_written_meanwhile() {
         });
     }
     // About 80 MB, much more than the 1 MiB after which the memtable is flushed.
-    // A slow machine cannot write that much within the time limit of one wait.
-    for each in (50..=500).step_by(50) {
-        until("more to be written", async || (written.load(SeqCst) >= each * WRITERS).then_some(())).await;
-    }
+    until("enough to be sent", async || (written.load(SeqCst) >= 500 * WRITERS).then_some(())).await;
     cluster.lay_out(2).start();
     cluster.voter(2).await;
     stop.send_replace(true);

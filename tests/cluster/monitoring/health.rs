@@ -111,7 +111,7 @@ fn metrics_in(text: &str) -> BTreeSet<&str> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_the_dashboard_and_the_documents_name_is_measured() {
-    let cluster = crate::encryption::start(3, Settings::default(), Some(&KeyFile::generate())).await;
+    let cluster = crate::cluster::encryption::start(3, Settings::default(), Some(&KeyFile::generate())).await;
     let client = cluster.client();
     let leader = cluster.leader().await;
     client.state().put("key", "value").await.unwrap();

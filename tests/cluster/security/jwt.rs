@@ -15,7 +15,7 @@ use super::{
     issuer::{DISCOVERY, Issuer, Key, changed, now, table},
     tls::Secured,
 };
-use crate::doors::{
+use crate::cluster::doors::{
     calls,
     door::{Call, Caller, Door},
 };

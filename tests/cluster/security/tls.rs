@@ -28,7 +28,7 @@ use tonic::{
 };
 use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
 
-use crate::monitoring::health::channel;
+use crate::cluster::monitoring::health::channel;
 
 /// A cluster with TLS, and the directory of its certificate authority.
 pub struct Secured {

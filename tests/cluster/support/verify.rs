@@ -3,36 +3,15 @@
 use std::{collections::BTreeMap, fmt::Debug};
 
 use meshstore::client::{MessageFilter, ReadMode, Status, Stored};
-use meshstore_test_support::processes::{Cluster, until};
+use meshstore_check::run::compare_replicas;
+use meshstore_test_support::processes::Cluster;
 
 use super::load::{Ledger, WriteOutcome, content, message};
 
 /// Waits until all nodes have applied the same log completely, and compares the hashes of their states.
 pub async fn settle(cluster: &Cluster) -> Vec<Status> {
-    let statuses = until("all nodes to have applied all of one log", async || {
-        let mut statuses = Vec::new();
-        for node in &cluster.nodes {
-            statuses.push(node.status(true).await?);
-        }
-        let one = statuses[0].clone();
-        let caught_up = |status: &Status| {
-            status.applied_index == status.last_log_index
-                && status.last_log_index == one.last_log_index
-                && status.leader_id == one.leader_id
-        };
-        statuses.iter().all(caught_up).then_some(statuses)
-    })
-    .await;
-    for status in &statuses {
-        assert_eq!(status.state_hash.len(), 32);
-        assert_eq!(
-            (status.revision, &status.state_hash, &status.keyspaces),
-            (statuses[0].revision, &statuses[0].state_hash, &statuses[0].keyspaces),
-            "node {} and node {} differ",
-            status.node_id,
-            statuses[0].node_id
-        );
-    }
+    let statuses = compare_replicas(&cluster.endpoints()).await.unwrap();
+    assert_eq!(statuses[0].state_hash.len(), 32);
     statuses
 }
 

@@ -1,4 +1,4 @@
-//! Runs the cases on the local backends (in memory, embedded node), and tests what is special about them.
+//! Runs the cases on a cluster, in memory and on an embedded node, and tests what is special about the last two.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,26 +7,16 @@ use meshstore::{
     backends::{Embedded, Memory},
     client::Version,
     config::{Config, Flags},
-    contract::{CreateNamespaceOptions, ListOptions, NamespaceSettings, SetEntry, Value},
+    contract::{CreateNamespaceOptions, ListOptions, NamespaceSettings, Remote, SetEntry, Value},
     model::Principal,
 };
+use meshstore_test_support::nodes::Nodes;
 
-use super::{Through, all, cases};
+use super::{Through, cases, storage_tests};
+use crate::contract::harness::{Case, block_on, with_cluster, with_nodes};
 
 fn json(text: &str) -> Value {
     Value::Json(text.into())
-}
-
-/// Runs all cases on a backend.
-pub(super) async fn run_all(storage: Arc<dyn Storage>) {
-    run_cases(storage, all()).await;
-}
-
-pub(super) async fn run_cases(storage: Arc<dyn Storage>, cases: Vec<(&'static str, crate::Case<Through>)>) {
-    let storage = Through(storage);
-    let failed = crate::run(&storage, cases).await;
-    assert!(failed.is_empty(), "{} cases failed: {failed:?}", failed.len());
-    cases::all_namespaces_are_cleared_at_once(&storage).await;
 }
 
 /// Writes the data that [`is_kept`] checks.
@@ -69,17 +59,34 @@ pub(super) async fn is_closed(storage: &dyn Storage) {
     assert!(unavailable(&storage.count("kept".into()).await.unwrap_err()));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn memory() {
-    run_all(Arc::new(Memory::new().unwrap())).await;
+storage_tests!(memory, cases::all_namespaces_are_cleared_at_once);
+storage_tests!(embedded, cases::all_namespaces_are_cleared_at_once);
+storage_tests!(on_cluster);
+
+fn memory(case: Case<Through>) {
+    block_on(async { case(&Through(Arc::new(Memory::new().unwrap()))).await });
 }
 
+fn embedded(case: Case<Through>) {
+    block_on(async {
+        let home = tempfile::tempdir().unwrap();
+        let node = Embedded::open(&home.path().join("data")).await.unwrap();
+        case(&Through(Arc::new(node.clone()))).await;
+        node.close().await.unwrap();
+    });
+}
+
+fn on_cluster(case: Case<Through>) {
+    block_on(with_cluster(async |client| case(&Through(Arc::new(Remote::new(client)))).await));
+}
+
+/// Not one of the common cases, which may run against a cluster with data that somebody needs.
 #[tokio::test(flavor = "multi_thread")]
-async fn embedded() {
-    let home = tempfile::tempdir().unwrap();
-    let node = Embedded::open(&home.path().join("data")).await.unwrap();
-    run_all(Arc::new(node.clone())).await;
-    node.close().await.unwrap();
+async fn all_namespaces_of_a_cluster_are_cleared_at_once() {
+    with_nodes(Nodes::start(1, "memory").await, async |client| {
+        cases::all_namespaces_are_cleared_at_once(&Through(Arc::new(Remote::new(client)))).await;
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -144,7 +151,7 @@ async fn an_embedded_node_keeps_everything_and_is_alone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_has_others_cannot_be_embedded() {
-    let nodes = meshstore_test_support::nodes::Nodes::start(3, "sled").await;
+    let nodes = Nodes::start(3, "sled").await;
     // Waits until all nodes are ready: one that is stopped while it starts may keep its directory locked for a moment.
     for endpoint in &nodes.endpoints {
         Client::builder().endpoints([endpoint]).deadline(Duration::from_secs(30)).connect().await.unwrap();
@@ -164,9 +171,9 @@ async fn an_embedded_node_can_be_served_and_the_other_way_round() {
     let node = Embedded::open(&data).await.unwrap();
     write(&node).await;
     node.close().await.unwrap();
-    let served = meshstore_test_support::nodes::Nodes::serve(&data).await;
+    let served = Nodes::serve(&data).await;
     let client = served.client().deadline(Duration::from_secs(30)).connect().await.unwrap();
-    let remote = meshstore::contract::Remote::new(client);
+    let remote = Remote::new(client);
     is_kept(&remote).await;
     remote.set("served", json("1"), "kept".into()).await.unwrap();
     drop(remote);

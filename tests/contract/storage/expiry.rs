@@ -16,7 +16,7 @@ use super::{
     Through,
     cases::{json, refused},
 };
-use crate::cases::{invalid_field, unique};
+use crate::contract::cases::{invalid_field, unique};
 
 const MOMENT: Duration = Duration::from_millis(50);
 const HOUR: Duration = Duration::from_secs(3_600);

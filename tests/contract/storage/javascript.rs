@@ -14,49 +14,63 @@ use meshstore_test_support::skip;
 use serde_json::{Value as Json, json};
 
 use self::{child::Package, wire::*};
-use super::backends::run_all;
+use super::{Through, storage_tests};
+use crate::contract::harness::{Case, block_on};
 
-async fn run_on(entry: &str, options: Json) {
+storage_tests!(memory, cases::all_namespaces_are_cleared_at_once);
+storage_tests!(cluster, cases::all_namespaces_are_cleared_at_once);
+storage_tests!(browser_entry, cases::all_namespaces_are_cleared_at_once);
+
+/// The package treats `file` and `sqlite` like `memory`, and its own tests compare their answers.
+fn memory(case: Case<Through>) {
+    block_on(run_on("meshstore", json!({ "backend": "memory" }), case));
+}
+
+fn cluster(case: Case<Through>) {
+    block_on(run_on_a_node("meshstore", case));
+}
+
+fn browser_entry(case: Case<Through>) {
+    block_on(run_on_a_node("meshstore/browser", case));
+}
+
+async fn run_on(entry: &str, options: Json, case: Case<Through>) {
     match env::var_os("MESHSTORE_JAVASCRIPT") {
-        Some(folder) => run_all(Arc::new(Package::start(folder.as_ref(), entry, &options))).await,
+        Some(folder) => case(&Through(Arc::new(Package::start(folder.as_ref(), entry, &options)))).await,
         None => skip("MESHSTORE_JAVASCRIPT does not name the built npm package"),
     }
 }
 
-async fn run_on_a_node(entry: &str) {
+async fn run_on_a_node(entry: &str, case: Case<Through>) {
     let home = tempfile::tempdir().unwrap();
     let node = Loopback::open(home.path()).await.unwrap();
-    run_on(entry, json!({ "backend": "cluster", "addresses": [node.endpoint()], "deadlineMs": 60_000 })).await;
+    run_on(entry, json!({ "backend": "cluster", "addresses": [node.endpoint()], "deadlineMs": 60_000 }), case).await;
     node.close().await.unwrap();
-}
-
-/// The package treats `file` and `sqlite` like `memory`, and its own tests compare their answers.
-#[tokio::test(flavor = "multi_thread")]
-async fn memory() {
-    run_on("meshstore", json!({ "backend": "memory" })).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn cluster() {
-    run_on_a_node("meshstore").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn cluster_from_the_browser_entry() {
-    run_on_a_node("meshstore/browser").await;
 }
 
 /// The Node.js process starts the server. That these backends refuse history and indexes is shown by the package's own tests.
 mod databases {
     use super::{Arc, Package, env, json, skip};
-    use crate::storage::{backends::run_cases, general};
+    use crate::contract::storage::{self, Through, general_cases};
+
+    /// The cases share a server, which takes longer to start than they take to run.
+    macro_rules! run_in_turn {
+        ($storage:ident: $($module:ident::$case:ident,)+) => {
+            $(
+                println!("{}", stringify!($case));
+                Box::pin(storage::$module::$case(&$storage)).await;
+            )+
+        };
+    }
 
     async fn run_on(server: &str) {
         let (Some(folder), Some(_)) = (env::var_os("MESHSTORE_JAVASCRIPT"), env::var_os("MESHSTORE_DATABASES")) else {
             return skip("the backends on databases are tested by `scripts/test databases`");
         };
         let package = Package::start(folder.as_ref(), "meshstore", &json!({ "server": server }));
-        run_cases(Arc::new(package), general()).await;
+        let backend = Through(Arc::new(package));
+        general_cases!(run_in_turn backend);
+        storage::cases::all_namespaces_are_cleared_at_once(&backend).await;
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -14,9 +14,12 @@ use meshstore::{
 };
 
 use super::{
-    backends::{is_closed, is_kept, run_all, write},
+    Through,
+    backends::{is_closed, is_kept, write},
     indexes::{in_order, is_by, numbers, ready},
+    storage_tests,
 };
+use crate::contract::harness::{Case, block_on};
 
 fn json(text: &str) -> Value {
     Value::Json(text.into())
@@ -29,10 +32,11 @@ fn refused(path: &Path) -> String {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn sqlite() {
+storage_tests!(in_a_file, cases::all_namespaces_are_cleared_at_once);
+
+fn in_a_file(case: Case<Through>) {
     let home = tempfile::tempdir().unwrap();
-    run_all(Arc::new(Sqlite::open(&home.path().join("store.db")).unwrap())).await;
+    block_on(async { case(&Through(Arc::new(Sqlite::open(&home.path().join("store.db")).unwrap()))).await });
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -159,7 +163,7 @@ const VICTIM: &str = "MESHSTORE_TEST_SQLITE_VICTIM";
 /// Not a test by itself, but the process that is killed. It prints each number after its write was acknowledged.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "run by another test, as a process"]
-async fn the_victim_of_a_kill() {
+async fn driven_victim_of_a_kill() {
     let path = env::var(VICTIM).unwrap();
     let storage = Sqlite::open(path.as_ref()).unwrap();
     let begin = storage.count("m".into()).await.unwrap_or_default();
@@ -178,7 +182,7 @@ async fn a_kill_loses_nothing_that_was_acknowledged() {
     let path = home.path().join("store.db");
     for round in 1..=5u64 {
         let mut victim = Command::new(env::current_exe().unwrap())
-            .args(["storage::sqlite::the_victim_of_a_kill", "--exact", "--ignored", "--nocapture"])
+            .args(["contract::storage::sqlite::driven_victim_of_a_kill", "--exact", "--ignored", "--nocapture"])
             .env(VICTIM, &path)
             .stdout(Stdio::piped())
             .spawn()

@@ -7,13 +7,13 @@ use meshstore::{
 use serde_json::{Value as Json, json};
 
 use super::documents::{built, collection, denied, service};
-use crate::cases::invalid_field;
+use crate::contract::cases::{cases, invalid_field};
 
 async fn texts(documents: &Documents, pipeline: &Json) -> Vec<String> {
     documents.aggregate(pipeline).await.unwrap().iter().map(|result| result.raw().to_owned()).collect()
 }
 
-pub async fn a_pipeline_sees_what_a_find_sees(client: &Client) {
+async fn a_pipeline_sees_what_a_find_sees(client: &Client) {
     let (owner, sales) = collection(client, Declaration::new().schema(&json!({"ownerField": "by"}))).await;
     let guest = service();
     sales.insert_many(&[json!({"by": guest, "price": 0.1}), json!({"by": "other", "price": 0.2})]).await.unwrap();
@@ -26,7 +26,7 @@ pub async fn a_pipeline_sees_what_a_find_sees(client: &Client) {
     assert_eq!(theirs.explain_aggregate(&total.to_string()).await.unwrap().keys_examined, 0);
 }
 
-pub async fn the_first_stages_use_indexes(client: &Client) {
+async fn the_first_stages_use_indexes(client: &Client) {
     let (_, events) = collection(client, Declaration::new().index(IndexSpec::ascending("n"))).await;
     let documents: Vec<Json> = (0..200).map(|n| json!({"_id": format!("{n:03}"), "n": n})).collect();
     events.insert_many(&documents).await.unwrap();
@@ -42,7 +42,7 @@ pub async fn the_first_stages_use_indexes(client: &Client) {
     }
 }
 
-pub async fn large_results_come_in_pages_and_memory_is_bounded(client: &Client) {
+async fn large_results_come_in_pages_and_memory_is_bounded(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     events.insert(&json!({"text": "x".repeat(200_000), "n": (0..300).collect::<Vec<_>>()})).await.unwrap();
     let results = events.aggregate(&json!([{"$unwind": "$n"}, {"$limit": 25}])).await.unwrap();
@@ -54,7 +54,7 @@ pub async fn large_results_come_in_pages_and_memory_is_bounded(client: &Client) 
     }
 }
 
-pub async fn a_wrong_stage_is_named(client: &Client) {
+async fn a_wrong_stage_is_named(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     for (pipeline, field) in [
         ("[", "pipeline"),
@@ -67,4 +67,12 @@ pub async fn a_wrong_stage_is_named(client: &Client) {
     ] {
         assert_eq!(invalid_field(events.aggregate_text(pipeline).await), field);
     }
+}
+
+cases! {
+    real_time:
+    a_pipeline_sees_what_a_find_sees,
+    the_first_stages_use_indexes,
+    large_results_come_in_pages_and_memory_is_bounded,
+    a_wrong_stage_is_named,
 }

@@ -9,7 +9,7 @@ use meshstore::{
 use serde_json::json;
 
 use super::documents::{denied, service};
-use crate::cases::invalid_field;
+use crate::contract::cases::{cases, invalid_field};
 
 /// Waits until the trail has at least this many operations on the collections of a service, and returns them.
 pub(super) async fn trail(client: &Client, service: &str, operations: usize) -> Vec<Audited> {
@@ -31,7 +31,7 @@ fn line(Audited { entry, .. }: &Audited) -> String {
     format!("{} {} {} {}", entry.operation, entry.count, entry.outcome.name(), entry.allowed_by).trim().to_owned()
 }
 
-pub async fn every_operation_is_written_down(client: &Client) {
+async fn every_operation_is_written_down(client: &Client) {
     let owner = service();
     let other = service();
     let broker = client.broker(&owner);
@@ -99,7 +99,7 @@ pub async fn every_operation_is_written_down(client: &Client) {
     assert_eq!(found.iter().map(line).collect::<Vec<_>>(), ["find 1 done grant", "get 0 failed", "insert 0 denied"]);
 }
 
-pub async fn a_trail_is_selected_from_in_pages_and_verified(client: &Client) {
+async fn a_trail_is_selected_from_in_pages_and_verified(client: &Client) {
     let service = service();
     let events = client.broker(&service).collection("events");
     events.declare(Declaration::new()).await.unwrap();
@@ -148,4 +148,10 @@ pub async fn a_trail_is_selected_from_in_pages_and_verified(client: &Client) {
     let next = audit.list(&inserts, page(1, "")).await.unwrap().next_cursor;
     assert_eq!(invalid_field(audit.list(&AuditFilter::default(), page(1, &next)).await), "cursor");
     assert_eq!(invalid_field(audit.verify("seal", |_| ()).await), "known_seal");
+}
+
+cases! {
+    real_time:
+    every_operation_is_written_down,
+    a_trail_is_selected_from_in_pages_and_verified,
 }

@@ -10,7 +10,7 @@ use meshstore::{
 use serde_json::{Value as Json, json};
 
 use super::documents::{collection, service};
-use crate::cases::{invalid_field, patient};
+use crate::contract::cases::{cases, invalid_field, patient};
 
 /// More documents than one transaction can change.
 const MANY: usize = 4_100;
@@ -23,7 +23,7 @@ async fn filled(documents: &Documents, many: impl Iterator<Item = Json>) {
 }
 
 /// The documents do not fit into one answer, so the client must make several calls to return as many as were asked for.
-pub async fn large_documents_are_all_found_and_all_taken(client: &Client) {
+async fn large_documents_are_all_found_and_all_taken(client: &Client) {
     let service = service();
     let data = DataClient::new(client.clone(), &service);
     data.request_collection("files", None, None).await.unwrap();
@@ -49,7 +49,7 @@ pub async fn large_documents_are_all_found_and_all_taken(client: &Client) {
     assert_eq!(refused.iter().filter(|is| **is).count(), 1);
 }
 
-pub async fn documents_of_one_insert_are_in_its_order(client: &Client) {
+async fn documents_of_one_insert_are_in_its_order(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     let mut ids = Vec::new();
     for part in 0..3 {
@@ -63,7 +63,7 @@ pub async fn documents_of_one_insert_are_in_its_order(client: &Client) {
 
 /// Batches can update and delete any number of documents, each exactly once. A failed update reports its position, and can be
 /// resumed there.
-pub async fn any_number_is_changed_and_deleted_in_batches(client: &Client) {
+async fn any_number_is_changed_and_deleted_in_batches(client: &Client) {
     let client = &patient(client);
     let (service, events) = collection(client, Declaration::new().index(IndexSpec::ascending("n"))).await;
     filled(&events, (0..MANY).map(|n| json!({"_id": format!("e{n:05}"), "n": 0, "even": n % 2 == 0}))).await;
@@ -99,8 +99,7 @@ pub async fn any_number_is_changed_and_deleted_in_batches(client: &Client) {
 }
 
 /// The size of the batches adapts to large documents.
-pub async fn large_documents_are_changed_in_smaller_batches(client: &Client) {
-    let client = &patient(client);
+async fn large_documents_are_changed_in_smaller_batches(client: &Client) {
     let (_, files) = collection(client, Declaration::new()).await;
     let text = "x".repeat(limits::VALUE_BYTES / 2);
     for n in 0..12 {
@@ -113,7 +112,7 @@ pub async fn large_documents_are_changed_in_smaller_batches(client: &Client) {
 }
 
 /// `declare_built` waits until the indexes are built, and returns an error if that fails.
-pub async fn an_index_is_waited_for_and_its_end_is_told(client: &Client) {
+async fn an_index_is_waited_for_and_its_end_is_told(client: &Client) {
     let client = &patient(client);
     let (_, events) = collection(client, Declaration::new()).await;
     filled(&events, (0..1_500).map(|n| json!({"_id": format!("e{n:04}"), "n": n / 2, "one": n}))).await;
@@ -135,7 +134,7 @@ pub async fn an_index_is_waited_for_and_its_end_is_told(client: &Client) {
 }
 
 /// A node keeps the matches of a frequent word. That must never show in an answer.
-pub async fn a_frequent_word_is_looked_up_once_until_its_index_changes(client: &Client) {
+async fn a_frequent_word_is_looked_up_once_until_its_index_changes(client: &Client) {
     let (service, notes) = collection(client, Declaration::new().index(IndexSpec::text(["body"]))).await;
     filled(&notes, (0..600).map(|n| json!({"_id": format!("n{n:03}"), "body": "on coffee"}))).await;
     let filter = json!({"$text": {"$search": "coffee"}});
@@ -152,4 +151,14 @@ pub async fn a_frequent_word_is_looked_up_once_until_its_index_changes(client: &
     notes.insert(&json!({"_id": "new", "body": "coffee, coffee"})).await.unwrap();
     let (best, _, examined) = search(&notes).await;
     assert_eq!((best.as_str(), examined), ("new", 601));
+}
+
+cases! {
+    real_time:
+    large_documents_are_all_found_and_all_taken,
+    documents_of_one_insert_are_in_its_order,
+    a_frequent_word_is_looked_up_once_until_its_index_changes,
+    any_number_is_changed_and_deleted_in_batches,
+    large_documents_are_changed_in_smaller_batches,
+    an_index_is_waited_for_and_its_end_is_told,
 }

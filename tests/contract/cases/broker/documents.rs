@@ -13,7 +13,7 @@ use meshstore::{
 use serde_json::{Value as Json, json, value::RawValue};
 use tokio::task::JoinSet;
 
-use crate::cases::{SHORT_TTL, assert_missing, invalid_field, unique};
+use crate::contract::cases::{SHORT_TTL, assert_missing, cases, invalid_field, unique};
 
 /// A unique service name.
 pub fn service() -> String {
@@ -55,7 +55,7 @@ pub(super) async fn built(documents: &Documents) -> Vec<CollectionIndex> {
     panic!("an index is never built");
 }
 
-pub async fn what_is_declared_is_inserted_and_found(client: &Client) {
+async fn what_is_declared_is_inserted_and_found(client: &Client) {
     let indexes =
         [IndexSpec::ascending("at"), IndexSpec::of([SortField::ascending("type"), SortField::ascending("at")])];
     let (service, events) =
@@ -82,7 +82,7 @@ pub async fn what_is_declared_is_inserted_and_found(client: &Client) {
     assert_eq!((shown.documents, shown.indexes.len(), shown.owner), (3, 2, service));
 }
 
-pub async fn declaring_again_changes_only_the_limits_that_are_named(client: &Client) {
+async fn declaring_again_changes_only_the_limits_that_are_named(client: &Client) {
     let (_, events) = collection(client, Declaration::new().at_most(10, 5_000)).await;
     let redeclared = async |declaration| {
         events.declare(declaration).await.unwrap();
@@ -95,7 +95,7 @@ pub async fn declaring_again_changes_only_the_limits_that_are_named(client: &Cli
     assert_eq!(redeclared(Declaration::new().ttl(Duration::ZERO)).await, [0, 20, 0]);
 }
 
-pub async fn what_was_never_declared_is_not_found(client: &Client) {
+async fn what_was_never_declared_is_not_found(client: &Client) {
     let service = service();
     let nothing = client.broker(&service).collection("nothing");
     let name = format!("{service}.nothing");
@@ -112,7 +112,7 @@ pub async fn what_was_never_declared_is_not_found(client: &Client) {
     assert_eq!(events.delete(&json!({"a": 1})).await.unwrap(), 0);
 }
 
-pub async fn a_collection_is_shared_as_far_as_was_granted(client: &Client) {
+async fn a_collection_is_shared_as_far_as_was_granted(client: &Client) {
     let (owner, metrics) = collection(client, Declaration::new()).await;
     let texts: Vec<Json> = (0..20).map(|n| json!({"name": "rtt", "value": n})).collect();
     metrics.insert_many(texts).await.unwrap();
@@ -141,15 +141,8 @@ pub async fn a_collection_is_shared_as_far_as_was_granted(client: &Client) {
     denied(query().page().await);
     assert!(matches!(metrics.revoke(&reader).await, Err(Error::NotFound { kind: "grant", .. })));
     // A grant with a time limit.
-    let mut was_allowed = false;
-    for ttl in crate::harness::GROWING_TTLS {
-        metrics.grant_access(&reader, Permission::Read, "", Some(ttl)).await.unwrap();
-        was_allowed = query().page().await.is_ok();
-        if was_allowed {
-            break;
-        }
-    }
-    assert!(was_allowed, "a grant with a time limit allows the read");
+    metrics.grant_access(&reader, Permission::Read, "", Some(SHORT_TTL)).await.unwrap();
+    query().page().await.unwrap();
     for _ in 0..600 {
         if query().page().await.is_err() {
             denied(query().page().await);
@@ -161,7 +154,7 @@ pub async fn a_collection_is_shared_as_far_as_was_granted(client: &Client) {
     panic!("the grant never ends");
 }
 
-pub async fn services_with_one_name_for_their_collections_are_kept_apart(client: &Client) {
+async fn services_with_one_name_for_their_collections_are_kept_apart(client: &Client) {
     let (one, mine) = collection(client, Declaration::new()).await;
     let (_, theirs) = collection(client, Declaration::new()).await;
     mine.insert(&json!({"_id": "x", "of": "mine"})).await.unwrap();
@@ -176,7 +169,7 @@ pub async fn services_with_one_name_for_their_collections_are_kept_apart(client:
     denied(other.declare(Declaration::new()).await);
 }
 
-pub async fn operators_projection_sort_and_limit_work_together(client: &Client) {
+async fn operators_projection_sort_and_limit_work_together(client: &Client) {
     let (_, metrics) = collection(client, Declaration::new().index(IndexSpec::ascending("value"))).await;
     let one =
         |n: i64| json!({"_id": format!("m{n:02}"), "name": "water_level", "value": n * 10, "tags": {"zone": n % 3}});
@@ -196,7 +189,7 @@ pub async fn operators_projection_sort_and_limit_work_together(client: &Client) 
     assert_eq!(metrics.find(&json!({})).unwrap().all().await.unwrap().len(), 30);
 }
 
-pub async fn documents_are_updated_and_deleted_by_a_filter(client: &Client) {
+async fn documents_are_updated_and_deleted_by_a_filter(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     for n in 0..10 {
         events.insert(&json!({"_id": format!("e{n}"), "at": n, "done": n % 2 == 0, "tags": ["a"]})).await.unwrap();
@@ -234,7 +227,7 @@ pub async fn documents_are_updated_and_deleted_by_a_filter(client: &Client) {
     assert_eq!(events.count(&json!({"sku": "x", "n": 2})).await.unwrap(), 1);
 }
 
-pub async fn pages_with_skip_end_with_an_empty_one(client: &Client) {
+async fn pages_with_skip_end_with_an_empty_one(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     events.insert_many((0..25).map(|n| json!({"at": n}))).await.unwrap();
     let mut all = Vec::new();
@@ -250,7 +243,7 @@ pub async fn pages_with_skip_end_with_an_empty_one(client: &Client) {
     assert_eq!(all, (0..25).collect::<Vec<_>>());
 }
 
-pub async fn a_cursor_shows_one_revision_while_others_write(client: &Client) {
+async fn a_cursor_shows_one_revision_while_others_write(client: &Client) {
     let (_, events) = collection(client, Declaration::new().index(IndexSpec::ascending("at"))).await;
     events.insert_many((0..30).map(|n| json!({"_id": format!("e{n:02}"), "at": n}))).await.unwrap();
     for sorted in [false, true] {
@@ -282,7 +275,7 @@ pub async fn a_cursor_shows_one_revision_while_others_write(client: &Client) {
     assert_eq!(invalid_field(events.find(&json!({})).unwrap().cursor(cursor).skip(1).page().await), "skip");
 }
 
-pub async fn of_many_documents_those_go_in_that_can(client: &Client) {
+async fn of_many_documents_those_go_in_that_can(client: &Client) {
     let (_, events) = collection(client, Declaration::new().index(IndexSpec::ascending("email").unique())).await;
     events.insert(&json!({"_id": "a", "email": "a@x"})).await.unwrap();
     let documents = [
@@ -312,7 +305,7 @@ pub async fn of_many_documents_those_go_in_that_can(client: &Client) {
     events.insert(&json!({"email": "a@x"})).await.unwrap();
 }
 
-pub async fn what_is_unique_stays_so_under_64_writers(client: &Client) {
+async fn what_is_unique_stays_so_under_64_writers(client: &Client) {
     let (_, events) = collection(client, Declaration::new().index(IndexSpec::ascending("number").unique())).await;
     let mut writers = JoinSet::new();
     for writer in 0..64 {
@@ -335,7 +328,7 @@ pub async fn what_is_unique_stays_so_under_64_writers(client: &Client) {
     assert_eq!(events.count(&json!({})).await.unwrap(), 8);
 }
 
-pub async fn each_job_is_taken_once(client: &Client) {
+async fn each_job_is_taken_once(client: &Client) {
     let (_, jobs) = collection(client, Declaration::new().index(IndexSpec::ascending("state"))).await;
     jobs.insert_many((0..24).map(|n| json!({"state": "new", "n": n}))).await.unwrap();
     let mut workers = JoinSet::new();
@@ -379,7 +372,7 @@ pub async fn each_job_is_taken_once(client: &Client) {
     assert_eq!(parsed(&jobs.find_and_update(same).await.unwrap().unwrap())["state"], "done");
 }
 
-pub async fn a_write_may_ask_for_a_revision(client: &Client) {
+async fn a_write_may_ask_for_a_revision(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     events.insert(&json!({"_id": "a", "n": 1})).await.unwrap();
     let first = events.get("a").await.unwrap().revision;
@@ -399,7 +392,7 @@ pub async fn a_write_may_ask_for_a_revision(client: &Client) {
     assert_eq!(invalid_field(events.replace("a", &json!({"_id": "b"})).await), "_id");
 }
 
-pub async fn documents_go_when_their_time_is_over(client: &Client) {
+async fn documents_go_when_their_time_is_over(client: &Client) {
     let (_, cache) = collection(client, Declaration::new().ttl(SHORT_TTL)).await;
     cache.insert(&json!({"_id": "k", "value": 1})).await.unwrap();
     assert_eq!(parsed(&cache.get("k").await.unwrap())["value"], 1);
@@ -413,7 +406,7 @@ pub async fn documents_go_when_their_time_is_over(client: &Client) {
     panic!("the document never goes");
 }
 
-pub async fn a_collection_holds_no_more_than_it_may(client: &Client) {
+async fn a_collection_holds_no_more_than_it_may(client: &Client) {
     let (_, events) = collection(client, Declaration::new().at_most(2, 0)).await;
     events.insert_many([json!({"_id": "a"}), json!({"_id": "b"})]).await.unwrap();
     match events.insert(&json!({})).await {
@@ -427,7 +420,7 @@ pub async fn a_collection_holds_no_more_than_it_may(client: &Client) {
     events.insert(&json!({})).await.unwrap();
 }
 
-pub async fn an_index_is_built_behind_what_is_there(client: &Client) {
+async fn an_index_is_built_behind_what_is_there(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     for part in 0..3 {
         let documents =
@@ -476,7 +469,7 @@ pub async fn an_index_is_built_behind_what_is_there(client: &Client) {
     assert!(events.insert(&json!({"n": 7})).await.is_err());
 }
 
-pub async fn words_are_found_in_all_their_forms_the_best_answers_first(client: &Client) {
+async fn words_are_found_in_all_their_forms_the_best_answers_first(client: &Client) {
     let (_, notes) = collection(client, Declaration::new()).await;
     let texts = (0..300).map(|n| json!({"_id": format!("n{n:03}"), "title": format!("Note {n}"), "body": "on coffee"}));
     notes.insert_many(texts).await.unwrap();
@@ -507,7 +500,7 @@ pub async fn words_are_found_in_all_their_forms_the_best_answers_first(client: &
     assert_eq!(invalid_field(notes.watch(&filter).unwrap().start().await.map(|_| ())), "filter.$text");
 }
 
-pub async fn documents_of_any_shape_live_together(client: &Client) {
+async fn documents_of_any_shape_live_together(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     let texts = [
         json!({"_id": "1", "id": 123, "at": "2025"}),
@@ -523,7 +516,7 @@ pub async fn documents_of_any_shape_live_together(client: &Client) {
     assert_eq!(typed, texts);
 }
 
-pub async fn names_documents_and_filters_are_checked(client: &Client) {
+async fn names_documents_and_filters_are_checked(client: &Client) {
     let service = service();
     let of = |name: &str| client.broker(&service).collection(name);
     for name in ["", "a/b", "../etc", "a b", "a.b.c", "é", ".x"] {
@@ -555,7 +548,7 @@ pub async fn names_documents_and_filters_are_checked(client: &Client) {
     assert_eq!(many.documents, 0);
 }
 
-pub async fn what_is_dropped_is_gone_at_once(client: &Client) {
+async fn what_is_dropped_is_gone_at_once(client: &Client) {
     let (service, events) = collection(client, Declaration::new().index(IndexSpec::ascending("n").unique())).await;
     events.insert_many((0..100).map(|n| json!({"n": n}))).await.unwrap();
     events.grant_access("reader", Permission::Read, "", None).await.unwrap();
@@ -565,4 +558,32 @@ pub async fn what_is_dropped_is_gone_at_once(client: &Client) {
     let shown = events.show().await.unwrap();
     assert_eq!((shown.documents, shown.indexes.len()), (0, 0));
     assert!(events.all_grants().await.unwrap().is_empty());
+}
+
+cases! {
+    real_time:
+    what_is_declared_is_inserted_and_found,
+    declaring_again_changes_only_the_limits_that_are_named,
+    what_was_never_declared_is_not_found,
+    services_with_one_name_for_their_collections_are_kept_apart,
+    operators_projection_sort_and_limit_work_together,
+    documents_are_updated_and_deleted_by_a_filter,
+    pages_with_skip_end_with_an_empty_one,
+    a_cursor_shows_one_revision_while_others_write,
+    of_many_documents_those_go_in_that_can,
+    what_is_unique_stays_so_under_64_writers,
+    each_job_is_taken_once,
+    a_write_may_ask_for_a_revision,
+    a_collection_holds_no_more_than_it_may,
+    an_index_is_built_behind_what_is_there,
+    words_are_found_in_all_their_forms_the_best_answers_first,
+    documents_of_any_shape_live_together,
+    names_documents_and_filters_are_checked,
+    what_is_dropped_is_gone_at_once,
+}
+
+cases! {
+    simulated_time:
+    a_collection_is_shared_as_far_as_was_granted,
+    documents_go_when_their_time_is_over,
 }

@@ -11,7 +11,7 @@ use meshstore::{
 use serde_json::json;
 
 use super::documents::{built, collection, denied, service};
-use crate::cases::{assert_missing, invalid_field};
+use crate::contract::cases::{assert_missing, cases, invalid_field};
 
 const YEAR_MS: u64 = 365 * 86_400_000;
 
@@ -22,7 +22,7 @@ async fn shape(client: &Client, owner: &str, operation: &str, filter: &str) -> O
     found.shapes.into_iter().find(|one| one.shape.operation == operation && one.shape.filter == filter)
 }
 
-pub async fn queries_are_remembered_without_their_values(client: &Client) {
+async fn queries_are_remembered_without_their_values(client: &Client) {
     let (owner, events) = collection(client, Declaration::new().index(IndexSpec::ascending("kind"))).await;
     built(&events).await;
     events.insert_many((0..200).map(|n| json!({"n": n, "who": format!("secret{n}"), "kind": n % 2}))).await.unwrap();
@@ -56,7 +56,7 @@ pub async fn queries_are_remembered_without_their_values(client: &Client) {
     assert!(client.broker(&guest).queries(&owner).await.unwrap().found.shapes.is_empty());
 }
 
-pub async fn how_collections_grow_is_written_down(client: &Client) {
+async fn how_collections_grow_is_written_down(client: &Client) {
     let (owner, events) = collection(client, Declaration::new().index(IndexSpec::ascending("n"))).await;
     events.insert_many((0..5).map(|n| json!({ "n": n }))).await.unwrap();
     keep(&events, YEAR_MS, "").await;
@@ -95,7 +95,7 @@ async fn once(documents: &Documents, is_so: impl Fn(&Retained) -> bool) -> Retai
     panic!("it never came to that: {last:?}");
 }
 
-pub async fn documents_whose_time_is_over_are_deleted(client: &Client) {
+async fn documents_whose_time_is_over_are_deleted(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     let old = (0..700).map(|n| json!({"_id": format!("old{n}"), "at": "2020-05-01"}));
     events.insert_many(old).await.unwrap();
@@ -118,7 +118,7 @@ pub async fn documents_whose_time_is_over_are_deleted(client: &Client) {
     assert_eq!(events.count(&json!({})).await.unwrap(), 1);
 }
 
-pub async fn documents_that_others_hold_stay(client: &Client) {
+async fn documents_that_others_hold_stay(client: &Client) {
     let owner = service();
     let declared = async |name: &str, schema| {
         let documents = client.broker(&owner).collection(name);
@@ -147,7 +147,7 @@ pub async fn documents_that_others_hold_stay(client: &Client) {
     assert_eq!(after.held_by, "");
 }
 
-pub async fn documents_that_refer_to_each_other_go_together(client: &Client) {
+async fn documents_that_refer_to_each_other_go_together(client: &Client) {
     let comments = client.broker(service()).collection("comments");
     let schema = json!({"fields": {"answers": {"references": "comments", "onDelete": "cascade"}}});
     comments.declare(Declaration::new().schema(&schema)).await.unwrap();
@@ -167,7 +167,7 @@ fn refused(answer: meshstore::Result<impl Debug>) -> String {
     }
 }
 
-pub async fn what_cannot_be_kept_is_refused(client: &Client) {
+async fn what_cannot_be_kept_is_refused(client: &Client) {
     let (owner, events) = collection(client, Declaration::new()).await;
     events.insert(&json!({"_id": "old", "at": "2020-05-01"})).await.unwrap();
     let set = |after_ms, field: &str| {
@@ -197,4 +197,14 @@ pub async fn what_cannot_be_kept_is_refused(client: &Client) {
         assert!(why.contains("[backup]"), "{why}");
     }
     assert_eq!(events.count(&json!({})).await.unwrap(), 1, "nothing has happened");
+}
+
+cases! {
+    real_time:
+    queries_are_remembered_without_their_values,
+    how_collections_grow_is_written_down,
+    documents_whose_time_is_over_are_deleted,
+    documents_that_others_hold_stay,
+    documents_that_refer_to_each_other_go_together,
+    what_cannot_be_kept_is_refused,
 }

@@ -9,7 +9,7 @@ use meshstore::{
 use serde_json::{Value as Json, json};
 
 use super::documents::{built, denied, service};
-use crate::cases::invalid_field;
+use crate::contract::cases::{cases, invalid_field};
 
 fn manifest(service: &str, data: &Json) -> String {
     json!({
@@ -25,7 +25,7 @@ async fn pending(client: &Client, owner: &str, denied: bool) -> Vec<AccessReques
     client.broker(owner).list_all_access_requests("", denied).await.unwrap()
 }
 
-pub async fn a_manifest_declares_collections_and_asks_for_access(client: &Client) {
+async fn a_manifest_declares_collections_and_asks_for_access(client: &Client) {
     let owner = service();
     let asker = service();
     let orders = client.broker(&owner).collection("orders");
@@ -86,7 +86,7 @@ pub async fn a_manifest_declares_collections_and_asks_for_access(client: &Client
     denied(theirs.insert(&json!({})).await);
 }
 
-pub async fn what_a_manifest_cannot_have_is_told_and_the_rest_is_done(client: &Client) {
+async fn what_a_manifest_cannot_have_is_told_and_the_rest_is_done(client: &Client) {
     let name = service();
     let broker = client.broker(&name);
     let fields: Vec<String> = (0..5).map(|n| format!("f{n}")).collect();
@@ -107,7 +107,7 @@ pub async fn what_a_manifest_cannot_have_is_told_and_the_rest_is_done(client: &C
     denied(client.broker(service()).apply(&text, ManifestOptions { strict: false, dry_run: false }).await);
 }
 
-pub async fn a_data_client_does_what_services_know_it_for(client: &Client) {
+async fn a_data_client_does_what_services_know_it_for(client: &Client) {
     let one = service();
     let other = service();
     let data = DataClient::new(client.clone(), &one);
@@ -146,4 +146,11 @@ pub async fn a_data_client_does_what_services_know_it_for(client: &Client) {
     assert!(theirs.query(&id, DataQuery::default()).await.is_err());
     let failed = data.query("bookings", DataQuery::filters(json!({"a": {"$like": 1}}))).await.unwrap_err();
     assert!(failed.to_string().starts_with("Database operation failed: invalid filter.a.$like"), "{failed}");
+}
+
+cases! {
+    real_time:
+    a_manifest_declares_collections_and_asks_for_access,
+    what_a_manifest_cannot_have_is_told_and_the_rest_is_done,
+    a_data_client_does_what_services_know_it_for,
 }

@@ -8,7 +8,7 @@ use meshstore::{
 use serde_json::{Value as Json, json};
 
 use super::documents::service;
-use crate::cases::records::watch::event;
+use crate::contract::cases::{cases, records::watch::event};
 
 fn new(version: u64, up: &Json, down: &Json) -> NewMigration {
     let text = json!({ "up": up, "down": down }).to_string();
@@ -28,7 +28,7 @@ async fn filled(client: &Client, owner: &str, count: usize) -> Documents {
     users
 }
 
-pub async fn all_documents_change_at_one_revision(client: &Client) {
+async fn all_documents_change_at_one_revision(client: &Client) {
     let owner = service();
     let users = filled(client, &owner, 600).await;
     let migrations = client.migrations(owner.as_str());
@@ -68,7 +68,7 @@ pub async fn all_documents_change_at_one_revision(client: &Client) {
     assert!(matches!(stale, Err(Error::ConditionFailed(_))), "{stale:?}");
 }
 
-pub async fn who_watches_begins_anew_when_a_migration_takes_effect(client: &Client) {
+async fn who_watches_begins_anew_when_a_migration_takes_effect(client: &Client) {
     let owner = service();
     let users = filled(client, &owner, 3).await;
     let migrations = client.migrations(owner.as_str());
@@ -96,7 +96,7 @@ async fn idle(migrations: &Migrations) {
     while !migrations.all().await.unwrap()[0].work.is_empty() {}
 }
 
-pub async fn references_are_those_of_the_new_values(client: &Client) {
+async fn references_are_those_of_the_new_values(client: &Client) {
     let owner = service();
     let users = filled(client, &owner, 3).await;
     let migrations = client.migrations(owner.as_str());
@@ -114,7 +114,7 @@ pub async fn references_are_those_of_the_new_values(client: &Client) {
     assert_eq!(notes.count(&json!({})).await.unwrap(), 0);
 }
 
-pub async fn references_come_and_go(client: &Client) {
+async fn references_come_and_go(client: &Client) {
     let owner = service();
     let users = filled(client, &owner, 3).await;
     let migrations = client.migrations(owner.as_str());
@@ -143,7 +143,7 @@ pub async fn references_come_and_go(client: &Client) {
     assert_eq!(notes.count(&json!({})).await.unwrap(), 2);
 }
 
-pub async fn what_cannot_be_is_said_and_changes_nothing(client: &Client) {
+async fn what_cannot_be_is_said_and_changes_nothing(client: &Client) {
     let owner = service();
     let users = filled(client, &owner, 2).await;
     let migrations = client.migrations(owner.as_str());
@@ -178,7 +178,7 @@ pub async fn what_cannot_be_is_said_and_changes_nothing(client: &Client) {
     assert!(edited.contains("was changed since"), "{edited}");
 }
 
-pub async fn collections_are_created_and_dropped(client: &Client) {
+async fn collections_are_created_and_dropped(client: &Client) {
     let owner = service();
     let broker = client.broker(owner.as_str());
     let migrations = client.migrations(owner.as_str());
@@ -197,4 +197,14 @@ pub async fn collections_are_created_and_dropped(client: &Client) {
     assert_eq!(indexes.iter().map(|index| index.spec.name.as_str()).collect::<Vec<_>>(), ["born_-1"]);
     migrations.undo(1, false).await.unwrap();
     assert!(broker.all_collections(&owner).await.unwrap().is_empty());
+}
+
+cases! {
+    real_time:
+    all_documents_change_at_one_revision,
+    who_watches_begins_anew_when_a_migration_takes_effect,
+    references_come_and_go,
+    references_are_those_of_the_new_values,
+    what_cannot_be_is_said_and_changes_nothing,
+    collections_are_created_and_dropped,
 }

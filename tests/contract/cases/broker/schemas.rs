@@ -9,6 +9,7 @@ use meshstore::{
 use serde_json::{Value as Json, json};
 
 use super::documents::service;
+use crate::contract::cases::cases;
 
 async fn declared(client: &Client, owner: &str, name: &str, schema: Json) -> Documents {
     let documents = client.broker(owner).collection(name);
@@ -24,7 +25,7 @@ fn field(answer: meshstore::Result<impl std::fmt::Debug>) -> String {
     }
 }
 
-pub async fn what_does_not_fit_is_refused_with_its_field(client: &Client) {
+async fn what_does_not_fit_is_refused_with_its_field(client: &Client) {
     let schema = json!({
         "closed": true,
         "fields": {
@@ -100,7 +101,7 @@ pub async fn what_does_not_fit_is_refused_with_its_field(client: &Client) {
     later.insert(&json!({"n": "three"})).await.unwrap();
 }
 
-pub async fn defaults_and_primary_keys_make_new_documents_whole(client: &Client) {
+async fn defaults_and_primary_keys_make_new_documents_whole(client: &Client) {
     let schema = json!({"primaryKey": "name", "fields": {"name": {"type": "string"}, "role": {"default": "user"}, "a.b": {"default": 1}}});
     let users = declared(client, &service(), "users", schema).await;
     assert_eq!(users.insert(&json!({"name": "ada", "role": null})).await.unwrap(), "ada");
@@ -114,7 +115,7 @@ pub async fn defaults_and_primary_keys_make_new_documents_whole(client: &Client)
     assert_eq!(field(users.update(&json!({"_id": "ada"}), &json!({"$set": {"name": "eve"}})).await), "document.name");
 }
 
-pub async fn null_is_nothing(client: &Client) {
+async fn null_is_nothing(client: &Client) {
     let schema = json!({"fields": {"a.b": {"default": 1}}, "checks": [{"that": "from <= to"}]});
     let times = declared(client, &service(), "times", schema).await;
     times.insert(&json!({"_id": "open", "a": null, "from": 2, "to": null})).await.unwrap();
@@ -123,7 +124,7 @@ pub async fn null_is_nothing(client: &Client) {
     assert!(times.insert(&json!({"from": 2, "to": 1})).await.is_err());
 }
 
-pub async fn documents_that_expire_take_with_them_what_refers_to_them(client: &Client) {
+async fn documents_that_expire_take_with_them_what_refers_to_them(client: &Client) {
     let refers = |on_delete: &str| json!({"fields": {"of": {"references": "things", "onDelete": on_delete}}});
     let things = client.broker(service()).collection("things");
     let minute = Duration::from_secs(60);
@@ -146,7 +147,7 @@ async fn teams(client: &Client, on_delete: &str) -> (Documents, Documents) {
     (teams, people)
 }
 
-pub async fn what_refers_to_others_holds_them_goes_with_them_or_lets_go(client: &Client) {
+async fn what_refers_to_others_holds_them_goes_with_them_or_lets_go(client: &Client) {
     let red = json!({"_id": "red"});
     let (teams, people) = self::teams(client, "restrict").await;
     assert_eq!(field(people.insert(&json!({"team": "green"})).await), "document.team");
@@ -184,7 +185,7 @@ pub async fn what_refers_to_others_holds_them_goes_with_them_or_lets_go(client: 
     assert!(matches!(people.declare(other).await, Err(Error::Refused(_))));
 }
 
-pub async fn relations_are_followed_both_ways(client: &Client) {
+async fn relations_are_followed_both_ways(client: &Client) {
     let (teams, people) = self::teams(client, "restrict").await;
     let found =
         people.find(&json!({})).unwrap().only(["_id"]).with_related(["team", "also"]).page().await.unwrap().items;
@@ -221,7 +222,7 @@ pub async fn relations_are_followed_both_ways(client: &Client) {
     }
 }
 
-pub async fn who_does_not_administer_sees_his_own_rows(client: &Client) {
+async fn who_does_not_administer_sees_his_own_rows(client: &Client) {
     let owner = service();
     let guest = service();
     let notes = declared(client, &owner, "notes", json!({"ownerField": "by"})).await;
@@ -244,7 +245,7 @@ pub async fn who_does_not_administer_sees_his_own_rows(client: &Client) {
     assert_eq!(notes.count(&json!({})).await.unwrap(), 1);
 }
 
-pub async fn a_schema_that_contradicts_itself_is_refused(client: &Client) {
+async fn a_schema_that_contradicts_itself_is_refused(client: &Client) {
     let owner = service();
     let documents = client.broker(&owner).collection("none");
     for (schema, place) in [
@@ -285,7 +286,7 @@ pub async fn a_schema_that_contradicts_itself_is_refused(client: &Client) {
     assert!(matches!(documents.show().await, Err(Error::NotFound { .. })));
 }
 
-pub async fn of_many_at_once_none_breaks_a_constraint(client: &Client) {
+async fn of_many_at_once_none_breaks_a_constraint(client: &Client) {
     let (teams, people) = self::teams(client, "restrict").await;
     people.delete(&json!({})).await.unwrap();
     let mut writers = tokio::task::JoinSet::new();
@@ -306,7 +307,7 @@ pub async fn of_many_at_once_none_breaks_a_constraint(client: &Client) {
     assert!(red == 1 || members == 0, "{members} people are in a team that is not there");
 }
 
-pub async fn the_limit_of_a_cascade_does_not_count_the_documents_that_the_filter_selects(client: &Client) {
+async fn the_limit_of_a_cascade_does_not_count_the_documents_that_the_filter_selects(client: &Client) {
     let owner = service();
     let users = declared(client, &owner, "users", json!({})).await;
     declared(client, &owner, "posts", json!({"fields": {"by": {"references": "users"}}})).await;
@@ -317,7 +318,7 @@ pub async fn the_limit_of_a_cascade_does_not_count_the_documents_that_the_filter
     assert_eq!(users.count(&json!({})).await.unwrap(), 0);
 }
 
-pub async fn an_optional_unique_field_may_have_any_name(client: &Client) {
+async fn an_optional_unique_field_may_have_any_name(client: &Client) {
     let schema = json!({"fields": {"a\"b": {"unique": true}, "c\\.d": {"unique": true}}});
     let users = declared(client, &service(), "users", schema).await;
     for document in [json!({"a\"b": 1}), json!({"c.d": 1})] {
@@ -326,7 +327,7 @@ pub async fn an_optional_unique_field_may_have_any_name(client: &Client) {
     }
 }
 
-pub async fn generated_defaults_are_filled_in_by_the_store(client: &Client) {
+async fn generated_defaults_are_filled_in_by_the_store(client: &Client) {
     let fields = json!({"key": {"type": "uuid", "default": "random"}, "at": {"type": "datetime", "default": "now"}});
     let users = declared(client, &service(), "users", json!({"fields": fields})).await;
     users.insert_many(&[json!({"_id": "a"}), json!({"_id": "b"})]).await.unwrap();
@@ -337,7 +338,7 @@ pub async fn generated_defaults_are_filled_in_by_the_store(client: &Client) {
     assert_eq!(field(users.insert(&json!({"key": "random"})).await), "document.key");
 }
 
-pub async fn a_duplicate_names_its_collection_fields_and_values(client: &Client) {
+async fn a_duplicate_names_its_collection_fields_and_values(client: &Client) {
     let owner = service();
     let users = declared(client, &owner, "users", json!({"fields": {"email": {"unique": true}}})).await;
     users.insert(&json!({"_id": "a in b", "email": "a: {b}"})).await.unwrap();
@@ -347,4 +348,21 @@ pub async fn a_duplicate_names_its_collection_fields_and_values(client: &Client)
         assert_eq!(duplicate.fields, [name]);
         assert_eq!(duplicate.values, [json!(value).to_string()]);
     }
+}
+
+cases! {
+    real_time:
+    what_does_not_fit_is_refused_with_its_field,
+    defaults_and_primary_keys_make_new_documents_whole,
+    null_is_nothing,
+    an_optional_unique_field_may_have_any_name,
+    the_limit_of_a_cascade_does_not_count_the_documents_that_the_filter_selects,
+    documents_that_expire_take_with_them_what_refers_to_them,
+    what_refers_to_others_holds_them_goes_with_them_or_lets_go,
+    relations_are_followed_both_ways,
+    who_does_not_administer_sees_his_own_rows,
+    a_schema_that_contradicts_itself_is_refused,
+    of_many_at_once_none_breaks_a_constraint,
+    generated_defaults_are_filled_in_by_the_store,
+    a_duplicate_names_its_collection_fields_and_values,
 }

@@ -9,9 +9,9 @@ use meshstore::{
 use serde_json::{Value as Json, json};
 
 use super::documents::service;
-use crate::cases::{invalid_field, records::watch::event};
+use crate::contract::cases::{cases, invalid_field, records::watch::event};
 
-pub async fn two_collections_change_places_at_one_revision(client: &Client) {
+async fn two_collections_change_places_at_one_revision(client: &Client) {
     let owner = service();
     let guest = service();
     let broker = client.broker(&owner);
@@ -55,7 +55,7 @@ pub async fn two_collections_change_places_at_one_revision(client: &Client) {
     assert_eq!(orders.get("a").await.unwrap().parse::<Json>().unwrap(), json!({"_id": "a", "n": "1"}));
 }
 
-pub async fn what_cannot_change_places_is_said_and_stays(client: &Client) {
+async fn what_cannot_change_places_is_said_and_stays(client: &Client) {
     let owner = service();
     let guest = service();
     let broker = client.broker(&owner);
@@ -87,4 +87,10 @@ pub async fn what_cannot_change_places_is_said_and_stays(client: &Client) {
     assert!(matches!(spare.insert(&json!({"team": "blue"})).await, Err(Error::InvalidArgument { .. })));
     spare.drop().await.unwrap();
     teams.drop().await.unwrap();
+}
+
+cases! {
+    real_time:
+    two_collections_change_places_at_one_revision,
+    what_cannot_change_places_is_said_and_stays,
 }

@@ -10,7 +10,7 @@ use meshstore::{
 use serde_json::{Value as Json, json};
 
 use super::documents::{collection, denied, service};
-use crate::cases::{invalid_field, records::watch::event};
+use crate::contract::cases::{cases, invalid_field, records::watch::event};
 
 /// A document after and before a change, as JSON.
 type Sides = (Option<Json>, Option<Json>);
@@ -54,7 +54,7 @@ fn document(id: &str, state: &str) -> Option<Json> {
     Some(json!({"_id": id, "state": state}))
 }
 
-pub async fn a_filter_is_watched_as_if_there_were_nothing_else(client: &Client) {
+async fn a_filter_is_watched_as_if_there_were_nothing_else(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     put(&events, "there", "new").await;
     put(&events, "other", "old").await;
@@ -87,7 +87,7 @@ pub async fn a_filter_is_watched_as_if_there_were_nothing_else(client: &Client) 
     assert_eq!(changes(&mut quiet).await, [("d".into(), (None, None))]);
 }
 
-pub async fn a_long_change_is_told_though_nothing_else_of_its_transaction_is(client: &Client) {
+async fn a_long_change_is_told_though_nothing_else_of_its_transaction_is(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     // The document with its previous value fills a message of the watch. The next change in the transaction does not match the
     // filter.
@@ -99,7 +99,7 @@ pub async fn a_long_change_is_told_though_nothing_else_of_its_transaction_is(cli
     assert_eq!(told, ["a"]);
 }
 
-pub async fn what_is_there_is_shown_in_parts_however_little_a_filter_lets_through(client: &Client) {
+async fn what_is_there_is_shown_in_parts_however_little_a_filter_lets_through(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     let many = limits::PAGE_MAX * 2 + 10;
     for first in (0..many).step_by(1_000) {
@@ -119,8 +119,8 @@ pub async fn what_is_there_is_shown_in_parts_however_little_a_filter_lets_throug
     assert_eq!(told, many);
 }
 
-pub async fn a_watch_begins_before_its_collection_and_ends_with_it(client: &Client) {
-    let before = client.state().put(&crate::cases::unique("before"), "1").await.unwrap().revision;
+async fn a_watch_begins_before_its_collection_and_ends_with_it(client: &Client) {
+    let before = client.state().put(&crate::contract::cases::unique("before"), "1").await.unwrap().revision;
     let (service, events) = collection(client, Declaration::new()).await;
     put(&events, "a", "new").await;
     // Declaring an existing collection again does not replace it, so the watch reports the changes before and after that.
@@ -149,7 +149,7 @@ async fn begun_in(client: &Client, service: &str, before: u64) -> Watch {
     watch
 }
 
-pub async fn a_watch_ends_when_its_grant_is_revoked(client: &Client) {
+async fn a_watch_ends_when_its_grant_is_revoked(client: &Client) {
     let (owner, events) = collection(client, Declaration::new()).await;
     let reader = service();
     let theirs = client.broker(&reader).collection(format!("{owner}.events"));
@@ -173,7 +173,7 @@ pub async fn a_watch_ends_when_its_grant_is_revoked(client: &Client) {
     denied(theirs.watch(&json!({})).unwrap().start().await.map(|_| ()));
 }
 
-pub async fn what_cannot_be_watched_of_documents_is_refused(client: &Client) {
+async fn what_cannot_be_watched_of_documents_is_refused(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     for (filter, named) in [(json!({"a": {"$near": 1}}), "filter.a"), (json!([]), "filter")] {
         let field = invalid_field(events.watch(&filter).unwrap().start().await.map(|_| ()));
@@ -183,4 +183,14 @@ pub async fn what_cannot_be_watched_of_documents_is_refused(client: &Client) {
     assert_eq!(invalid_field(nameless.watch(&json!({})).unwrap().start().await.map(|_| ())), "collection");
     let future = events.watch(&json!({})).unwrap().after(u64::MAX);
     assert_eq!(invalid_field(future.start().await.map(|_| ())), "after_revision");
+}
+
+cases! {
+    real_time:
+    a_filter_is_watched_as_if_there_were_nothing_else,
+    a_long_change_is_told_though_nothing_else_of_its_transaction_is,
+    what_is_there_is_shown_in_parts_however_little_a_filter_lets_through,
+    a_watch_begins_before_its_collection_and_ends_with_it,
+    a_watch_ends_when_its_grant_is_revoked,
+    what_cannot_be_watched_of_documents_is_refused,
 }

@@ -17,8 +17,8 @@ use super::{
     audit::trail,
     documents::{collection, denied, service},
 };
-use crate::{
-    cases::{leader, session},
+use crate::contract::{
+    cases::{cases, leader, session},
     harness,
 };
 
@@ -40,7 +40,7 @@ impl Raw {
     }
 }
 
-pub async fn a_repeated_call_answers_what_the_first_has_done(client: &Client) {
+async fn a_repeated_call_answers_what_the_first_has_done(client: &Client) {
     let (service, events) = collection(client, Declaration::new()).await;
     let mut session = Raw::open(client).await;
     let collection = "events".to_owned();
@@ -121,7 +121,7 @@ async fn each_was_written_down_once(client: &Client, service: &str) {
     assert_eq!(written.collect::<Vec<_>>(), changes);
 }
 
-pub async fn what_was_revoked_is_not_read_as_it_was(client: &Client) {
+async fn what_was_revoked_is_not_read_as_it_was(client: &Client) {
     let (owner, events) = collection(client, Declaration::new()).await;
     events.insert(&json!({"_id": "secret"})).await.unwrap();
     let reader = service();
@@ -143,4 +143,10 @@ pub async fn what_was_revoked_is_not_read_as_it_was(client: &Client) {
     let refused = Raw::open(client).await.broker.get_document(request).await.unwrap_err();
     assert_ne!(refused.code(), tonic::Code::Ok);
     assert!(refused.message().contains("may not read") || refused.code() == tonic::Code::OutOfRange, "{refused}");
+}
+
+cases! {
+    real_time:
+    a_repeated_call_answers_what_the_first_has_done,
+    what_was_revoked_is_not_read_as_it_was,
 }

@@ -2,7 +2,7 @@
 
 use meshstore::{Client, Error};
 
-use crate::cases::{assert_missing, invalid_field};
+use crate::contract::cases::{assert_missing, cases, invalid_field};
 
 /// An id that no node has.
 const NOBODY: u64 = 9_999;
@@ -14,8 +14,8 @@ fn refused<T: std::fmt::Debug>(answer: meshstore::Result<T>) -> String {
     }
 }
 
-pub async fn the_leader_knows_of_all(client: &Client) {
-    client.state().put(&crate::cases::unique("members"), "v").await.unwrap();
+async fn the_leader_knows_of_all(client: &Client) {
+    client.state().put(&crate::contract::cases::unique("members"), "v").await.unwrap();
     let listed = client.cluster().members().await.unwrap();
     assert!(listed.term > 0 && listed.last_log_index > 0);
     let mut leaders = Vec::new();
@@ -29,7 +29,7 @@ pub async fn the_leader_knows_of_all(client: &Client) {
     assert_eq!(leaders, [listed.leader_id]);
 }
 
-pub async fn who_is_no_member_cannot_be_changed(client: &Client) {
+async fn who_is_no_member_cannot_be_changed(client: &Client) {
     let cluster = client.cluster();
     let name = "node 9999";
     assert_missing(cluster.remove(NOBODY).await, "member", name);
@@ -38,7 +38,7 @@ pub async fn who_is_no_member_cannot_be_changed(client: &Client) {
     assert_missing(cluster.transfer_leadership(NOBODY).await, "member", name);
 }
 
-pub async fn ids_and_addresses_are_checked(client: &Client) {
+async fn ids_and_addresses_are_checked(client: &Client) {
     let cluster = client.cluster();
     let member = cluster.members().await.unwrap().members.remove(0).member.unwrap();
     let id = member.node_id;
@@ -55,7 +55,7 @@ pub async fn ids_and_addresses_are_checked(client: &Client) {
     cluster.update(id, Some(member.peer_address), Some(member.client_address)).await.unwrap();
 }
 
-pub async fn only_an_empty_node_that_waits_is_added(client: &Client) {
+async fn only_an_empty_node_that_waits_is_added(client: &Client) {
     let cluster = client.cluster();
     let member = cluster.members().await.unwrap().members.remove(0).member.unwrap();
     let id = member.node_id;
@@ -67,7 +67,7 @@ pub async fn only_an_empty_node_that_waits_is_added(client: &Client) {
     assert_missing(cluster.remove(NOBODY).await, "member", "node 9999");
 }
 
-pub async fn an_address_leads_to_the_node_that_it_is_for(client: &Client) {
+async fn an_address_leads_to_the_node_that_it_is_for(client: &Client) {
     let cluster = client.cluster();
     let members = cluster.members().await.unwrap().members;
     let of = |at: usize| members[at].member.clone().unwrap();
@@ -80,7 +80,7 @@ pub async fn an_address_leads_to_the_node_that_it_is_for(client: &Client) {
     assert_eq!(cluster.members().await.unwrap().members[0].member.as_ref().unwrap().peer_address, of(0).peer_address);
 }
 
-pub async fn the_last_voter_stays_and_the_lead_goes_round(client: &Client) {
+async fn the_last_voter_stays_and_the_lead_goes_round(client: &Client) {
     let cluster = client.cluster();
     let listed = cluster.members().await.unwrap();
     if let [only] = listed.members.as_slice() {
@@ -96,4 +96,14 @@ pub async fn the_last_voter_stays_and_the_lead_goes_round(client: &Client) {
         // Holds unless an election happens between the two calls, for which there is no reason here.
         assert_eq!(cluster.members().await.unwrap().leader_id, id);
     }
+}
+
+cases! {
+    real_time:
+    the_leader_knows_of_all,
+    who_is_no_member_cannot_be_changed,
+    ids_and_addresses_are_checked,
+    only_an_empty_node_that_waits_is_added,
+    an_address_leads_to_the_node_that_it_is_for,
+    the_last_voter_stays_and_the_lead_goes_round,
 }

@@ -7,9 +7,9 @@ use meshstore::{
     client::{PageRequest, ReadMode},
 };
 
-use crate::cases::{assert_missing, unique};
+use crate::contract::cases::{assert_missing, cases, unique};
 
-pub async fn an_answer_names_its_revision(client: &Client) {
+async fn an_answer_names_its_revision(client: &Client) {
     let key = unique("revision");
     let written = client.state().put(&key, "v").await.unwrap();
     let page = client.state().list(&key, PageRequest::default()).await.unwrap();
@@ -21,7 +21,7 @@ pub async fn an_answer_names_its_revision(client: &Client) {
     assert_eq!(page.next_cursor, "");
 }
 
-pub async fn at_least_sees_the_named_write(client: &Client) {
+async fn at_least_sees_the_named_write(client: &Client) {
     for _ in 0..10 {
         let key = unique("at-least");
         let written = client.state().put(&key, "v").await.unwrap();
@@ -34,14 +34,14 @@ pub async fn at_least_sees_the_named_write(client: &Client) {
     }
 }
 
-pub async fn a_revision_that_never_comes_ends_with_the_deadline(client: &Client) {
+async fn a_revision_that_never_comes_ends_with_the_deadline(client: &Client) {
     let impatient = client.clone().with_deadline(Duration::from_millis(300));
     let answer = impatient.state().with_read(ReadMode::AtLeast(u64::MAX)).get("k").await;
     let Err(error) = answer else { panic!("{answer:?}") };
     assert!(matches!(error, Error::DeadlineExceeded { may_have_applied: false, .. }), "{error:?}");
 }
 
-pub async fn a_stale_read_is_right_or_too_early(client: &Client) {
+async fn a_stale_read_is_right_or_too_early(client: &Client) {
     let key = unique("stale");
     client.state().put(&key, "v").await.unwrap();
     let stale = client.state().with_read(ReadMode::Stale(Duration::from_secs(3_600)));
@@ -50,4 +50,16 @@ pub async fn a_stale_read_is_right_or_too_early(client: &Client) {
         // The node that answered had not applied it yet.
         Err(error) => assert_eq!(error, Error::NotFound { kind: "state", name: key }),
     }
+}
+
+cases! {
+    real_time:
+    an_answer_names_its_revision,
+    at_least_sees_the_named_write,
+    a_stale_read_is_right_or_too_early,
+}
+
+cases! {
+    simulated_time:
+    a_revision_that_never_comes_ends_with_the_deadline,
 }

@@ -16,8 +16,8 @@ use meshstore::{
 use tokio::task::JoinSet;
 use tonic::{Request, Response, Status};
 
-use crate::{
-    cases::{assert_missing, invalid_field, leader, unique},
+use crate::contract::{
+    cases::{assert_missing, cases, invalid_field, leader, unique},
     harness,
 };
 
@@ -63,7 +63,7 @@ fn place(session: u64, sequence: u64, attempt: u32) -> Option<Attempt> {
     Some(Attempt { session, sequence, answered_below: 1, attempt })
 }
 
-pub async fn a_repeated_attempt_is_executed_once(client: &Client) {
+async fn a_repeated_attempt_is_executed_once(client: &Client) {
     let mut wire = Wire::to_leader(client).await;
     let key = unique("repeat");
     let session = wire.open().await;
@@ -79,7 +79,7 @@ pub async fn a_repeated_attempt_is_executed_once(client: &Client) {
     assert_eq!(wire.get(&key).await, Ok(("w".into(), 2)));
 }
 
-pub async fn a_repeated_sequence_with_another_request_changes_nothing(client: &Client) {
+async fn a_repeated_sequence_with_another_request_changes_nothing(client: &Client) {
     let mut wire = Wire::to_leader(client).await;
     let key = unique("other");
     loop {
@@ -103,7 +103,7 @@ pub async fn a_repeated_sequence_with_another_request_changes_nothing(client: &C
     }
 }
 
-pub async fn a_repeated_delete_answers_as_the_first(client: &Client) {
+async fn a_repeated_delete_answers_as_the_first(client: &Client) {
     let mut wire = Wire::to_leader(client).await;
     let key = unique("delete");
     let session = wire.open().await;
@@ -116,7 +116,7 @@ pub async fn a_repeated_delete_answers_as_the_first(client: &Client) {
     assert_eq!(wire.get(&key).await, Ok(("again".into(), 1)));
 }
 
-pub async fn a_repeated_refusal_answers_as_the_first(client: &Client) {
+async fn a_repeated_refusal_answers_as_the_first(client: &Client) {
     let mut wire = Wire::to_leader(client).await;
     let key = unique("refusal");
     let session = wire.open().await;
@@ -126,7 +126,7 @@ pub async fn a_repeated_refusal_answers_as_the_first(client: &Client) {
     assert_eq!(wire.get(&key).await, Ok(("v".into(), 1)));
 }
 
-pub async fn an_answered_sequence_is_not_executed_again(client: &Client) {
+async fn an_answered_sequence_is_not_executed_again(client: &Client) {
     let mut wire = Wire::to_leader(client).await;
     let key = unique("answered");
     let session = wire.open().await;
@@ -138,7 +138,7 @@ pub async fn an_answered_sequence_is_not_executed_again(client: &Client) {
     assert_eq!(wire.get(&key).await, Ok(("two".into(), 2)));
 }
 
-pub async fn an_unknown_session_is_refused(client: &Client) {
+async fn an_unknown_session_is_refused(client: &Client) {
     let mut wire = Wire::to_leader(client).await;
     let key = unique("unknown");
     let expired = Error::SessionExpired { session: u64::MAX };
@@ -148,7 +148,7 @@ pub async fn an_unknown_session_is_refused(client: &Client) {
     assert_eq!(kept, Err(expired));
 }
 
-pub async fn a_closed_session_is_refused(client: &Client) {
+async fn a_closed_session_is_refused(client: &Client) {
     let mut wire = Wire::to_leader(client).await;
     let key = unique("closed");
     let session = wire.open().await;
@@ -163,7 +163,7 @@ pub async fn a_closed_session_is_refused(client: &Client) {
     wire.put(place(other, 1, 1), &key, "w").await.unwrap();
 }
 
-pub async fn an_attempt_is_checked(client: &Client) {
+async fn an_attempt_is_checked(client: &Client) {
     let mut wire = Wire::to_leader(client).await;
     let key = unique("checked");
     let right = Attempt { session: wire.open().await, sequence: 1, answered_below: 1, attempt: 1 };
@@ -180,7 +180,7 @@ pub async fn an_attempt_is_checked(client: &Client) {
     wire.put(Some(right), &key, "v").await.unwrap();
 }
 
-pub async fn a_session_is_kept_and_its_life_is_bounded(client: &Client) {
+async fn a_session_is_kept_and_its_life_is_bounded(client: &Client) {
     let mut wire = Wire::to_leader(client).await;
     let default = opened(wire.sessions.open_session(OpenSessionRequest { ttl_ms: 0 }).await).unwrap();
     assert_eq!(default.ttl_ms, 60_000);
@@ -198,7 +198,7 @@ pub async fn a_session_is_kept_and_its_life_is_bounded(client: &Client) {
     assert_eq!(invalid_field(opened(wire.sessions.close_session(CloseSessionRequest { session: 0 }).await)), "session");
 }
 
-pub async fn without_a_session_every_call_is_executed(client: &Client) {
+async fn without_a_session_every_call_is_executed(client: &Client) {
     let mut wire = Wire::to_leader(client).await;
     let key = unique("at-least-once");
     let first = wire.put(None, &key, "v").await.unwrap();
@@ -209,7 +209,7 @@ pub async fn without_a_session_every_call_is_executed(client: &Client) {
     assert_missing(wire.delete(None, &key).await, "state", &key);
 }
 
-pub async fn writers_at_once_are_executed_one_after_the_other(client: &Client) {
+async fn writers_at_once_are_executed_one_after_the_other(client: &Client) {
     const WRITERS: usize = 64;
     let key = unique("writers");
     let mut writers = JoinSet::new();
@@ -228,7 +228,7 @@ pub async fn writers_at_once_are_executed_one_after_the_other(client: &Client) {
     assert_eq!(Some(&stored.create_revision), revisions.first());
 }
 
-pub async fn of_many_deletes_one_succeeds(client: &Client) {
+async fn of_many_deletes_one_succeeds(client: &Client) {
     let key = unique("deletes");
     client.state().put(&key, "v").await.unwrap();
     let mut deletes = JoinSet::new();
@@ -244,11 +244,28 @@ pub async fn of_many_deletes_one_succeeds(client: &Client) {
     }
 }
 
-pub async fn a_malformed_request_is_explained(client: &Client) {
+async fn a_malformed_request_is_explained(client: &Client) {
     let mut wire = Wire::to_leader(client).await;
     let empty = opened(wire.mesh.store_message(StoreMessageRequest::default()).await);
     assert_eq!(invalid_field(empty), "message");
     let mut request = Request::new(GetStateRequest { read: None, key: "k".into() });
     request.metadata_mut().insert("grpc-timeout", "soon".parse().unwrap());
     assert_eq!(invalid_field(opened(wire.mesh.get_state(request).await)), "grpc-timeout");
+}
+
+cases! {
+    real_time:
+    a_repeated_attempt_is_executed_once,
+    a_repeated_sequence_with_another_request_changes_nothing,
+    a_repeated_delete_answers_as_the_first,
+    a_repeated_refusal_answers_as_the_first,
+    an_answered_sequence_is_not_executed_again,
+    an_unknown_session_is_refused,
+    a_closed_session_is_refused,
+    an_attempt_is_checked,
+    a_session_is_kept_and_its_life_is_bounded,
+    without_a_session_every_call_is_executed,
+    writers_at_once_are_executed_one_after_the_other,
+    of_many_deletes_one_succeeds,
+    a_malformed_request_is_explained,
 }

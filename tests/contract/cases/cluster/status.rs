@@ -2,9 +2,9 @@
 
 use meshstore::{Client, client::Status};
 
-use crate::cases::unique;
+use crate::contract::cases::{cases, unique};
 
-pub async fn a_node_tells_of_itself(client: &Client) {
+async fn a_node_tells_of_itself(client: &Client) {
     let written = client.state().put(&unique("status"), "v").await.unwrap();
     let mut status = client.cluster().status(false).await.unwrap();
     // A client that does not know the leader yet asks any node, and learns the leader from the answer.
@@ -31,7 +31,7 @@ pub async fn a_node_tells_of_itself(client: &Client) {
     assert_eq!(with_hash.state_hash.len(), 32, "{}", with_hash.state_hash);
 }
 
-pub async fn keyspaces_count_their_records(client: &Client) {
+async fn keyspaces_count_their_records(client: &Client) {
     fn of(status: &Status, name: &str) -> (u64, u64) {
         let found = status.keyspaces.iter().find(|keyspace| keyspace.name == name);
         found.map_or((0, 0), |keyspace| (keyspace.records, keyspace.bytes))
@@ -50,4 +50,10 @@ pub async fn keyspaces_count_their_records(client: &Client) {
     client.state().delete(&key).await.unwrap();
     let deleted = client.cluster().status(false).await.unwrap();
     assert_eq!(of(&deleted, "mesh_state"), (records, bytes));
+}
+
+cases! {
+    real_time:
+    a_node_tells_of_itself,
+    keyspaces_count_their_records,
 }

@@ -16,7 +16,7 @@ use meshstore::{
 };
 
 use super::locks::hold;
-use crate::cases::{SHORT_TTL, assert_missing, invalid_field, leader, session, unique};
+use crate::contract::cases::{SHORT_TTL, assert_missing, cases, invalid_field, leader, session, unique};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const SECOND: Duration = Duration::from_secs(1);
@@ -77,7 +77,7 @@ async fn there(client: &Client, name: &str) -> usize {
     found.into_iter().filter(|found| *found).count()
 }
 
-pub async fn a_lease_takes_along_what_is_attached_to_it(client: &Client) {
+async fn a_lease_takes_along_what_is_attached_to_it(client: &Client) {
     let leases = client.leases();
     let name = unique("attached");
     let id = leases.grant_only(MINUTE, None).await.unwrap();
@@ -98,7 +98,7 @@ pub async fn a_lease_takes_along_what_is_attached_to_it(client: &Client) {
     assert_eq!(client.state().get(&other).await.unwrap().value, "stays");
 }
 
-pub async fn a_lease_that_nobody_keeps_expires_with_all_its_keys(client: &Client) {
+async fn a_lease_that_nobody_keeps_expires_with_all_its_keys(client: &Client) {
     let leases = client.leases();
     let name = unique("expired");
     let renewed = leases.grant(SHORT_TTL).await.unwrap();
@@ -112,7 +112,7 @@ pub async fn a_lease_that_nobody_keeps_expires_with_all_its_keys(client: &Client
     assert_eq!(there(client, &name).await, 0);
 }
 
-pub async fn a_lease_that_is_kept_outlives_its_time(client: &Client) {
+async fn a_lease_that_is_kept_outlives_its_time(client: &Client) {
     let leases = client.leases();
     let name = unique("kept");
     // If the machine is too busy to renew the lease for a second, it expires as it should; hence several attempts.
@@ -138,7 +138,7 @@ pub async fn a_lease_that_is_kept_outlives_its_time(client: &Client) {
     assert_missing(client.state().get(&name).await, "state", &name);
 }
 
-pub async fn whoever_keeps_a_lease_is_told_when_it_is_gone(client: &Client) {
+async fn whoever_keeps_a_lease_is_told_when_it_is_gone(client: &Client) {
     let kept = client.leases().grant(SHORT_TTL).await.unwrap();
     client.leases().revoke(kept.id()).await.unwrap();
     kept.lost().await;
@@ -146,7 +146,7 @@ pub async fn whoever_keeps_a_lease_is_told_when_it_is_gone(client: &Client) {
     kept.revoke().await.unwrap();
 }
 
-pub async fn many_leases_are_kept_at_one_revision(client: &Client) {
+async fn many_leases_are_kept_at_one_revision(client: &Client) {
     let leases = client.leases();
     let mut ids = Vec::new();
     for _ in 0..5 {
@@ -173,7 +173,7 @@ pub async fn many_leases_are_kept_at_one_revision(client: &Client) {
     }
 }
 
-pub async fn leases_are_listed_in_pages(client: &Client) {
+async fn leases_are_listed_in_pages(client: &Client) {
     let leases = client.leases();
     let mut ids = BTreeSet::new();
     for _ in 0..7 {
@@ -192,7 +192,7 @@ pub async fn leases_are_listed_in_pages(client: &Client) {
     }
 }
 
-pub async fn what_is_overwritten_without_a_lease_stays(client: &Client) {
+async fn what_is_overwritten_without_a_lease_stays(client: &Client) {
     let leases = client.leases();
     let name = unique("detached");
     let first = leases.grant_only(MINUTE, None).await.unwrap();
@@ -215,7 +215,7 @@ pub async fn what_is_overwritten_without_a_lease_stays(client: &Client) {
     assert!(client.routes().get(&name).await.is_ok() && client.config().get(&name).await.is_ok());
 }
 
-pub async fn a_lease_holds_so_many_keys_and_no_more(client: &Client) {
+async fn a_lease_holds_so_many_keys_and_no_more(client: &Client) {
     let leases = client.leases();
     let namespace = unique("many");
     let id = leases.grant_only(MINUTE, None).await.unwrap();
@@ -244,7 +244,7 @@ pub async fn a_lease_holds_so_many_keys_and_no_more(client: &Client) {
 }
 
 /// A lease with the maximum number of keys and bytes is deleted at one revision, with all its keys.
-pub async fn the_heaviest_lease_goes_at_once(client: &Client) {
+async fn the_heaviest_lease_goes_at_once(client: &Client) {
     let leases = client.leases();
     let namespace = unique("heavy");
     client.namespaces().create(&namespace, "{}", NamespaceSettings::default()).await.unwrap();
@@ -264,7 +264,7 @@ pub async fn the_heaviest_lease_goes_at_once(client: &Client) {
     client.namespaces().delete(&namespace, true).await.unwrap();
 }
 
-pub async fn keys_of_a_cleared_namespace_are_no_longer_held(client: &Client) {
+async fn keys_of_a_cleared_namespace_are_no_longer_held(client: &Client) {
     let leases = client.leases();
     let namespace = unique("cleared");
     let id = leases.grant_only(MINUTE, None).await.unwrap();
@@ -279,7 +279,7 @@ pub async fn keys_of_a_cleared_namespace_are_no_longer_held(client: &Client) {
     leases.revoke(id).await.unwrap();
 }
 
-pub async fn what_is_wrong_with_a_lease_is_named(client: &Client) {
+async fn what_is_wrong_with_a_lease_is_named(client: &Client) {
     let leases = client.leases();
     let name = unique("wrong");
     for ttl in [Duration::ZERO, Duration::from_millis(999), Duration::from_millis(limits::LEASE_TTL_MAX_MS + 1)] {
@@ -321,7 +321,7 @@ pub async fn what_is_wrong_with_a_lease_is_named(client: &Client) {
     leases.revoke(id).await.unwrap();
 }
 
-pub async fn a_repeated_grant_answers_as_the_first(client: &Client) {
+async fn a_repeated_grant_answers_as_the_first(client: &Client) {
     let wire = leader(client).await;
     let session = session(&wire).await;
     let mut leases = LeaseClient::new(wire);
@@ -339,7 +339,7 @@ pub async fn a_repeated_grant_answers_as_the_first(client: &Client) {
 }
 
 /// A lease with the maximum number of keys can still overwrite them: keys that are already attached do not count again.
-pub async fn what_is_attached_already_counts_once(client: &Client) {
+async fn what_is_attached_already_counts_once(client: &Client) {
     let name = unique("again");
     let id = client.leases().grant_only(MINUTE, None).await.unwrap();
     let kv = client.with_lease(id).kv(&name);
@@ -369,7 +369,7 @@ pub async fn what_is_attached_already_counts_once(client: &Client) {
 }
 
 /// Keys can be attached in interactive transactions. Others who attach keys to the same lease meanwhile cause a conflict.
-pub async fn keys_are_attached_in_transactions(client: &Client) {
+async fn keys_are_attached_in_transactions(client: &Client) {
     let name = unique("attached");
     let id = client.leases().grant_only(MINUTE, None).await.unwrap();
     client.with_lease(id).state().put(&name, "0").await.unwrap();
@@ -391,4 +391,26 @@ pub async fn keys_are_attached_in_transactions(client: &Client) {
     let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
     let gone = open.client().with_lease(id).kv(&name).set(Set::new("d", json("1"))).await;
     assert_missing(gone, "lease", &id.to_string());
+}
+
+cases! {
+    real_time:
+    a_lease_takes_along_what_is_attached_to_it,
+    many_leases_are_kept_at_one_revision,
+    leases_are_listed_in_pages,
+    what_is_overwritten_without_a_lease_stays,
+    a_lease_holds_so_many_keys_and_no_more,
+    the_heaviest_lease_goes_at_once,
+    keys_of_a_cleared_namespace_are_no_longer_held,
+    what_is_wrong_with_a_lease_is_named,
+    a_repeated_grant_answers_as_the_first,
+    what_is_attached_already_counts_once,
+    keys_are_attached_in_transactions,
+}
+
+cases! {
+    simulated_time:
+    a_lease_that_nobody_keeps_expires_with_all_its_keys,
+    a_lease_that_is_kept_outlives_its_time,
+    whoever_keeps_a_lease_is_told_when_it_is_gone,
 }

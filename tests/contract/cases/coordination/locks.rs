@@ -17,7 +17,7 @@ use meshstore::{
 use tokio::task::JoinSet;
 use tonic::Request;
 
-use crate::cases::{SHORT_TTL, assert_missing, invalid_field, leader, session, unique};
+use crate::contract::cases::{SHORT_TTL, assert_missing, cases, invalid_field, leader, session, unique};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -61,7 +61,7 @@ fn fenced<T: std::fmt::Debug>(answer: Result<T>, fence: &Fence, newest: u64) {
     assert_eq!(answer.map(|answer| format!("{answer:?}")), Err(expected));
 }
 
-pub async fn a_lock_is_given_on_in_turn(client: &Client) {
+async fn a_lock_is_given_on_in_turn(client: &Client) {
     let name = unique("turn");
     let lock = client.lock(unique("unused"));
     assert_eq!(lock.show().await.unwrap(), (None, 0));
@@ -88,7 +88,7 @@ pub async fn a_lock_is_given_on_in_turn(client: &Client) {
     assert_eq!(lock.show().await.unwrap(), (None, 0));
 }
 
-pub async fn trying_takes_a_lock_or_leaves_nothing(client: &Client) {
+async fn trying_takes_a_lock_or_leaves_nothing(client: &Client) {
     let name = unique("try");
     let lock = client.lock(&name);
     let held = lock.try_acquire().await.unwrap().unwrap();
@@ -114,7 +114,7 @@ pub async fn trying_takes_a_lock_or_leaves_nothing(client: &Client) {
     lock.try_acquire().await.unwrap().unwrap().release().await.unwrap();
 }
 
-pub async fn who_gives_up_leaves_nothing_behind(client: &Client) {
+async fn who_gives_up_leaves_nothing_behind(client: &Client) {
     let name = unique("patience");
     let lock = client.lock(&name);
     let held = lock.acquire(MINUTE).await.unwrap();
@@ -133,7 +133,7 @@ pub async fn who_gives_up_leaves_nothing_behind(client: &Client) {
     lock.acquire(MINUTE).await.unwrap().release().await.unwrap();
 }
 
-pub async fn a_lock_is_let_go_by_its_own_lease_only(client: &Client) {
+async fn a_lock_is_let_go_by_its_own_lease_only(client: &Client) {
     let name = unique("own");
     let own = lease(client).await;
     let other = lease(client).await;
@@ -177,7 +177,7 @@ async fn write_all(client: &Client, name: &str) -> Vec<Result<()>> {
     ]
 }
 
-pub async fn a_write_with_a_token_needs_the_lock(client: &Client) {
+async fn a_write_with_a_token_needs_the_lock(client: &Client) {
     let name = unique("fenced");
     let lock_name = unique("fence");
     let first = lease(client).await;
@@ -215,7 +215,7 @@ pub async fn a_write_with_a_token_needs_the_lock(client: &Client) {
     client.leases().revoke(second).await.unwrap();
 }
 
-pub async fn only_writes_take_a_fence(client: &Client) {
+async fn only_writes_take_a_fence(client: &Client) {
     let name = unique("fence");
     let wire = leader(client).await;
     let header = fence_header(&Fence { lock: name.clone(), token: 1 });
@@ -234,7 +234,7 @@ pub async fn only_writes_take_a_fence(client: &Client) {
     assert_missing(client.state().get(&name).await, "state", &name);
 }
 
-pub async fn what_is_wrong_with_a_lock_is_named(client: &Client) {
+async fn what_is_wrong_with_a_lock_is_named(client: &Client) {
     for name in ["", &"n".repeat(256)] {
         assert_eq!(invalid_field(client.lock(name).holder().await), "name");
         assert_eq!(invalid_field(client.lock(name).release_of(1).await), "name");
@@ -249,7 +249,7 @@ pub async fn what_is_wrong_with_a_lock_is_named(client: &Client) {
     assert_eq!(client.lock("n").show().await.unwrap(), (None, 0));
 }
 
-pub async fn a_holder_that_vanishes_is_followed_by_the_next(client: &Client) {
+async fn a_holder_that_vanishes_is_followed_by_the_next(client: &Client) {
     let name = unique("vanished");
     let gone = client.leases().grant_only(SHORT_TTL, None).await.unwrap();
     let old = Fence { lock: name.clone(), token: hold(client, &name, gone).await };
@@ -272,7 +272,7 @@ pub async fn a_holder_that_vanishes_is_followed_by_the_next(client: &Client) {
     next.release().await.unwrap();
 }
 
-pub async fn a_holder_is_told_that_its_lock_is_lost(client: &Client) {
+async fn a_holder_is_told_that_its_lock_is_lost(client: &Client) {
     let name = unique("lost");
     let held = client.lock(&name).with_ttl(SHORT_TTL).acquire(MINUTE).await.unwrap();
     client.leases().revoke(held.lease()).await.unwrap();
@@ -284,7 +284,7 @@ pub async fn a_holder_is_told_that_its_lock_is_lost(client: &Client) {
 }
 
 /// After a change of the leader, locks are still held, and waiting callers keep their places in the queue.
-pub async fn locks_and_queues_outlive_a_change_of_the_leader(client: &Client) {
+async fn locks_and_queues_outlive_a_change_of_the_leader(client: &Client) {
     let name = unique("led");
     let cluster = client.cluster();
     let lock = client.lock(&name);
@@ -313,7 +313,7 @@ pub async fn locks_and_queues_outlive_a_change_of_the_leader(client: &Client) {
 }
 
 /// Several callers increment a counter by reading and writing it; without the lock, increments would be lost.
-pub async fn what_is_done_under_a_lock_is_done_one_after_the_other(client: &Client) {
+async fn what_is_done_under_a_lock_is_done_one_after_the_other(client: &Client) {
     const CONTENDERS: u64 = 6;
     const TIMES: u64 = 5;
     let name = unique("counter");
@@ -341,7 +341,7 @@ pub async fn what_is_done_under_a_lock_is_done_one_after_the_other(client: &Clie
     assert_eq!(counts, (0..CONTENDERS * TIMES).collect::<Vec<_>>(), "in the order of the tokens");
 }
 
-pub async fn a_leader_is_elected_seen_and_followed(client: &Client) {
+async fn a_leader_is_elected_seen_and_followed(client: &Client) {
     let name = unique("election");
     let election = client.election(&name);
     let mut observer = election.observe();
@@ -378,7 +378,7 @@ pub async fn a_leader_is_elected_seen_and_followed(client: &Client) {
 }
 
 /// A caller that stops waiting leaves the queue. Waiting itself has no time limit.
-pub async fn waiting_can_be_given_up_and_has_no_end(client: &Client) {
+async fn waiting_can_be_given_up_and_has_no_end(client: &Client) {
     let name = unique("patience");
     let lock = client.lock(&name);
     let held = lock.acquire(Duration::MAX).await.unwrap();
@@ -396,7 +396,7 @@ pub async fn waiting_can_be_given_up_and_has_no_end(client: &Client) {
 }
 
 /// Lease and lock calls check the fence of the client, too, including those that are safe to repeat.
-pub async fn leases_and_locks_of_a_fenced_client_heed_the_fence(client: &Client) {
+async fn leases_and_locks_of_a_fenced_client_heed_the_fence(client: &Client) {
     let outer = unique("outer");
     let inner = unique("inner");
     let held = client.lock(&outer).acquire(MINUTE).await.unwrap();
@@ -420,4 +420,26 @@ pub async fn leases_and_locks_of_a_fenced_client_heed_the_fence(client: &Client)
     let answer = MeshClient::new(leader(client).await).put_state(request).await;
     let error = error_from_status(&answer.unwrap_err());
     assert!(matches!(&error, Error::InvalidArgument { field, .. } if field == "fence"), "{error:?}");
+}
+
+cases! {
+    real_time:
+    a_lock_is_given_on_in_turn,
+    trying_takes_a_lock_or_leaves_nothing,
+    who_gives_up_leaves_nothing_behind,
+    a_lock_is_let_go_by_its_own_lease_only,
+    a_write_with_a_token_needs_the_lock,
+    only_writes_take_a_fence,
+    what_is_wrong_with_a_lock_is_named,
+    locks_and_queues_outlive_a_change_of_the_leader,
+    what_is_done_under_a_lock_is_done_one_after_the_other,
+    a_leader_is_elected_seen_and_followed,
+    waiting_can_be_given_up_and_has_no_end,
+    leases_and_locks_of_a_fenced_client_heed_the_fence,
+}
+
+cases! {
+    simulated_time:
+    a_holder_that_vanishes_is_followed_by_the_next,
+    a_holder_is_told_that_its_lock_is_lost,
 }

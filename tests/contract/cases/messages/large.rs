@@ -18,8 +18,8 @@ use meshstore::{
 use tokio_stream::StreamExt;
 
 use super::single::message;
-use crate::{
-    cases::{assert_missing, invalid_field, unique},
+use crate::contract::{
+    cases::{assert_missing, cases, invalid_field, unique},
     harness::wire,
 };
 
@@ -79,7 +79,7 @@ async fn nodes(client: &Client) -> Vec<String> {
     status.members.into_iter().map(|member| member.client_address).collect()
 }
 
-pub async fn what_is_stored_in_chunks_is_read_back(client: &Client) {
+async fn what_is_stored_in_chunks_is_read_back(client: &Client) {
     let messages = client.messages();
     let before = held(client).await;
     for bytes in [0, 1, MIB, MIB + 1, 5 * MIB + 3] {
@@ -104,7 +104,7 @@ pub async fn what_is_stored_in_chunks_is_read_back(client: &Client) {
     settles(client, before).await;
 }
 
-pub async fn the_largest_message_is_taken_and_goes_again(client: &Client) {
+async fn the_largest_message_is_taken_and_goes_again(client: &Client) {
     let messages = client.messages();
     let before = held(client).await;
     let sent = large(&unique("largest"), limits::LARGE_MESSAGE_BYTES);
@@ -122,7 +122,7 @@ pub async fn the_largest_message_is_taken_and_goes_again(client: &Client) {
     assert_eq!(invalid_field(messages.store_large(more).await), "content");
 }
 
-pub async fn chunks_may_come_in_any_order_to_any_node(client: &Client) {
+async fn chunks_may_come_in_any_order_to_any_node(client: &Client) {
     let messages = client.messages();
     let before = held(client).await;
     for node in nodes(client).await {
@@ -184,7 +184,7 @@ fn mistakes(id: &str) -> Vec<(Vec<StoreLargeMessageRequest>, &'static str, &'sta
     ]
 }
 
-pub async fn each_mistake_has_its_own_error_and_changes_nothing(client: &Client) {
+async fn each_mistake_has_its_own_error_and_changes_nothing(client: &Client) {
     let before = held(client).await;
     let id = unique("mistakes");
     let sent = client.messages().store(message(&id, "a", "b", 1)).await.unwrap();
@@ -213,7 +213,7 @@ pub async fn each_mistake_has_its_own_error_and_changes_nothing(client: &Client)
     settles(client, before).await;
 }
 
-pub async fn what_is_overwritten_or_deleted_leaves_no_chunks(client: &Client) {
+async fn what_is_overwritten_or_deleted_leaves_no_chunks(client: &Client) {
     let messages = client.messages();
     let [uploads, open, chunks] = held(client).await;
     let id = unique("overwrite");
@@ -235,7 +235,7 @@ pub async fn what_is_overwritten_or_deleted_leaves_no_chunks(client: &Client) {
     assert_missing(messages.get(&id).await, "message", &id);
 }
 
-pub async fn a_message_that_goes_while_it_is_read_is_never_a_mix(client: &Client) {
+async fn a_message_that_goes_while_it_is_read_is_never_a_mix(client: &Client) {
     let messages = client.messages();
     let before = held(client).await;
     let sent = large(&unique("reading"), 32 * MIB);
@@ -256,7 +256,7 @@ pub async fn a_message_that_goes_while_it_is_read_is_never_a_mix(client: &Client
     messages.delete(&sent.id).await.unwrap();
 }
 
-pub async fn an_upload_that_is_broken_off_leaves_nothing(client: &Client) {
+async fn an_upload_that_is_broken_off_leaves_nothing(client: &Client) {
     let before = held(client).await;
     let id = unique("broken-off");
     for node in nodes(client).await {
@@ -271,7 +271,7 @@ pub async fn an_upload_that_is_broken_off_leaves_nothing(client: &Client) {
     assert_missing(client.messages().get(&id).await, "message", &id);
 }
 
-pub async fn a_repeated_upload_is_answered_as_the_first(client: &Client) {
+async fn a_repeated_upload_is_answered_as_the_first(client: &Client) {
     let before = held(client).await;
     let node = &nodes(client).await[0];
     let mut sessions = SessionClient::new(wire(node).await);
@@ -293,7 +293,7 @@ pub async fn a_repeated_upload_is_answered_as_the_first(client: &Client) {
     settles(client, before).await;
 }
 
-pub async fn a_transaction_takes_no_large_message(client: &Client) {
+async fn a_transaction_takes_no_large_message(client: &Client) {
     let id = unique("in-transaction");
     for (sent, field) in [
         (large(&id, MIB + 1), "changes[0].content"),
@@ -308,4 +308,17 @@ pub async fn a_transaction_takes_no_large_message(client: &Client) {
         assert!(rule.contains("StoreLargeMessage"), "{rule}");
     }
     assert_missing(client.messages().get(&id).await, "message", &id);
+}
+
+cases! {
+    real_time:
+    what_is_stored_in_chunks_is_read_back,
+    the_largest_message_is_taken_and_goes_again,
+    chunks_may_come_in_any_order_to_any_node,
+    each_mistake_has_its_own_error_and_changes_nothing,
+    what_is_overwritten_or_deleted_leaves_no_chunks,
+    a_message_that_goes_while_it_is_read_is_never_a_mix,
+    an_upload_that_is_broken_off_leaves_nothing,
+    a_repeated_upload_is_answered_as_the_first,
+    a_transaction_takes_no_large_message,
 }

@@ -12,7 +12,7 @@ use meshstore::{
 use prost::Message as _;
 
 use super::single::message;
-use crate::cases::{invalid_field, leader, unique};
+use crate::contract::cases::{cases, invalid_field, leader, unique};
 
 async fn store_each(client: &Client, messages: &[Message]) {
     for message in messages {
@@ -38,7 +38,7 @@ fn pair(sender: &str, receiver: &str) -> MessageFilter {
     MessageFilter { from: Some(sender.into()), to: Some(receiver.into()), ..MessageFilter::default() }
 }
 
-pub async fn a_list_is_in_order_of_time_then_id(client: &Client) {
+async fn a_list_is_in_order_of_time_then_id(client: &Client) {
     let prefix = unique("order");
     let at = |id: &str, time| message(&format!("{prefix}{id}"), &prefix, "b", time);
     let messages = [
@@ -62,7 +62,7 @@ pub async fn a_list_is_in_order_of_time_then_id(client: &Client) {
     assert_eq!(listed[3], client.messages().get(&messages[0].id).await.unwrap());
 }
 
-pub async fn sender_receiver_and_pair_select(client: &Client) {
+async fn sender_receiver_and_pair_select(client: &Client) {
     let p = unique("select");
     let x = format!("{p}x");
     let y = format!("{p}y");
@@ -79,7 +79,7 @@ pub async fn sender_receiver_and_pair_select(client: &Client) {
     assert_eq!(ids(client, &p, MessageFilter::default()).await, ["1", "2", "3", "4"]);
 }
 
-pub async fn time_bounds_are_half_open(client: &Client) {
+async fn time_bounds_are_half_open(client: &Client) {
     let p = unique("bounds");
     let times = [-2, -1, 0, 1, 255, 256];
     let messages: Vec<_> = times.iter().map(|time| message(&format!("{p}{time}"), &p, &p, *time)).collect();
@@ -100,7 +100,7 @@ pub async fn time_bounds_are_half_open(client: &Client) {
     }
 }
 
-pub async fn names_that_begin_alike_are_kept_apart(client: &Client) {
+async fn names_that_begin_alike_are_kept_apart(client: &Client) {
     let p = unique("alike");
     let names: Vec<String> =
         ["", "a", "ab", "a\0", "a\0\u{1}", "a\u{1}"].iter().map(|name| format!("{p}{name}")).collect();
@@ -121,7 +121,7 @@ pub async fn names_that_begin_alike_are_kept_apart(client: &Client) {
     }
 }
 
-pub async fn a_delete_takes_the_message_off_every_list(client: &Client) {
+async fn a_delete_takes_the_message_off_every_list(client: &Client) {
     let p = unique("delete");
     store_each(client, &[message(&format!("{p}1"), &p, &p, 1), message(&format!("{p}2"), &p, &p, 2)]).await;
     client.messages().delete(&format!("{p}1")).await.unwrap();
@@ -130,7 +130,7 @@ pub async fn a_delete_takes_the_message_off_every_list(client: &Client) {
     }
 }
 
-pub async fn an_overwrite_moves_the_message_between_lists(client: &Client) {
+async fn an_overwrite_moves_the_message_between_lists(client: &Client) {
     let p = unique("move");
     let x = format!("{p}x");
     let y = format!("{p}y");
@@ -146,7 +146,7 @@ pub async fn an_overwrite_moves_the_message_between_lists(client: &Client) {
     }
 }
 
-pub async fn pages_show_one_revision_while_others_write(client: &Client) {
+async fn pages_show_one_revision_while_others_write(client: &Client) {
     let p = unique("stable");
     let messages: Vec<_> = (0..6).map(|n| message(&format!("{p}{n}"), &p, &p, n)).collect();
     store_each(client, &messages).await;
@@ -172,7 +172,7 @@ pub async fn pages_show_one_revision_while_others_write(client: &Client) {
     assert_eq!(ids(client, &p, from(&p)).await, ["0", "x", "1", "2", "4", "y"]);
 }
 
-pub async fn a_foreign_cursor_is_refused(client: &Client) {
+async fn a_foreign_cursor_is_refused(client: &Client) {
     let p = unique("foreign");
     store_each(client, &[message(&format!("{p}1"), &p, &p, 1), message(&format!("{p}2"), &p, &p, 2)]).await;
     let list = async |filter, cursor| client.messages().list(filter, PageRequest { limit: 1, cursor }).await;
@@ -194,7 +194,7 @@ pub async fn a_foreign_cursor_is_refused(client: &Client) {
     assert_eq!(invalid_field(state), "cursor");
 }
 
-pub async fn filters_are_checked(client: &Client) {
+async fn filters_are_checked(client: &Client) {
     let list =
         async |filter, limit| client.messages().list(filter, PageRequest { limit, ..PageRequest::default() }).await;
     for wrong in ["", &"x".repeat(limits::ID_BYTES + 1)] {
@@ -207,7 +207,7 @@ pub async fn filters_are_checked(client: &Client) {
 
 /// An answer is limited to the message size of gRPC, and may have fewer items than requested. The client then continues until it
 /// has as many as requested.
-pub async fn a_limit_means_limit_however_heavy_the_messages_are(client: &Client) {
+async fn a_limit_means_limit_however_heavy_the_messages_are(client: &Client) {
     let p = unique("heavy");
     for n in 0..6 {
         let content = vec![0; limits::VALUE_BYTES].into();
@@ -227,4 +227,18 @@ pub async fn a_limit_means_limit_however_heavy_the_messages_are(client: &Client)
     for n in 0..6 {
         client.messages().delete(&format!("{p}{n}")).await.unwrap();
     }
+}
+
+cases! {
+    real_time:
+    a_list_is_in_order_of_time_then_id,
+    sender_receiver_and_pair_select,
+    time_bounds_are_half_open,
+    names_that_begin_alike_are_kept_apart,
+    a_delete_takes_the_message_off_every_list,
+    an_overwrite_moves_the_message_between_lists,
+    pages_show_one_revision_while_others_write,
+    a_foreign_cursor_is_refused,
+    filters_are_checked,
+    a_limit_means_limit_however_heavy_the_messages_are,
 }

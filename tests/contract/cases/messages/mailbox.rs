@@ -14,7 +14,7 @@ use meshstore::{
 use tokio::task::JoinSet;
 
 use super::single::message;
-use crate::cases::{assert_missing, invalid_field, leader, session, unique};
+use crate::contract::cases::{assert_missing, cases, invalid_field, leader, session, unique};
 
 /// Longer than any case takes.
 const LONG: Duration = Duration::from_secs(600);
@@ -47,7 +47,7 @@ fn is_full<T>(answer: Result<T, Error>) -> bool {
     answer.is_err_and(|error| error.is_full())
 }
 
-pub async fn messages_come_in_the_order_of_their_arrival(client: &Client) {
+async fn messages_come_in_the_order_of_their_arrival(client: &Client) {
     let mailbox = new_mailbox(client);
     send(client, &mailbox, &["1", "2", "3"]).await;
     // Ids and timestamps run against the order.
@@ -76,7 +76,7 @@ pub async fn messages_come_in_the_order_of_their_arrival(client: &Client) {
     assert_missing(client.messages().get(&rest[1].message().id).await, "message", &rest[1].message().id);
 }
 
-pub async fn each_message_goes_to_one_of_many_consumers(client: &Client) {
+async fn each_message_goes_to_one_of_many_consumers(client: &Client) {
     const MESSAGES: usize = 400;
     let mailbox = new_mailbox(client);
     let (delivered, mut deliveries) = tokio::sync::mpsc::unbounded_channel();
@@ -106,7 +106,7 @@ pub async fn each_message_goes_to_one_of_many_consumers(client: &Client) {
     assert_eq!(counts(&mailbox).await, [0; 4]);
 }
 
-pub async fn a_claim_that_runs_out_is_lost(client: &Client) {
+async fn a_claim_that_runs_out_is_lost(client: &Client) {
     let mailbox = new_mailbox(client);
     send(client, &mailbox, &["slow"]).await;
     let first = mailbox.clone().with_claim_time(SHORTEST_CLAIM).next().await.unwrap();
@@ -129,7 +129,7 @@ pub async fn a_claim_that_runs_out_is_lost(client: &Client) {
     assert_missing(again[0].ack().await, "claim", id);
 }
 
-pub async fn a_claim_can_be_extended_and_ends_with_its_lease(client: &Client) {
+async fn a_claim_can_be_extended_and_ends_with_its_lease(client: &Client) {
     let mailbox = new_mailbox(client);
     send(client, &mailbox, &["a", "b"]).await;
     let lease = client.leases().grant_only(LONG, None).await.unwrap();
@@ -145,7 +145,7 @@ pub async fn a_claim_can_be_extended_and_ends_with_its_lease(client: &Client) {
     assert_missing(leased.next().await, "lease", &lease.to_string());
 }
 
-pub async fn the_claims_of_an_ended_lease_come_before_later_messages(client: &Client) {
+async fn the_claims_of_an_ended_lease_come_before_later_messages(client: &Client) {
     let mailbox = new_mailbox(client);
     send(client, &mailbox, &["a", "b"]).await;
     for _ in 0..5 {
@@ -156,7 +156,7 @@ pub async fn the_claims_of_an_ended_lease_come_before_later_messages(client: &Cl
     }
 }
 
-pub async fn overwriting_or_deleting_a_message_ends_its_claim(client: &Client) {
+async fn overwriting_or_deleting_a_message_ends_its_claim(client: &Client) {
     let mailbox = new_mailbox(client);
     send(client, &mailbox, &["old", "deleted", "kept"]).await;
     let held = mailbox.receive(2, Duration::ZERO).await.unwrap();
@@ -171,7 +171,7 @@ pub async fn overwriting_or_deleting_a_message_ends_its_claim(client: &Client) {
     assert_missing(other.ack([next[0].claim()]).await, "claim", &next[0].message().id);
 }
 
-pub async fn a_message_that_is_given_back_comes_again_after_its_delay(client: &Client) {
+async fn a_message_that_is_given_back_comes_again_after_its_delay(client: &Client) {
     let mailbox = new_mailbox(client);
     send(client, &mailbox, &["now", "soon", "much later", "untouched"]).await;
     let held = mailbox.receive(3, Duration::ZERO).await.unwrap();
@@ -185,7 +185,7 @@ pub async fn a_message_that_is_given_back_comes_again_after_its_delay(client: &C
     assert_eq!(counts(&mailbox).await, [0, 3, 1, 0]);
 }
 
-pub async fn dead_letters_are_listed_and_put_back(client: &Client) {
+async fn dead_letters_are_listed_and_put_back(client: &Client) {
     let mailbox = new_mailbox(client);
     mailbox.configure(MailboxSettings { max_deliveries: Some(2), ..MailboxSettings::default() }).await.unwrap();
     send(client, &mailbox, &["nacked", "abandoned", "rejected"]).await;
@@ -208,7 +208,7 @@ pub async fn dead_letters_are_listed_and_put_back(client: &Client) {
     assert_eq!((contents(&again), again[0].delivery_count()), (contents(&first), 1));
 }
 
-pub async fn a_hop_is_one_transaction(client: &Client) {
+async fn a_hop_is_one_transaction(client: &Client) {
     let mailbox = new_mailbox(client);
     let next = new_mailbox(client);
     let key = unique("hops");
@@ -228,7 +228,7 @@ pub async fn a_hop_is_one_transaction(client: &Client) {
     assert_eq!(counts(&mailbox).await, [0; 4]);
 }
 
-pub async fn a_key_against_duplicates_outlives_its_message(client: &Client) {
+async fn a_key_against_duplicates_outlives_its_message(client: &Client) {
     let mailbox = new_mailbox(client);
     let keyed = |from: &str| OutgoingMessage::new(from, mailbox.name(), "order").with_dedup_key("17");
     let mailboxes = client.mailboxes();
@@ -246,7 +246,7 @@ pub async fn a_key_against_duplicates_outlives_its_message(client: &Client) {
     assert_eq!(counts(&mailbox).await, [2, 0, 0, 0]);
 }
 
-pub async fn a_full_mailbox_refuses_senders_if_it_is_told_to(client: &Client) {
+async fn a_full_mailbox_refuses_senders_if_it_is_told_to(client: &Client) {
     let mailbox = new_mailbox(client);
     let settings = MailboxSettings { max_messages: Some(5), when_full: WhenFull::Refuse, ..MailboxSettings::default() };
     mailbox.configure(settings).await.unwrap();
@@ -268,7 +268,7 @@ pub async fn a_full_mailbox_refuses_senders_if_it_is_told_to(client: &Client) {
     assert_eq!(counts(&mailbox).await, [6, 0, 0, 0]);
 }
 
-pub async fn a_retry_gets_the_answer_of_its_lost_attempt(client: &Client) {
+async fn a_retry_gets_the_answer_of_its_lost_attempt(client: &Client) {
     let mailbox = new_mailbox(client);
     let wire = leader(client).await;
     let session = session(&wire).await;
@@ -296,7 +296,7 @@ pub async fn a_retry_gets_the_answer_of_its_lost_attempt(client: &Client) {
     assert_eq!(counts(&mailbox).await, [3, 0, 0, 0]);
 }
 
-pub async fn attempts_of_one_receive_that_overlap_get_the_same_message(client: &Client) {
+async fn attempts_of_one_receive_that_overlap_get_the_same_message(client: &Client) {
     let mailbox = new_mailbox(client);
     let calls = MailboxClient::new(leader(client).await);
     send(client, &mailbox, &["a", "b", "c", "d"]).await;
@@ -312,7 +312,7 @@ pub async fn attempts_of_one_receive_that_overlap_get_the_same_message(client: &
     assert_eq!(counts(&mailbox).await, [3, 1, 0, 0]);
 }
 
-pub async fn a_full_mailbox_drops_the_first_messages_of_a_batch(client: &Client) {
+async fn a_full_mailbox_drops_the_first_messages_of_a_batch(client: &Client) {
     let mailbox = new_mailbox(client);
     mailbox.configure(MailboxSettings { max_messages: Some(2), ..MailboxSettings::default() }).await.unwrap();
     let numbered =
@@ -324,7 +324,7 @@ pub async fn a_full_mailbox_drops_the_first_messages_of_a_batch(client: &Client)
     assert_eq!(contents(&take_all(&mailbox).await), ["10", "11"]);
 }
 
-pub async fn a_large_message_is_delivered_like_any_other(client: &Client) {
+async fn a_large_message_is_delivered_like_any_other(client: &Client) {
     let mailbox = new_mailbox(client);
     send(client, &mailbox, &["first"]).await;
     let large = Message { content: vec![7; 2 << 20].into(), ..message(&unique("m"), "a", mailbox.name(), 0) };
@@ -335,7 +335,7 @@ pub async fn a_large_message_is_delivered_like_any_other(client: &Client) {
     assert_eq!(counts(&mailbox).await, [0, 1, 0, 0]);
 }
 
-pub async fn mailboxes_are_listed_and_watched(client: &Client) {
+async fn mailboxes_are_listed_and_watched(client: &Client) {
     let prefix = unique("listed");
     let [a, b] = ["a", "b"].map(|name| client.mailbox(format!("{prefix}/{name}")));
     let id = a.send(b.name(), "before").await.unwrap();
@@ -365,7 +365,7 @@ pub async fn mailboxes_are_listed_and_watched(client: &Client) {
     );
 }
 
-pub async fn requests_are_checked(client: &Client) {
+async fn requests_are_checked(client: &Client) {
     let mailbox = new_mailbox(client);
     let claim = || Claim { id: "m".into(), token: 1 };
     let valid = || mailbox.message_to(mailbox.name(), "");
@@ -399,4 +399,29 @@ pub async fn requests_are_checked(client: &Client) {
     let nobody = Target::Mailbox { to: None, from: None };
     assert_eq!(invalid_field(client.watch(nobody).start().await.map(drop)), "mailbox");
     assert_eq!((counts(&mailbox).await, mailbox.settings().await), ([0; 4], Ok(none)));
+}
+
+cases! {
+    real_time:
+    messages_come_in_the_order_of_their_arrival,
+    each_message_goes_to_one_of_many_consumers,
+    overwriting_or_deleting_a_message_ends_its_claim,
+    a_hop_is_one_transaction,
+    a_full_mailbox_refuses_senders_if_it_is_told_to,
+    a_retry_gets_the_answer_of_its_lost_attempt,
+    attempts_of_one_receive_that_overlap_get_the_same_message,
+    a_full_mailbox_drops_the_first_messages_of_a_batch,
+    the_claims_of_an_ended_lease_come_before_later_messages,
+    a_large_message_is_delivered_like_any_other,
+    mailboxes_are_listed_and_watched,
+    requests_are_checked,
+}
+
+cases! {
+    simulated_time:
+    a_claim_that_runs_out_is_lost,
+    a_claim_can_be_extended_and_ends_with_its_lease,
+    a_message_that_is_given_back_comes_again_after_its_delay,
+    dead_letters_are_listed_and_put_back,
+    a_key_against_duplicates_outlives_its_message,
 }

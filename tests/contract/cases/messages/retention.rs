@@ -7,7 +7,7 @@ use meshstore::{
 };
 
 use super::single::message;
-use crate::cases::{assert_missing, invalid_field, unique};
+use crate::contract::cases::{assert_missing, cases, invalid_field, unique};
 
 const AGE: Retention = Retention { max_age_ms: Some(1_000), max_count: None };
 
@@ -28,7 +28,7 @@ async fn kept(client: &Client, mailbox: &str, expected: usize) -> Vec<i64> {
     panic!("{mailbox} never holds {expected} messages");
 }
 
-pub async fn a_rule_is_kept_listed_and_deleted(client: &Client) {
+async fn a_rule_is_kept_listed_and_deleted(client: &Client) {
     let rules = client.retention();
     let a = unique("rule-a");
     let b = unique("rule-b");
@@ -49,7 +49,7 @@ pub async fn a_rule_is_kept_listed_and_deleted(client: &Client) {
     }
 }
 
-pub async fn rules_are_checked(client: &Client) {
+async fn rules_are_checked(client: &Client) {
     let rules = client.retention();
     let name = unique("unruled");
     for (wrong, field) in [
@@ -63,7 +63,7 @@ pub async fn rules_are_checked(client: &Client) {
     assert_eq!(invalid_field(rules.set(Some(&"x".repeat(256)), AGE).await), "mailbox");
 }
 
-pub async fn of_too_many_messages_the_oldest_go(client: &Client) {
+async fn of_too_many_messages_the_oldest_go(client: &Client) {
     let messages = client.messages();
     let mailbox = unique("count");
     let other = format!("{mailbox}x");
@@ -86,7 +86,7 @@ pub async fn of_too_many_messages_the_oldest_go(client: &Client) {
     assert_eq!(kept(client, &mailbox, 2).await, [0, 300]);
 }
 
-pub async fn messages_that_are_too_old_go(client: &Client) {
+async fn messages_that_are_too_old_go(client: &Client) {
     let messages = client.messages();
     let mailbox = unique("age");
     client.retention().set(Some(&mailbox), AGE).await.unwrap();
@@ -97,4 +97,12 @@ pub async fn messages_that_are_too_old_go(client: &Client) {
     messages.store(message(&unique("m"), "a", &mailbox, 1)).await.unwrap();
     kept(client, &mailbox, 0).await;
     client.retention().delete(Some(&mailbox)).await.unwrap();
+}
+
+cases! {
+    real_time:
+    a_rule_is_kept_listed_and_deleted,
+    rules_are_checked,
+    of_too_many_messages_the_oldest_go,
+    messages_that_are_too_old_go,
 }

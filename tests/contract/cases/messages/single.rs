@@ -2,13 +2,13 @@
 
 use meshstore::{Client, client::Message, limits};
 
-use crate::cases::{assert_missing, invalid_field, unique};
+use crate::contract::cases::{assert_missing, cases, invalid_field, unique};
 
 pub fn message(id: &str, from: &str, to: &str, timestamp: i64) -> Message {
     Message { id: id.into(), from: from.into(), to: to.into(), content: "hello".into(), timestamp, large: None }
 }
 
-pub async fn what_is_stored_is_read_back(client: &Client) {
+async fn what_is_stored_is_read_back(client: &Client) {
     let id = unique("read-back");
     let sent = message(&id, "a", "b", 1_700_000_000);
     let written = client.messages().store(sent.clone()).await.unwrap();
@@ -20,7 +20,7 @@ pub async fn what_is_stored_is_read_back(client: &Client) {
     assert_eq!(stored.value, sent);
 }
 
-pub async fn any_content_and_time_is_kept(client: &Client) {
+async fn any_content_and_time_is_kept(client: &Client) {
     let contents = [vec![], vec![0], (0..=255).collect(), vec![0xFF; 100_000]];
     for (content, timestamp) in contents.into_iter().zip([0, -1, i64::MIN, i64::MAX]) {
         let id = unique("any\0\u{10ffff}");
@@ -30,7 +30,7 @@ pub async fn any_content_and_time_is_kept(client: &Client) {
     }
 }
 
-pub async fn an_upsert_replaces_all_but_the_creation(client: &Client) {
+async fn an_upsert_replaces_all_but_the_creation(client: &Client) {
     let id = unique("upsert");
     let first = client.messages().store(message(&id, "a", "b", 1)).await.unwrap();
     let before = client.messages().get(&id).await.unwrap();
@@ -43,13 +43,13 @@ pub async fn an_upsert_replaces_all_but_the_creation(client: &Client) {
     assert_eq!(after.value, other);
 }
 
-pub async fn a_missing_message_is_not_found(client: &Client) {
+async fn a_missing_message_is_not_found(client: &Client) {
     let id = unique("missing");
     assert_missing(client.messages().get(&id).await, "message", &id);
     assert_missing(client.messages().delete(&id).await, "message", &id);
 }
 
-pub async fn a_deleted_message_is_gone(client: &Client) {
+async fn a_deleted_message_is_gone(client: &Client) {
     let id = unique("delete");
     let stored = client.messages().store(message(&id, "a", "b", 1)).await.unwrap();
     let deleted = client.messages().delete(&id).await.unwrap();
@@ -61,7 +61,7 @@ pub async fn a_deleted_message_is_gone(client: &Client) {
     assert_eq!((stored.create_revision, stored.version), (again.revision, 1));
 }
 
-pub async fn names_are_checked(client: &Client) {
+async fn names_are_checked(client: &Client) {
     let messages = client.messages();
     let longest = (unique("n") + &"x".repeat(limits::ID_BYTES))[..limits::ID_BYTES].to_owned();
     for wrong in ["", &format!("{longest}x"), &"é".repeat(limits::ID_BYTES / 2 + 1)] {
@@ -77,7 +77,7 @@ pub async fn names_are_checked(client: &Client) {
     assert_eq!(messages.get(&longest).await.unwrap().value.to, longest);
 }
 
-pub async fn content_is_bounded(client: &Client) {
+async fn content_is_bounded(client: &Client) {
     let id = unique("bounds");
     let sized = |bytes| Message { content: vec![7; bytes].into(), ..message(&id, "a", "b", 1) };
     client.messages().store(sized(limits::VALUE_BYTES)).await.unwrap();
@@ -85,4 +85,15 @@ pub async fn content_is_bounded(client: &Client) {
     assert_eq!(invalid_field(client.messages().store(sized(limits::VALUE_BYTES + 1)).await), "content");
     assert_eq!(client.messages().get(&id).await.unwrap().version, 1);
     client.messages().delete(&id).await.unwrap();
+}
+
+cases! {
+    real_time:
+    what_is_stored_is_read_back,
+    any_content_and_time_is_kept,
+    an_upsert_replaces_all_but_the_creation,
+    a_missing_message_is_not_found,
+    a_deleted_message_is_gone,
+    names_are_checked,
+    content_is_bounded,
 }

@@ -8,7 +8,7 @@ use meshstore::{
     },
 };
 
-use crate::cases::{invalid_field, unique};
+use crate::contract::cases::{cases, invalid_field, unique};
 
 const ALL: Indexes = Indexes { first: 0, last: 0 };
 
@@ -17,7 +17,7 @@ fn indexes(first: u64, last: u64) -> Indexes {
 }
 
 /// Entries are listed by index, then term, regardless of the order in which they were appended, and with their text unchanged.
-pub async fn a_group_keeps_its_entries_in_order(client: &Client) {
+async fn a_group_keeps_its_entries_in_order(client: &Client) {
     let log = client.group_log(&unique("group"));
     for (term, index) in [(1, 2), (1, 1), (3, 2), (2, 300)] {
         log.append(term, index, &format!("{{ \"at\":[{term}, {index}] }}")).await.unwrap();
@@ -44,7 +44,7 @@ pub async fn a_group_keeps_its_entries_in_order(client: &Client) {
 }
 
 /// A second entry with one term and index is refused, and the first stays.
-pub async fn a_position_is_taken_once(client: &Client) {
+async fn a_position_is_taken_once(client: &Client) {
     let log = client.group_log(&unique("group"));
     log.append(1, 1, "\"first\"").await.unwrap();
     let refused = log.append(1, 1, "\"second\"").await;
@@ -54,7 +54,7 @@ pub async fn a_position_is_taken_once(client: &Client) {
 }
 
 /// Deleting a range includes both ends. Deleting an empty range is no error.
-pub async fn a_range_is_deleted_whole(client: &Client) {
+async fn a_range_is_deleted_whole(client: &Client) {
     let log = client.group_log(&unique("group"));
     for index in 1..=9 {
         log.append(1, index, "null").await.unwrap();
@@ -72,7 +72,7 @@ pub async fn a_range_is_deleted_whole(client: &Client) {
 }
 
 /// A sender that trims its log through the last acknowledged index begins with 0, which is not the end of the log.
-pub async fn a_range_that_ends_at_zero_is_what_it_says(client: &Client) {
+async fn a_range_that_ends_at_zero_is_what_it_says(client: &Client) {
     let group = unique("group");
     let log = client.group_log(&group);
     for index in 0..=3 {
@@ -95,7 +95,7 @@ pub async fn a_range_that_ends_at_zero_is_what_it_says(client: &Client) {
 }
 
 /// An application can append to the Raft log, and read the entry at the returned position.
-pub async fn an_application_entry_stands_in_the_raft_log(client: &Client) {
+async fn an_application_entry_stands_in_the_raft_log(client: &Client) {
     let log = client.raft_log();
     let text = format!("{{ \"note\": \"{}\" }}", unique("entry"));
     let placed = log.append(&text).await.unwrap();
@@ -111,7 +111,7 @@ pub async fn an_application_entry_stands_in_the_raft_log(client: &Client) {
 }
 
 /// Entries that are appended at the same time get different positions, and none is lost.
-pub async fn entries_that_are_appended_together_have_places_of_their_own(client: &Client) {
+async fn entries_that_are_appended_together_have_places_of_their_own(client: &Client) {
     let log = client.raft_log();
     let texts: Vec<String> = (0..20).map(|n| format!("\"{}/{n}\"", unique("together"))).collect();
     let placed = futures_util::future::join_all(texts.iter().map(|text| log.append(text))).await;
@@ -124,7 +124,7 @@ pub async fn entries_that_are_appended_together_have_places_of_their_own(client:
 }
 
 /// The Raft log shows each write with its caller, operation and key.
-pub async fn the_raft_log_shows_what_was_written(client: &Client) {
+async fn the_raft_log_shows_what_was_written(client: &Client) {
     let key = unique("logged");
     let from = client.raft_log().append("1").await.unwrap().position.index;
     client.state().put(&key, "value").await.unwrap();
@@ -146,7 +146,7 @@ pub async fn the_raft_log_shows_what_was_written(client: &Client) {
 }
 
 /// Bad input is refused, and nothing is appended.
-pub async fn bad_log_entries_are_refused(client: &Client) {
+async fn bad_log_entries_are_refused(client: &Client) {
     let log = client.group_log(&unique("group"));
     assert_eq!(invalid_field(log.append(1, 1, "{").await), "entry_json");
     assert_eq!(invalid_field(client.group_log("").append(1, 1, "1").await), "group");
@@ -156,4 +156,16 @@ pub async fn bad_log_entries_are_refused(client: &Client) {
     let page = PageRequest { limit: 1_001, ..PageRequest::default() };
     assert_eq!(invalid_field(log.list(ALL, page).await), "limit");
     assert_eq!(log.list_all(ALL).await.unwrap(), []);
+}
+
+cases! {
+    real_time:
+    a_group_keeps_its_entries_in_order,
+    a_position_is_taken_once,
+    a_range_is_deleted_whole,
+    a_range_that_ends_at_zero_is_what_it_says,
+    an_application_entry_stands_in_the_raft_log,
+    entries_that_are_appended_together_have_places_of_their_own,
+    the_raft_log_shows_what_was_written,
+    bad_log_entries_are_refused,
 }

@@ -3,9 +3,9 @@
 use meshstore::Client;
 
 use super::tables::Table;
-use crate::cases::{assert_missing, invalid_field, unique};
+use crate::contract::cases::{assert_missing, invalid_field, table_cases, unique};
 
-pub async fn a_text_is_kept_exactly<T: Table>(client: &Client) {
+async fn a_text_is_kept_exactly<T: Table>(client: &Client) {
     let key = unique("exact");
     let texts = [
         "null",
@@ -28,7 +28,7 @@ pub async fn a_text_is_kept_exactly<T: Table>(client: &Client) {
     }
 }
 
-pub async fn what_is_no_json_is_refused<T: Table>(client: &Client) {
+async fn what_is_no_json_is_refused<T: Table>(client: &Client) {
     let key = unique("malformed");
     let texts = [
         "",
@@ -65,7 +65,7 @@ pub async fn what_is_no_json_is_refused<T: Table>(client: &Client) {
     assert_eq!((stored.value.as_str(), stored.version), ("1", 1));
 }
 
-pub async fn depth_is_bounded<T: Table>(client: &Client) {
+async fn depth_is_bounded<T: Table>(client: &Client) {
     let key = unique("depth");
     let nested = |levels| format!("{}{}", "[".repeat(levels), "]".repeat(levels));
     T::save(client, &key, &nested(64)).await.unwrap();
@@ -76,3 +76,9 @@ pub async fn depth_is_bounded<T: Table>(client: &Client) {
     let text = format!("\"{}\"", "[".repeat(1_000));
     T::save(client, &key, &text).await.unwrap();
 }
+
+table_cases!(node_state: NodeState, route: Route, config: Config => [
+    a_text_is_kept_exactly,
+    what_is_no_json_is_refused,
+    depth_is_bounded,
+]);

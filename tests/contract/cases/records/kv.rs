@@ -14,7 +14,7 @@ use meshstore::{
     },
 };
 
-use crate::cases::{invalid_field, leader, session, unique};
+use crate::contract::cases::{cases, invalid_field, leader, session, unique};
 
 fn json(text: &str) -> Value {
     Value::Json(text.into())
@@ -32,7 +32,7 @@ async fn keys(kv: &Kv, pattern: &str) -> Vec<String> {
     kv.list_all(pattern).await.unwrap()
 }
 
-pub async fn a_repeated_write_answers_as_the_first(client: &Client) {
+async fn a_repeated_write_answers_as_the_first(client: &Client) {
     let (name, kv) = namespace(client).await;
     let wire = leader(client).await;
     let session = session(&wire).await;
@@ -89,7 +89,7 @@ pub async fn a_repeated_write_answers_as_the_first(client: &Client) {
     assert_eq!(invalid_field(Err::<(), _>(error)), "set");
 }
 
-pub async fn a_repeated_write_of_many_keys_says_what_it_knows(client: &Client) {
+async fn a_repeated_write_of_many_keys_says_what_it_knows(client: &Client) {
     let (name, _) = namespace(client).await;
     let wire = leader(client).await;
     let session = session(&wire).await;
@@ -130,7 +130,7 @@ pub async fn a_repeated_write_of_many_keys_says_what_it_knows(client: &Client) {
     assert_eq!(storage.delete_many(twice(2)).await.unwrap().into_inner(), first);
 }
 
-pub async fn a_count_is_of_the_revision_that_is_asked_for(client: &Client) {
+async fn a_count_is_of_the_revision_that_is_asked_for(client: &Client) {
     let (name, kv) = namespace(client).await;
     let mut storage = StorageClient::new(leader(client).await);
     let mut count = async |revision| {
@@ -148,7 +148,7 @@ pub async fn a_count_is_of_the_revision_that_is_asked_for(client: &Client) {
     assert_eq!(count(None).await.unwrap().count, 51);
 }
 
-pub async fn namespaces_are_found_by_a_pattern(client: &Client) {
+async fn namespaces_are_found_by_a_pattern(client: &Client) {
     let name = unique("pattern");
     let namespaces = client.namespaces();
     for part in ["a", "b/x", "b/y", "c"] {
@@ -169,4 +169,12 @@ pub async fn namespaces_are_found_by_a_pattern(client: &Client) {
     // The default namespace exists before anything is written to it.
     assert_eq!(namespaces.all_matching("default").await.unwrap().len(), 1);
     assert_eq!(namespaces.matching("defaul*", PageRequest::default()).await.unwrap().1, 1);
+}
+
+cases! {
+    real_time:
+    a_repeated_write_answers_as_the_first,
+    a_repeated_write_of_many_keys_says_what_it_knows,
+    a_count_is_of_the_revision_that_is_asked_for,
+    namespaces_are_found_by_a_pattern,
 }

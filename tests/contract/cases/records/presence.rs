@@ -18,7 +18,7 @@ use meshstore::{
 };
 use serde_json::json;
 
-use crate::cases::{SHORT_TTL, assert_missing, invalid_field, leader, session, unique};
+use crate::contract::cases::{SHORT_TTL, assert_missing, cases, invalid_field, leader, session, unique};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -135,7 +135,7 @@ fn described(text: &str) -> NodeChange {
     NodeChange { description: Some(text.into()), ..NodeChange::default() }
 }
 
-pub async fn a_join_ties_lease_state_and_node_together(client: &Client) {
+async fn a_join_ties_lease_state_and_node_together(client: &Client) {
     let lab = Lab::diamond(client).await;
     let name = lab.name('a');
     assert_eq!(client.topology().observe(&name).await.unwrap().presence, None);
@@ -162,7 +162,7 @@ pub async fn a_join_ties_lease_state_and_node_together(client: &Client) {
     client.topology().node_by_name(&name).await.expect("the node stays");
 }
 
-pub async fn a_second_join_replaces_and_fences_the_first(client: &Client) {
+async fn a_second_join_replaces_and_fences_the_first(client: &Client) {
     let lab = Lab::diamond(client).await;
     let name = lab.name('a');
     let first = client.presence(&lab.mesh, &name).ttl(SHORT_TTL).state_json("1").join().await.unwrap();
@@ -191,7 +191,7 @@ pub async fn a_second_join_replaces_and_fences_the_first(client: &Client) {
     third.leave().await.unwrap();
 }
 
-pub async fn a_node_that_goes_takes_its_presence_along(client: &Client) {
+async fn a_node_that_goes_takes_its_presence_along(client: &Client) {
     let lab = Lab::diamond(client).await;
     let topology = client.topology().by("ada", "a test");
     let mesh_id = lab.mesh_id().await;
@@ -222,7 +222,7 @@ pub async fn a_node_that_goes_takes_its_presence_along(client: &Client) {
     lab.assert_ended(&x).await;
 }
 
-pub async fn a_presence_that_is_not_renewed_expires(client: &Client) {
+async fn a_presence_that_is_not_renewed_expires(client: &Client) {
     let lab = Lab::diamond(client).await;
     let name = lab.name('a');
     drop(client.presence(&lab.mesh, &name).ttl(Duration::from_secs(1)).state_json("1").join().await.unwrap());
@@ -232,7 +232,7 @@ pub async fn a_presence_that_is_not_renewed_expires(client: &Client) {
     assert_missing(client.node_state().get(&name).await, "node state", &name);
 }
 
-pub async fn a_repeated_join_answers_as_the_first(client: &Client) {
+async fn a_repeated_join_answers_as_the_first(client: &Client) {
     let lab = Lab::diamond(client).await;
     let wire = leader(client).await;
     let session = session(&wire).await;
@@ -250,7 +250,7 @@ pub async fn a_repeated_join_answers_as_the_first(client: &Client) {
     successor.check().await.expect("a late attempt replaces nobody");
 }
 
-pub async fn joins_and_reports_are_checked(client: &Client) {
+async fn joins_and_reports_are_checked(client: &Client) {
     let lab = Lab::diamond(client).await;
     let other = Lab::diamond(client).await;
     let topology = client.topology();
@@ -304,7 +304,7 @@ pub async fn joins_and_reports_are_checked(client: &Client) {
     assert_missing(answer, "mesh route", &format!("between {a} and {}", lab.name('d')));
 }
 
-pub async fn link_reports_are_no_changes_of_the_topology(client: &Client) {
+async fn link_reports_are_no_changes_of_the_topology(client: &Client) {
     let lab = Lab::diamond(client).await;
     let topology = client.topology();
     let waiting = topology.apply_to_confirm(lab.spec("abcde", &["ab"]), None, HOUR).await.unwrap().revision;
@@ -320,7 +320,7 @@ pub async fn link_reports_are_no_changes_of_the_topology(client: &Client) {
     assert_eq!(topology.observe(presence.node()).await.unwrap().links, [(lab.name('b'), Link::down())].into());
 }
 
-pub async fn a_report_that_differs_little_is_not_stored(client: &Client) {
+async fn a_report_that_differs_little_is_not_stored(client: &Client) {
     let lab = Lab::diamond(client).await;
     let presence = lab.join('a').await;
     presence.report_link(&lab.name('c'), Link::down()).await.unwrap();
@@ -331,7 +331,7 @@ pub async fn a_report_that_differs_little_is_not_stored(client: &Client) {
     }
 }
 
-pub async fn paths_go_over_what_is_observed_up(client: &Client) {
+async fn paths_go_over_what_is_observed_up(client: &Client) {
     let lab = Lab::diamond(client).await;
     let by_cost = PathOptions::default;
     assert_eq!(lab.next_hops('d', by_cost()).await, "", "nobody is present");
@@ -354,7 +354,7 @@ pub async fn paths_go_over_what_is_observed_up(client: &Client) {
     assert_eq!(lab.next_hops('d', by_cost()).await, "", "one end that says down is enough");
 }
 
-pub async fn local_paths_follow_every_change(client: &Client) {
+async fn local_paths_follow_every_change(client: &Client) {
     let lab = Lab::diamond(client).await;
     let topology = client.topology();
     let [a, b, c, d] = lab.bring_up().await;
@@ -381,7 +381,7 @@ pub async fn local_paths_follow_every_change(client: &Client) {
     lab.await_next_hops(&mut paths, "").await;
 }
 
-pub async fn a_failure_to_apply_is_shown_and_stops_the_confirmation(client: &Client) {
+async fn a_failure_to_apply_is_shown_and_stops_the_confirmation(client: &Client) {
     let lab = Lab::diamond(client).await;
     let topology = client.topology();
     let nodes = Selector { mesh_id: lab.mesh_id().await, ..Selector::default() };
@@ -409,7 +409,7 @@ pub async fn a_failure_to_apply_is_shown_and_stops_the_confirmation(client: &Cli
     topology.confirm(0).await.unwrap();
 }
 
-pub async fn a_change_that_waits_holds_up_only_its_own_mesh(client: &Client) {
+async fn a_change_that_waits_holds_up_only_its_own_mesh(client: &Client) {
     let topology = client.topology();
     let kept = Lab::diamond(client).await;
     let rejected = Lab::diamond(client).await;
@@ -442,7 +442,7 @@ pub async fn a_change_that_waits_holds_up_only_its_own_mesh(client: &Client) {
     assert_refused(topology.reject(expiring_at).await, "was rolled back");
 }
 
-pub async fn nothing_gets_in_the_way_of_a_rollback(client: &Client) {
+async fn nothing_gets_in_the_way_of_a_rollback(client: &Client) {
     let topology = client.topology();
     let lab = Lab::diamond(client).await;
     let other = Lab::diamond(client).await;
@@ -462,4 +462,25 @@ pub async fn nothing_gets_in_the_way_of_a_rollback(client: &Client) {
     other.modify('a', into(&old_region)).await.unwrap();
     topology.reject(waiting.revision).await.unwrap();
     assert_eq!(topology.node_by_name(&lab.name('d')).await.unwrap().value.region_id, Some(old_region));
+}
+
+cases! {
+    real_time:
+    a_join_ties_lease_state_and_node_together,
+    a_node_that_goes_takes_its_presence_along,
+    a_repeated_join_answers_as_the_first,
+    joins_and_reports_are_checked,
+    link_reports_are_no_changes_of_the_topology,
+    a_report_that_differs_little_is_not_stored,
+    paths_go_over_what_is_observed_up,
+    local_paths_follow_every_change,
+    a_failure_to_apply_is_shown_and_stops_the_confirmation,
+    nothing_gets_in_the_way_of_a_rollback,
+}
+
+cases! {
+    simulated_time:
+    a_second_join_replaces_and_fences_the_first,
+    a_presence_that_is_not_renewed_expires,
+    a_change_that_waits_holds_up_only_its_own_mesh,
 }

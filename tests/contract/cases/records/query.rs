@@ -16,7 +16,7 @@ use meshstore::{
 };
 use tokio::task::JoinSet;
 
-use crate::cases::{assert_missing, invalid_field, leader, unique};
+use crate::contract::cases::{assert_missing, cases, invalid_field, leader, unique};
 
 fn json(text: impl Into<String>) -> Value {
     Value::Json(text.into())
@@ -66,7 +66,7 @@ fn condition(field: &str, operator: &str, value: &str) -> String {
     format!(r#"{{"field":"{field}","operator":"{operator}","value":{value}}}"#)
 }
 
-pub async fn values_are_found_by_what_is_in_them(client: &Client) {
+async fn values_are_found_by_what_is_in_them(client: &Client) {
     let (_, kv) = people(client).await;
     for (field, operator, value, expected) in [
         ("age", "eq", "36.0", "ada"),
@@ -104,7 +104,7 @@ pub async fn values_are_found_by_what_is_in_them(client: &Client) {
     assert_eq!(photo, kv.get("photo").await.unwrap(), "an answer is the whole value, with what is known of it");
 }
 
-pub async fn numbers_are_compared_exactly(client: &Client) {
+async fn numbers_are_compared_exactly(client: &Client) {
     let kv = client.kv(unique("numbers"));
     for (key, number) in [
         ("a", "9007199254740992"),
@@ -130,7 +130,7 @@ pub async fn numbers_are_compared_exactly(client: &Client) {
     }
 }
 
-pub async fn what_is_found_is_sorted(client: &Client) {
+async fn what_is_found_is_sorted(client: &Client) {
     let (_, kv) = people(client).await;
     for indexed in [false, true] {
         if indexed {
@@ -159,7 +159,7 @@ pub async fn what_is_found_is_sorted(client: &Client) {
     }
 }
 
-pub async fn pages_of_a_query_show_one_revision_while_others_write(client: &Client) {
+async fn pages_of_a_query_show_one_revision_while_others_write(client: &Client) {
     let kv = client.kv(unique("pages"));
     let write = async |n: u32, m: u32| {
         kv.set(Set::new(format!("k{n:02}"), json(format!("{{\"n\":{n},\"m\":{m}}}")))).await.unwrap();
@@ -197,7 +197,7 @@ pub async fn pages_of_a_query_show_one_revision_while_others_write(client: &Clie
     assert_eq!(kv.query(filter).limit(18).page().await.unwrap().next_cursor, "");
 }
 
-pub async fn an_index_is_used_and_shown(client: &Client) {
+async fn an_index_is_used_and_shown(client: &Client) {
     let name = unique("indexed");
     let kv = client.kv(&name);
     let sets = (0..600).map(|n| Set::new(format!("k{n:03}"), json(format!("{{\"n\":{n},\"s\":\"t{}\"}}", n % 4))));
@@ -244,7 +244,7 @@ async fn both(kv: &Kv) -> (BTreeSet<String>, BTreeSet<String>) {
     (names(indexed.entries).collect(), names(scanned).collect())
 }
 
-pub async fn every_write_keeps_the_indexes(client: &Client) {
+async fn every_write_keeps_the_indexes(client: &Client) {
     let name = unique("kept");
     let by_n = || vec![SortField::ascending("n")];
     client
@@ -274,7 +274,7 @@ pub async fn every_write_keeps_the_indexes(client: &Client) {
     assert_missing(kv.get_at("a", first - 1).await, "value", &format!("a in namespace {name}"));
 }
 
-pub async fn an_index_that_is_created_while_others_write_misses_nothing(client: &Client) {
+async fn an_index_that_is_created_while_others_write_misses_nothing(client: &Client) {
     let kv = client.kv(unique("busy"));
     let sets = (0..400).map(|n| Set::new(format!("old{n:03}"), json(format!("{{\"n\":{n}}}"))));
     kv.set_many(sets.collect()).await.unwrap();
@@ -316,7 +316,7 @@ pub async fn an_index_that_is_created_while_others_write_misses_nothing(client: 
     assert_eq!(indexed.len(), 4 * 60 + 400 - 60);
 }
 
-pub async fn indexes_go_with_their_namespace(client: &Client) {
+async fn indexes_go_with_their_namespace(client: &Client) {
     let name = unique("cleared");
     let kv = client.kv(&name);
     kv.set(Set::new("a", json("{\"n\":1}"))).await.unwrap();
@@ -336,7 +336,7 @@ pub async fn indexes_go_with_their_namespace(client: &Client) {
     assert_eq!(found(&kv, &condition("n", "eq", "3")).await, ["a"]);
 }
 
-pub async fn a_query_reads_in_every_mode_on_every_node(client: &Client) {
+async fn a_query_reads_in_every_mode_on_every_node(client: &Client) {
     let (name, kv) = people(client).await;
     let filter = Filter::of("age", Operator::Gt, &40).unwrap();
     let last = client.last_seen_revision();
@@ -348,7 +348,7 @@ pub async fn a_query_reads_in_every_mode_on_every_node(client: &Client) {
     }
 }
 
-pub async fn bad_queries_are_refused(client: &Client) {
+async fn bad_queries_are_refused(client: &Client) {
     let (_, kv) = people(client).await;
     for (field, operator, value, wrong) in [
         ("age", "gt", "{}", "filter.value"),
@@ -397,7 +397,7 @@ pub async fn bad_queries_are_refused(client: &Client) {
     assert_eq!(kv.indexes().await.unwrap(), []);
 }
 
-pub async fn filters_that_only_the_wire_can_carry_are_refused(client: &Client) {
+async fn filters_that_only_the_wire_can_carry_are_refused(client: &Client) {
     let (name, _) = people(client).await;
     let mut wire = StorageClient::new(leader(client).await);
     let unknown = v1::FieldCondition { field: "age".into(), operator: 77, value_json: "1".into(), like_mongodb: false };
@@ -416,7 +416,7 @@ pub async fn filters_that_only_the_wire_can_carry_are_refused(client: &Client) {
     }
 }
 
-pub async fn conditions_like_mongodb_see_missing_fields_and_lists(client: &Client) {
+async fn conditions_like_mongodb_see_missing_fields_and_lists(client: &Client) {
     let kv = client.kv(unique("mongodb"));
     let values = [("list", r#"{"n":[1,5]}"#), ("missing", "{}"), ("null", r#"{"n":null}"#), ("one", r#"{"n":1}"#)];
     kv.set_many(values.map(|(key, value)| Set::new(key, json(value))).into()).await.unwrap();
@@ -436,4 +436,20 @@ pub async fn conditions_like_mongodb_see_missing_fields_and_lists(client: &Clien
             assert_eq!(found(&kv, &filter).await.join(" "), keys, "{filter}, indexed: {is_indexed}");
         }
     }
+}
+
+cases! {
+    real_time:
+    conditions_like_mongodb_see_missing_fields_and_lists,
+    values_are_found_by_what_is_in_them,
+    numbers_are_compared_exactly,
+    what_is_found_is_sorted,
+    pages_of_a_query_show_one_revision_while_others_write,
+    an_index_is_used_and_shown,
+    every_write_keeps_the_indexes,
+    an_index_that_is_created_while_others_write_misses_nothing,
+    indexes_go_with_their_namespace,
+    a_query_reads_in_every_mode_on_every_node,
+    bad_queries_are_refused,
+    filters_that_only_the_wire_can_carry_are_refused,
 }

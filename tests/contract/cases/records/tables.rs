@@ -8,7 +8,7 @@ use meshstore::{
     limits,
 };
 
-use crate::cases::{assert_missing, invalid_field, unique};
+use crate::contract::cases::{assert_missing, cases, invalid_field, table_cases, unique};
 
 /// A table, accessed through the client. Values are JSON texts; the table `State` stores them as bytes.
 pub trait Table: Send + Sync + 'static {
@@ -153,7 +153,7 @@ async fn save_each<T: Table>(client: &Client, keys: &[String]) {
     }
 }
 
-pub async fn what_is_stored_is_read_back<T: Table>(client: &Client) {
+async fn what_is_stored_is_read_back<T: Table>(client: &Client) {
     let key = unique("read-back");
     let written = T::save(client, &key, "{\"a\": 1}").await.unwrap();
     assert_ne!(written.leader_id, 0);
@@ -165,7 +165,7 @@ pub async fn what_is_stored_is_read_back<T: Table>(client: &Client) {
     assert_ne!(stored.created_at_ms, 0);
 }
 
-pub async fn an_upsert_keeps_the_creation<T: Table>(client: &Client) {
+async fn an_upsert_keeps_the_creation<T: Table>(client: &Client) {
     let key = unique("upsert");
     let first = T::save(client, &key, "1").await.unwrap();
     let before = T::get(client, &key).await.unwrap();
@@ -182,13 +182,13 @@ pub async fn an_upsert_keeps_the_creation<T: Table>(client: &Client) {
     assert!(again.updated_at_ms >= after.updated_at_ms && after.updated_at_ms >= before.updated_at_ms);
 }
 
-pub async fn what_is_missing_is_not_found<T: Table>(client: &Client) {
+async fn what_is_missing_is_not_found<T: Table>(client: &Client) {
     let key = unique("missing");
     assert_missing(T::get(client, &key).await, T::KIND, &key);
     assert_missing(T::delete(client, &key).await, T::KIND, &key);
 }
 
-pub async fn what_is_deleted_is_gone<T: Table>(client: &Client) {
+async fn what_is_deleted_is_gone<T: Table>(client: &Client) {
     let key = unique("delete");
     let first = T::save(client, &key, "1").await.unwrap();
     let deleted = T::delete(client, &key).await.unwrap();
@@ -202,7 +202,7 @@ pub async fn what_is_deleted_is_gone<T: Table>(client: &Client) {
     assert_eq!((stored.create_revision, stored.version), (second.revision, 1));
 }
 
-pub async fn keys_are_checked<T: Table>(client: &Client) {
+async fn keys_are_checked<T: Table>(client: &Client) {
     let longest = unique("longest") + &"x".repeat(T::KEY_BYTES);
     let longest = &longest[..T::KEY_BYTES];
     // The limit counts bytes, not characters.
@@ -219,7 +219,7 @@ pub async fn keys_are_checked<T: Table>(client: &Client) {
     assert_missing(T::get(client, longest).await, T::KIND, longest);
 }
 
-pub async fn any_key_is_kept_apart<T: Table>(client: &Client) {
+async fn any_key_is_kept_apart<T: Table>(client: &Client) {
     let prefix = unique("odd");
     let odd = ["", "\0", "\0\0", "\u{1}", " ", "/", "%2F", "a", "A", "a\nb", "é", "e\u{301}", "\u{10ffff}"];
     let mut keys: Vec<String> = odd.iter().map(|odd| format!("{prefix}{odd}")).collect();
@@ -235,7 +235,7 @@ pub async fn any_key_is_kept_apart<T: Table>(client: &Client) {
     assert_eq!(all_keys::<T>(client, &prefix, 1_000).await, keys);
 }
 
-pub async fn values_are_bounded<T: Table>(client: &Client) {
+async fn values_are_bounded<T: Table>(client: &Client) {
     let key = unique("bounds");
     let largest = format!("\"{}\"", "x".repeat(limits::VALUE_BYTES - 2));
     T::save(client, &key, &largest).await.unwrap();
@@ -246,7 +246,7 @@ pub async fn values_are_bounded<T: Table>(client: &Client) {
     T::delete(client, &key).await.unwrap();
 }
 
-pub async fn a_list_is_in_key_order<T: Table>(client: &Client) {
+async fn a_list_is_in_key_order<T: Table>(client: &Client) {
     let prefix = unique("order");
     assert_eq!(all_keys::<T>(client, &prefix, 1_000).await, [""; 0]);
     let mut keys: Vec<String> = ["b", "a", "ab", "B", "10", "9"].iter().map(|key| format!("{prefix}{key}")).collect();
@@ -255,7 +255,7 @@ pub async fn a_list_is_in_key_order<T: Table>(client: &Client) {
     assert_eq!(all_keys::<T>(client, &prefix, 1_000).await, keys);
 }
 
-pub async fn pages_follow_each_other<T: Table>(client: &Client) {
+async fn pages_follow_each_other<T: Table>(client: &Client) {
     let prefix = unique("pages");
     let keys: Vec<String> = (0..45).map(|number| format!("{prefix}{number:03}")).collect();
     save_each::<T>(client, &keys).await;
@@ -264,7 +264,7 @@ pub async fn pages_follow_each_other<T: Table>(client: &Client) {
     }
 }
 
-pub async fn pages_show_one_revision_while_others_write<T: Table>(client: &Client) {
+async fn pages_show_one_revision_while_others_write<T: Table>(client: &Client) {
     let prefix = unique("stable");
     let keys: Vec<String> = (0..6).map(|number| format!("{prefix}{number}")).collect();
     save_each::<T>(client, &keys).await;
@@ -292,7 +292,7 @@ pub async fn pages_show_one_revision_while_others_write<T: Table>(client: &Clien
     assert!(now.contains(&format!("{prefix}25")) && !now.contains(&keys[3]), "{now:?}");
 }
 
-pub async fn a_wrong_cursor_or_limit_is_refused<T: Table>(client: &Client) {
+async fn a_wrong_cursor_or_limit_is_refused<T: Table>(client: &Client) {
     let prefix = unique("cursor");
     save_each::<T>(client, &[format!("{prefix}a"), format!("{prefix}b")]).await;
     let list = async |limit, cursor: &str| T::list(client, &prefix, PageRequest { limit, cursor: cursor.into() }).await;
@@ -310,7 +310,7 @@ pub async fn a_wrong_cursor_or_limit_is_refused<T: Table>(client: &Client) {
     assert_eq!(invalid_field(list(u32::MAX, "").await), "limit");
 }
 
-pub async fn a_prefix_selects<T: Table>(client: &Client) {
+async fn a_prefix_selects<T: Table>(client: &Client) {
     let prefix = unique("prefix");
     let keys: Vec<String> = ["a", "a/", "a/1", "a/1/2", "a0", "b"].iter().map(|key| format!("{prefix}{key}")).collect();
     save_each::<T>(client, &keys).await;
@@ -327,7 +327,7 @@ pub async fn a_prefix_selects<T: Table>(client: &Client) {
     assert_eq!(invalid_field(other), "cursor");
 }
 
-pub async fn one_name_is_another_record_in_each_table(client: &Client) {
+async fn one_name_is_another_record_in_each_table(client: &Client) {
     async fn check<T: Table>(client: &Client, key: &str, value: &str) {
         assert_eq!(T::get(client, key).await.unwrap().value, value);
     }
@@ -345,7 +345,7 @@ pub async fn one_name_is_another_record_in_each_table(client: &Client) {
     check::<Config>(client, &key, "4").await;
 }
 
-pub async fn a_cursor_of_another_table_is_refused(client: &Client) {
+async fn a_cursor_of_another_table_is_refused(client: &Client) {
     fn field(answer: Result<impl Debug>) -> String {
         invalid_field(answer)
     }
@@ -359,3 +359,24 @@ pub async fn a_cursor_of_another_table_is_refused(client: &Client) {
     assert_eq!(field(NodeState::list(client, &prefix, next()).await), "cursor");
     assert_eq!(field(client.messages().list(Default::default(), next()).await), "cursor");
 }
+
+cases! {
+    real_time:
+    one_name_is_another_record_in_each_table,
+    a_cursor_of_another_table_is_refused,
+}
+
+table_cases!(state: State, node_state: NodeState, route: Route, config: Config => [
+    what_is_stored_is_read_back,
+    an_upsert_keeps_the_creation,
+    what_is_missing_is_not_found,
+    what_is_deleted_is_gone,
+    keys_are_checked,
+    any_key_is_kept_apart,
+    values_are_bounded,
+    a_list_is_in_key_order,
+    pages_follow_each_other,
+    pages_show_one_revision_while_others_write,
+    a_wrong_cursor_or_limit_is_refused,
+]);
+table_cases!(state_prefix: State, route_prefix: Route, config_prefix: Config => [a_prefix_selects]);

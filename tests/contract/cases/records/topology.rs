@@ -19,7 +19,7 @@ use meshstore::{
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::task::JoinSet;
 
-use crate::cases::{SHORT_TTL, assert_missing, invalid_field, leader, patient, session, unique};
+use crate::contract::cases::{SHORT_TTL, assert_missing, cases, invalid_field, leader, session, unique};
 
 fn open() -> MeshChange {
     MeshChange { join: Some(JoinPolicy::Open), ..MeshChange::default() }
@@ -61,7 +61,7 @@ fn is_id(id: &str, prefix: &str) -> bool {
     digits.len() == 26 && digits.bytes().all(|byte| b"0123456789ABCDEFGHJKMNPQRSTVWXYZ".contains(&byte))
 }
 
-pub async fn a_seeded_mesh_has_the_defaults_of_the_tables(client: &Client) {
+async fn a_seeded_mesh_has_the_defaults_of_the_tables(client: &Client) {
     let topology = client.topology();
     let mesh_name = unique("mesh");
     let node_name = unique("node");
@@ -80,7 +80,7 @@ pub async fn a_seeded_mesh_has_the_defaults_of_the_tables(client: &Client) {
     assert!(topology.meshes().await.unwrap().iter().any(|listed| listed.value.id == mesh_id));
 }
 
-pub async fn names_are_unique_and_nothing_changes_if_one_is_taken(client: &Client) {
+async fn names_are_unique_and_nothing_changes_if_one_is_taken(client: &Client) {
     let topology = client.topology();
     let name = unique("mesh");
     let taken = unique("node");
@@ -96,7 +96,7 @@ pub async fn names_are_unique_and_nothing_changes_if_one_is_taken(client: &Clien
     assert_eq!(history(&topology, before).await.len(), 1, "only the one that joined");
 }
 
-pub async fn who_may_join_is_the_mesh_s_to_say(client: &Client) {
+async fn who_may_join_is_the_mesh_s_to_say(client: &Client) {
     let topology = client.topology();
     assert_eq!(
         invalid_field(topology.create_mesh(&unique("mesh"), MeshChange::default(), None, node(&unique("node"))).await),
@@ -122,7 +122,7 @@ pub async fn who_may_join_is_the_mesh_s_to_say(client: &Client) {
     }));
 }
 
-pub async fn routes_connect_nodes_of_one_mesh_once(client: &Client) {
+async fn routes_connect_nodes_of_one_mesh_once(client: &Client) {
     let topology = client.topology();
     let (mesh_id, nodes) = mesh(&topology, 3).await;
     let a = nodes[0].as_str();
@@ -162,7 +162,7 @@ pub async fn routes_connect_nodes_of_one_mesh_once(client: &Client) {
     assert_eq!(invalid_field(topology.add_route(&mesh_id, a, "b", RouteChange::default()).await), "target_node_id");
 }
 
-pub async fn a_node_that_goes_takes_its_routes_along(client: &Client) {
+async fn a_node_that_goes_takes_its_routes_along(client: &Client) {
     let topology = client.topology();
     let (mesh_id, nodes) = mesh(&topology, 3).await;
     for (from, to) in [(0, 1), (1, 2), (2, 0), (0, 2)] {
@@ -186,7 +186,7 @@ pub async fn a_node_that_goes_takes_its_routes_along(client: &Client) {
     assert_missing(topology.node(&nodes[2]).await, "node", &nodes[2]);
 }
 
-pub async fn a_region_that_goes_leaves_its_nodes(client: &Client) {
+async fn a_region_that_goes_leaves_its_nodes(client: &Client) {
     let topology = client.topology();
     let region = RegionChange { latitude: Some(52.5), ..RegionChange::default() };
     let region_id = topology.add_region(&unique("region"), region).await.unwrap();
@@ -201,7 +201,7 @@ pub async fn a_region_that_goes_leaves_its_nodes(client: &Client) {
     assert_eq!(invalid_field(topology.add_region(&unique("region"), off).await), "longitude");
 }
 
-pub async fn nodes_are_checked(client: &Client) {
+async fn nodes_are_checked(client: &Client) {
     let topology = client.topology();
     let (mesh_id, nodes) = mesh(&topology, 1).await;
     let modify = |change| topology.modify_node(&mesh_id, &nodes[0], change);
@@ -257,7 +257,7 @@ async fn shown(topology: &Topology, mesh: &str) -> MeshTopology {
     MeshTopology { changed: 0, ..topology.show(&id).await.unwrap() }
 }
 
-pub async fn a_whole_mesh_is_applied_as_one_change(client: &Client) {
+async fn a_whole_mesh_is_applied_as_one_change(client: &Client) {
     let topology = client.topology();
     let mesh = unique("mesh");
     let mut members = names(12);
@@ -303,7 +303,7 @@ pub async fn a_whole_mesh_is_applied_as_one_change(client: &Client) {
     assert_eq!(history(&topology, before).await.len(), 5);
 }
 
-pub async fn what_is_wrong_in_a_specification_is_named_with_its_place(client: &Client) {
+async fn what_is_wrong_in_a_specification_is_named_with_its_place(client: &Client) {
     let topology = client.topology();
     let mesh = unique("mesh");
     let members = names(3);
@@ -330,7 +330,7 @@ pub async fn what_is_wrong_in_a_specification_is_named_with_its_place(client: &C
     assert!(why.starts_with("nodes[0]: ") && why.contains("another mesh"), "{why}");
 }
 
-pub async fn a_rollback_restores_exactly(client: &Client) {
+async fn a_rollback_restores_exactly(client: &Client) {
     let topology = client.topology();
     let mesh = unique("mesh");
     let mut members = names(4);
@@ -370,7 +370,7 @@ pub async fn a_rollback_restores_exactly(client: &Client) {
     assert!(topology.diff(at, back.revision).await.unwrap().is_empty(), "there and back");
 }
 
-pub async fn an_unconfirmed_change_is_rolled_back(client: &Client) {
+async fn an_unconfirmed_change_is_rolled_back(client: &Client) {
     let topology = client.topology();
     let mesh = unique("mesh");
     let mut members = names(3);
@@ -396,8 +396,8 @@ pub async fn an_unconfirmed_change_is_rolled_back(client: &Client) {
 }
 
 /// A change that must be confirmed is refused if its rollback would not fit into one transaction.
-pub async fn a_large_change_waits_only_if_there_is_a_way_back(client: &Client) {
-    let topology = patient(client).topology();
+async fn a_large_change_waits_only_if_there_is_a_way_back(client: &Client) {
+    let topology = client.topology();
     let mesh = unique("mesh");
     let of = |count: usize| Spec { routes: vec![], ..ring(&mesh, &names(count)) };
     let before = revision(client).await;
@@ -445,7 +445,7 @@ fn described(node: NodeSpec, text: &str) -> NodeSpec {
     NodeSpec { change: NodeChange { description: Some(text.into()), ..node.change }, ..node }
 }
 
-pub async fn while_a_change_waits_others_are_refused(client: &Client) {
+async fn while_a_change_waits_others_are_refused(client: &Client) {
     let topology = client.topology();
     let why = refusal(topology.confirm(0).await);
     assert!(why.contains("no change of the topology is waiting"), "{why}");
@@ -486,7 +486,7 @@ pub async fn while_a_change_waits_others_are_refused(client: &Client) {
 }
 
 /// Fields that a specification omits are kept, including the region.
-pub async fn a_node_stays_in_its_region_unless_told_otherwise(client: &Client) {
+async fn a_node_stays_in_its_region_unless_told_otherwise(client: &Client) {
     let topology = client.topology();
     let mesh = unique("mesh");
     let members = names(2);
@@ -503,7 +503,7 @@ pub async fn a_node_stays_in_its_region_unless_told_otherwise(client: &Client) {
     assert!(shown(&topology, &mesh).await.nodes.iter().all(|node| node.region_id.is_none()));
 }
 
-pub async fn who_has_applied_a_revision_is_known(client: &Client) {
+async fn who_has_applied_a_revision_is_known(client: &Client) {
     let topology = client.topology();
     let (mesh_id, nodes) = mesh(&topology, 3).await;
     let all = Selector { mesh_id: mesh_id.clone(), ..Selector::default() };
@@ -535,7 +535,7 @@ pub async fn who_has_applied_a_revision_is_known(client: &Client) {
     assert_eq!(topology.applied(all).await.unwrap().nodes.len(), 2, "who has left is not asked for");
 }
 
-pub async fn a_storage_node_knows_whom_it_serves(client: &Client) {
+async fn a_storage_node_knows_whom_it_serves(client: &Client) {
     let topology = client.topology();
     let (mesh_id, nodes) = mesh(&topology, 1).await;
     let storage_node = 1_000_000 + u64::from(std::process::id());
@@ -548,7 +548,7 @@ pub async fn a_storage_node_knows_whom_it_serves(client: &Client) {
     assert_missing(topology.set_local_identity(storage_node, &nodes[0]).await, "node", &nodes[0]);
 }
 
-pub async fn a_repeated_attempt_founds_one_mesh(client: &Client) {
+async fn a_repeated_attempt_founds_one_mesh(client: &Client) {
     let wire = leader(client).await;
     let session = session(&wire).await;
     let mesh_name = unique("mesh");
@@ -582,7 +582,7 @@ pub async fn a_repeated_attempt_founds_one_mesh(client: &Client) {
 }
 
 /// A repeated attempt to join gets the first answer, whatever happened to the mesh meanwhile.
-pub async fn a_repeated_attempt_joins_once(client: &Client) {
+async fn a_repeated_attempt_joins_once(client: &Client) {
     let topology = client.topology();
     let (mesh_id, _) = mesh(&topology, 1).await;
     let wire = leader(client).await;
@@ -608,7 +608,7 @@ pub async fn a_repeated_attempt_joins_once(client: &Client) {
     assert_eq!(direct.join_mesh(request(3, &name)).await.unwrap().into_inner(), first);
 }
 
-pub async fn regions_are_changed_and_listed(client: &Client) {
+async fn regions_are_changed_and_listed(client: &Client) {
     let topology = client.topology();
     let name = unique("region");
     let id = topology.add_region(&name, RegionChange::default()).await.unwrap();
@@ -621,7 +621,7 @@ pub async fn regions_are_changed_and_listed(client: &Client) {
     assert_eq!(invalid_field(topology.modify_region(&id, wrong).await), "latitude");
 }
 
-pub async fn conflicting_changes_leave_no_dangling_route(client: &Client) {
+async fn conflicting_changes_leave_no_dangling_route(client: &Client) {
     let topology = client.topology();
     let (mesh_id, nodes) = mesh(&topology, 6).await;
     let mut tasks = JoinSet::new();
@@ -654,4 +654,32 @@ pub async fn conflicting_changes_leave_no_dangling_route(client: &Client) {
     for route in &shown.routes {
         assert!(members.contains(route.source_node_id.as_str()) && members.contains(route.target_node_id.as_str()));
     }
+}
+
+cases! {
+    real_time:
+    a_seeded_mesh_has_the_defaults_of_the_tables,
+    names_are_unique_and_nothing_changes_if_one_is_taken,
+    who_may_join_is_the_mesh_s_to_say,
+    routes_connect_nodes_of_one_mesh_once,
+    a_node_that_goes_takes_its_routes_along,
+    a_region_that_goes_leaves_its_nodes,
+    nodes_are_checked,
+    a_whole_mesh_is_applied_as_one_change,
+    what_is_wrong_in_a_specification_is_named_with_its_place,
+    a_rollback_restores_exactly,
+    while_a_change_waits_others_are_refused,
+    a_node_stays_in_its_region_unless_told_otherwise,
+    who_has_applied_a_revision_is_known,
+    a_storage_node_knows_whom_it_serves,
+    a_repeated_attempt_founds_one_mesh,
+    a_repeated_attempt_joins_once,
+    regions_are_changed_and_listed,
+    conflicting_changes_leave_no_dangling_route,
+}
+
+cases! {
+    simulated_time:
+    an_unconfirmed_change_is_rolled_back,
+    a_large_change_waits_only_if_there_is_a_way_back,
 }

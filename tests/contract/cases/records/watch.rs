@@ -15,7 +15,7 @@ use meshstore::{
     },
 };
 
-use crate::cases::{invalid_field, leader, unique};
+use crate::contract::cases::{cases, invalid_field, leader, unique};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -91,7 +91,7 @@ async fn set(kv: &Kv, key: &str, value: &str) -> u64 {
     kv.set(Set::new(key, json(value))).await.unwrap().revision
 }
 
-pub async fn changes_come_in_order_with_what_was_before(client: &Client) {
+async fn changes_come_in_order_with_what_was_before(client: &Client) {
     let name = unique("watched");
     let kv = client.kv(&name);
     set(&kv, "a", "0").await;
@@ -117,7 +117,7 @@ pub async fn changes_come_in_order_with_what_was_before(client: &Client) {
     assert!(!now.metadata.principal.is_empty() && now.metadata.attributes.is_none());
 }
 
-pub async fn only_what_is_watched_is_told(client: &Client) {
+async fn only_what_is_watched_is_told(client: &Client) {
     let name = unique("watched");
     let other = unique("other");
     let kv = client.kv(&name);
@@ -137,7 +137,7 @@ pub async fn only_what_is_watched_is_told(client: &Client) {
     assert_eq!(texts(until(&mut bare, last).await)[4], "a/1: none -> 5");
 }
 
-pub async fn what_there_is_comes_first_without_gap_or_double(client: &Client) {
+async fn what_there_is_comes_first_without_gap_or_double(client: &Client) {
     let name = unique("watched");
     let kv = client.kv(&name);
     let sets = |from: usize, until: usize| {
@@ -186,7 +186,7 @@ pub async fn what_there_is_comes_first_without_gap_or_double(client: &Client) {
     }
 }
 
-pub async fn what_there_is_may_be_nothing(client: &Client) {
+async fn what_there_is_may_be_nothing(client: &Client) {
     let name = unique("watched");
     let mut watch = often(client.watch(values(&name, Keys::All)).current()).start().await.unwrap();
     let Event::Current { revision } = event(&mut watch).await else { panic!("not empty") };
@@ -197,7 +197,7 @@ pub async fn what_there_is_may_be_nothing(client: &Client) {
     assert_eq!((at, texts), (first, vec!["Created".to_owned(), "a: none -> 1".into()]));
 }
 
-pub async fn a_transaction_stays_together(client: &Client) {
+async fn a_transaction_stays_together(client: &Client) {
     let name = unique("watched");
     let key = unique("state");
     let kv = client.kv(&name);
@@ -232,7 +232,7 @@ pub async fn a_transaction_stays_together(client: &Client) {
     assert_eq!((told.len(), config.len(), at), (2, 1, config_at));
 }
 
-pub async fn a_namespace_is_watched_by_its_name(client: &Client) {
+async fn a_namespace_is_watched_by_its_name(client: &Client) {
     let name = unique("watched");
     let kv = client.kv(&name);
     let namespaces = client.namespaces();
@@ -261,7 +261,7 @@ pub async fn a_namespace_is_watched_by_its_name(client: &Client) {
     }
 }
 
-pub async fn attributes_are_told_if_they_are_asked_for(client: &Client) {
+async fn attributes_are_told_if_they_are_asked_for(client: &Client) {
     let name = unique("watched");
     let kv = client.kv(&name);
     kv.set(Set::new("a", json("0")).attributes("{\"x\":0}")).await.unwrap();
@@ -306,7 +306,7 @@ fn sides<T: Clone>(changed: &Changed<T>) -> (Option<T>, Option<T>) {
     (side(&changed.now), side(&changed.before))
 }
 
-pub async fn mesh_storage_is_watched_by_table(client: &Client) {
+async fn mesh_storage_is_watched_by_table(client: &Client) {
     let key = unique("mesh");
     let keys = || Keys::One(key.clone());
     let mut messages = watch(client, Target::Messages(keys())).await;
@@ -345,7 +345,7 @@ pub async fn mesh_storage_is_watched_by_table(client: &Client) {
     }
 }
 
-pub async fn the_topology_is_watched_as_its_history(client: &Client) {
+async fn the_topology_is_watched_as_its_history(client: &Client) {
     use meshstore::client::topology::RegionChange;
     let mut now = watch(client, Target::Topology).await;
     let topology = client.topology().by("ada", "first");
@@ -371,7 +371,7 @@ pub async fn the_topology_is_watched_as_its_history(client: &Client) {
     assert_eq!(invalid_field(none.map(|_| ())), "current");
 }
 
-pub async fn progress_tells_up_to_where_all_is_known(client: &Client) {
+async fn progress_tells_up_to_where_all_is_known(client: &Client) {
     let mut watch = watch(client, values(&unique("quiet"), Keys::All)).await;
     let begun = watch.revision();
     let last = client.state().put(&unique("other"), "1").await.unwrap().revision;
@@ -388,7 +388,7 @@ pub async fn progress_tells_up_to_where_all_is_known(client: &Client) {
     assert!(matches!(next(&mut other).await, Event::Progress { .. }));
 }
 
-pub async fn what_cannot_be_watched_is_refused(client: &Client) {
+async fn what_cannot_be_watched_is_refused(client: &Client) {
     let name = unique("watched");
     set(&client.kv(&name), "a", "1").await;
     let field = async |watching: WatchBuilder| invalid_field(watching.start().await.map(|_| ()));
@@ -418,7 +418,7 @@ pub async fn what_cannot_be_watched_is_refused(client: &Client) {
     assert!(matches!(&error, Error::InvalidArgument { field, .. } if field == "what"), "{error}");
 }
 
-pub async fn a_connection_has_so_many_watches_and_room_for_calls(client: &Client) {
+async fn a_connection_has_so_many_watches_and_room_for_calls(client: &Client) {
     let mut wire = WatchClient::new(leader(client).await);
     let request = || WatchRequest {
         what: Some(watch_request::What::State(meshstore::proto::v1::WatchKeys::default())),
@@ -443,7 +443,7 @@ pub async fn a_connection_has_so_many_watches_and_room_for_calls(client: &Client
     }
 }
 
-pub async fn a_wait_that_is_given_up_loses_nothing(client: &Client) {
+async fn a_wait_that_is_given_up_loses_nothing(client: &Client) {
     let name = unique("watched");
     let kv = client.kv(&name);
     set(&kv, "a", "0").await;
@@ -468,7 +468,7 @@ pub async fn a_wait_that_is_given_up_loses_nothing(client: &Client) {
     }
 }
 
-pub async fn many_watch_one_namespace(client: &Client) {
+async fn many_watch_one_namespace(client: &Client) {
     let name = unique("watched");
     let kv = client.kv(&name);
     set(&kv, "a", "0").await;
@@ -487,7 +487,7 @@ pub async fn many_watch_one_namespace(client: &Client) {
 }
 
 /// A transaction that deletes a value and writes it again removes the attributes. The event includes that.
-pub async fn attributes_that_go_with_a_deletion_are_told(client: &Client) {
+async fn attributes_that_go_with_a_deletion_are_told(client: &Client) {
     let name = unique("watched");
     let kv = client.kv(&name);
     kv.set(Set::new("a", Value::Json("1".into())).attributes("{\"of\":\"old\"}")).await.unwrap();
@@ -516,7 +516,7 @@ pub async fn attributes_that_go_with_a_deletion_are_told(client: &Client) {
 
 /// A transaction of many megabytes is sent in parts, and each of many watchers gets it as one event, which includes only the keys
 /// that it watches.
-pub async fn a_large_transaction_is_one_event_for_all(client: &Client) {
+async fn a_large_transaction_is_one_event_for_all(client: &Client) {
     const WATCHES: usize = 20;
     let name = unique("watched");
     let kv = client.kv(&name);
@@ -546,4 +546,24 @@ pub async fn a_large_transaction_is_one_event_for_all(client: &Client) {
             matches!(change, Watched::Value { now: None, before: Some(before), .. } if before.value.len() == 512 << 10)
         }));
     }
+}
+
+cases! {
+    real_time:
+    changes_come_in_order_with_what_was_before,
+    only_what_is_watched_is_told,
+    what_there_is_comes_first_without_gap_or_double,
+    what_there_is_may_be_nothing,
+    a_transaction_stays_together,
+    a_namespace_is_watched_by_its_name,
+    attributes_are_told_if_they_are_asked_for,
+    mesh_storage_is_watched_by_table,
+    the_topology_is_watched_as_its_history,
+    progress_tells_up_to_where_all_is_known,
+    what_cannot_be_watched_is_refused,
+    a_connection_has_so_many_watches_and_room_for_calls,
+    a_wait_that_is_given_up_loses_nothing,
+    many_watch_one_namespace,
+    attributes_that_go_with_a_deletion_are_told,
+    a_large_transaction_is_one_event_for_all,
 }

@@ -10,7 +10,7 @@ use meshstore::{
 };
 use prost::Message;
 
-use crate::cases::{assert_missing, unique};
+use crate::contract::cases::{assert_missing, cases, unique};
 
 /// A value that cannot be serialized: the keys of a JSON object are strings.
 fn no_json() -> BTreeMap<[u8; 1], u8> {
@@ -38,7 +38,7 @@ async fn assert_not_committed<F: Future<Output = ()>>(
     assert_missing(client.state().get(key).await, "state", key);
 }
 
-pub async fn an_interactive_transaction_is_not_committed_after_a_failure(client: &Client) {
+async fn an_interactive_transaction_is_not_committed_after_a_failure(client: &Client) {
     assert_not_committed(client, "Mesh/PutState", |open| async move {
         open.state().put("", "no key").await.unwrap_err();
     })
@@ -58,7 +58,7 @@ pub async fn an_interactive_transaction_is_not_committed_after_a_failure(client:
 }
 
 /// An encoded call is not watched by the client, so only the leader knows of its refusal, as with a call of another client.
-pub async fn the_leader_remembers_that_there_was_no_room(client: &Client) {
+async fn the_leader_remembers_that_there_was_no_room(client: &Client) {
     let namespace = &unique("full");
     client.kv(namespace).set(Set::new("only", Value::Json("1".into()))).await.unwrap();
     let one_value = NamespaceChange { max_entries: Some(1), ..NamespaceChange::default() };
@@ -72,11 +72,18 @@ pub async fn the_leader_remembers_that_there_was_no_room(client: &Client) {
     .await;
 }
 
-pub async fn a_transaction_in_the_client_is_not_committed_after_a_failure(client: &Client) {
+async fn a_transaction_in_the_client_is_not_committed_after_a_failure(client: &Client) {
     let key = unique("first");
     let open = client.begin();
     open.put_state(&key, "half").unwrap();
     open.save_config("unsent", &no_json()).unwrap_err();
     assert_refused(open.commit().await, "value_json");
     assert_missing(client.state().get(&key).await, "state", &key);
+}
+
+cases! {
+    real_time:
+    an_interactive_transaction_is_not_committed_after_a_failure,
+    the_leader_remembers_that_there_was_no_room,
+    a_transaction_in_the_client_is_not_committed_after_a_failure,
 }

@@ -5,7 +5,7 @@ use meshstore::{
     client::{Change, Condition, EntryId, LogEntry, RecordId, Transaction, consensus_log::Indexes},
 };
 
-use crate::cases::{invalid_field, unique};
+use crate::contract::cases::{cases, invalid_field, unique};
 
 const ALL: Indexes = Indexes { first: 0, last: 0 };
 
@@ -27,7 +27,7 @@ async fn places(client: &Client, group: &str) -> Vec<(u64, u64)> {
 }
 
 /// A transaction appends an entry and changes other records at one revision. If the position is taken, it changes nothing.
-pub async fn an_entry_is_appended_together_with_other_changes(client: &Client) {
+async fn an_entry_is_appended_together_with_other_changes(client: &Client) {
     let group = unique("group");
     let both = || Transaction::default().change(append(&group, 1, 5)).put_state(&group, "applied 5");
     let done = client.commit(both()).await.unwrap();
@@ -63,7 +63,7 @@ pub async fn an_entry_is_appended_together_with_other_changes(client: &Client) {
 }
 
 /// A transaction sees the entries that it appended and deleted; others see that after the commit.
-pub async fn a_log_is_read_as_the_transaction_leaves_it(client: &Client) {
+async fn a_log_is_read_as_the_transaction_leaves_it(client: &Client) {
     let group = unique("group");
     let log = client.group_log(&group);
     for (term, index) in [(1, 1), (1, 2), (2, 2), (1, 3)] {
@@ -92,7 +92,7 @@ pub async fn a_log_is_read_as_the_transaction_leaves_it(client: &Client) {
 }
 
 /// An entry that others append within a range that the transaction has listed is a conflict; elsewhere it is not.
-pub async fn what_others_append_to_what_was_listed_is_a_conflict(client: &Client) {
+async fn what_others_append_to_what_was_listed_is_a_conflict(client: &Client) {
     let group = unique("group");
     let log = client.group_log(&group);
     log.append(1, 1, "1").await.unwrap();
@@ -121,4 +121,11 @@ pub async fn what_others_append_to_what_was_listed_is_a_conflict(client: &Client
     });
     assert!(matches!(again.await, Err(Error::Refused(_))));
     assert_eq!(log.get(4, None).await.unwrap().stored.value.raw(), "\"left\"");
+}
+
+cases! {
+    real_time:
+    an_entry_is_appended_together_with_other_changes,
+    a_log_is_read_as_the_transaction_leaves_it,
+    what_others_append_to_what_was_listed_is_a_conflict,
 }

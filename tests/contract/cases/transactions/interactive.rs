@@ -21,8 +21,8 @@ use meshstore::{
 use serde_json::json;
 use tonic::{Response, Status};
 
-use crate::{
-    cases::{assert_missing, invalid_field, leader, session, unique},
+use crate::contract::{
+    cases::{assert_missing, cases, invalid_field, leader, session, unique},
     harness,
 };
 
@@ -66,7 +66,7 @@ fn message(id: &str, to: &str) -> Message {
 
 /// A transaction reads its own writes with every kind of read, others do not see them before the commit, and all appear at one
 /// revision.
-pub async fn its_own_writes_are_read_and_committed_at_one_revision(client: &Client) {
+async fn its_own_writes_are_read_and_committed_at_one_revision(client: &Client) {
     for isolation in LEVELS {
         let name = unique("held");
         let open = client.begin_interactive(isolation).await.unwrap();
@@ -115,7 +115,7 @@ pub async fn its_own_writes_are_read_and_committed_at_one_revision(client: &Clie
 }
 
 /// The last of several writes of a key counts, and conditions are checked against what the transaction sees.
-pub async fn writes_follow_each_other_as_outside(client: &Client) {
+async fn writes_follow_each_other_as_outside(client: &Client) {
     for isolation in LEVELS {
         let name = unique("held");
         let outside = client.kv(&name);
@@ -167,7 +167,7 @@ pub async fn writes_follow_each_other_as_outside(client: &Client) {
 }
 
 /// Others do not see a namespace that a transaction creates or changes before the commit.
-pub async fn namespaces_are_created_in_a_transaction(client: &Client) {
+async fn namespaces_are_created_in_a_transaction(client: &Client) {
     let name = unique("held");
     let open = begin(client).await;
     open.namespaces().create(&name, "{\"by\":1}", NamespaceSettings::default()).await.unwrap();
@@ -204,7 +204,7 @@ pub async fn namespaces_are_created_in_a_transaction(client: &Client) {
 }
 
 /// The commit is refused if others filled the namespace up to its limit meanwhile. The error names the namespace.
-pub async fn a_namespace_that_others_filled_refuses_the_commit(client: &Client) {
+async fn a_namespace_that_others_filled_refuses_the_commit(client: &Client) {
     let name = unique("held");
     let bounded = NamespaceSettings { max_entries: 1, ..NamespaceSettings::default() };
     client.namespaces().create(&name, "{}", bounded).await.unwrap();
@@ -222,7 +222,7 @@ pub async fn a_namespace_that_others_filled_refuses_the_commit(client: &Client) 
 }
 
 /// All reads show one revision, whatever others write meanwhile.
-pub async fn a_serializable_one_reads_one_revision(client: &Client) {
+async fn a_serializable_one_reads_one_revision(client: &Client) {
     let name = unique("held");
     let kv = client.kv(&name);
     kv.set_many(vec![set("a", 1), set("b", 1)]).await.unwrap();
@@ -243,7 +243,7 @@ pub async fn a_serializable_one_reads_one_revision(client: &Client) {
 
 /// A serializable transaction is aborted if others changed what it read: no lost updates, write skew or phantoms. The error names
 /// the conflict.
-pub async fn what_others_changed_aborts_by_name(client: &Client) {
+async fn what_others_changed_aborts_by_name(client: &Client) {
     let name = unique("held");
     let kv = client.kv(&name);
     let in_namespace = |key: &str| format!("{key} in namespace {name} was changed by others");
@@ -323,7 +323,7 @@ pub async fn what_others_changed_aborts_by_name(client: &Client) {
 }
 
 /// Writes without reads cause no conflict, nor do changes of other keys than those that were read.
-pub async fn what_was_not_read_does_not_abort(client: &Client) {
+async fn what_was_not_read_does_not_abort(client: &Client) {
     let name = unique("held");
     let kv = client.kv(&name);
     kv.set_many(vec![set("x", 0), set("y", 0)]).await.unwrap();
@@ -342,7 +342,7 @@ pub async fn what_was_not_read_does_not_abort(client: &Client) {
 
 /// With read-committed, a transaction sees commits of others, and updates can be lost. Conditions of writes are still checked at
 /// the commit.
-pub async fn read_committed_checks_what_writes_were_decided_on(client: &Client) {
+async fn read_committed_checks_what_writes_were_decided_on(client: &Client) {
     for isolation in [Isolation::ReadCommitted, Isolation::ReadUncommitted] {
         let name = unique("held");
         let kv = client.kv(&name);
@@ -397,7 +397,7 @@ pub async fn read_committed_checks_what_writes_were_decided_on(client: &Client) 
 }
 
 /// A transaction that is dropped or rolled back writes nothing, and its id becomes invalid.
-pub async fn a_rollback_leaves_nothing(client: &Client) {
+async fn a_rollback_leaves_nothing(client: &Client) {
     let name = unique("held");
     let open = begin(client).await;
     open.kv(&name).set(set("x", 1)).await.unwrap();
@@ -417,7 +417,7 @@ pub async fn a_rollback_leaves_nothing(client: &Client) {
 }
 
 /// Errors distinguish finished transactions, unknown ids, and malformed ids.
-pub async fn names_that_mean_nothing_are_refused(client: &Client) {
+async fn names_that_mean_nothing_are_refused(client: &Client) {
     let name = unique("held");
     let open = begin(client).await;
     let id = open.id().to_owned();
@@ -451,7 +451,7 @@ pub async fn names_that_mean_nothing_are_refused(client: &Client) {
 }
 
 /// Calls that cannot be part of a transaction are refused, and not executed outside of it. The transaction stays open.
-pub async fn calls_that_cannot_belong_are_refused_by_name(client: &Client) {
+async fn calls_that_cannot_belong_are_refused_by_name(client: &Client) {
     let name = unique("held");
     let open = begin(client).await;
     open.kv(&name).set(set("x", 1)).await.unwrap();
@@ -479,7 +479,7 @@ pub async fn calls_that_cannot_belong_are_refused_by_name(client: &Client) {
 }
 
 /// A transaction ends after its timeout, and writes nothing then.
-pub async fn a_transaction_ends_when_its_time_is_over(client: &Client) {
+async fn a_transaction_ends_when_its_time_is_over(client: &Client) {
     let name = unique("held");
     let open = client.begin_interactive_for(Isolation::Serializable, Duration::from_millis(100)).await.unwrap();
     assert_eq!(open.expires_in(), Duration::from_millis(100));
@@ -498,7 +498,7 @@ pub async fn a_transaction_ends_when_its_time_is_over(client: &Client) {
 }
 
 /// The number of open transactions is limited. Ended ones do not count.
-pub async fn open_transactions_are_bounded(client: &Client) {
+async fn open_transactions_are_bounded(client: &Client) {
     let mut storage = StorageClient::new(leader(client).await);
     let mut ids = Vec::new();
     let why = loop {
@@ -517,7 +517,7 @@ pub async fn open_transactions_are_bounded(client: &Client) {
 }
 
 /// The size of a transaction is limited. The call that exceeds it is refused; the earlier ones can still be committed.
-pub async fn what_a_transaction_holds_is_bounded(client: &Client) {
+async fn what_a_transaction_holds_is_bounded(client: &Client) {
     let name = unique("held");
     let open = begin(client).await;
     let kv = open.kv(&name);
@@ -557,7 +557,7 @@ pub async fn what_a_transaction_holds_is_bounded(client: &Client) {
 
 /// A repeated commit gets the same answer as the first, even if the leader does not know the transaction any more. If the first
 /// one wrote nothing, no repetition can.
-pub async fn a_repeated_commit_answers_as_the_first(client: &Client) {
+async fn a_repeated_commit_answers_as_the_first(client: &Client) {
     let name = unique("held");
     let wire = leader(client).await;
     let session = session(&wire).await;
@@ -605,7 +605,7 @@ pub async fn a_repeated_commit_answers_as_the_first(client: &Client) {
 }
 
 /// A repeated call in a transaction is executed once.
-pub async fn a_repeated_call_in_a_transaction_is_done_once(client: &Client) {
+async fn a_repeated_call_in_a_transaction_is_done_once(client: &Client) {
     let name = unique("held");
     let wire = leader(client).await;
     let session = session(&wire).await;
@@ -628,7 +628,7 @@ pub async fn a_repeated_call_in_a_transaction_is_done_once(client: &Client) {
 }
 
 /// Every node accepts calls of a transaction, and forwards them to the leader.
-pub async fn a_transaction_is_reached_through_every_node(client: &Client) {
+async fn a_transaction_is_reached_through_every_node(client: &Client) {
     let name = unique("held");
     let open = begin(client).await;
     let members = client.cluster().status(false).await.unwrap().members;
@@ -646,7 +646,7 @@ pub async fn a_transaction_is_reached_through_every_node(client: &Client) {
 }
 
 /// For other principals, a transaction does not exist.
-pub async fn a_transaction_is_whose_it_is(client: &Client) {
+async fn a_transaction_is_whose_it_is(client: &Client) {
     let address = client.cluster().status(false).await.unwrap().members[0].client_address.clone();
     // Without TLS, all callers are the same principal.
     let Some(stranger) = harness::stranger(&address).await else { return };
@@ -664,7 +664,7 @@ pub async fn a_transaction_is_whose_it_is(client: &Client) {
 }
 
 /// Concurrent transfers between accounts keep the total, and every reader sees that total.
-pub async fn many_transfers_at_once_keep_the_sum(client: &Client) {
+async fn many_transfers_at_once_keep_the_sum(client: &Client) {
     const ACCOUNTS: usize = 4;
     let name = unique("held");
     let account = |n: usize| format!("account/{}", n % ACCOUNTS);
@@ -701,7 +701,7 @@ pub async fn many_transfers_at_once_keep_the_sum(client: &Client) {
 }
 
 /// Concurrent calls of one transaction are executed one after another, and none is lost. Lists in a transaction have pages.
-pub async fn calls_of_one_transaction_wait_for_each_other(client: &Client) {
+async fn calls_of_one_transaction_wait_for_each_other(client: &Client) {
     let name = unique("held");
     let open = begin(client).await;
     let kv = open.kv(&name);
@@ -728,7 +728,7 @@ pub async fn calls_of_one_transaction_wait_for_each_other(client: &Client) {
 }
 
 /// A query includes the uncommitted writes of the transaction, also if it uses an index. New matches by others are a conflict.
-pub async fn queries_see_what_waits_and_are_checked(client: &Client) {
+async fn queries_see_what_waits_and_are_checked(client: &Client) {
     let name = unique("held");
     let kv = client.kv(&name);
     let person = |key: &str, age: u32| Set::new(key, Value::Json(json!({ "age": age }).to_string()));
@@ -748,7 +748,7 @@ pub async fn queries_see_what_waits_and_are_checked(client: &Client) {
 }
 
 /// A commit with a fencing token is refused after the lock was lost, even if the transaction is empty.
-pub async fn a_commit_heeds_its_fence(client: &Client) {
+async fn a_commit_heeds_its_fence(client: &Client) {
     let lock = unique("lock");
     let key = unique("held");
     let held = client.lock(&lock).acquire(Duration::from_secs(60)).await.unwrap();
@@ -766,4 +766,34 @@ pub async fn a_commit_heeds_its_fence(client: &Client) {
     let lost = client.with_fence(fence).commit_interactive(&empty).await;
     assert!(matches!(lost, Err(Error::Fenced { .. })), "{lost:?}");
     assert_eq!(client.state().get(&key).await.unwrap().value, "1");
+}
+
+cases! {
+    real_time:
+    its_own_writes_are_read_and_committed_at_one_revision,
+    writes_follow_each_other_as_outside,
+    namespaces_are_created_in_a_transaction,
+    a_namespace_that_others_filled_refuses_the_commit,
+    a_serializable_one_reads_one_revision,
+    what_others_changed_aborts_by_name,
+    what_was_not_read_does_not_abort,
+    read_committed_checks_what_writes_were_decided_on,
+    a_rollback_leaves_nothing,
+    names_that_mean_nothing_are_refused,
+    calls_that_cannot_belong_are_refused_by_name,
+    open_transactions_are_bounded,
+    what_a_transaction_holds_is_bounded,
+    a_repeated_commit_answers_as_the_first,
+    a_repeated_call_in_a_transaction_is_done_once,
+    a_transaction_is_reached_through_every_node,
+    a_transaction_is_whose_it_is,
+    many_transfers_at_once_keep_the_sum,
+    calls_of_one_transaction_wait_for_each_other,
+    queries_see_what_waits_and_are_checked,
+    a_commit_heeds_its_fence,
+}
+
+cases! {
+    simulated_time:
+    a_transaction_ends_when_its_time_is_over,
 }

@@ -11,7 +11,7 @@ use meshstore::{
 };
 use serde_json::{Value as Json, json};
 
-use crate::cases::broker::documents::service;
+use crate::contract::cases::{broker::documents::service, cases};
 
 const LEVELS: [Isolation; 3] = [Isolation::Serializable, Isolation::ReadCommitted, Isolation::ReadUncommitted];
 
@@ -58,7 +58,7 @@ impl Accounts {
 }
 
 /// A transaction reads its own documents with every kind of read, others do not see them, and all appear at one revision.
-pub async fn documents_of_several_collections_are_written_together(client: &Client) {
+async fn documents_of_several_collections_are_written_together(client: &Client) {
     for isolation in LEVELS {
         let accounts = Accounts::new(client).await;
         let open = client.begin_interactive(isolation).await.unwrap();
@@ -92,7 +92,7 @@ pub async fn documents_of_several_collections_are_written_together(client: &Clie
 }
 
 /// `find_and_update` returns the document before or after the change, including earlier changes of the same transaction.
-pub async fn a_document_is_changed_and_shown_in_a_transaction(client: &Client) {
+async fn a_document_is_changed_and_shown_in_a_transaction(client: &Client) {
     let accounts = Accounts::new(client).await;
     accounts.users.insert(&json!({"_id": "a", "email": "a", "n": 1})).await.unwrap();
     let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
@@ -123,7 +123,7 @@ pub async fn a_document_is_changed_and_shown_in_a_transaction(client: &Client) {
 }
 
 /// A rollback leaves no document, but the operations are in the audit trail, since their answers may have revealed data.
-pub async fn a_rollback_leaves_no_document(client: &Client) {
+async fn a_rollback_leaves_no_document(client: &Client) {
     let accounts = Accounts::new(client).await;
     accounts.users.insert(&json!({"_id": "old", "email": "old"})).await.unwrap();
     let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
@@ -153,7 +153,7 @@ pub async fn a_rollback_leaves_no_document(client: &Client) {
 }
 
 /// A transaction is aborted if others changed a document that it read or that its filter matches. The error names the document.
-pub async fn what_others_changed_of_documents_aborts(client: &Client) {
+async fn what_others_changed_of_documents_aborts(client: &Client) {
     let accounts = Accounts::new(client).await;
     let users = &accounts.users;
     let service = &accounts.service;
@@ -206,7 +206,7 @@ async fn service_of_another(accounts: &Accounts) -> String {
 }
 
 /// Unique fields and references are checked against what the transaction sees, and again at the commit.
-pub async fn constraints_hold_across_collections(client: &Client) {
+async fn constraints_hold_across_collections(client: &Client) {
     let accounts = Accounts::new(client).await;
     let users = &accounts.users;
     let profiles = &accounts.profiles;
@@ -255,7 +255,7 @@ pub async fn constraints_hold_across_collections(client: &Client) {
 }
 
 /// A cascade must not delete a document that was changed to refer to another one before the commit.
-pub async fn a_document_that_belongs_to_another_by_now_stays(client: &Client) {
+async fn a_document_that_belongs_to_another_by_now_stays(client: &Client) {
     for isolation in LEVELS {
         let accounts = Accounts::new(client).await;
         accounts
@@ -275,7 +275,7 @@ pub async fn a_document_that_belongs_to_another_by_now_stays(client: &Client) {
 }
 
 /// An error about an existing document counts as a read of it: the commit fails if that document was deleted meanwhile.
-pub async fn what_a_refusal_has_shown_must_still_be_so(client: &Client) {
+async fn what_a_refusal_has_shown_must_still_be_so(client: &Client) {
     for each in [true, false] {
         let accounts = Accounts::new(client).await;
         accounts
@@ -296,4 +296,15 @@ pub async fn what_a_refusal_has_shown_must_still_be_so(client: &Client) {
         accounts.users.delete(&json!({"_id": "a"})).await.unwrap();
         aborted(open.commit().await);
     }
+}
+
+cases! {
+    real_time:
+    documents_of_several_collections_are_written_together,
+    a_document_is_changed_and_shown_in_a_transaction,
+    a_rollback_leaves_no_document,
+    what_others_changed_of_documents_aborts,
+    constraints_hold_across_collections,
+    a_document_that_belongs_to_another_by_now_stays,
+    what_a_refusal_has_shown_must_still_be_so,
 }

@@ -14,7 +14,7 @@ use meshstore::{
 };
 use serde_json::json;
 
-use crate::cases::{assert_missing, invalid_field, leader, session, unique};
+use crate::contract::cases::{assert_missing, cases, invalid_field, leader, session, unique};
 
 const LEVELS: [Isolation; 2] = [Isolation::Serializable, Isolation::ReadCommitted];
 
@@ -53,7 +53,7 @@ async fn indexed(client: &Client, name: &str) {
 }
 
 /// A transaction reads an older revision, so it can still use an index that was dropped after it began.
-pub async fn an_index_that_is_dropped_meanwhile_harms_nobody(client: &Client) {
+async fn an_index_that_is_dropped_meanwhile_harms_nobody(client: &Client) {
     let name = unique("hazard");
     let kv = client.kv(&name);
     kv.set_many(vec![job("a", "new"), job("b", "new")]).await.unwrap();
@@ -76,7 +76,7 @@ pub async fn an_index_that_is_dropped_meanwhile_harms_nobody(client: &Client) {
     assert_eq!(kv.query(with_status("new")).all().await.unwrap().len(), 2, "the node lives");
 }
 
-pub async fn a_namespace_that_others_change_ends_what_stands_on_it(client: &Client) {
+async fn a_namespace_that_others_change_ends_what_stands_on_it(client: &Client) {
     let name = unique("hazard");
     client.kv(&name).set(job("a", "new")).await.unwrap();
     indexed(client, &name).await;
@@ -98,7 +98,7 @@ pub async fn a_namespace_that_others_change_ends_what_stands_on_it(client: &Clie
 }
 
 /// A transaction that changes the results of a query while it pages through them sees each result exactly once.
-pub async fn pages_go_on_behind_what_was_changed(client: &Client) {
+async fn pages_go_on_behind_what_was_changed(client: &Client) {
     for (isolation, index) in LEVELS.into_iter().flat_map(|level| [(level, false), (level, true)]) {
         let name = unique("hazard");
         client.kv(&name).set_many((0..25).map(|n| job(&format!("{n:02}"), "new")).collect()).await.unwrap();
@@ -144,7 +144,7 @@ pub async fn pages_go_on_behind_what_was_changed(client: &Client) {
 }
 
 /// A delayed duplicate of a write arrives after a later write: it must not be executed again.
-pub async fn a_late_attempt_overwrites_nothing(client: &Client) {
+async fn a_late_attempt_overwrites_nothing(client: &Client) {
     let name = unique("hazard");
     let wire = leader(client).await;
     let session = session(&wire).await;
@@ -167,7 +167,7 @@ pub async fn a_late_attempt_overwrites_nothing(client: &Client) {
 }
 
 /// A value that is deleted and written again has no attributes. If others set attributes meanwhile, the transaction is aborted.
-pub async fn attributes_of_what_was_deleted_do_not_come_back(client: &Client) {
+async fn attributes_of_what_was_deleted_do_not_come_back(client: &Client) {
     for isolation in LEVELS {
         let name = unique("hazard");
         let kv = client.kv(&name);
@@ -189,7 +189,7 @@ pub async fn attributes_of_what_was_deleted_do_not_come_back(client: &Client) {
     }
 }
 
-pub async fn what_is_not_committed_was_at_no_revision(client: &Client) {
+async fn what_is_not_committed_was_at_no_revision(client: &Client) {
     let name = unique("hazard");
     let settings = NamespaceSettings { history: 3, ..NamespaceSettings::default() };
     client.namespaces().create(&name, "{}", settings).await.unwrap();
@@ -207,7 +207,7 @@ pub async fn what_is_not_committed_was_at_no_revision(client: &Client) {
 }
 
 /// Fences are checked against the current locks, not against the revision that the transaction reads.
-pub async fn fences_are_looked_at_when_the_call_is_made(client: &Client) {
+async fn fences_are_looked_at_when_the_call_is_made(client: &Client) {
     for isolation in LEVELS {
         let lock = unique("lock");
         let key = unique("hazard");
@@ -238,7 +238,7 @@ pub async fn fences_are_looked_at_when_the_call_is_made(client: &Client) {
 }
 
 /// For a long list, the commit only checks whether the namespace was changed, instead of reading the list again.
-pub async fn a_long_list_counts_as_its_namespace(client: &Client) {
+async fn a_long_list_counts_as_its_namespace(client: &Client) {
     let name = unique("hazard");
     let kv = client.kv(&name);
     for part in 0..3 {
@@ -262,7 +262,7 @@ pub async fn a_long_list_counts_as_its_namespace(client: &Client) {
 
 /// The limit of deleted records applies to the whole transaction. The call that exceeds it is refused; the earlier ones can be
 /// committed.
-pub async fn what_could_not_be_committed_is_refused_before(client: &Client) {
+async fn what_could_not_be_committed_is_refused_before(client: &Client) {
     let name = unique("hazard");
     let kv = client.kv(&name);
     let keys = |part: usize| (0..1_024).map(move |n| format!("{part}/{n:04}"));
@@ -294,4 +294,17 @@ pub async fn what_could_not_be_committed_is_refused_before(client: &Client) {
     open.commit().await.unwrap();
     assert_eq!(invalid_field(kv.get_many((0..=limits::KEYS).map(|n| n.to_string()).collect()).await), "keys");
     assert_eq!(kv.list(KeyFilter { limit: Some(1), ..KeyFilter::default() }).await.unwrap().items.len(), 1);
+}
+
+cases! {
+    real_time:
+    an_index_that_is_dropped_meanwhile_harms_nobody,
+    a_namespace_that_others_change_ends_what_stands_on_it,
+    pages_go_on_behind_what_was_changed,
+    a_late_attempt_overwrites_nothing,
+    attributes_of_what_was_deleted_do_not_come_back,
+    what_is_not_committed_was_at_no_revision,
+    fences_are_looked_at_when_the_call_is_made,
+    a_long_list_counts_as_its_namespace,
+    what_could_not_be_committed_is_refused_before,
 }

@@ -13,7 +13,7 @@ use meshstore::{
     },
 };
 
-use crate::cases::{assert_missing, unique};
+use crate::contract::cases::{assert_missing, cases, unique};
 
 const LEVELS: [Isolation; 2] = [Isolation::Serializable, Isolation::ReadCommitted];
 
@@ -44,7 +44,7 @@ fn refusal<T: std::fmt::Debug>(answer: Result<T>) -> String {
     }
 }
 
-pub async fn changes_of_the_topology_go_with_other_records(client: &Client) {
+async fn changes_of_the_topology_go_with_other_records(client: &Client) {
     for isolation in LEVELS {
         let transaction = begin(client, isolation).await;
         let topology = transaction.topology().by("ops", "together");
@@ -80,7 +80,7 @@ pub async fn changes_of_the_topology_go_with_other_records(client: &Client) {
 }
 
 /// Each change in a transaction is based on the earlier ones, although none is committed yet.
-pub async fn changes_follow_each_other_in_a_transaction(client: &Client) {
+async fn changes_follow_each_other_in_a_transaction(client: &Client) {
     let outside = client.topology();
     let name = unique("node");
     let (mesh_id, first) = seeded(&outside).await;
@@ -142,7 +142,7 @@ pub async fn changes_follow_each_other_in_a_transaction(client: &Client) {
     assert_eq!(outside.routes_for_node(&first).await.unwrap()[0].value.target_node_id, second, "all of it went back");
 }
 
-pub async fn who_was_faster_aborts_it_by_name(client: &Client) {
+async fn who_was_faster_aborts_it_by_name(client: &Client) {
     let outside = client.topology();
     let (mesh_id, _) = seeded(&outside).await;
     let transaction = begin(client, Isolation::Serializable).await;
@@ -163,7 +163,7 @@ pub async fn who_was_faster_aborts_it_by_name(client: &Client) {
     assert!(matches!(transaction.commit().await, Err(Error::TransactionAborted(_))));
 }
 
-pub async fn what_cannot_wait_for_a_commit_is_refused(client: &Client) {
+async fn what_cannot_wait_for_a_commit_is_refused(client: &Client) {
     let outside = client.topology();
     let (mesh_id, node_id) = seeded(&outside).await;
     let transaction = begin(client, Isolation::Serializable).await;
@@ -184,4 +184,12 @@ pub async fn what_cannot_wait_for_a_commit_is_refused(client: &Client) {
     topology.by("ops", "over").evict_node(&mesh_id, &node_id).await.unwrap();
     transaction.rollback().await.unwrap();
     assert_eq!(outside.nodes(&mesh_id).await.unwrap().len(), 1);
+}
+
+cases! {
+    real_time:
+    changes_of_the_topology_go_with_other_records,
+    changes_follow_each_other_in_a_transaction,
+    who_was_faster_aborts_it_by_name,
+    what_cannot_wait_for_a_commit_is_refused,
 }

@@ -5,14 +5,14 @@ use meshstore::{
     client::{Change, Condition, Message, MessageFilter, RecordId, Transaction},
 };
 
-use crate::cases::{invalid_field, unique};
+use crate::contract::cases::{cases, invalid_field, unique};
 
 fn state(key: &str) -> RecordId {
     RecordId::State(key.into())
 }
 
 /// One transaction can change records of all kinds, and another one can delete them.
-pub async fn a_transaction_changes_all_kinds_at_one_revision(client: &Client) {
+async fn a_transaction_changes_all_kinds_at_one_revision(client: &Client) {
     let name = unique("all");
     let message = Message {
         id: name.clone(),
@@ -54,7 +54,7 @@ pub async fn a_transaction_changes_all_kinds_at_one_revision(client: &Client) {
 }
 
 /// If a condition fails, the transaction changes nothing, and the answer says so.
-pub async fn a_precondition_that_does_not_hold_changes_nothing(client: &Client) {
+async fn a_precondition_that_does_not_hold_changes_nothing(client: &Client) {
     let a = unique("a");
     let b = unique("b");
     let first = client.state().put(&a, "1").await.unwrap();
@@ -85,7 +85,7 @@ pub async fn a_precondition_that_does_not_hold_changes_nothing(client: &Client) 
 }
 
 /// Compare-and-set: of many callers that expect the same revision, one succeeds.
-pub async fn one_of_many_wins(client: &Client) {
+async fn one_of_many_wins(client: &Client) {
     let key = unique("race");
     let created = client.state().put(&key, "0").await.unwrap();
     let tries = (0..8).map(|n| {
@@ -100,7 +100,7 @@ pub async fn one_of_many_wins(client: &Client) {
 }
 
 /// The error for invalid input names the change, and nothing is written.
-pub async fn bad_changes_are_refused_with_their_place(client: &Client) {
+async fn bad_changes_are_refused_with_their_place(client: &Client) {
     assert!(client.commit(Transaction::default()).await.unwrap().succeeded, "an empty one is no mistake");
     let key = unique("bad");
     let one = || Transaction::default().put_state(&key, "1");
@@ -117,4 +117,12 @@ pub async fn bad_changes_are_refused_with_their_place(client: &Client) {
         assert_eq!(invalid_field(client.commit(transaction).await), field);
     }
     assert!(matches!(client.state().get(&key).await, Err(Error::NotFound { .. })));
+}
+
+cases! {
+    real_time:
+    a_transaction_changes_all_kinds_at_one_revision,
+    a_precondition_that_does_not_hold_changes_nothing,
+    one_of_many_wins,
+    bad_changes_are_refused_with_their_place,
 }

@@ -8,7 +8,7 @@ use meshstore::{
 };
 use serde_json::json;
 
-use crate::cases::unique;
+use crate::contract::cases::{cases, unique};
 
 fn message(id: &str, from: &str, timestamp: i64) -> Message {
     Message { id: id.into(), from: from.into(), to: "b".into(), content: "hello".into(), timestamp, large: None }
@@ -19,7 +19,7 @@ fn is_conflict<T>(answer: Result<T, Error>) -> bool {
 }
 
 /// The first read fixes the revision of the transaction, also if that is 0, in an empty store.
-pub async fn the_first_read_decides_what_it_sees(client: &Client) {
+async fn the_first_read_decides_what_it_sees(client: &Client) {
     let name = unique("first");
     let open = client.begin();
     assert_eq!(open.get_state(&name).await.unwrap(), None);
@@ -34,7 +34,7 @@ pub async fn the_first_read_decides_what_it_sees(client: &Client) {
 }
 
 /// A transaction reads its own writes, others do not see them before the commit, and all appear at one revision.
-pub async fn a_transaction_reads_its_own_writes(client: &Client) {
+async fn a_transaction_reads_its_own_writes(client: &Client) {
     let name = unique("own");
     let gone = unique("gone");
     client.state().put(&gone, "x").await.unwrap();
@@ -65,7 +65,7 @@ pub async fn a_transaction_reads_its_own_writes(client: &Client) {
 }
 
 /// Lists include the writes of the transaction.
-pub async fn lists_show_what_was_written(client: &Client) {
+async fn lists_show_what_was_written(client: &Client) {
     let prefix = unique("list/");
     let key = |n: u32| format!("{prefix}{n}");
     for n in [1, 2, 3] {
@@ -97,7 +97,7 @@ pub async fn lists_show_what_was_written(client: &Client) {
 }
 
 /// All reads show one revision, whatever others write meanwhile.
-pub async fn reads_show_one_revision(client: &Client) {
+async fn reads_show_one_revision(client: &Client) {
     let a = unique("a");
     let b = unique("b");
     let never = unique("never");
@@ -121,7 +121,7 @@ pub async fn reads_show_one_revision(client: &Client) {
 }
 
 /// A transaction has a conflict if others changed what it read: no lost updates, write skew or phantoms.
-pub async fn what_others_changed_is_a_conflict(client: &Client) {
+async fn what_others_changed_is_a_conflict(client: &Client) {
     let name = unique("race");
     let x = format!("{name}/x");
     let y = format!("{name}/y");
@@ -178,7 +178,7 @@ pub async fn what_others_changed_is_a_conflict(client: &Client) {
 }
 
 /// A transaction that is dropped, rolled back or refused changes nothing. Calls after its end are errors.
-pub async fn one_that_does_not_commit_changes_nothing(client: &Client) {
+async fn one_that_does_not_commit_changes_nothing(client: &Client) {
     let key = unique("undone");
     let open = client.begin();
     open.put_state(&key, "1").unwrap();
@@ -208,7 +208,7 @@ pub async fn one_that_does_not_commit_changes_nothing(client: &Client) {
 }
 
 /// `transact` runs a transaction again after a conflict, so that concurrent increments are not lost.
-pub async fn a_lost_race_is_run_again(client: &Client) {
+async fn a_lost_race_is_run_again(client: &Client) {
     let key = unique("counter");
     let runs = AtomicU32::new(0);
     let increments = (0..8).map(|_| {
@@ -231,4 +231,15 @@ pub async fn a_lost_race_is_run_again(client: &Client) {
     values.sort_unstable();
     assert_eq!(values, (1..=8).collect::<Vec<_>>());
     assert!(runs.load(Ordering::Relaxed) >= 8);
+}
+
+cases! {
+    real_time:
+    the_first_read_decides_what_it_sees,
+    a_transaction_reads_its_own_writes,
+    lists_show_what_was_written,
+    reads_show_one_revision,
+    what_others_changed_is_a_conflict,
+    one_that_does_not_commit_changes_nothing,
+    a_lost_race_is_run_again,
 }

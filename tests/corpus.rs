@@ -2,15 +2,13 @@
 //!
 //! The fuzz targets are in `fuzz/src`; `scripts/fuzz` searches for new cases. See `docs/internals/testing.md`.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs, reason = "a test")]
-
 use std::{
     fs,
     panic::catch_unwind,
     path::{Path, PathBuf},
 };
 
-#[path = "../../fuzz/src/lib.rs"]
+#[path = "../fuzz/src/lib.rs"]
 mod fuzz;
 
 fn root() -> PathBuf {
@@ -95,7 +93,7 @@ fn every_target_is_known_everywhere() {
     assert_eq!(names, fuzz::TARGETS.iter().map(|(name, _)| *name).collect::<Vec<_>>());
     let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
     for name in names {
-        assert!(include_str!("main.rs").contains(&format!("replay(\"{name}\")")), "no test here replays {name}");
+        assert!(include_str!("corpus.rs").contains(&format!("replay(\"{name}\")")), "no test here replays {name}");
         assert!(manifest.contains(&format!("\nname = \"{name}\"\n")), "fuzz/Cargo.toml does not name {name}");
     }
 }

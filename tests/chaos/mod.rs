@@ -3,23 +3,11 @@
 //!
 //! `run` makes one run: a cluster (`cluster`, `node`, `network`, `volume`), faults chosen by a seed (`nemesis`), and
 //! the workloads, checkers and report of `meshstore dev check` (`src/check`). `cycles` has many short lives
-//! that end in a kill, a power cut or damaged files; `failover`, `greedy` and `joining` measure. The tests that are not ignored
-//! are short samples of this. The ignored ones are started by `scripts/chaos`, `scripts/failover` and others, which pass their
+//! that end in a kill, a power cut or damaged files; `failover`, `greedy` and `joining` measure. Most tests here
+//! are short samples of this. Those named `driven_*` are started by `scripts/chaos`, `scripts/failover` and others, which pass their
 //! options in `CHAOS_*`.
 //!
 //! Tests that need root, or a program that is not installed, are reported as skipped.
-
-#![cfg(feature = "cli")]
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::print_stdout,
-    clippy::disallowed_methods,
-    missing_docs,
-    unreachable_pub,
-    reason = "a test"
-)]
 
 mod campaign;
 mod cluster;
@@ -39,13 +27,16 @@ mod writers;
 use std::time::Duration;
 
 use campaign::{number, out};
-use meshstore_test_support::skip;
+use meshstore_test_support::{skip, strace_unavailable};
 use run::Plan;
 
 /// A short run has faults for at least this many seconds.
 const SHORT: u64 = 8;
 
 async fn short_history(seed: u64, nodes: u64, workloads: &[&str], nemeses: &[&str]) {
+    if volume::rerun_with_private_mounts() {
+        return;
+    }
     let names: Vec<String> = nemeses.iter().map(|name| (*name).to_owned()).collect();
     let (nemeses, skipped) = run::available(&names, false);
     for reason in skipped {
@@ -116,6 +107,9 @@ async fn twenty_kills_lose_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn twenty_power_cuts_lose_nothing() {
+    if volume::rerun_with_private_mounts() {
+        return;
+    }
     if let Some(why) = volume::Volume::missing() {
         return skip(&why);
     }
@@ -125,7 +119,10 @@ async fn twenty_power_cuts_lose_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_that_lies_loses_acknowledged_writes() {
-    if let Some(why) = volume::Volume::missing().or(tools::missing(true, &["strace"])) {
+    if volume::rerun_with_private_mounts() {
+        return;
+    }
+    if let Some(why) = volume::Volume::missing().or(strace_unavailable()) {
         return skip(&why);
     }
     let lost = cycles::control(&out().join("slice")).await;
@@ -135,25 +132,34 @@ async fn a_disk_that_lies_loses_acknowledged_writes() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "scripts/chaos runs it"]
-async fn campaign_of_histories() {
+async fn driven_histories() {
+    if volume::rerun_with_private_mounts() {
+        return;
+    }
     campaign::run().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "`scripts/test all` and scripts/chaos run it"]
+#[ignore = "second tier"]
 async fn what_once_found_a_bug() {
+    if volume::rerun_with_private_mounts() {
+        return;
+    }
     campaign::regress().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "scripts/chaos runs it"]
-async fn campaign_of_kills() {
+async fn driven_kills() {
     judge(&cycles::kills(number("CHAOS_CYCLES").unwrap_or(500), campaign::seed(), &out()).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "scripts/chaos runs it"]
-async fn campaign_of_power_cuts() {
+async fn driven_power_cuts() {
+    if volume::rerun_with_private_mounts() {
+        return;
+    }
     assert_eq!(volume::Volume::missing(), None, "this cannot be run here");
     let cycles = number("CHAOS_CYCLES").unwrap_or(200);
     let all = number("CHAOS_ALL").is_some();
@@ -162,31 +168,31 @@ async fn campaign_of_power_cuts() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "scripts/chaos runs it"]
-async fn campaign_of_damages() {
+async fn driven_damages() {
     judge(&cycles::damages(number("CHAOS_CYCLES").unwrap_or(200), campaign::seed(), &out()).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "scripts/failover runs it"]
-async fn failover() {
+async fn driven_failover() {
     let distance = Duration::from_millis(number("CHAOS_DISTANCE").unwrap_or(0));
     failover::measure(number("CHAOS_CYCLES").unwrap_or(50), distance, &out()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "scripts/greedy runs it"]
-async fn greedy() {
+async fn driven_greedy() {
     greedy::measure(number("CHAOS_NODES").unwrap_or(1), &out()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "scripts/join runs it"]
-async fn joining() {
+async fn driven_joining() {
     joining::measure(number("CHAOS_RECORDS").unwrap_or(1_000_000), &out()).await;
 }
 
 #[test]
 #[ignore = "scripts/chaos runs it"]
-fn list() {
+fn driven_list() {
     campaign::list();
 }

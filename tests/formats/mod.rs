@@ -3,8 +3,6 @@
 //! Each `*.hex` holds one `name: bytes` per line. Lines are never changed or removed. Something new, such as a variant at the
 //! end of an enum, gets a new line: run the tests with `MESHSTORE_NEW_GOLDEN=1`, which only adds missing lines.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs, reason = "a test")]
-
 mod encryption;
 mod history;
 

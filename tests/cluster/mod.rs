@@ -18,16 +18,6 @@
 //! | `transcripts` | every command that the manual shows, with its output |
 //! | `released` | the data, answers, commands and gRPC API of earlier releases |
 //! | `upgrade` | rolling upgrades with mixed versions |
-#![cfg(feature = "cli")]
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::print_stdout,
-    missing_docs,
-    unreachable_pub,
-    reason = "a test"
-)]
 
 mod backups;
 mod broker;

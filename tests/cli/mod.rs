@@ -1,0 +1,4 @@
+//! Tests of commands that need no node.
+
+mod command;
+mod security;

@@ -69,7 +69,7 @@ pub struct Store<B> {
     /// The author of the writes.
     pub(super) principal: Principal,
     pub(super) failed_writes: Arc<FailedWrites>,
-    strict_namespaces: bool,
+    pub(super) strict_namespaces: bool,
 }
 
 impl<B: Backend> Store<B> {

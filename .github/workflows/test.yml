@@ -18,7 +18,7 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 180
     # As root on Debian, scripts/test installs what it needs. Its faults need mounts, loop devices and network namespaces.
     container:
       image: rust:1.95-bookworm

@@ -1,6 +1,6 @@
 //! The fuzz targets, one module each. A module's `run` takes the bytes of one test case.
 //!
-//! `cargo fuzz` searches for inputs (`fuzz_targets/`, `scripts/fuzz`). The store's `tests/corpus` includes this file and
+//! `cargo fuzz` searches for inputs (`fuzz_targets/`, `scripts/fuzz`). The store's `tests/corpus.rs` includes this file and
 //! replays every saved input (`corpus/`, `findings/`) in each run of `scripts/test`. A target must therefore be fast and
 //! deterministic, and report a failure by panicking.
 

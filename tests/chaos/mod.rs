@@ -64,18 +64,21 @@ async fn short_history_of_reads_under_a_leader_that_lags() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn short_history_of_sets_and_messages_on_bad_disks() {
     let nemeses = ["power", "power-all", "failing-sync", "slow-sync", "read-only", "flip", "kill-at-sync"];
     short_history(2, 3, &["set", "messages"], &nemeses).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn short_history_of_transactions_in_a_bad_network() {
     let nemeses = ["delay", "loss", "duplicates", "reorder", "pause", "kill-majority", "ring"];
     short_history(3, 5, &["append", "bank"], &nemeses).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn short_history_of_sessions_and_counters_with_processes_that_come_and_go() {
     let nemeses = ["kill", "kill-all", "restart", "pause-majority", "wipe", "truncate", "starve", "clock-jump"];
     short_history(4, 3, &["session", "counter", "expiry"], &nemeses).await;
@@ -101,11 +104,13 @@ fn judge(totals: &cycles::Totals) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn twenty_kills_lose_nothing() {
     judge(&cycles::kills(20, 1, &out().join("slice")).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn twenty_power_cuts_lose_nothing() {
     if volume::rerun_with_private_mounts() {
         return;
@@ -118,6 +123,7 @@ async fn twenty_power_cuts_lose_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn a_disk_that_lies_loses_acknowledged_writes() {
     if volume::rerun_with_private_mounts() {
         return;

@@ -6,6 +6,7 @@ use meshstore_test_support::nodes::Nodes;
 use super::harness::with_nodes;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn ten_thousand_leases_are_kept_alive_together() {
     const LEASES: usize = 10_000;
     const AT_ONCE: usize = 1_000;

@@ -167,7 +167,7 @@ fn run_apart(seed: u64, length: Duration, variable: &str, value: &str) -> Outcom
 
 fn worker(first: u64, count: u64, every: u64) -> Command {
     let mut command = Command::new(env::current_exe().unwrap());
-    command.args(["--ignored", "--exact", "a_share", "--nocapture", "--test-threads=1"]).stdout(Stdio::piped());
+    command.args(["--ignored", "--exact", "driven_worker", "--nocapture", "--test-threads=1"]).stdout(Stdio::piped());
     // The crate `h2` forgets a reset stream after a second of the machine's time. With that clock stopped, the course of a run
     // does not depend on how fast the machine is.
     if let Some(library) = faketime::library() {

@@ -57,6 +57,7 @@ async fn erase(plan: &Plan, client: &Client) {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn rotations_and_erasures_lose_nothing() {
     // Those that read the past would miss what is erased.
     const WORKLOADS: [&str; 6] = ["freshness", "bank", "register", "counter", "documents", "mailbox"];

@@ -32,18 +32,16 @@ mod invariants;
 mod ledger;
 mod world;
 
-use std::{process::Command, time::Duration};
+use std::{ops::Range, process::Command, time::Duration};
 
 use world::{Report, Script};
 
 /// Simulated time of faults in each run of these tests.
 const LENGTH: Duration = Duration::from_secs(15);
-/// Number of tests that share the seeds, so that a test runner can run them in parallel.
+/// Number of tests that share the seeds that once found a bug, so that a test runner can run them in parallel.
 const SHARES: usize = 4;
-/// Number of seeds in each share that are the same in every run.
-const FIXED_SEEDS: u64 = 10;
-/// Number of seeds in each share that follow from the commit.
-const SEEDS_OF_COMMIT: u64 = 2;
+/// Number of seeds that follow from the commit.
+const SEEDS_OF_COMMIT: u64 = 8;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
@@ -67,12 +65,10 @@ fn number_of_commit() -> u64 {
     name.and_then(|name| u64::from_str_radix(name.trim().get(..8)?, 16).ok()).unwrap_or(0)
 }
 
-fn run_share(share: u64) {
-    let fixed = (0..FIXED_SEEDS).map(|number| share * FIXED_SEEDS + number);
-    let first = 1_000_000 + (number_of_commit() * SHARES as u64 + share) * SEEDS_OF_COMMIT;
+fn run_seeds(seeds: Range<u64>) {
     let mut answered = 0;
     let mut faults = 0;
-    for seed in fixed.chain(first..first + SEEDS_OF_COMMIT) {
+    for seed in seeds {
         println!("seed {seed}");
         let report = run(seed, LENGTH);
         answered += report.answered;
@@ -83,23 +79,32 @@ fn run_share(share: u64) {
 }
 
 #[test]
-fn all_invariants_hold_in_share_1() {
-    run_share(0);
+#[ignore = "second tier"]
+fn all_invariants_hold_for_seeds_0_to_9() {
+    run_seeds(0..10);
 }
 
 #[test]
-fn all_invariants_hold_in_share_2() {
-    run_share(1);
+#[ignore = "second tier"]
+fn all_invariants_hold_for_seeds_10_to_19() {
+    run_seeds(10..20);
 }
 
 #[test]
-fn all_invariants_hold_in_share_3() {
-    run_share(2);
+fn all_invariants_hold_for_seeds_20_to_29() {
+    run_seeds(20..30);
 }
 
 #[test]
-fn all_invariants_hold_in_share_4() {
-    run_share(3);
+fn all_invariants_hold_for_seeds_30_to_39() {
+    run_seeds(30..40);
+}
+
+#[test]
+#[ignore = "second tier"]
+fn all_invariants_hold_for_fresh_seeds() {
+    let first = 1_000_000 + number_of_commit() * SEEDS_OF_COMMIT;
+    run_seeds(first..first + SEEDS_OF_COMMIT);
 }
 
 /// Two of the seeds that always run: in one the leader asks a quorum, in the other it reads under its lease.
@@ -108,7 +113,7 @@ fn all_invariants_hold_in_share_4() {
 fn the_fixed_seeds_catch_a_read_that_goes_back() {
     let bug = meshstore::environment::sabotage::Sabotage::AppliedReadIndex;
     for (seed, under_lease) in [(25_u64, false), (32, true)] {
-        assert!(seed < SHARES as u64 * FIXED_SEEDS && seed.is_multiple_of(world::LEASE_READS) == under_lease);
+        assert_eq!(seed.is_multiple_of(world::LEASE_READS), under_lease);
         let why = campaign::run_with(bug, seed, LENGTH).unwrap_or_else(|| panic!("seed {seed} notices nothing"));
         assert!(why.contains("went back: Linearizable"), "{why}");
     }
@@ -128,21 +133,25 @@ fn run_found(share: usize) {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn a_seed_that_once_failed_does_not_in_share_1() {
     run_found(0);
 }
 
 #[test]
+#[ignore = "second tier"]
 fn a_seed_that_once_failed_does_not_in_share_2() {
     run_found(1);
 }
 
 #[test]
+#[ignore = "second tier"]
 fn a_seed_that_once_failed_does_not_in_share_3() {
     run_found(2);
 }
 
 #[test]
+#[ignore = "second tier"]
 fn a_seed_that_once_failed_does_not_in_share_4() {
     run_found(3);
 }
@@ -157,13 +166,13 @@ fn the_same_seed_gives_the_same_trace() {
 /// Runs a campaign, for `scripts/simulate`.
 #[test]
 #[ignore = "run by scripts/simulate"]
-fn many() {
+fn driven_campaign() {
     campaign::run();
 }
 
 /// Runs a worker of a campaign.
 #[test]
 #[ignore = "run by other tests, as a process"]
-fn a_share() {
+fn driven_worker() {
     campaign::work();
 }

@@ -9,7 +9,11 @@ begin_run() {
     started=()
     rm -rf "$results"
     mkdir -p "$results"
+    : >"$results/deferred"
 }
+
+# defer PART: leaves out a part for lack of time. The summary counts it as skipped.
+defer() { echo "$1" >>"$results/deferred"; }
 
 minutes() { printf '%d:%02d' $(($1 / 60)) $(($1 % 60)); }
 
@@ -90,10 +94,10 @@ summarise() {
     for part in "${started[@]}"; do [ "$(verdict "$part")" != FAILED ] || show_failure "$part"; done
 
     printf '\n== summary, after %s\n' "$(minutes $SECONDS)"
-    printf '%-26s %7s %9s\n' "" elapsed processor
+    printf '%-29s %7s %9s\n' "" elapsed CPU
     for part in "${started[@]}"; do
         read -r _ seconds processor <"$results/$part.result" || seconds=0 processor=0
-        printf '%-14s %-11s %7s %9s\n' "$part" "$(verdict "$part")" "$(minutes "$seconds")" "$(minutes "$processor")"
+        printf '%-17s %-11s %7s %9s\n' "$part" "$(verdict "$part")" "$(minutes "$seconds")" "$(minutes "$processor")"
         case $(verdict "$part") in
         passed) passed=$((passed + 1)) ;;
         FAILED)
@@ -112,6 +116,10 @@ summarise() {
             fi
         done < <(sort -u "$results/$part.skipped")
     done
+    while read -r part; do
+        printf '%-17s deferred: it does not fit into the time limit; run: scripts/test %s\n' "$part" "$part"
+        skipped=$((skipped + 1))
+    done <"$results/deferred"
     echo "$passed passed, $failed failed, $skipped skipped"
     [ $failed = 0 ]
 }

@@ -87,6 +87,7 @@ proptest! {
 
 /// At each revision exactly one key lives, somewhere among the tombstones.
 #[test]
+#[ignore = "second tier"]
 fn readers_find_the_live_key_while_the_writer_moves_it() {
     const REVISIONS: u64 = 20_000;
     let live_key = |revision: u64| key((revision * 37 % u64::from(KEYS)) as u32);

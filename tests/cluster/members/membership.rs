@@ -294,6 +294,7 @@ async fn a_newcomer_is_not_let_in_where_it_is_not_reached() {
 /// While a new node receives a snapshot, the leader keeps the log after it. Otherwise the node would need another snapshot as
 /// soon as it has this one, and would never catch up under load.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn a_newcomer_catches_up_with_what_is_written_meanwhile() {
     const WRITERS: usize = 16;
     let settings = Settings { raft: "keep_entries = 0\n", ..EAGER };

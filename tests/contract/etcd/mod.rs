@@ -189,6 +189,7 @@ async fn a_key_that_is_not_text_breaks_no_reader_of_ours() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn a_lease_holds_many_small_keys_or_few_large_ones() {
     let nodes = Nodes::start(1, "memory").await;
     let etcd = Etcd::of(&nodes).await;

@@ -159,7 +159,7 @@ func TestAnEngineOutlivesItsTimeAndItsLeader(t *testing.T) {
 
 	Check(t, dying.Close())
 	Fails(t, b.Err(), meshstore.ErrClosed)
-	cluster.Kill(cluster.Leader(client))
+	cluster.Kill(cluster.Leader())
 	Eventually(t, "the other presence has expired", func() bool {
 		return Must(pb.NewPresenceClient(client).Show(ctx, &pb.ShowPresenceRequest{Node: "b"}))(t).Presence == nil
 	})

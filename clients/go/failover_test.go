@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -27,7 +26,7 @@ func TestTenThousandWritesWhileLeadersAreKilled(t *testing.T) {
 	var clients []*meshstore.Client
 	for _, withoutStream := range []bool{false, true} {
 		config := cluster.Config()
-		config.Endpoints = []string{cluster.Address(cluster.Leader(observer))}
+		config.Endpoints = []string{cluster.Address(cluster.ID(cluster.Leader()))}
 		config.Deadline, config.DisableStreaming = Patience, withoutStream
 		clients = append(clients, Connect(t, config))
 	}
@@ -66,12 +65,11 @@ func TestTenThousandWritesWhileLeadersAreKilled(t *testing.T) {
 		return err
 	})
 	for kill := 0; kill < kills; kill++ {
-		leader := cluster.Leader(observer)
+		leader := cluster.Leader()
 		permit()
 		Eventually(t, "writes are under way", func() bool { return begun.Load() > int64(kill*writes/(kills+1)+3*writers) })
 		cluster.Kill(leader)
 		cluster.Restart(leader)
-		cluster.WaitReady(leader)
 	}
 	permit()
 	waitForWriters()
@@ -178,10 +176,10 @@ func TestCallsAndWatchesLeaveAFrozenLeader(t *testing.T) {
 	t.Parallel()
 	cluster, ctx := Start(t, Options{Nodes: 3}), Context(t)
 	config, proxies := behindProxies(t, cluster)
-	leader := cluster.Leader(cluster.Client())
+	leader := cluster.Leader()
 	// The leader is the nearest node, so the watch begins there.
 	for i, proxy := range proxies {
-		if i != leader-1 {
+		if i != cluster.ID(leader)-1 {
 			proxy.Delay(30 * time.Millisecond)
 		}
 	}
@@ -190,13 +188,13 @@ func TestCallsAndWatchesLeaveAFrozenLeader(t *testing.T) {
 	state := &pb.WatchRequest{What: &pb.WatchRequest_State{State: &pb.WatchKeys{}}, ProgressMs: 100}
 	watch := Must(client.Watch(ctx, state, meshstore.Now()))(t)
 
-	cluster.Signal(leader, syscall.SIGSTOP)
+	cluster.Pause(leader)
 	waitForRead := inParallel(t, 1, func(int) error { return ErrorOf(client.State().Get(ctx, "k")) })
 	revision := Must(client.State().Put(ctx, "k", []byte("after")))(t)
 	waitForRead()
 	Equal(t, Next(t, watch.Events()).Revision, revision)
 	Equal(t, Must(client.State().Get(ctx, "k"))(t).Version.Number, 2)
-	cluster.Signal(leader, syscall.SIGCONT)
+	cluster.Resume(leader)
 }
 
 func TestTheNearestNodeServesStaleReadsAlsoWhenItIsCutOff(t *testing.T) {
@@ -227,7 +225,7 @@ func TestTheNearestNodeServesStaleReadsAlsoWhenItIsCutOff(t *testing.T) {
 	Must(near.State().Watch(ctx, "", meshstore.Now()))(t)
 	Equal(t, proxies[0].Connections(), far)
 
-	cluster.Kill(1)
+	cluster.Kill("1")
 	Must(near.State().Get(ctx, "k"))(t)
 	Equal(t, len(Next(t, Must(near.State().Watch(ctx, "", meshstore.Current()))(t).Events()).Changes), 1)
 	Eventually(t, "the data is too old", func() bool {
@@ -266,7 +264,7 @@ func TestALeaseOutlivesItsTimeAndItsLeader(t *testing.T) {
 	// The same lease without a client to renew it shows when the time is over.
 	unkept := Must(pb.NewLeaseClient(client).Grant(ctx, &pb.GrantLeaseRequest{TtlMs: uint64(ttl.Milliseconds())}))(t)
 	Must(client.WithLease(unkept.Id).State().Put(ctx, "unkept", nil))(t)
-	cluster.Kill(cluster.Leader(client))
+	cluster.Kill(cluster.Leader())
 	Eventually(t, "the other lease has expired", func() bool {
 		return errors.Is(ErrorOf(client.State().Get(ctx, "unkept")), meshstore.ErrNotFound)
 	})
@@ -301,8 +299,7 @@ func TestMoreWritesThanASessionHoldsWhileTheirNodeStops(t *testing.T) {
 	watch := Must(state.Watch(ctx, "", meshstore.Now()))(t)
 	wait := inParallel(t, writes, func(i int) error { return ErrorOf(state.Put(ctx, fmt.Sprint(i), nil)) })
 	Next(t, watch.Events())
-	cluster.Stop(1)
-	cluster.Restart(1)
+	cluster.Restart("1")
 	wait()
 	records := Must(state.List(ctx, ""))(t)
 	Equal(t, len(records), writes)

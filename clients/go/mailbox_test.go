@@ -235,7 +235,7 @@ func TestConsumersHandleEachMessageOnceWhileLeadersAreKilled(t *testing.T) {
 		}
 	})
 	for round := 0; round < kills; round++ {
-		leader := cluster.Leader(client)
+		leader := cluster.Leader()
 		waitForSenders := inParallel(t, messages/kills, func(number int) error {
 			return ErrorOf(client.Send(ctx, to("relay", strconv.Itoa(round*messages+number))))
 		})
@@ -243,7 +243,6 @@ func TestConsumersHandleEachMessageOnceWhileLeadersAreKilled(t *testing.T) {
 		Eventually(t, "the consumers are at work", func() bool { return handled.Load() > before+20 })
 		cluster.Kill(leader)
 		cluster.Restart(leader)
-		cluster.WaitReady(leader)
 		waitForSenders()
 	}
 	Eventually(t, "all messages are handled", func() bool { return handled.Load() >= 2*messages })

@@ -66,5 +66,5 @@ func TestTheExamplesOfTheManual(t *testing.T) {
 	}
 	source := filepath.Join(t.TempDir(), "main.go")
 	Check(t, os.WriteFile(source, []byte(fmt.Sprintf(manualProgram, functions+"\n")), 0o600))
-	Equal(t, cluster.Run(Build(t, source)), want)
+	Equal(t, cluster.RunProgram(Build(t, source)), want)
 }

@@ -19,7 +19,7 @@ func writeFile(t *testing.T, path, content string) {
 // revoke returns when the node refuses the token.
 func revoke(t *testing.T, cluster *Cluster, token string) {
 	cluster.Command("security", "token", "revoke", "tls", strings.Split(token, "_")[1])
-	cluster.Signal(1, syscall.SIGHUP)
+	cluster.Reload()
 	Eventually(t, "the node refuses the token", func() bool { return isRefused(t, withToken(cluster, token)) })
 }
 

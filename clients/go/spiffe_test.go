@@ -64,15 +64,12 @@ func (d *trustDomain) sign(name string, template *x509.Certificate, key ed25519.
 func (d *trustDomain) startNode() meshstore.Config {
 	d.issue("node-1", time.Hour)
 	d.issue("admin", time.Hour)
-	config := Start(d.t, Options{Tables: fmt.Sprintf(`
-		[tls]
-		cert = %q
-		key = %q
-		[[auth.spiffe]]
-		trust_domain = "prod"
-		bundle = %q
-		rules = [{ id = "spiffe://prod/node-{id}", principal = "node/{id}" }, { id = "spiffe://prod/admin", principal = "person/admin" }]
-	`, d.path("node-1.crt"), d.path("node-1.key"), d.path("bundle.crt"))}).Config()
+	const rules = `[{ id = "spiffe://prod/node-{id}", principal = "node/{id}" }, { id = "spiffe://prod/admin", principal = "person/admin" }]`
+	config := Start(d.t, Options{Settings: []string{
+		"tls.cert=" + d.path("node-1.crt"),
+		"tls.key=" + d.path("node-1.key"),
+		fmt.Sprintf(`auth.spiffe=[{ trust_domain = "prod", bundle = %q, rules = %s }]`, d.path("bundle.crt"), rules),
+	}}).Config()
 	config.CAFile = d.path("bundle.crt")
 	config.CertFile = d.path("admin.crt")
 	config.KeyFile = d.path("admin.key")

@@ -71,7 +71,7 @@ func TestTokensAndCertificates(t *testing.T) {
 func TestMistakesWithTLSAreNamed(t *testing.T) {
 	t.Parallel()
 	cluster, plain, ctx := Start(t, Options{TLS: true}), Start(t, Options{}), Context(t)
-	cluster.Command("security", "init", "other")
+	cluster.Command("security", "init", "other", "--node", "1=127.0.0.1")
 	cluster.Command("security", "cert", "other", "--service", "stranger")
 	other := func(name string) string { return filepath.Join(cluster.Dir, "other", name) }
 	connect := func(change func(*meshstore.Config)) error {

@@ -51,7 +51,7 @@ func TestLargeEventsArriveWhole(t *testing.T) {
 
 func TestAWatchThatHasMissedTooMuchGetsASnapshot(t *testing.T) {
 	t.Parallel()
-	cluster, ctx := Start(t, Options{Limits: "watch_mib = 1"}), Context(t)
+	cluster, ctx := Start(t, Options{Settings: []string{"limits.watch_mib=1"}}), Context(t)
 	writer := cluster.Client()
 	config, proxies := behindProxies(t, cluster)
 	early := Must(writer.State().Put(ctx, "deleted", nil))(t)
@@ -88,7 +88,7 @@ func TestAStaleWatchEndsWhenNoNodeIsFreshEnough(t *testing.T) {
 		watch, _ = client.State().Watch(ctx, "", meshstore.Now())
 		return watch != nil
 	})
-	cluster.Kill(1)
+	cluster.Kill("1")
 	Next(t, watch.Events())
 	Fails(t, watch.Err(), meshstore.ErrTooStale)
 }
@@ -100,9 +100,9 @@ func TestAWatchOfAReplacedClusterGetsASnapshot(t *testing.T) {
 		Must(client.State().Put(ctx, "old", nil))(t)
 	}
 	watch := Must(client.State().Watch(ctx, "", meshstore.Now()))(t)
-	cluster.Kill(1)
-	Check(t, os.RemoveAll(filepath.Join(cluster.Dir, "1")))
-	cluster.Restart(1)
+	cluster.Kill("1")
+	Check(t, os.RemoveAll(filepath.Join(cluster.Dir, "node-1")))
+	cluster.Restart("1")
 
 	event := Next(t, watch.Events())
 	Equal(t, []any{event.Snapshot, len(event.Changes)}, []any{true, 0})

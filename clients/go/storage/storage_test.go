@@ -220,7 +220,7 @@ func TestLoggersOfZapOverTLS(t *testing.T) {
 	if exec.Command("go", "list", "go.uber.org/zap").Run() != nil {
 		t.Skip("zap is not in the workspace; clients/go/check puts it there")
 	}
-	output := Start(t, Options{TLS: true}).Run(Build(t, "./testdata/withzap"))
+	output := Start(t, Options{TLS: true}).RunProgram(Build(t, "./testdata/withzap"))
 	for _, line := range []string{`{"level":"info","msg":"mesh storage opened`, `{"level":"error","msg":"failed to save route \"100%\": `} {
 		if strings.Count(output, line) != 2 {
 			t.Errorf("%s is not twice in:\n%s", line, output)

@@ -125,8 +125,8 @@ func Build(t testing.TB, source string) string {
 	return program
 }
 
-// Run runs a program with the environment of a cluster, and returns its output.
-func (c *Cluster) Run(program string) string {
+// RunProgram runs a program with the environment of a cluster, and returns its output.
+func (c *Cluster) RunProgram(program string) string {
 	c.t.Helper()
 	command := exec.CommandContext(Context(c.t), program)
 	command.Dir, command.Env = c.Dir, c.Environment()

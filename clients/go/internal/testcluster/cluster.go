@@ -1,185 +1,133 @@
-// Package testcluster starts real nodes for tests, with the command that MESHSTORE_BINARY names.
+// Package testcluster adds to the fixture meshstoretest what only this module's tests need: learners, tokens, proxies and assertions.
 package testcluster
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
+	"math/rand"
 	"net"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
 
 	"meshstore"
-	pb "meshstore/meshstorev1"
+	"meshstore/meshstoretest"
 )
 
 // Patience is how long a test waits for anything. It only ends tests that would hang.
 const Patience = 2 * time.Minute
 
-// Options are the settings of a cluster.
-type Options struct {
-	// Nodes is the number of nodes. Default: 1.
-	Nodes int
-	// TLS creates certificates and a token in the folder tls of the cluster's directory.
-	TLS bool
-	// Storage and Limits are added to these sections of cluster.toml.
-	Storage, Limits string
-	// Tables are added to cluster.toml.
-	Tables string
-}
+// Options are those of the fixture, except that the default is one node.
+type Options = meshstoretest.Options
 
 // Cluster is a set of nodes that ends with its test. Their ids begin at 1.
 type Cluster struct {
-	Dir string
+	*meshstoretest.Cluster
 
-	t     testing.TB
-	tls   bool
-	mu    sync.Mutex
-	nodes []*node
-}
-
-type node struct {
-	client, peer, http string
-	arguments          []string
-	process            *exec.Cmd
-	exited             chan struct{}
+	t         testing.TB
+	tls       bool
+	addresses []string
 }
 
 // Start starts a cluster, and waits until all its nodes are ready.
 func Start(t testing.TB, options Options) *Cluster {
 	t.Helper()
-	c := &Cluster{Dir: t.TempDir(), t: t, tls: options.TLS}
-	config := fmt.Sprintf("[cluster]\nname = \"test\"\n[storage]\nengine = \"memory\"\nreserve_mib = 16\n%s\n[limits]\n%s\n",
-		options.Storage, options.Limits)
-	for id := 1; id == 1 || id <= options.Nodes; id++ {
-		added := c.addNode()
-		config += fmt.Sprintf("[[node]]\nid = %d\nclient = %q\npeer = %q\nhttp = %q\n", id, added.client, added.peer, added.http)
+	if os.Getenv("MESHSTORE_BINARY") == "" {
+		t.Fatal("set MESHSTORE_BINARY to the absolute path of the meshstore command, or run clients/go/check")
 	}
-	config += options.Tables
-	c.writeConfig(config)
-	if options.TLS {
-		c.Command("security", "init", "tls")
-		c.writeConfig(config + "[tls]\nca = \"tls/ca.crt\"\ncert = \"tls/node-{node}.crt\"\nkey = \"tls/node-{node}.key\"\n" +
-			"[auth]\ntokens = \"tls/tokens.toml\"\n")
+	if options.Nodes == 0 {
+		options.Nodes = 1
 	}
-	t.Cleanup(c.stop)
-	for id := range c.nodes {
-		c.Restart(id + 1)
-	}
-	for id := range c.nodes {
-		c.WaitReady(id + 1)
-	}
+	options.Settings = append([]string{"storage.engine=memory"}, options.Settings...)
+	fixture := meshstoretest.Start(t, options)
+	c := &Cluster{Cluster: fixture, t: t, tls: options.TLS, addresses: fixture.Config().Endpoints}
+	t.Cleanup(c.showLogsOnFailure)
 	return c
 }
 
-func (c *Cluster) addNode() *node {
-	added := &node{client: FreeAddress(c.t), peer: FreeAddress(c.t), http: FreeAddress(c.t)}
-	c.nodes = append(c.nodes, added)
-	return added
+type nodeStatus struct {
+	PID  int
+	Peer string
 }
 
-func (c *Cluster) writeConfig(config string) {
-	Check(c.t, os.WriteFile(filepath.Join(c.Dir, "cluster.toml"), []byte(config), 0o600))
+// nodes describes the nodes that `meshstore dev` runs.
+func (c *Cluster) nodes() []nodeStatus {
+	var status struct{ Nodes []nodeStatus }
+	Check(c.t, json.Unmarshal([]byte(c.Run("status", "--json")), &status))
+	return status.Nodes
 }
 
-// AddLearner adds a node without a vote, and returns its id.
+// AddLearner adds a node without a vote, and returns its id. It runs outside of `meshstore dev`, which adds only voters.
 func (c *Cluster) AddLearner() int {
-	added := c.addNode()
-	added.arguments = []string{"--learner", "--join", c.nodes[0].peer, "--client", added.client, "--peer", added.peer, "--http", added.http}
-	c.Restart(len(c.nodes))
-	c.WaitReady(len(c.nodes))
-	return len(c.nodes)
-}
-
-// Restart starts a node that is not running, and does not wait for it.
-func (c *Cluster) Restart(id int) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	node := c.nodes[id-1]
-	log, err := os.OpenFile(c.logFile(id), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	Check(c.t, err)
-	defer log.Close()
-	process := c.command(append([]string{"serve", "--node", fmt.Sprint(id), "--data", fmt.Sprint(id)}, node.arguments...))
-	process.Stdout, process.Stderr = log, log
-	node.process, node.exited = process, Spawn(c.t, process)
-}
-
-func (c *Cluster) logFile(id int) string { return filepath.Join(c.Dir, fmt.Sprint(id, ".log")) }
-
-// WaitReady waits until a node serves calls.
-func (c *Cluster) WaitReady(id int) {
 	c.t.Helper()
-	node := c.nodes[id-1]
+	c.addresses = append(c.addresses, FreeAddress(c.t))
+	id := len(c.addresses)
+	health := FreeAddress(c.t)
+	log := Must(os.Create(c.logFile(id)))(c.t)
+	defer log.Close()
+	process := c.command([]string{
+		"serve", "--config=dev.toml", "--node", strconv.Itoa(id), "--data", fmt.Sprint("node-", id), "--learner",
+		"--join", c.nodes()[0].Peer, "--client", c.Address(id), "--peer", FreeAddress(c.t), "--http", health,
+	})
+	process.Stderr = log
+	exited := Spawn(c.t, process)
+	c.t.Cleanup(func() {
+		_ = process.Process.Kill()
+		<-exited
+	})
 	client := http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
-	Eventually(c.t, fmt.Sprintf("node %d is ready", id), func() bool {
+	Eventually(c.t, "the learner is ready", func() bool {
 		select {
-		case <-node.exited:
-			c.t.Fatalf("node %d has exited", id)
+		case <-exited:
+			c.t.Fatal("the learner has exited")
 		default:
 		}
-		response, err := client.Get("http://" + node.http + "/readyz")
+		response, err := client.Get("http://" + health + "/readyz")
 		if err != nil {
 			return false
 		}
 		response.Body.Close()
 		return response.StatusCode == http.StatusOK
 	})
+	return id
 }
 
-// Kill kills a node, and waits for its end.
-func (c *Cluster) Kill(id int) {
-	c.Signal(id, syscall.SIGKILL)
-	<-c.nodes[id-1].exited
-}
-
-// Stop lets a node stop in order, and waits for its end.
-func (c *Cluster) Stop(id int) {
-	c.t.Helper()
-	c.Signal(id, syscall.SIGTERM)
-	Next(c.t, c.nodes[id-1].exited)
-}
-
-// Signal sends a signal to a node, if it runs.
-func (c *Cluster) Signal(id int, signal syscall.Signal) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	_ = c.nodes[id-1].process.Process.Signal(signal)
-}
-
-func (c *Cluster) stop() {
-	for id, node := range c.nodes {
-		if node.process == nil {
-			continue
+// Reload tells the nodes to read their tokens again, and does not wait for that.
+func (c *Cluster) Reload() {
+	for _, node := range c.nodes() {
+		if node.PID != 0 {
+			Check(c.t, syscall.Kill(node.PID, syscall.SIGHUP))
 		}
-		c.Kill(id + 1)
-		if log, _ := os.ReadFile(c.logFile(id + 1)); c.t.Failed() {
-			lines := strings.Split(string(log), "\n")
-			if len(lines) > 12 {
-				lines = lines[len(lines)-12:]
-			}
-			c.t.Logf("the log of node %d ends with:\n%s", id+1, strings.Join(lines, "\n"))
+	}
+}
+
+func (c *Cluster) logFile(id int) string { return filepath.Join(c.Dir, fmt.Sprintf("node-%d.log", id)) }
+
+func (c *Cluster) showLogsOnFailure() {
+	if !c.t.Failed() {
+		return
+	}
+	for id := 1; id <= len(c.addresses); id++ {
+		log, _ := os.ReadFile(c.logFile(id))
+		lines := strings.Split(string(log), "\n")
+		if len(lines) > 12 {
+			lines = lines[len(lines)-12:]
 		}
+		c.t.Logf("the log of node %d ends with:\n%s", id, strings.Join(lines, "\n"))
 	}
 }
 
 // Address returns the client address of a node.
-func (c *Cluster) Address(id int) string { return c.nodes[id-1].client }
+func (c *Cluster) Address(id int) string { return c.addresses[id-1] }
 
 // URL returns a connection string with all nodes.
-func (c *Cluster) URL() string {
-	var addresses []string
-	for _, node := range c.nodes {
-		addresses = append(addresses, node.client)
-	}
-	return "meshstore://" + strings.Join(addresses, ",")
-}
+func (c *Cluster) URL() string { return "meshstore://" + strings.Join(c.addresses, ",") }
 
 // Config returns the settings of a patient client, which with TLS is the administrator.
 func (c *Cluster) Config() meshstore.Config {
@@ -194,17 +142,8 @@ func (c *Cluster) Config() meshstore.Config {
 // Client returns a client with Config.
 func (c *Cluster) Client() *meshstore.Client { return Connect(c.t, c.Config()) }
 
-// Leader returns the id of a node that says that it leads.
-func (c *Cluster) Leader(client *meshstore.Client) int {
-	c.t.Helper()
-	var leader int
-	Eventually(c.t, "there is a leader", func() bool {
-		members, err := pb.NewClusterClient(client).ListMembers(context.Background(), &pb.ListMembersRequest{})
-		leader = int(members.GetLeaderId())
-		return err == nil && leader != 0
-	})
-	return leader
-}
+// ID returns the number of a node that the fixture has named, such as the leader.
+func (c *Cluster) ID(node meshstoretest.Nodes) int { return Must(strconv.Atoi(string(node)))(c.t) }
 
 // Command runs the meshstore command in the cluster's directory, as the administrator, and returns its output.
 func (c *Cluster) Command(arguments ...string) string {
@@ -224,9 +163,7 @@ func (c *Cluster) Command(arguments ...string) string {
 func (c *Cluster) NewToken(service string) string {
 	var created struct{ Token string }
 	Check(c.t, json.Unmarshal([]byte(c.Command("security", "token", "add", "tls", "--service", service, "--json")), &created))
-	for id := range c.nodes {
-		c.Signal(id+1, syscall.SIGHUP)
-	}
+	c.Reload()
 	return created.Token
 }
 
@@ -240,35 +177,35 @@ func (c *Cluster) Environment() []string {
 }
 
 func (c *Cluster) command(arguments []string) *exec.Cmd {
-	binary := os.Getenv("MESHSTORE_BINARY")
-	if binary == "" {
-		c.t.Fatal("set MESHSTORE_BINARY to the absolute path of the meshstore command, or run clients/go/check")
-	}
-	command := exec.Command(binary, arguments...)
+	command := exec.Command(os.Getenv("MESHSTORE_BINARY"), arguments...)
 	// The developer's own variables are meant for other nodes.
 	command.Dir, command.Env = c.Dir, []string{}
 	return command
 }
 
-var (
-	portsMu  sync.Mutex
-	nextPort = 10000
-)
-
-// FreeAddress returns an address on this machine at which nobody listens. Its port is below those that the system gives to outgoing
-// connections, so it is still free when a node restarts.
+// FreeAddress returns an address at which nobody listens, and which no cluster chooses during the test. As in `meshstore dev`, the
+// port is below those of outgoing connections, and is claimed by a UDP socket with the same number.
 func FreeAddress(t testing.TB) string {
-	portsMu.Lock()
-	defer portsMu.Unlock()
-	for tries := 0; tries < 1000; tries++ {
-		nextPort++
-		// Each test process has its own loopback address, so that two of them cannot choose the same port.
-		address := fmt.Sprintf("127.%d.%d.%d:%d", 1+os.Getpid()>>16, os.Getpid()>>8&255, os.Getpid()&255, nextPort)
-		if listener, err := net.Listen("tcp", address); err == nil {
-			listener.Close()
+	for _, offset := range rand.Perm(10_000) {
+		address := fmt.Sprint("127.0.0.1:", 10_000+offset)
+		claim, err := net.ListenPacket("udp", address)
+		if err != nil {
+			continue
+		}
+		if canListen(address) {
+			t.Cleanup(func() { claim.Close() })
 			return address
 		}
+		claim.Close()
 	}
-	t.Fatal("no port is free")
+	t.Fatal("no port from 10000 to 19999 is free")
 	return ""
+}
+
+func canListen(address string) bool {
+	// A process that another test forks meanwhile would keep the listener open until its exec.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	listener, err := net.Listen("tcp", address)
+	return err == nil && listener.Close() == nil
 }

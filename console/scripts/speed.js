@@ -68,7 +68,7 @@ async function untilRed(browser, cluster, how) {
   await cluster[how](leader);
   const redMs = await page.evaluate(() => window.shown);
   await page.context().close();
-  await cluster.kill(leader);
+  if (how !== 'kill') await cluster.kill(leader);
   await cluster.restart(leader);
   return redMs - begunMs;
 }
@@ -105,7 +105,7 @@ try {
     row('first answers of the node', 'answerBytes', 'bytes');
   }
   print('a killed leader is red', await repeated(() => untilRed(browser, cluster, 'kill')), 'ms');
-  print('a frozen leader is red', await repeated(() => untilRed(browser, cluster, 'freeze')), 'ms');
+  print('a frozen leader is red', await repeated(() => untilRed(browser, cluster, 'pause')), 'ms');
 } finally {
   await browser?.close();
   await cluster.stop();

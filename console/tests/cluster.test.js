@@ -117,7 +117,7 @@ describe('Cluster', () => {
     const page = await visit(cluster.consoles[leader - 1]);
     for (const id of [1, 2, 3]) await says(page, `Node ${id}`, /^✓ Ready/);
 
-    cluster.freeze(leader);
+    await cluster.pause(leader);
     await says(page, `Node ${leader}`, 'Does not answer');
     await says(page, 'Alarms', `meshstore serve --config cluster.toml --node ${leader}`);
     await page.getByText(new RegExp(`through node [${second}${last}]`)).waitFor();
@@ -132,9 +132,9 @@ describe('Cluster', () => {
     await expectSound(page, { failedCalls: true });
     await picture(page, 'cluster-no-quorum');
 
-    await Promise.all([cluster.kill(leader), cluster.kill(last)]);
+    await cluster.kill(leader, last);
     await page.getByText('No node answers').waitFor();
-    await Promise.all([1, 2, 3].map((id) => cluster.restart(id)));
+    await cluster.restart(1, 2, 3);
     await page.getByText('Healthy').waitFor();
   });
 

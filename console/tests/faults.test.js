@@ -1,9 +1,13 @@
 // The buttons for faults, which only a cluster of `meshstore dev` has.
 
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 
 import { Cluster } from '../../clients/javascript/src/testing.ts';
-import { expectSound, launch, open, picture, start } from './support/browser.js';
+import { binary } from '../../clients/javascript/tests/support/cluster.js';
+import { expectSound, launch, open, picture, start, until } from './support/browser.js';
 
 let browser;
 beforeAll(async () => (browser = await launch()));
@@ -21,6 +25,21 @@ async function consoleOf(options) {
   const cluster = await Cluster.start(options);
   onTestFinished(() => cluster.stop());
   return { cluster, url: JSON.parse(await cluster.run('status', '--json')).console };
+}
+
+/** The console of a node that runs without `meshstore dev`. */
+async function productionConsole() {
+  const cluster = await start();
+  await cluster.kill(1);
+  const node = spawn(binary, ['serve', '--config=cluster.toml', '--node=1', '--data=node-1'], { cwd: cluster.directory, stdio: 'ignore' });
+  const exited = once(node, 'exit');
+  onTestFinished(async () => {
+    node.kill('SIGKILL');
+    await exited;
+  });
+  const [url] = cluster.consoles;
+  await until('the node', async () => (await fetch(`${url}/readyz`).catch(() => undefined))?.ok);
+  return url;
 }
 
 test('a partition causes an election, and Heal also works when every node is down', async () => {
@@ -81,7 +100,7 @@ test('there are no buttons without the key, and none in production', async () =>
   await page.goto(url.replace(/key=.*/, 'key=wrong'));
   await page.getByText("the key is not this cluster's").waitFor();
 
-  await page.goto(`${(await start()).consoles[0]}/${new URL(url).hash}`);
+  await page.goto(`${await productionConsole()}/${new URL(url).hash}`);
   await page.getByText('1 of 1 node answers').waitFor();
   expect(await page.getByText(/\bfaults\b/i).count()).toBe(0);
 });

@@ -1,14 +1,10 @@
 // The frame of the console, and the guards of the node that serves it: logins, other sites, host names, and its settings.
 
-import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { appendFileSync } from 'node:fs';
 import { createServer } from 'node:http';
-import { join, resolve } from 'node:path';
 
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 
-import { kill } from '../../clients/javascript/tests/support/cluster.js';
 import { Cluster, expectSound, launch, open, picture, start, until } from './support/browser.js';
 import { asPage, ask, proxyTo } from './support/http.js';
 
@@ -191,7 +187,7 @@ describe('settings', () => {
 test('every page says that the quorum is lost, until it is back', async () => {
   const cluster = await start({ size: 3 });
   const page = await visit(`${cluster.consoles[0]}/#/data/collections/shop.orders`);
-  await Promise.all([cluster.kill(2), cluster.kill(3)]);
+  await cluster.kill(2, 3);
   const notice = page.getByRole('alert').getByText('No quorum: data can be neither read nor written');
   await notice.waitFor();
   await page.reload();
@@ -293,18 +289,8 @@ describe('logins', () => {
     const prepare = async (unstarted) => {
       token = (await unstarted.command('security', 'token', 'add', 'tls', '--service', 'shop')).trim();
     };
-    const cluster = await start({ tls: true, prepare });
-    // `Cluster` asks in plain text whether a node is ready, so it cannot start this one.
-    await cluster.kill(1);
-    appendFileSync(join(cluster.directory, 'cluster.toml'), 'http = true\n');
-    const binary = resolve(process.env.INIT_CWD ?? '.', process.env.MESHSTORE_BINARY);
-    const parameters = ['serve', '--config', 'cluster.toml', '--node', '1', '--data', 'node-1'];
-    const node = spawn(binary, parameters, { cwd: cluster.directory, stdio: 'ignore' });
-    onTestFinished(() => kill(node));
+    const cluster = await start({ tls: true, more: 'http = true', prepare });
     const url = cluster.consoles[0].replace('http:', 'https:');
-    const waiting = await visit('about:blank');
-    await until('the node', async () => (await waiting.request.get(`${url}/readyz`).catch(() => undefined))?.ok());
-
     const page = await visit(url, { token });
     expect(await page.context().cookies()).toMatchObject([{ httpOnly: true, sameSite: 'Strict', secure: true }]);
     await page.getByText('Healthy').waitFor();
@@ -316,10 +302,7 @@ describe('logins', () => {
 
   test('every page goes on, logged in, when the leader that served it is killed', async () => {
     const cluster = await start({ size: 3, tls: true });
-    const leader = await until('a leader', async () => {
-      const metrics = await Promise.all(cluster.consoles.map((url) => ask(`${url}/metrics`)));
-      return metrics.findIndex(({ body }) => body.includes('\nmeshstore_is_leader 1')) + 1;
-    });
+    const leader = await cluster.leader();
     const page = await visit(cluster.consoles[leader - 1], { token: cluster.read('tls/admin.token') });
     await cluster.kill(leader);
     await page.getByText(new RegExp(`through node [^${leader}], as person/admin`)).waitFor();

@@ -75,7 +75,7 @@ test('connect: calls and watches leave a node that falls silent', async () => {
   const watch = values.watch();
   await watch.started;
   await values.set('k', 1);
-  cluster.freeze(await cluster.leader());
+  await cluster.pause(await cluster.leader());
   expect((await values.set('k', 2)).version).toBe(2);
   expect(await take(watch, 2)).toMatchObject([{ value: 1 }, { value: 2 }]);
   await storage.close();

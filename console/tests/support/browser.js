@@ -88,6 +88,9 @@ export async function picture(page, name) {
   const directory = process.env.CONSOLE_PICTURES;
   if (!directory) return;
   mkdirSync(directory, { recursive: true });
+  // The pictures show the console as in production.
+  const hint = page.getByRole('status').filter({ hasText: 'This cluster can have faults' });
+  await hint.evaluateAll((notices) => notices.forEach((notice) => (notice.style.display = 'none')));
   const size = page.viewportSize();
   await page.screenshot({ path: join(directory, `${name}.png`) });
   await page.emulateMedia({ colorScheme: 'dark' });

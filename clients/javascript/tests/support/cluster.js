@@ -1,16 +1,20 @@
-// Real nodes, each a process of the command in MESHSTORE_BINARY, on free ports of this machine.
+// Real nodes under `meshstore dev`, for the tests of this package and of the console. Unlike the fixture `meshstore/testing`, it
+// takes whole tables of `cluster.toml`, and has its directory and addresses before the nodes start.
 
 import { execFile, spawn } from 'node:child_process';
 import { randomInt } from 'node:crypto';
+import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
-import { mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
+import { text } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 
 export const run = promisify(execFile);
+export const binary = resolve(process.env.INIT_CWD ?? '.', process.env.MESHSTORE_BINARY ?? '');
 
 const TLS = `[auth]
 tokens = "tls/tokens.toml"
@@ -25,22 +29,24 @@ export function scratch() {
   return { path, remove: () => rmSync(path, { recursive: true, force: true }) };
 }
 
-const taken = new Set();
-
-/** A free port below those of outgoing connections, so that it is still free when a killed node starts again. */
+/**
+ * A free address that no cluster chooses while this process lives. As in `meshstore dev`, the port is below those of outgoing
+ * connections, and is claimed by a UDP socket with the same number.
+ */
 export async function freeAddress() {
   for (;;) {
-    // Each of vitest's two workers has its own ports, since a port is free again until its node listens.
-    const port = 20_000 + (Number(process.env.VITEST_POOL_ID ?? 0) % 2) * 6_000 + randomInt(6_000);
-    if (taken.has(port)) continue;
-    taken.add(port);
-    const server = createServer().listen(port, '127.0.0.1');
-    const isFree = await once(server, 'listening').then(
-      () => true,
-      () => false,
-    );
-    await new Promise((closed) => server.close(closed));
-    if (isFree) return `127.0.0.1:${port}`;
+    const port = randomInt(10_000, 20_000);
+    const claim = createSocket('udp4').unref();
+    const probe = createServer();
+    try {
+      await once(claim.bind(port, '127.0.0.1'), 'listening');
+      await once(probe.listen(port, '127.0.0.1'), 'listening');
+      await once(probe.close(), 'close');
+      return `127.0.0.1:${port}`;
+    } catch (error) {
+      claim.close();
+      if (error.code !== 'EADDRINUSE') throw error;
+    }
   }
 }
 
@@ -54,16 +60,11 @@ export async function until(what, ask) {
   throw new Error(`gave up waiting for ${what}`);
 }
 
-export async function kill(child) {
-  if (child.exitCode !== null || child.signalCode !== null) return;
-  child.kill('SIGKILL');
-  await once(child, 'exit');
-}
-
 export class Cluster {
-  #binary = resolve(process.env.INIT_CWD ?? '.', process.env.MESHSTORE_BINARY ?? '');
   #home = scratch();
   #nodes = [];
+  #supervisor;
+  #exited;
 
   /** `more` is added to `cluster.toml`, after the table `[tls]`. `prepare` runs before the nodes start. */
   static async start({ size = 1, origins = [], tls = false, more = '', prepare } = {}) {
@@ -72,7 +73,7 @@ export class Cluster {
     try {
       await cluster.#configure({ size, origins, tls, more });
       await prepare?.(cluster);
-      await Promise.all(cluster.#nodes.map(({ id }) => cluster.restart(id)));
+      await cluster.#launch();
       return cluster;
     } catch (error) {
       await cluster.stop();
@@ -105,7 +106,7 @@ export class Cluster {
 
   async command(...parameters) {
     const env = { ...process.env, MESHSTORE_ENDPOINTS: this.addresses.join(',') };
-    return (await run(this.#binary, parameters, { cwd: this.#home.path, env })).stdout;
+    return (await run(binary, parameters, { cwd: this.#home.path, env })).stdout;
   }
 
   /** Creates a token of the administrator, and returns it once the first node accepts it. */
@@ -121,56 +122,52 @@ export class Cluster {
     await until('the revocation', async () => !(await this.#accepts(token)));
   }
 
-  #accepts(token) {
-    this.#nodes[0].child.kill('SIGHUP');
+  async #accepts(token) {
+    process.kill((await this.#dev('status')).nodes[0].pid, 'SIGHUP');
     const parameters = ['state', 'list', '--endpoints', this.addresses[0], '--ca', 'tls/ca.crt', '--timeout', '1m'];
-    return run(this.#binary, parameters, { cwd: this.#home.path, env: { MESHSTORE_TOKEN: token } }).then(
+    return run(binary, parameters, { cwd: this.#home.path, env: { MESHSTORE_TOKEN: token } }).then(
       () => true,
       () => false,
     );
   }
 
   /** The id of the leader. */
-  leader() {
-    return until('a leader', async () => {
-      for (const { id, client, child } of this.#nodes) {
-        if (child.killed) continue;
-        const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{}' };
-        const answer = await fetch(`http://${client}/meshstore.v1.Cluster/Status`, request);
-        if ((await answer.json()).role === 'leader') return id;
-      }
-      return undefined;
-    });
+  async leader() {
+    return (await this.#dev('leader')).nodes[0];
   }
 
-  kill(id) {
-    return kill(this.#nodes[id - 1].child);
+  async kill(...ids) {
+    await this.#dev('kill', ids.join());
   }
 
   /** Stops a node without closing its connections, as a broken network does. */
-  freeze(id) {
-    this.#nodes[id - 1].child.kill('SIGSTOP');
+  async pause(id) {
+    await this.#dev('pause', String(id));
   }
 
-  /** Starts a node that is not running, and waits until it is ready. */
-  async restart(id) {
-    const node = this.#nodes[id - 1];
-    const cwd = this.#home.path;
-    const log = openSync(join(cwd, `node-${id}.log`), 'a');
-    const parameters = ['serve', '--config', 'cluster.toml', '--node', String(id), '--data', `node-${id}`];
-    node.child = spawn(this.#binary, parameters, { cwd, stdio: ['ignore', log, log] });
-    await until(`node ${id}`, () => {
-      if (node.child.exitCode !== null) throw new Error(`node ${id} has stopped: ${this.read(`node-${id}.log`)}`);
-      return fetch(`http://${node.http}/readyz`).then(
-        ({ ok }) => ok,
-        () => false,
-      );
-    });
+  /** Starts nodes again, and waits until they are ready. */
+  async restart(...ids) {
+    await this.#dev('restart', ids.join());
   }
 
   async stop() {
-    await Promise.all(this.#nodes.map(({ child }) => child && kill(child)));
+    this.#supervisor?.stdin.destroy();
+    await this.#exited;
     this.#home.remove();
+  }
+
+  async #dev(...words) {
+    return JSON.parse(await this.command('dev', '--cluster=.', ...words, '--json'));
+  }
+
+  async #launch() {
+    const parameters = ['dev', '--json', '--until-stdin', '--config=cluster.toml', '--data=.'];
+    this.#supervisor = spawn(binary, parameters, { cwd: this.directory });
+    await once(this.#supervisor, 'spawn');
+    this.#exited = once(this.#supervisor, 'exit');
+    // It prints its status once all nodes are ready.
+    const failure = text(this.#supervisor.stderr).then((errors) => Promise.reject(new Error(`meshstore dev: ${errors}`)));
+    await Promise.race([once(this.#supervisor.stdout, 'data'), failure]);
   }
 
   async #configure({ size, origins, tls, more }) {

@@ -14,7 +14,6 @@ import asyncio
 import itertools
 import os
 import shutil
-import socket
 import statistics
 import subprocess
 import sys
@@ -93,9 +92,9 @@ def program(name: str) -> str:
     return os.environ.get(variable) or shutil.which(name) or sys.exit(f"{name} is not on the PATH; set {variable}")
 
 
-def free_ports(count: int) -> list[int]:
-    with ExitStack() as sockets:
-        return [sockets.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
+def free_ports(cluster: LocalCluster, count: int) -> list[int]:
+    """Ports for other servers, which stay claimed as long as the cluster's own."""
+    return [int(cluster._claim_address().rpartition(":")[2]) for _ in range(count)]
 
 
 def run(stack: ExitStack, command: list[str]) -> None:
@@ -114,9 +113,8 @@ def once_ready(attempt: Callable[[], T]) -> T:
         time.sleep(0.2)
 
 
-def start_etcd(stack: ExitStack, directory: Path) -> Any:
-    """Returns a client of the leader."""
-    ports = free_ports(6)
+def start_etcd(stack: ExitStack, directory: Path, ports: list[int]) -> Any:
+    """Takes three client ports and three peer ports. Returns a client of the leader."""
     urls = [f"http://127.0.0.1:{port}" for port in ports]
     members = ",".join(f"n{n}={urls[3 + n]}" for n in range(3))
     for n in range(3):
@@ -132,10 +130,10 @@ def start_etcd(stack: ExitStack, directory: Path) -> Any:
     return client(ports[int(leader.removeprefix("n"))])
 
 
-def start_mongodb(stack: ExitStack, directory: Path) -> str:
+def start_mongodb(stack: ExitStack, directory: Path, ports: list[int]) -> str:
     """Returns the URL of the replica set."""
     hosts = []
-    for port in free_ports(3):
+    for port in ports:
         data = directory / f"mongodb-{port}"
         data.mkdir()
         options = ["--replSet=bench", "--bind_ip=127.0.0.1", f"--port={port}", f"--dbpath={data}", "--nounixsocket"]
@@ -149,9 +147,9 @@ def start_mongodb(stack: ExitStack, directory: Path) -> str:
 
 
 def rows(stack: ExitStack, directory: Path) -> list[Row]:
-    mongodb_url = start_mongodb(stack, directory)
-    etcd = start_etcd(stack, directory)
     cluster = stack.enter_context(LocalCluster(directory / "meshstore", size=3, engine="sled"))
+    mongodb_url = start_mongodb(stack, directory, free_ports(cluster, 3))
+    etcd = start_etcd(stack, directory, free_ports(cluster, 6))
     loop = asyncio.new_event_loop()
     db = stack.enter_context(cluster.connect(service="bench"))
     adb = loop.run_until_complete(meshstore.aio.connect(cluster.url, service="bench", env={}))

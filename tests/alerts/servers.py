@@ -1,6 +1,7 @@
 """Clusters of real nodes, and the Prometheus that scrapes them all.
 
 Needs its own namespaces for network, mounts and processes, as `check` makes them: ports are fixed, and nothing is cleaned up.
+The nodes run without `meshstore dev`, since scenarios rewrite the list of members, and mount, fork and swap data directories.
 """
 
 import http.client

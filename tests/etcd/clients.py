@@ -53,19 +53,21 @@ def etcd_node(cluster: servers.Cluster, index: int, client: str, peers: list[str
     command = [str(cluster.program), "--name", f"pifpaf{index}", f"--initial-cluster={initial}", "--auth-token-ttl=2"]
     command += [f"--{flag}-urls=http://{client}" for flag in ("listen-client", "advertise-client")]
     command += [f"--{flag}-urls=http://{peers[index]}" for flag in ("listen-peer", "initial-advertise-peer")]
-    return servers.Node(index + 1, client, peers[index], (client, "/health"), command, cluster.directory)
+    return servers.ProcessNode(index + 1, client, peers[index], (client, "/health"), cluster, command)
 
 
 def our_node(cluster: servers.Cluster, index: int, client: str, peers: list[str]) -> servers.Node:
+    """Runs outside of `meshstore dev`, since a suite depends on its command line."""
+    settings = ['cluster.name="test"', "storage.reserve_mib=16", "etcd.token_ttl_s=2", *servers.SLOW_ELECTIONS]
     number = index + 1
     health = cluster.reserve()
     with (cluster.directory / "cluster.toml").open("a") as file:
-        file.write("" if index else servers.CONFIGURATION + "[etcd]\ntoken_ttl_s = 2\n")
+        file.write("" if index else "".join(f"{setting}\n" for setting in settings))
         file.write(f'[[node]]\nid = {number}\nclient = "{client}"\npeer = "{peers[index]}"\nhttp = "{health}"\n')
     # The suite for Python finds the members that it stops by these words in their command lines.
     data = f"--data=node --name pifpaf{index}"
     command = [str(cluster.program), "serve", "--config=cluster.toml", f"--node={number}", data]
-    return servers.Node(number, client, peers[index], (health, "/readyz"), command, cluster.directory)
+    return servers.ProcessNode(number, client, peers[index], (health, "/readyz"), cluster, command)
 
 
 @contextmanager

@@ -85,7 +85,7 @@ def main() -> int:
     options = parser.parse_args()
     with ExitStack() as stack:
         theirs = stack.enter_context(servers.etcd(options.etcd)).nodes[0]
-        ours = stack.enter_context(servers.meshstore(options.binary, size=3))
+        ours = stack.enter_context(servers.meshstore(options.binary, size=3, settings=servers.SLOW_ELECTIONS))
         pair = Pair(*(stack.enter_context(closing(Client(node.client))) for node in (theirs, ours.follower())))
         if not compare(pair, ours, options):
             return 1

@@ -35,7 +35,7 @@ def main() -> None:
     parser.add_argument("--measure", choices=["etcd", "meshstore"], help="only create and list objects, on this store")
     options = parser.parse_args()
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    ours = servers.meshstore(options.binary, 3, head=servers.USUAL_ELECTIONS)
+    ours = servers.meshstore(options.binary, 3)
     theirs = servers.etcd(options.etcd, 3, ETCD_FLAGS) if options.measure else servers.etcd(options.etcd)
     with ExitStack() as stack:
         home = Path(stack.enter_context(TemporaryDirectory(prefix="meshstore-kubernetes-")))

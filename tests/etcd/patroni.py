@@ -227,11 +227,11 @@ def prove(store: AbstractContextManager[servers.Cluster], minutes: float, logs: 
 def as_shipped(given: argparse.Namespace) -> AbstractContextManager[servers.Cluster]:
     """Three nodes that sync, with their program's own election times.
 
-    The slow elections of `servers` take over 4 s. A primary steps down if the DCS is silent for two thirds of `retry_timeout`.
+    `servers.SLOW_ELECTIONS` take over 4 s. A primary steps down if the DCS is silent for two thirds of `retry_timeout`.
     """
     if given.dcs == "etcd":
         return servers.etcd(given.etcd, 3, ["--unsafe-no-fsync=false"])
-    return servers.meshstore(given.binary, 3, head=servers.USUAL_ELECTIONS)
+    return servers.meshstore(given.binary, 3)
 
 
 def main() -> int:

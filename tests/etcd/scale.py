@@ -46,7 +46,7 @@ def put(node: Node, numbers: Iterable[int], value_bytes: int) -> None:
 
 @contextmanager
 def measured(node: Node, what: str) -> Iterator[None]:
-    process = Path(f"/proc/{node.process and node.process.pid}")
+    process = Path(f"/proc/{node.pid()}")
 
     def peak_mib() -> int:
         return int(re.findall(r"VmHWM:\s*(\d+)", (process / "status").read_text())[0]) >> 10
@@ -103,7 +103,8 @@ def main() -> None:
     options = parser.parse_args()
     for measure, size in ((long_history, options.changes), (much_data, options.gib)):
         if size:
-            with servers.meshstore(options.binary) as cluster:
+            # Log segments have the size that they have in production.
+            with servers.meshstore(options.binary, settings=["raft.segment_mib=64"]) as cluster:
                 measure(cluster.nodes[0], size)
 
 

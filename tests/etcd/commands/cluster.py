@@ -3,7 +3,7 @@
 import re
 
 from commands.shell import Shell, in_any_order
-from servers import Node, until
+from servers import Node, ProcessNode, until
 
 
 def _status_row(output: str) -> str:
@@ -65,29 +65,22 @@ def leadership(shell: Shell) -> None:
 
 
 def _newcomer(shell: Shell) -> Node:
-    """A fourth node, which is not started."""
+    """A fourth node, which is not started. etcdctl adds it, so `meshstore dev` must not."""
     cluster = shell.cluster
     client = cluster.reserve()
     peer = cluster.reserve()
     health = cluster.reserve()
     if shell.is_ours:
-        flags = ["serve", "--node=4", "--data=node-4", f"--client={client}", f"--peer={peer}", f"--http={health}"]
+        flags = ["serve", "--config=dev.toml", "--node=4", "--data=node-4"]
+        flags += [f"--client={client}", f"--peer={peer}", f"--http={health}"]
     else:
         peers = [f"node-{node.number}=http://{node.peer}" for node in cluster.nodes] + [f"node-4=http://{peer}"]
         flags = ["--name=node-4", "--unsafe-no-fsync", "--initial-cluster-state=existing"]
         flags += [f"--initial-cluster={','.join(peers)}", f"--listen-metrics-urls=http://{health}"]
         flags += [f"--{name}-client-urls=http://{client}" for name in ("listen", "advertise")]
         flags += [f"--{name}-peer-urls=http://{peer}" for name in ("listen", "initial-advertise")]
-    node = Node(
-        4,
-        client,
-        peer,
-        (health, "/readyz" if shell.is_ours else "/health"),
-        [str(cluster.program), *flags],
-        cluster.directory,
-    )
-    cluster.cleanup.callback(node.kill)
-    return node
+    path = "/readyz" if shell.is_ours else "/health"
+    return ProcessNode(4, client, peer, (health, path), cluster, [str(cluster.program), *flags])
 
 
 def _settings(output: str) -> str:

@@ -158,7 +158,7 @@ def _snapshot(ours: Shell) -> None:
     lost = ours.ask("put saved 3")["header"]["revision"]
     ours.cluster.nodes[0].kill()
     shutil.rmtree(ours.cluster.directory / "node-1")
-    ours.cluster.run("backup", "restore", "saved.db", "--data=node-1")
+    ours.cluster.run("backup", "restore", "saved.db", "--config=dev.toml", "--data=node-1")
     ours.cluster.start()
     expect("the restored key", ours.quiet("get saved"), "saved\n2\n")
     expect("its past", ours.quiet(f"get saved --rev={first}"), "saved\n1\n")

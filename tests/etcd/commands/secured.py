@@ -47,7 +47,7 @@ def _certificate(tls: Path, name: str) -> list[str]:
 def sides(tools: Path, binary: Path) -> Iterator[tuple[Shell, Shell]]:
     """etcd and ours. Since etcd either demands certificates or ignores them, there is a second etcd that demands them."""
     # etcdctl 3.5.1 does not speak TLS 1.3.
-    with servers.meshstore(binary, tls=True, more="allow_1_2 = true\n") as ours:
+    with servers.meshstore(binary, tls=True, settings=["tls.allow_1_2=true"]) as ours:
         tls = ours.directory / "tls"
         tokens = _enter_at_ours(ours)
         names: dict[str, object] = {"tls": tls, "admin": (tls / "admin.token").read_text().strip(), **tokens}

@@ -79,7 +79,7 @@ def largest_objects(kube: ControlPlane) -> None:
 
 
 def _processor_seconds(store: Cluster) -> float:
-    stats = [Path(f"/proc/{node.process.pid}/stat").read_text().split() for node in store.nodes if node.process]
+    stats = [Path(f"/proc/{pid}/stat").read_text().split() for node in store.nodes if (pid := node.pid())]
     return sum(int(ticks) for fields in stats for ticks in fields[13:15]) / os.sysconf("SC_CLK_TCK")
 
 

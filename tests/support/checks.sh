@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What the scripts that check meshstore share: skipping, installing tools, and assertions.
+# What the scripts that check meshstore share: tiers, skipping, installing tools, and assertions.
 
 # Downloads and builds that are kept between runs, outside of the clone.
 # shellcheck disable=SC2034
@@ -31,6 +31,17 @@ same() { [ "$2" = "$3" ] || fail "$1: expected '$2', found '$3'"; }
 # contains WHAT PART TEXT
 contains() { [[ $3 == *"$2"* ]] || fail "$1: no '$2' in: $3"; }
 
+# Sets `tier` to the tests that are wanted, first or second, and `jobs` to the number of processes that a check may keep busy.
+read_test_settings() {
+    tier=${MESHSTORE_TEST_TIER:-first}
+    jobs=${MESHSTORE_TEST_JOBS:-2}
+    [[ $tier =~ ^(first|second)$ ]] || fail "MESHSTORE_TEST_TIER must be first or second, not '$tier'"
+    [[ $jobs =~ ^[1-9][0-9]*$ ]] || fail "MESHSTORE_TEST_JOBS must be a positive number, not '$jobs'"
+    # The thread pools of Go's tools, tsc, esbuild and buf, and of ruff.
+    export GOMAXPROCS=$jobs RAYON_NUM_THREADS=$jobs
+    export MESHSTORE_TEST_TIER=$tier MESHSTORE_TEST_JOBS=$jobs
+}
+
 # need PROGRAM...: skips the check unless all are installed.
 need() {
     local program
@@ -54,6 +65,14 @@ isolated() {
     "${unshare[@]}" true || skip "this user cannot make namespaces"
     "${unshare[@]}" "$@"
 }
+
+# locked DIRECTORY COMMAND...: runs it in a subshell, while no other check holds the lock of that directory.
+locked() (
+    mkdir -p "$1"
+    exec 9<"$1"
+    flock 9
+    "${@:2}" 9<&-
+)
 
 # install_debian PACKAGE...: installs those that are missing, if this is root on a machine with apt. It never fails: whatever needs
 # a package reports its absence. The lock is for checks that run side by side.
@@ -84,14 +103,27 @@ install_conda() {
 
 # use_venv DIRECTORY REQUIREMENTS: puts a virtual environment with the packages of that file on the PATH.
 use_venv() {
-    local requirements
-    requirements=$(<"$2")
-    if [ "$requirements" != "$(cat "$1/venv/requirements.txt" 2>/dev/null)" ]; then
-        "${PYTHON:-python3}" -m venv --clear "$1/venv"
-        "$1/venv/bin/pip" install --quiet --disable-pip-version-check --no-compile --requirement <(echo "$requirements")
-        echo "$requirements" >"$1/venv/requirements.txt"
-    fi
+    locked "$1" install_venv "$1/venv" "$(<"$2")"
     export PATH=$1/venv/bin:$PATH PYTHONPYCACHEPREFIX=$1/bytecode MYPY_CACHE_DIR=$1/mypy
+    # Container images often set this. With the prefix, every start of Python would then compile the standard library again.
+    unset PYTHONDONTWRITEBYTECODE
+}
+
+# install_venv DIRECTORY TEXT: creates a virtual environment with these requirements, unless it has them.
+install_venv() {
+    [ "$2" != "$(cat "$1/requirements.txt" 2>/dev/null)" ] || return 0
+    "${PYTHON:-python3}" -m venv --clear "$1"
+    "$1/bin/pip" install --quiet --disable-pip-version-check --no-compile --requirement <(echo "$2")
+    echo "$2" >"$1/requirements.txt"
+}
+
+# Installs the locked npm packages of the current directory, unless they are installed and unchanged.
+install_node_modules() {
+    local stamp=node_modules/.installed.sha256
+    ! sha256sum --check --status $stamp 2>/dev/null || return 0
+    # Without scripts, since keyv's test suite depends on sqlite3, which it does not use and which would be compiled.
+    npm ci --ignore-scripts --no-audit --no-fund --prefer-offline --loglevel=error
+    sha256sum package.json package-lock.json node_modules/.package-lock.json >$stamp
 }
 
 # Lints and type-checks the current directory, as its pyproject.toml says.

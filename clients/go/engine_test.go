@@ -146,7 +146,7 @@ func TestBadInputForEnginesGetsAClearError(t *testing.T) {
 	Check(t, engine.Err())
 }
 
-func TestAnEngineOutlivesItsTimeAndItsLeader(t *testing.T) {
+func TestSlowAnEngineOutlivesItsTimeAndItsLeader(t *testing.T) {
 	t.Parallel()
 	cluster, ctx := Start(t, Options{Nodes: 3}), Context(t)
 	client, dying := cluster.Client(), cluster.Client()

@@ -15,7 +15,7 @@ import (
 )
 
 // Each write has its own key, so one that was executed twice shows as version 2.
-func TestTenThousandWritesWhileLeadersAreKilled(t *testing.T) {
+func TestSlowTenThousandWritesWhileLeadersAreKilled(t *testing.T) {
 	t.Parallel()
 	const writes, writers, kills = 10_000, 100, 4
 	cluster, ctx := Start(t, Options{Nodes: 3}), Context(t)
@@ -253,7 +253,7 @@ func TestPagesStayOnTheirNode(t *testing.T) {
 	}
 }
 
-func TestALeaseOutlivesItsTimeAndItsLeader(t *testing.T) {
+func TestSlowALeaseOutlivesItsTimeAndItsLeader(t *testing.T) {
 	t.Parallel()
 	cluster, ctx := Start(t, Options{Nodes: 3}), Context(t)
 	client := cluster.Client()
@@ -308,7 +308,7 @@ func TestMoreWritesThanASessionHoldsWhileTheirNodeStops(t *testing.T) {
 	}
 }
 
-func TestAnIdleSessionIsKeptAlive(t *testing.T) {
+func TestSlowAnIdleSessionIsKeptAlive(t *testing.T) {
 	cluster, observer := single(t)
 	ctx, config := Context(t), cluster.Config()
 	config.SessionTTL = 6 * time.Second

@@ -111,7 +111,7 @@ func TestAWatchOfAReplacedClusterGetsASnapshot(t *testing.T) {
 	Equal(t, Next(t, watch.Events()).Revision, revision)
 }
 
-func TestAWatchReturnsToTheNearNode(t *testing.T) {
+func TestSlowAWatchReturnsToTheNearNode(t *testing.T) {
 	t.Parallel()
 	cluster, ctx := Start(t, Options{}), Context(t)
 	cluster.AddLearner()

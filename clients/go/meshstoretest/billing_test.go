@@ -27,6 +27,7 @@ func TestTheNaiveProgramBillsTwice(t *testing.T) { expectBills(t, billNaively, 2
 func TestTheRightProgramBillsOnce(t *testing.T) { expectBills(t, billOnce, 1) }
 
 func expectBills(t *testing.T, bill func(context.Context, *meshstore.Client, string) error, want int) {
+	t.Parallel()
 	ctx := context.Background()
 	cluster := meshstoretest.Start(t, meshstoretest.Options{})
 	client := cluster.Client()

@@ -215,6 +215,7 @@ def test_local_paths_are_those_of_the_store(db, name, seed):
     assert longest >= 3
 
 
+@pytest.mark.second_tier
 def test_an_engine_outlives_the_leader_but_not_the_cluster(tmp_path):
     with LocalCluster(tmp_path, size=3) as cluster, ThreadPoolExecutor() as threads, cluster.connect() as db:
         db.topology.apply(square("m"))

@@ -11,6 +11,7 @@ WRITERS = 50
 KILLS = 3
 
 
+@pytest.mark.second_tier
 async def test_no_write_is_lost_or_doubled_while_leaders_die(tmp_path):
     """Documents get their ids from the cluster, so an insert that is executed twice makes two."""
     with LocalCluster(tmp_path, size=3) as cluster:

@@ -13,6 +13,7 @@ def bill_once(db, order):
     db.mailbox("shop").send("billing", order, dedup_key=order)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(("bill", "bills"), [(bill_naively, 2), (bill_once, 1)])
 def test_a_lost_answer(meshstore_cluster, bill, bills):
     with meshstore_cluster.connect() as db:

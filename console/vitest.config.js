@@ -1,5 +1,5 @@
 import { defineConfig } from 'vitest/config';
 
-export default defineConfig({
-  test: { include: ['tests/*.test.js'], testTimeout: 120_000, hookTimeout: 120_000, maxWorkers: 2 },
-});
+import { testSettings } from '../clients/javascript/tests/support/tiers.js';
+
+export default defineConfig({ test: testSettings(import.meta.dirname) });

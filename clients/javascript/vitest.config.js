@@ -1,11 +1,10 @@
 import { defineConfig } from 'vitest/config';
 
+import { testSettings } from './tests/support/tiers.js';
+
 export default defineConfig({
   test: {
-    include: ['tests/*.test.js'],
-    testTimeout: 300_000,
-    hookTimeout: 300_000,
-    maxWorkers: 2,
+    ...testSettings(import.meta.dirname),
     // The built package runs as Node.js loads it, not as Vite would transform it.
     server: { deps: { external: [/\/dist\//] } },
   },

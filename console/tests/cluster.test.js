@@ -1,4 +1,5 @@
 // The pages Cluster and Backups, in front of nodes that work, die, freeze and fail to make backups.
+// @module-tag second-tier
 
 import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';

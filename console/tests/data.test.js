@@ -1,4 +1,5 @@
-// The Data page in a browser, against a cluster of three. CONSOLE_LARGE=1 adds the test with 100,000 documents.
+// The Data page in a browser, against a cluster of three.
+// @module-tag second-tier
 
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -494,28 +495,24 @@ test('growth is scaled to the span, and needs a limit if it is fast', () => {
   expect([0n, 1n].map((keptMs) => growsForEver({ collection, dayAgo, keptMs }))).toEqual([true, false]);
 });
 
-test.runIf(process.env.CONSOLE_LARGE)(
-  '100,000 documents are paged, sorted, counted and indexed',
-  async () => {
-    const document = (_, n) => ({ _id: `d${String(n).padStart(6, '0')}`, n, ...CARS[n % CARS.length] });
-    await fill('big.cars', Array.from({ length: 100_000 }, document));
-    await visit('collections/big.cars?sort=-n');
-    await Promise.all([see('100,000 documents ·'), see('d099999')]);
-    await click('Next');
-    await see('d099949');
-    await find('{"n": {"$gte": 40000}}');
-    await click('Count all matches');
-    await see('60,000 matches');
-    await picture(page, 'data-large');
-    await page.getByRole('link', { name: 'See whether an index would help' }).click();
-    await click('Create the index', page.getByRole('article', { name: 'Index on n in big.cars' }));
-    await confirm('Create');
-    await page.getByText(/of big.cars: . ready/).waitFor({ timeout: 100_000 });
-    await page.goBack();
-    await see(/The index n_-1 narrowed the search by 1 field, and gave the order. It read 5\d documents/);
-  },
-  220_000,
-);
+test('100,000 documents are paged, sorted, counted and indexed', async () => {
+  const document = (_, n) => ({ _id: `d${String(n).padStart(6, '0')}`, n, ...CARS[n % CARS.length] });
+  await fill('big.cars', Array.from({ length: 100_000 }, document));
+  await visit('collections/big.cars?sort=-n');
+  await Promise.all([see('100,000 documents ·'), see('d099999')]);
+  await click('Next');
+  await see('d099949');
+  await find('{"n": {"$gte": 40000}}');
+  await click('Count all matches');
+  await see('60,000 matches');
+  await picture(page, 'data-large');
+  await page.getByRole('link', { name: 'See whether an index would help' }).click();
+  await click('Create the index', page.getByRole('article', { name: 'Index on n in big.cars' }));
+  await confirm('Create');
+  await page.getByText(/of big.cars: . ready/).waitFor({ timeout: 100_000 });
+  await page.goBack();
+  await see(/The index n_-1 narrowed the search by 1 field, and gave the order. It read 5\d documents/);
+}, 220_000);
 
 test('the collections of the registry are listed only on request', async () => {
   await meshstore('registry', 'push', CONTRACT);

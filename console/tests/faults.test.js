@@ -1,4 +1,5 @@
 // The buttons for faults, which only a cluster of `meshstore dev` has.
+// @module-tag second-tier
 
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -31,7 +32,10 @@ async function consoleOf(options) {
 async function productionConsole() {
   const cluster = await start();
   await cluster.kill(1);
-  const node = spawn(binary, ['serve', '--config=cluster.toml', '--node=1', '--data=node-1'], { cwd: cluster.directory, stdio: 'ignore' });
+  const node = spawn(binary, ['serve', '--config=cluster.toml', '--node=1', '--data=node-1'], {
+    cwd: cluster.directory,
+    stdio: 'ignore',
+  });
   const exited = once(node, 'exit');
   onTestFinished(async () => {
     node.kill('SIGKILL');
@@ -91,7 +95,7 @@ test('a partition causes an election, and Heal also works when every node is dow
   await node(4).waitFor({ state: 'detached' });
   await click(page, 'Chaos');
   await page.getByText('by the schedule of seed').waitFor();
-}, 300_000);
+});
 
 test('there are no buttons without the key, and none in production', async () => {
   const { url } = await consoleOf({ nodes: 1 });

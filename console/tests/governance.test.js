@@ -1,5 +1,6 @@
 // The pages Audit, Grants and Migrations against a real cluster that knows its callers. The groups run in order, and the first
 // sees the store empty.
+// @module-tag second-tier
 
 import { once } from 'node:events';
 import { request } from 'node:https';

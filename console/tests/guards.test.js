@@ -184,7 +184,7 @@ describe('settings', () => {
   });
 });
 
-test('every page says that the quorum is lost, until it is back', async () => {
+test('every page says that the quorum is lost, until it is back', { tags: 'second-tier' }, async () => {
   const cluster = await start({ size: 3 });
   const page = await visit(`${cluster.consoles[0]}/#/data/collections/shop.orders`);
   await cluster.kill(2, 3);
@@ -300,7 +300,7 @@ describe('logins', () => {
     expect(await refused.json()).toMatchObject({ code: 'permission_denied', message: expect.stringContaining('shop') });
   });
 
-  test('every page goes on, logged in, when the leader that served it is killed', async () => {
+  test('every page goes on, logged in, when the leader that served it is killed', { tags: 'second-tier' }, async () => {
     const cluster = await start({ size: 3, tls: true });
     const leader = await cluster.leader();
     const page = await visit(cluster.consoles[leader - 1], { token: cluster.read('tls/admin.token') });

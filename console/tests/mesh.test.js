@@ -1,5 +1,6 @@
 // The Mesh page in a browser, against real nodes. The tests run in order: the first finds an empty store, and the later ones
 // add meshes of their own.
+// @module-tag second-tier
 
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -302,7 +303,7 @@ test('a large mesh and a large routing table say what they leave out', async () 
   const routes = names.flatMap((source, index) =>
     [1, 2, 24, 25].filter((step) => index + step < 600).map((step) => ({ source, target: `n${index + step}` })),
   );
-  await apply({ mesh: { name: 'large', allow_join: 'OPEN' }, nodes: named(names), routes }, '--timeout=1m');
+  await apply({ mesh: { name: 'large', allow_join: 'OPEN' }, nodes: named(names), routes });
   await saveRoutes([
     ...Array.from({ length: 5_000 }, (_, index) => [`10.0.${index}`, {}]),
     ['n0/n50', { next_hop: 'n25' }],

@@ -1,4 +1,5 @@
 // Logging in at an identity provider: Chromium, real nodes, and a real OpenID provider.
+// @module-tag second-tier
 
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';

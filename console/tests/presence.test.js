@@ -1,4 +1,5 @@
 // The live map in a browser, against a real node: presence, links, shortest paths, groups, and changes that engines cannot apply.
+// @module-tag second-tier
 
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -110,7 +111,7 @@ test('the map and a path follow engines that join, die, lose links and are drain
   await page.getByRole('button', { name: 'Earlier' }).click();
   await page.getByText('As it was at revision').waitFor();
   expect(await page.locator('.gone').count()).toBe(0);
-}, 240_000);
+});
 
 /** A mesh of 20 regions with 30 nodes each: a tree in each region, and a ring of the regions with chords. */
 function largeMesh(name, hasCoordinates) {
@@ -163,7 +164,7 @@ test('600 nodes are grouped by region, with counts, and open on click and on zoo
   await bubble(page, 'eu-se').locator('.lit').waitFor();
   await picture(page, 'groups-path');
   expect(page.errors).toEqual([]);
-}, 240_000);
+});
 
 test('regions without coordinates are groups of their own, too', async () => {
   await apply(cluster, largeMesh('lab', false).spec);

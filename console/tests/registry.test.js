@@ -1,5 +1,6 @@
 // The page Registry against real clusters: one that knows no callers, and one that does. The groups run in order, and the first
 // sees the store empty.
+// @module-tag second-tier
 
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -46,7 +46,7 @@ function suite(store) {
       const values = store().namespace('rivals', scope);
       await values.set('n', ((await values.tryGet('n')) ?? 0) + 1);
     };
-    await Promise.all(Array.from({ length: 30 }, () => store().transactions.run(add, { deadlineMs: 240_000 })));
+    await Promise.all(Array.from({ length: 30 }, () => store().transactions.run(add, { deadlineMs: 60_000 })));
     expect(await store().namespace('rivals').get('n')).toBe(30);
   });
 

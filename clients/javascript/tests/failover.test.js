@@ -1,15 +1,17 @@
 // A cluster of three that loses nodes under its clients.
+// @module-tag second-tier
 
+import { Cluster } from 'meshstore/testing';
 import { expect, onTestFinished, test } from 'vitest';
 
 import { CLIENTS, take } from './support/backends.js';
-import { Cluster, until } from './support/cluster.js';
+import { until } from './support/cluster.js';
 
 const WRITERS = 50;
 const KILLS = 3;
 
 async function threeNodes() {
-  const cluster = await Cluster.start({ size: 3 });
+  const cluster = await Cluster.start();
   onTestFinished(() => cluster.stop());
   return cluster;
 }
@@ -17,7 +19,8 @@ async function threeNodes() {
 /** The addresses, beginning with that of the leader. A client over Connect stays with the first node that answers. */
 async function leaderFirst(cluster) {
   const at = (await cluster.leader()) - 1;
-  return [...cluster.addresses.slice(at), ...cluster.addresses.slice(0, at)];
+  const { addresses } = cluster.options;
+  return [...addresses.slice(at), ...addresses.slice(0, at)];
 }
 
 test.each([

@@ -1,4 +1,5 @@
 // An example of the fixture: a job is run again after an error. Does the customer get two bills?
+// @module-tag second-tier
 
 import { open } from 'meshstore';
 import { Cluster } from 'meshstore/testing';

@@ -3,19 +3,19 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 
 import { open } from 'meshstore';
+import { Cluster } from 'meshstore/testing';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 
 import { CLIENTS, take } from './support/backends.js';
-import { Cluster } from './support/cluster.js';
 
 const textOf = ({ message }) => new TextDecoder().decode(message.content);
 const to = (name, contents) => contents.map((content) => ({ to: name, content }));
 
 describe.each(Object.keys(CLIENTS))('%s', (client) => {
   let cluster, storage, sender;
-  const connect = (options) => CLIENTS[client]({ ...cluster.options, ...options });
+  const connect = (options) => CLIENTS[client]({ ...cluster.options, deadlineMs: 60_000, ...options });
   beforeAll(async () => {
-    cluster = await Cluster.start();
+    cluster = await Cluster.start({ nodes: 1 });
     storage = await connect();
     sender = storage.mailbox('sender');
   });
@@ -149,15 +149,15 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
   });
 
   test('each message hops once while the leader dies', async () => {
-    const three = await Cluster.start({ size: 3 });
+    const three = await Cluster.start();
     onTestFinished(() => three.stop());
-    const store = await connect({ addresses: three.addresses, deadlineMs: 60_000 });
+    const store = await connect(three.options);
     const contents = Array.from({ length: 200 }, (_, n) => String(n));
     await store.mailbox('a').sendMany(to('b', contents));
     const relay = async () => {
       // The claims outlast the test, so a message whose delivery was lost with an answer would be missed.
       for await (const delivery of store.mailbox('b', { claimMs: 3_600_000 })) {
-        if (textOf(delivery) === '70') await three.kill(await three.leader());
+        if (textOf(delivery) === '70') await three.kill('leader');
         await delivery.forward('c', delivery.message.content);
       }
     };

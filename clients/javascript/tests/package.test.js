@@ -1,4 +1,5 @@
 // The package as users get it: packed, installed into an empty folder, and used by programs of their own.
+// @module-tag second-tier
 
 import { mkdirSync, readdirSync, renameSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -41,7 +41,7 @@ test('a write whose answers are lost is executed once', async () => {
   expect((await once.getEntry('k')).info.version).toBe(1);
 });
 
-test('writes that are far ahead of an unanswered one wait for it', async () => {
+test('writes that are far ahead of an unanswered one wait for it', { tags: 'second-tier' }, async () => {
   const many = await values('many');
   let farthest = 0n;
   afterEachSet(async ({ sequence, answeredBelow }) => {

@@ -33,7 +33,7 @@ test('every fault reaches the cluster', async () => {
   await expect(cluster.kill(9)).rejects.toThrow('"9" names no node');
   await cluster.stop();
   expect(existsSync(cluster.directory)).toBe(false);
-}, 300_000);
+});
 
 test('a cluster that cannot start says why', async () => {
   await expect(Cluster.start({ size: 3 })).rejects.toThrow('size');

@@ -83,8 +83,7 @@ onBackends((store, backend) => {
   });
 });
 
-// Each of its writes waits for another thread, which takes long on a busy machine.
-test('a local watch that is not read ends with an error, after what it has kept', async () => {
+test('a local watch that is not read ends with an error, after what it has kept', { tags: 'second-tier' }, async () => {
   const values = (await open({ backend: 'memory' })).namespace();
   const watch = values.watch();
   await watch.started;
@@ -96,4 +95,4 @@ test('a local watch that is not read ends with an error, after what it has kept'
   await expect(reading()).rejects.toThrow(NoLongerCovered);
   expect(seen.length).toBeGreaterThan(9_990);
   expect(seen.every((value, n) => value === n)).toBe(true);
-}, 600_000);
+});

@@ -85,9 +85,9 @@ export class Cluster {
     return this.#nodes.map((node) => node.client);
   }
 
-  /** For `open`. The deadline is long, because on a busy machine a burst of calls outlasts the default one. */
+  /** For `open`. The deadline only ends calls that hang; tests of deadlines set their own. */
   get options() {
-    return { backend: 'cluster', addresses: this.addresses, deadlineMs: 240_000 };
+    return { backend: 'cluster', addresses: this.addresses, deadlineMs: 60_000 };
   }
 
   /** The URL of each node's console. */
@@ -166,7 +166,9 @@ export class Cluster {
     await once(this.#supervisor, 'spawn');
     this.#exited = once(this.#supervisor, 'exit');
     // It prints its status once all nodes are ready.
-    const failure = text(this.#supervisor.stderr).then((errors) => Promise.reject(new Error(`meshstore dev: ${errors}`)));
+    const failure = text(this.#supervisor.stderr).then((errors) =>
+      Promise.reject(new Error(`meshstore dev: ${errors}`)),
+    );
     await Promise.race([once(this.#supervisor.stdout, 'data'), failure]);
   }
 

@@ -172,7 +172,7 @@ func TestALargeMessageWithALostAnswerIsStoredOnce(t *testing.T) {
 	Equal(t, bytes.Equal(stored.Content, message.Content), true)
 }
 
-func TestCallsAndWatchesLeaveAFrozenLeader(t *testing.T) {
+func TestSlowCallsAndWatchesLeaveAFrozenLeader(t *testing.T) {
 	t.Parallel()
 	cluster, ctx := Start(t, Options{Nodes: 3}), Context(t)
 	config, proxies := behindProxies(t, cluster)

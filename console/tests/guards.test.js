@@ -200,25 +200,29 @@ test('every page says that the quorum is lost, until it is back', { tags: 'secon
   await notice.waitFor({ state: 'detached' });
 });
 
-test('a call with the request token from before a restart is sent again with the new one', async () => {
-  const cluster = await start();
-  const page = await visit(`${cluster.consoles[0]}/#/mesh`);
-  await page.getByText('There is no mesh yet').waitFor();
-  // The page learns of the restart from the refusal: until then it gets no answer about the node.
-  let isRefused = false;
-  const refusal = page
-    .waitForResponse((answer) => answer.status() === 403 && answer.url().endsWith('/History'))
-    .then(() => (isRefused = true));
-  await page.route('**/console/node', (route) => (isRefused ? route.continue() : route.abort()));
-  await cluster.kill(1);
-  await cluster.restart(1);
-  await refusal;
-  await cluster.command('mesh', 'seed', 'seed', 'first', '--address', '192.0.2.1', '--join', 'open');
-  await page.getByRole('heading', { level: 1, name: 'seed' }).waitFor();
-});
+test(
+  'a call with the request token from before a restart is sent again with the new one',
+  { tags: 'second-tier' },
+  async () => {
+    const cluster = await start();
+    const page = await visit(`${cluster.consoles[0]}/#/mesh`);
+    await page.getByText('There is no mesh yet').waitFor();
+    // The page learns of the restart from the refusal: until then it gets no answer about the node.
+    let isRefused = false;
+    const refusal = page
+      .waitForResponse((answer) => answer.status() === 403 && answer.url().endsWith('/History'))
+      .then(() => (isRefused = true));
+    await page.route('**/console/node', (route) => (isRefused ? route.continue() : route.abort()));
+    await cluster.kill(1);
+    await cluster.restart(1);
+    await refusal;
+    await cluster.command('mesh', 'seed', 'seed', 'first', '--address', '192.0.2.1', '--join', 'open');
+    await page.getByRole('heading', { level: 1, name: 'seed' }).waitFor();
+  },
+);
 
 describe('logins', () => {
-  test('below the path of a proxy all pages work, and the cookie stays below it', async () => {
+  test('below the path of a proxy all pages work, and the cookie stays below it', { tags: 'second-tier' }, async () => {
     const cluster = await start({ tls: true });
     const { origin, strays } = await proxyTo(cluster.consoles, '/tools/mesh');
     const page = await visit(`${origin}/tools/mesh/`, { token: cluster.read('tls/admin.token') });

@@ -195,25 +195,29 @@ describe.skipIf(!executablePath)('in Chromium', () => {
     expect(await inNewTab(visit)).toEqual([2, ['k'], 'stop', 'NotFound', 4]);
   });
 
-  test('IndexedDB has transactions, removes what has expired, and is copied to a cluster', async () => {
-    const visit = async (options) => {
-      const storage = await window.meshstore.open({ backend: 'indexeddb', name: 'expiry' });
-      await storage.transactions.run(async (scope) => {
-        await storage.namespace('drafts', scope).increment('saves');
-        await storage.namespace('drafts', scope).set('fleeting', 1, { ttlMs: 1 });
-      });
-      const resultOf = (request) =>
-        new Promise((resolve) => request.addEventListener('success', () => resolve(request.result)));
-      const database = await resultOf(indexedDB.open('expiry'));
-      const isStored = async () => {
-        const keys = await resultOf(database.transaction('meshstore').objectStore('meshstore').getAllKeys());
-        return keys.some((key) => key !== 'head' && new TextDecoder().decode(key).endsWith('fleeting'));
+  test(
+    'IndexedDB has transactions, removes what has expired, and is copied to a cluster',
+    { tags: 'second-tier' },
+    async () => {
+      const visit = async (options) => {
+        const storage = await window.meshstore.open({ backend: 'indexeddb', name: 'expiry' });
+        await storage.transactions.run(async (scope) => {
+          await storage.namespace('drafts', scope).increment('saves');
+          await storage.namespace('drafts', scope).set('fleeting', 1, { ttlMs: 1 });
+        });
+        const resultOf = (request) =>
+          new Promise((resolve) => request.addEventListener('success', () => resolve(request.result)));
+        const database = await resultOf(indexedDB.open('expiry'));
+        const isStored = async () => {
+          const keys = await resultOf(database.transaction('meshstore').objectStore('meshstore').getAllKeys());
+          return keys.some((key) => key !== 'head' && new TextDecoder().decode(key).endsWith('fleeting'));
+        };
+        while (await isStored()) await new Promise((resolve) => setTimeout(resolve, 100));
+        return window.meshstore.copyStore(storage, await window.meshstore.open(options));
       };
-      while (await isStored()) await new Promise((resolve) => setTimeout(resolve, 100));
-      return window.meshstore.copyStore(storage, await window.meshstore.open(options));
-    };
-    expect(await inNewTab(visit, cluster.options)).toMatchObject({ equal: true, copied: 1 });
-  });
+      expect(await inNewTab(visit, cluster.options)).toMatchObject({ equal: true, copied: 1 });
+    },
+  );
 
   test('IndexedDB converts a database of the first format, and leaves a foreign one as it is', async () => {
     const visit = async () => {

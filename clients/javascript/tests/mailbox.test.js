@@ -93,7 +93,7 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
     await expect(sender.send('small', '2')).rejects.toMatchObject({ name: 'QuotaExceeded', retryAfterMs: Infinity });
   });
 
-  test('a wait outlasts the deadline of a call', async () => {
+  test('a wait outlasts the deadline of a call', { tags: 'second-tier' }, async () => {
     const hasty = await connect({ deadlineMs: 1_400 });
     onTestFinished(() => hasty.close());
     await sender.send('patient', 'a');

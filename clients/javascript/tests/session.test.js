@@ -104,18 +104,22 @@ test('a transaction that begins after its signal is rolled back', async () => {
   expect(calls).toEqual(['BeginTransaction 200', 'Rollback 200']);
 });
 
-test('an attempt that gets no answer is sent again, although later calls get theirs', async () => {
-  const silent = await values('silent');
-  let attempts = 0;
-  vi.stubGlobal('fetch', async (url, request) => {
-    if (url.endsWith('/Set') && ++attempts === 1) {
-      await new Promise((resolve) => request.signal.addEventListener('abort', resolve));
-    }
-    return realFetch(url, request);
-  });
-  await Promise.all([silent.set('k', 1), until('the value', () => silent.tryGet('k'))]);
-  expect((await silent.getEntry('k')).info.version).toBe(1);
-});
+test(
+  'an attempt that gets no answer is sent again, although later calls get theirs',
+  { tags: 'second-tier' },
+  async () => {
+    const silent = await values('silent');
+    let attempts = 0;
+    vi.stubGlobal('fetch', async (url, request) => {
+      if (url.endsWith('/Set') && ++attempts === 1) {
+        await new Promise((resolve) => request.signal.addEventListener('abort', resolve));
+      }
+      return realFetch(url, request);
+    });
+    await Promise.all([silent.set('k', 1), until('the value', () => silent.tryGet('k'))]);
+    expect((await silent.getEntry('k')).info.version).toBe(1);
+  },
+);
 
 /**
  * Makes writes, and holds back their answers until all have arrived. `deliver` gets a function for each that passes it on.
@@ -141,7 +145,7 @@ async function givenUp(count, deliver) {
   return aborted;
 }
 
-test('a process that was too busy to read the answers sends nothing again', async () => {
+test('a process that was too busy to read the answers sends nothing again', { tags: 'second-tier' }, async () => {
   const afterBlocking = async (answers) => {
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3_000);
     // An interval that is overdue fires once.

@@ -186,6 +186,7 @@ def test_bad_input_is_refused_by_name(db, inbox, field, call):
     assert refused.value.field == field
 
 
+@pytest.mark.second_tier
 def test_a_wait_outlasts_the_deadline_of_a_call(db, sender, name):
     sender.send(name, "later")
     db.mailbox(name).next().nack(delay=3)

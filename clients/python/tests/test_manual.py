@@ -18,6 +18,7 @@ def test_the_examples_run(page, meshstore_node, tmp_path):
 
 
 @pytest.mark.parametrize("page", ["python.md", "faults.md"])
+@pytest.mark.second_tier
 def test_the_example_of_the_fixture_passes(page, tmp_path):
     [example] = [block for block in blocks(PACKAGE / "../../docs/guides" / page, "python") if "(meshstore_" in block]
     (tmp_path / "test_example.py").write_text("import meshstore\n" + example)

@@ -58,6 +58,7 @@ def token(tmp_path_factory):
         yield TokenFile(cluster, tmp_path_factory.mktemp("rotation") / "token")
 
 
+@pytest.mark.second_tier
 def test_a_client_its_copy_and_its_child_follow_the_file(token, python, tmp_path, monkeypatch):
     os.mkfifo(tmp_path / "rotated")
     parent = python(f"""

@@ -59,6 +59,7 @@ async fn short_history_of_registers_in_a_cut_network() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn short_history_of_reads_under_a_leader_that_lags() {
     short_history(6, 3, &["freshness", "register", "etcd"], &["lag-leader"]).await;
 }

@@ -1,5 +1,5 @@
 //! Holds this build against what each release promised: the data that it stored, its answers, its commands and its gRPC API. What
-//! it promised to Rust programs is compiled with the examples of the documentation (`src/lib.rs`).
+//! it promised to Rust programs is in `tests/released/rust`.
 
 use std::{fs, path::Path, process::Command};
 
@@ -13,8 +13,11 @@ fn what_a_release_promised_is_kept() {
     // Without it the checks compare everything but the gRPC API.
     has_program("protoc");
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let releases: Vec<_> =
-        fs::read_dir(root.join("tests/released")).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let releases: Vec<_> = fs::read_dir(root.join("tests/released"))
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .filter(|path| !path.ends_with("rust"))
+        .collect();
     assert!(!releases.is_empty());
     for release in releases {
         let mut check = Command::new("python3");

@@ -60,13 +60,13 @@ pub async fn with_cluster(test: impl AsyncFnOnce(Client)) {
     with_nodes(nodes, test).await;
 }
 
-/// Runs a test with a client of these nodes, and stops them.
+/// Runs a test with a client of these nodes, and ends them.
 pub async fn with_nodes(nodes: Nodes, test: impl AsyncFnOnce(Client)) {
     if let Some(access) = &nodes.access {
         WITH_TLS.lock().unwrap().extend(nodes.endpoints.iter().map(|address| (address.clone(), access.clone())));
     }
     test(nodes.ready().await).await;
-    nodes.stop().await;
+    nodes.discard().await;
 }
 
 /// A plain gRPC connection, for calls that the client does not make. Sends a token if the cluster requires one.

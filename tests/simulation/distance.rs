@@ -25,6 +25,7 @@ fn run(seed: u64, distance_ms: u64, faults: Vec<(Duration, Fault)>) -> (usize, u
 }
 
 #[test]
+#[ignore = "second tier"]
 fn distant_nodes_elect_one_leader_and_keep_it() {
     for (seed, distance_ms) in [(40, 60), (41, 120), (42, 250), (43, 250)] {
         let (answered, elections) = run(seed, distance_ms, vec![]);

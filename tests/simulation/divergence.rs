@@ -28,6 +28,7 @@ fn run(seed: u64, nodes: u64, faults: Vec<Fault>) -> Vec<u64> {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn a_replica_that_has_lost_a_record_is_rebuilt() {
     for seed in 0..4 {
         let node = 1 + seed % 3;
@@ -36,6 +37,7 @@ fn a_replica_that_has_lost_a_record_is_rebuilt() {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn a_leader_that_has_lost_a_record_hands_over_and_is_rebuilt() {
     for seed in 10..14 {
         assert_eq!(run(seed, 3, vec![Fault::LeaderLosesRecord]).len(), 1, "seed {seed}");

@@ -91,6 +91,7 @@ fn all_invariants_hold_for_seeds_10_to_19() {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn all_invariants_hold_for_seeds_20_to_29() {
     run_seeds(20..30);
 }
@@ -107,7 +108,7 @@ fn all_invariants_hold_for_fresh_seeds() {
     run_seeds(first..first + SEEDS_OF_COMMIT);
 }
 
-/// Two of the seeds that always run: in one the leader asks a quorum, in the other it reads under its lease.
+/// Two of the fixed seeds: in one the leader asks a quorum, in the other it reads under its lease.
 #[cfg(feature = "sabotage")]
 #[test]
 fn the_fixed_seeds_catch_a_read_that_goes_back() {

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
+    env, fs,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -141,6 +141,18 @@ impl Nodes {
         let configuration = self.configuration.lines().map(with_new_port).collect();
         let access = self.access.clone();
         Self::start_in(self.stop_and_keep().await, configuration, access).await
+    }
+
+    /// Ends the nodes at the end of a test. A graceful stop of all nodes takes seconds, since the leader finds no successor. So if
+    /// the test has a process of its own, as under nextest, their threads are left to end with that.
+    pub async fn discard(self) {
+        if env::var_os("NEXTEST").is_none() {
+            return self.stop().await;
+        }
+        for (_, node) in &self.running {
+            assert!(!node.is_finished(), "a node has stopped by itself");
+            node.abort();
+        }
     }
 
     /// Stops all nodes gracefully.

@@ -16,7 +16,7 @@ use std::{
 
 use meshstore::{Client, client::Status};
 use meshstore_dev::Process;
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::{
@@ -308,6 +308,11 @@ impl Node {
 
     pub fn signal(&mut self, signal: Signal) {
         self.process.as_mut().expect("the node runs").signal(signal);
+    }
+
+    /// Sends SIGHUP, on which it reloads its certificates and tokens.
+    pub fn reload(&self) {
+        kill_process(Pid::from_raw(self.process_id().cast_signed()).unwrap(), Signal::HUP).unwrap();
     }
 
     /// Kills the process with SIGKILL, if it is running.

@@ -18,7 +18,9 @@ const TIME_LIMIT: Duration = Duration::from_mins(10);
 
 /// Runs a test in simulated time, without faults. The [`Nodes`](crate::nodes::Nodes) that it starts use that time, too.
 pub fn run(test: impl Future<Output = ()> + 'static) {
-    let mut simulation = turmoil::Builder::new().simulation_duration(TIME_LIMIT).tcp_capacity(65_536).build();
+    // A node with TLS listens for SIGHUP, which needs tokio's I/O driver.
+    let mut simulation =
+        turmoil::Builder::new().enable_tokio_io().simulation_duration(TIME_LIMIT).tcp_capacity(65_536).build();
     simulation.client("test", async {
         test.await;
         Ok(())

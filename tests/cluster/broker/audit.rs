@@ -79,6 +79,7 @@ async fn sealed(cluster: &Cluster, known_seal: &str) -> Verified {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn the_trail_is_complete_and_its_seals_hold_after_nodes_were_killed() {
     let cluster = fixture::start(3, &[]);
     orders(&cluster).declare(Declaration::new()).await.unwrap();

@@ -30,6 +30,7 @@ async fn found(things: &Documents, filter: Json) -> (Vec<String>, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn an_index_is_whole_though_leaders_are_killed_while_it_is_built() {
     let cluster = fixture::start(3, &[]);
     let things = cluster.client().broker("shop").collection("things");

@@ -43,6 +43,7 @@ async fn kinds(users: &Documents) -> (usize, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn a_migration_takes_effect_as_a_whole_though_leaders_are_killed_in_it() {
     let cluster = fixture::start(3, &[]);
     let client = cluster.client();

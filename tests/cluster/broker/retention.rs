@@ -44,6 +44,7 @@ fn archived(endpoints: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn an_archived_document_is_never_lost_though_leaders_are_killed() {
     let mut cluster = Cluster::start(3, KEPT).await;
     let events = cluster.client().broker("shop").collection("events");

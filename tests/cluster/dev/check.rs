@@ -36,6 +36,7 @@ fn stale_reads_of_a_register_are_invalid() {
 
 #[cfg(feature = "sabotage")]
 #[test]
+#[ignore = "second tier"]
 fn a_cluster_that_executes_retries_again_is_invalid() {
     let line = "MESHSTORE_SABOTAGE=session-skipped meshstore dev check --seed 2 --duration 8s --faults drop-answers";
     Shell::new().expect(line, 5, "\ninvalid\n");

@@ -136,6 +136,7 @@ async fn is_ready(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn a_leader_without_room_hands_over_and_writes_go_on() {
     let Some((mounts, cluster)) = cluster(3).await else { return };
     let mut load = Load::start(&cluster, BYTES);
@@ -217,6 +218,7 @@ async fn without_room_for_a_quorum_only_deletes_and_reads_go_on_until_there_is_r
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn a_follower_whose_disk_is_full_lags_and_catches_up() {
     let Some((mounts, cluster)) = cluster(3).await else { return };
     let mut load = Load::start(&cluster, BYTES);

@@ -68,6 +68,7 @@ async fn a_node_runs_and_starts_on_a_disk_that_is_full_to_the_last_byte() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn a_disk_that_is_filled_while_a_node_writes_costs_nothing() {
     let Some((mounts, cluster)) = cluster_on(DISK_MIB, 1, SMALLEST).await else { return };
     let mut load = Load::start(&cluster, BYTES);

@@ -63,6 +63,7 @@ async fn start_until_damage_is_found(cluster: &mut Cluster, id: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn damaged_storage_is_had_from_a_peer_and_the_node_keeps_its_id() {
     let (mut cluster, mut load) = purged().await;
     type Damage = fn(&Path) -> Vec<PathBuf>;

@@ -267,8 +267,9 @@ async fn a_revoked_token_ends_an_idle_stream(bench: &Bench, door: Door) {
 }
 
 macro_rules! doors {
-    ($($name:ident: $door:ident)*) => {$(
+    ($($(#[$attribute:meta])* $name:ident: $door:ident)*) => {$(
         #[tokio::test(flavor = "multi_thread")]
+        $(#[$attribute])*
         async fn $name() {
             keeps_the_limits(Door::$door).await;
         }
@@ -282,12 +283,19 @@ macro_rules! doors {
 
 doors! {
     grpc_keeps_the_limits: Grpc
+    #[ignore = "second tier"]
     a_stream_of_calls_keeps_the_limits: StreamOfCalls
+    #[ignore = "second tier"]
     connect_keeps_the_limits: Connect
+    #[ignore = "second tier"]
     grpc_web_keeps_the_limits: GrpcWeb
+    #[ignore = "second tier"]
     the_console_keeps_the_limits: Console
+    #[ignore = "second tier"]
     etcd_by_grpc_keeps_the_limits: EtcdGrpc
+    #[ignore = "second tier"]
     etcd_by_grpc_web_keeps_the_limits: EtcdGrpcWeb
+    #[ignore = "second tier"]
     etcd_by_its_gateway_keeps_the_limits: EtcdGateway
 }
 
@@ -320,11 +328,13 @@ async fn a_compressed_body_is_decoded_whole_or_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn ranges_that_are_too_large_together_are_served_in_turn() {
     many_read_large_values(20, calls::list_descending(b'l')).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn a_range_in_json_may_be_larger_than_the_memory_of_a_call() {
     many_read_large_values(40, calls::list(Door::EtcdGateway, b'l')).await;
 }
@@ -355,6 +365,7 @@ async fn many_read_large_values(keys: usize, range: Call) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn changes_by_a_filter_that_are_too_large_together_are_decided_in_turn() {
     // Documents are copied only when they are read from the index.
     let mut bench = Bench::with_settings(Settings { storage: EAGER.storage, ..SETTINGS }).await;

@@ -14,7 +14,8 @@ use crate::cluster::{backups::restore::key, support::verify::settle};
 
 /// Writes all marks, has them flushed and sent to node 3 in a snapshot, and kills the nodes.
 async fn crashed_cluster(keys: Option<&KeyFile>) -> Cluster {
-    let mut cluster = start(3, Settings { raft: "keep_entries = 100\n", ..EAGER }, keys).await;
+    // The segment is large enough to keep the purged entries.
+    let mut cluster = start(3, Settings { raft: "keep_entries = 100\nsegment_mib = 64\n", ..EAGER }, keys).await;
     succeed(&cluster, "m history keep route --max-age 1d");
     cluster.node(3).kill();
     marks::write_all(&cluster).await;
@@ -37,6 +38,7 @@ async fn crashed_cluster(keys: Option<&KeyFile>) -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn without_encryption_the_search_finds_every_mark() {
     let cluster = crashed_cluster(None).await;
     let found: Vec<Found> = cluster.nodes.iter().map(|node| Found::within(&node.data, None)).collect();

@@ -64,11 +64,13 @@ async fn no_file_has_what_was_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn the_keys_bring_nothing_back() {
     erase_every_surface(Some(&KeyFile::generate())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn it_goes_on_after_a_kill_and_loses_no_write() {
     let mut cluster = start(3, EAGER, None).await;
     let mut load = Load::start(&cluster, 200);

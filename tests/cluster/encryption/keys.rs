@@ -30,6 +30,7 @@ async fn restart_one_by_one(cluster: &mut Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn it_is_turned_on_and_rotated_without_a_failed_write() {
     let mut cluster = start(3, EAGER, None).await;
     succeed(&cluster, &format!("m config save c '\"{}\"'", mark("config")));
@@ -59,6 +60,7 @@ async fn it_is_turned_on_and_rotated_without_a_failed_write() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn kills_during_rotations_lose_nothing() {
     let keys = KeyFile::generate();
     let mut cluster = start(3, EAGER, Some(&keys)).await;

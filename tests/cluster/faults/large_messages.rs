@@ -33,6 +33,7 @@ async fn held(client: &Client) -> Option<[u64; 3]> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn the_leader_is_killed_while_large_messages_arrive() {
     let cluster = fixture::start(3, &[]);
     let client = cluster.client().with_deadline(Duration::from_secs(120));

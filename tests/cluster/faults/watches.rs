@@ -136,6 +136,7 @@ async fn prove(cluster: &Cluster, [messages, states, values]: [Watcher; 3], ledg
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn a_rolling_restart_resets_no_watcher() {
     // With frequent flushes, a restarted node has only a short history in memory.
     let mut cluster = Cluster::start(3, EAGER).await;
@@ -182,6 +183,7 @@ async fn a_rolling_restart_resets_no_watcher() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn killing_all_nodes_resets_a_watcher_once_at_most() {
     let mut cluster = Cluster::start(3, EAGER).await;
     let watchers = watchers(&cluster).await;

@@ -25,6 +25,7 @@ async fn restart(node: &mut Node, while_stopped: impl FnOnce(&mut Node)) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn restarts_kills_snapshots_and_changes_of_members_raise_no_alarm() {
     let mut cluster = Cluster::new(3, Settings { raft: "keep_entries = 100\nsegment_mib = 1\n", ..EAGER });
     cluster.nodes.iter_mut().for_each(|node| node.log_level = "info,openraft=error");

@@ -13,6 +13,7 @@ const KILLED: &str = "the node was not shut down cleanly";
 const BUILT: &str = "built the index";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn a_rolling_restart_loses_and_refuses_nothing() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
     let mut load = Load::start(&cluster, BYTES);

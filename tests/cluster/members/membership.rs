@@ -43,6 +43,7 @@ fn refused<T: std::fmt::Debug>(answer: meshstore::Result<T>) -> String {
 /// Grows a cluster from one node to five, and shrinks it to three. In every step, either the new node is killed while it catches
 /// up, or the leader while it changes the membership.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn a_cluster_grows_and_shrinks_and_loses_nothing() {
     let mut cluster = Cluster::start(1, EAGER).await;
     let mut load = Load::start(&cluster, BYTES);

@@ -14,7 +14,6 @@ use meshstore::{
     security::issue::{Authority, Issued},
 };
 use meshstore_test_support::processes::{binary, text, until};
-use rustix::process::Signal;
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::Command,
@@ -35,12 +34,12 @@ fn read(secured: &Secured, name: &str) -> String {
 }
 
 async fn until_accepted(secured: &Secured, client: Builder) {
-    secured.cluster.nodes[0].signal(Signal::HUP);
+    secured.cluster.nodes[0].reload();
     until("the node to accept the credentials", async || client.clone().connect().await.ok()).await;
 }
 
 async fn until_refused(secured: &Secured, client: Builder) {
-    secured.cluster.nodes[0].signal(Signal::HUP);
+    secured.cluster.nodes[0].reload();
     let is_refused = async || matches!(client.clone().connect().await, Err(Error::Unauthenticated(_))).then_some(());
     until("the node to refuse the credentials", is_refused).await;
 }

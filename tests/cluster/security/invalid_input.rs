@@ -96,6 +96,7 @@ async fn garbage_on_every_port() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn two_thousand_idle_connections() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
     let mut load = Load::start(&cluster, BYTES);

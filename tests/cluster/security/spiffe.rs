@@ -12,7 +12,6 @@ use meshstore::{
 use meshstore_etcd::wire::{self, watch_request::RequestUnion};
 use meshstore_test_support::processes::{Settings, json, run, text, until};
 use rcgen::{BasicConstraints, IsCa, KeyUsagePurpose, SanType};
-use rustix::process::Signal;
 use tonic::{
     Code, Request,
     client::Grpc,
@@ -182,6 +181,7 @@ async fn an_id_stands_in_the_audit_trail() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn nodes_change_their_svids_and_their_authority_without_a_failed_call() {
     let old = Authority::new("old");
     let new = Authority::new("new");
@@ -211,7 +211,7 @@ async fn nodes_change_their_svids_and_their_authority_without_a_failed_call() {
         }
         issue_to_nodes(&secured, &new);
         for node in nodes {
-            node.signal(Signal::HUP);
+            node.reload();
             until("the new SVID", async || node.log().contains("certificates were reloaded").then_some(())).await;
         }
         fs::write(&bundle, new.bundle()).unwrap();

@@ -21,7 +21,6 @@ use meshstore::{
     security::Security,
 };
 use meshstore_test_support::processes::{Cluster, Settings, binary, until};
-use rustix::process::Signal;
 use tonic::{
     Code,
     transport::{Certificate, Channel, ClientTlsConfig, Identity},
@@ -233,7 +232,7 @@ async fn certificates_and_tokens_change_while_the_nodes_run() {
     let key = secured.tls.join("node-1.key");
     let old = fs::read(&key).unwrap();
     fs::write(&key, "broken").unwrap();
-    secured.cluster.node(1).signal(Signal::HUP);
+    secured.cluster.node(1).reload();
     until("the broken key to be told of", async || {
         secured.cluster.nodes[0].log().contains("the previous content stays in use: the key is not PEM").then_some(())
     })
@@ -244,7 +243,7 @@ async fn certificates_and_tokens_change_while_the_nodes_run() {
 
     for id in 1..=3 {
         done(&["security", "cert", &tls, "--node", &format!("{id}=127.0.0.1,localhost"), "--replace"]);
-        secured.cluster.node(id).signal(Signal::HUP);
+        secured.cluster.node(id).reload();
     }
     // The new certificates are valid for another host name as well, so a connection by that name shows that they are in use.
     for node in &secured.cluster.nodes {
@@ -313,7 +312,7 @@ async fn the_commands_of_the_manual_replace_the_authority() {
         let before: Vec<_> = reloads().collect();
         let words = line.split_whitespace().skip(1).take_while(|word| *word != "#");
         done(&words.map(|word| if word == "tls" { secured.tls.to_str().unwrap() } else { word }).collect::<Vec<_>>());
-        nodes.iter().for_each(|node| node.signal(Signal::HUP));
+        nodes.iter().for_each(|node| node.reload());
         until(line, async || reloads().zip(&before).all(|(now, before)| now > *before).then_some(())).await;
         let (code, _, stderr) = put_as("admin");
         assert_eq!(code, 0, "after {line}: {stderr}");

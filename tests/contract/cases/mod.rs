@@ -23,11 +23,10 @@ use crate::contract::harness;
 
 /// Declares a test for each case, an `async fn(&Client)` of the calling module. `$run` is the function of the harness that runs it.
 macro_rules! cases {
-    ($run:ident: $($(#[$attribute:meta])* $case:ident),+ $(,)?) => {
+    ($run:ident: $($case:ident),+ $(,)?) => {
         mod $run {
             $(
                 #[test]
-                $(#[$attribute])*
                 fn $case() {
                     crate::contract::harness::$run(|client| Box::pin(super::$case(client)));
                 }

@@ -357,7 +357,6 @@ cases! {
     null_is_nothing,
     an_optional_unique_field_may_have_any_name,
     the_limit_of_a_cascade_does_not_count_the_documents_that_the_filter_selects,
-    documents_that_expire_take_with_them_what_refers_to_them,
     what_refers_to_others_holds_them_goes_with_them_or_lets_go,
     relations_are_followed_both_ways,
     who_does_not_administer_sees_his_own_rows,
@@ -365,4 +364,9 @@ cases! {
     of_many_at_once_none_breaks_a_constraint,
     generated_defaults_are_filled_in_by_the_store,
     a_duplicate_names_its_collection_fields_and_values,
+}
+
+cases! {
+    simulated_time:
+    documents_that_expire_take_with_them_what_refers_to_them,
 }

@@ -104,5 +104,9 @@ cases! {
     a_rule_is_kept_listed_and_deleted,
     rules_are_checked,
     of_too_many_messages_the_oldest_go,
+}
+
+cases! {
+    simulated_time:
     messages_that_are_too_old_go,
 }

@@ -143,10 +143,10 @@ impl Nodes {
         Self::start_in(self.stop_and_keep().await, configuration, access).await
     }
 
-    /// Ends the nodes at the end of a test. A graceful stop of all nodes takes seconds, since the leader finds no successor. So if
+    /// Ends the nodes at the end of a test. A graceful stop of several nodes takes seconds, since the leader finds no successor. So if
     /// the test has a process of its own, as under nextest, their threads are left to end with that.
     pub async fn discard(self) {
-        if env::var_os("NEXTEST").is_none() {
+        if self.running.len() == 1 || env::var_os("NEXTEST").is_none() {
             return self.stop().await;
         }
         for (_, node) in &self.running {

@@ -1,10 +1,20 @@
 //! Free addresses for nodes under test, and their lines in `cluster.toml`.
 
+use std::cell::RefCell;
+
 use meshstore_dev::Port;
 
-/// A free port, which is this process's until it ends.
+thread_local! {
+    /// Each claim is an open socket. A test has a thread of its own, so its claims end with it.
+    static CLAIMS: RefCell<Vec<Port>> = const { RefCell::new(Vec::new()) };
+}
+
+/// A free port, which belongs to the calling test.
 fn free_port() -> u16 {
-    Box::leak(Box::new(Port::free().unwrap())).number()
+    let port = Port::free().unwrap();
+    let number = port.number();
+    CLAIMS.with_borrow_mut(|claims| claims.push(port));
+    number
 }
 
 /// The addresses of a node for clients, for peers and for HTTP.

@@ -10,7 +10,7 @@ declare_part() {
     second_tier+=("$1")
     # shellcheck disable=SC2034
     expected_minutes[$1]=$2
-    inputs[$1]=$3
+    inputs[$1]="$3 scripts/test tests/support/checks.sh"
 }
 
 # affected_parts COMMIT: prints the parts that the changes since that commit can break.
@@ -25,22 +25,22 @@ affected_parts() {
 api="Cargo.lock proto src/api"
 client="$api src/client"
 server="$api src/platform src/store src/core src/raft src/node src/domain src/server :!src/server/edges/console/page"
-cluster="$client $server src/dev"
-rust_suites="$cluster src/check tests/support/*.rs"
+cluster="$client $server src/dev src/cli"
+rust_suites="$cluster src/check src/etcd tests/support/*.rs tests/library.rs tests/processes.rs .config"
 etcd="proto src/etcd src/core src/node/watch src/server/*/etcd* tests/etcd"
 
 declare_part chaos 2 "$rust_suites tests/chaos"
 declare_part simulation-long 3 "$rust_suites tests/simulation tests/regress/simulation.txt"
 declare_part upgrade 3 "$rust_suites scripts/upgrade tests/cluster/upgrade.rs"
 declare_part chaos-regress 6 "$rust_suites tests/chaos tests/regress/chaos.txt"
-declare_part load 4 "$rust_suites src/cli src/embedded src/etcd tests/cluster tests/contract"
+declare_part load 4 "$rust_suites src/embedded tests/cluster tests/contract"
 declare_part client 1 "$client Cargo.toml src/lib.rs src/exports"
-declare_part rustdoc 2 "Cargo.toml proto src scripts/documented"
+declare_part rustdoc 2 "Cargo.toml proto src tests/support clients/*/native/* scripts/documented"
 declare_part cluster-kinds 5 "$rust_suites tests/contract"
-declare_part python-long 2 "$cluster clients/python docs/guides/python.md"
-declare_part javascript-long 3 "$cluster src/embedded clients/javascript tests/contract/storage docs/guides/javascript.md"
+declare_part python-long 2 "$cluster clients/python docs/guides/python.md docs/guides/faults.md"
+declare_part javascript-long 3 "$cluster src/embedded clients/javascript tests/contract/storage docs/guides/javascript.md docs/guides/tables.md"
 declare_part go-long 2 "$cluster clients/go docs/guides/go.md"
-declare_part console-long 4 "$api src/domain src/server src/dev console clients/javascript/tests/support"
+declare_part console-long 4 "$cluster console examples/data clients/javascript/src/testing.ts clients/javascript/tests/support"
 declare_part benches 1 "Cargo.toml Cargo.lock src benches/*.rs"
 declare_part etcdctl 3 "$etcd src/cli/commands/etcd*"
 declare_part databases 6 "proto clients/javascript tests/contract/storage"

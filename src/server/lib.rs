@@ -414,7 +414,7 @@ async fn serve_clients(
     let etcd = edges::etcd::Edge::new(node, state.etcd, door, authenticate.clone(), calls.load_limits(), drain.clone());
     let routes = multiplex::with_multiplexed(routes, BoxCloneSyncService::new(handlers), drain.clone());
     let routes = routes.add_service(health);
-    let routes = routes.add_service(grpc::reflection::service()?).add_service(grpc::reflection::v1alpha_service()?);
+    let routes = grpc::reflection::with_reflection(routes);
     let web = Web::new(Origins(config.origins.clone()), authenticate.clone(), Arc::clone(calls.load_limits()));
     let checks =
         ServiceBuilder::new().layer(web).layer(metrics).layer(authenticate.clone()).layer(per_call_layers).into_inner();

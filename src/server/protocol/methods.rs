@@ -37,7 +37,7 @@ const WATCH_PATH: &str = "/meshstore.v1.Watch/Watch";
 pub(crate) const HEALTH_PREFIX: &str = "/grpc.health.v1.Health/";
 
 /// gRPC's reflection service, under both its names.
-const REFLECTION: [&str; 2] = [
+pub(crate) const REFLECTION: [&str; 2] = [
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
     "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
 ];

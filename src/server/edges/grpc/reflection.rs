@@ -1,9 +1,29 @@
 //! gRPC's reflection service, which lists the services for tools such as `grpcurl`. Services between nodes are left out.
 
+use std::sync::LazyLock;
+
 use meshstore_api::{error::Fault, proto::FILE_DESCRIPTORS};
+use tonic::{Status, service::Routes};
 use tonic_reflection::server::{Builder, Error, v1, v1alpha};
+use tower::{ServiceExt as _, service_fn};
 
 use crate::protocol::methods;
+
+/// Both versions of the service. Each decodes all protos and keeps them, so they are created by the first call.
+static SERVICES: LazyLock<Result<Routes, Fault>> =
+    LazyLock::new(|| Ok(Routes::new(service()?).add_service(v1alpha_service()?).prepare()));
+
+/// Adds both versions of the service to the routes.
+pub(crate) fn with_reflection(routes: Routes) -> Routes {
+    let reflect = service_fn(|request: axum::extract::Request| async {
+        match &*SERVICES {
+            Ok(services) => services.clone().oneshot(request).await,
+            Err(fault) => Ok(Status::internal(fault.to_string()).into_http()),
+        }
+    });
+    let router = routes.into_axum_router();
+    methods::REFLECTION.iter().fold(router, |router, path| router.route_service(path, reflect)).into()
+}
 
 /// Creates the service. Errors: the descriptors in this build cannot be read.
 pub fn service() -> Result<v1::ServerReflectionServer<impl v1::ServerReflection>, Fault> {

@@ -19,6 +19,7 @@ use tonic::Request;
 
 use crate::contract::cases::{SHORT_TTL, assert_missing, cases, invalid_field, leader, session, unique};
 
+const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// Requests a lock once, without the retries of the client. Returns the token, or 0 if the lock is taken.
@@ -238,13 +239,13 @@ async fn what_is_wrong_with_a_lock_is_named(client: &Client) {
     for name in ["", &"n".repeat(256)] {
         assert_eq!(invalid_field(client.lock(name).holder().await), "name");
         assert_eq!(invalid_field(client.lock(name).release_of(1).await), "name");
-        assert_eq!(invalid_field(client.lock(name).acquire(MINUTE).await), "name");
+        assert_eq!(invalid_field(client.lock(name).acquire(SECOND).await), "name");
         assert_eq!(invalid_field(client.lock(name).observe().next().await), "name");
     }
-    assert_eq!(invalid_field(client.lock("n").with_ttl(Duration::ZERO).acquire(MINUTE).await), "ttl_ms");
+    assert_eq!(invalid_field(client.lock("n").with_ttl(Duration::ZERO).acquire(SECOND).await), "ttl_ms");
     assert_eq!(invalid_field(ask(client, "n", 0, true).await), "lease");
     assert_missing(ask(client, "n", u64::MAX, false).await, "lease", &u64::MAX.to_string());
-    let large = client.election("n").campaign(vec![0; (56 << 10) + 1], MINUTE).await;
+    let large = client.election("n").campaign(vec![0; (56 << 10) + 1], SECOND).await;
     assert_eq!(invalid_field(large), "value");
     assert_eq!(client.lock("n").show().await.unwrap(), (None, 0));
 }
@@ -406,7 +407,7 @@ async fn leases_and_locks_of_a_fenced_client_heed_the_fence(client: &Client) {
     client.lock(&outer).release_of(held.lease()).await.unwrap();
     let is_fenced = |answer: Result<()>| assert!(matches!(answer, Err(Error::Fenced { .. })), "{answer:?}");
     is_fenced(client.with_fence(fence.clone()).leases().keep_alive(kept).await.map(drop));
-    is_fenced(client.with_fence(fence.clone()).lock(unique("third")).acquire(MINUTE).await.map(drop));
+    is_fenced(client.with_fence(fence.clone()).lock(unique("third")).acquire(SECOND).await.map(drop));
     // A lock that was taken under the fence can still be released.
     nested.release().await.unwrap();
     assert_eq!(client.lock(&inner).holder().await.unwrap(), None);
@@ -430,16 +431,16 @@ cases! {
     a_lock_is_let_go_by_its_own_lease_only,
     a_write_with_a_token_needs_the_lock,
     only_writes_take_a_fence,
-    what_is_wrong_with_a_lock_is_named,
     locks_and_queues_outlive_a_change_of_the_leader,
     what_is_done_under_a_lock_is_done_one_after_the_other,
     a_leader_is_elected_seen_and_followed,
     waiting_can_be_given_up_and_has_no_end,
-    leases_and_locks_of_a_fenced_client_heed_the_fence,
 }
 
 cases! {
     simulated_time:
     a_holder_that_vanishes_is_followed_by_the_next,
     a_holder_is_told_that_its_lock_is_lost,
+    what_is_wrong_with_a_lock_is_named,
+    leases_and_locks_of_a_fenced_client_heed_the_fence,
 }

@@ -13,10 +13,12 @@ part_leaves_out() { report_skip "one case"; }
 part_gives_no_reason() { exit $EXIT_SKIPPED; }
 part_loses_its_lane() { kill -KILL 0; }
 part_rust() { "$TEST_PROGRAM" --ignored --exact runner::driven_needs_a_missing_program; }
+part_waits() { timeout 60 sh -c 'until [ -e "$DIRECTORY/signal" ]; do sleep 0.01; done'; }
+part_signals() { mkdir "$DIRECTORY/signal"; }
 part_defers() { defer slow; }
 begin_run "$DIRECTORY/results"
 echo 'leaves_out: one .*' >"$DIRECTORY/allowed"
-run_lanes "$@"
+run_parts 2 "$@"
 summarise "$DIRECTORY/allowed"
 "#;
 
@@ -25,10 +27,10 @@ struct Run {
     output: String,
 }
 
-fn run(ci: &str, lanes: &[&str]) -> Run {
+fn run(ci: &str, parts: &[&str]) -> Run {
     let directory = tempfile::tempdir().unwrap();
     let mut bash = Command::new("bash");
-    bash.args(["-c", SCRIPT, "runner"]).args(lanes).current_dir(env!("CARGO_MANIFEST_DIR"));
+    bash.args(["-c", SCRIPT, "runner"]).args(parts).current_dir(env!("CARGO_MANIFEST_DIR"));
     bash.env("CI", ci).env("DIRECTORY", directory.path()).env("TEST_PROGRAM", std::env::current_exe().unwrap());
     // A broken runner must not kill this test's own group.
     let output = std::os::unix::process::CommandExt::process_group(&mut bash, 0).output().unwrap();
@@ -43,14 +45,20 @@ fn driven_needs_a_missing_program() {
 
 #[test]
 fn a_failed_part_fails_the_run_and_the_others_still_run() {
-    let Run { is_green, output } = run("", &["fails_midway passes", "gives_no_reason", "loses_its_lane"]);
+    let Run { is_green, output } = run("", &["loses_its_lane", "fails_midway", "passes", "gives_no_reason"]);
     assert!(!is_green && output.ends_with("1 passed, 3 failed, 0 skipped\n"), "{output}");
     assert!(output.split_once("== summary").unwrap().1.contains("the cause"), "{output}");
 }
 
 #[test]
+fn a_free_lane_takes_the_next_part() {
+    let Run { is_green, output } = run("", &["waits", "passes", "signals"]);
+    assert!(is_green && output.matches(": started").count() == 3, "{output}");
+}
+
+#[test]
 fn skips_are_counted_with_their_reasons() {
-    let Run { is_green, output } = run("", &["lacks_a_tool passes", "leaves_out rust"]);
+    let Run { is_green, output } = run("", &["lacks_a_tool", "passes", "leaves_out", "rust"]);
     assert!(is_green && output.ends_with("1 passed, 0 failed, 3 skipped\n"), "{output}");
     for reason in [
         "no-such-program is not installed",

@@ -53,20 +53,24 @@ run_part() {
     grep -aE '[1-9][0-9]* passed' "$results/$1.log" || true
 }
 
-# run_lanes LANE...: a lane is a list of parts that run one after the other. The lanes run side by side.
-run_lanes() {
-    local lane part
+# run_parts LANES PART...: runs so many parts side by side. A lane that becomes free takes the next part.
+run_parts() {
+    local lane turn claims
+    started+=("${@:2}")
+    claims=$(mktemp --directory "$results/claims.XXXXXX")
     groups=()
     trap 'kill -- "${groups[@]}" 2>/dev/null; wait; exit 130' INT TERM HUP
     # With job control each lane is a process group that can be ended as a whole, and its programs do not ignore SIGINT.
     set -m
-    for lane; do
-        for part in $lane; do started+=("$part"); done
-        (for part in $lane; do run_part "$part"; done) &
+    for ((lane = 0; lane < $1; lane++)); do
+        for ((turn = 2; turn <= $#; turn++)); do
+            if mkdir "$claims/$turn" 2>/dev/null; then run_part "${!turn}"; fi
+        done &
         groups+=("-$!")
     done
     set +m
     wait
+    rm -r "$claims"
 }
 
 # verdict PART: passed, incomplete (passed, but left something out), skipped, or FAILED.

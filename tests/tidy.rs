@@ -305,6 +305,17 @@ fn one_module_knows_the_operating_system() {
 }
 
 #[test]
+fn no_check_needs_a_debug_build() {
+    let mut broken = Vec::new();
+    for Source { path, code, .. } in &sources() {
+        for (line, _) in (1..).zip(code.lines()).filter(|(_, content)| content.contains("debug_assert")) {
+            broken.push(format!("{path}:{line}: tests are built without debug assertions; return an error instead"));
+        }
+    }
+    assert_none_broken(&broken);
+}
+
+#[test]
 fn every_file_is_finished_and_says_what_it_is() {
     let mut broken = Vec::new();
     for Source { path, text, .. } in &sources() {

@@ -192,9 +192,9 @@ fn issue(directory: &Path, count: usize) -> Access {
 
 /// A `cluster.toml` for `count` nodes, on free ports of the loopback interface.
 fn configuration(count: usize, engine: &str) -> String {
-    // As small a reserve and segments as in `meshstore dev`.
+    // The smallest reserve and segments, since a node allocates both when it starts.
     let mut text = format!(
-        "[cluster]\nname = 'test'\n[storage]\nengine = '{engine}'\nreserve_mib = 16\n[raft]\nsegment_mib = 4\n"
+        "[cluster]\nname = 'test'\n[storage]\nengine = '{engine}'\nreserve_mib = 16\n[raft]\nsegment_mib = 1\n"
     );
     for id in 1..=count {
         text += &listed(id as u64, addresses().each_ref().map(String::as_str));

@@ -178,8 +178,10 @@ export class Cluster {
       'name = "test"',
       '[storage]',
       'reserve_mib = 16',
+      '[raft]',
+      'segment_mib = 4',
       // Slower than by default, so that a loaded machine does not cause an election.
-      ...(size > 1 ? ['[raft]', 'election_min_ms = 1500', 'election_max_ms = 2500'] : []),
+      ...(size > 1 ? ['election_min_ms = 1500', 'election_max_ms = 2500'] : []),
       '[cors]',
       `origins = ${JSON.stringify(origins)}`,
     ];

@@ -40,13 +40,13 @@ impl Mount {
         let directory = TempDir::new().unwrap();
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", &format!("size={mib}m"), "meshstore-test"]).arg(directory.path());
-        match mount.output() {
-            Ok(output) if output.status.success() => Some(Self(directory)),
-            other => {
-                skip(&format!("this user cannot mount a file system ({other:?})"));
-                None
-            }
-        }
+        let problem = match mount.output() {
+            Ok(output) if output.status.success() => return Some(Self(directory)),
+            Ok(output) => String::from_utf8_lossy(&output.stderr).lines().take(1).collect(),
+            Err(error) => error.to_string(),
+        };
+        skip(&format!("this user cannot mount a file system: {problem}"));
+        None
     }
 
     pub fn path(&self) -> &Path {

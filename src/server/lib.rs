@@ -33,7 +33,6 @@ use std::{
 use futures_util::future::BoxFuture;
 use meshstore_api::{
     error::Fault,
-    limits,
     model::{audit::Rules, features},
     proto::status::status_from_error,
 };
@@ -423,7 +422,7 @@ async fn serve_clients(
         api = fetching_missing_keys(api, authenticate);
     }
     // Without TLS nobody has to authenticate.
-    let max_strangers = if networks.security.is_some() { limits::STRANGERS } else { usize::MAX };
+    let max_strangers = if networks.security.is_some() { listener::stranger_limit() } else { usize::MAX };
     let stop = async move {
         // A dropped sender means that the node has ended, too.
         let _ = drain.wait_for(|drain| *drain).await;

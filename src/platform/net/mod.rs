@@ -260,7 +260,7 @@ pub fn file_limit() -> Option<u64> {
 
 /// How many connections a listener may have open: a quarter of what the process may open. A node has three listeners, so at least
 /// a quarter remains for its files, which it cannot do without.
-fn connection_limit() -> usize {
+pub fn connection_limit() -> usize {
     let files = file_limit().and_then(|files| usize::try_from(files).ok());
     (files.unwrap_or(usize::MAX) / 4).clamp(16, 1 << 20)
 }

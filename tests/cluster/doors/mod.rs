@@ -10,9 +10,12 @@ use std::{fs, io::Write as _, time::Duration};
 
 use flate2::{Compression, write::GzEncoder};
 use futures_util::{StreamExt as _, future::join_all};
-use meshstore::{limits, proto::v1};
+use meshstore::{environment::net, limits, proto::v1};
 use meshstore_etcd::wire;
-use meshstore_test_support::processes::{EAGER, Node, Settings, http_get, until};
+use meshstore_test_support::{
+    processes::{EAGER, Node, Settings, http_get, until},
+    skip,
+};
 use prost::Message as _;
 use serde_json::Value;
 use tokio::{
@@ -55,7 +58,10 @@ impl Bench {
     }
 
     async fn with_settings(settings: Settings) -> Self {
-        let mut secured = Secured::with_settings(1, settings);
+        Self::on(Secured::with_settings(1, settings)).await
+    }
+
+    async fn on(mut secured: Secured) -> Self {
         let directory = secured.tls.to_str().unwrap().to_owned();
         let token = |name| (name, done(&["security", "token", "add", &directory, "--service", name]).trim().to_owned());
         let tokens = ["greedy", "modest", "limited"].map(token).into();
@@ -448,8 +454,21 @@ async fn silent_connections_are_closed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn of_too_many_connections_without_credentials_the_oldest_is_closed() {
-    meshstore::environment::net::raise_file_limit();
-    let bench = Bench::start().await;
+    net::raise_file_limit();
+    if net::file_limit().is_some_and(|files| files < 8_192) {
+        return skip("the hard limit of open files is below 8,192");
+    }
+    the_oldest_stranger_is_closed(Bench::start().await, limits::STRANGERS).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn strangers_cannot_fill_a_node_that_may_open_few_files() {
+    let mut secured = Secured::with_settings(1, SETTINGS);
+    secured.cluster.node(1).open_files = Some(1_024);
+    the_oldest_stranger_is_closed(Bench::on(secured).await, 192).await;
+}
+
+async fn the_oldest_stranger_is_closed(bench: Bench, max_strangers: usize) {
     let known = bench.caller(Door::Console, "modest").await;
     let stranger = bench.caller(Door::Console, "nobody").await;
     let kept = known.connect().await;
@@ -457,11 +476,12 @@ async fn of_too_many_connections_without_credentials_the_oldest_is_closed() {
     let put = known.write(&calls::put(Door::Console, "key", 1));
     assert_eq!(kept.clone().send(put.clone()).await.end().await.code(), Code::Ok);
     let mut others = Vec::new();
-    for _ in 0..limits::STRANGERS {
+    for _ in 0..max_strangers {
         others.push(stranger.connect().await);
     }
     until("the oldest to be closed", async || oldest.is_closed().then_some(())).await;
-    assert_eq!(kept.send(put).await.end().await.code(), Code::Ok);
+    assert_eq!(kept.send(put.clone()).await.end().await.code(), Code::Ok);
+    assert_eq!(known.connect().await.send(put).await.end().await.code(), Code::Ok);
     assert!(!others.last().unwrap().is_closed());
 }
 

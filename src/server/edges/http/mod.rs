@@ -20,7 +20,7 @@ use axum::{
     response::{IntoResponse as _, Response},
     routing::get,
 };
-use meshstore_api::{error::Fault, limits, proto::status::at_http_address};
+use meshstore_api::{error::Fault, proto::status::at_http_address};
 use meshstore_node::{Node, Vitals};
 use meshstore_platform::{Environment, net::Connection};
 use tokio::sync::{Semaphore, watch};
@@ -114,7 +114,7 @@ impl Http {
             .fallback(console)
             .with_state(watch);
         let api = ServiceExt::<Request<Body>>::map_response(router, |answer: Response| answer.map(Body::new));
-        let options = listener::Options { max_strangers: limits::STRANGERS, can_hang_up: false };
+        let options = listener::Options { max_strangers: listener::stranger_limit(), can_hang_up: false };
         // Runs until the end of the runtime.
         tokio::spawn(listener::serve(listener, Api::new(api), options, pending::<()>()));
         Ok(self)

@@ -33,7 +33,7 @@ use hyper_util::{
     service::TowerToHyperService,
 };
 use meshstore_api::limits;
-use meshstore_platform::net::{Connection, Io, Listener, next_connection};
+use meshstore_platform::net::{Connection, Io, Listener, connection_limit, next_connection};
 use tokio::{
     sync::watch,
     task::{AbortHandle, JoinSet},
@@ -72,6 +72,11 @@ pub(crate) struct Options {
     pub(crate) max_strangers: usize,
     /// Whether requests carry a [`HangUp`].
     pub(crate) can_hang_up: bool,
+}
+
+/// How many connections without credentials a listener keeps. They must not fill it, since a full listener refuses every caller.
+pub(crate) fn stranger_limit() -> usize {
+    limits::STRANGERS.min(connection_limit() / 4 * 3)
 }
 
 /// Serves `api` until `stop` resolves, and then until the open calls have ended.

@@ -53,7 +53,7 @@ run_part() {
     grep -aE '[1-9][0-9]* passed' "$results/$1.log" || true
 }
 
-# run_parts LANES PART...: runs so many parts side by side. A lane that becomes free takes the next part.
+# run_parts LANES PART...: runs the parts, at most LANES at a time. A lane that becomes free takes the next part.
 run_parts() {
     local lane turn claims
     started+=("${@:2}")
@@ -64,6 +64,7 @@ run_parts() {
     set -m
     for ((lane = 0; lane < $1; lane++)); do
         for ((turn = 2; turn <= $#; turn++)); do
+            # mkdir is atomic, so exactly one lane claims each part.
             if mkdir "$claims/$turn" 2>/dev/null; then run_part "${!turn}"; fi
         done &
         groups+=("-$!")

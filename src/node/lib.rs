@@ -52,6 +52,7 @@ use meshstore_platform::{Environment, executor};
 use meshstore_raft::{
     consensus::{Consensus, Leadership},
     log::{self, Log},
+    monitor::stall::Watchdog,
     network::Peers,
     state_machine::Machine,
 };
@@ -118,6 +119,7 @@ struct Shared {
     cache: Cache,
     watches: Arc<Hub>,
     network: Arc<Peers>,
+    watchdog: Arc<Watchdog>,
     log_clock: Arc<LogClock>,
     measures: Arc<Measures>,
     faults: Faults,

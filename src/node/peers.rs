@@ -113,6 +113,10 @@ impl NodeInfo for RunningNodeInfo {
         self.0.log.vote().is_some_and(|vote| (vote.term, vote.node) == (term, leader))
     }
 
+    fn is_fit_to_lead(&self) -> bool {
+        self.0.watchdog.is_fit_to_lead()
+    }
+
     fn state_hash(&self, index: u64) -> Option<u128> {
         self.0.machine.checks().noted(index)
     }

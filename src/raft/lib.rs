@@ -4,16 +4,15 @@
 //! `network` is the calling side of the connections between nodes, `peer` the called side. `types` and `wire` have the frozen
 //! forms of entries and messages. `monitor` keeps what nodes learn about each other on the way.
 //!
-//! * No other module names openraft, and openraft's own types are never serialised: we use an alpha version, whose types may
-//!   change between releases. (0.9, the stable line, waits for the disk once for each client write, so it cannot group
-//!   commits, and it has neither pre-vote nor leadership transfer.)
-//! * Where openraft has a known defect, our guard stands beside the call. `docs/internals/testing.md` lists them, with their tests.
+//! * No other module names openraft, and openraft's own types are never serialised, since they change between its releases.
+//! * Nodes of older releases have defects that a receiver must guard against. `docs/internals/testing.md` lists them, with their tests.
 //! * Votes and entries go through one writer, in order. Nothing is reported as durable before it is synced, and the first
 //!   write or sync that fails ends the log.
 
 mod compat;
 pub mod consensus;
 pub mod log;
+mod messages;
 pub mod monitor;
 pub mod network;
 pub mod peer;

@@ -1,6 +1,6 @@
 //! openraft's configuration types, and their frozen forms on disk and between peers.
 //!
-//! openraft's own types are never serialised: an alpha version may change them, our bytes must not change.
+//! openraft's own types are never serialised: its releases change them, and our bytes must not change.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -77,11 +77,11 @@ pub type LogId = openraft::LogId<CommittedLeaderId>;
 /// openraft's vote.
 pub type Vote = openraft::impls::Vote<LeaderId>;
 /// What an entry holds.
-pub type Payload = EntryPayload<Command, NodeId, Member>;
+pub type Payload = EntryPayload<Command, Membership>;
 /// openraft's membership.
 pub type Membership = openraft::Membership<NodeId, Member>;
 /// openraft's membership with the log id that set it.
-pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, NodeId, Member>;
+pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Membership>;
 impl openraft::RaftTypeConfig for TypeConfig {
     type D = Command;
     type R = Applied;
@@ -90,6 +90,8 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<NodeId, Member>;
     type Payload = Payload;
     type Entry = LogEntry;
     type AsyncRuntime = Runtime;
@@ -197,12 +199,6 @@ impl RaftEntry for LogEntry {
 
     fn log_id_parts(&self) -> (&CommittedLeaderId, u64) {
         (&self.term, self.index)
-    }
-
-    fn set_log_id(&mut self, new: LogId) {
-        self.term = new.leader_id;
-        self.index = new.index;
-        self.sealed = None;
     }
 
     fn get_membership(&self) -> Option<Membership> {

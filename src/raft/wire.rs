@@ -10,8 +10,7 @@ use meshstore_store::codec::{self, DecodeError, Kind};
 use openraft::{
     entry::RaftEntry,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
-        TransferLeaderResponse,
+        AppendEntriesRequest, SnapshotResponse, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
     },
 };
 use serde::{Deserialize, Serialize};
@@ -20,20 +19,18 @@ use crate::{
     monitor::freshness::Lead,
     network::identity::from_hex,
     types::{
-        CommittedLeaderId, LogEntry, Member, NodeId, Position, StoredMembershipAt, StoredVote, TypeConfig, Vote,
+        CommittedLeaderId, LogEntry, Membership, NodeId, Position, StoredMembershipAt, StoredVote, TypeConfig, Vote,
         log_id_of, membership_at_from_stored, membership_at_to_stored, position_of,
     },
 };
+
+pub use crate::messages::{Appended, VoteRequest};
 
 #[doc(hidden)] // Released name.
 pub use self::{VoteRequest as Ballot, VoteResponse as Balloted};
 
 /// openraft's request to append.
 pub type Append = AppendEntriesRequest<TypeConfig>;
-/// openraft's response to an append.
-pub type Appended = AppendEntriesResponse<TypeConfig>;
-/// openraft's request for a vote, or a pre-vote.
-pub type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
 /// openraft's response to a vote or a pre-vote.
 pub type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
 /// openraft's request for a leadership transfer.
@@ -41,9 +38,9 @@ pub type Transfer = TransferLeaderRequest<TypeConfig>;
 /// openraft's response to a leadership transfer.
 pub type Transferred = TransferLeaderResponse<TypeConfig>;
 /// openraft's description of a snapshot: its last position and its membership.
-pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, NodeId, Member>;
+pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, Membership>;
 /// openraft's snapshot, around ours.
-pub type Snapshot<D> = openraft::Snapshot<CommittedLeaderId, NodeId, Member, D>;
+pub type Snapshot<D> = openraft::Snapshot<CommittedLeaderId, Membership, D>;
 /// openraft's answer to a snapshot.
 pub type Installed = SnapshotResponse<TypeConfig>;
 
@@ -574,7 +571,7 @@ mod tests {
         ];
         let entry = (any::<u64>(), payload);
         (any::<u32>(), collection::vec(entry, 0..5)).prop_map(|(first, entries)| {
-            let place = |(at, (term, payload)): (u64, (u64, EntryPayload<_, _, _>))| {
+            let place = |(at, (term, payload)): (u64, (u64, EntryPayload<_, _>))| {
                 LogEntry::new(log_id_of(Position { term, index: u64::from(first) + at }), payload)
             };
             (0..).zip(entries).map(place).collect()

@@ -3,8 +3,8 @@
 //! A call has one deadline and as many attempts as fit into it. Each attempt goes to the endpoint that seems best at that
 //! moment, and has a timeout of its own, a part of the deadline, so that a node that is frozen or cut off does not use up the
 //! whole call. A read goes on beyond its timeout as long as its node shows that it is alive (`liveness.rs`): started again
-//! elsewhere, a long query would never end. So does a write by filter, which runs a query first, as long as its node leads with a
-//! quorum. Other writes take long only if something is wrong, and are sent again. The client waits between attempts, longer each
+//! elsewhere, a long query would never end. So do a write by filter, which runs a query first, and a large write, which may have
+//! to cross thin links, as long as their node leads with a quorum. Other writes take long only if something is wrong, and are sent again. The client waits between attempts, longer each
 //! time, with jitter.
 //!
 //! What matters about a failed attempt of a write is whether it may have been executed. *Certainly not* (no connection, or a
@@ -79,8 +79,8 @@ pub(crate) struct Call<'a> {
     stale_responses: usize,
     /// The revision that a node must have applied to serve this call.
     min_revision: u64,
-    /// Whether the call is one of [`WRITES_BY_FILTER`], and does not name the ids of what it changes.
-    runs_query: bool,
+    /// Whether the request is large, or is one of [`WRITES_BY_FILTER`] and does not name the ids of what it changes.
+    may_take_long: bool,
     /// Whether a failed attempt may have been executed.
     pub(crate) may_have_applied: bool,
     /// Whether a retry is safe even if `may_have_applied` is set. True for a write only if the session deduplicates it.
@@ -105,7 +105,7 @@ impl<'a> Call<'a> {
             failures: FailedAttempts::default(),
             stale_responses: 0,
             min_revision: 0,
-            runs_query: false,
+            may_take_long: false,
             may_have_applied: false,
             is_idempotent: true,
             failed_by_rotation: false,
@@ -158,11 +158,12 @@ impl<'a> Call<'a> {
         let Method { path, kind, .. } = *method;
         let timeout = self.prepare_attempt(message.len())?;
         let names_ids = || message.windows(ID_FIELD.len()).any(|part| part == ID_FIELD);
-        self.runs_query = WRITES_BY_FILTER.contains(&path) && !names_ids();
-        let runs_query = self.runs_query;
+        self.may_take_long =
+            message.len() > limits::MULTIPLEXED_BYTES || (WRITES_BY_FILTER.contains(&path) && !names_ids());
+        let may_take_long = self.may_take_long;
         let send = |request, connection: Connection| async move {
-            match runs_query {
-                // In the shared stream, no other call would be answered during the query.
+            match may_take_long {
+                // In the shared stream, no other call would be answered meanwhile.
                 true => connection.call_unmultiplexed(path, request).await,
                 false => connection.call(path, request).await,
             }
@@ -259,7 +260,7 @@ impl<'a> Call<'a> {
             return Some(Work::Read { min_revision: self.min_revision });
         }
         // Only the leader reads within a transaction. Probing a follower that forwards the call would prove nothing.
-        let needs_leader = kind.is_read || self.runs_query;
+        let needs_leader = kind.is_read || self.may_take_long;
         (needs_leader && self.client.shared.endpoints.may_be_leader(endpoint)).then_some(Work::Lead)
     }
 

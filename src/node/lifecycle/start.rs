@@ -24,7 +24,7 @@ use meshstore_platform::{
 use meshstore_raft::{
     consensus::{Consensus, Timing},
     log::{Log, adapter::LogStore},
-    monitor::{divergence::Checks, freshness::Freshness, space::Space},
+    monitor::{divergence::Checks, freshness::Freshness, space::Space, stall::Watchdog},
     network::{PeerNetwork, Peers},
     peer::Addresses,
     state_machine::{Machine, Observer},
@@ -135,6 +135,7 @@ async fn open_and_run(parts: Parts, config: Config) -> Result<Running, Fault> {
     let measures = Measures::begin(&environment);
     let clock = Arc::clone(&environment.clock);
     let (proposer, packer) = Proposer::new(consensus.clone(), clock, Arc::clone(&log_clock), Arc::clone(&measures));
+    let watchdog = Watchdog::new(consensus.clone(), log.clone(), machine.progress(), Arc::clone(&network));
     let shared = Arc::new(Shared {
         node_id: config.node.id,
         directory,
@@ -147,6 +148,7 @@ async fn open_and_run(parts: Parts, config: Config) -> Result<Running, Fault> {
         cache: Cache::new(limits::SEARCH_CACHE_BYTES),
         watches,
         network,
+        watchdog,
         log_clock,
         measures,
         faults,
@@ -345,6 +347,7 @@ fn start_jobs(node: &Node, config: &Config) {
     tasks.push(tokio::spawn(divergence::rebuild_if_diverged(Arc::clone(shared), storage)));
     tasks.push(tokio::spawn(jobs::log_leader_changes(Arc::clone(shared))));
     tasks.push(tokio::spawn(jobs::watch_raft(Arc::clone(shared))));
+    tasks.push(tokio::spawn(Arc::clone(&shared.watchdog).run()));
     tasks.push(tokio::spawn(elections::watch_distance(Arc::clone(shared))));
     tasks.push(tokio::spawn(disk_space::enforce_on_leader(Arc::clone(shared))));
     let nodes = addresses(config).into_iter().filter(|(id, _)| *id != shared.node_id).map(|(_, address)| address.peer);

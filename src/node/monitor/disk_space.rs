@@ -237,7 +237,8 @@ impl Shared {
         }
     }
 
-    /// Whether there is room for a proposal. Errors: `ResourceExhausted`, with who is short of what.
+    /// Whether there is room for a proposal. Errors: `ResourceExhausted`, with who is short of what; `Unavailable` if a node
+    /// with room is about to lead.
     pub(crate) fn check_disk_space(&self, proposal: &Proposal) -> Result<()> {
         let full = self.network.space().level() == Level::Full;
         let needs_space = match &proposal.action {
@@ -247,6 +248,12 @@ impl Shared {
             _ => false,
         };
         let Some(reason) = needs_space.then(|| self.writes_refused()).flatten() else { return Ok(()) };
+        let space = self.network.space();
+        let status = self.consensus.status().unwrap_or_default();
+        if transfer_target(&status, self.node_id, space.level(), &space.others()).is_some() {
+            let reason = format!("{reason}, and hands over the lead; try another node");
+            return Err(Error::Unavailable { reason, leader: None });
+        }
         let consequence =
             if full { "no writes are accepted" } else { "deletes are accepted, but no writes that grow the data" };
         Err(Error::ResourceExhausted { reason: format!("{reason}: {consequence}"), retry_after_ms: RETRY_AFTER_MS })

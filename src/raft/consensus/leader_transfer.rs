@@ -1,18 +1,16 @@
 //! Leadership transfer to another voter.
 //!
-//! From the moment openraft is asked for this, the leader takes no writes and sends no heartbeats, and openraft never calls the
-//! handover off. If no other node can win the election, for example because only this one has the newest entries, the cluster
-//! would be unavailable for good. So a leader that is not replaced in time steps down, and stands for election like everybody else.
+//! From the moment openraft is asked for this, the leader takes no writes, so that its successor can catch up. If that has not taken
+//! over within an election timeout, the leader stands for election again.
+//!
+//! A leader that is stalled cannot bring a successor up to date, and takes [another way](crate::monitor::stall).
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use openraft::{RaftMetrics, RaftState, ServerState};
+use openraft::{RaftMetrics, ServerState};
 
 use super::{Consensus, Leadership};
-use crate::{
-    types::{NodeId, StoredVote, TypeConfig},
-    wire::VoteRequest,
-};
+use crate::types::{NodeId, TypeConfig};
 
 /// How long the waits below take at most: until a leader is known, or until another node has become leader.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -35,35 +33,29 @@ impl Consensus {
         tokio::time::timeout(TRANSFER_TIMEOUT, found).await.ok().flatten()
     }
 
-    /// Asks a member to take the lead, and waits a while until this node no longer has it. Then it gives up the lead in any case.
+    /// Asks a member to take the lead, and waits a while until this node's term as the leader is over.
     pub async fn hand_over(&self, to: NodeId) {
         let Leadership::Me { term } = self.leadership() else { return };
-        self.transfer_term.fetch_max(term, Ordering::AcqRel);
-        // Here and below an error means that Raft has stopped.
+        self.give_up_lease(term);
+        // An error means that Raft has stopped.
         let _ = self.raft().trigger().transfer_leader(to).await;
-        if !self.is_replaced_in_time(term).await {
-            // No warning: the successor may be stopping, too, as when the whole cluster is shut down.
-            tracing::info!(to, "the lead was not taken over in time: stepping down for an election");
-            self.step_down(term, to).await;
-            self.is_replaced_in_time(term).await;
-        }
-    }
-
-    /// Waits a while until this node no longer leads in `term`.
-    async fn is_replaced_in_time(&self, term: u64) -> bool {
         let replaced = move |metrics: &RaftMetrics<TypeConfig>| {
             metrics.state != ServerState::Leader || metrics.current_term > term
         };
-        self.raft().wait(Some(TRANSFER_TIMEOUT)).metrics(replaced, "leadership handed over").await.is_ok()
+        if self.raft().wait(Some(TRANSFER_TIMEOUT)).metrics(replaced, "leadership handed over").await.is_err() {
+            // No warning: the successor may be stopping, too, as when the whole cluster is shut down.
+            tracing::info!(to, "the lead was not taken over in time");
+        }
     }
 
-    /// openraft has no call for stepping down. So this node votes for its successor in the next term, as if that had asked. Such a
-    /// vote elects nobody: a candidate gets it only by asking, and then its log is compared as always.
-    async fn step_down(&self, term: u64, successor: NodeId) {
-        let last = |state: &RaftState<TypeConfig>| state.log_ids.last().copied();
-        let Ok(last_log_id) = self.raft().with_raft_state(last).await else { return };
-        let vote = StoredVote { term: term + 1, node: successor, committed: false }.into();
-        let _ = self.raft().vote(VoteRequest { vote, last_log_id, leadership_transfer: true }).await;
+    /// Ends lease reads for this term. Must be called before another node is asked to take the lead.
+    pub(crate) fn give_up_lease(&self, term: u64) {
+        self.transfer_term.fetch_max(term, Ordering::AcqRel);
+    }
+
+    /// Notes that no quorum follows this node in `term` any more. openraft cannot learn that while it waits for a disk that hangs.
+    pub(crate) fn note_deposed(&self, term: u64) {
+        self.deposed_term.send_replace(term);
     }
 
     /// Waits a while until it is known who leads.

@@ -29,6 +29,7 @@ use openraft::{
     errors::{ClientWriteError, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError},
     impls::OneshotResponder,
 };
+use tokio::sync::watch;
 
 use self::{quorum_wait::NO_QUORUM, runtime::MIN_RPC_TIMEOUT, vote_hold::VoteHold};
 use crate::{
@@ -67,6 +68,8 @@ pub struct Consensus {
     hold: VoteHold,
     /// The last term in which this node has asked another to take the lead.
     transfer_term: Arc<AtomicU64>,
+    /// The last term in which this node is known to be deposed, whatever openraft says.
+    deposed_term: watch::Sender<u64>,
 }
 
 /// Who leads, as far as this node knows.
@@ -114,8 +117,7 @@ const MAX_TRANSFER_LAG: u64 = 1_000;
 
 impl RaftStatus {
     /// On the leader: the eligible voter with the most complete log; `None` if all of them are far behind. From the moment
-    /// the lead is handed over until the new leader has the whole log nobody takes writes, and a handover cannot be
-    /// cancelled.
+    /// the lead is handed over until the new leader has the whole log nobody takes writes.
     pub fn furthest_voter(&self, eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let voters = self.members.iter().filter(|(id, _, voter)| *voter && eligible(*id));
         let known = voters.filter_map(|(id, ..)| Some((*self.matched.get(id)?, *id)));
@@ -143,9 +145,7 @@ impl Consensus {
                 election_timeout_min: timing.election_min_ms,
                 election_timeout_max: timing.election_max_ms,
                 enable_pre_vote: Some(true),
-                // A leader that restarts has to be elected again. Entries are sent to the followers while they are still being
-                // written here, so a leader that was killed may lack entries that followers hold, and that are committed and
-                // acknowledged. If it resumed its old term it would write other entries under the same term and index.
+                // A leader that restarts would stand for election at once, before it is known to run at its recorded address.
                 enable_leader_restore: Some(false),
                 max_payload_entries: 1_024,
                 max_append_entries: Some(4_096),
@@ -155,7 +155,7 @@ impl Consensus {
                 replication_lag_threshold: 250_000,
                 // Less than a batch is not purged, so the log keeps at most twice as many entries as it should.
                 purge_batch_size: timing.keep_entries.clamp(1, 4_096),
-                // Long enough for a large snapshot: the transport itself ends a transfer that makes no progress.
+                // Only a hint for the transport, which ends a transfer when it makes no progress.
                 install_snapshot_timeout: 3_600_000,
                 ..Config::default()
             };
@@ -166,7 +166,14 @@ impl Consensus {
             let build = Raft::build(node_id, Arc::new(config), network, log, machine);
             let raft = Runtime::scope(seed, build).await;
             let raft = raft.map_err(|fatal| Fault::new(format!("Raft cannot start from what is on disk: {fatal}")))?;
-            Ok(Self { raft, node_id, followers, hold, transfer_term: Arc::default() })
+            Ok(Self {
+                raft,
+                node_id,
+                followers,
+                hold,
+                transfer_term: Arc::default(),
+                deposed_term: watch::Sender::new(0),
+            })
         })
     }
 
@@ -205,14 +212,17 @@ impl Consensus {
     /// Who leads.
     pub fn leadership(&self) -> Leadership {
         match self.raft.as_leader() {
-            // After a restart the stored vote may still name this node as the leader, although it does not lead.
-            Ok(_) if self.raft.metrics().borrow_watched().state != ServerState::Leader => Leadership::Unknown,
+            Ok(leader) if self.is_deposed_in(*leader.to_committed_leader_id()) => Leadership::Unknown,
             Ok(leader) => Leadership::Me { term: *leader.to_committed_leader_id() },
             Err(forward) => match (forward.leader_id, forward.leader_node) {
                 (Some(id), Some(member)) if id != self.node_id => Leadership::Other { id, member },
                 _ => Leadership::Unknown,
             },
         }
+    }
+
+    fn is_deposed_in(&self, term: u64) -> bool {
+        *self.deposed_term.borrow() >= term
     }
 
     /// Appends an entry, if this node still leads in `term`. Returns the entry's position and the outcomes of its proposals,
@@ -226,12 +236,17 @@ impl Consensus {
             .with_leader(CommittedLeaderId::new(term))
             .await
             .map_err(|_| not_leading(None))?;
-        match answer.await.map_err(stopped)? {
+        let discarded = || Error::Unknown("the leader changed before the write was acknowledged".into());
+        let mut deposed_term = self.deposed_term.subscribe();
+        let answer = tokio::select! {
+            biased;
+            answer = answer => answer.map_err(stopped)?,
+            _ = deposed_term.wait_for(|deposed| *deposed >= term) => return Err(discarded()),
+        };
+        match answer {
             Ok(written) => Ok((position_of(written.log_id), written.data.outcomes)),
             Err(ClientWriteError::ForwardToLeader(forward)) => Err(not_leading(Some(&forward))),
-            Err(ClientWriteError::LogEntryDiscarded(_)) => {
-                Err(Error::Unknown("the leader changed before the write was acknowledged".into()))
-            }
+            Err(ClientWriteError::LogEntryDiscarded(_)) => Err(discarded()),
             Err(other) => Err(Error::Unknown(other.to_string())),
         }
     }
@@ -357,8 +372,10 @@ impl Consensus {
         let metrics = metrics.borrow_watched();
         let voters: Vec<NodeId> = metrics.membership_config.membership().voter_ids().collect();
         let members = metrics.membership_config.membership().nodes();
+        let is_deposed = metrics.state == ServerState::Leader && self.is_deposed_in(metrics.current_term);
+        let state = if is_deposed { ServerState::Follower } else { metrics.state };
         Ok(RaftStatus {
-            role: match metrics.state {
+            role: match state {
                 ServerState::Leader => "leader",
                 ServerState::Follower => "follower",
                 ServerState::Candidate => "candidate",
@@ -366,7 +383,7 @@ impl Consensus {
                 ServerState::Shutdown => "stopped",
             },
             // After a restart the stored vote may still name this node as the leader, although it does not lead.
-            leader_id: metrics.current_leader.filter(|id| *id != self.node_id || metrics.state == ServerState::Leader),
+            leader_id: metrics.current_leader.filter(|id| *id != self.node_id || state == ServerState::Leader),
             term: metrics.current_term,
             last_log_index: metrics.last_log_index.unwrap_or(0),
             committed_index: metrics.local_committed.index().unwrap_or(0),

@@ -1,12 +1,4 @@
-//! tokio for openraft, with two differences.
-//!
-//! Random choices (election timeouts) are drawn from a seed.
-//!
-//! Timeouts are longer. openraft gives up a heartbeat that is not answered within the heartbeat interval, and a vote that
-//! does not come within the shortest election timeout. These settings say how soon a lost node is missed, not how far away
-//! nodes are: nodes whose answers take longer than a heartbeat interval would never have a quorum, and a slow disk would be
-//! sent the same entries again and again. A late answer harms nobody: openraft notes it with the moment at which the request
-//! was sent, and ignores votes for an election that is over.
+//! tokio for openraft, with random choices (election timeouts) that are drawn from a seed.
 
 use std::{cell::Cell, future::Future, io, time::Duration};
 
@@ -16,13 +8,14 @@ use openraft_rt_tokio::TokioRuntime;
 #[doc(hidden)] // Released name.
 pub use self::MIN_RPC_TIMEOUT as PATIENCE;
 
-/// The shortest time that openraft waits for an answer. If a connection was lost it has to be opened first, which takes three
-/// or four round trips with TLS.
+/// The shortest time that a node waits for the answer of a peer. openraft suggests the heartbeat interval, but that says how soon a
+/// lost node is missed, not how far away nodes are. And a connection that was lost has to be opened first, which takes three or four
+/// round trips with TLS.
 pub const MIN_RPC_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Seeded = DeterministicRng<TokioRuntime>;
 
-/// openraft's tokio runtime, with seeded randomness and timeouts of at least [`MIN_RPC_TIMEOUT`].
+/// openraft's tokio runtime, with seeded randomness.
 #[derive(Debug)]
 pub struct Runtime(Seeded);
 
@@ -63,7 +56,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        Seeded::timeout(duration.max(MIN_RPC_TIMEOUT), future)
+        Seeded::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {

@@ -2,8 +2,8 @@
 //!
 //! A node that has heard of a leader votes for no other for a while. The leader counts on that when it answers reads without
 //! asking a quorum ([`Consensus::leased_index`](super::Consensus::leased_index)). But a node that restarts does not
-//! know when it last heard of its leader. So it votes for nobody for the shortest election timeout. There is one exception, so
-//! that a cluster whose nodes all restart loses no time: if the leader itself asks for votes, it leads no longer.
+//! know when it last heard of its leader. So it votes for nobody for the shortest election timeout. The exceptions are that
+//! leader itself and a successor that it has named: in both cases it no longer relies on its lease.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ pub struct VoteHold(Option<Restriction>);
 #[derive(Clone, Copy, Debug)]
 struct Restriction {
     /// The leader that this node may have followed just before it stopped.
-    leader: NodeId,
+    leader: StoredVote,
     until: Instant,
 }
 
@@ -31,15 +31,15 @@ impl VoteHold {
         // Before a node votes for somebody else, it has heard of no leader for longer than this. So only a vote for an elected
         // leader matters.
         let followed = vote.filter(|vote| vote.committed && vote.node != own);
-        Self(followed.map(|vote| Restriction { leader: vote.node, until: Instant::now() + time }))
+        Self(followed.map(|vote| Restriction { leader: vote, until: Instant::now() + time }))
     }
 
     /// Whether this request must be refused.
     pub fn refuses(&self, request: &VoteRequest) -> bool {
-        // A leader that transfers leadership no longer relies on its lease.
-        let restriction =
-            self.0.filter(|restriction| !request.leadership_transfer && Instant::now() < restriction.until);
-        restriction.is_some_and(|restriction| StoredVote::from(request.vote).node != restriction.leader)
+        self.0.is_some_and(|Restriction { leader, until }| {
+            let is_by_leader = StoredVote::from(request.vote).node == leader.node || request.is_authorised_by(leader);
+            !is_by_leader && Instant::now() < until
+        })
     }
 
     /// Whether this node may vote for anybody, and so stand for election.
@@ -74,6 +74,8 @@ mod tests {
         let hold = VoteHold::begin(Some(StoredVote { term: 7, node: 1, committed: true }), 2, TIME);
         assert!(hold.refuses(&request_from(3)) && !hold.refuses(&request_from(1)));
         assert!(!hold.refuses(&VoteRequest { leadership_transfer: true, ..request_from(3) }));
+        let of_later_leader = VoteHold::begin(Some(StoredVote { term: 8, node: 1, committed: true }), 2, TIME);
+        assert!(of_later_leader.refuses(&VoteRequest { leadership_transfer: true, ..request_from(3) }));
         let begun = Instant::now();
         hold.ended().await;
         assert_eq!(begun.elapsed(), TIME);

@@ -65,11 +65,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         // Entries that are read from disk go to a node that catches up. They are sent in small pieces, so that writers wait
         // less.
         let bytes = if self.log.is_in_memory(start) { limits::APPEND_BYTES } else { limits::CATCH_UP_BYTES };
-        let entries = self.log.entries(start..end, bytes).map_err(to_io_error)?;
-        // openraft purges without waiting for the reader of a stream that it has given up, and would send what is left as if it
-        // began at `start`. Given no entries, it sends an empty append, which ends the stream (`network::pipeline`).
-        let is_purged = entries.first().is_some_and(|first| first.log_id().index != start);
-        Ok(if is_purged { Vec::new() } else { entries })
+        self.log.entries(start..end, bytes).map_err(to_io_error)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {

@@ -31,6 +31,8 @@ struct State {
     /// The newest moment (monotonic) at which each is known to have followed.
     last_followed_at: BTreeMap<NodeId, Duration>,
     round_trips: BTreeMap<NodeId, RoundTrip>,
+    /// The nodes that have accepted no entries since an append to them failed.
+    failing: BTreeSet<NodeId>,
 }
 
 /// How long a node takes to answer.
@@ -78,6 +80,21 @@ impl Followers {
         let mut state = self.state();
         let followed = state.last_followed_at.entry(node).or_default();
         *followed = created_at.max(*followed);
+    }
+
+    /// Records that an append to a node has failed.
+    pub(crate) fn append_failed(&self, node: NodeId) {
+        self.state().failing.insert(node);
+    }
+
+    /// Records that a node has accepted entries.
+    pub(crate) fn entries_accepted(&self, node: NodeId) {
+        self.state().failing.remove(&node);
+    }
+
+    /// Whether a node has accepted no entries since an append to it failed.
+    pub(crate) fn is_failing(&self, node: NodeId) -> bool {
+        self.state().failing.contains(&node)
     }
 
     /// Records a round-trip sample: a node has just answered a small request that was sent at `sent`.

@@ -1,7 +1,8 @@
 //! What nodes learn about each other from Raft's messages: which [`followers`] answer, the [`freshness`] of the local data, free
-//! disk [`space`], and [`divergence`] of state hashes.
+//! disk [`space`], and [`divergence`] of state hashes. And what a node does when it finds its own log in a [`stall`].
 
 pub mod divergence;
 pub mod followers;
 pub mod freshness;
 pub mod space;
+pub mod stall;

@@ -9,7 +9,10 @@ use std::{
     future::{Future, ready},
     io,
     marker::PhantomData,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -22,33 +25,35 @@ use openraft::{
     RPCTypes, RaftNetworkFactory, RaftNetworkV2,
     errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{Backoff, RPCOption, stream_append_sequential},
+    raft::AppendResult,
 };
 use tokio::time::Instant;
 use tonic::{Response, Status};
 
 use super::{
     heartbeat,
-    peers::{Client, InstallGuard, Lane, Peers, status_text},
-    pipeline::{self, Answers, SentAppend},
+    link::Link,
+    peers::{InstallGuard, Lane, LinkClient, Peers, status_text},
+    pipeline::{self, Answers},
     snapshot::{Outgoing, STALL_TIMEOUT, SnapshotSource},
 };
 use crate::{
     consensus::runtime::MIN_RPC_TIMEOUT,
     log::Log,
     monitor::followers::Followers,
-    types::{Member, NodeId, TypeConfig, Vote},
+    types::{LogId, Member, NodeId, TypeConfig, Vote},
     wire::{self, Append, Appended, Installed, Snapshot, Transfer, Transferred, VoteRequest, VoteResponse},
 };
 
 pub(super) type Result<T, E = RPCError<TypeConfig>> = std::result::Result<T, E>;
 
-/// The slowest network on which a full append still arrives in time, in bytes per millisecond.
-const SLOWEST_BYTES_PER_MS: u64 = 4 << 10;
+/// How long an append with entries may make no progress. The follower must sync them, and TCP may have to send them again.
+const ENTRIES_TIMEOUT: Duration = Duration::from_secs(3);
 /// After an append with entries a learner is sent none for this many times as long as the append took, so that a node which
 /// joins takes only a share of the leader's time from writers. Only learners are slowed down, since no write waits for them;
 /// a voter that lags may be the one whose acknowledgement is needed.
 const LEARNER_PAUSE_FACTOR: u32 = 6;
-/// The longest pause between two appends to a learner.
+/// The longest pause between two appends to a learner. One whose appends take longer than this is not slowed down any further.
 const LEARNER_PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// Makes connections for openraft. `D` is the state machine's snapshot data.
@@ -86,7 +91,7 @@ impl<D> PeerNetwork<D> {
             member: member.clone(),
             append_lane,
             log: self.log.clone(),
-            clients: BTreeMap::new(),
+            links: BTreeMap::new(),
             transfer: self.connections_made << 16,
             append_state: Arc::default(),
             unary_until: None,
@@ -117,8 +122,8 @@ pub struct PeerConnection<D> {
     pub(super) append_lane: Lane,
     /// This node's log, if appends are [paced](super::pacing) by it.
     pub(super) log: Option<Log>,
-    /// Clients on the pool's connections. After a failed call the pool is asked again, since it may have replaced one.
-    clients: BTreeMap<Lane, Client>,
+    /// The pool's connections. After a failed call the pool is asked again, since it may have replaced one.
+    links: BTreeMap<Lane, Link>,
     /// The number of the last snapshot transfer.
     transfer: u64,
     pub(super) append_state: Arc<AppendState>,
@@ -129,6 +134,19 @@ pub struct PeerConnection<D> {
     data: PhantomData<fn() -> D>,
 }
 
+/// An append that was sent.
+#[derive(Clone, Copy)]
+pub(super) struct SentAppend {
+    call: u64,
+    /// The total size of its entries.
+    pub(super) bytes: u64,
+    pub(super) at: Instant,
+    /// When it was made, on the clock of [`Followers`].
+    created_at: Duration,
+    previous: Option<LogId>,
+    pub(super) last: Option<LogId>,
+}
+
 /// What is kept between appends to a node.
 #[derive(Default)]
 pub(super) struct AppendState {
@@ -136,9 +154,16 @@ pub(super) struct AppendState {
     pulse: Mutex<Option<Pulse>>,
     /// Until this moment the node is sent no entries.
     paused_until: Mutex<Option<Instant>>,
+    /// Whether its last append with entries took longer than [`LEARNER_PAUSE_MAX`].
+    is_slow: AtomicBool,
 }
 
 impl AppendState {
+    /// Whether the node is sent one append at a time, with pauses: it is a learner, and would otherwise keep this node busy.
+    pub(super) fn is_throttled(&self, peers: &Peers, node: NodeId) -> bool {
+        peers.members().is_learner(node) && !self.is_slow.load(Relaxed)
+    }
+
     /// Waits until entries may be sent.
     pub(super) async fn wait_out_pause(&self) {
         let until = lock(&self.paused_until).take();
@@ -147,8 +172,12 @@ impl AppendState {
         }
     }
 
-    /// Encodes an append; none is sent without passing here. Returns the total size of its entries, too.
-    pub(super) fn request(&self, peers: &Peers, call: u64, append: Append) -> (AppendRequest, u64) {
+    /// Encodes an append; none is sent without passing here. Returns what its answer will be matched with, too.
+    pub(super) fn request(&self, peers: &Peers, append: Append) -> (AppendRequest, SentAppend) {
+        let call = peers.next_call();
+        let created_at = peers.followers().now();
+        let previous = append.prev_log_id;
+        let last = append.last_log_id();
         let committed = append.leader_commit.map_or(0, |committed| committed.index);
         let mut request = wire::append(append);
         // The order matters: what the leader says of its own state must be newer than the pulse that it echoes.
@@ -158,7 +187,7 @@ impl AppendState {
         request.call = call;
         request.sum = wire::append_sum(&request);
         let bytes = request.entries.iter().map(|entry| entry.len() as u64).sum();
-        (request, bytes)
+        (request, SentAppend { call, bytes, at: Instant::now(), created_at, previous, last })
     }
 }
 
@@ -168,24 +197,29 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl<D> PeerConnection<D> {
-    pub(super) fn client(&mut self, lane: Lane) -> io::Result<Client> {
+    pub(super) fn link(&mut self, lane: Lane) -> io::Result<Link> {
         if let Some(member) = self.peers.member_if_moved(self.node, &self.member) {
             self.member = member;
-            self.clients.clear();
+            self.links.clear();
         }
-        if let Some(client) = self.clients.get(&lane) {
-            return Ok(client.clone());
+        if let Some(link) = self.links.get(&lane) {
+            return Ok(link.clone());
         }
-        let client = self.peers.client(self.node, &self.member, lane)?;
-        self.clients.insert(lane, client.clone());
-        Ok(client)
+        let link = self.peers.link(self.node, &self.member, lane)?;
+        self.links.insert(lane, link.clone());
+        Ok(link)
+    }
+
+    pub(super) fn client(&mut self, lane: Lane) -> io::Result<LinkClient> {
+        let link = self.link(lane)?;
+        Ok(self.peers.client_over(link, self.node, &self.member))
     }
 
     fn timeout(&self, action: RPCTypes, timeout: Duration) -> Timeout<TypeConfig> {
         Timeout { action, id: self.peers.identity().node(), target: self.node, timeout }
     }
 
-    /// Waits for an answer, but not longer than `limit`.
+    /// Waits for an answer, until the call has made no progress for `limit`.
     pub(super) async fn await_response<T>(
         &mut self,
         lane: Lane,
@@ -193,17 +227,19 @@ impl<D> PeerConnection<D> {
         limit: Duration,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T> {
-        match tokio::time::timeout(limit, call).await {
-            Ok(Ok(answer)) => Ok(answer.into_inner()),
-            Ok(Err(status)) => Err(self.on_error_status(lane, &status)),
-            Err(_) => Err(self.on_timeout(lane, action, limit)),
+        let link = self.link(lane).map_err(unreachable)?;
+        match link.timeout(Instant::now(), limit, call).await {
+            Some(Ok(answer)) => Ok(answer.into_inner()),
+            Some(Err(status)) => Err(self.on_error_status(lane, &status)),
+            None => Err(self.on_timeout(lane, action, limit)),
         }
     }
 
     /// Handles a call that was not answered within `limit`.
     pub(super) fn on_timeout(&mut self, lane: Lane, action: RPCTypes, limit: Duration) -> RPCError<TypeConfig> {
         self.peers.note_failure(self.node, lane);
-        self.clients.remove(&lane);
+        self.note_failed_append(lane);
+        self.links.remove(&lane);
         self.timeout(action, limit).into()
     }
 
@@ -212,8 +248,15 @@ impl<D> PeerConnection<D> {
     pub(super) fn on_error_status(&mut self, lane: Lane, status: &Status) -> RPCError<TypeConfig> {
         self.peers.log_refusal(self.node, &self.member, status);
         self.peers.note_status(self.node, lane, status);
-        self.clients.remove(&lane);
+        self.note_failed_append(lane);
+        self.links.remove(&lane);
         unreachable(status_text(status))
+    }
+
+    fn note_failed_append(&self, lane: Lane) {
+        if lane == Lane::Log {
+            self.peers.followers().append_failed(self.node);
+        }
     }
 
     /// Decodes the answer to a call. If it belongs to another call, or cannot be decoded, the connection is given up.
@@ -229,6 +272,7 @@ impl<D> PeerConnection<D> {
         let opened = wire::answers(call, answered).and_then(|()| decode(answer));
         opened.map_err(|error| {
             self.discard_connection(lane);
+            self.note_failed_append(lane);
             unreachable(format_args!("malformed answer: {error}"))
         })
     }
@@ -240,15 +284,24 @@ impl<D> PeerConnection<D> {
 
     /// Delays the next entries if the node is a learner.
     fn pause_if_learner(&mut self, took: Duration) {
-        let pause =
-            self.peers.members().is_learner(self.node).then(|| (took * LEARNER_PAUSE_FACTOR).min(LEARNER_PAUSE_MAX));
+        self.append_state.is_slow.store(took > LEARNER_PAUSE_MAX, Relaxed);
+        let is_throttled = self.append_state.is_throttled(&self.peers, self.node);
+        let pause = is_throttled.then(|| (took * LEARNER_PAUSE_FACTOR).min(LEARNER_PAUSE_MAX));
         *lock(&self.append_state.paused_until) = pause.map(|pause| Instant::now() + pause);
     }
 
     /// Decodes the answer to an append, and notes what it says of the node.
-    pub(super) fn on_append_response(&mut self, sent: &SentAppend, answer: &AppendResponse) -> Result<Appended> {
+    pub(super) fn on_append_response(
+        &mut self,
+        sent: &SentAppend,
+        answer: &AppendResponse,
+    ) -> Result<AppendResult<TypeConfig>> {
         let appended = self.decode(self.append_lane, sent.call, answer.call, answer, wire::open_append_answer)?;
+        if appended.is_conflict() && sent.previous.is_none() {
+            return Err(unreachable("the node says that its log differs where there is none"));
+        }
         if sent.bytes > 0 {
+            self.peers.followers().entries_accepted(self.node);
             self.pause_if_learner(sent.at.elapsed());
         }
         if !matches!(appended, Appended::HigherVote(_)) {
@@ -261,12 +314,12 @@ impl<D> PeerConnection<D> {
         if let Some(disk) = answer.disk {
             self.peers.space().reported(self.node, disk.into());
         }
-        Ok(appended)
+        Ok(appended.into_stream_result(sent.previous, sent.last).map_err(Into::into))
     }
 
     fn discard_connection(&mut self, lane: Lane) {
         self.peers.discard_connection(self.node, lane);
-        self.clients.remove(&lane);
+        self.links.remove(&lane);
     }
 
     /// Sends a small request.
@@ -275,7 +328,7 @@ impl<D> PeerConnection<D> {
         action: RPCTypes,
         option: &RPCOption,
         envelope: Bytes,
-        send: impl FnOnce(Client, Frame) -> F,
+        send: impl FnOnce(LinkClient, Frame) -> F,
         decode: fn(&[u8]) -> Result<T, DecodeError>,
     ) -> Result<T>
     where
@@ -309,17 +362,14 @@ impl<D: SnapshotSource> PeerConnection<D> {
 impl<D: SnapshotSource> RaftNetworkV2<TypeConfig> for PeerConnection<D> {
     type SnapshotData = D;
 
-    async fn append_entries(&mut self, rpc: Append, option: RPCOption) -> Result<Appended> {
+    async fn append_entries(&mut self, rpc: Append, option: RPCOption) -> Result<AppendResult<TypeConfig>> {
         self.install = None;
         if !rpc.entries.is_empty() {
             self.append_state.wait_out_pause().await;
         }
         let mut client = self.client(self.append_lane).map_err(unreachable)?;
-        let call = self.peers.next_call();
-        let mut sent = SentAppend::new(&self.peers, call, &rpc, 0);
-        let (request, bytes) = self.append_state.request(&self.peers, call, rpc);
-        sent.bytes = bytes;
-        let limit = append_limit(option.soft_ttl(), bytes);
+        let (request, sent) = self.append_state.request(&self.peers, rpc);
+        let limit = append_limit(option.soft_ttl(), sent.bytes);
         let answer =
             self.await_response(self.append_lane, RPCTypes::AppendEntries, limit, client.append(request)).await?;
         self.on_append_response(&sent, &answer)
@@ -335,14 +385,18 @@ impl<D: SnapshotSource> RaftNetworkV2<TypeConfig> for PeerConnection<D> {
         }
     }
 
-    async fn vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Result<VoteResponse> {
-        let send = |mut client: Client, frame| async move { client.vote(frame).await };
-        self.call_unary(RPCTypes::Vote, &option, wire::vote(&rpc), send, wire::open_voted).await
+    async fn vote(&mut self, rpc: openraft::raft::VoteRequest<TypeConfig>, option: RPCOption) -> Result<VoteResponse> {
+        let send = |mut client: LinkClient, frame| async move { client.vote(frame).await };
+        self.call_unary(RPCTypes::Vote, &option, wire::vote(&VoteRequest::of(&rpc)), send, wire::open_voted).await
     }
 
-    async fn pre_vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Result<VoteResponse> {
-        let send = |mut client: Client, frame| async move { client.pre_vote(frame).await };
-        self.call_unary(RPCTypes::Vote, &option, wire::vote(&rpc), send, wire::open_voted).await
+    async fn pre_vote(
+        &mut self,
+        rpc: openraft::raft::VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse> {
+        let send = |mut client: LinkClient, frame| async move { client.pre_vote(frame).await };
+        self.call_unary(RPCTypes::Vote, &option, wire::vote(&VoteRequest::of(&rpc)), send, wire::open_voted).await
     }
 
     async fn full_snapshot(
@@ -369,7 +423,7 @@ impl<D: SnapshotSource> RaftNetworkV2<TypeConfig> for PeerConnection<D> {
     }
 
     async fn transfer_leader(&mut self, req: Transfer, option: RPCOption) -> Result<Transferred> {
-        let send = |mut client: Client, frame| async move { client.transfer_leader(frame).await };
+        let send = |mut client: LinkClient, frame| async move { client.transfer_leader(frame).await };
         self.call_unary(RPCTypes::TransferLeader, &option, wire::transfer(&req), send, wire::open_transferred).await
     }
 
@@ -380,26 +434,11 @@ impl<D: SnapshotSource> RaftNetworkV2<TypeConfig> for PeerConnection<D> {
     }
 }
 
-/// How long an append with this many bytes of entries may take, once the earlier ones are answered. openraft's own limit is
-/// made from the heartbeat interval. With it a distant follower would never be heard, and one whose disk stalls for a moment
-/// would be sent the same entries again and again, and stall more.
+/// How long an append with this many bytes of entries may make no progress, once the earlier ones are answered.
 pub(super) fn append_limit(soft_ttl: Duration, bytes: u64) -> Duration {
-    soft_ttl.max(MIN_RPC_TIMEOUT) + Duration::from_millis(bytes / SLOWEST_BYTES_PER_MS)
+    soft_ttl.max(if bytes == 0 { MIN_RPC_TIMEOUT } else { ENTRIES_TIMEOUT })
 }
 
 pub(super) fn unreachable(error: impl fmt::Display) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::from_string(error))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_append_has_time_for_its_way_and_its_bytes() {
-        let ttl = Duration::from_millis(75);
-        assert_eq!((append_limit(ttl, 0), append_limit(ttl, 100)), (MIN_RPC_TIMEOUT, MIN_RPC_TIMEOUT));
-        assert_eq!(append_limit(MIN_RPC_TIMEOUT * 2, 0), MIN_RPC_TIMEOUT * 2);
-        assert_eq!(append_limit(ttl, 2 << 20), Duration::from_millis(1_512));
-    }
 }

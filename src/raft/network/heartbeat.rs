@@ -1,7 +1,7 @@
 //! Repeats a heartbeat while the follower waits for its disk.
 //!
 //! A follower answers a heartbeat only when it has synced the entries that came before it, and openraft sends the next
-//! heartbeat only after that answer, or after [`MIN_RPC_TIMEOUT`](crate::consensus::runtime::MIN_RPC_TIMEOUT). Without
+//! heartbeat only after that answer, or after our timeout of [`MIN_RPC_TIMEOUT`](crate::consensus::runtime::MIN_RPC_TIMEOUT). Without
 //! repetitions, followers whose disks stall for a second would hear nothing, and would elect another leader.
 //!
 //! A heartbeat is repeated only if the follower promptly says that it still follows, for which it needs no disk. If the network
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{
     adapter::{AppendState, PeerConnection, Result, unreachable},
-    peers::{Client, Lane, Peers},
+    peers::{Lane, LinkClient, Peers},
     pipeline::Answers,
     snapshot::SnapshotSource,
 };
@@ -51,7 +51,7 @@ pub(super) async fn answers<D: SnapshotSource>(
 }
 
 struct Repeater {
-    client: Client,
+    client: LinkClient,
     node: NodeId,
     peers: Arc<Peers>,
     append_state: Arc<AppendState>,
@@ -68,7 +68,7 @@ impl Repeater {
             if self.peers.confirm_leadership(self.node, term, interval).await != Some(true) {
                 continue;
             }
-            let (request, _) = self.append_state.request(&self.peers, self.peers.next_call(), self.heartbeat.clone());
+            let (request, _) = self.append_state.request(&self.peers, self.heartbeat.clone());
             // The first heartbeat reports what is wrong with the node or the connection.
             let _ = timeout(interval, self.client.append(request)).await;
         }

@@ -1,8 +1,8 @@
 //! The network between the nodes of a cluster, from the caller's side. The other side is
 //! [`crate::peer`].
 //!
-//! [`identity`] is who this node is and how every call says so, [`peers`] keeps the connections, [`member_addresses`] knows which
-//! process is a member, [`adapter`] is what openraft calls, `rpc` has the other calls, `pipeline` keeps several appends under
+//! [`identity`] is who this node is and how every call says so, [`peers`] keeps the connections, [`link`] keeps bulk data from
+//! filling the network, [`member_addresses`] knows which process is a member, [`adapter`] is what openraft calls, `rpc` has the other calls, `pipeline` keeps several appends under
 //! way, and [`snapshot`] streams a snapshot. Nothing here retries, since openraft does: every failure is reported as one after
 //! which it tries again. Only `heartbeat` repeats a message, while its answer is late.
 
@@ -11,16 +11,19 @@ pub(crate) mod attempts;
 mod confirm;
 mod heartbeat;
 pub mod identity;
+pub mod link;
 pub mod member_addresses;
 mod pacing;
 pub mod peers;
 mod pipeline;
 mod rpc;
 pub mod snapshot;
+mod window;
 
 pub use adapter::{PeerConnection, PeerNetwork};
 pub use confirm::ConfirmStreams;
 pub use identity::Identity;
+pub use link::Link;
 pub use peers::{Lane, Peers};
 
 #[doc(hidden)] // Released name.

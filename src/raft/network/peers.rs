@@ -20,11 +20,13 @@ use meshstore_api::{
 };
 use meshstore_platform::net::{self, ChannelOptions, Net, to_node::to_node};
 use tokio::{sync::oneshot, time::Instant};
-use tonic::{Code, Status, service::interceptor::InterceptedService, transport::Channel};
+use tonic::{Code, Status, body::Body, service::interceptor::InterceptedService, transport::Channel};
+use tower::Service;
 
 use super::{
     attempts::Attempts,
     identity::{Identity, Introduction},
+    link::Link,
     member_addresses::AddressBook,
 };
 use crate::{
@@ -42,6 +44,9 @@ const MAX_FAILING_TIME: Duration = Duration::from_secs(5);
 
 /// A client of another node's `Peer` service that says who is calling.
 pub type Client = PeerClient<InterceptedService<Channel, Introduction>>;
+
+/// A [`Client`] whose requests keep to the congestion window of a link.
+pub(super) type LinkClient = PeerClient<InterceptedService<Link, Introduction>>;
 
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,6 +80,8 @@ pub struct Peers {
     /// How many [`InstallGuard`]s there are.
     snapshot_installs: AtomicUsize,
     pub(super) address_book: AddressBook,
+    /// The common epoch of the congestion windows of all links.
+    created_at: Instant,
 }
 
 /// A connection in the pool.
@@ -85,7 +92,7 @@ struct Connection {
     generation: Option<u64>,
     /// A connection with newer certificates. It takes over only once it works, and calls under way end on the old one.
     successor: Option<oneshot::Receiver<Channel>>,
-    channel: Channel,
+    link: Link,
     failures: Option<Failures>,
 }
 
@@ -128,6 +135,7 @@ impl Peers {
             calls: AtomicU64::default(),
             snapshot_installs: AtomicUsize::default(),
             address_book: AddressBook::default(),
+            created_at: Instant::now(),
         })
     }
 
@@ -199,6 +207,10 @@ impl Peers {
     ///
     /// Errors: its address is not `host:port`.
     pub fn channel(&self, node: NodeId, member: &Member, lane: Lane) -> io::Result<Channel> {
+        self.link(node, member, lane).map(|link| link.channel)
+    }
+
+    pub(super) fn link(&self, node: NodeId, member: &Member, lane: Lane) -> io::Result<Link> {
         let address = self.address_book.resolve(node, member).peer_address;
         let generation = self.net.security().map(|security| security.generation());
         let open = || net::channel(&to_node(&self.net, node), &address, &options(lane));
@@ -207,20 +219,30 @@ impl Peers {
             && connection.address == address
         {
             if let Some(successor) = connection.successor.as_mut().and_then(|pending| pending.try_recv().ok()) {
-                connection.channel = successor;
+                connection.link.channel = successor;
             }
             if connection.generation != generation {
                 connection.generation = generation;
                 connection.successor = Some(once_it_answers(open()?));
             }
-            return Ok(connection.channel.clone());
+            return Ok(connection.link.clone());
         }
-        let channel = open()?;
+        let link = match lane {
+            Lane::Liveness => Link::unlimited(open()?),
+            Lane::Log | Lane::Snapshot | Lane::Forward => Link::new(open()?, self.created_at),
+        };
         connections.insert(
             (node, lane),
-            Connection { address, generation, successor: None, channel: channel.clone(), failures: None },
+            Connection { address, generation, successor: None, link: link.clone(), failures: None },
         );
-        Ok(channel)
+        Ok(link)
+    }
+
+    /// Whether entries are on their way to a node, and some of their bytes have arrived within the last `within`. Entries that are
+    /// sent again after a failure do not count, since they may fail again.
+    pub(crate) fn is_delivering(&self, node: NodeId, within: Duration) -> bool {
+        let delivered_at = self.connections().get(&(node, Lane::Log)).and_then(|open| open.link.delivered_at());
+        delivered_at.is_some_and(|at| at.elapsed() <= within) && !self.followers.is_failing(node)
     }
 
     /// Notes that a call has timed out or failed, and gives up the connection if all calls have failed for some time.
@@ -284,7 +306,15 @@ impl Peers {
         Ok(self.client_over(channel, node, member))
     }
 
-    fn client_over(&self, channel: Channel, node: NodeId, member: &Member) -> Client {
+    pub(super) fn client_over<C>(
+        &self,
+        channel: C,
+        node: NodeId,
+        member: &Member,
+    ) -> PeerClient<InterceptedService<C, Introduction>>
+    where
+        C: Service<http::Request<Body>, Response = http::Response<Body>, Error = tonic::transport::Error>,
+    {
         let introduction = self.identity.introduce(node, Some(member.directory));
         PeerClient::with_interceptor(channel, introduction).max_decoding_message_size(limits::PEER_DECODE_BYTES)
     }

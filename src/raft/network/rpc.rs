@@ -1,4 +1,4 @@
-//! The RPCs to other nodes that openraft does not make: state hash, forwarded write, leadership confirmation and ReadIndex.
+//! The RPCs to other nodes that openraft does not make: state hash, forwarded write, leadership confirmation, takeover and ReadIndex.
 //!
 //! Each makes one attempt within a timeout, on a pooled connection ([`super::peers`]).
 
@@ -12,8 +12,8 @@ use meshstore_api::{
 
 use super::peers::{Lane, Peers, status_text};
 use crate::{
-    types::{Member, NodeId},
-    wire,
+    types::{Member, NodeId, StoredVote},
+    wire::{self, Transfer},
 };
 
 impl Peers {
@@ -67,6 +67,20 @@ impl Peers {
             self.discard_connection(node, Lane::Liveness);
         }
         follows.ok()
+    }
+
+    /// Asks a member to stand for election at once, with whatever log it has. Returns whether it agreed in time.
+    pub(crate) async fn request_takeover(&self, node: NodeId, term: u64, timeout: Duration) -> bool {
+        let members = self.members();
+        let Some(mut client) = members.all.get(&node).and_then(|member| self.client(node, member, Lane::Liveness).ok())
+        else {
+            return false;
+        };
+        let vote = StoredVote { term, node: self.identity().node(), committed: true };
+        let envelope = wire::transfer(&Transfer::new(vote.into(), node, None));
+        let request = client.transfer_leader(Frame { envelope, call: self.next_call() });
+        let Ok(Ok(answer)) = tokio::time::timeout(timeout, request).await else { return false };
+        matches!(wire::open_transferred(&answer.get_ref().envelope), Ok(Ok(())))
     }
 
     /// ReadIndex: asks the leader for an index that covers all that any node had applied before this call.

@@ -23,7 +23,7 @@ use tokio::sync::{mpsc, watch};
 use super::{
     adapter::unreachable,
     attempts::Attempts,
-    peers::{Client, status_text},
+    peers::{LinkClient, status_text},
 };
 use crate::{
     types::{TypeConfig, Vote},
@@ -46,6 +46,8 @@ pub trait SnapshotReader: Send {
 
 /// Chunks that are read before they can be sent.
 const READ_AHEAD_CHUNKS: usize = 4;
+/// The most bytes in a message to a peer. Progress is seen by the message, so one must cross a thin link within [`STALL_TIMEOUT`].
+const MESSAGE_BYTES: usize = 128 << 10;
 /// A receiver that takes nothing for so long is given up.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// After the last byte the receiver verifies, syncs and installs the snapshot. For this it has the time of one
@@ -77,7 +79,7 @@ impl Outgoing {
     /// Streams the snapshot, and waits until it is installed or refused.
     pub(super) async fn send(
         self,
-        mut client: Client,
+        mut client: LinkClient,
         source: impl SnapshotSource,
         executor: &dyn Executor,
         cancel: impl Future<Output = ReplicationClosed> + Send,
@@ -186,7 +188,8 @@ pub fn served(
     executor: &dyn Executor,
 ) -> impl Stream<Item = Result<SnapshotChunk, tonic::Status>> + Send + 'static {
     let head = futures_util::stream::once(std::future::ready(Ok(Part::Head(head))));
-    let parts = pieces(reader, executor).map(|piece| piece.map(Part::Data).map_err(tonic::Status::internal));
+    let parts = pieces_up_to(MESSAGE_BYTES, reader, executor)
+        .map(|piece| piece.map(Part::Data).map_err(tonic::Status::internal));
     head.chain(parts).map(|part| part.map(|part| SnapshotChunk { part: Some(part) }))
 }
 
@@ -196,16 +199,24 @@ pub fn pieces(
     reader: Box<dyn SnapshotReader>,
     executor: &dyn Executor,
 ) -> impl Stream<Item = Result<Bytes, String>> + Send + 'static {
+    pieces_up_to(limits::SNAPSHOT_CHUNK_BYTES, reader, executor)
+}
+
+fn pieces_up_to(
+    max_bytes: usize,
+    reader: Box<dyn SnapshotReader>,
+    executor: &dyn Executor,
+) -> impl Stream<Item = Result<Bytes, String>> + Send + 'static {
     let (pieces, signal) = read_ahead(reader, executor);
     let state = (Bytes::new(), Some(ChunkReceiver { pieces, signal }));
-    futures_util::stream::unfold(state, |(mut rest, mut receiver)| async move {
+    futures_util::stream::unfold(state, move |(mut rest, mut receiver)| async move {
         while rest.is_empty() {
             match receiver.as_mut()?.next().await {
                 Ok(bytes) => rest = bytes?,
                 Err(error) => return Some((Err(error.to_string()), (rest, None))),
             }
         }
-        let data = rest.split_to(rest.len().min(limits::SNAPSHOT_CHUNK_BYTES));
+        let data = rest.split_to(rest.len().min(max_bytes));
         Some((Ok(data), (rest, receiver)))
     })
 }
@@ -237,7 +248,7 @@ fn chunks(
                 }
             }
         }
-        let data = rest.split_to(rest.len().min(limits::SNAPSHOT_CHUNK_BYTES));
+        let data = rest.split_to(rest.len().min(MESSAGE_BYTES));
         progress.send_modify(|progress| progress.bytes += data.len() as u64);
         Some((SnapshotChunk { part: Some(Part::Data(data)) }, (None, rest, receiver, progress, failed)))
     })

@@ -7,7 +7,6 @@ use futures_util::{
 use openraft::{
     Raft, RaftState,
     errors::{Fatal, RaftError},
-    raft::{StreamAppendError, StreamAppendResult},
     storage::RaftStateMachine,
 };
 
@@ -40,36 +39,32 @@ where
     type Receiver = R;
 
     async fn append(&self, request: Append) -> Result<Appended, Fatal<TypeConfig>> {
-        self.raft.append_entries(without_later_commit(request)).await.map_err(fatal)
+        self.raft.append_entries(without_later_commit(request)).await.map(Appended::of).map_err(fatal)
     }
 
     fn append_all(
         &self,
         requests: BoxStream<'static, Append>,
     ) -> BoxStream<'static, Result<Appended, Fatal<TypeConfig>>> {
-        let appended = |result: StreamAppendResult<TypeConfig>| match result {
-            Ok(last) => Appended::PartialSuccess(last),
-            Err(StreamAppendError::Conflict(_)) => Appended::Conflict,
-            Err(StreamAppendError::HigherVote(vote)) => Appended::HigherVote(vote),
-        };
         let raft = self.raft.clone();
         // It spawns a task, which needs a seed although it makes no random choices.
         let answers = Runtime::scope(0, async move { raft.stream_append(requests.map(without_later_commit)).boxed() });
-        stream::once(answers).flatten().map_ok(appended).boxed()
+        stream::once(answers).flatten().map_ok(Appended::of).boxed()
     }
 
     async fn vote(&self, request: VoteRequest) -> Result<VoteResponse, Fatal<TypeConfig>> {
         if self.hold.refuses(&request) {
             return self.vote_refusal().await;
         }
-        self.raft.vote(request).await.map_err(fatal)
+        let own = self.raft.with_raft_state(|state| *state.vote_ref()).await?;
+        self.raft.vote(request.for_voter(own)).await.map_err(fatal)
     }
 
     async fn pre_vote(&self, request: VoteRequest) -> Result<VoteResponse, Fatal<TypeConfig>> {
         if self.hold.refuses(&request) {
             return self.vote_refusal().await;
         }
-        self.raft.pre_vote(request).await.map_err(fatal)
+        self.raft.pre_vote(openraft::raft::VoteRequest::new(request.vote, request.last_log_id)).await.map_err(fatal)
     }
 
     async fn transfer(&self, request: Transfer) -> Result<Transferred, Fatal<TypeConfig>> {
@@ -124,8 +119,8 @@ where
     }
 }
 
-/// Removes a commit index of a later term than the append's own. If a leader is elected again while the stream of its earlier term
-/// makes an append, openraft puts the new index into it. The entries that this node has from the earlier term may have been
+/// Removes a commit index of a later term than the append's own. A leader of release 0.1.2 or older sends one if it is elected again
+/// while the stream of its earlier term makes an append. The entries that this node has from the earlier term may have been
 /// replaced since, and must not be taken for committed.
 fn without_later_commit(append: Append) -> Append {
     let term = StoredVote::from(append.vote).term;

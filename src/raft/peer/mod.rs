@@ -253,6 +253,11 @@ impl<C: Consensus> Peer for PeerService<C> {
     async fn transfer_leader(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let Frame { envelope, call } = request.into_inner();
         let request = wire::open_transfer(&envelope).map_err(malformed)?;
+        // Only a leader that is stalled names no entry that its successor must have.
+        if request.last_log_id().is_none() && !self.parts.standing.is_fit_to_lead() {
+            let node = self.parts.identity.node();
+            return Err(Status::unavailable(format!("node {node} is slow to sync or apply its log, too")));
+        }
         let answer = self.parts.consensus.transfer(request).await.map_err(|fatal| self.parts.stopped_status(&fatal))?;
         Ok(Response::new(Frame { envelope: wire::transferred(&answer), call }))
     }

@@ -29,6 +29,10 @@ pub trait NodeInfo: Send + Sync + 'static {
     fn follows(&self, _term: u64, _leader: NodeId) -> bool {
         false
     }
+    /// Whether it syncs and applies its log promptly, so that it may take over from a leader that is stalled.
+    fn is_fit_to_lead(&self) -> bool {
+        true
+    }
     /// The highest feature level that its program knows.
     fn feature_level(&self) -> u32 {
         features::LEVEL

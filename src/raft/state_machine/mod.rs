@@ -44,7 +44,7 @@ use crate::{
     monitor::divergence::Checks,
     network::snapshot::{SnapshotReader, SnapshotSource},
     types::{
-        Applied, Command, CommittedLeaderId, LogEntry, LogId, Member, NodeId, StoredMembers, StoredMembership,
+        Applied, Command, CommittedLeaderId, LogEntry, LogId, Membership, NodeId, StoredMembers, StoredMembership,
         StoredMembershipAt, log_id_of, membership_at_from_stored, membership_at_to_stored, membership_from_stored,
         position_of,
     },
@@ -52,9 +52,9 @@ use crate::{
 pub use progress::Progress;
 
 /// openraft's snapshot of our files.
-pub type Snapshot = RaftSnapshot<CommittedLeaderId, NodeId, Member, SnapshotData>;
+pub type Snapshot = RaftSnapshot<CommittedLeaderId, Membership, SnapshotData>;
 /// What openraft knows of a snapshot.
-pub type SnapshotMeta = RaftSnapshotMeta<CommittedLeaderId, NodeId, Member>;
+pub type SnapshotMeta = RaftSnapshotMeta<CommittedLeaderId, Membership>;
 
 /// How often it is checked whether storage takes writes again.
 const BACKED_UP_CHECK: Duration = Duration::from_millis(2);

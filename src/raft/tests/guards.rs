@@ -1,4 +1,4 @@
-//! Provokes the known defects of our version of openraft, against which `src/raft` has guards. The test plays the other nodes.
+//! Provokes the defects that openraft is known to have had, and that nodes of older releases still have. The test plays the other nodes.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -13,10 +13,9 @@ use meshstore_raft::{
     peer::{Consensus as _, Group},
     state_machine::{Machine, snapshot::Receiver},
     types::{LogEntry, LogId, Member, StoredVote, Vote, log_id_of},
-    wire::{Append, Appended, Installed},
+    wire::{Append, Appended, Installed, VoteRequest},
 };
 use meshstore_test_support::{lag::Lag, sim_disk::SimDisk};
-use openraft::storage::RaftLogReader;
 use tokio::task::JoinHandle;
 
 use crate::{
@@ -50,13 +49,18 @@ fn at(index: u64) -> Option<LogId> {
 
 impl Node {
     fn start() -> Self {
+        Self::with_election_timeout(300)
+    }
+
+    fn with_election_timeout(election_min_ms: u64) -> Self {
         let lag = Arc::new(Lag::default());
         let mut replica = Replica::open_observed(&SimDisk::new(0), Some(lag.clone())).unwrap();
         let environment = Environment::real();
         let freshness = Arc::new(Freshness::new(environment.clock.clone()));
         let space = Arc::new(Space::new(environment.clock.clone(), "data".as_ref()));
         let peers = Peers::new(environment.net.clone(), Identity::new(OWN, 2, Some(CLUSTER)), freshness, space);
-        let timing = Timing { heartbeat_ms: 50, election_min_ms: 300, election_max_ms: 500, keep_entries: 0 };
+        let timing =
+            Timing { heartbeat_ms: 50, election_min_ms, election_max_ms: 2 * election_min_ms, keep_entries: 0 };
         let log = LogStore::new(replica.log.clone());
         let machine = replica.machine.clone();
         let start = async {
@@ -190,16 +194,18 @@ fn apply_does_not_overtake_a_snapshot_that_waits_for_its_turn() {
 }
 
 #[test]
-fn a_reader_whose_first_entries_were_purged_gets_none() {
-    let history = history(1, 9);
-    let mut replica = Replica::open(&SimDisk::new(0)).unwrap();
-    replica.append(&history).unwrap();
-    replica.apply(history.clone()).unwrap();
-    replica.flush().unwrap();
-    replica.purge(Position { term: term_of(4), index: 4 }).unwrap();
-    let log = LogStore::new(replica.log.clone());
-    let mut read = |start| replica.finish(log.clone().limited_get_log_entries(start, 9)).unwrap().unwrap().len();
-    assert_eq!([3, 4, 5].map(&mut read), [0, 0, 4]);
+fn only_a_handover_by_the_leader_that_a_node_follows_ends_its_lease() {
+    // The candidate of a handover stands in the term after that of the leader who handed over.
+    for (handed_over_in, is_granted) in [(2, false), (3, false), (4, true), (5, false)] {
+        let mut node = Node::with_election_timeout(3_600_000);
+        let sent = node.send(node.entries(4, 0..3, at(2)));
+        node.answer(sent);
+        let vote = StoredVote { term: handed_over_in + 1, node: 3, committed: false }.into();
+        let request = VoteRequest { vote, last_log_id: at(2), leadership_transfer: true };
+        let group = node.group.clone();
+        let answer = node.finish(async { group.vote(request).await.unwrap() });
+        assert_eq!(answer.vote_granted, is_granted, "a handover in term {handed_over_in}");
+    }
 }
 
 #[test]

@@ -20,7 +20,7 @@ use meshstore_raft::{
     },
     monitor::divergence::Checks,
     state_machine::{Machine, Snapshot, SnapshotData, SnapshotMeta},
-    types::{CommittedLeaderId, LogId, Member, NodeId, StoredMembership, TypeConfig},
+    types::{CommittedLeaderId, LogId, Membership, StoredMembership, TypeConfig},
 };
 use meshstore_store::{EngineKind, Options, Store};
 use openraft::{
@@ -93,7 +93,7 @@ impl Node {
 
 /// A snapshot, or `None` if nothing was applied.
 type Data = Option<SnapshotData>;
-type NodeSnapshot = openraft::storage::Snapshot<CommittedLeaderId, NodeId, Member, Data>;
+type NodeSnapshot = openraft::storage::Snapshot<CommittedLeaderId, Membership, Data>;
 
 fn with_data(Snapshot { meta, snapshot }: Snapshot) -> NodeSnapshot {
     NodeSnapshot { meta, snapshot: Some(snapshot) }

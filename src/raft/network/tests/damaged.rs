@@ -4,7 +4,7 @@ use futures_util::{StreamExt, stream};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional},
     net::{TcpListener, TcpStream},
-    sync::{oneshot, watch},
+    sync::watch,
     task::JoinSet,
 };
 
@@ -164,11 +164,8 @@ async fn appends_leave_a_connection_that_answers_pings_and_carries_no_data() {
     let proxy = CorruptingProxy::new(&node, Damage::NoWindow).await;
     let mut peer = factory(first()).new_client(2, &proxy.member).await;
     assert_recovers(async || {
-        let (held, mut released) = oneshot::channel::<()>();
         let input = stream::iter([append_of(vec![entry(3)])]).chain(stream::pending());
-        let input = input.inspect(move |_| assert!(!held.is_closed()));
         let answer = peer.stream_append(input, RPCOption::new(Duration::from_secs(1))).await.unwrap().next().await;
-        assert_eq!(released.try_recv(), Err(oneshot::error::TryRecvError::Closed), "the input outlives its stream");
         answer.unwrap().is_ok()
     })
     .await;

@@ -2,6 +2,7 @@
 
 mod damaged;
 mod stream;
+mod thin_link;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,6 +18,7 @@ use openraft::{
     entry::RaftEntry,
     errors::{RPCError, ReplicationClosed, StreamingError},
     network::RPCOption,
+    raft::VoteRequest,
 };
 
 use super::{
@@ -30,7 +32,7 @@ use crate::{
     types::{
         Command, LogEntry, Member, Membership, Position, StoredMembership, StoredVote, TypeConfig, Vote, log_id_of,
     },
-    wire::{Append, Appended, Installed, Snapshot, SnapshotMeta, Transfer, VoteRequest},
+    wire::{Append, Installed, Snapshot, SnapshotMeta, Transfer},
 };
 
 /// Chunks to send, or what goes wrong.
@@ -104,7 +106,11 @@ fn append_of(entries: Vec<LogEntry>) -> Append {
 }
 
 fn entry(index: u64) -> LogEntry {
-    let payload = EntryPayload::Normal(Command(Bytes::from_static(b"batch")));
+    entry_of(index, 5)
+}
+
+fn entry_of(index: u64, bytes: usize) -> LogEntry {
+    let payload = EntryPayload::Normal(Command(vec![7; bytes].into()));
     LogEntry::new(log_id_of(Position { term: 7, index }), payload)
 }
 
@@ -113,8 +119,8 @@ async fn every_call_arrives_and_is_answered() {
     let node = FakeNode::second().await;
     let mut peer = connect(&node).await;
     let append = append_of(vec![entry(3), entry(4)]);
-    assert_eq!(peer.append_entries(append.clone(), option()).await.unwrap(), Appended::PartialSuccess(at(4)));
-    let ballot = VoteRequest { vote: vote(), last_log_id: at(4), leadership_transfer: true };
+    assert_eq!(peer.append_entries(append.clone(), option()).await.unwrap(), Ok(at(4)));
+    let ballot = VoteRequest { vote: vote(), last_log_id: at(4), leadership_transfer_from: Some(vote()) };
     let voted = peer.vote(ballot.clone(), option()).await.unwrap();
     assert!(voted.vote_granted && voted.last_log_id == at(4));
     // The default of the trait would have granted it without asking.
@@ -122,9 +128,10 @@ async fn every_call_arrives_and_is_answered() {
     let transfer = Transfer::new(vote(), 2, at(4));
     assert!(peer.transfer_leader(transfer.clone(), option()).await.unwrap().is_err());
     let mut heartbeats = factory(first()).new_heartbeat_client(2, &node.member()).await;
-    heartbeats.append_entries(append_of(vec![]), option()).await.unwrap();
+    heartbeats.append_entries(append_of(vec![]), option()).await.unwrap().unwrap();
 
     let heartbeat = append_of(vec![]);
+    let ballot = crate::wire::VoteRequest { vote: vote(), last_log_id: at(4), leadership_transfer: true };
     assert_eq!(
         node.raft.seen(),
         [
@@ -141,9 +148,8 @@ async fn every_call_arrives_and_is_answered() {
 async fn a_full_append_of_the_largest_entries_fits() {
     let node = FakeNode::second().await;
     let mut peer = connect(&node).await;
-    let payload = EntryPayload::Normal(Command(vec![7; limits::TRANSACTION_BYTES].into()));
-    let large = LogEntry::new(log_id_of(Position { term: 7, index: 3 }), payload);
-    peer.append_entries(append_of(vec![large]), option()).await.unwrap();
+    let large = entry_of(3, limits::TRANSACTION_BYTES);
+    peer.append_entries(append_of(vec![large]), option()).await.unwrap().unwrap();
 }
 
 #[tokio::test]
@@ -170,7 +176,7 @@ async fn whatever_fails_can_be_tried_again() {
     let mut peer = connect(&node).await;
     assert_unreachable(&peer.append_entries(append_of(vec![]), option()).await.unwrap_err(), "node 2 has stopped");
     node.raft.stopped.store(false, Ordering::SeqCst);
-    peer.append_entries(append_of(vec![]), option()).await.unwrap();
+    peer.append_entries(append_of(vec![]), option()).await.unwrap().unwrap();
 
     let replaced = Member { directory: 0xDD, ..node.member() };
     let mut peer = factory(first()).new_client(2, &replaced).await;
@@ -197,7 +203,7 @@ async fn a_node_that_is_back_is_reached_again() {
     let listener = meshstore_platform::Net::listen(&RealNet, &address).await.unwrap();
     let directory = Arc::new(crate::peer::testing::NoDirectory(identity.clone()));
     let _node = FakeNode::new(listener, identity, directory, Arc::default());
-    peer.append_entries(append_of(vec![]), option()).await.unwrap();
+    peer.append_entries(append_of(vec![]), option()).await.unwrap().unwrap();
 }
 
 #[tokio::test]
@@ -211,11 +217,11 @@ async fn a_learner_rests_after_entries_and_whoever_votes_does_not() {
     let changing = Members { joint: true, ..learner.clone() };
     for (members, is_paused) in [(voter, false), (changing, false), (Members::default(), false), (learner, true)] {
         peers.set_members(members.clone());
-        peer.append_entries(append_of(vec![]), option()).await.unwrap();
+        peer.append_entries(append_of(vec![]), option()).await.unwrap().unwrap();
         assert!(!peer.is_paused(), "a heartbeat is no work: {members:?}");
-        peer.append_entries(append_of(vec![entry(3)]), option()).await.unwrap();
+        peer.append_entries(append_of(vec![entry(3)]), option()).await.unwrap().unwrap();
         assert_eq!(peer.is_paused(), is_paused, "{members:?}");
-        peer.append_entries(append_of(vec![]), option()).await.unwrap();
+        peer.append_entries(append_of(vec![]), option()).await.unwrap().unwrap();
         assert_eq!(peer.is_paused(), is_paused, "a heartbeat neither waits nor ends it: {members:?}");
     }
 }
@@ -234,7 +240,7 @@ async fn a_member_that_moved_is_reached_where_it_is_now() {
     peers.set_members(voters([(2, Member { directory: 0xDD, ..node.member() })]));
     assert_unreachable(&peer.append_entries(append_of(vec![]), option()).await.unwrap_err(), "refused");
     peers.set_members(voters([(2, node.member())]));
-    peer.append_entries(append_of(vec![]), option()).await.unwrap();
+    peer.append_entries(append_of(vec![]), option()).await.unwrap().unwrap();
 }
 
 #[tokio::test]
@@ -246,7 +252,7 @@ async fn a_node_that_never_answers_times_out() {
     let short = RPCOption::new(Duration::from_millis(40));
     let error = peer.append_entries(append_of(vec![]), short.clone()).await.unwrap_err();
     assert!(matches!(error, RPCError::Timeout(_)), "{error}");
-    let ballot = VoteRequest { vote: vote(), last_log_id: None, leadership_transfer: false };
+    let ballot = VoteRequest::new(vote(), None);
     assert!(matches!(peer.pre_vote(ballot, short).await.unwrap_err(), RPCError::Timeout(_)));
 }
 

@@ -1,13 +1,7 @@
 //! Several appends under way, in a stream.
 
-use std::{
-    pin::Pin,
-    sync::atomic::AtomicBool,
-    task::{Context, Poll},
-};
-
 use futures_util::{FutureExt, StreamExt, stream};
-use openraft::raft::StreamAppendError;
+use openraft::raft::AppendError;
 use tokio::sync::{mpsc, oneshot};
 
 use super::*;
@@ -46,14 +40,14 @@ async fn some_are_under_way_at_once_and_all_are_answered_in_order() {
 }
 
 #[tokio::test]
-async fn a_stream_ends_when_its_next_entries_are_purged() {
+async fn an_append_that_is_larger_than_the_window_is_split() {
     let node = FakeNode::second().await;
     let mut peer = connect(&node).await;
-    let commit = |index| Append { prev_log_id: at(3), leader_commit: at(index), ..append_of(vec![]) };
-    let input = stream::iter([append_at(3), commit(3), commit(9), commit(9), commit(9)]);
-    let answers: Vec<_> = peer.stream_append(input, option()).await.unwrap().collect().await;
-    assert_eq!(answers.into_iter().last().unwrap().unwrap(), Ok(at(3)));
-    assert_eq!(node.raft.seen().len(), 3, "news of a commit does not end it, the first append that lacks entries does");
+    let append = append_of((3..40).map(|index| entry_of(index, 30 << 10)).collect());
+    let answers = peer.stream_append(stream::iter([append]), option()).await.unwrap();
+    let answers: Vec<_> = answers.map(|answer| answer.unwrap().unwrap()).collect().await;
+    assert_eq!((answers[0], answers[answers.len() - 1]), (at(4), at(39)));
+    assert!(answers.is_sorted(), "{answers:?}");
 }
 
 #[tokio::test]
@@ -82,7 +76,7 @@ async fn a_conflict_names_the_entry_before() {
     node.raft.differs.store(true, Ordering::SeqCst);
     let mut peer = connect(&node).await;
     let answers: Vec<_> = peer.stream_append(appends(3..9), option()).await.unwrap().collect().await;
-    let Ok(Err(StreamAppendError::Conflict(conflict))) = &answers[0] else { panic!("{answers:?}") };
+    let Ok(Err(AppendError::Conflict { log_id: conflict, .. })) = &answers[0] else { panic!("{answers:?}") };
     assert_eq!((Some(*conflict), answers.len()), (at(2), 1));
 }
 
@@ -133,8 +127,6 @@ async fn to_a_learner_one_is_under_way() {
     }
 }
 
-/// openraft delays the next append after a failure. If the stream was opened before there is an append, it would be opened
-/// many times.
 #[tokio::test]
 async fn nobody_is_called_before_there_is_something_to_say() {
     let node = FakeNode::second().await;
@@ -151,77 +143,15 @@ async fn nobody_is_called_before_there_is_something_to_say() {
     assert_eq!(none.count().await, 0);
 }
 
-/// Appends that are given one by one, and a note of when they are asked for.
-struct ManualInput {
-    manual_input: mpsc::UnboundedReceiver<Append>,
-    /// While this is set, the stream must not be polled.
-    closed: Arc<AtomicBool>,
-    asked_while_closed: Arc<AtomicBool>,
-    _until: oneshot::Sender<()>,
-}
-
-impl stream::Stream for ManualInput {
-    type Item = Append;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Append>> {
-        if self.closed.load(Ordering::SeqCst) {
-            self.asked_while_closed.store(true, Ordering::SeqCst);
-        }
-        self.manual_input.poll_recv(cx)
-    }
-}
-
-fn manual_input() -> (mpsc::UnboundedSender<Append>, ManualInput, oneshot::Receiver<()>) {
-    let (sender, manual_input) = mpsc::unbounded_channel();
+/// Appends that are given one by one, and a receiver that is closed when they are dropped.
+fn manual_input() -> (mpsc::UnboundedSender<Append>, stream::BoxStream<'static, Append>, oneshot::Receiver<()>) {
+    let (sender, mut appends) = mpsc::unbounded_channel();
     let (until, dropped) = oneshot::channel();
-    (
-        sender,
-        ManualInput { manual_input, closed: Arc::default(), asked_while_closed: Arc::default(), _until: until },
-        dropped,
-    )
-}
-
-/// openraft takes an answer for one to every earlier append with the same end, even if the follower has not seen that append.
-/// The newest of them tells it when the leader still had a quorum.
-#[tokio::test]
-async fn an_answer_is_kept_back_while_an_append_that_ends_alike_is_under_way() {
-    let node = FakeNode::second().await;
-    let mut peer = connect(&node).await;
-    node.raft.released.send_replace(0);
-    let (sender, input, _) = manual_input();
-    let mut answers = peer.stream_append(input, option()).await.unwrap();
-    sender.send(append_of(vec![entry(3)])).unwrap();
-    // Only the commit has changed.
-    sender.send(Append { prev_log_id: at(3), ..append_of(vec![]) }).unwrap();
-    sender.send(append_at(4)).unwrap();
-    all_taken(&node, &mut answers, 3).await;
-    node.raft.released.send_replace(1);
-    let early = tokio::time::timeout(Duration::from_millis(50), answers.next()).await;
-    assert!(early.is_err(), "the second ends alike: {early:?}");
-    node.raft.released.send_replace(2);
-    assert_eq!(answers.next().await.unwrap().unwrap().unwrap(), at(3));
-    node.raft.released.send_replace(3);
-    assert_eq!(answers.next().await.unwrap().unwrap().unwrap(), at(4));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn no_append_is_made_before_openraft_has_looked_at_an_answer() {
-    let node = FakeNode::second().await;
-    let mut peer = connect(&node).await;
-    let (sender, input, _) = manual_input();
-    let closed = input.closed.clone();
-    let asked_while_closed = input.asked_while_closed.clone();
-    let mut answers = peer.stream_append(input, option()).await.unwrap();
-    for index in 3..200 {
-        sender.send(append_at(index)).unwrap();
-        assert_eq!(answers.next().await.unwrap().unwrap().unwrap(), at(index));
-        closed.store(true, Ordering::SeqCst);
-        sender.send(Append { prev_log_id: at(index), ..append_of(vec![]) }).unwrap();
-        tokio::task::yield_now().await;
-        closed.store(false, Ordering::SeqCst);
-        assert_eq!(answers.next().await.unwrap().unwrap().unwrap(), at(index));
-    }
-    assert!(!asked_while_closed.load(Ordering::SeqCst));
+    let input = stream::poll_fn(move |cx| {
+        let _ = &until;
+        appends.poll_recv(cx)
+    });
+    (sender, input.boxed(), dropped)
 }
 
 #[tokio::test]

@@ -32,12 +32,12 @@ use futures_util::{
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Request, Response, Version, header};
 use meshstore_api::{error::Error, limits, model::Principal};
 use meshstore_raft::{
-    network::{Lane, Peers, identity},
+    network::{Lane, Link, Peers, identity},
     peer::Caller,
     types::{Member, NodeId},
 };
 use tokio::time::Instant;
-use tonic::{Status, body::Body, transport::Channel};
+use tonic::{Status, body::Body};
 use tower::{Layer, Service, ServiceExt};
 
 pub(super) use self::roles::ForwardedRoles;
@@ -216,8 +216,8 @@ impl Forward {
         let body = RequestBody::new(body, max, sum, sent.clone());
         let request = Request::from_parts(parts, Body::new(body));
 
-        let channel = self.peers.channel(id, member, Lane::Forward).map_err(|error| unavailable(error.to_string()))?;
-        let answer = tokio::time::timeout_at(deadline, call(channel, request)).await;
+        let link = Link::to(&self.peers, id, member, Lane::Forward).map_err(|error| unavailable(error.to_string()))?;
+        let answer = tokio::time::timeout_at(deadline, link.oneshot(request)).await;
         if sent.exceeded_limit() {
             return Ok(too_large(max).into_http());
         }
@@ -289,10 +289,6 @@ impl Forward {
         headers.insert(TIMEOUT, HeaderValue::from_str(&time).map_err(|_| Error::invalid(TIMEOUT, time, "a number"))?);
         Ok(())
     }
-}
-
-async fn call(channel: Channel, request: Request<Body>) -> Result<Response<Body>, tonic::transport::Error> {
-    channel.oneshot(request).await
 }
 
 /// Whether the channel's own timer, which reads the same header, has ended the call before ours.

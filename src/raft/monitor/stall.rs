@@ -1,0 +1,266 @@
+//! Notices that this node's log has stopped moving, and replaces a leader of which that is true.
+//!
+//! Raft replaces only a leader that is silent. One whose disk hangs, or whose large packets are lost, still sends heartbeats. So the
+//! watchdog judges by results, whatever the cause: entries wait to be synced, committed or applied, and none is. A stage that is
+//! slow but advances is no stall, and neither is an entry that is still crossing a thin link.
+//!
+//! A stalled leader cannot bring a successor up to date. It asks the follower with the most complete log to stand for election at
+//! once; the voters compare logs as always. Two rules keep the lead from going round in circles: the other voters must be a quorum
+//! without this node, and a follower that is slow itself refuses.
+
+use std::{
+    cmp::Reverse,
+    fmt,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use tokio::sync::watch;
+
+use super::space::Level;
+use crate::{
+    consensus::{Consensus, RaftStatus, runtime::MIN_RPC_TIMEOUT},
+    log::Log,
+    network::Peers,
+    state_machine::Progress,
+    types::NodeId,
+};
+
+/// How often the positions of the log are read. Time is counted in these intervals, so a process that was paused finds no stall.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// A stage that makes no progress for this long is stalled.
+const STALL_TIME: Duration = Duration::from_secs(4);
+/// A node that has waited this long for its disk or for apply is no better than a stalled leader.
+const SLOW_TIME: Duration = Duration::from_secs(1);
+/// A node that was stalled, or nearly so, is not fit to lead for this long.
+const PROBATION: Duration = Duration::from_secs(20);
+
+/// A stage of the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// Writing entries to this node's disk.
+    Sync,
+    /// On the leader: getting entries to a quorum.
+    Commit,
+    /// Applying committed entries.
+    Apply,
+}
+
+/// Entries wait at a stage, and none passes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stall {
+    /// The first stage that is stalled.
+    pub stage: Stage,
+    /// For how long.
+    pub duration: Duration,
+}
+
+impl fmt::Display for Stall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let what = match self.stage {
+            Stage::Sync => "synced to its disk",
+            Stage::Commit => "committed",
+            Stage::Apply => "applied",
+        };
+        write!(f, "entries are waiting, but none was {what} for {} s", self.duration.as_secs())
+    }
+}
+
+/// The positions of the log at one moment.
+#[derive(Clone, Copy, Default)]
+struct Positions {
+    appended: u64,
+    synced: u64,
+    committed: u64,
+    applied: u64,
+    /// Whether it is up to this node that entries are committed, and none of them is on its way.
+    owes_commit: bool,
+}
+
+/// For how long each stage has had entries waiting, and has passed none.
+#[derive(Default)]
+struct Waits {
+    last: Positions,
+    sync: Duration,
+    commit: Duration,
+    apply: Duration,
+    /// What is left of the [`PROBATION`].
+    probation: Duration,
+}
+
+impl Waits {
+    /// Notes the positions after another [`INTERVAL`].
+    fn observe(&mut self, now: Positions) {
+        let last = std::mem::replace(&mut self.last, now);
+        let next = |wait: Duration, is_stuck: bool| if is_stuck { wait + INTERVAL } else { Duration::ZERO };
+        self.sync = next(self.sync, now.synced < now.appended && now.synced == last.synced);
+        self.apply = next(self.apply, now.applied < now.committed && now.applied == last.applied);
+        self.commit =
+            next(self.commit, now.owes_commit && now.committed < now.appended && now.committed == last.committed);
+        let is_nearly_stalled = self.sync.max(self.apply) >= STALL_TIME - SLOW_TIME;
+        self.probation = if is_nearly_stalled { PROBATION } else { self.probation.saturating_sub(INTERVAL) };
+    }
+
+    fn stall(&self) -> Option<Stall> {
+        [(Stage::Sync, self.sync), (Stage::Commit, self.commit), (Stage::Apply, self.apply)]
+            .into_iter()
+            .map(|(stage, duration)| Stall { stage, duration })
+            .find(|stall| stall.duration >= STALL_TIME)
+    }
+
+    fn is_fit_to_lead(&self) -> bool {
+        self.sync.max(self.apply) < SLOW_TIME && self.probation.is_zero()
+    }
+}
+
+/// Watches the log of this node.
+pub struct Watchdog {
+    consensus: Consensus,
+    log: Log,
+    progress: watch::Receiver<Progress>,
+    peers: Arc<Peers>,
+    waits: Mutex<Waits>,
+}
+
+impl Watchdog {
+    /// Sees nothing before [`Watchdog::run`].
+    pub fn new(consensus: Consensus, log: Log, progress: watch::Receiver<Progress>, peers: Arc<Peers>) -> Arc<Self> {
+        Arc::new(Self { consensus, log, progress, peers, waits: Mutex::default() })
+    }
+
+    /// The stall that this node is in.
+    pub fn stall(&self) -> Option<Stall> {
+        self.waits().stall()
+    }
+
+    /// Whether this node syncs and applies promptly, and has done so lately.
+    pub fn is_fit_to_lead(&self) -> bool {
+        self.waits().is_fit_to_lead()
+    }
+
+    /// Watches until Raft stops.
+    pub async fn run(self: Arc<Self>) {
+        tokio::select! {
+            biased;
+            () = self.observe() => {}
+            () = self.replace_stalled_leader() => {}
+        }
+    }
+
+    fn waits(&self) -> MutexGuard<'_, Waits> {
+        // Nothing panics while it is held.
+        self.waits.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn observe(&self) {
+        while let Ok(status) = self.consensus.status() {
+            let is_delivering = || {
+                status.members.iter().any(|(node, _, is_voter)| *is_voter && self.peers.is_delivering(*node, SLOW_TIME))
+            };
+            let positions = Positions {
+                appended: self.log.last().map_or(0, |last| last.index),
+                synced: *self.log.durable_index().borrow(),
+                committed: status.committed_index,
+                applied: self.progress.borrow().position.index,
+                owes_commit: status.role == "leader" && !is_delivering(),
+            };
+            self.waits().observe(positions);
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    async fn replace_stalled_leader(&self) {
+        while let Ok(status) = self.consensus.status() {
+            if let Some(stall) = self.stall().filter(|_| status.role == "leader") {
+                self.seek_successor(&status, stall).await;
+            }
+            tokio::time::sleep(INTERVAL * 2).await;
+        }
+    }
+
+    /// Asks a follower to take over, or notes that one has.
+    async fn seek_successor(&self, status: &RaftStatus, stall: Stall) {
+        let term = status.term;
+        let members = self.consensus.members();
+        let quorum = members.voters.len() / 2 + 1;
+        let others = members.voters.iter().copied().filter(|node| *node != self.peers.identity().node());
+        let ask = async |node: NodeId| (node, self.peers.confirm_leadership(node, term, MIN_RPC_TIMEOUT).await);
+        let answers = join_all(others.map(ask)).await;
+        let answered =
+            |follows: bool| answers.iter().filter(move |(_, answer)| *answer == Some(follows)).map(|(node, _)| *node);
+        // Then a voter of the quorum that elected this node has voted again. Votes never go back.
+        if !members.joint && members.voters.len() - answered(false).count() < quorum {
+            return self.consensus.note_deposed(term);
+        }
+        let disks = self.peers.space().others();
+        let mut able: Vec<NodeId> =
+            answered(true).filter(|node| disks.get(node).is_none_or(|disk| disk.level < Level::Full)).collect();
+        if able.len() < quorum {
+            return;
+        }
+        able.retain(|node| status.matched.get(node).is_some_and(|matched| *matched >= status.committed_index));
+        able.sort_by_key(|node| Reverse(status.matched.get(node)));
+        for to in able {
+            self.consensus.give_up_lease(term);
+            if self.peers.request_takeover(to, term, MIN_RPC_TIMEOUT).await {
+                return tracing::warn!(to, "handing over the lead: {stall}");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const IDLE: Positions = Positions { appended: 9, synced: 9, committed: 9, applied: 9, owes_commit: true };
+
+    impl Waits {
+        fn pass(&mut self, time: Duration, positions: Positions) -> Option<Stage> {
+            (0..=time.as_millis() / INTERVAL.as_millis()).for_each(|_| self.observe(positions));
+            self.stall().map(|stall| stall.stage)
+        }
+    }
+
+    #[test]
+    fn a_stall_names_the_first_stage_at_which_entries_wait() {
+        let uncommitted = Positions { appended: 10, synced: 10, ..IDLE };
+        for (positions, stage) in [
+            (IDLE, None),
+            (Positions { appended: 10, ..IDLE }, Some(Stage::Sync)),
+            (uncommitted, Some(Stage::Commit)),
+            (Positions { owes_commit: false, ..uncommitted }, None),
+            (Positions { applied: 8, ..IDLE }, Some(Stage::Apply)),
+        ] {
+            let mut waits = Waits::default();
+            assert_eq!(waits.pass(STALL_TIME / 2, positions), None);
+            assert_eq!(waits.pass(STALL_TIME / 2, positions), stage);
+            assert_eq!(waits.pass(Duration::ZERO, IDLE), None);
+        }
+    }
+
+    #[test]
+    fn a_node_that_is_far_behind_but_advances_is_not_stalled() {
+        let mut waits = Waits::default();
+        for done in 1..100 {
+            let positions = Positions { appended: 1_000, synced: done + 2, committed: done + 1, applied: done, ..IDLE };
+            assert_eq!(waits.pass(STALL_TIME / 2, positions), None);
+        }
+    }
+
+    #[test]
+    fn a_node_is_unfit_while_it_waits_and_for_a_while_after_a_stall() {
+        let unsynced = Positions { appended: 10, ..IDLE };
+        let mut waits = Waits::default();
+        waits.pass(SLOW_TIME, unsynced);
+        assert!(!waits.is_fit_to_lead());
+        waits.pass(Duration::ZERO, IDLE);
+        assert!(waits.is_fit_to_lead());
+        waits.pass(STALL_TIME, unsynced);
+        waits.pass(PROBATION / 2, IDLE);
+        assert!(!waits.is_fit_to_lead());
+        waits.pass(PROBATION / 2, IDLE);
+        assert!(waits.is_fit_to_lead());
+    }
+}

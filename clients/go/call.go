@@ -20,6 +20,7 @@ const (
 	maxFirstAttemptTimeout = 5 * time.Second
 	firstBackoff           = 20 * time.Millisecond
 	maxBackoff             = time.Second
+	largeRequestBytes      = 64 << 10
 )
 
 // call is the retry loop of one call. It has one deadline, and as many attempts as fit into it. Each attempt gets only a part of
@@ -41,6 +42,8 @@ type call struct {
 	preferred *endpoint
 	// minRevision is the revision that a node needs to answer.
 	minRevision uint64
+	// isLarge is set if the request may take long to cross a thin link. It is treated like a method that may run long.
+	isLarge bool
 
 	attempts int
 	// timeouts counts the attempts that ran out of time. Each doubles the time of the next.
@@ -154,7 +157,7 @@ func (c *call) attempt(send sender) *Error {
 // attemptContext ends when the attempt should be given up.
 func (c *call) attemptContext(to *endpoint) (context.Context, context.CancelFunc) {
 	timeout := doubled(clamp(c.budget/5, minAttemptTimeout, maxFirstAttemptTimeout), c.timeouts, maxDeadline)
-	if !c.method.mayRunLong {
+	if !c.method.mayRunLong && !c.isLarge {
 		return context.WithTimeout(c.ctx, timeout)
 	}
 	ctx, cancel := context.WithCancel(c.ctx)

@@ -46,6 +46,7 @@ func (c *Client) invoke(ctx context.Context, method *method, request, response p
 	if err != nil {
 		return err
 	}
+	call.isLarge = len(body) > largeRequestBytes
 
 	var answer []byte
 	send := func(ctx context.Context, to *endpoint, attempt *pb.Attempt) (err *Error) {

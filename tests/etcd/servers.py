@@ -210,7 +210,8 @@ class Cluster:
 
 
 @contextmanager
-def _empty(program: Path) -> Iterator[Cluster]:
+def empty(program: Path) -> Iterator[Cluster]:
+    """A cluster without nodes."""
     with ExitStack() as cleanup:
         directory = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="meshstore-etcd-"))
         yield Cluster(program.resolve(), Path(directory), cleanup)
@@ -219,7 +220,7 @@ def _empty(program: Path) -> Iterator[Cluster]:
 @contextmanager
 def etcd(tools: Path, size: int = 1, flags: Sequence[str] = (), tls: Path | None = None) -> Iterator[Cluster]:
     """Members of etcd, which do not sync. `tools` holds the program; `tls` is a directory of `meshstore security init`."""
-    with _empty(tools / "etcd") as cluster:
+    with empty(tools / "etcd") as cluster:
         peers = {number: cluster.reserve() for number in range(1, size + 1)}
         initial = ",".join(f"node-{number}=http://{peer}" for number, peer in peers.items())
         for number, peer in peers.items():
@@ -240,7 +241,7 @@ def etcd(tools: Path, size: int = 1, flags: Sequence[str] = (), tls: Path | None
 @contextmanager
 def meshstore(binary: Path, size: int = 1, tls: bool = False, settings: Sequence[str] = ()) -> Iterator[Cluster]:
     """Nodes of meshstore. Their directory has `dev.toml`, and with `tls` also `tls/`. `settings` are values of `--set`."""
-    with _empty(binary) as cluster:
+    with empty(binary) as cluster:
         command = [str(cluster.program), "dev", "--json", "--until-stdin", "--data=.", f"--nodes={size}"]
         command += [f"--set={setting}" for setting in settings] + (["--tls"] if tls else [])
         with subprocess.Popen(

@@ -149,6 +149,8 @@ impl Consensus {
                 enable_leader_restore: Some(false),
                 max_payload_entries: 1_024,
                 max_append_entries: Some(4_096),
+                // While Raft waits for a disk that hangs, the leader's repeated appends pile up in this queue.
+                api_channel_size: Some(16),
                 // A snapshot is the files of the last flush; the node triggers one when there is a new flush.
                 snapshot_policy: SnapshotPolicy::Never,
                 max_in_snapshot_log_to_keep: timing.keep_entries,

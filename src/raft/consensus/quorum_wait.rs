@@ -1,6 +1,6 @@
 //! Lets a write wait while the leader's quorum is silent for a moment.
 //!
-//! openraft refuses writes once no quorum has answered for the longest election timeout. A slow sync on the followers is enough for
+//! openraft refuses writes once no quorum has answered for the longest election timeout. A few lost packets are enough for
 //! that, and a caller who does not retry would get an error from a healthy cluster. A leader that is cut off must still refuse
 //! soon, so that callers look for the next one.
 

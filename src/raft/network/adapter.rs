@@ -31,7 +31,6 @@ use tokio::time::Instant;
 use tonic::{Response, Status};
 
 use super::{
-    heartbeat,
     link::Link,
     peers::{InstallGuard, Lane, LinkClient, Peers, status_text},
     pipeline::{self, Answers},
@@ -345,20 +344,6 @@ impl<D> PeerConnection<D> {
     }
 }
 
-impl<D: SnapshotSource> PeerConnection<D> {
-    /// Sends appends in a stream, or one at a time to a node that does not know streams.
-    pub(super) fn append_all(
-        &mut self,
-        input: impl Stream<Item = Append> + Send + Unpin + 'static,
-        option: RPCOption,
-    ) -> BoxFuture<'_, Result<Answers<'_>>> {
-        if self.unary_until.is_some_and(|until| Instant::now() < until) {
-            return stream_append_sequential(self, input, option);
-        }
-        Box::pin(ready(Ok(pipeline::answers(self, input, option))))
-    }
-}
-
 impl<D: SnapshotSource> RaftNetworkV2<TypeConfig> for PeerConnection<D> {
     type SnapshotData = D;
 
@@ -379,10 +364,10 @@ impl<D: SnapshotSource> RaftNetworkV2<TypeConfig> for PeerConnection<D> {
     where
         S: Stream<Item = Append> + Send + Unpin + 'static,
     {
-        match self.append_lane {
-            Lane::Liveness => Box::pin(heartbeat::answers(self, input, option)),
-            _ => self.append_all(input, option),
+        if self.unary_until.is_some_and(|until| Instant::now() < until) {
+            return stream_append_sequential(self, input, option);
         }
+        Box::pin(ready(Ok(pipeline::answers(self, input, option))))
     }
 
     async fn vote(&mut self, rpc: openraft::raft::VoteRequest<TypeConfig>, option: RPCOption) -> Result<VoteResponse> {

@@ -4,12 +4,11 @@
 //! [`identity`] is who this node is and how every call says so, [`peers`] keeps the connections, [`link`] keeps bulk data from
 //! filling the network, [`member_addresses`] knows which process is a member, [`adapter`] is what openraft calls, `rpc` has the other calls, `pipeline` keeps several appends under
 //! way, and [`snapshot`] streams a snapshot. Nothing here retries, since openraft does: every failure is reported as one after
-//! which it tries again. Only `heartbeat` repeats a message, while its answer is late.
+//! which it tries again.
 
 pub mod adapter;
 pub(crate) mod attempts;
 mod confirm;
-mod heartbeat;
 pub mod identity;
 pub mod link;
 pub mod member_addresses;

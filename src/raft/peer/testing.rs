@@ -188,8 +188,6 @@ impl Drop for FakeSink {
 /// What a node knows, as the test says.
 #[derive(Default)]
 pub struct FakeStanding {
-    /// Whether it says that it follows the leader that asks.
-    pub follows: AtomicBool,
     pub filled: AtomicBool,
     pub members: Mutex<BTreeMap<NodeId, u128>>,
     /// The read index; 0: not the leader.
@@ -223,10 +221,6 @@ impl NodeInfo for FakeStanding {
 
     fn members(&self) -> BTreeMap<NodeId, u128> {
         self.members.lock().unwrap().clone()
-    }
-
-    fn follows(&self, _: u64, _: NodeId) -> bool {
-        self.follows.load(Ordering::SeqCst)
     }
 
     fn removed(&self) -> BTreeMap<NodeId, u128> {

@@ -16,12 +16,14 @@ use meshstore::{
         disk::{Disk, File, OpenMode},
     },
     model::Position,
-    proto::v1::{GetStateRequest, PutStateRequest, mesh_client::MeshClient},
+    proto::v1::{
+        GetStateRequest, PutStateRequest, StatusRequest, cluster_client::ClusterClient, mesh_client::MeshClient,
+    },
     raft::state_machine::Observer,
     server,
     state::Commit,
 };
-use meshstore_test_support::processes::{Cluster, Settings, http_get, until};
+use meshstore_test_support::processes::{Cluster, Settings, binary, http_get, until};
 use tokio::{
     runtime::{Builder, Handle, Runtime},
     sync::oneshot,
@@ -234,41 +236,63 @@ async fn a_node_whose_disk_does_not_sync_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_waits_for_a_follower_whose_disk_stalls() {
-    let gate = Gate::default();
-    let _opens = Opens(gate.clone());
-    let real = Environment::real();
-    let disk = Arc::new(Hanging { inner: real.disk.clone(), gate: gate.clone() });
-    // Writes wait until the stall has lasted four times `election_max_ms`, which leaves a busy machine enough time.
-    let mut cluster =
-        Cluster::new(2, Settings { storage: "", raft: "election_min_ms = 1000\nelection_max_ms = 4000\n" });
-    cluster.node(2).start();
-    let mut inside = Inside::start_in(cluster, Environment { disk, ..real }, None).await;
-    let client = inside.cluster.client();
-    until("node 2 to lead", async || client.cluster().transfer_leadership(2).await.ok()).await;
+async fn a_write_waits_for_a_quorum_that_is_silent_for_a_while() {
+    // Writes wait until the silence has lasted four times `election_max_ms`, which leaves a busy machine enough time.
+    let options = ["--nodes=2", "--set=raft.election_min_ms=1000", "--set=raft.election_max_ms=4000"];
+    let cluster = meshstore::testing::Cluster::start_binary(binary(), options);
+    let client = cluster.client();
     client.state().put("before", "1").await.unwrap();
-    let leader = inside.cluster.node(2);
-    // Without retries.
-    let put = |key: &str, seconds| {
-        let mut put = tonic::Request::new(PutStateRequest { key: key.into(), ..Default::default() });
-        put.set_timeout(Duration::from_secs(seconds));
-        let mut mesh = MeshClient::new(channel(&leader.client));
-        tokio::spawn(async move { mesh.put_state(put).await.map_err(Error::from) })
-    };
+    let leader = cluster.endpoints().swap_remove(cluster.leader() as usize - 1);
 
-    gate.set(true);
-    let in_the_log = put("in the log", 60);
-    let says_so = async || http_get(&leader.http, "/readyz").await.filter(|(_, why)| why.contains("no quorum answers"));
-    until("the leader to miss its quorum", says_so).await;
-    let patient = put("patient", 60);
-    let refused = put("impatient", 4).await.unwrap().unwrap_err();
+    cluster.partition("leader");
+    let in_the_log = put_once(&leader, "in the log", 60);
+    let misses_quorum = async || {
+        let status = ClusterClient::new(channel(&leader)).status(StatusRequest::default()).await.ok()?;
+        status.get_ref().without_quorum.then_some(())
+    };
+    until("the leader to miss its quorum", misses_quorum).await;
+    let patient = put_once(&leader, "patient", 60);
+    let refused = put_once(&leader, "impatient", 4).await.unwrap().unwrap_err();
     let Error::Unavailable { reason, .. } = &refused else { panic!("{refused}") };
     assert_eq!(reason, "this node is leader, but no quorum answers it in time");
-    gate.set(false);
+    cluster.heal();
 
     in_the_log.await.unwrap().unwrap();
     patient.await.unwrap().unwrap();
     assert!(matches!(client.state().get("impatient").await, Err(Error::NotFound { .. })));
+}
+
+/// Starts a put that is not retried.
+fn put_once(address: &str, key: &str, seconds: u64) -> JoinHandle<Result<(), Error>> {
+    let mut put = tonic::Request::new(PutStateRequest { key: key.into(), ..Default::default() });
+    put.set_timeout(Duration::from_secs(seconds));
+    let mut mesh = MeshClient::new(channel(address));
+    tokio::spawn(async move { mesh.put_state(put).await.map(drop).map_err(Error::from) })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_disk_hangs_is_replaced() {
+    let gate = Gate::default();
+    let real = Environment::real();
+    let disk = Arc::new(Hanging { inner: real.disk.clone(), gate: gate.clone() });
+    let _opens = Opens(gate.clone());
+    let mut cluster = Cluster::new(3, Settings { storage: "", raft: "" });
+    cluster.node(2).start();
+    cluster.node(3).start();
+    let inside = Inside::start_in(cluster, Environment { disk, ..real }, None).await;
+    let client = inside.cluster.client();
+    client.state().put("before", "1").await.unwrap();
+    until("node 1 to lead", async || client.cluster().transfer_leadership(1).await.ok()).await;
+
+    gate.set(true);
+    let blocked = put_once(&inside.cluster.nodes[0].client, "blocked", 300);
+    let other = &inside.cluster.nodes[1];
+    let is_replaced = async || other.status(false).await.filter(|status| status.leader_id > 1);
+    until("another node to lead", is_replaced).await;
+    other.pinned().state().put("after", "1").await.unwrap();
+    let outcome = blocked.await.unwrap();
+    assert!(!matches!(outcome, Err(Error::DeadlineExceeded { .. })), "its caller was kept waiting");
+    gate.set(false);
     drop(client);
     inside.stop().await;
 }

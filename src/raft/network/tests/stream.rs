@@ -199,24 +199,3 @@ async fn who_is_removed_meanwhile_is_refused() {
     sender.send(append_at(4)).unwrap();
     assert_unreachable(&answers.next().await.unwrap().unwrap_err(), "its id is retired");
 }
-
-#[tokio::test]
-async fn a_late_heartbeat_is_repeated_only_to_a_node_that_says_it_follows() {
-    for follows in [true, false] {
-        let node = FakeNode::second().await;
-        let peers = peers(first());
-        node.raft.released.send_replace(0);
-        node.standing.follows.store(follows, Ordering::SeqCst);
-        peers.set_members(voters([(2, node.member())]));
-        let mut network = PeerNetwork::<Scripted>::new(&Environment::real(), peers);
-        let mut peer = network.new_heartbeat_client(2, &node.member()).await;
-        let heartbeat = append_of(vec![]);
-        let interval = RPCOption::new(Duration::from_millis(30));
-        let answers = peer.stream_append(stream::iter([heartbeat.clone()]), interval).await.unwrap();
-        let answers: Vec<_> = answers.collect().await;
-        assert!(matches!(answers[..], [Err(RPCError::Timeout(_))]), "answers to repetitions do not count: {answers:?}");
-        let seen = node.raft.seen();
-        assert_eq!(seen.len() > 1, follows, "{seen:?}");
-        assert!(seen.iter().all(|seen| *seen == format!("append {heartbeat}")), "{seen:?}");
-    }
-}

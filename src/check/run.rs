@@ -185,7 +185,8 @@ fn client_of_process(endpoints: &[String], process: usize) -> Result<Client> {
     if process.is_multiple_of(2) { Ok(client) } else { client.pin(&endpoints[process / 2 % endpoints.len()]) }
 }
 
-fn channel(endpoint: &str) -> Channel {
+/// A connection to a real node.
+pub fn channel(endpoint: &str) -> Channel {
     let endpoint = Endpoint::from_shared(format!("http://{endpoint}")).expect("a client has accepted the address");
     endpoint.connect_timeout(Duration::from_secs(1)).connect_lazy()
 }

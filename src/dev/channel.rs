@@ -22,6 +22,10 @@ pub struct NodeFaults {
     pub sync_delay: Duration,
     /// Whether its disk reports no free space.
     pub is_disk_full: bool,
+    /// Whether every write and sync blocks.
+    pub is_disk_hung: bool,
+    /// How large its data directory may get.
+    pub disk_bytes: Option<u64>,
     /// How long committed entries wait before they are applied.
     pub apply_delay: Duration,
     /// The share of writes whose answer is lost.
@@ -41,10 +45,16 @@ pub struct Drift {
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(default)]
 pub struct Link {
-    pub(crate) cannot_send: bool,
-    pub(crate) cannot_receive: bool,
+    /// Whether nothing that the node sends arrives.
+    pub cannot_send: bool,
+    /// Whether nothing that the other party sends arrives.
+    pub cannot_receive: bool,
     /// In each direction.
-    pub(crate) delay: Duration,
+    pub delay: Duration,
+    /// The bandwidth in each direction.
+    pub bits_per_second: Option<u64>,
+    /// Larger packets are lost.
+    pub max_packet_bytes: Option<u64>,
 }
 
 /// From the supervisor to a node.

@@ -30,6 +30,7 @@ pub use self::{
     cluster::Cluster,
     layout::{MAX_NODES, Options},
     links::{Links, Party},
+    node::disk::used_bytes,
     port::Port,
     process::Process,
     request::{Answer, Event, Fault, NodeStatus, Request, Status},

@@ -1,4 +1,4 @@
-//! The network of a cluster: who cannot reach whom, and whose traffic is late.
+//! The network of a cluster: who cannot reach whom, and whose traffic is late, slow or lost.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,6 +22,28 @@ pub struct Links {
     /// Sender and receiver.
     cuts: BTreeSet<(Party, Party)>,
     delays: BTreeMap<u64, Duration>,
+    pub(crate) bits_per_second: Limits,
+    pub(crate) max_packet_bytes: Limits,
+}
+
+/// A limit on the links of some parties. That of a node applies to its links to other nodes, but not to its clients.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Limits(BTreeMap<Party, u64>);
+
+impl Limits {
+    /// 0 removes the limit.
+    fn set(&mut self, party: Party, limit: u64) {
+        self.0.insert(party, limit);
+    }
+
+    pub(crate) fn of(&self, party: Party) -> Option<u64> {
+        self.0.get(&party).copied().filter(|limit| *limit > 0)
+    }
+
+    fn between(&self, node: u64, other: Party) -> Option<u64> {
+        let own = self.of(Party::Node(node)).filter(|_| other != Party::Clients);
+        own.into_iter().chain(self.of(other)).min()
+    }
 }
 
 impl Links {
@@ -64,8 +86,18 @@ impl Links {
         self.delays.insert(node, delay);
     }
 
+    /// Limits the bandwidth of each link between a party and the other nodes; 0 removes the limit.
+    pub fn throttle(&mut self, party: Party, bits_per_second: u64) {
+        self.bits_per_second.set(party, bits_per_second);
+    }
+
+    /// Loses larger packets between a party and the other nodes, as an MTU black hole does; 0 removes the limit.
+    pub fn drop_packets(&mut self, party: Party, max_bytes: u64) {
+        self.max_packet_bytes.set(party, max_bytes);
+    }
+
     /// The senders and receivers that are cut.
-    pub fn cuts(&self) -> impl Iterator<Item = (Party, Party)> {
+    fn cuts(&self) -> impl Iterator<Item = (Party, Party)> {
         self.cuts.iter().copied()
     }
 
@@ -81,7 +113,8 @@ impl Links {
         !link.cannot_send && !link.cannot_receive
     }
 
-    pub(crate) fn link(&self, node: u64, other: Party) -> Link {
+    /// The link between a node and another party.
+    pub fn link(&self, node: u64, other: Party) -> Link {
         let delay_of_other = match other {
             Party::Node(other) => self.delays.get(&other),
             Party::Clients => None,
@@ -90,6 +123,8 @@ impl Links {
             cannot_send: self.cuts.contains(&(Party::Node(node), other)),
             cannot_receive: self.cuts.contains(&(other, Party::Node(node))),
             delay: self.delays.get(&node).max(delay_of_other).copied().unwrap_or_default(),
+            bits_per_second: self.bits_per_second.between(node, other),
+            max_packet_bytes: self.max_packet_bytes.between(node, other),
         }
     }
 }

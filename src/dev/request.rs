@@ -16,7 +16,7 @@ pub enum Request {
     Inject(Fault),
     Resume { nodes: String },
     Heal,
-    Chaos { seed: u64, faults: Vec<String> },
+    Chaos { seed: u64, faults: Vec<String>, outage_ms: Option<u64> },
     Add { id: Option<u64> },
     Remove { node: String },
     Stop,
@@ -35,12 +35,30 @@ pub enum Fault {
     FillDisk { nodes: String },
     Lag { nodes: String, ms: u64 },
     DropAnswers { nodes: String, percent: u8 },
+    Throttle { nodes: String, bits_per_second: u64 },
+    DropPackets { nodes: String, larger_than: u64 },
+    HangDisk { nodes: String },
+    ShrinkDisk { nodes: String, free_mib: u64 },
 }
 
 impl Fault {
     /// The names of all faults.
-    pub const NAMES: [&str; 10] =
-        ["partition", "kill", "pause", "restart", "delay", "skew", "slow-disk", "fill-disk", "lag", "drop-answers"];
+    pub const NAMES: [&str; 14] = [
+        "partition",
+        "kill",
+        "pause",
+        "restart",
+        "delay",
+        "skew",
+        "slow-disk",
+        "fill-disk",
+        "lag",
+        "drop-answers",
+        "throttle",
+        "drop-packets",
+        "hang-disk",
+        "shrink-disk",
+    ];
 
     /// The name of its command.
     pub fn name(&self) -> &'static str {
@@ -55,6 +73,10 @@ impl Fault {
             Self::FillDisk { .. } => "fill-disk",
             Self::Lag { .. } => "lag",
             Self::DropAnswers { .. } => "drop-answers",
+            Self::Throttle { .. } => "throttle",
+            Self::DropPackets { .. } => "drop-packets",
+            Self::HangDisk { .. } => "hang-disk",
+            Self::ShrinkDisk { .. } => "shrink-disk",
         }
     }
 }
@@ -67,9 +89,11 @@ impl fmt::Display for Fault {
             Self::Partition { groups, one_way } => {
                 write!(f, "{}{}", groups.join(" "), if *one_way { " --one-way" } else { "" })
             }
-            Self::Kill { nodes } | Self::Pause { nodes } | Self::Restart { nodes } | Self::FillDisk { nodes } => {
-                f.write_str(nodes)
-            }
+            Self::Kill { nodes }
+            | Self::Pause { nodes }
+            | Self::Restart { nodes }
+            | Self::FillDisk { nodes }
+            | Self::HangDisk { nodes } => f.write_str(nodes),
             Self::Delay { nodes, ms } | Self::SlowDisk { nodes, ms } | Self::Lag { nodes, ms } => {
                 write!(f, "{nodes} {}", time(*ms))
             }
@@ -77,8 +101,19 @@ impl fmt::Display for Fault {
                 write!(f, "{nodes} {}{}", if *ms < 0 { '-' } else { '+' }, time(ms.unsigned_abs()))
             }
             Self::DropAnswers { nodes, percent } => write!(f, "{nodes} --percent {percent}"),
+            Self::Throttle { nodes, bits_per_second } => write!(f, "{nodes} {}", rate(*bits_per_second)),
+            Self::DropPackets { nodes, larger_than } => write!(f, "{nodes} --larger-than {larger_than}"),
+            Self::ShrinkDisk { nodes, free_mib } => write!(f, "{nodes} --free-mib {free_mib}"),
         }
     }
+}
+
+/// A bandwidth as `tc` writes it, in the largest unit that it is a multiple of.
+pub(crate) fn rate(bits_per_second: u64) -> String {
+    let mut units = [(1_000_000_000, "gbit"), (1_000_000, "mbit"), (1_000, "kbit")].into_iter();
+    let fits = |(bits, _): &(u64, &str)| bits_per_second > 0 && bits_per_second.is_multiple_of(*bits);
+    let (bits, unit) = units.find(fits).unwrap_or((1, "bit"));
+    format!("{}{unit}", bits_per_second / bits)
 }
 
 /// A time in the largest unit that it is a multiple of.
@@ -140,4 +175,7 @@ pub struct Event {
     pub what: String,
     /// Whether no fault explains it, such as a node that has crashed.
     pub is_problem: bool,
+    /// Whether a majority of the nodes was healthy and connected after it, so that writes had to go on.
+    #[serde(skip)]
+    pub has_healthy_majority: bool,
 }

@@ -3,6 +3,9 @@
 //! A schedule is a series of episodes, each healed before the next. They are dealt like cards, so every kind comes up once in each
 //! round of about half a minute. An episode is short against the default deadline of a client, so that a correct program gets
 //! through. Roles, such as the leader, are looked up only when the fault is injected.
+//!
+//! With an *outage*, episodes last as long as the user says, to outlast leases. Such a schedule also has the faults that matter only
+//! if they last. Users keep seeds in their tests, so a schedule without an outage draws nothing for these unless it names them.
 
 use std::time::Duration;
 
@@ -13,6 +16,9 @@ use rand::{
 };
 
 use crate::{Error, Fault, Result};
+
+const YEAR_MS: i64 = 365 * 86_400_000;
+const MAX_OUTAGE: Duration = Duration::from_secs(3_600);
 
 /// Calm, then faults one after the other. After the last one has been held, all are healed.
 #[derive(Debug, PartialEq, Eq)]
@@ -31,19 +37,24 @@ pub(crate) struct Schedule {
     nodes: Vec<u64>,
     /// The names of the faults to choose from; all if empty.
     allowed: Vec<String>,
+    /// How long each episode lasts; by default one to two seconds.
+    outage: Option<Duration>,
     round: Vec<Vec<Fault>>,
 }
 
 impl Schedule {
-    /// Errors: `Invalid` if `faults` has an unknown name.
-    pub(crate) fn new(seed: u64, nodes: Vec<u64>, faults: Vec<String>) -> Result<Self> {
+    /// Errors: `Invalid` if `faults` has an unknown name, or the outage is out of range.
+    pub(crate) fn new(seed: u64, nodes: Vec<u64>, faults: Vec<String>, outage: Option<Duration>) -> Result<Self> {
+        if outage.is_some_and(|outage| !(Duration::from_secs(1)..=MAX_OUTAGE).contains(&outage)) {
+            return Err(Error::Invalid("--outage must be from 1s to 1h".into()));
+        }
         if let Some(unknown) = faults.iter().find(|name| !Fault::NAMES.contains(&name.as_str())) {
             return Err(Error::Invalid(format!(
                 "there is no fault {unknown:?}; choose from {}",
                 Fault::NAMES.join(", ")
             )));
         }
-        Ok(Self { rng: StdRng::seed_from_u64(seed), nodes, allowed: faults, round: Vec::new() })
+        Ok(Self { rng: StdRng::seed_from_u64(seed), nodes, allowed: faults, outage, round: Vec::new() })
     }
 
     fn deal(&mut self) {
@@ -65,11 +76,39 @@ impl Schedule {
             vec![Fault::Lag { nodes: leader(), ms: self.rng.random_range(50..=300) }],
             vec![Fault::DropAnswers { nodes: all(), percent: self.rng.random_range(20..=80) }],
         ];
+        if self.outage.is_some() {
+            // Log time stands still without a leader, so leases expire only if the cluster goes on without their holders.
+            self.round.push(vec![partition(&["all", "clients"], false)]);
+            self.round.push(vec![Fault::Skew { nodes: leader(), ms: YEAR_MS }]);
+        }
+        self.deal_lasting_faults();
         let is_allowed =
             |fault: &Fault| self.allowed.is_empty() || self.allowed.iter().any(|name| name == fault.name());
         self.round.iter_mut().for_each(|faults| faults.retain(is_allowed));
         self.round.retain(|faults| !faults.is_empty());
         self.round.shuffle(&mut self.rng);
+    }
+
+    fn deal_lasting_faults(&mut self) {
+        let is_wanted = |schedule: &Self, name: &str| {
+            schedule.outage.is_some() || schedule.allowed.iter().any(|allowed| allowed == name)
+        };
+        if is_wanted(self, "throttle") {
+            let bits_per_second = self.rng.random_range(1..=20) * 1_000_000;
+            self.round.push(vec![Fault::Throttle { nodes: "all".into(), bits_per_second }]);
+        }
+        if is_wanted(self, "drop-packets") {
+            let fault = Fault::DropPackets { nodes: self.victim(), larger_than: self.rng.random_range(500..=1_400) };
+            self.round.push(vec![fault]);
+        }
+        if is_wanted(self, "hang-disk") {
+            let fault = Fault::HangDisk { nodes: self.victim() };
+            self.round.push(vec![fault]);
+        }
+        if is_wanted(self, "shrink-disk") {
+            let fault = Fault::ShrinkDisk { nodes: self.victim(), free_mib: self.rng.random_range(0..=16) };
+            self.round.push(vec![fault]);
+        }
     }
 
     /// The leader, or any node.
@@ -109,7 +148,10 @@ impl Iterator for Schedule {
         }
         let faults = self.round.pop()?;
         let calm = Duration::from_millis(self.rng.random_range(200..700));
-        let hold = Duration::from_millis(self.rng.random_range(1_200..2_000) / faults.len() as u64);
+        let hold = match self.outage {
+            Some(outage) => outage / faults.len() as u32,
+            None => Duration::from_millis(self.rng.random_range(1_200..2_000) / faults.len() as u64),
+        };
         Some(Episode { calm, faults, hold })
     }
 }
@@ -121,7 +163,8 @@ mod tests {
     use super::*;
 
     fn round(seed: u64, faults: &[&str]) -> Vec<Episode> {
-        Schedule::new(seed, vec![1, 2, 3], faults.iter().map(ToString::to_string).collect()).unwrap().take(12).collect()
+        let faults = faults.iter().map(ToString::to_string).collect();
+        Schedule::new(seed, vec![1, 2, 3], faults, None).unwrap().take(12).collect()
     }
 
     fn names(episodes: &[Episode]) -> BTreeSet<&'static str> {
@@ -140,10 +183,19 @@ mod tests {
 
     #[test]
     fn a_round_has_every_fault_that_is_allowed_and_no_other() {
-        assert_eq!(names(&round(1, &[])), Fault::NAMES.into());
+        assert_eq!(names(&round(1, &[])), Fault::NAMES[..10].iter().copied().collect());
         for name in Fault::NAMES {
             assert_eq!(names(&round(1, &[name])), [name].into());
         }
-        assert!(Schedule::new(1, vec![1], vec!["flood".into()]).is_err());
+        assert!(Schedule::new(1, vec![1], vec!["flood".into()], None).is_err());
+    }
+
+    #[test]
+    fn with_an_outage_a_round_has_every_fault_and_each_episode_lasts_that_long() {
+        let outage = Duration::from_secs(30);
+        let round: Vec<_> = Schedule::new(1, vec![1, 2, 3], vec![], Some(outage)).unwrap().take(18).collect();
+        assert_eq!(names(&round), Fault::NAMES.into());
+        assert!(round.iter().all(|episode| episode.hold * episode.faults.len() as u32 == outage));
+        assert!(Schedule::new(1, vec![1], vec![], Some(Duration::ZERO)).is_err());
     }
 }

@@ -1,7 +1,8 @@
 //! Campaigns of many runs, for `scripts/chaos`.
 //!
 //! Variables: `CHAOS_RUNS` (number of runs), `CHAOS_SECONDS` (length of each), `CHAOS_SEED` (the first seed), `CHAOS_NODES`,
-//! `CHAOS_WORKLOAD` and `CHAOS_NEMESIS` (names separated by commas), `CHAOS_OUT` (directory for reports), `CHAOS_CYCLES`;
+//! `CHAOS_WORKLOAD` and `CHAOS_NEMESIS` (names separated by commas), `CHAOS_OUT` (directory for reports), `CHAOS_CYCLES`,
+//! `CHAOS_LIVENESS` (each run has a liveness phase);
 //! `MESHSTORE_OTHER_BINARY` is another build, for upgrades.
 
 use std::{
@@ -11,6 +12,7 @@ use std::{
 };
 
 use meshstore_check::workloads;
+use meshstore_test_support::lasting::Scenario;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use super::{
@@ -47,8 +49,10 @@ const MIX: std::ops::Range<usize> = 4..9;
 
 fn plan(seed: u64, nemeses: &[Nemesis], chosen: bool) -> Plan {
     let mut rng = StdRng::seed_from_u64(seed);
+    let has_liveness = number("CHAOS_LIVENESS").is_some();
     let mut mix = nemeses.to_vec();
     if !chosen {
+        mix.retain(|nemesis| has_liveness || !nemesis::LASTING.contains(nemesis));
         mix.shuffle(&mut rng);
         mix.truncate(rng.random_range(MIX));
     }
@@ -59,10 +63,13 @@ fn plan(seed: u64, nemeses: &[Nemesis], chosen: bool) -> Plan {
         kinds.shuffle(&mut rng);
         kinds.truncate(2);
     }
+    let nodes = number("CHAOS_NODES").unwrap_or(if rng.random_bool(0.3) { 5 } else { 3 });
     Plan {
         seed,
         seconds: number("CHAOS_SECONDS").unwrap_or(60),
-        nodes: number("CHAOS_NODES").unwrap_or(if rng.random_bool(0.3) { 5 } else { 3 }),
+        nodes,
+        // With its own random numbers, so that naming the workloads and faults of a run again gives the same scenario.
+        liveness: has_liveness.then(|| Scenario::choose(&mut StdRng::seed_from_u64(!seed), nodes)),
         workloads: kinds,
         nemeses: mix,
         other_binary: text("MESHSTORE_OTHER_BINARY").map(PathBuf::from),
@@ -123,6 +130,7 @@ pub async fn regress() {
             workloads: of(kinds),
             nemeses,
             injects_all: false,
+            liveness: None,
             other_binary: None,
             out: out(),
         };

@@ -51,6 +51,8 @@ pub struct Settings {
     /// Additional lines for the sections `[storage]` and `[raft]`.
     pub storage: &'static str,
     pub raft: &'static str,
+    /// Keeps little log and few recent changes, so that memory and disk level off soon.
+    pub retains_little: bool,
     pub seed: u64,
 }
 
@@ -59,7 +61,16 @@ impl Settings {
     pub fn plain(nodes: u64) -> Self {
         let storage = "flush_mib = 1\nflush_after_s = 2\nreserve_mib = 16\n";
         let raft = "keep_entries = 2000\n";
-        Self { nodes, network: false, volumes: None, inner_faults: false, storage, raft, seed: 0 }
+        Self {
+            nodes,
+            network: false,
+            volumes: None,
+            inner_faults: false,
+            storage,
+            raft,
+            retains_little: false,
+            seed: 0,
+        }
     }
 }
 
@@ -85,6 +96,9 @@ impl Cluster {
             "[cluster]\nname = \"chaos\"\n[storage]\nengine = \"sled\"\n{}[raft]\n{}",
             settings.storage, settings.raft
         );
+        if settings.retains_little {
+            text += "keep_mib = 4\nsegment_mib = 2\n[limits]\nwatch_mib = 2\n";
+        }
         let common = text.clone();
         let mut nodes = Vec::new();
         for id in 1..=settings.nodes {

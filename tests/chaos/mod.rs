@@ -16,6 +16,7 @@ mod damage;
 mod failover;
 mod greedy;
 mod joining;
+mod liveness;
 mod nemesis;
 mod network;
 mod node;
@@ -27,7 +28,10 @@ mod writers;
 use std::time::Duration;
 
 use campaign::{number, out};
-use meshstore_test_support::{skip, strace_unavailable};
+use meshstore_test_support::{
+    lasting::{Lasting, Scenario},
+    skip, strace_unavailable,
+};
 use run::Plan;
 
 /// A short run has faults for at least this many seconds.
@@ -44,7 +48,17 @@ async fn short_history(seed: u64, nodes: u64, workloads: &[&str], nemeses: &[&st
     }
     let workloads = workloads.iter().map(|name| (*name).to_owned()).collect();
     let out = out().join("slice");
-    let plan = Plan { seed, seconds: SHORT, nodes, workloads, nemeses, injects_all: true, other_binary: None, out };
+    let plan = Plan {
+        seed,
+        seconds: SHORT,
+        nodes,
+        workloads,
+        nemeses,
+        injects_all: true,
+        liveness: None,
+        other_binary: None,
+        out,
+    };
     let report = run::run(&plan).await;
     println!("{}", plan.line(&report));
     if let Some(failure) = plan.failure(&report) {
@@ -83,6 +97,58 @@ async fn short_history_of_transactions_in_a_bad_network() {
 async fn short_history_of_sessions_and_counters_with_processes_that_come_and_go() {
     let nemeses = ["kill", "kill-all", "restart", "pause-majority", "wipe", "truncate", "starve", "clock-jump"];
     short_history(4, 3, &["session", "counter", "expiry"], &nemeses).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
+async fn short_history_on_thin_links_and_hung_and_small_disks() {
+    short_history(5, 3, &["register", "set"], &["throttle", "large-packets", "hung-disk", "small-disk", "clock-year"])
+        .await;
+}
+
+/// Runs a liveness phase on three nodes. Their links are real where the machine allows it.
+async fn liveness_under(seed: u64, scenario: Scenario) {
+    let plan = Plan {
+        seed,
+        seconds: 1,
+        nodes: 3,
+        workloads: vec!["register".into()],
+        nemeses: vec![nemesis::Nemesis::Throttle],
+        injects_all: false,
+        liveness: Some(scenario),
+        other_binary: None,
+        out: out().join("slice"),
+    };
+    let report = run::run(&plan).await;
+    println!("{}", report.setup);
+    assert_eq!(plan.failure(&report), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
+async fn writes_go_on_for_good_with_a_hung_leader_and_a_wrong_clock() {
+    let minority = vec![Lasting::HungDisk];
+    liveness_under(7, Scenario { minority, hits_leader: true, clock_excursion: true, ..Scenario::default() }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
+async fn writes_go_on_for_good_on_thin_links_with_a_leader_that_loses_large_packets() {
+    let minority = vec![Lasting::LargePacketsLost];
+    let bits_per_second = Some(4_000_000);
+    liveness_under(8, Scenario { minority, hits_leader: true, bits_per_second, ..Scenario::default() }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
+async fn writes_go_on_for_good_on_small_disks_of_which_one_is_full() {
+    liveness_under(9, Scenario { minority: vec![Lasting::FullDisk], small_disks: true, ..Scenario::default() }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
+async fn memory_and_disk_level_off_while_a_node_is_down() {
+    liveness_under(10, Scenario { minority: vec![Lasting::Down], hits_leader: true, ..Scenario::default() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,7 +11,7 @@ use std::{
 };
 
 use meshstore::{Client, client::Status};
-use meshstore_dev::{NodeFaults, Process};
+use meshstore_dev::{NodeFaults, Process, used_bytes};
 use meshstore_test_support::{
     ports::listed,
     processes::{binary, http_get},
@@ -133,6 +133,12 @@ impl Node {
         if let Some(process) = &self.process {
             process.set_faults(faults.clone());
         }
+    }
+
+    /// Gives it a disk on which so many bytes are free now, if it takes faults.
+    pub fn shrink_disk(&mut self, free_bytes: u64) {
+        let disk_bytes = used_bytes(&self.data) + free_bytes;
+        self.change_faults(|faults| faults.disk_bytes = Some(disk_bytes));
     }
 
     /// Sends SIGKILL, if it runs.

@@ -8,10 +8,12 @@ use meshstore_check::{
     run::{Run, now_ns},
     workloads,
 };
+use meshstore_test_support::lasting::Scenario;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::{
     cluster::{Cluster, Settings, fresh},
+    liveness,
     nemesis::{self, ALL, Nemesis, World},
 };
 
@@ -30,6 +32,8 @@ pub struct Plan {
     pub nemeses: Vec<Nemesis>,
     /// Takes the faults in turn instead of at random, and goes on until each was injected.
     pub injects_all: bool,
+    /// The lasting faults of a liveness phase, which follows the history.
+    pub liveness: Option<Scenario>,
     /// Another build, for upgrades.
     pub other_binary: Option<PathBuf>,
     /// The directory in which the run creates its own.
@@ -52,6 +56,8 @@ impl Plan {
             (true, true) => "keep_entries = 200\nlease_reads = true\n",
             (false, true) => "keep_entries = 5000\nlease_reads = true\n",
         };
+        settings.inner_faults = self.liveness.is_some();
+        settings.retains_little = self.liveness.is_some();
         for nemesis in &self.nemeses {
             nemesis.ask(&mut settings);
         }
@@ -66,8 +72,9 @@ impl Plan {
         let Self { seed, seconds, nodes, .. } = self;
         let workloads = self.workloads.join(",");
         let nemeses = self.nemeses.iter().map(|nemesis| nemesis.name()).collect::<Vec<_>>().join(",");
+        let liveness = if self.liveness.is_some() { " --liveness" } else { "" };
         format!(
-            "scripts/chaos --seed {seed} --seconds {seconds} --nodes {nodes} --workload {workloads} --nemesis {nemeses}"
+            "scripts/chaos --seed {seed} --seconds {seconds} --nodes {nodes} --workload {workloads} --nemesis {nemeses}{liveness}"
         )
     }
 
@@ -109,6 +116,13 @@ pub async fn run(plan: &Plan) -> Report {
     let volumes = settings.volumes.map_or("none".into(), |kind| format!("{kind:?}"));
     let setup = format!("{} nodes. Namespaces: {}. Volumes: {volumes}.", plan.nodes, settings.network);
     let mut report = Report { setup, command: plan.command(), faults, ..run.finish().await.unwrap() };
+    if let Some(scenario) = &plan.liveness {
+        match liveness::run(&mut world, scenario).await {
+            Ok(summary) => report.setup += &format!(" Under {scenario:?} it {summary}."),
+            Err(violation) => report.violations.push(format!("liveness: {violation}\n{scenario:?}")),
+        }
+        report.violations.extend(world.cluster.settle().await.err());
+    }
     report.violations.extend(world.violations.drain(..).chain(world.cluster.complaints()));
     report.write(&directory).unwrap();
     if report.verdict().is_valid() {
@@ -148,7 +162,7 @@ async fn torment(plan: &Plan, world: &mut World) -> Vec<Fault> {
             if plan.injects_all {
                 println!("{what}");
             }
-            faults.push(Fault { name: nemesis.name().into(), what, from_ns, until_ns: from_ns });
+            faults.push(Fault { name: nemesis.name().into(), what, from_ns, until_ns: from_ns, ..Fault::default() });
         }
         tokio::time::sleep(Duration::from_millis(world.rng.random_range(hold.clone()))).await;
         world.heal().await;

@@ -17,6 +17,8 @@ pub mod keys;
 #[cfg(feature = "raft")]
 pub mod lag;
 #[cfg(feature = "cluster")]
+pub mod lasting;
+#[cfg(feature = "cluster")]
 pub mod nodes;
 #[cfg(feature = "cluster")]
 pub mod ports;

@@ -13,6 +13,7 @@ use std::{
 use crate::{
     export::Export,
     history::{Outcome, Timing, Verdict},
+    liveness::Progress,
     workloads::Workload,
 };
 
@@ -30,6 +31,8 @@ pub struct Report {
     pub faults: Vec<Fault>,
     /// What was wrong besides the histories, such as replicas that differ.
     pub violations: Vec<String>,
+    /// How steadily writes committed, if that was measured.
+    pub progress: Option<Progress>,
     pub begin_ns: u64,
     /// When the clients were told to stop.
     pub end_ns: u64,
@@ -43,12 +46,14 @@ pub struct History {
 }
 
 /// A fault that was injected.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Fault {
     pub name: String,
     pub what: String,
     pub from_ns: u64,
     pub until_ns: u64,
+    /// Whether a majority is known to have stayed healthy and connected, so that writes had to go on.
+    pub spares_majority: bool,
 }
 
 impl History {
@@ -89,6 +94,7 @@ impl Report {
             }
         }
         contradictions.extend(self.violations.iter().cloned());
+        contradictions.extend(self.progress.iter().flat_map(|progress| progress.violations.clone()));
         if !contradictions.is_empty() {
             Verdict::Invalid(contradictions.join("\n\n"))
         } else if !undecided.is_empty() {

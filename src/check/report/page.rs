@@ -28,6 +28,7 @@ pub(super) fn html(report: &Report) -> String {
 <style>{STYLE}</style>
 <h1>meshstore under faults: <span class="{word}">{word}</span></h1>
 <p>{setup} {answered} calls succeeded; the longest time in which none did was {silence:.2} s.</p>
+{progress}
 <pre>{command}</pre>
 <table class="workloads">
 <tr><th>Workload<th>Verdict<th>Succeeded<th>Failed<th>Unknown<th>Median ms<th>p99 ms<th>Longest ms
@@ -45,6 +46,7 @@ are those of the calls that succeeded.</p>
         setup = escape(&report.setup),
         answered = report.answered(),
         silence = report.longest_silence_s(),
+        progress = report.progress.as_ref().map(|progress| format!("<p>Progress: {progress}.</p>")).unwrap_or_default(),
         command = escape(&report.command),
         workloads = report.histories.iter().map(workload_row).collect::<String>(),
         chart = chart::draw(&calls, &report.faults, report.begin_ns, report.end_ns),

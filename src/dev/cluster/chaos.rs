@@ -1,11 +1,11 @@
 //! Follows a schedule of faults in the background.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use tokio::{task::JoinSet, time::sleep};
 
 use super::{Done, Supervisor};
-use crate::{Error, Result, schedule::Schedule};
+use crate::{Error, Result, request::time, schedule::Schedule};
 
 /// A schedule that is being followed, until this is dropped.
 pub(super) struct Chaos {
@@ -14,17 +14,24 @@ pub(super) struct Chaos {
 }
 
 impl Supervisor {
-    pub(super) fn begin_chaos(self: &Arc<Self>, seed: u64, faults: Vec<String>) -> Result<Done> {
+    pub(super) fn begin_chaos(
+        self: &Arc<Self>,
+        seed: u64,
+        faults: Vec<String>,
+        outage_ms: Option<u64>,
+    ) -> Result<Done> {
         let mut state = self.state();
         if let Some(Chaos { seed, .. }) = state.chaos {
             return Err(Error::Invalid(format!("chaos with seed {seed} is running; end it with `meshstore dev heal`")));
         }
         let choice = if faults.is_empty() { String::new() } else { format!(" --faults {}", faults.join(",")) };
+        let outage = outage_ms.map(|ms| format!(" --outage {}", time(ms))).unwrap_or_default();
+        let schedule = Schedule::new(seed, state.ids(), faults, outage_ms.map(Duration::from_millis))?;
         let mut task = JoinSet::new();
-        task.spawn(Arc::clone(self).follow(Schedule::new(seed, state.ids(), faults)?));
+        task.spawn(Arc::clone(self).follow(schedule));
         state.chaos = Some(Chaos { seed, task });
         let what = format!("began the schedule of seed {seed}");
-        state.record(Some(format!("chaos --seed {seed}{choice}")), what.clone());
+        state.record(Some(format!("chaos --seed {seed}{choice}{outage}")), what.clone());
         Ok(Done { what, nodes: state.ids() })
     }
 

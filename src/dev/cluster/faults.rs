@@ -9,10 +9,21 @@ use super::{
     selection::{ids_of, named, named_nodes, parties_of},
     state::{Member, State},
 };
-use crate::{Error, Fault, Links, NodeFaults, Party, Result, request::time};
+use crate::{
+    Error, Fault, Links, NodeFaults, Party, Result,
+    layout::Layout,
+    request::{rate, time},
+    used_bytes,
+};
 
 const MAX_DELAY_MS: u64 = 3_600_000;
 const MAX_SKEW_MS: u64 = 3_650 * 86_400_000;
+const MIN_BITS_PER_SECOND: u64 = 64_000;
+/// A packet of this size passes any real link, and has room for a heartbeat.
+const MIN_PACKET_BYTES: u64 = 256;
+/// The largest MTU in common use.
+const MAX_PACKET_BYTES: u64 = 9_000;
+const MAX_FREE_MIB: u64 = 1 << 20;
 /// How long nodes may take to notice that their free space has changed. They measure it every second.
 const SPACE_TIME: Duration = Duration::from_secs(10);
 
@@ -22,9 +33,14 @@ impl Supervisor {
         let groups = match fault {
             Fault::Partition { groups, .. } if shape_of(groups).is_some() => Vec::new(),
             Fault::Partition { groups, .. } => self.select_groups(groups).await?,
+            Fault::Throttle { nodes, .. } | Fault::DropPackets { nodes, .. } => {
+                self.select_groups(std::slice::from_ref(nodes)).await?
+            }
             Fault::Kill { nodes }
             | Fault::Pause { nodes }
             | Fault::Restart { nodes }
+            | Fault::HangDisk { nodes }
+            | Fault::ShrinkDisk { nodes, .. }
             | Fault::FillDisk { nodes }
             | Fault::Delay { nodes, .. }
             | Fault::Skew { nodes, .. }
@@ -33,7 +49,7 @@ impl Supervisor {
             | Fault::DropAnswers { nodes, .. } => vec![parties_of(&self.select(nodes).await?)],
         };
         let ids = groups.first().map_or_else(|| self.state().ids(), |first| ids_of(first));
-        let what = strike(&mut self.state(), fault, groups)?;
+        let what = strike(&mut self.state(), &self.layout, fault, groups)?;
         self.enact(fault.to_string(), &what).await?;
         match fault {
             Fault::Restart { .. } => self.restart(&ids).await?,
@@ -127,14 +143,26 @@ fn check_limits(fault: &Fault) -> Result<()> {
             format!("the time must be at most {}", time(MAX_SKEW_MS))
         }
         Fault::DropAnswers { percent: 101.., .. } => "the percentage must be at most 100".into(),
+        Fault::Throttle { bits_per_second: 1..MIN_BITS_PER_SECOND, .. } => {
+            format!("the bandwidth must be at least {}, or 0 to end this fault", rate(MIN_BITS_PER_SECOND))
+        }
+        Fault::DropPackets { larger_than, .. }
+            if larger_than != 0 && !(MIN_PACKET_BYTES..=MAX_PACKET_BYTES).contains(&larger_than) =>
+        {
+            format!("the size must be from {MIN_PACKET_BYTES} to {MAX_PACKET_BYTES} bytes, or 0 to end this fault")
+        }
+        Fault::ShrinkDisk { free_mib, .. } if free_mib > MAX_FREE_MIB => {
+            format!("the free space must be at most {MAX_FREE_MIB} MiB")
+        }
         _ => return Ok(()),
     };
     Err(Error::Invalid(format!("{}: {rule}", fault.name())))
 }
 
 /// Changes the state for a fault of these groups, of which only a partition has several, and says what it has done.
-fn strike(state: &mut State, fault: &Fault, groups: Vec<Vec<Party>>) -> Result<String> {
-    let ids = &ids_of(&groups.concat());
+fn strike(state: &mut State, layout: &Layout, fault: &Fault, groups: Vec<Vec<Party>>) -> Result<String> {
+    let parties = groups.concat();
+    let ids = &ids_of(&parties);
     let nodes = named_nodes(ids);
     let mut change =
         |change: &dyn Fn(&mut NodeFaults)| state.each_mut(ids).for_each(|member| change(&mut member.faults));
@@ -172,6 +200,30 @@ fn strike(state: &mut State, fault: &Fault, groups: Vec<Vec<Party>>) -> Result<S
         Fault::DropAnswers { percent, .. } => {
             change(&|faults| faults.dropped_answers_percent = percent);
             format!("made {nodes} drop {percent}% of the answers to writes")
+        }
+        Fault::Throttle { bits_per_second, .. } => {
+            parties.iter().for_each(|party| state.links.throttle(*party, bits_per_second));
+            match bits_per_second {
+                0 => format!("ended the bandwidth limit of {}", named(&parties)),
+                _ => format!("limited each link of {} to {} each way", named(&parties), rate(bits_per_second)),
+            }
+        }
+        Fault::DropPackets { larger_than, .. } => {
+            parties.iter().for_each(|party| state.links.drop_packets(*party, larger_than));
+            match larger_than {
+                0 => format!("ended the packet size limit of {}", named(&parties)),
+                _ => format!("made the links of {} drop packets larger than {larger_than} bytes", named(&parties)),
+            }
+        }
+        Fault::HangDisk { .. } => {
+            change(&|faults| faults.is_disk_hung = true);
+            format!("made the disk of {nodes} hang")
+        }
+        Fault::ShrinkDisk { free_mib, .. } => {
+            for (id, member) in state.members.iter_mut().filter(|(id, _)| ids.contains(id)) {
+                member.faults.disk_bytes = Some(used_bytes(&layout.data(*id)) + (free_mib << 20));
+            }
+            format!("shrank the disk of {nodes}, so that {free_mib} MiB are free")
         }
         // The caller carries it out.
         Fault::Restart { .. } => format!("restarted {nodes}"),

@@ -155,7 +155,7 @@ impl Supervisor {
                 self.end_chaos().await;
                 self.heal().await?
             }
-            Request::Chaos { seed, faults } => self.begin_chaos(seed, faults)?,
+            Request::Chaos { seed, faults, outage_ms } => self.begin_chaos(seed, faults, outage_ms)?,
             Request::Add { id } => self.add(id).await?,
             Request::Remove { node } => self.remove(&node).await?,
             Request::Stop => {

@@ -26,7 +26,7 @@ impl Supervisor {
     pub(super) async fn select(&self, list: &str) -> Result<Vec<u64>> {
         let parties = self.select_groups(&[list.to_owned()]).await?.concat();
         if parties.contains(&Party::Clients) {
-            return Err(Error::Invalid("only a partition can name the clients".into()));
+            return Err(Error::Invalid("only a partition, throttle or drop-packets can name the clients".into()));
         }
         Ok(ids_of(&parties))
     }

@@ -14,7 +14,7 @@ use tokio::{sync::broadcast, time::Instant};
 
 use super::{chaos::Chaos, selection::named_nodes};
 use crate::{
-    Error, Event, Links, NodeFaults, Port, Process, Result,
+    Error, Event, Link, Links, NodeFaults, Party, Port, Process, Result,
     channel::Report,
     layout::{Addresses, Layout},
 };
@@ -58,6 +58,12 @@ impl Member {
     /// Whether it runs, and is not paused.
     pub(super) fn is_awake(&self) -> bool {
         self.process.as_ref().is_some_and(|process| !process.is_paused())
+    }
+
+    /// Whether it is awake, and has no fault inside that may hold up writes. A wrong clock must not.
+    fn is_healthy(&self) -> bool {
+        let NodeFaults { peers, clients, skew_ms, drift, .. } = self.faults.clone();
+        self.is_awake() && self.faults == NodeFaults { peers, clients, skew_ms, drift, ..NodeFaults::default() }
     }
 }
 
@@ -185,6 +191,17 @@ impl State {
         self.members.get(&id).is_some_and(Member::is_awake) && reached.count() > self.members.len() / 2
     }
 
+    /// Whether a healthy node that clients reach has sound links to enough others to commit. A thin link counts as sound.
+    fn has_healthy_majority(&self) -> bool {
+        let healthy: Vec<u64> =
+            self.members.iter().filter(|(_, member)| member.is_healthy()).map(|(id, _)| *id).collect();
+        let is_sound = |id, other| Link { bits_per_second: None, ..self.links.link(id, other) } == Link::default();
+        healthy.iter().any(|id| {
+            let reached = healthy.iter().filter(|other| *other == id || is_sound(*id, Party::Node(**other)));
+            is_sound(*id, Party::Clients) && reached.count() > self.members.len() / 2
+        })
+    }
+
     /// Those of these nodes that are not ready, although their faults would let them.
     pub(super) fn not_ready(&self, ids: &[u64]) -> Vec<u64> {
         let quorum = self.quorum();
@@ -258,14 +275,16 @@ impl State {
     }
 
     pub(super) fn record(&mut self, command: Option<String>, what: String) {
-        self.push(Event { at_ms: self.now_ms(), command, what, is_problem: false });
+        self.push(command, what, false);
     }
 
     pub(super) fn record_problem(&mut self, what: String) {
-        self.push(Event { at_ms: self.now_ms(), command: None, what, is_problem: true });
+        self.push(None, what, true);
     }
 
-    fn push(&mut self, event: Event) {
+    fn push(&mut self, command: Option<String>, what: String, is_problem: bool) {
+        let has_healthy_majority = self.has_healthy_majority();
+        let event = Event { at_ms: self.now_ms(), command, what, is_problem, has_healthy_majority };
         if self.timeline.len() == MAX_EVENTS {
             self.timeline.pop_front();
         }

@@ -8,7 +8,11 @@ use super::{
     selection::{named, parties_of},
     state::{Member, State},
 };
-use crate::{NodeStatus, Party, Status, layout::Addresses, request::time};
+use crate::{
+    NodeStatus, Party, Status,
+    layout::Addresses,
+    request::{rate, time},
+};
 
 impl Supervisor {
     pub(super) fn status(&self) -> Status {
@@ -25,7 +29,7 @@ impl Supervisor {
             };
             let Addresses { client, peer, http } = member.addresses.clone();
             let pid = member.process.as_ref().map(crate::Process::id);
-            let faults = [cuts(&state, id), inner_faults(member)].concat();
+            let faults = [cuts(&state, id), link_limits(&state, id), inner_faults(member)].concat();
             NodeStatus { id, state: condition.into(), pid, client, peer, http, log: self.layout.log(id), faults }
         };
         Status {
@@ -68,6 +72,17 @@ fn cuts(state: &State, id: u64) -> Vec<String> {
     .collect()
 }
 
+fn link_limits(state: &State, id: u64) -> Vec<String> {
+    let mut limits = Vec::new();
+    for (party, whom) in [(Party::Node(id), ""), (Party::Clients, " to clients")] {
+        let bandwidth = state.links.bits_per_second.of(party);
+        limits.extend(bandwidth.map(|bits_per_second| format!("bandwidth {}{whom}", rate(bits_per_second))));
+        limits
+            .extend(state.links.max_packet_bytes.of(party).map(|max| format!("drops packets over {max} bytes{whom}")));
+    }
+    limits
+}
+
 fn inner_faults(member: &Member) -> Vec<String> {
     let faults = &member.faults;
     let delays = [("delay", faults.clients.delay), ("slow disk", faults.sync_delay), ("lag", faults.apply_delay)];
@@ -77,6 +92,8 @@ fn inner_faults(member: &Member) -> Vec<String> {
         .map(|(name, delay)| format!("{name} {}", time(millis(delay))))
         .chain((faults.skew_ms != 0).then(|| format!("clock {}", skew(faults.skew_ms))))
         .chain(faults.is_disk_full.then(|| "full disk".into()))
+        .chain(faults.is_disk_hung.then(|| "hung disk".into()))
+        .chain(faults.disk_bytes.map(|bytes| format!("disk of {} MiB", bytes >> 20)))
         .chain(
             (!faults.is_disk_full && member.report().is_some_and(|report| report.lacks_space))
                 .then(|| "short of disk space".into()),

@@ -1,9 +1,16 @@
-//! A disk that is slow or full.
+//! A disk that is slow, hung, small or full.
 //!
 //! A full one reports no free space, but takes writes. That is how a node sees a disk that something else has filled, as long as
-//! its reserve lasts.
+//! its reserve lasts. A small one limits the size of the data directory, and fails writes beyond it. sled's files count towards that
+//! size, but sled writes them itself, so they neither hang nor fail.
 
-use std::{io, path::Path, sync::Arc, thread, time::Duration};
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    thread,
+    time::Duration,
+};
 
 use meshstore_platform::{
     Disk,
@@ -17,33 +24,85 @@ use super::Orders;
 const HEAL_CHECK: Duration = Duration::from_millis(20);
 
 pub(super) struct FaultyDisk {
-    pub(super) real: Arc<dyn Disk>,
-    pub(super) orders: Orders,
+    real: Arc<dyn Disk>,
+    device: Arc<Device>,
 }
 
-fn delay_sync(orders: &Orders) {
-    let began = Instant::now();
-    loop {
-        let left = orders.borrow().faults.sync_delay.saturating_sub(began.elapsed());
-        if left.is_zero() {
-            return;
-        }
-        thread::sleep(left.min(HEAL_CHECK));
+impl FaultyDisk {
+    pub(super) fn new(real: Arc<dyn Disk>, data_dir: PathBuf, orders: Orders) -> Self {
+        Self { real, device: Arc::new(Device { data_dir, orders }) }
     }
+}
+
+/// What a disk and its open files share.
+struct Device {
+    data_dir: PathBuf,
+    orders: Orders,
+}
+
+impl Device {
+    fn block_while_hung(&self) {
+        while self.orders.borrow().faults.is_disk_hung {
+            thread::sleep(HEAL_CHECK);
+        }
+    }
+
+    fn delay_sync(&self) {
+        self.block_while_hung();
+        let began = Instant::now();
+        loop {
+            let left = self.orders.borrow().faults.sync_delay.saturating_sub(began.elapsed());
+            if left.is_zero() {
+                return;
+            }
+            thread::sleep(left.min(HEAL_CHECK));
+        }
+    }
+
+    /// `None` unless the disk is small.
+    fn free_bytes(&self) -> Option<u64> {
+        let size = self.orders.borrow().faults.disk_bytes?;
+        Some(size.saturating_sub(used_bytes(&self.data_dir)))
+    }
+
+    /// Admits a write after which a file is at least `end` bytes long. Errors: `StorageFull`.
+    fn admit_write(&self, end: u64, length: impl FnOnce() -> io::Result<u64>) -> io::Result<()> {
+        self.block_while_hung();
+        match self.free_bytes() {
+            Some(free) if end.saturating_sub(length()?) > free => Err(io::ErrorKind::StorageFull.into()),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The length of all files below a directory. Those that are removed meanwhile do not count.
+pub fn used_bytes(directory: &Path) -> u64 {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let bytes_of = |entry: fs::DirEntry| {
+        let metadata = entry.metadata().ok()?;
+        Some(if metadata.is_dir() { used_bytes(&entry.path()) } else { metadata.len() })
+    };
+    entries.filter_map(bytes_of).sum()
 }
 
 impl Disk for FaultyDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
-        Ok(Box::new(FaultyFile { real: self.real.open(path, mode)?, orders: self.orders.clone() }))
+        if mode == OpenMode::Create {
+            self.device.block_while_hung();
+        }
+        Ok(Box::new(FaultyFile { real: self.real.open(path, mode)?, device: Arc::clone(&self.device) }))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        delay_sync(&self.orders);
+        self.device.delay_sync();
         self.real.sync_dir(path)
     }
 
     fn available_bytes(&self, path: &Path) -> io::Result<u64> {
-        if self.orders.borrow().faults.is_disk_full { Ok(0) } else { self.real.available_bytes(path) }
+        if self.device.orders.borrow().faults.is_disk_full {
+            return Ok(0);
+        }
+        Ok(self.real.available_bytes(path)?.min(self.device.free_bytes().unwrap_or(u64::MAX)))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -59,18 +118,22 @@ impl Disk for FaultyDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.device.block_while_hung();
         self.real.rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.device.block_while_hung();
         self.real.remove_file(path)
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.device.block_while_hung();
         self.real.remove_dir_all(path)
     }
 
     fn allocate(&self, path: &Path, bytes: u64) -> io::Result<()> {
+        self.device.admit_write(bytes, || self.real.allocated(path))?;
         self.real.allocate(path, bytes)
     }
 
@@ -85,12 +148,12 @@ impl Disk for FaultyDisk {
 
 struct FaultyFile {
     real: Box<dyn File>,
-    orders: Orders,
+    device: Arc<Device>,
 }
 
 impl File for FaultyFile {
     fn sync(&self) -> io::Result<()> {
-        delay_sync(&self.orders);
+        self.device.delay_sync();
         self.real.sync()
     }
 
@@ -99,6 +162,7 @@ impl File for FaultyFile {
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.device.admit_write(offset + bytes.len() as u64, || self.real.len())?;
         self.real.write_all_at(bytes, offset)
     }
 
@@ -107,6 +171,7 @@ impl File for FaultyFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
+        self.device.admit_write(len, || self.real.len())?;
         self.real.set_len(len)
     }
 

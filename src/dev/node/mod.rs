@@ -2,7 +2,7 @@
 
 mod apply;
 mod clock;
-mod disk;
+pub(crate) mod disk;
 mod net;
 
 use std::{
@@ -18,6 +18,7 @@ use meshstore_platform::{Clock as _, Environment, clock::RealClock, config::Conf
 use meshstore_server::{Hooks, WhenReady};
 use tokio::sync::watch;
 
+pub use self::net::Network;
 use crate::{
     Error, Result,
     channel::{self, Order, Report},
@@ -52,9 +53,9 @@ pub fn attach(real: Environment, config: &Config) -> Result<Supervised> {
     hooks.observer = Some(Arc::new(apply::SlowApply::new(orders.clone())));
     let client_address = config.node.client.to_string();
     let environment = Environment {
-        disk: Arc::new(disk::FaultyDisk { real: real.disk, orders: orders.clone() }),
+        disk: Arc::new(disk::FaultyDisk::new(real.disk, config.data_dir.clone(), orders.clone())),
         clock: Arc::new(clock::FaultyClock { real: real.clock, orders: orders.clone() }),
-        net: Arc::new(net::FaultyNet { real: real.net, client_address, orders: orders.clone() }),
+        net: Arc::new(net::FaultyNet::new(real.net, Some(client_address), orders.clone())),
         executor: real.executor,
     };
     hooks.drops_answer =

@@ -1,10 +1,19 @@
-//! A network with cut and slow links, below TLS.
+//! A network with cut, slow and thin links, below TLS.
 //!
 //! A cut link is silent, and what was sent meanwhile arrives when it is healed, as with TCP. Between two nodes the one that dials
 //! carries out both directions, since only it knows who the other is. The HTTP listener has no faults, so that the console and
 //! metrics show what happens.
+//!
+//! The connections that a node has dialled to one peer share the bandwidth of that link, and take turns as TCP flows do. A link that
+//! loses large packets stalls a connection at its first large write, because TCP would retransmit that packet for ever.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io,
+    net::SocketAddr,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use futures_util::future::BoxFuture;
 use meshstore_platform::{
@@ -13,39 +22,76 @@ use meshstore_platform::{
 };
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, duplex, split},
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
-    time::{Instant, timeout_at},
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch},
+    time::{Instant, sleep_until, timeout_at},
 };
 
 use super::Orders;
-use crate::channel::Link;
+use crate::channel::{Link, NodeFaults, Order};
 
 const PACKET_BYTES: usize = 32 << 10;
 /// What may be under way in one direction of a connection.
 const WINDOW_BYTES: usize = 4 << 20;
+/// The smallest window, which a link has that carries next to nothing.
+const MIN_WINDOW_BYTES: usize = 2 * PACKET_BYTES;
+/// How long bytes queue at most in front of a thin link.
+const QUEUE_TIME: Duration = Duration::from_millis(250);
+/// How long a connection has a thin link to itself, but at least for one [`SEGMENT_BYTES`].
+const TURN: Duration = Duration::from_millis(5);
+const SEGMENT_BYTES: usize = 1_460;
+
+/// The faults of a node's links to its peers, for a node that runs in the caller's process. Clones are handles of the same faults.
+#[derive(Clone, Default)]
+pub struct Network(watch::Sender<Order>);
+
+impl Network {
+    /// Replaces the faults, also those of open connections.
+    pub fn set_faults(&self, faults: NodeFaults) {
+        self.0.send_modify(|order| order.faults = faults);
+    }
+
+    /// Adds the faults to the connections that a node dials.
+    pub fn wrap(&self, real: Arc<dyn Net>) -> Arc<dyn Net> {
+        Arc::new(FaultyNet::new(real, None, self.0.subscribe()))
+    }
+}
 
 pub(super) struct FaultyNet {
-    pub(super) real: Arc<dyn Net>,
-    pub(super) client_address: String,
-    pub(super) orders: Orders,
+    real: Arc<dyn Net>,
+    /// The listener whose connections have the faults of the link to the clients.
+    client_address: Option<String>,
+    orders: Orders,
+    /// By the address of the peer; `None` for the clients.
+    routes: Mutex<BTreeMap<Option<String>, Route>>,
+}
+
+impl FaultyNet {
+    pub(super) fn new(real: Arc<dyn Net>, client_address: Option<String>, orders: Orders) -> Self {
+        Self { real, client_address, orders, routes: Mutex::default() }
+    }
+
+    fn route(&self, peer: Option<String>) -> Route {
+        let mut routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
+        routes.entry(peer.clone()).or_insert_with(|| Route::new(self.orders.clone(), peer)).clone()
+    }
 }
 
 impl Net for FaultyNet {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             let real = self.real.listen(address).await?;
-            if address != self.client_address {
+            if Some(address) != self.client_address.as_deref() {
                 return Ok(real);
             }
-            Ok(Box::new(ClientListener { real, route: Route { orders: self.orders.clone(), peer: None } }))
+            Ok(Box::new(ClientListener { real, route: self.route(None) }))
         })
     }
 
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Io>> {
         Box::pin(async move {
-            let mut route = Route { orders: self.orders.clone(), peer: Some(address.into()) };
-            route.cross(Direction::Out, Instant::now()).await;
-            route.cross(Direction::In, Instant::now()).await;
+            let mut route = self.route(Some(address.into()));
+            route.cross(Direction::Out, Instant::now(), 0).await;
+            route.cross(Direction::In, Instant::now(), 0).await;
             Ok(route.wrap(self.real.connect(address).await?))
         })
     }
@@ -85,9 +131,22 @@ struct Route {
     orders: Orders,
     /// The peer address of the other end; `None` for a client.
     peer: Option<String>,
+    /// Shared by all connections of the link.
+    busy_until: Arc<Mutex<BusyUntil>>,
+}
+
+/// When each direction of a thin link has carried all that it was given.
+struct BusyUntil {
+    outgoing: Instant,
+    incoming: Instant,
 }
 
 impl Route {
+    fn new(orders: Orders, peer: Option<String>) -> Self {
+        let now = Instant::now();
+        Self { orders, peer, busy_until: Arc::new(Mutex::new(BusyUntil { outgoing: now, incoming: now })) }
+    }
+
     /// A connection whose bytes take this route.
     fn wrap(self, real: Io) -> Io {
         let (near, far) = duplex(2 * PACKET_BYTES);
@@ -114,21 +173,68 @@ impl Route {
         mut to: impl AsyncWrite + Unpin,
     ) -> io::Result<()> {
         let (sender, mut packets) = mpsc::unbounded_channel();
+        let read = self.clone().read_packets(from, sender);
         let deliver = async {
             while let Some(packet) = packets.recv().await {
                 let Packet { bytes, sent_at, .. } = &packet;
-                self.cross(direction, *sent_at).await;
-                to.write_all(bytes).await?;
+                self.cross(direction, *sent_at, bytes.len()).await;
+                let mut unsent = bytes.as_slice();
+                while !unsent.is_empty() {
+                    let (sent, rest) = unsent.split_at(self.transmit(direction, unsent.len()).await);
+                    to.write_all(sent).await?;
+                    unsent = rest;
+                }
             }
             to.shutdown().await
         };
-        tokio::try_join!(read_packets(from, sender), deliver).map(drop)
+        tokio::try_join!(read, deliver).map(drop)
     }
 
-    /// Waits until something that was sent at this time arrives.
-    async fn cross(&mut self, direction: Direction, sent_at: Instant) {
+    async fn read_packets(
+        mut self,
+        mut from: impl AsyncRead + Unpin,
+        packets: mpsc::UnboundedSender<Packet>,
+    ) -> io::Result<()> {
+        let window = Arc::new(Semaphore::new(WINDOW_BYTES));
+        let mut buffer = Vec::with_capacity(PACKET_BYTES);
         loop {
-            let changed = match self.delay(direction) {
+            buffer.clear();
+            // A reset has to cross the link like any other end.
+            let length = from.read_buf(&mut buffer).await.unwrap_or(0);
+            // The window changes with the link, so the permits stand for shares of it.
+            let share = length * (WINDOW_BYTES / window_bytes(self.link()));
+            let _window = Arc::clone(&window).acquire_many_owned(share as u32).await.map_err(io::Error::other)?;
+            if packets.send(Packet { bytes: buffer.clone(), sent_at: Instant::now(), _window }).is_err() || length == 0
+            {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Waits for the connection's turn on a thin link. Returns how many of these bytes have passed in it.
+    async fn transmit(&mut self, direction: Direction, bytes: usize) -> usize {
+        let Some(bits_per_second) = self.link().bits_per_second else { return bytes };
+        let bytes = bytes.min(bytes_in(TURN, bits_per_second).max(SEGMENT_BYTES));
+        let done_at = {
+            let mut busy_until = self.busy_until.lock().unwrap_or_else(PoisonError::into_inner);
+            let busy_until = match direction {
+                Direction::Out => &mut busy_until.outgoing,
+                Direction::In => &mut busy_until.incoming,
+            };
+            // Timers fire late. A turn may begin in the recent past, so that this costs no bandwidth.
+            let now = Instant::now();
+            let start = now.checked_sub(TURN).unwrap_or(now).max(*busy_until);
+            *busy_until = start + Duration::from_secs_f64(bytes as f64 * 8.0 / bits_per_second as f64);
+            *busy_until
+        };
+        sleep_until(done_at).await;
+        bytes
+    }
+
+    /// Waits until a packet of this size that was sent at this time arrives.
+    async fn cross(&mut self, direction: Direction, sent_at: Instant, bytes: usize) {
+        loop {
+            let changed = match self.delay(direction, bytes) {
                 Some(delay) if sent_at.elapsed() >= delay => return,
                 Some(delay) => timeout_at(sent_at + delay, self.orders.changed()).await.unwrap_or(Ok(())),
                 None => self.orders.changed().await,
@@ -139,45 +245,47 @@ impl Route {
         }
     }
 
-    /// The present delay; `None` if the link is cut.
-    fn delay(&mut self, direction: Direction) -> Option<Duration> {
-        let faults = &self.orders.borrow_and_update().faults;
-        let link: Link =
-            self.peer.as_ref().map_or(faults.clients, |peer| faults.peers.get(peer).copied().unwrap_or_default());
+    /// The present delay of a packet of this size; `None` if it is lost.
+    fn delay(&mut self, direction: Direction, bytes: usize) -> Option<Duration> {
+        let link = self.link();
         let is_cut = match direction {
             Direction::Out => link.cannot_send,
             Direction::In => link.cannot_receive,
         };
-        (!is_cut).then_some(link.delay)
+        let is_too_large = link.max_packet_bytes.is_some_and(|max| bytes as u64 > max);
+        (!is_cut && !is_too_large).then_some(link.delay)
+    }
+
+    fn link(&mut self) -> Link {
+        let faults = &self.orders.borrow_and_update().faults;
+        self.peer.as_ref().map_or(faults.clients, |peer| faults.peers.get(peer).copied().unwrap_or_default())
     }
 }
 
-async fn read_packets(mut from: impl AsyncRead + Unpin, packets: mpsc::UnboundedSender<Packet>) -> io::Result<()> {
-    let window = Arc::new(Semaphore::new(WINDOW_BYTES));
-    let mut buffer = Vec::with_capacity(PACKET_BYTES);
-    loop {
-        buffer.clear();
-        // A reset has to cross the link like any other end.
-        let length = from.read_buf(&mut buffer).await.unwrap_or(0);
-        let _window = Arc::clone(&window).acquire_many_owned(length as u32).await.map_err(io::Error::other)?;
-        if packets.send(Packet { bytes: buffer.clone(), sent_at: Instant::now(), _window }).is_err() || length == 0 {
-            return Ok(());
-        }
+/// What may be under way on this link. TCP adapts its window, so a sender cannot queue minutes of data for a thin link.
+fn window_bytes(link: Link) -> usize {
+    match (link.max_packet_bytes, link.bits_per_second) {
+        (Some(_), _) => MIN_WINDOW_BYTES,
+        (None, Some(rate)) => bytes_in(2 * link.delay + QUEUE_TIME, rate).clamp(MIN_WINDOW_BYTES, WINDOW_BYTES),
+        (None, None) => WINDOW_BYTES,
     }
+}
+
+fn bytes_in(time: Duration, bits_per_second: u64) -> usize {
+    (time.as_secs_f64() * bits_per_second as f64 / 8.0) as usize
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::{io::DuplexStream, sync::watch, time::timeout};
+    use tokio::{io::DuplexStream, time::timeout};
 
     use super::*;
-    use crate::channel::Order;
 
     /// The node's end and the client's.
     fn connect(orders: &watch::Sender<Order>, link: Link) -> (Io, DuplexStream) {
         orders.send_modify(|order| order.faults.clients = link);
         let (node, client) = duplex(64);
-        (Route { orders: orders.subscribe(), peer: None }.wrap(Io::new(node, None, None)), client)
+        (Route::new(orders.subscribe(), None).wrap(Io::new(node, None, None)), client)
     }
 
     #[tokio::test(start_paused = true)]
@@ -194,6 +302,38 @@ mod tests {
         let mut arrived = String::new();
         client.read_to_string(&mut arrived).await.unwrap();
         assert_eq!(arrived, "late");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn connections_share_the_bandwidth_of_their_link() {
+        let orders: watch::Sender<Order> = watch::Sender::default();
+        orders.send_modify(|order| order.faults.clients.bits_per_second = Some(8_000_000));
+        let route = Route::new(orders.subscribe(), None);
+        // The clock is simulated.
+        let began = Instant::now();
+        let send = async |bytes: usize| {
+            let (node, mut client) = duplex(PACKET_BYTES);
+            let mut node = route.clone().wrap(Io::new(node, None, None));
+            let sent = vec![1; bytes];
+            let mut received = vec![0; bytes];
+            tokio::try_join!(node.write_all(&sent), client.read_exact(&mut received)).unwrap();
+            began.elapsed().as_millis() / 100
+        };
+        let (large, _, small) = tokio::join!(send(2_020_000), send(1_000_000), send(100));
+        assert_eq!((large, small), (30, 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_stalls_at_its_first_large_packet_until_it_is_healed() {
+        let orders = watch::Sender::default();
+        let (mut node, mut client) = connect(&orders, Link { max_packet_bytes: Some(10), ..Link::default() });
+        node.write_all(&[1; 10]).await.unwrap();
+        client.read_exact(&mut [0; 10]).await.unwrap();
+        node.write_all(&[1; 11]).await.unwrap();
+        assert!(timeout(Duration::from_secs(60), client.read_u8()).await.is_err());
+
+        orders.send_replace(Order::default());
+        client.read_exact(&mut [0; 11]).await.unwrap();
     }
 
     #[tokio::test(start_paused = true)]

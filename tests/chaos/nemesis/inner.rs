@@ -1,15 +1,17 @@
-//! The faults that `meshstore dev` makes inside a node: slow syncs, late apply, wrong clocks, lost answers.
+//! The faults that `meshstore dev` makes inside a node: slow, hung and small disks, late apply, wrong clocks, lost answers.
 
 use std::time::Duration;
 
 use meshstore::environment::{Clock as _, clock::RealClock};
 use meshstore_dev::{Drift, NodeFaults};
+use meshstore_test_support::lasting::YEAR_MS;
 use rand::Rng;
 
 use super::{Nemesis, World};
 
 pub async fn inject(nemesis: Nemesis, world: &mut World) -> String {
-    let id = if nemesis == Nemesis::LeaderLags { world.leader().await } else { world.any() };
+    let hits_leader = matches!(nemesis, Nemesis::LeaderLags | Nemesis::HungDisk | Nemesis::ClockYear);
+    let id = if hits_leader { world.leader().await } else { world.any() };
     let node = world.cluster.node(id);
     match nemesis {
         Nemesis::SlowSync => {
@@ -29,6 +31,19 @@ pub async fn inject(nemesis: Nemesis, world: &mut World) -> String {
             let rate = [0.5, 0.8, 1.2, 2.0, 5.0][world.rng.random_range(0..5)];
             node.change_faults(|faults| faults.drift = Some(Drift { since_ms: RealClock.wall_ms(), rate }));
             format!("clock of node {id}: x{rate}")
+        }
+        Nemesis::ClockYear => {
+            node.change_faults(|faults| faults.skew_ms = YEAR_MS);
+            format!("clock of node {id}: a year ahead")
+        }
+        Nemesis::HungDisk => {
+            node.change_faults(|faults| faults.is_disk_hung = true);
+            format!("the disk of node {id} hangs")
+        }
+        Nemesis::SmallDisk => {
+            let free_mib: u64 = world.rng.random_range(0..=16);
+            node.shrink_disk(free_mib << 20);
+            format!("the disk of node {id} has {free_mib} MiB free")
         }
         Nemesis::DropAnswers => {
             for node in &mut world.cluster.nodes {

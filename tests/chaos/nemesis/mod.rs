@@ -9,7 +9,7 @@ mod disk;
 mod inner;
 mod machine;
 mod members;
-mod network;
+pub mod network;
 mod processes;
 
 use std::{collections::BTreeSet, path::PathBuf};
@@ -68,6 +68,11 @@ pub enum Nemesis {
     Transfer,
     Upgrade,
     DropAnswers,
+    Throttle,
+    LargePackets,
+    HungDisk,
+    SmallDisk,
+    ClockYear,
 }
 
 /// What a fault needs of the machine.
@@ -132,7 +137,15 @@ pub const ALL: &[(Nemesis, &str, Needs, &str)] = &[
     (Transfer, "transfer", Needs::Nothing, "another node is to lead"),
     (Upgrade, "upgrade", Needs::Binary, "one node after the other is started with the other build"),
     (DropAnswers, "drop-answers", Needs::Inner, "half of all writes are executed without an answer"),
+    (Throttle, "throttle", Needs::Links, "each link carries 1 to 20 Mbit/s"),
+    (LargePackets, "large-packets", Needs::Links, "the leader's links lose packets over 1,200 bytes"),
+    (HungDisk, "hung-disk", Needs::Inner, "every write and sync of the leader blocks"),
+    (SmallDisk, "small-disk", Needs::Inner, "the disk of one node has at most 16 MiB free"),
+    (ClockYear, "clock-year", Needs::Inner, "the leader's clock is a year ahead"),
 ];
+
+/// The faults of the liveness phase. A seed chooses among them only in runs with that phase, so that it keeps its schedule in others.
+pub const LASTING: [Nemesis; 5] = [Throttle, LargePackets, HungDisk, SmallDisk, ClockYear];
 
 /// The cluster with the state of its faults.
 pub struct World {
@@ -148,8 +161,8 @@ pub struct World {
     broken: BTreeSet<u64>,
     /// Nodes that are to be removed; the outcome may be unknown.
     leaving: BTreeSet<u64>,
-    /// The cuts of the network.
-    links: Links,
+    /// The cuts and limits of the network.
+    pub links: Links,
 }
 
 impl World {
@@ -180,7 +193,7 @@ impl World {
     }
 
     /// The leader, or a random node if there is none.
-    async fn leader(&mut self) -> u64 {
+    pub async fn leader(&mut self) -> u64 {
         match self.cluster.leader().await {
             Some(leader) => leader,
             None => self.any(),
@@ -291,10 +304,12 @@ impl Nemesis {
             KillOne | KillLeader | KillMajority | KillAll | KillAtSync | Restart | PauseOne | PauseLeader
             | PauseMajority | Upgrade => processes::inject(self, world).await,
             IsolateOne | IsolateLeader | Halves | OneWayIn | OneWayOut | Ring | Bridge | CutClients | Delay | Loss
-            | Duplicates | Reorder | Damage => network::inject(self, world).await,
+            | Duplicates | Reorder | Damage | Throttle | LargePackets => network::inject(self, world).await,
             PowerCutOne | PowerCutAll | FailingSync | LyingSync | DiskFull | ReadOnly | FlippedBit | Truncated
             | Wiped => disk::inject(self, world).await,
-            SlowSync | LeaderLags | ClockJump | ClockRate | DropAnswers => inner::inject(self, world).await,
+            SlowSync | LeaderLags | ClockJump | ClockRate | DropAnswers | HungDisk | SmallDisk | ClockYear => {
+                inner::inject(self, world).await
+            }
             Copied => copies::inject(world).await,
             StarvedProcessor => machine::starve(world),
             Replace | ReplaceLeader | Transfer => members::inject(self, world).await,

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use meshstore_dev::{Links, Party};
+use meshstore_test_support::lasting::Lasting;
 use rand::Rng;
 
 use super::{Nemesis, World, processes::names};
@@ -11,7 +12,7 @@ use crate::chaos::network::{Link, Network};
 
 pub async fn inject(nemesis: Nemesis, world: &mut World) -> String {
     let id = match nemesis {
-        Nemesis::IsolateLeader | Nemesis::CutClients => world.leader().await,
+        Nemesis::IsolateLeader | Nemesis::CutClients | Nemesis::LargePackets => world.leader().await,
         _ => world.any(),
     };
     let minority = world.minority();
@@ -50,6 +51,15 @@ pub async fn inject(nemesis: Nemesis, world: &mut World) -> String {
             links.cut(&one, &[Party::Clients]);
             format!("clients do not reach node {id}")
         }
+        (Nemesis::Throttle, _) => {
+            let mbit: u64 = world.rng.random_range(1..=20);
+            all.iter().for_each(|node| links.throttle(*node, mbit * 1_000_000));
+            format!("links of {mbit} Mbit/s")
+        }
+        (Nemesis::LargePackets, _) => {
+            Lasting::LargePacketsLost.add_to(links, id, &ids);
+            format!("large packets of node {id} are lost")
+        }
         (Nemesis::Delay, None) => {
             ids.iter().for_each(|id| links.delay(*id, Duration::from_millis(50)));
             "delay of 50 ms".into()
@@ -64,8 +74,8 @@ fn parties(ids: &[u64]) -> Vec<Party> {
     ids.iter().copied().map(Party::Node).collect()
 }
 
-/// Cuts the links in the switch, or without one inside the nodes.
-fn enact(world: &mut World) {
+/// Gives the links their faults in the switch, or without one inside the nodes.
+pub fn enact(world: &mut World) {
     let nodes = &mut world.cluster.nodes;
     let Some(network) = &world.cluster.network else {
         let peers = nodes.iter().map(|node| (node.id, node.peer.clone())).collect();
@@ -75,12 +85,18 @@ fn enact(world: &mut World) {
         }
         return;
     };
-    let place = |party| match party {
-        Party::Node(id) => nodes.iter().find(|node| node.id == id).map(|node| node.place as usize),
-        Party::Clients => Some(0),
-    };
-    for (from, to) in world.links.cuts().filter_map(|(from, to)| place(from).zip(place(to))) {
-        network.set(from, to, Link { cut: true, ..Link::default() });
+    let others = nodes.iter().map(|node| (Party::Node(node.id), node.place as usize)).chain([(Party::Clients, 0)]);
+    for node in nodes.iter() {
+        for (other, port) in others.clone() {
+            let link = world.links.link(node.id, other);
+            // A sound link keeps what another fault has done to its packets.
+            if link != meshstore_dev::Link::default() {
+                let meshstore_dev::Link { delay, bits_per_second, max_packet_bytes, .. } = link;
+                let rules = Link { delay, bits_per_second, max_packet_bytes, ..Link::default() };
+                network.set(node.place as usize, port, Link { cut: link.cannot_send, ..rules });
+                network.set(port, node.place as usize, Link { cut: link.cannot_receive, ..rules });
+            }
+        }
     }
 }
 

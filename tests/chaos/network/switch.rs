@@ -1,4 +1,4 @@
-//! A switch in this process. It forwards frames between its ports, and may drop, delay, duplicate, reorder or damage them; each
+//! A switch in this process. It forwards frames between its ports, and may drop, delay, throttle, duplicate, reorder or damage them; each
 //! direction of each link has its own rules. It runs in its own thread, so that it and the measuring clients do not delay each
 //! other.
 
@@ -32,12 +32,20 @@ pub struct Link {
     pub reorder: f64,
     /// Probability that one bit changes while the checksum stays valid.
     pub damage: f64,
+    pub bits_per_second: Option<u64>,
+    /// Larger IP packets are dropped, and no ICMP message says so.
+    pub max_packet_bytes: Option<u64>,
 }
 
 /// How long a frame is held back.
 const HELD_BACK: Duration = Duration::from_millis(15);
+/// A frame that would wait longer for a throttled link is dropped.
+const MAX_QUEUE: Duration = Duration::from_millis(100);
+const ETHERNET_HEADER_BYTES: usize = 14;
 
 struct Shared {
+    /// When each throttled link has sent its queue.
+    busy_until: BTreeMap<(usize, usize), Instant>,
     links: BTreeMap<(usize, usize), Link>,
     rng: StdRng,
     /// The port at which each MAC address was seen.
@@ -64,7 +72,12 @@ struct Late {
 impl Switch {
     /// Starts a switch between the devices that `open` creates, in their order.
     pub fn start(open: impl FnOnce() -> Vec<AsyncDevice> + Send + 'static, seed: u64) -> Self {
-        let shared = Shared { links: BTreeMap::new(), rng: StdRng::seed_from_u64(seed), addresses: BTreeMap::new() };
+        let shared = Shared {
+            busy_until: BTreeMap::new(),
+            links: BTreeMap::new(),
+            rng: StdRng::seed_from_u64(seed),
+            addresses: BTreeMap::new(),
+        };
         let shared = Arc::new(Mutex::new(shared));
         let (stop, stopped) = oneshot::channel();
         let (opened, ready) = std::sync::mpsc::channel();
@@ -122,7 +135,7 @@ async fn forward(
             continue;
         };
         let frame = &buffer[..length];
-        if length < 14 {
+        if length < ETHERNET_HEADER_BYTES {
             continue;
         }
         let targets = shared.lock().unwrap().targets(from, frame, ports.len());
@@ -176,14 +189,26 @@ impl Shared {
         if link == Link::default() || !frame::is_ipv4(frame) {
             return vec![(Duration::ZERO, frame.to_vec())];
         }
-        let rng = &mut self.rng;
-        if link.cut || rng.random_bool(link.loss) {
+        let is_too_large = link.max_packet_bytes.is_some_and(|max| (frame.len() - ETHERNET_HEADER_BYTES) as u64 > max);
+        if link.cut || is_too_large || self.rng.random_bool(link.loss) {
             return Vec::new();
         }
+        let mut queued = Duration::ZERO;
+        if let Some(bits_per_second) = link.bits_per_second {
+            let now = Instant::now();
+            let busy_until = self.busy_until.entry((from, to)).or_insert(now);
+            queued = busy_until.saturating_duration_since(now);
+            if queued > MAX_QUEUE {
+                return Vec::new();
+            }
+            queued += Duration::from_secs_f64(frame.len() as f64 * 8.0 / bits_per_second as f64);
+            *busy_until = now + queued;
+        }
+        let rng = &mut self.rng;
         let count = if rng.random_bool(link.duplicate) { 2 } else { 1 };
         let copy = |_| {
             let mut frame = frame.to_vec();
-            let mut delay = link.delay + link.jitter.mul_f64(rng.random());
+            let mut delay = queued + link.delay + link.jitter.mul_f64(rng.random());
             if rng.random_bool(link.reorder) {
                 delay += HELD_BACK;
             }

@@ -13,10 +13,12 @@ fn a_correct_cluster_is_valid() {
         serde_json::from_str(&shell.run("meshstore dev check --seed 1 --duration 10s --json", 0)).unwrap();
     assert_eq!(answer["verdict"], "valid");
     assert_ne!(answer["faults"], 0);
+    assert!(answer["progress"]["writes"].as_u64().unwrap() > 0);
     let names: Vec<_> = answer["workloads"].as_array().unwrap().iter().map(|workload| &workload["name"]).collect();
     assert_eq!(names, ["register", "append", "held", "lock", "mailbox"]);
     for (file, content) in [
         ("report.html", "<svg"),
+        ("report.html", "Progress: writes stopped for at most"),
         ("history-lock.jsonl", "Acquired"),
         ("elle/append.edn", ":type :ok, :f :txn"),
         ("knossos/register-0.edn", ":type :ok, :f :read"),
@@ -32,6 +34,15 @@ fn a_correct_cluster_is_valid() {
 fn stale_reads_of_a_register_are_invalid() {
     let line = "meshstore dev check --seed 2 --duration 10s --faults partition,lag --workload register --read stale";
     Shell::new().expect(line, 5, "register: key ");
+}
+
+/// With these timeouts the followers need more than 15 s to replace their leader, which this seed pauses first.
+#[test]
+#[ignore = "second tier"]
+fn a_healthy_majority_that_commits_nothing_is_invalid() {
+    let line = "meshstore dev check --seed 1 --duration 13s --outage 1m --faults pause --workload register \
+                --set raft.election_min_ms=15000 --set raft.election_max_ms=16000";
+    Shell::new().expect(line, 5, "although a majority was healthy");
 }
 
 #[cfg(feature = "sabotage")]

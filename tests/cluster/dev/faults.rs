@@ -15,6 +15,7 @@ use meshstore::{
     testing::Cluster,
 };
 use meshstore_test_support::processes::until;
+use rand::{RngCore as _, SeedableRng as _, rngs::StdRng};
 use serde_json::json;
 
 use super::{start, status};
@@ -103,6 +104,49 @@ async fn slow_links_disks_and_apply_hold_up_writes_until_they_are_healed() {
         cluster.heal();
     }
     client.state().put("key", "after").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn thin_and_lossy_links_and_a_hung_disk_hold_up_a_large_write_until_they_are_healed() {
+    let cluster = start(&["--nodes", "1"]);
+    for (command, shown) in [
+        ("throttle clients 64kbit", "bandwidth 64kbit to clients"),
+        ("drop-packets clients --larger-than 9000", "drops packets over 9000 bytes to clients"),
+        ("hang-disk 1", "hung disk"),
+    ] {
+        let client = patient(&cluster);
+        client.state().put("key", "before").await.unwrap();
+        cluster.run(command.split(' '));
+        assert_eq!(status(&cluster)["nodes"][0]["faults"], json!([shown]));
+        assert_eq!(client.state().get("key").await.unwrap().value, "before");
+        assert!(hasty(&client).state().put("large", vec![0; 500_000]).await.is_err(), "{command}");
+        cluster.heal();
+        client.state().put("large", vec![0; 500_000]).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_disk_is_filled_by_writes() {
+    let cluster = start(&["--nodes", "1"]);
+    let client = patient(&cluster);
+    cluster.run(["shrink-disk", "1", "--free-mib", "10"]);
+    let free_bytes = async || client.cluster().status(false).await.unwrap().disk.unwrap().free_bytes;
+    until("the node to see its disk", async || (free_bytes().await <= 26 << 20).then_some(())).await;
+    let mut value = vec![0; 500_000];
+    let mut rng = StdRng::seed_from_u64(1);
+    let mut refusal = None;
+    for key in 0..100 {
+        rng.fill_bytes(&mut value);
+        refusal = client.state().put(&key.to_string(), value.clone()).await.err();
+        if refusal.is_some() {
+            break;
+        }
+        // Free space is measured once a second, and the reserve must last until then.
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    assert!(matches!(refusal, Some(Error::ResourceExhausted { .. })), "{refusal:?}");
+    cluster.heal();
+    client.state().put("more", value).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

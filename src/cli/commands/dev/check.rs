@@ -7,13 +7,15 @@ use std::{
 };
 
 use clap::{Args, builder::PossibleValuesParser};
+use meshstore_api::model::millis;
 use meshstore_check::{
     history::{Outcome, Verdict},
+    liveness::{Probe, Progress, STALL_LIMIT},
     report::{Fault, History, PAGE, Report},
     run::{Run, now_ns},
     workloads,
 };
-use meshstore_client::ReadMode;
+use meshstore_client::{Client, ReadMode};
 use meshstore_dev::{Cluster, Event, Request};
 use serde_json::json;
 
@@ -33,8 +35,10 @@ const MAX_DURATION: Duration = Duration::from_secs(30 * 60);
 #[derive(Args, Debug)]
 #[command(
     after_help = "Clients make calls while faults happen, and checkers decide whether one correct store could have given \
-    all those answers. The exit code is 0 for valid, 5 for invalid, and 1 if a checker cannot decide. With an odd seed, leaders read \
+    all those answers. The run is also invalid if no write commits for 10s while a majority is healthy; faults last that \
+    long only with --outage. The exit code is 0 for valid, 5 for invalid, and 1 if a checker cannot decide. With an odd seed, leaders read \
     under their lease.\n\nExamples:\n  meshstore dev check\n  meshstore dev check --nodes 5 --duration 2m --seed 7\n  \
+    meshstore dev check --outage 20s --duration 7m\n  \
     meshstore dev check --workload register --read stale    # invalid"
 )]
 pub(super) struct Check {
@@ -113,10 +117,12 @@ impl Check {
         }
         let mut chosen = workloads::all();
         chosen.retain(|workload| self.workload.iter().any(|name| name == workload.name()));
-        let run = Run::start(chosen, started.endpoints, read, seed).await?;
+        let run = Run::start(chosen, started.endpoints.clone(), read, seed).await?;
+        let client = Client::builder().endpoints(&started.endpoints).connect_lazy()?;
+        let probe = Probe::start(&client, &started.endpoints, STALL_LIMIT, now_ns)?;
         cluster.restart_timeline(Duration::from_nanos(now_ns()));
         let faults = async {
-            cluster.ask(Request::Chaos { seed, faults: self.schedule.faults.clone() }).await?;
+            cluster.ask(self.schedule.request(seed)).await?;
             tokio::time::sleep(self.duration).await;
             cluster.ask(Request::Heal).await.map(drop)
         };
@@ -125,6 +131,7 @@ impl Check {
             () = print_events(out, &cluster), if !out.json => Ok(()),
             healed = faults => healed,
         };
+        let commits_ns = probe.stop();
 
         let mut report = if healed.is_ok() { run.finish().await? } else { run.abandon().await };
         let ended = cluster.status();
@@ -133,6 +140,7 @@ impl Check {
             .extend(ended.timeline.iter().filter(|event| event.is_problem).map(|event| event.what.clone()));
         report.violations.extend(healed.err().map(|error| format!("the cluster has not recovered: {error}")));
         report.faults = faults_of(&ended.timeline);
+        report.progress = Some(Progress::of(commits_ns, &report));
         report.setup = format!("A cluster of size {}, under {} faults.", ended.nodes.len(), report.faults.len());
         report.command = self.command_line(seed, read);
         report.write(directory).map_err(unwritable(directory))?;
@@ -154,6 +162,7 @@ impl Check {
         let NodesArgs { nodes, set, binary } = &self.nodes;
         let faults = &self.schedule.faults;
         words.extend((!faults.is_empty()).then(|| format!("--faults {}", faults.join(","))));
+        words.extend(self.schedule.outage.map(|outage| format!("--outage {}ms", outage.as_millis())));
         words.extend(nodes.map(|nodes| format!("--nodes {nodes}")));
         words.extend(set.iter().map(|setting| format!("--set {}", shell_quote(Path::new(setting)))));
         words.extend(binary.iter().map(|binary| format!("--binary {}", shell_quote(binary))));
@@ -174,12 +183,16 @@ fn unwritable(directory: &Path) -> impl Fn(std::io::Error) -> Failure {
 fn faults_of(timeline: &[Event]) -> Vec<Fault> {
     let mut healed = Vec::new();
     let mut lasting = Vec::new();
-    for Event { at_ms, command, what, .. } in timeline {
+    for Event { at_ms, command, what, has_healthy_majority, .. } in timeline {
         let ns = at_ms * 1_000_000;
         match command.as_deref().and_then(|command| command.split(' ').next()) {
             None | Some("chaos") => {}
             Some("heal") => healed.extend(lasting.drain(..).map(|fault| Fault { until_ns: ns, ..fault })),
-            Some(name) => lasting.push(Fault { name: name.into(), what: what.clone(), from_ns: ns, until_ns: ns }),
+            Some(name) => {
+                lasting.push(Fault { name: name.into(), what: what.clone(), from_ns: ns, ..Fault::default() });
+                // Faults add up, so the latest one decides for all that are in force.
+                lasting.iter_mut().for_each(|fault| fault.spares_majority = *has_healthy_majority);
+            }
         }
     }
     healed
@@ -204,12 +217,17 @@ fn print(out: &Output, report: &Report, seed: u64, directory: &Path) -> Result<(
     let json = json!({
         "verdict": verdict.word(), "seed": seed, "report": page, "faults": report.faults.len(), "violations": report.violations,
         "workloads": report.histories.iter().map(object).collect::<Vec<_>>(),
+        "progress": report.progress.as_ref().map(|progress| json!({
+            "writes": progress.writes, "longest_stall_ms": millis(progress.longest_stall),
+            "longest_stall_with_majority_ms": millis(progress.longest_stall_with_majority),
+        })),
     });
     out.answer(&json, || {
         let workloads =
             table(&["workload", "verdict", "succeeded", "failed", "unknown"], report.histories.iter().map(row));
         let why = verdict.why().map(|why| format!("{}\n\n", visible(why))).unwrap_or_default();
-        format!("\n{workloads}\n\n{why}report: {page}\n{}", verdict.word())
+        let progress = report.progress.as_ref().map(|progress| format!("progress: {progress}\n")).unwrap_or_default();
+        format!("\n{workloads}\n\n{why}{progress}report: {page}\n{}", verdict.word())
     })?;
     match verdict {
         Verdict::Valid => Ok(()),

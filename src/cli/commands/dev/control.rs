@@ -53,6 +53,27 @@ pub(super) enum Command {
         after_help = "A delay near the election timeout (300ms) works like a partition.\n\nExample:\n  meshstore dev delay all 50ms"
     )]
     Delay(Delayed),
+    /// Limit the bandwidth between nodes and their peers, or of the clients
+    #[command(after_help = "Examples:\n  meshstore dev throttle all 4mbit\n  meshstore dev throttle clients 500kbit")]
+    Throttle {
+        #[command(flatten)]
+        parties: Parties,
+        /// Of each link in each direction, such as 500kbit or 4mbit; 0 ends this fault
+        #[arg(value_name = "RATE", value_parser = bits_per_second)]
+        bits_per_second: u64,
+    },
+    /// Lose large packets between nodes and their peers, or of the clients
+    #[command(
+        after_help = "As in an MTU black hole, heartbeats pass, and a connection stalls at its first large packet.\n\n\
+        Example:\n  meshstore dev drop-packets leader --larger-than 1200"
+    )]
+    DropPackets {
+        #[command(flatten)]
+        parties: Parties,
+        /// Size of the largest packet that passes, from 256 to 9000; 0 ends this fault
+        #[arg(long, value_name = "BYTES", default_value_t = 1_200)]
+        larger_than: u64,
+    },
     /// Set the wall clock of nodes ahead or back
     #[command(after_help = "Example:\n  meshstore dev skew leader -10m")]
     Skew {
@@ -65,6 +86,18 @@ pub(super) enum Command {
     /// Make each sync of nodes take longer
     #[command(after_help = "Example:\n  meshstore dev slow-disk followers 300ms")]
     SlowDisk(Delayed),
+    /// Make every write and sync of nodes block
+    #[command(after_help = "Example:\n  meshstore dev hang-disk leader")]
+    HangDisk(Nodes),
+    /// Give nodes a small disk, which their own writes can fill
+    #[command(after_help = "Example:\n  meshstore dev shrink-disk all --free-mib 100")]
+    ShrinkDisk {
+        #[command(flatten)]
+        nodes: Nodes,
+        /// Space that is free now, besides the reserve
+        #[arg(long, value_name = "N", default_value_t = 64)]
+        free_mib: u64,
+    },
     /// Make nodes find their disk full
     #[command(
         after_help = "Without a majority that has room, writes are refused; reads and deletes go on. No real disk is \
@@ -116,6 +149,12 @@ pub(super) struct Nodes {
 }
 
 #[derive(Args, Debug)]
+pub(super) struct Parties {
+    /// Ids, leader, follower, followers, all or clients, with commas between them
+    nodes: String,
+}
+
+#[derive(Args, Debug)]
 pub(super) struct AllByDefault {
     /// Ids, leader, follower, followers or all, with commas between them
     #[arg(default_value = "all")]
@@ -134,6 +173,15 @@ pub(super) struct Delayed {
 fn offset_ms(text: &str) -> Result<i64, String> {
     let ms = i64::try_from(millis(duration(text.strip_prefix(['+', '-']).unwrap_or(text))?)).unwrap_or(i64::MAX);
     Ok(if text.starts_with('-') { -ms } else { ms })
+}
+
+/// Parses a bandwidth as `tc` writes it.
+fn bits_per_second(text: &str) -> Result<u64, &'static str> {
+    let text = text.to_lowercase();
+    let units = [("gbit", 1_000_000_000), ("mbit", 1_000_000), ("kbit", 1_000), ("bit", 1)];
+    let parse = |(unit, bits): (&str, u64)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(bits);
+    let rate = if text == "0" { Some(0) } else { units.into_iter().find_map(parse) };
+    rate.ok_or("write a bandwidth like 500kbit, 4mbit or 1gbit")
 }
 
 impl Command {
@@ -168,10 +216,16 @@ impl Command {
             Self::FillDisk(AllByDefault { nodes }) => Fault::FillDisk { nodes },
             Self::Lag(Delayed { nodes, ms }) => Fault::Lag { nodes, ms },
             Self::DropAnswers { nodes: AllByDefault { nodes }, percent } => Fault::DropAnswers { nodes, percent },
+            Self::Throttle { parties: Parties { nodes }, bits_per_second } => {
+                Fault::Throttle { nodes, bits_per_second }
+            }
+            Self::DropPackets { parties: Parties { nodes }, larger_than } => Fault::DropPackets { nodes, larger_than },
+            Self::HangDisk(Nodes { nodes }) => Fault::HangDisk { nodes },
+            Self::ShrinkDisk { nodes: Nodes { nodes }, free_mib } => Fault::ShrinkDisk { nodes, free_mib },
             Self::Status | Self::Env | Self::Timeline => return Request::Status,
             Self::Leader => return Request::Leader,
             Self::Resume(AllByDefault { nodes }) => return Request::Resume { nodes },
-            Self::Chaos(schedule) => return Request::Chaos { seed: schedule.choose_seed(), faults: schedule.faults },
+            Self::Chaos(schedule) => return schedule.request(schedule.choose_seed()),
             Self::Heal => return Request::Heal,
             Self::Add { id } => return Request::Add { id },
             Self::Remove { node } => return Request::Remove { node },

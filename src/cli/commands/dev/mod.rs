@@ -5,13 +5,18 @@ mod control;
 mod render;
 mod start;
 
-use std::{env, path::PathBuf};
+use std::{env, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
-use meshstore_dev::{Error, Fault};
+use meshstore_api::model::millis;
+use meshstore_dev::{Error, Fault, Request};
 use meshstore_platform::{Clock as _, clock::RealClock};
 
-use crate::{failure::Failure, input::options::Options, output::Output};
+use crate::{
+    failure::Failure,
+    input::options::{Options, duration},
+    output::Output,
+};
 
 #[derive(Args, Debug)]
 #[command(
@@ -36,7 +41,7 @@ pub(crate) struct Dev {
 enum Command {
     #[command(flatten)]
     Control(control::Command),
-    /// Test a new cluster under faults, and say whether all its answers were valid
+    /// Test a new cluster under faults, and say whether all its answers were valid and writes went on
     Check(check::Check),
 }
 
@@ -46,15 +51,23 @@ struct ScheduleArgs {
     /// Seed of the schedule of faults; the same one gives the same schedule [default: random]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Faults of the schedule [default: all]
+    /// Faults of the schedule. Without --outage, the last four come up only if you name them [default: all]
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = Fault::NAMES)]
     faults: Vec<String>,
+    /// Let each fault last this long, from 1s to 1h, to outlast leases and sessions. Without it, each lasts 1s to 2s
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    outage: Option<Duration>,
 }
 
 impl ScheduleArgs {
     /// The given seed, or a new one that is short enough to type.
     fn choose_seed(&self) -> u64 {
         self.seed.unwrap_or_else(|| (RealClock.random() % 1_000_000) as u64)
+    }
+
+    /// The request that begins this schedule.
+    fn request(&self, seed: u64) -> Request {
+        Request::Chaos { seed, faults: self.faults.clone(), outage_ms: self.outage.map(millis) }
     }
 }
 

@@ -13,7 +13,7 @@ use std::{
 use clap::Args;
 use futures_util::future::OptionFuture;
 use meshstore_api::model::file_kind::FileKind;
-use meshstore_dev::{Cluster, Options, Request, Status};
+use meshstore_dev::{Cluster, Options, Status};
 use rustix::{
     process::{Pid, Signal, getpgrp, kill_process},
     termios::tcgetpgrp,
@@ -81,9 +81,7 @@ impl Start {
         let mut signals = Signals::listen()?;
         let cluster = signals.interrupt(Cluster::start(&options)).await??;
         if self.chaos {
-            cluster
-                .ask(Request::Chaos { seed: self.schedule.choose_seed(), faults: self.schedule.faults.clone() })
-                .await?;
+            cluster.ask(self.schedule.request(self.schedule.choose_seed())).await?;
         }
         let result = if self.program.is_empty() {
             self.announce(out, &cluster.status())?;
@@ -106,7 +104,7 @@ impl Start {
 
     fn options(&self) -> Result<Options, Failure> {
         if !self.chaos && self.schedule != ScheduleArgs::default() {
-            return Err(Failure::usage("--seed and --faults choose a schedule: pass --chaos, too"));
+            return Err(Failure::usage("--seed, --faults and --outage choose a schedule: pass --chaos, too"));
         }
         let mut options =
             Options { data: self.data.clone(), config: self.config.clone(), tls: self.tls, ..self.nodes.options()? };

@@ -145,47 +145,47 @@ class Cluster:
 
         A group may be `"clients"`. Instead of groups it takes a shape: `"halves"`, `"bridge"` or `"ring"`.
         """
-        self._run("partition", *map(_nodes, groups), *(["--one-way"] if one_way else []))
+        self.run("partition", *map(_nodes, groups), *(["--one-way"] if one_way else []))
 
     def kill(self, node: Nodes) -> None:
         """Kills a node, or several, with SIGKILL. The data stays."""
-        self._run("kill", _nodes(node))
+        self.run("kill", _nodes(node))
 
     def pause(self, nodes: Nodes) -> None:
         """Freezes nodes with SIGSTOP."""
-        self._run("pause", _nodes(nodes))
+        self.run("pause", _nodes(nodes))
 
     def resume(self, nodes: Nodes = "all") -> None:
         """Lets paused nodes go on."""
-        self._run("resume", _nodes(nodes))
+        self.run("resume", _nodes(nodes))
 
     def restart(self, nodes: Nodes) -> None:
         """Starts nodes again, one by one. Those that run are stopped first."""
-        self._run("restart", _nodes(nodes))
+        self.run("restart", _nodes(nodes))
 
     def delay(self, nodes: Nodes, by: float | timedelta) -> None:
         """Delays all that nodes send and receive."""
-        self._run("delay", _nodes(nodes), _time(by))
+        self.run("delay", _nodes(nodes), _time(by))
 
     def skew(self, nodes: Nodes, by: float | timedelta) -> None:
         """Sets the wall clock of nodes ahead, or back if `by` is negative."""
-        self._run("skew", _nodes(nodes), _time(by))
+        self.run("skew", _nodes(nodes), _time(by))
 
     def slow_disk(self, nodes: Nodes, by: float | timedelta) -> None:
         """Makes each sync of nodes take longer."""
-        self._run("slow-disk", _nodes(nodes), _time(by))
+        self.run("slow-disk", _nodes(nodes), _time(by))
 
     def fill_disk(self, nodes: Nodes = "all") -> None:
         """Makes nodes find their disk full."""
-        self._run("fill-disk", _nodes(nodes))
+        self.run("fill-disk", _nodes(nodes))
 
     def lag(self, nodes: Nodes, by: float | timedelta) -> None:
         """Makes nodes apply committed writes up to this late."""
-        self._run("lag", _nodes(nodes), _time(by))
+        self.run("lag", _nodes(nodes), _time(by))
 
     def drop_answers(self, nodes: Nodes = "all", *, percent: int = 100) -> None:
         """Makes nodes execute writes, and lose this share of the answers."""
-        self._run("drop-answers", _nodes(nodes), f"--percent={percent}")
+        self.run("drop-answers", _nodes(nodes), f"--percent={percent}")
 
     def add(self) -> int:
         """Adds a voter, and returns its id."""
@@ -195,18 +195,18 @@ class Cluster:
 
     def remove(self, node: int | str) -> None:
         """Removes a node for good."""
-        self._run("remove", _nodes(node))
+        self.run("remove", _nodes(node))
         self._adopt(self._ask("status"))
 
     def heal(self) -> None:
         """Ends all faults, starts the nodes that are down, and waits until all are ready."""
-        self._run("heal")
+        self.run("heal")
 
     @contextmanager
     def chaos(self, seed: int, *, faults: Iterable[str] = ()) -> Iterator[None]:
         """Injects faults by the schedule of a seed during a `with` block, and then heals. `faults` limits them to these names."""
         names = faults if isinstance(faults, str) else ",".join(faults)
-        self._run("chaos", f"--seed={seed}", *([f"--faults={names}"] if names else []))
+        self.run("chaos", f"--seed={seed}", *([f"--faults={names}"] if names else []))
         try:
             yield
         finally:
@@ -214,16 +214,10 @@ class Cluster:
 
     def timeline(self) -> str:
         """The faults and elections so far, a line for each."""
-        return self._run("timeline")
+        return self.run("timeline")
 
-    def _adopt(self, status: Mapping[str, Any]) -> None:
-        self.directory = Path(status["directory"])
-        self._environment = {name: value for name, value in status["environment"].items() if value is not None}
-
-    def _ask(self, name: str) -> Any:
-        return json.loads(self._run(name, "--json"))
-
-    def _run(self, *words: str) -> str:
+    def run(self, *words: str) -> str:
+        """Runs any command of `meshstore dev` on this cluster, such as `"hang-disk", "leader"`, and returns its output."""
         if not self._supervisor:
             raise RuntimeError("the cluster is not running; use it in a `with` block, or call `start`")
         arguments = [self._command, "dev", f"--cluster={self.directory}", *words]
@@ -231,6 +225,13 @@ class Cluster:
         if done.returncode:
             raise _failure(done.stderr)
         return done.stdout
+
+    def _adopt(self, status: Mapping[str, Any]) -> None:
+        self.directory = Path(status["directory"])
+        self._environment = {name: value for name, value in status["environment"].items() if value is not None}
+
+    def _ask(self, name: str) -> Any:
+        return json.loads(self.run(name, "--json"))
 
 
 class LocalCluster(Cluster):

@@ -24,6 +24,7 @@ def test_every_fault_reaches_the_cluster():
             fault(2, 0.02)
         cluster.skew(3, -timedelta(minutes=1))
         cluster.drop_answers(3, percent=50)
+        assert "leads in term" in cluster.run("timeline")
         cluster.heal()
         with cluster.connect() as db, cluster.chaos(7, faults=["kill", "pause"]):
             db.with_deadline(60).state.put("greeting", "hello")

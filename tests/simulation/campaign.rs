@@ -2,6 +2,7 @@
 //!
 //! * `SIMULATION_SEEDS`: number of seeds; `SIMULATION_SEED`: the first one;
 //! * `SIMULATION_SECONDS`: simulated time of faults in each run;
+//! * `SIMULATION_LIVENESS`: each run has a [liveness phase](super::liveness);
 //! * `SIMULATION_TWICE`: every n-th seed runs twice, and must give the same trace;
 //! * `SIMULATION_VERBOSE`: prints the logs of the nodes;
 //! * `SIMULATION_STOP`: stops after the first failure;
@@ -136,13 +137,24 @@ pub fn run() {
     for (seed, why) in totals.failed.iter().take(3) {
         println!("\nseed {seed}: {why}");
     }
+    for (seed, why) in totals.failed.iter().skip(3) {
+        println!("seed {seed}: {}", why.lines().next().unwrap_or_default());
+    }
     let seeds: Vec<u64> = totals.failed.iter().map(|(seed, _)| *seed).collect();
     assert!(seeds.is_empty(), "failed seeds: {seeds:?}");
 }
 
 /// Runs one seed twice, in a process of its own. Returns why it failed, if it did.
 pub fn run_twice(seed: u64, length: Duration) -> Result<(), String> {
-    let outcome = run_apart(seed, length, "SIMULATION_TWICE", "1");
+    verdict_of_twice(run_apart(seed, length, &[("SIMULATION_TWICE", "1")]))
+}
+
+/// Like [`run_twice`], with a liveness phase.
+pub fn run_twice_with_liveness(seed: u64, length: Duration) -> Result<(), String> {
+    verdict_of_twice(run_apart(seed, length, &[("SIMULATION_TWICE", "1"), ("SIMULATION_LIVENESS", "1")]))
+}
+
+fn verdict_of_twice(outcome: Outcome) -> Result<(), String> {
     assert!(outcome.twice || outcome.failed.is_some());
     outcome.failed.map_or(Ok(()), Err)
 }
@@ -150,13 +162,13 @@ pub fn run_twice(seed: u64, length: Duration) -> Result<(), String> {
 /// Runs one seed with a deliberate bug, in a process of its own. Returns why it failed, if it did.
 #[cfg(feature = "sabotage")]
 pub fn run_with(bug: meshstore::environment::sabotage::Sabotage, seed: u64, length: Duration) -> Option<String> {
-    run_apart(seed, length, "MESHSTORE_SABOTAGE", bug.name()).failed
+    run_apart(seed, length, &[("MESHSTORE_SABOTAGE", bug.name())]).failed
 }
 
-/// Runs one seed in a process of its own, in which a variable has this value.
-fn run_apart(seed: u64, length: Duration, variable: &str, value: &str) -> Outcome {
+/// Runs one seed in a process of its own, with these environment variables.
+fn run_apart(seed: u64, length: Duration, variables: &[(&str, &str)]) -> Outcome {
     let mut command = worker(seed, 1, 1);
-    command.env("SIMULATION_SECONDS", length.as_secs().to_string()).env(variable, value);
+    command.env("SIMULATION_SECONDS", length.as_secs().to_string()).envs(variables.iter().copied());
     let mut ended = None;
     follow(command.spawn().unwrap(), |outcome| {
         ended = Some(outcome);

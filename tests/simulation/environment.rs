@@ -1,6 +1,7 @@
 //! The environment of a simulated node: turmoil's network and clock, a simulated disk, and randomness from a seed.
 
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
@@ -15,6 +16,7 @@ use meshstore::{
     },
     error::Fault,
 };
+use meshstore_dev::node::Network;
 use meshstore_test_support::{sim_disk::SimDisk, simulated::SimNet};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
@@ -25,6 +27,9 @@ const EPOCH_MS: u64 = 1_767_225_600_000;
 
 /// For how long a node that lags applies entries each time, in milliseconds: longer than between two of its attempts.
 const APPLY_WINDOW_MS: u64 = 5;
+
+/// How often a worker on a hung disk looks whether that is over.
+const HUNG_POLL: Duration = Duration::from_millis(20);
 
 /// Settings that faults change while a node runs.
 pub struct Knobs {
@@ -38,6 +43,11 @@ pub struct Knobs {
     apply_every_ms: AtomicU64,
     /// Whether storage loses the next record.
     loses_record: AtomicBool,
+    is_disk_hung: AtomicBool,
+    /// The names of the workers that have ever changed the disk.
+    disk_writers: Mutex<BTreeSet<&'static str>>,
+    /// The faults of the node's links, as `meshstore dev` makes them.
+    pub network: Network,
 }
 
 impl Default for Knobs {
@@ -48,6 +58,9 @@ impl Default for Knobs {
             disk_step_us: AtomicU64::new(0),
             apply_every_ms: AtomicU64::new(0),
             loses_record: AtomicBool::new(false),
+            is_disk_hung: AtomicBool::new(false),
+            disk_writers: Mutex::default(),
+            network: Network::default(),
         };
         knobs.set_disk_step(DISK_STEP);
         knobs
@@ -65,6 +78,15 @@ impl Knobs {
 
     pub fn set_disk_step(&self, most: Duration) {
         self.disk_step_us.store(u64::try_from(most.as_micros()).unwrap(), Ordering::SeqCst);
+    }
+
+    pub fn set_disk_hung(&self, is_hung: bool) {
+        self.is_disk_hung.store(is_hung, Ordering::SeqCst);
+    }
+
+    /// Whether a worker is stuck. One thread runs all nodes, so a write cannot block; instead, a worker that writes gets no step.
+    fn is_stuck(&self, worker: &str) -> bool {
+        self.is_disk_hung.load(Ordering::SeqCst) && self.disk_writers.lock().unwrap().contains(worker)
     }
 
     pub fn set_apply_every(&self, period: Duration) {
@@ -93,7 +115,7 @@ pub fn environment(disk: &SimDisk, knobs: &Arc<Knobs>, seed: u64) -> Environment
     Environment {
         disk: Arc::new(disk.clone()),
         clock: Arc::new(SimClock { rng: rng(0), knobs: knobs.clone() }),
-        executor: Arc::new(SlowTasks { rng: rng(1), knobs: knobs.clone() }),
+        executor: Arc::new(SlowTasks { rng: rng(1), knobs: knobs.clone(), disk: disk.clone() }),
         net: Arc::new(SimNet),
     }
 }
@@ -127,31 +149,43 @@ impl Clock for SimClock {
 /// that other nodes have seen.
 struct SlowTasks {
     rng: Mutex<StdRng>,
+    disk: SimDisk,
     knobs: Arc<Knobs>,
 }
 
 impl Executor for SlowTasks {
-    fn start(&self, _: &'static str, worker: Box<dyn Worker>, signal: Signal) -> Running {
+    fn start(&self, name: &'static str, worker: Box<dyn Worker>, signal: Signal) -> Running {
         let mut rng = StdRng::seed_from_u64(self.rng.lock().unwrap().random());
         let knobs = self.knobs.clone();
+        let disk = self.disk.clone();
         let (sender, running) = tokio::sync::oneshot::channel();
         tokio::spawn(async move {
             // Nobody listens any more if the node is already gone.
-            let _ = sender.send(drive_slowly(worker, signal, &mut rng, &knobs).await);
+            let _ = sender.send(drive_slowly(name, worker, signal, &mut rng, &knobs, &disk).await);
         });
         running
     }
 }
 
 async fn drive_slowly(
+    name: &'static str,
     mut worker: Box<dyn Worker>,
     signal: Signal,
     rng: &mut StdRng,
     knobs: &Knobs,
+    disk: &SimDisk,
 ) -> Result<(), Fault> {
     loop {
         tokio::time::sleep(pause(rng, knobs)).await;
-        match worker.step()? {
+        while knobs.is_stuck(name) {
+            tokio::time::sleep(HUNG_POLL).await;
+        }
+        let operations = disk.operations();
+        let step = worker.step()?;
+        if disk.operations() > operations {
+            knobs.disk_writers.lock().unwrap().insert(name);
+        }
+        match step {
             Step::Again => {}
             Step::Wait => signal.raised().await,
             Step::WaitFor(time) => drop(tokio::time::timeout(time, signal.raised()).await),

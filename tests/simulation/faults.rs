@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use meshstore_test_support::sim_disk::Loss;
+use meshstore_test_support::{lasting::Lasting, sim_disk::Loss};
 use rand::{
     Rng,
     rngs::StdRng,
@@ -59,6 +59,12 @@ pub enum Fault {
     LoseRecord(u64),
     /// The current leader's storage loses the next record.
     LeaderLosesRecord,
+    /// A node gets a fault that ends only with `LastingEnds`. Only for runs with a liveness phase.
+    Lasting(u64, Lasting),
+    /// The current leader gets such a fault.
+    LeaderLasting(Lasting),
+    /// Links, hung disks and clocks are healed of all lasting faults.
+    LastingEnds,
 }
 
 /// Usual longest duration of a disk step.
@@ -180,6 +186,23 @@ pub fn lags(rng: &mut StdRng, length: Duration) -> Vec<(Duration, Fault)> {
         at = ends + Duration::from_millis(rng.random_range(500..6_000));
     }
     lags
+}
+
+/// Before a liveness phase: its thin links, lost packets, hung disks and wrong clocks also come and go among the other faults. One
+/// node has them at a time, so a majority of the clocks is always right.
+pub fn passing(rng: &mut StdRng, nodes: u64, length: Duration) -> Vec<(Duration, Fault)> {
+    let mut faults = Vec::new();
+    let mut at = Duration::from_millis(rng.random_range(1_000..8_000));
+    while at < length {
+        let thin = Lasting::ThinLinks(rng.random_range(1..=20) * 1_000_000);
+        let fault = *[thin, Lasting::LargePacketsLost, Lasting::HungDisk, Lasting::ClockAhead].choose(rng).unwrap();
+        let node = rng.random_range(1..=nodes);
+        faults.push((at, if rng.random_bool(0.5) { Fault::LeaderLasting(fault) } else { Fault::Lasting(node, fault) }));
+        at += Duration::from_millis(rng.random_range(500..12_000));
+        faults.push((at, Fault::LastingEnds));
+        at += Duration::from_millis(rng.random_range(1_000..15_000));
+    }
+    faults
 }
 
 /// Length of a storm.

@@ -28,6 +28,8 @@ pub enum Event {
     Churned { change: String, told: String },
     /// A node has said that it needs no old key.
     Rotated { node: u64 },
+    /// The summary of a liveness phase that was passed.
+    Live(String),
     /// The members of the cluster at the end.
     Members { nodes: Vec<u64> },
     /// The status that a node reported at the end.

@@ -30,6 +30,7 @@ mod environment;
 mod faults;
 mod invariants;
 mod ledger;
+mod liveness;
 mod world;
 
 use std::{ops::Range, process::Command, time::Duration};
@@ -49,11 +50,21 @@ fn number(name: &str) -> Option<u64> {
 
 /// Runs one seed and checks every invariant. Panics with the seed and a description of the failure.
 fn run(seed: u64, length: Duration) -> Report {
-    let report = world::run_script(seed, length, Script { workload: campaign::workload(), ..Script::default() });
+    let workload = campaign::workload();
+    let script = match number("SIMULATION_LIVENESS") {
+        Some(_) => world::script_with_liveness(seed, workload),
+        None => Script { workload, ..Script::default() },
+    };
+    run_with_script(seed, length, script)
+}
+
+fn run_with_script(seed: u64, length: Duration, script: Script) -> Report {
+    let replay = world::replay(seed, length, &script);
+    let report = world::run_script(seed, length, script);
     if let Err(broken) = invariants::check(&report) {
         let history = report.ledger.history();
         let kept = campaign::keep_histories(seed, &report);
-        panic!("{broken}\n{}\nhistories: {kept}\n{history}", world::replay(seed, length));
+        panic!("{broken}\n{replay}\nhistories: {kept}\n{history}");
     }
     report
 }

@@ -28,8 +28,10 @@ use meshstore_check::{
     history::Verdict,
     workloads::{self, Stage, Workload},
 };
+use meshstore_dev::{Links, NodeFaults, Party};
 use meshstore_test_support::{
     keys::KeyFile,
+    lasting::{EXCURSION, Lasting, Scenario, THIN_LINK_DELAY, YEAR_MS},
     sim_disk::{Loss, SimDisk},
 };
 use openraft::entry::RaftEntry;
@@ -51,6 +53,7 @@ use super::{
         Fault, {self},
     },
     ledger::{Event, Ledger},
+    liveness::{self, Liveness},
 };
 
 /// Simulated time after the last fault, after which a run that has not ended counts as stuck.
@@ -70,6 +73,10 @@ const DISTANCE: u64 = 0xD1_57A;
 const SLEEPS: u64 = 0x51_EE9;
 /// Mixed into the seed for leaders that lag.
 const LAGS: u64 = 0x1A65;
+/// Mixed into the seed for the size and the lasting faults of a run with a liveness phase.
+const LIVENESS: u64 = 0x11FE;
+/// Mixed into the seed for the same faults before that phase.
+const PASSING: u64 = 0xBA55;
 /// In one seed of so many, the leader answers reads without asking a quorum.
 pub const LEASE_READS: u64 = 4;
 /// How many calls may begin in a quarter of a second. Without a limit one seed in ten has ten times as many calls as the others,
@@ -79,6 +86,8 @@ const CALLS: u64 = 15;
 const RESERVE_BYTES: u64 = 4 << 20;
 /// Size of a node's log segments in bytes: small, so that they are often completed and purged.
 const SEGMENT_BYTES: u64 = 128 << 10;
+/// In a run with a liveness phase, the size of the retained log and of the recent changes for watchers: small against the load.
+const RETAINED_BYTES: u64 = 1 << 20;
 
 /// The results of a run.
 pub struct Report {
@@ -137,6 +146,8 @@ struct World<'a> {
     coup: Option<usize>,
     /// Later steps of faults such as a coup, with their times.
     later: Vec<(Duration, Fault)>,
+    /// The lasting faults of the network.
+    links: Links,
 }
 
 /// Settings that all nodes share, chosen by the seed.
@@ -153,6 +164,8 @@ struct Settings {
     /// Whether the leader answers reads without asking a quorum.
     lease_reads: bool,
     encrypted: bool,
+    /// Whether the run has a liveness phase. Other runs keep the network and the settings that their seeds have always had.
+    liveness: bool,
 }
 
 impl Settings {
@@ -170,6 +183,7 @@ impl Settings {
             check_entries: 1 << rng.random_range(4..9),
             lease_reads: false,
             encrypted: false,
+            liveness: false,
         }
     }
 }
@@ -202,32 +216,48 @@ pub struct Script {
     pub workload: Option<&'static str>,
     /// Whether the nodes [encrypt](encryption).
     pub encrypted: bool,
+    /// A phase after the faults. The members do not change in such a run, since they decide what a majority is.
+    pub liveness: Option<Liveness>,
+}
+
+/// The script of a seed that also chooses a liveness phase.
+pub fn script_with_liveness(seed: u64, workload: Option<&'static str>) -> Script {
+    let mut rng = StdRng::seed_from_u64(seed ^ LIVENESS);
+    let nodes = if rng.random_bool(0.75) { 3 } else { 5 };
+    let liveness = Liveness::of(Scenario::choose(&mut rng, nodes));
+    Script { nodes: Some(nodes), workload, liveness: Some(liveness), ..Script::default() }
 }
 
 /// The command that runs a failed seed again.
-pub fn replay(seed: u64, length: Duration) -> String {
-    format!("replay: scripts/simulate --seed {seed} --seeds 1 --seconds {}", length.as_secs())
+pub fn replay(seed: u64, length: Duration, script: &Script) -> String {
+    if script.faults.is_some() {
+        return "replay: run this test again".into();
+    }
+    let liveness = if script.liveness.is_some() { " --liveness" } else { "" };
+    format!("replay: scripts/simulate --seed {seed} --seeds 1 --seconds {}{liveness}", length.as_secs())
 }
 
 /// Runs a seed, with faults for `length` of simulated time. The script replaces some of the seed's choices.
 pub fn run_script(seed: u64, length: Duration, script: Script) -> Report {
     align_task_ids();
+    let replay = replay(seed, length, &script);
     let mut rng = StdRng::seed_from_u64(seed);
     let mut settings = Settings::of(&mut rng);
     settings.nodes = script.nodes.unwrap_or(settings.nodes);
     settings.lease_reads = seed.is_multiple_of(LEASE_READS);
     settings.encrypted = script.encrypted;
+    settings.liveness = script.liveness.is_some();
     let mut chance = StdRng::seed_from_u64(seed ^ CHURN);
     let scripted = script.faults.is_some();
-    let coming = match script.faults {
-        Some(_) => Coming::default(),
-        None => churn::plan(&mut chance, settings.nodes, length),
+    let coming = match scripted || settings.liveness {
+        true => Coming::default(),
+        false => churn::plan(&mut chance, settings.nodes, length),
     };
     settings.spares = coming.spares;
     let ledger = Ledger::default();
     let mut sim = turmoil::Builder::new()
         .rng_seed(rng.random())
-        .simulation_duration(length + STUCK * 2)
+        .simulation_duration(length + STUCK * 2 + liveness::MAX_LENGTH)
         .tick_duration(Duration::from_millis(1))
         .min_message_latency(Duration::from_micros(200))
         .max_message_latency(faults::DELAY)
@@ -249,6 +279,13 @@ pub fn run_script(seed: u64, length: Duration, script: Script) -> Report {
         faults.extend(faults::sleeps(&mut StdRng::seed_from_u64(seed ^ SLEEPS), settings.nodes, length));
         faults.extend(faults::lags(&mut StdRng::seed_from_u64(seed ^ LAGS), length));
     }
+    if settings.liveness && !scripted {
+        // Age limits can hold only while a majority of the clocks is right.
+        faults.retain(|(_, fault)| !matches!(fault, Fault::Clock(..) | Fault::Wake(..)));
+        faults.extend(faults::passing(&mut StdRng::seed_from_u64(seed ^ PASSING), settings.nodes, length));
+        // What is in force when the phase begins does not end by itself.
+        faults.retain(|(at, _)| *at < length);
+    }
     faults.extend(coming.faults.iter().cloned());
     faults.sort_by_key(|(at, _)| *at);
     if !coming.changes.is_empty() {
@@ -258,22 +295,46 @@ pub fn run_script(seed: u64, length: Duration, script: Script) -> Report {
         plan.working.fetch_add(1, Ordering::SeqCst);
         sim.client("keeper", encryption::operate(plan.clone(), keys, seed));
     }
+    let stage = Rc::new(RefCell::new(liveness::Stage::Passed));
+    if let Some(liveness) = &script.liveness {
+        stage.replace(liveness::Stage::Preparing);
+        let disks = hosts.iter().map(|host| host.disk.clone()).collect();
+        sim.client("liveness", liveness::check(plan.clone(), liveness.clone(), disks, stage.clone(), seed ^ LIVENESS));
+    }
     let count = faults.len();
-    let mut world = World { sim, hosts, ledger, distant: false, coup: None, later: Vec::new() };
+    let mut world =
+        World { sim, hosts, ledger, distant: false, coup: None, later: Vec::new(), links: Links::default() };
     let mut faults = faults.into_iter().peekable();
     let mut healed_at = None;
-    let replay = replay(seed, length);
+    // The times of the faults count from here.
+    let mut prepared_at = Duration::ZERO;
     loop {
         let now = world.sim.elapsed();
-        while let Some((_, fault)) = faults.next_if(|(at, _)| *at <= now) {
+        if matches!(*stage.borrow(), liveness::Stage::Preparing) {
+            prepared_at = now;
+        }
+        while let Some((_, fault)) = faults.next_if(|(at, _)| prepared_at + *at <= now) {
             world.inflict(fault);
         }
         world.go_on(now);
-        if faults.peek().is_none() && now > length && healed_at.is_none() {
+        if faults.peek().is_none() && now > prepared_at + length && healed_at.is_none() {
             plan.stage.close();
-            world.heal_all();
-            *plan.healed.lock().unwrap() = true;
-            healed_at = Some(now);
+            let mut stage = stage.borrow_mut();
+            match (&*stage, &script.liveness) {
+                (liveness::Stage::Prepared, Some(liveness)) => {
+                    let victims = world.begin_liveness(&liveness.scenario);
+                    *stage = liveness::Stage::Begun { victims, had_faults: count > 0 };
+                }
+                (liveness::Stage::Passed, _) => {
+                    if settings.liveness {
+                        world.inflict(Fault::LastingEnds);
+                    }
+                    world.heal_all();
+                    *plan.healed.lock().unwrap() = true;
+                    healed_at = Some(now);
+                }
+                _ => {}
+            }
         }
         let stuck = healed_at.is_some_and(|healed| now > healed + STUCK);
         assert!(!stuck, "not concluded after {now:?}: {}\n{replay}\n{}", plan.stuck(), world.ledger.history());
@@ -450,7 +511,91 @@ impl World<'_> {
             // no time has passed.
             Fault::Wake(id, _) if self.ledger.leader() == Some(id) => {}
             Fault::Wake(id, slept) => self.host(id).knobs.sleep(slept),
+            Fault::Lasting(id, fault) => self.afflict(id, fault),
+            Fault::LeaderLasting(fault) => self.at_leader(|world, leader| world.afflict(leader, fault)),
+            Fault::LastingEnds => {
+                self.links = Links::default();
+                self.apply_links();
+                for host in &self.hosts {
+                    host.knobs.set_disk_hung(false);
+                    host.knobs.set_clock(0);
+                }
+            }
         }
+    }
+
+    fn ids(&self) -> Vec<u64> {
+        (1..=self.hosts.len() as u64).collect()
+    }
+
+    fn afflict(&mut self, id: u64, fault: Lasting) {
+        match fault {
+            Lasting::Unhealed => {}
+            Lasting::Down => self.crash(id, Loss::Torn),
+            Lasting::HungDisk => self.host(id).knobs.set_disk_hung(true),
+            Lasting::FullDisk => self.host(id).disk.fill_up(0),
+            Lasting::ClockAhead => self.host(id).knobs.set_clock(YEAR_MS),
+            Lasting::Isolated | Lasting::Deaf | Lasting::Mute | Lasting::ThinLinks(_) | Lasting::LargePacketsLost => {
+                let all = self.ids();
+                fault.add_to(&mut self.links, id, &all);
+                self.apply_links();
+            }
+        }
+    }
+
+    fn apply_links(&self) {
+        let peers = self.ids().into_iter().map(|id| (id, format!("n{id}:7501"))).collect();
+        for (id, host) in (1..).zip(&self.hosts) {
+            let mut faults = NodeFaults::default();
+            self.links.apply(id, &peers, &mut faults);
+            host.knobs.network.set_faults(faults);
+        }
+    }
+
+    /// Heals a majority, and turns the lasting faults on. Returns the other nodes, with their faults.
+    fn begin_liveness(&mut self, scenario: &Scenario) -> Vec<(u64, Lasting)> {
+        self.ledger.record_at(self.sim.elapsed(), Event::Fault(format!("{scenario:?}")));
+        let all = self.ids();
+        let leader = self.ledger.leader().expect("a leader has taken the first writes");
+        let victims = scenario.victims(&all, leader);
+        let healed: Vec<u64> = all.iter().copied().filter(|id| !victims.contains(&(*id, Lasting::Unhealed))).collect();
+        self.coup = None;
+        self.later.clear();
+        self.inflict(Fault::LastingEnds);
+        self.inflict(Fault::Delay(faults::DELAY));
+        self.inflict(Fault::Lose(0));
+        for (a, b) in all.iter().flat_map(|a| all.iter().map(move |b| (*a, *b))).filter(|(a, b)| a < b) {
+            if !self.distant {
+                self.sim.set_link_max_message_latency(format!("n{a}"), format!("n{b}"), faults::DELAY);
+            }
+            if healed.contains(&a) && healed.contains(&b) {
+                self.sim.repair(format!("n{a}"), format!("n{b}"));
+            }
+        }
+        for id in healed {
+            self.restart(id);
+            let host = self.host(id);
+            host.knobs.set_disk_step(faults::DISK_STEP);
+            host.knobs.set_apply_every(Duration::ZERO);
+            if scenario.limits_disks() {
+                // A node whose disk was full has yet to take its reserve back.
+                let reserved = host.disk.reserved();
+                host.disk.fill_up(liveness::FREE_BYTES + RESERVE_BYTES.saturating_sub(reserved));
+            }
+        }
+        if let Some(bits_per_second) = scenario.bits_per_second {
+            for id in all {
+                self.links.throttle(Party::Node(id), bits_per_second);
+                self.links.delay(id, if self.distant { Duration::ZERO } else { THIN_LINK_DELAY });
+            }
+            self.apply_links();
+        }
+        victims.iter().for_each(|(id, fault)| self.inflict(Fault::Lasting(*id, *fault)));
+        if scenario.clock_excursion {
+            self.inflict(Fault::Clock(leader, YEAR_MS));
+            self.later.push((self.sim.elapsed() + EXCURSION, Fault::Clock(leader, 0)));
+        }
+        victims
     }
 
     /// Causes a fault at the node that last became leader, if one has.
@@ -606,7 +751,10 @@ impl Life {
         let config = Config { encryption: self.keys.as_ref().map(KeyFile::config), ..config(id, self.settings) };
         // Each start makes other random choices, but the same ones in every run of the seed.
         let life = self.seed ^ turmoil::sim_elapsed().unwrap_or_default().as_nanos() as u64;
-        let environment = environment::environment(&self.disk, &self.knobs, life);
+        let mut environment = environment::environment(&self.disk, &self.knobs, life);
+        if self.settings.liveness {
+            environment.net = self.knobs.network.wrap(environment.net);
+        }
         let observer = Some(ledger.observer(id, self.knobs.clone()));
         let runtime = tokio::runtime::Handle::current();
         let ended = server::serve(environment, config, observer, runtime, self.stop.notified()).await;
@@ -646,5 +794,9 @@ fn config(id: u64, settings: Settings) -> Config {
     config.cluster.raft.segment_bytes = SEGMENT_BYTES;
     config.cluster.raft.check_entries = settings.check_entries;
     config.cluster.raft.lease_reads = settings.lease_reads;
+    if settings.liveness {
+        config.cluster.raft.keep_bytes = RETAINED_BYTES;
+        config.cluster.limits.watch_bytes = RETAINED_BYTES as usize;
+    }
     config
 }

@@ -86,6 +86,8 @@ struct Contents {
     dirty: BTreeSet<usize>,
     /// The handle that has locked the file.
     locked: Option<u64>,
+    /// Shared with every open handle.
+    handles: Arc<()>,
 }
 
 const ROOT: Ino = 0;
@@ -167,6 +169,32 @@ impl SimDisk {
         inner.capacity = Some(inner.used() + left);
     }
 
+    /// Bytes of all files, and all reserved bytes.
+    pub fn used(&self) -> u64 {
+        self.inner().used()
+    }
+
+    /// Bytes that are reserved but not written.
+    pub fn reserved(&self) -> u64 {
+        self.inner().allocated.values().sum()
+    }
+
+    /// Frees the memory of removed files that are closed, and that no crash can bring back.
+    pub fn discard_removed_files(&self) {
+        let mut inner = self.inner();
+        let mut named = BTreeSet::new();
+        for node in inner.nodes.values() {
+            if let Node::Directory(Directory { live, durable, pending }) = node {
+                named.extend(live.values().chain(durable.values()).copied());
+                named.extend(pending.iter().flatten().filter_map(|(_, ino)| *ino));
+            }
+        }
+        inner.nodes.retain(|ino, node| match node {
+            Node::File(contents) => named.contains(ino) || Arc::strong_count(&contents.handles) > 1,
+            Node::Directory(_) => true,
+        });
+    }
+
     /// Lets the next `sync` of a file fail. As on Linux, its pages then count as clean: a later `sync` succeeds without writing
     /// them.
     pub fn fail_next_sync(&self) {
@@ -239,7 +267,8 @@ impl SimDisk {
     fn handle(&self, ino: Ino, writable: bool) -> Box<dyn File> {
         let mut inner = self.inner();
         inner.next += 1;
-        Box::new(SimFile { disk: self.clone(), ino, id: inner.next, epoch: inner.epoch, writable })
+        let _handle = inner.file(ino).map(|contents| Arc::clone(&contents.handles)).unwrap_or_default();
+        Box::new(SimFile { disk: self.clone(), ino, id: inner.next, epoch: inner.epoch, writable, _handle })
     }
 }
 
@@ -605,6 +634,7 @@ struct SimFile {
     id: u64,
     epoch: u64,
     writable: bool,
+    _handle: Arc<()>,
 }
 
 impl SimFile {

@@ -10,7 +10,7 @@ use meshstore_api::{
     error::Fault,
     model::{ScopeId, key, keyspace},
 };
-use meshstore_store::integrity::{Audit, Auditor};
+use meshstore_store::integrity::{Audit, Auditor, ScopeAccount};
 
 use crate::{
     meta::Meta,
@@ -35,6 +35,15 @@ struct AccountAudit {
 impl Audit for AccountAudit {
     fn is_live(&self, key: &[u8]) -> bool {
         key::scope_of(key).is_some_and(|scope| self.meta.is_live(scope))
+    }
+
+    fn account(&self, prefix: &[u8]) -> Option<ScopeAccount> {
+        let account = self.meta.scopes.get(&key::scope_of(prefix)?).map(|scope| scope.account).unwrap_or_default();
+        Some(ScopeAccount { pairs: account.count, bytes: account.bytes })
+    }
+
+    fn accounted_bytes(&self) -> Option<u64> {
+        Some(self.meta.scopes.values().map(|scope| scope.account.bytes).sum())
     }
 
     fn count(&self, pair_key: &[u8], value: &[u8]) -> Result<(), Fault> {

@@ -16,8 +16,25 @@ pub trait Audit: Send + Sync {
     /// Whether the key's scope still exists. Pairs of dropped scopes are garbage: merges and compaction skip them, and they must
     /// not be counted.
     fn is_live(&self, key: &[u8]) -> bool;
+    /// The expected totals of the scope with this key prefix; `None` if they are not known. They tell how much of the files is garbage.
+    fn account(&self, _prefix: &[u8]) -> Option<ScopeAccount> {
+        None
+    }
+    /// The bytes of all accounts together; `None` if they are not known.
+    fn accounted_bytes(&self) -> Option<u64> {
+        None
+    }
     /// Adds one live pair to the recomputed totals.
     fn count(&self, key: &[u8], value: &[u8]) -> Result<(), Fault>;
     /// `Ok` if all accounts agree, else a description of the difference.
     fn finish(self: Box<Self>) -> Result<(), String>;
+}
+
+/// The live pairs of a scope.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ScopeAccount {
+    /// Their number.
+    pub pairs: u64,
+    /// The size of their keys and values. It may differ from the stored size by some overhead for each pair.
+    pub bytes: u64,
 }

@@ -2,8 +2,9 @@
 //! log-structured merge (LSM) tree.
 //!
 //! The source of truth on disk is the Raft log (which lives elsewhere) and two kinds of checksummed, write-once files: *runs*,
-//! each the content of one flushed memtable, and one *base*, which holds everything up to a log position. A pointer file, the
-//! manifest, names them. Reads use these files directly, through filters and a cache of their blocks. sled holds a copy of the
+//! each the content of one flushed memtable, and the *parts* of the *base*, which hold everything up to a log position,
+//! each for one key range. A pointer file, the manifest, names them.
+//! Reads use these files directly, through filters and a cache of their blocks. sled holds a copy of the
 //! mesh's own keyspaces for reads by key; it can be deleted and rebuilt at any time, so nothing depends on its durability.
 //!
 //! ```text
@@ -52,6 +53,7 @@ pub use files::rewrite::{Rewrite, RewriteProgress};
 pub use index::engine::Pair;
 pub use read::view::{View, ViewError};
 pub use recovery::offline::{Archive, Pairs};
+pub use recovery::outdated::Outdated;
 pub use recovery::replace::{Prepared, Replacement, set_aside};
 pub use snapshot::backup::Backup;
 pub use snapshot::receive::{Built, Incoming, ReceiveError, Received, Replaced};

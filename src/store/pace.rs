@@ -3,7 +3,10 @@
 //! All nodes of a cluster flush at about the same log position, so without pauses the work that follows a flush would slow down
 //! clients on all of them at once. So a worker rests after each step, unless somebody waits for its result.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicI64, Ordering},
+    time::Duration,
+};
 
 use meshstore_platform::{Clock, Step};
 
@@ -44,6 +47,42 @@ impl Pace {
         let pause = clock.monotonic().saturating_sub(self.0).saturating_mul(PAUSE_FACTOR).min(MAX_PAUSE);
         if hurry || pause.is_zero() { Step::Again } else { Step::WaitFor(pause) }
     }
+}
+
+/// Slows the writer down to the pace of a compaction: it holds the bytes that may be written before the compactor's next step.
+pub(crate) struct Throttle(AtomicI64);
+
+impl Throttle {
+    pub(crate) fn lifted() -> Self {
+        Self(AtomicI64::new(i64::MAX))
+    }
+
+    pub(crate) fn lift(&self) {
+        self.0.store(i64::MAX, Ordering::Relaxed);
+    }
+
+    pub(crate) fn allow(&self, bytes: u64) {
+        self.0.store(signed(bytes), Ordering::Relaxed);
+    }
+
+    /// Allows so many bytes, less what the writer has overdrawn.
+    pub(crate) fn allow_more(&self, bytes: u64) {
+        self.0.fetch_min(0, Ordering::Relaxed);
+        self.0.fetch_add(signed(bytes), Ordering::Relaxed);
+    }
+
+    /// Counts written bytes. Returns whether the writer has to wait now.
+    pub(crate) fn spend(&self, bytes: u64) -> bool {
+        self.0.fetch_sub(signed(bytes), Ordering::Relaxed) <= signed(bytes)
+    }
+
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.0.load(Ordering::Relaxed) <= 0
+    }
+}
+
+fn signed(bytes: u64) -> i64 {
+    i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use meshstore_api::error::Fault;
 use meshstore_platform::{Environment, Signal};
 use tokio::sync::watch;
 
@@ -16,7 +17,7 @@ use crate::{
     Options,
     files::{Files, rewrite::Rewrite},
     integrity::Auditor,
-    pace::Progress,
+    pace::{Progress, Throttle},
     read::{open_views::OpenViews, tables::Tables},
 };
 
@@ -51,6 +52,13 @@ pub(crate) struct Shared {
     opened_at: Duration,
     /// Bytes written so far by the compaction under way.
     pub(crate) compacting_bytes: AtomicU64,
+    /// The temporary space that the next compaction needs, in bytes.
+    pub(crate) compaction_bytes: AtomicU64,
+    /// The free space that the store tries to leave on the disk, in bytes.
+    pub(crate) min_free_bytes: AtomicU64,
+    /// Whether a compaction has to free the files that snapshots keep, or else the disk gets short of space.
+    pub(crate) needs_pinned_space: AtomicBool,
+    pub(crate) throttle: Throttle,
     pub(crate) flusher: Signal,
     pub(crate) merger: Signal,
     pub(crate) compactor: Signal,
@@ -88,6 +96,10 @@ impl Shared {
             scrubbed_percent: AtomicU8::new(100),
             opened_at: active_since,
             compacting_bytes: AtomicU64::new(0),
+            compaction_bytes: AtomicU64::new(0),
+            min_free_bytes: AtomicU64::new(0),
+            needs_pinned_space: AtomicBool::new(false),
+            throttle: Throttle::lifted(),
             flusher: Signal::default(),
             merger: Signal::default(),
             compactor: Signal::default(),
@@ -125,6 +137,19 @@ impl Shared {
 
     pub(crate) fn is_short_of_space(&self) -> bool {
         self.short_of_space.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn min_free_bytes(&self) -> u64 {
+        self.min_free_bytes.load(Ordering::Acquire).max(self.options.floor_bytes)
+    }
+
+    /// The free bytes that neither the node nor the next compaction needs. Garbage and the index may use them.
+    pub(crate) fn spare_bytes(&self) -> Result<u64, Fault> {
+        if self.is_short_of_space() {
+            return Ok(0);
+        }
+        let needed = self.min_free_bytes().saturating_add(self.compaction_bytes.load(Ordering::Acquire));
+        Ok(self.files.free_bytes()?.saturating_sub(needed))
     }
 
     pub(crate) fn wake_workers(&self) {

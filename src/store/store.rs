@@ -23,6 +23,7 @@ use crate::{
     index::{engine::Pair, merger::Merger},
     integrity::Auditor,
     memtable::flush::Flusher,
+    pace::pair_bytes,
     read::{
         self,
         tables::FrozenTable,
@@ -83,7 +84,7 @@ pub struct Options {
     pub undo_bytes: usize,
     /// Pairs that the merger writes to the index in one step. Smaller steps delay its readers less.
     pub merge_pairs: usize,
-    /// Base and runs are joined once the runs together are larger than the base, and larger than this, in bytes.
+    /// The runs are merged into the base once they, or the garbage, are a quarter of the live data, and larger than this, in bytes.
     pub compact_bytes: u64,
     /// Runs are also joined when there are more of them than this.
     pub compact_runs: usize,
@@ -175,7 +176,7 @@ impl Store {
     ) -> Result<(Self, Vec<NamedWorker>), Fault> {
         let OpenedFiles { files, is_scrubbed } = start(environment, &options, &*auditor)?;
         let shared = Arc::new(Shared::new(environment.clone(), options, auditor, files));
-        let mut compactor = Compactor::new(shared.clone());
+        let mut compactor = Compactor::new(shared.clone())?;
         if !is_scrubbed {
             compactor.begin_scrub()?;
         }
@@ -210,7 +211,7 @@ impl Store {
             frozen_bytes: tables.frozen_bytes(),
             runs: set.runs.len(),
             run_bytes: set.runs.iter().map(|run| run.bytes).sum(),
-            base_bytes: set.base.as_ref().map_or(0, |base| base.bytes),
+            base_bytes: set.parts.iter().map(|part| part.bytes).sum(),
             compacting_bytes: self.0.compacting_bytes.load(Ordering::Acquire),
             undo_bytes: views.pinned_bytes(),
             open_views: views.count(),
@@ -243,6 +244,10 @@ impl Store {
         if tables.active.is_empty() {
             let now = self.0.environment.clock.monotonic();
             self.0.ages.lock().unwrap_or_else(PoisonError::into_inner).written_since = Some(now);
+        }
+        if self.0.throttle.spend(pairs.iter().map(pair_bytes).sum::<usize>() as u64) {
+            // It may be resting between two steps.
+            self.0.compactor.raise();
         }
         for (key, value) in pairs {
             tables.active.insert(revision, key, value);
@@ -311,21 +316,20 @@ impl Store {
             return;
         }
         self.0.update(|tables| {
-            let base_revision = tables.files.base.as_ref().map_or(0, |base| base.revision);
-            let next = Arc::new(tables.active.successor(checkpoint.revision, base_revision));
+            let next = Arc::new(tables.active.successor(checkpoint.revision, tables.files.base_revision()));
             let table = std::mem::replace(&mut tables.active, next);
             tables.frozen.insert(0, Arc::new(FrozenTable { table, checkpoint }));
         });
     }
 
-    /// Backpressure: whether the writer is so far ahead of the flusher that it should pause.
+    /// Backpressure: whether the writer is so far ahead of the flusher or the compactor that it should pause.
     pub fn is_backed_up(&self) -> bool {
         let tables = self.0.tables.load();
         let flush_bytes = self.0.options.flush_bytes;
         let unflushed_bytes = tables.memtable_bytes().saturating_sub(tables.active.superseded_bytes());
         // With nothing frozen, the flusher has nothing to do and the writer need not wait for it.
         let is_too_large = !tables.frozen.is_empty() && unflushed_bytes >= flush_bytes.saturating_add(flush_bytes / 2);
-        is_too_large || tables.frozen.len() >= MAX_FROZEN_TABLES
+        is_too_large || tables.frozen.len() >= MAX_FROZEN_TABLES || self.0.throttle.is_exhausted()
     }
 
     /// Does nothing. The store learns from the checkpoints which scopes are dropped, and compaction removes their pairs.
@@ -360,7 +364,7 @@ impl Store {
 
     /// Begins to receive a snapshot.
     pub fn receive(&self) -> Result<Incoming, Fault> {
-        Incoming::begin(self.0.clone())
+        Ok(Incoming::begin(self.0.clone()))
     }
 
     /// Requests a flush: [`Store::freeze_due`] answers true until the next freeze.
@@ -402,8 +406,21 @@ impl Store {
         self.0.wake_workers();
     }
 
-    /// Tells the store whether the disk is short of space. While it is, the store frees what it can: it compacts files with
-    /// deletions at once, does without its index on disk, and ends views that keep old files.
+    /// The temporary disk space that the next compaction needs, in bytes.
+    pub fn compaction_bytes(&self) -> u64 {
+        self.0.compaction_bytes.load(Ordering::Acquire)
+    }
+
+    /// Tells the store how many bytes others need to stay free on its disk. To leave them, it compacts sooner and does without its
+    /// index on disk.
+    pub fn leave_free(&self, bytes: u64) {
+        // Files grow in steps: by a run, and then by its copy in the index.
+        let margin = (self.0.options.flush_bytes as u64).saturating_mul(2);
+        self.0.min_free_bytes.store(bytes.saturating_add(margin), Ordering::Release);
+    }
+
+    /// Tells the store whether the disk is short of space. While it is, the store frees what it can: it compacts after every
+    /// flush, does without its index on disk, and ends views that keep old files.
     pub fn set_short_of_space(&self, short: bool) {
         if self.0.short_of_space.swap(short, Ordering::AcqRel) != short {
             self.0.wake_workers();

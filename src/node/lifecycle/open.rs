@@ -53,6 +53,14 @@ pub(crate) async fn open_or_repair(
     log: &Log,
 ) -> Result<(Store, Vec<NamedWorker>), Fault> {
     let storage = config.data_dir.join(STORAGE_DIR);
+    let (Formed::Initialise { cluster, .. } | Formed::Adopted { cluster }) = formed;
+    let repair = || -> Result<Repair<'_>, Fault> {
+        let nodes = repair::known_nodes(addresses(config), &environment.disk, log, &storage)?;
+        Ok(Repair { environment, directory, log, nodes, storage: storage.clone(), cluster: *cluster })
+    };
+    if let Some(outdated) = repair::outdated_storage(environment.disk.as_ref(), log, &storage)? {
+        repair()?.replace_outdated(outdated).await?;
+    }
     let opened = match divergence::read_mark(environment.disk.as_ref(), &storage)? {
         Some(fault) => Err(fault),
         None => open_store(environment, config, formed, log),
@@ -66,10 +74,7 @@ pub(crate) async fn open_or_repair(
         Err(fault) if fault.is_damage() => fault,
         Err(fault) => return Err(fault),
     };
-    let (Formed::Initialise { cluster, .. } | Formed::Adopted { cluster }) = formed;
-    let nodes = repair::known_nodes(addresses(config), &environment.disk, log, &storage)?;
-    let repair = Repair { environment, directory, log, nodes, storage, cluster: *cluster };
-    repair.run(fault).await?;
+    repair()?.run(fault).await?;
     let (store, workers) = open_store(environment, config, formed, log)?;
     align_log(log, &store)?;
     Ok((store, workers))
@@ -98,6 +103,7 @@ fn open_store(
         cache_bytes: settings.cache_bytes,
         flush_bytes: usize::try_from(settings.flush_bytes).unwrap_or(usize::MAX),
         flush_after: settings.flush_after,
+        compact_bytes: settings.flush_bytes,
         floor_bytes: settings.reserve_bytes / 2,
         ..meshstore_store::Options::new(config.data_dir.join(STORAGE_DIR), *cluster)
     };

@@ -14,6 +14,9 @@
 //! repair is repeated. The damaged files stay in place until the snapshot is received wholly and verified; then they are
 //! renamed. Nothing is deleted.
 //!
+//! Only storage that is outdated is deleted first: a snapshot from the leader has not fitted on the disk beside it. That snapshot
+//! reaches beyond this node's log, so a quorum without this node has committed all of it, and no data depends on this copy.
+//!
 //! Damage in the log, the vote or the identity is never repaired: the node might vote twice.
 
 use std::{
@@ -44,7 +47,7 @@ use meshstore_raft::{
     types::{Member, NodeId, StoredMembershipAt},
     wire::{self, SnapshotHead},
 };
-use meshstore_store::{Archive, Checkpoint, Prepared, ReceiveError, Replacement, codec};
+use meshstore_store::{Archive, Checkpoint, Outdated, Prepared, ReceiveError, Replacement, codec};
 use tonic::transport::Channel;
 
 use crate::identity::{Address, Directory, PAUSE, check_membership, identify};
@@ -98,19 +101,48 @@ pub(crate) fn lost_state_fault(log: &Log, storage: &Path) -> Fault {
     Fault::damage(format!("the state in {} is lost: it ends before {purged}, where the log begins", storage.display()))
 }
 
+/// The mark of a storage that has to make room for a snapshot. It is dismissed if the log here reaches as far as that snapshot,
+/// since this node may then be part of the quorum that holds the data.
+pub(crate) fn outdated_storage(disk: &dyn Disk, log: &Log, storage: &Path) -> Result<Option<Outdated>, Fault> {
+    let last_index = log.last().max(log.purged()).map_or(0, |last| last.index);
+    match Outdated::find(disk, storage)? {
+        Some(outdated) if outdated.snapshot_index <= last_index => outdated.dismiss(disk).map(|()| None),
+        found => Ok(found),
+    }
+}
+
 impl Repair<'_> {
+    /// Deletes the storage, and fetches a snapshot in its place. Errors: as of [`Repair::run`].
+    pub(crate) async fn replace_outdated(self, outdated: Outdated) -> Result<(), Fault> {
+        let storage = self.storage.display();
+        tracing::warn!(%storage, "a snapshot does not fit on the disk beside the outdated data: deleting that, and \
+                                  fetching a snapshot from a peer before Raft starts");
+        outdated.delete_store(self.environment.disk.as_ref())?;
+        let fault = Fault::new(format!("{storage} was deleted to make room for a snapshot"));
+        self.fetch_from_any_peer(fault).await
+    }
+
     /// Fetches a snapshot that reaches up to the log, and replaces the storage with it. Waits for peers that do not answer.
     ///
     /// Errors: `fault`, with advice, if no peer can help; a failure of this disk.
     pub(crate) async fn run(self, fault: Fault) -> Result<(), Fault> {
-        let own = self.directory.identity().node();
-        let others: Vec<&(NodeId, Address)> = self.nodes.iter().filter(|(id, _)| *id != own).collect();
-        if others.is_empty() {
+        if self.others().is_empty() {
             return Err(fault.with_advice(manual_repair_advice()));
         }
         let least = self.log.purged().unwrap_or_default();
         tracing::error!(%fault, %least, "the storage is damaged but the log is intact: fetching a snapshot from a \
                                          peer before Raft starts");
+        self.fetch_from_any_peer(fault).await
+    }
+
+    fn others(&self) -> Vec<&(NodeId, Address)> {
+        let own = self.directory.identity().node();
+        self.nodes.iter().filter(|(id, _)| *id != own).collect()
+    }
+
+    async fn fetch_from_any_peer(&self, fault: Fault) -> Result<(), Fault> {
+        let others = self.others();
+        let least = self.log.purged().unwrap_or_default();
         let mut last_logged = String::new();
         loop {
             let mut problems = Vec::new();
@@ -146,9 +178,13 @@ impl Repair<'_> {
         let executor = self.environment.executor.as_ref();
         let put = move || prepared.put_in_place();
         let aside = meshstore_platform::executor::run_blocking(executor, "storage-replace", put).await?;
-        let aside = aside.map(|path| path.display().to_string()).unwrap_or_default();
-        tracing::warn!(from, %position, pairs, aside, "restored the storage from a peer's snapshot; the damaged files \
-                                                       are set aside");
+        match aside.map(|path| path.display().to_string()) {
+            Some(aside) => {
+                tracing::warn!(from, %position, pairs, aside, "restored the storage from a peer's snapshot; \
+                                                                          the damaged files are set aside")
+            }
+            None => tracing::warn!(from, %position, pairs, "restored the storage from a peer's snapshot"),
+        }
         Ok(())
     }
 
@@ -180,7 +216,10 @@ impl Repair<'_> {
         let sink = Sink { replacement, least, disk_fault: Arc::clone(&disk_fault) };
         let received = receive::into_sink(stream, wire::open_fetched, sink, self.environment.executor.as_ref()).await;
         if let Some(fault) = disk_fault.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take() {
-            return Err(fault);
+            return match fault.is_full() {
+                true => Ok(Err(FetchError::Temporary("has a snapshot that does not fit on the disk here".into()))),
+                false => Err(fault),
+            };
         }
         Ok(received.map_err(|status| {
             FetchError::Temporary(format!("sent no snapshot that can be used: {}", status.message()))

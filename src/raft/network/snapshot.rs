@@ -167,7 +167,8 @@ impl ChunkReceiver {
         let piece = self.pieces.recv().await;
         self.signal.raise();
         let piece = piece.ok_or_else(|| unreachable("the worker that reads the snapshot is gone"))?;
-        piece.map_err(|fault| storage_error(&fault))
+        // A transfer that had to make room on this node's disk is tried again later.
+        piece.map_err(|fault| if fault.is_full() { unreachable(fault).into() } else { storage_error(&fault) })
     }
 }
 

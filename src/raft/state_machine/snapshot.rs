@@ -17,7 +17,7 @@ use crate::{
 impl SnapshotSource for SnapshotData {
     fn reader(self) -> Result<Box<dyn SnapshotReader>, Fault> {
         match self {
-            Self::Outgoing(snapshot) => Ok(Box::new(Pieces::of(&snapshot)?)),
+            Self::Outgoing(snapshot) => Ok(Box::new(Pieces(snapshot.reader()?.yielding()))),
             Self::Incoming(_) => Err(Fault::bug("a snapshot that is being received cannot be sent")),
         }
     }
@@ -74,7 +74,11 @@ impl SnapshotSink for Sink {
     type Data = SnapshotData;
 
     fn push(&mut self, bytes: &[u8]) -> Result<(), Fault> {
-        self.incoming.push(bytes)
+        self.incoming.push(bytes).inspect_err(|fault| {
+            if fault.asks_for_rebuild() {
+                (self.fault)(fault.clone());
+            }
+        })
     }
 
     fn finish(self, head: &SnapshotHead) -> Result<SnapshotData, Fault> {

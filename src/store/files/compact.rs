@@ -1,28 +1,32 @@
 //! Compaction: joins files into fewer, so that a read looks into few of them, and disk usage stays in proportion to the data.
 //!
-//! When the runs have outgrown the base, everything becomes a new base. So the base is rewritten only after as much was written
-//! as it holds, and write amplification is a constant factor. What deletions and dropped scopes have made garbage counts as
-//! written, too. When there are many small runs, only the newest are joined, as many as keep each file larger than all newer ones
-//! together. So a store that is flushed often but changes little does not rewrite its base again and again. Such a join may
-//! interrupt the long work on a base, during which runs would pile up otherwise.
+//! When runs or garbage have reached a share of the [live bytes](super::usage), the runs are [merged into the
+//! base](super::compact_base). So write amplification is a constant factor. On a disk with little space to spare that happens
+//! sooner, at the price of more writing. Writes that outrun the compaction are slowed down, or nothing would bound the space.
 //!
-//! Files with large blocks, as snapshots and backups have them, are rewritten at once. They grow then, since small blocks compress
-//! less.
+//! When there are many small runs, only the newest are joined, as many as keep each file larger than all newer ones together. So a
+//! store that is flushed often but changes little does not rewrite its base again and again. Such a join may interrupt the long work
+//! on the base, during which runs would pile up otherwise. It begins only if its result fits on the disk.
 //!
-//! A compaction begins only if its result fits on the disk. If that room is taken by others meanwhile, it is given up and starts
-//! again when there is room.
+//! A base that is one large file or has large blocks, as earlier releases write it, is cut into parts at once.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::{
+    sync::{Arc, Weak, atomic::Ordering},
+    time::Duration,
+};
 
 use meshstore_api::error::Fault;
 use meshstore_platform::{Step, Worker};
 
 use super::{
-    FileSet, StoredFile,
+    FileSet, Source, StoredFile,
+    compact_base::{BaseCompaction, Outcome, Room, is_misshapen},
     format::{FileKind, Reader, Writer},
     scrub::Scrub,
+    usage::{Usage, scale},
 };
 use crate::{
+    checkpoint::Checkpoint,
     index::is_resident,
     integrity::Audit,
     merge::Merge,
@@ -30,16 +34,10 @@ use crate::{
     shared::{Shared, WorkerExitGuard},
 };
 
-/// A byte of garbage counts as this many bytes of runs: a base is rewritten when half of it is garbage.
-const GARBAGE_WEIGHT: u64 = 2;
-/// A file with large blocks is first assumed to grow by this factor when it is rewritten.
-const COARSE_GROWTH: u64 = 2;
-
-/// Whether everything should become a new base, given the sizes of the base, of the runs, and of the garbage in all of them.
-fn base_is_due(base: u64, runs: &[u64], garbage: u64, min_bytes: u64, max_runs: usize) -> bool {
-    let changed = runs.iter().sum::<u64>() + GARBAGE_WEIGHT * garbage;
-    changed > 0 && changed >= base && (changed >= min_bytes || runs_to_join(runs, max_runs) == runs.len().max(1))
-}
+/// How soon to check again whether readers have let go of replaced files.
+const READERS_POLL: Duration = Duration::from_millis(50);
+/// Bytes that may be written for each step of a compaction that has fallen behind.
+const THROTTLED_STEP_BYTES: u64 = STEP_BYTES as u64 / 8;
 
 /// How many of the newest runs to join, given the sizes of all (oldest first).
 fn runs_to_join(runs: &[u64], max_runs: usize) -> usize {
@@ -58,41 +56,50 @@ fn runs_to_join(runs: &[u64], max_runs: usize) -> usize {
     runs.len()
 }
 
-/// An estimate of the space that a new base would free: the pairs of dropped scopes, and for each tombstone an average pair of its
-/// scope.
-fn garbage_bytes(set: &FileSet, integrity_check: &dyn Audit) -> u64 {
-    let raw_garbage = set.scopes().map(|scope| match integrity_check.is_live(&scope.prefix) {
-        true => scope.raw_bytes / scope.pairs.max(1) * scope.deletions.min(scope.pairs),
-        false => scope.raw_bytes,
-    });
-    let file_bytes: u64 = set.newest_first().map(|file| file.bytes).sum();
-    let compressed = u128::from(raw_garbage.sum::<u64>()) * u128::from(file_bytes) / u128::from(set.raw_bytes().max(1));
-    u64::try_from(compressed).unwrap_or(u64::MAX)
-}
-
 /// The worker that compacts data files. It also runs the [`Scrub`] of a store that serves already.
 pub(crate) struct Compactor {
     shared: Arc<Shared>,
     scrub: Option<BackgroundScrub>,
-    /// The last one is worked on. One before it is a base that it has interrupted.
-    compactions: Vec<Compaction>,
-    /// Doubles whenever a rewrite runs out of room, so that it does not fill the disk again and again.
-    coarse_growth: u64,
+    base: Option<(BaseCompaction, Backlog)>,
+    /// It interrupts `base`.
+    join: Option<Join>,
+    usage: Usage,
+    /// The files that `usage` describes.
+    measured: Weak<FileSet>,
+    room: Room,
+    /// Set while the last compaction of the base has lacked room.
+    stall: Option<Stall>,
+    /// Whether writes or free space wait for the compaction of the base.
+    is_behind: bool,
     _exit: WorkerExitGuard,
 }
 
 struct BackgroundScrub {
-    scrub: Scrub<Reader>,
-    /// Keeps the files that it reads.
-    set: Arc<FileSet>,
+    scrub: Scrub<Source>,
+    generation: u64,
+    raw_bytes: u64,
 }
 
-struct Compaction {
+/// Bounds what is written during a compaction of the base. All sizes are before compression.
+struct Backlog {
+    max_bytes: u64,
+    /// What the memtables held at the beginning.
+    initial_bytes: u64,
+    /// Whether it began for lack of space.
+    is_tight: bool,
+}
+
+/// Another attempt is pointless until more is free, or the data has changed.
+struct Stall {
+    revision: u64,
+    free_bytes: u64,
+}
+
+/// Joins the newest runs into one.
+struct Join {
     /// The number of the output file.
     number: u64,
-    kind: FileKind,
-    /// The revision of the result.
-    revision: u64,
+    checkpoint: Checkpoint,
     // Fields are dropped in this order: the inputs are closed before they are removed.
     pairs: Merge<Reader>,
     inputs: Vec<Arc<StoredFile>>,
@@ -103,9 +110,21 @@ struct Compaction {
 }
 
 impl Compactor {
-    pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        let _exit = WorkerExitGuard(shared.clone());
-        Self { shared, scrub: None, compactions: Vec::new(), coarse_growth: COARSE_GROWTH, _exit }
+    pub(crate) fn new(shared: Arc<Shared>) -> Result<Self, Fault> {
+        let mut compactor = Self {
+            _exit: WorkerExitGuard(shared.clone()),
+            shared,
+            scrub: None,
+            base: None,
+            join: None,
+            usage: Usage::default(),
+            measured: Weak::new(),
+            room: Room::new(),
+            stall: None,
+            is_behind: false,
+        };
+        compactor.measure()?;
+        Ok(compactor)
     }
 
     /// Has all files scrubbed in the background.
@@ -113,8 +132,8 @@ impl Compactor {
         let Shared { files, auditor, scrubbed_percent, .. } = &*self.shared;
         let set = files.set();
         let Some(checkpoint) = &set.checkpoint else { return Ok(()) };
-        let readers = set.newest_first().map(|file| files.read(file)).collect::<Result<Vec<_>, _>>()?;
-        self.scrub = Some(BackgroundScrub { scrub: Scrub::begin(readers, checkpoint, &**auditor)?, set });
+        let scrub = Scrub::begin(files.read_set(&set), checkpoint, &**auditor)?;
+        self.scrub = Some(BackgroundScrub { scrub, generation: set.generation, raw_bytes: set.raw_bytes() });
         scrubbed_percent.store(0, Ordering::Release);
         Ok(())
     }
@@ -123,9 +142,9 @@ impl Compactor {
     fn scrub(&mut self) -> Result<Progress, Fault> {
         let Shared { files, scrubbed_percent, .. } = &*self.shared;
         let Some(mut running) = self.scrub.take() else { return Ok(Progress::Finished) };
-        if running.set.generation == files.set().generation {
+        if running.generation == files.set().generation {
             if running.scrub.step()? == Progress::Unfinished {
-                let percent = running.scrub.checked_bytes * 100 / running.set.raw_bytes().max(1);
+                let percent = running.scrub.checked_bytes * 100 / running.raw_bytes.max(1);
                 scrubbed_percent.store(percent.min(99) as u8, Ordering::Release);
                 self.scrub = Some(running);
                 return Ok(Progress::Unfinished);
@@ -137,54 +156,77 @@ impl Compactor {
         Ok(Progress::Finished)
     }
 
-    fn wants_base(&self, set: &FileSet, run_sizes: &[u64]) -> Result<bool, Fault> {
-        let Shared { options, auditor, .. } = &*self.shared;
-        let Some(checkpoint) = &set.checkpoint else { return Ok(false) };
-        let garbage = garbage_bytes(set, &*auditor.begin(&checkpoint.meta)?);
-        let base = set.base.as_ref().map_or(0, |base| base.bytes);
-        Ok(base_is_due(base, run_sizes, garbage, options.compact_bytes, options.compact_runs)
+    /// Brings the usage up to date, and returns the files that it describes.
+    fn measure(&mut self) -> Result<Arc<FileSet>, Fault> {
+        let Shared { files, options, auditor, compaction_bytes, .. } = &*self.shared;
+        let set = files.set();
+        if self.measured.as_ptr() != Arc::as_ptr(&set) {
+            self.usage = Usage::of(&set, &**auditor)?;
+            self.measured = Arc::downgrade(&set);
+            compaction_bytes.store(self.usage.compaction_bytes(options), Ordering::Release);
+        }
+        Ok(set)
+    }
+
+    fn base_is_due(&self, set: &FileSet, spare_bytes: u64) -> bool {
+        let options = &self.shared.options;
+        let run_sizes: Vec<u64> = set.runs.iter().map(|run| run.bytes).collect();
+        let would_join_all = runs_to_join(&run_sizes, options.compact_runs) == run_sizes.len().max(1);
+        let part_bytes = self.usage.part_bytes(options);
+        (self.usage.is_wasteful() && (would_join_all || !self.usage.is_negligible(options)))
+            || self.usage.is_tight(spare_bytes)
             || self.shared.rewrite().needs_base(set)
-            || (garbage > 0 && self.shared.is_short_of_space())
-            || set.newest_first().any(|file| file.map().is_coarse))
+            || set.runs.iter().any(|run| run.map().is_coarse)
+            || set.parts.iter().any(|part| is_misshapen(part, part_bytes))
     }
 
     /// Begins a compaction if one is due. Returns when to look again if none has begun.
     fn begin_if_due(&mut self) -> Result<Step, Fault> {
-        let set = self.shared.files.set();
-        self.compactions.retain(|compaction| compaction.older.generation == set.generation);
-        let taken_runs = match self.compactions.last() {
-            None => 0,
-            Some(base) if base.kind == FileKind::Base => set.runs.iter().filter(|run| base.reads(run)).count(),
-            Some(_) => return Ok(Step::Wait),
-        };
-        let run_sizes: Vec<u64> = set.runs.iter().skip(taken_runs).map(|run| run.bytes).collect();
+        let set = self.measure()?;
+        self.base.take_if(|(base, _)| base.generation != set.generation);
+        self.join.take_if(|join| join.older.generation != set.generation);
+        if self.join.is_some() {
+            return Ok(Step::Wait);
+        }
         let mut next_look = Step::Wait;
-        if self.compactions.is_empty() && self.wants_base(&set, &run_sizes)? {
-            let nothing_older = FileSet { generation: set.generation, ..FileSet::default() };
-            if self.begin(FileKind::Base, set.newest_first().cloned().collect(), nothing_older)? {
-                return Ok(Step::Wait);
-            }
+        if self.base.is_none() && !self.begin_base_if_due(&set)? {
             next_look = Step::WaitFor(DISK_FULL_RETRY);
         }
+        let taken_runs = self.base.as_ref().map_or(0, |(base, _)| base.runs());
+        let run_sizes: Vec<u64> = set.runs.iter().skip(taken_runs).map(|run| run.bytes).collect();
         let count = runs_to_join(&run_sizes, self.shared.options.compact_runs);
-        if count > 0 {
-            let mut older = FileSet::clone(&set);
-            let inputs = older.runs.drain(set.runs.len() - count..).rev().collect();
-            if !self.begin(FileKind::Run, inputs, older)? {
-                next_look = Step::WaitFor(DISK_FULL_RETRY);
-            }
+        if count > 0 && !self.begin_join(&set, count)? {
+            next_look = Step::WaitFor(DISK_FULL_RETRY);
         }
         Ok(next_look)
     }
 
-    /// Begins to join files, which are given newest first. False if the disk has no room for a copy of them.
-    fn begin(&mut self, kind: FileKind, inputs: Vec<Arc<StoredFile>>, older: FileSet) -> Result<bool, Fault> {
-        let Shared { files, options, auditor, .. } = &*self.shared;
-        let rewritten_bytes = |file: &Arc<StoredFile>| match file.map().is_coarse {
-            true => file.bytes.saturating_mul(self.coarse_growth).min(file.map().raw_bytes).max(file.bytes),
-            false => file.bytes,
+    /// False if it is due, but has to wait for room.
+    fn begin_base_if_due(&mut self, set: &FileSet) -> Result<bool, Fault> {
+        let spare_bytes = self.shared.spare_bytes()?;
+        if !self.base_is_due(set, spare_bytes) {
+            return Ok(true);
+        }
+        let free_bytes = self.shared.files.free_bytes()?;
+        if self.stall.as_ref().is_some_and(|stall| stall.revision == set.revision() && free_bytes <= stall.free_bytes) {
+            return Ok(false);
+        }
+        let backlog_bytes = self.usage.backlog_bytes(&self.shared.options, spare_bytes);
+        let backlog = Backlog {
+            max_bytes: scale(backlog_bytes, set.raw_bytes(), set.bytes()).max(backlog_bytes),
+            initial_bytes: self.shared.tables.load().memtable_bytes() as u64,
+            is_tight: self.usage.is_tight(spare_bytes),
         };
-        let bytes: u64 = inputs.iter().map(rewritten_bytes).sum();
+        self.base = Some((BaseCompaction::begin(&self.shared, set, &self.usage)?, backlog));
+        Ok(true)
+    }
+
+    /// Begins to join the newest runs. False if the disk has no room for a copy of them.
+    fn begin_join(&mut self, set: &FileSet, count: usize) -> Result<bool, Fault> {
+        let Shared { files, options, auditor, .. } = &*self.shared;
+        let mut older = set.clone();
+        let inputs: Vec<_> = older.runs.drain(set.runs.len() - count..).rev().collect();
+        let bytes: u64 = inputs.iter().map(|run| self.room.rewritten_bytes(run)).sum();
         if files.free_bytes()? < bytes.saturating_add(options.floor_bytes) {
             return Ok(false);
         }
@@ -192,58 +234,78 @@ impl Compactor {
         let newest = readers.first().ok_or_else(|| Fault::bug("a compaction of no files"))?;
         let checkpoint = newest.header().checkpoint.clone();
         let number = files.new_number();
-        self.compactions.push(Compaction {
+        self.join = Some(Join {
             number,
-            kind,
-            revision: checkpoint.revision,
             pairs: Merge::new(readers),
             inputs,
             older,
             integrity_check: auditor.begin(&checkpoint.meta)?,
-            writer: files.create(number, kind, &checkpoint)?,
+            writer: files.create(number, FileKind::Run, &checkpoint)?,
+            checkpoint,
         });
         Ok(true)
-    }
-
-    fn finish(&self, compaction: Compaction) -> Result<(), Fault> {
-        let files = &self.shared.files;
-        let Compaction { number, kind, revision, pairs, inputs, older, writer, .. } = compaction;
-        drop(pairs);
-        let file = files.open_new(number, revision, writer.finish_with_map()?)?;
-        let is_input = |run: &Arc<StoredFile>| inputs.iter().any(|input| input.number == run.number);
-        files.commit(older.generation, |set| {
-            let first_input = set.runs.iter().position(is_input).unwrap_or(0);
-            set.runs.retain(|run| !is_input(run));
-            match kind {
-                FileKind::Base => set.base = Some(file),
-                FileKind::Run => set.runs.insert(first_input, file),
-            }
-        })?;
-        self.shared.publish_files();
-        Ok(())
     }
 
     /// Takes a step of a compaction, or says how long to wait if there is none.
     fn compact(&mut self) -> Result<Step, Fault> {
         let next_look = self.begin_if_due()?;
-        let Some(mut compaction) = self.compactions.pop() else { return Ok(next_look) };
-        let free = self.shared.files.free_bytes()?;
-        if free < self.shared.options.floor_bytes {
-            // The remaining space is reserved for writes that cannot wait.
-            return Err(Fault::full(format!("only {} MiB are free", free >> 20)));
+        if let Some(join) = self.join.take() {
+            self.shared.throttle.lift();
+            self.join = join.step(&self.shared)?;
+            return Ok(Step::Again);
         }
-        match compaction.copy_next_pairs()? {
-            Progress::Unfinished => self.compactions.push(compaction),
-            Progress::Finished => self.finish(compaction)?,
+        let Some((mut base, backlog)) = self.base.take() else { return Ok(next_look) };
+        let mut next = Step::Again;
+        match base.step(&self.shared, &mut self.room)? {
+            Outcome::Unfinished => {
+                self.throttle(&base, &backlog);
+                self.base = Some((base, backlog));
+            }
+            Outcome::WaitsForReaders => {
+                self.base = Some((base, backlog));
+                self.is_behind = true;
+                self.ask_for_pinned_space()?;
+                next = Step::WaitFor(READERS_POLL);
+            }
+            Outcome::Finished => self.stall = None,
+            Outcome::OutOfRoom { free_bytes } => {
+                if self.stall.replace(Stall { revision: base.revision(), free_bytes }).is_none() {
+                    tracing::warn!(free_mib = free_bytes >> 20, "a compaction is waiting for room on the disk");
+                }
+            }
         }
-        Ok(Step::Again)
+        Ok(next)
     }
 
-    /// Whether reads are slow until compaction has caught up.
+    /// Ends the transfers of snapshots until the compaction is over, if the disk is about to be short and that would prevent it.
+    fn ask_for_pinned_space(&self) -> Result<(), Fault> {
+        let missing = self.shared.min_free_bytes().saturating_sub(self.shared.files.free_bytes()?);
+        if (1..=self.room.pinned_bytes() + self.usage.garbage_bytes()).contains(&missing) {
+            self.shared.needs_pinned_space.store(true, Ordering::Release);
+        }
+        Ok(())
+    }
+
+    /// Lets writes use up their backlog in step with the compaction: a quarter at once, and the rest by its end.
+    fn throttle(&mut self, base: &BaseCompaction, backlog: &Backlog) {
+        let tables = self.shared.tables.load();
+        let in_runs: u64 = tables.files.runs.iter().skip(base.runs()).map(|run| run.map().raw_bytes).sum();
+        let written = (in_runs + tables.memtable_bytes() as u64).saturating_sub(backlog.initial_bytes);
+        let at_once = backlog.max_bytes / 4;
+        let allowed = at_once + base.pro_rata(backlog.max_bytes - at_once);
+        self.is_behind = backlog.is_tight || written > allowed / 2;
+        match allowed.checked_sub(written).filter(|left| *left > THROTTLED_STEP_BYTES) {
+            Some(left) => self.shared.throttle.allow(left),
+            None => self.shared.throttle.allow_more(THROTTLED_STEP_BYTES),
+        }
+    }
+
+    /// Whether reads are slow, or writes are at risk, until compaction has caught up.
     fn is_urgent(&self) -> bool {
         let set = self.shared.files.set();
         let has_too_many_runs = set.runs.len() > 2 * self.shared.options.compact_runs;
-        !self.compactions.is_empty() && (has_too_many_runs || set.newest_first().any(|file| file.map().is_coarse))
+        (self.base.is_some() || self.join.is_some())
+            && (self.is_behind || has_too_many_runs || set.newest_first().any(|file| file.map().is_coarse))
     }
 
     fn advance(&mut self) -> Result<Step, Fault> {
@@ -256,26 +318,44 @@ impl Compactor {
         let next = match self.compact() {
             Err(fault) if fault.is_full() => {
                 tracing::info!(%fault, "a compaction was abandoned");
-                self.compactions.clear();
-                self.coarse_growth = self.coarse_growth.saturating_mul(2);
+                self.base = None;
+                self.room.ran_out();
                 Step::WaitFor(DISK_FULL_RETRY)
             }
             next => next?,
         };
-        let written = self.compactions.iter().map(|compaction| compaction.writer.written()).sum();
+        if self.base.is_none() {
+            self.is_behind = false;
+            self.shared.needs_pinned_space.store(false, Ordering::Release);
+        }
+        // Writes wait only for work that is going on.
+        if self.base.is_none() || next != Step::Again {
+            self.shared.throttle.lift();
+        }
+        let joined = self.join.as_ref().map_or(0, |join| join.writer.written());
+        let written = joined + self.base.as_ref().map_or(0, |(base, _)| base.written());
         self.shared.compacting_bytes.store(written, Ordering::Release);
         Ok(if scrub == Progress::Unfinished { Step::Again } else { next })
     }
 }
 
-impl Compaction {
-    fn reads(&self, file: &StoredFile) -> bool {
-        self.inputs.iter().any(|input| input.number == file.number)
+impl Join {
+    /// Returns itself unless it has finished.
+    fn step(mut self, shared: &Shared) -> Result<Option<Self>, Fault> {
+        let free = shared.files.free_bytes()?;
+        if free < shared.options.floor_bytes {
+            // The remaining space is reserved for writes that cannot wait.
+            return Err(Fault::full(format!("only {} MiB are free", free >> 20)));
+        }
+        match self.copy_next_pairs()? {
+            Progress::Unfinished => Ok(Some(self)),
+            Progress::Finished => self.finish(shared).map(|()| None),
+        }
     }
 
     /// Whether a tombstone must stay: an older file may have the key, or the index, which learns of deletions from the runs.
     fn needs_tombstone(&self, key: &[u8]) -> bool {
-        self.kind == FileKind::Run && (is_resident(key) || self.older.may_have(key))
+        is_resident(key) || self.older.may_have(key)
     }
 
     fn copy_next_pairs(&mut self) -> Result<Progress, Fault> {
@@ -290,12 +370,27 @@ impl Compaction {
         }
         Ok(Progress::Unfinished)
     }
+
+    fn finish(self, shared: &Shared) -> Result<(), Fault> {
+        let Self { number, checkpoint, pairs, inputs, older, writer, .. } = self;
+        drop(pairs);
+        let file = shared.files.open_new(number, FileKind::Run, &checkpoint, writer.finish_with_map()?)?;
+        shared.files.commit(older.generation, |set| {
+            let first_input = set.runs.iter().position(|run| run.is_among(&inputs)).unwrap_or(0);
+            set.runs.retain(|run| !run.is_among(&inputs));
+            set.runs.insert(first_input, file);
+        })?;
+        shared.publish_files();
+        Ok(())
+    }
 }
 
 impl Worker for Compactor {
     fn step(&mut self) -> Result<Step, Fault> {
         if self.shared.is_closing() {
-            self.compactions.clear();
+            self.base = None;
+            self.join = None;
+            self.shared.throttle.lift();
             return Ok(Step::Done);
         }
         let pace = Pace::begin(&*self.shared.environment.clock);
@@ -309,24 +404,6 @@ impl Worker for Compactor {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const MIN: u64 = 64;
-
-    #[test]
-    fn a_base_is_rewritten_when_the_runs_have_outgrown_it() {
-        assert!(!base_is_due(0, &[], 0, MIN, 8));
-        assert!(!base_is_due(0, &[63], 0, MIN, 8));
-        assert!(base_is_due(0, &[64], 0, MIN, 8));
-        assert!(!base_is_due(1_000, &[500, 499], 0, MIN, 8));
-        assert!(base_is_due(1_000, &[500, 500], 0, MIN, 8));
-        assert!(base_is_due(5, &[1; 9], 0, MIN, 8), "all runs would be joined anyway");
-    }
-
-    #[test]
-    fn a_base_is_rewritten_when_half_of_it_is_garbage() {
-        assert!(!base_is_due(1_000, &[1], 499, MIN, 8));
-        assert!(base_is_due(1_000, &[1], 500, MIN, 8));
-    }
 
     #[test]
     fn many_small_runs_are_joined_without_the_base() {

@@ -19,9 +19,9 @@ pub(crate) struct Manifest {
     pub(crate) cluster: u128,
     /// The next free number for a file or an index.
     pub(crate) next_number: u64,
-    /// The base, if there is one.
+    /// The part of the base that has the kind `Base`, if there is one.
     pub(crate) base: Option<ManifestEntry>,
-    /// The runs on top of the base, oldest first.
+    /// The other parts of the base, then the runs on top of it; each oldest first.
     pub(crate) runs: Vec<ManifestEntry>,
     /// The number of the index.
     pub(crate) index: u64,
@@ -58,7 +58,7 @@ impl Manifest {
         }
         let file = disk.open(&path, OpenMode::Read).map_err(failed)?;
         let length = usize::try_from(file.len().map_err(failed)?).unwrap_or(usize::MAX);
-        // A valid manifest lists a few dozen files at most.
+        // A valid manifest lists a few hundred files at most.
         if length > 1 << 20 {
             return Err(Fault::damaged(&path, 0, format!("{length} bytes long")));
         }

@@ -4,12 +4,15 @@
 //! that it was made for. If a snapshot has replaced all files meanwhile, the commit is refused and its work thrown away.
 
 pub(crate) mod compact;
+mod compact_base;
 pub(crate) mod disposable;
 pub mod format;
 pub(crate) mod manifest;
+pub(crate) mod parts;
 pub(crate) mod rewrite;
 pub(crate) mod scrub;
 mod set;
+pub(crate) mod usage;
 
 use std::{
     path::{Path, PathBuf},
@@ -29,8 +32,12 @@ use self::{
     disposable::Disposable,
     format::{BlockCache, FileKind, Map, MappedFile, Reader, SortedFile, Writer},
     manifest::{Manifest, ManifestEntry},
+    parts::Destination,
 };
-use crate::checkpoint::Checkpoint;
+use crate::{checkpoint::Checkpoint, index::engine::Pair};
+
+/// The pairs of one file or several, in key order.
+pub(crate) type Source = Box<dyn Iterator<Item = Result<Pair, Fault>> + Send + Sync>;
 
 /// What the manifest says.
 #[derive(Clone)]
@@ -50,7 +57,7 @@ pub(crate) struct Files {
     pub(crate) directory: PathBuf,
     pub(crate) cluster: u128,
     cache: Arc<BlockCache>,
-    next_number: AtomicU64,
+    next_number: Arc<AtomicU64>,
     /// Locked for the whole of a commit.
     committed: Mutex<Committed>,
     /// The committed set, for those who must not wait for a commit.
@@ -72,7 +79,7 @@ impl Files {
             directory,
             cluster: manifest.cluster,
             cache,
-            next_number: AtomicU64::new(manifest.next_number),
+            next_number: Arc::new(AtomicU64::new(manifest.next_number)),
             flushed: watch::Sender::new(set.checkpoint.as_ref().map(|checkpoint| checkpoint.position)),
             published: ArcSwap::from_pointee(set.clone()),
             committed: Mutex::new(Committed { set, index: manifest.index, clean: manifest.clean, failed: None }),
@@ -126,9 +133,25 @@ impl Files {
         Writer::create(&self.disk, &self.path(number, kind), kind, self.cluster, checkpoint)
     }
 
+    /// Where new parts are written.
+    pub(crate) fn destination(&self) -> Destination {
+        Destination {
+            disk: Arc::clone(&self.disk),
+            directory: self.directory.clone(),
+            cluster: self.cluster,
+            next_number: Arc::clone(&self.next_number),
+        }
+    }
+
     /// Saves the map of a complete file, and opens the file. It is removed when it is dropped, unless a commit has added it.
-    pub(crate) fn open_new(&self, number: u64, revision: u64, file: MappedFile) -> Result<Arc<StoredFile>, Fault> {
-        let opened = open_stored(&self.disk, &self.cache, number, revision, file)?;
+    pub(crate) fn open_new(
+        &self,
+        number: u64,
+        kind: FileKind,
+        checkpoint: &Checkpoint,
+        file: MappedFile,
+    ) -> Result<Arc<StoredFile>, Fault> {
+        let opened = open_stored(&self.disk, &self.cache, number, kind, checkpoint, file)?;
         opened.map().save(&*self.disk, opened.guard.path())?;
         Ok(opened)
     }
@@ -136,6 +159,24 @@ impl Files {
     /// Opens a file of the set to be read front to back.
     pub(crate) fn read(&self, file: &StoredFile) -> Result<Reader, Fault> {
         open_listed(&self.disk, file.guard.path(), self.cluster, file.bytes)
+    }
+
+    /// Reads files front to back, one after the other. Each is opened when its turn comes, and kept only until it is read.
+    pub(crate) fn read_in_turn(&self, files: Vec<Arc<StoredFile>>) -> Source {
+        let disk = Arc::clone(&self.disk);
+        let cluster = self.cluster;
+        Box::new(files.into_iter().flat_map(move |file| -> Source {
+            match open_listed(&disk, file.guard.path(), cluster, file.bytes) {
+                Ok(reader) => Box::new(StoredReader { reader, _file: file }),
+                Err(fault) => Box::new(std::iter::once(Err(fault))),
+            }
+        }))
+    }
+
+    /// Reads a whole set front to back: a source for each run, newest first, and one for the base.
+    pub(crate) fn read_set(&self, set: &FileSet) -> Vec<Source> {
+        let runs = set.runs.iter().rev().map(|run| vec![Arc::clone(run)]);
+        runs.chain([set.parts.clone()]).map(|files| self.read_in_turn(files)).collect()
     }
 
     /// Like [`Map::invalidate`], for damage in any of the files: the next start verifies all of them, whichever map it misses.
@@ -161,14 +202,16 @@ impl Files {
         self.replace_manifest(committed, |next| change(&mut next.set))
     }
 
-    /// Replaces all files durably by this base, which begins a new generation.
-    pub(crate) fn commit_generation(&self, base: Arc<StoredFile>, checkpoint: Checkpoint) -> Result<(), Fault> {
+    /// Replaces all files durably by the parts of a base, in key order, which begins a new generation.
+    pub(crate) fn commit_generation(&self, parts: Vec<Arc<StoredFile>>, checkpoint: Checkpoint) -> Result<(), Fault> {
+        let checkpoint = Some(Arc::new(checkpoint));
         self.replace_manifest(self.committed(), |next| {
             next.set = FileSet {
                 generation: next.set.generation + 1,
-                base: Some(base),
+                parts,
+                base_checkpoint: checkpoint.clone(),
                 runs: Vec::new(),
-                checkpoint: Some(Arc::new(checkpoint)),
+                checkpoint,
             };
         })
     }
@@ -195,12 +238,21 @@ impl Files {
         }
         let mut next = Committed { clean: false, ..committed.clone() };
         change(&mut next);
-        let listed = |file: &Arc<StoredFile>| ManifestEntry::new(file.number, file.bytes);
+        let position = next.set.checkpoint.as_ref().map(|checkpoint| checkpoint.position);
+        let listed = next.set.listed();
+        if listed.last().map(|newest| newest.position) != position {
+            // The next start would resume from an earlier position, and the log may be purged beyond that.
+            return Err(Fault::bug("the last file of a manifest does not have the newest checkpoint"));
+        }
+        let of_kind = |kind| {
+            let files = listed.iter().filter(move |file| file.kind == kind);
+            files.map(|file| ManifestEntry::new(file.number, file.bytes))
+        };
         let manifest = Manifest {
             cluster: self.cluster,
             next_number: self.next_number.load(Ordering::Relaxed),
-            base: next.set.base.as_ref().map(listed),
-            runs: next.set.runs.iter().map(listed).collect(),
+            base: of_kind(FileKind::Base).next(),
+            runs: of_kind(FileKind::Run).collect(),
             index: next.index,
             clean: next.clean,
         };
@@ -215,10 +267,24 @@ impl Files {
             file.guard.dispose();
         }
         self.published.store(Arc::new(next.set.clone()));
-        let position = next.set.checkpoint.as_ref().map(|checkpoint| checkpoint.position);
         self.flushed.send_if_modified(|flushed| std::mem::replace(flushed, position) != position);
         *committed = next;
         Ok(())
+    }
+}
+
+/// A reader that keeps its file from being removed.
+struct StoredReader {
+    // Fields are dropped in this order: the file is closed before it is removed.
+    reader: Reader,
+    _file: Arc<StoredFile>,
+}
+
+impl Iterator for StoredReader {
+    type Item = Result<Pair, Fault>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.reader.next()
     }
 }
 
@@ -227,13 +293,15 @@ pub(crate) fn open_stored(
     disk: &Arc<dyn Disk>,
     cache: &Arc<BlockCache>,
     number: u64,
-    revision: u64,
+    kind: FileKind,
+    checkpoint: &Checkpoint,
     file: MappedFile,
 ) -> Result<Arc<StoredFile>, Fault> {
     let MappedFile { bytes, guard, map } = file;
     let sorted = Arc::new(SortedFile::with_map(disk, guard.path(), map, number, Arc::clone(cache))?);
     let map_guard = Disposable::file(Arc::clone(disk), Map::path(guard.path()));
-    Ok(Arc::new(StoredFile { number, bytes, revision, sorted, map_guard, guard }))
+    let Checkpoint { revision, position, .. } = *checkpoint;
+    Ok(Arc::new(StoredFile { number, bytes, kind, revision, position, sorted, map_guard, guard }))
 }
 
 /// The name of the directory of the index with this number.

@@ -3,7 +3,7 @@
 
 use meshstore_api::error::Fault;
 
-use super::{FileSet, Files};
+use super::{FileSet, Files, StoredFile};
 
 /// Tells old files from new ones; see [`Store::rewrite`](crate::Store::rewrite).
 #[derive(Clone, Copy, Debug, Default)]
@@ -29,14 +29,17 @@ pub enum RewriteProgress {
 
 impl Rewrite {
     pub(crate) fn needs_base(&self, set: &FileSet) -> bool {
-        // New numbers are not enough: joined runs keep their tombstones, and a base that was begun too early keeps what they delete.
-        set.base.as_ref().map_or(0, |base| base.revision) < self.revision
-            || set.newest_first().any(|file| file.number < self.first_number)
+        // New numbers are not enough: joined runs keep their tombstones until the base has taken them in.
+        set.base_revision() < self.revision || set.newest_first().any(|file| self.is_old(file))
+    }
+
+    pub(crate) fn is_old(&self, file: &StoredFile) -> bool {
+        file.number < self.first_number
     }
 
     /// Whether a view of these files keeps something that the rewrite has to remove.
     pub(crate) fn is_held_up_by(&self, set: &FileSet) -> bool {
-        set.revision() < self.revision || set.newest_first().any(|file| file.number < self.first_number)
+        set.revision() < self.revision || set.newest_first().any(|file| self.is_old(file))
     }
 
     /// Judges by the names in the directory, so that nothing is overlooked that a reader keeps.

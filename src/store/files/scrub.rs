@@ -49,9 +49,14 @@ impl<R: Iterator<Item = Result<Pair, Fault>>> Scrub<R> {
         Ok(Progress::Unfinished)
     }
 
-    /// Compares the totals, after the last step. Errors: they differ, which is damage of the files in this directory.
+    /// Compares the totals, after the last step. Errors: how they differ.
+    pub(crate) fn compare(self) -> Result<(), String> {
+        self.integrity_check.finish()
+    }
+
+    /// Like [`Scrub::compare`]; a difference is damage of the files in this directory.
     pub(crate) fn finish(self, directory: &Path) -> Result<(), Fault> {
-        self.integrity_check.finish().map_err(|difference| {
+        self.compare().map_err(|difference| {
             let directory = directory.display();
             Fault::damage(format!(
                 "the files in {directory} do not match their recorded counts and hashes: {difference}"

@@ -1,10 +1,12 @@
-//! The data files of a store at one moment: one base, and the runs on top of it.
+//! The data files of a store at one moment: the parts of the base, and the runs on top of them.
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use meshstore_api::model::Position;
+
 use super::{
     disposable::Disposable,
-    format::{KeyHash, MAPPED_BYTES, Map, ScopeSize, SortedFile},
+    format::{FileKind, KeyHash, MAPPED_BYTES, Map, ScopeSize, SortedFile},
 };
 use crate::checkpoint::Checkpoint;
 
@@ -12,8 +14,10 @@ use crate::checkpoint::Checkpoint;
 pub(crate) struct StoredFile {
     pub(crate) number: u64,
     pub(crate) bytes: u64,
-    /// The revision of its checkpoint.
+    pub(crate) kind: FileKind,
+    /// The revision and the log position of its checkpoint.
     pub(crate) revision: u64,
+    pub(crate) position: Position,
     // Fields are dropped in this order: the file is closed before it is removed.
     pub(crate) sorted: Arc<SortedFile>,
     pub(super) map_guard: Disposable,
@@ -23,6 +27,14 @@ pub(crate) struct StoredFile {
 impl StoredFile {
     pub(crate) fn map(&self) -> &Map {
         &self.sorted.map
+    }
+
+    pub(crate) fn is_among(&self, files: &[Arc<StoredFile>]) -> bool {
+        files.iter().any(|file| file.number == self.number)
+    }
+
+    fn overlaps(&self, other: &Self) -> bool {
+        self.map().first_key() <= other.map().last_key() && other.map().first_key() <= self.map().last_key()
     }
 
     /// Whether it is large enough to have a saved [`Map`].
@@ -44,7 +56,10 @@ impl Drop for StoredFile {
 pub(crate) struct FileSet {
     /// How many snapshots have replaced all files since the start. Work that began in another generation is thrown away.
     pub(crate) generation: u64,
-    pub(crate) base: Option<Arc<StoredFile>>,
+    /// The base, in key order. The key ranges of its parts do not overlap.
+    pub(crate) parts: Vec<Arc<StoredFile>>,
+    /// The checkpoint of the last complete compaction of the base. No run is left that tells what was deleted up to there.
+    pub(crate) base_checkpoint: Option<Arc<Checkpoint>>,
     /// Oldest first.
     pub(crate) runs: Vec<Arc<StoredFile>>,
     /// The checkpoint of the newest file.
@@ -52,9 +67,62 @@ pub(crate) struct FileSet {
 }
 
 impl FileSet {
+    /// Adds the next file of a manifest, which does not say where the base ends: it consists of the oldest files, as many as do not
+    /// overlap. A run that is taken for a part that way hides no older pair, so it does not matter which of the two it is.
+    pub(crate) fn push_listed(&mut self, file: Arc<StoredFile>, checkpoint: Checkpoint) {
+        self.checkpoint = Some(Arc::new(checkpoint));
+        if self.runs.is_empty() && !self.parts.iter().any(|part| part.overlaps(&file)) {
+            self.insert_part(file);
+            self.base_checkpoint.clone_from(&self.checkpoint);
+        } else {
+            // Then the newest part may be of a compaction that was not completed.
+            self.base_checkpoint.take_if(|base| base.revision >= file.revision);
+            self.runs.push(file);
+        }
+    }
+
+    /// All files as a manifest lists them: oldest first, so that the last one has the checkpoint of the set.
+    pub(super) fn listed(&self) -> Vec<&Arc<StoredFile>> {
+        let mut files: Vec<_> = self.parts.iter().collect();
+        files.sort_by_key(|part| (part.kind != FileKind::Base, part.revision, part.position));
+        files.extend(&self.runs);
+        files
+    }
+
+    /// Puts newer parts in the place of others.
+    pub(super) fn replace_parts(&mut self, old: &[Arc<StoredFile>], new: Vec<Arc<StoredFile>>) {
+        // An empty part only records a checkpoint, which any new one does as well.
+        let is_needless = |part: &StoredFile| part.map().raw_bytes == 0 && !new.is_empty();
+        self.parts.retain(|part| !part.is_among(old) && !is_needless(part));
+        new.into_iter().for_each(|part| self.insert_part(part));
+    }
+
+    fn insert_part(&mut self, part: Arc<StoredFile>) {
+        let place = self.parts.partition_point(|other| other.map().last_key() < part.map().last_key());
+        self.parts.insert(place, part);
+    }
+
     /// All files, newest first, as [`crate::merge::Merge`] expects them.
     pub(crate) fn newest_first(&self) -> impl Iterator<Item = &Arc<StoredFile>> {
-        self.runs.iter().rev().chain(&self.base)
+        self.runs.iter().rev().chain(&self.parts)
+    }
+
+    /// The files that can have a key, newest first.
+    pub(crate) fn files_for<'s>(&'s self, key: &[u8]) -> impl Iterator<Item = &'s Arc<StoredFile>> + use<'s> {
+        let part = self.parts.get(self.parts.partition_point(|part| part.map().last_key() < key));
+        self.runs.iter().rev().chain(part)
+    }
+
+    /// The parts that can have keys in `start..end`.
+    pub(crate) fn parts_within(&self, start: &[u8], end: Option<&[u8]>) -> &[Arc<StoredFile>] {
+        let first = self.parts.partition_point(|part| part.map().last_key() < start);
+        let after_last = self.parts.partition_point(|part| end.is_none_or(|end| part.map().first_key() < end));
+        self.parts.get(first..after_last).unwrap_or_default()
+    }
+
+    /// The revision of [`FileSet::base_checkpoint`].
+    pub(crate) fn base_revision(&self) -> u64 {
+        self.base_checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.revision)
     }
 
     /// The revision whose state the files hold.
@@ -71,20 +139,17 @@ impl FileSet {
     /// False if no file has a value or a tombstone of the key. Reads nothing.
     pub(crate) fn may_have(&self, key: &[u8]) -> bool {
         let hash = KeyHash::of(key);
-        self.newest_first().any(|file| file.sorted.block_of(key, hash).is_some())
+        self.files_for(key).any(|file| file.sorted.block_of(key, hash).is_some())
     }
 
     /// What each scope has in all files together.
     pub(crate) fn scopes(&self) -> impl Iterator<Item = ScopeSize> {
-        let mut totals = BTreeMap::new();
-        for scope in self.newest_first().flat_map(|file| &file.map().scopes) {
-            let empty = || ScopeSize { prefix: scope.prefix.clone(), ..ScopeSize::default() };
-            let total = totals.entry(&scope.prefix).or_insert_with(empty);
-            total.pairs += scope.pairs;
-            total.raw_bytes += scope.raw_bytes;
-            total.deletions += scope.deletions;
-        }
-        totals.into_values()
+        scopes_of(self.newest_first())
+    }
+
+    /// Size of all files.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.newest_first().map(|file| file.bytes).sum()
     }
 
     /// Size of all pairs before compression.
@@ -95,4 +160,17 @@ impl FileSet {
     pub(super) fn contains(&self, number: u64) -> bool {
         self.newest_first().any(|file| file.number == number)
     }
+}
+
+/// What each scope has in these files together.
+pub(super) fn scopes_of<'f>(files: impl Iterator<Item = &'f Arc<StoredFile>>) -> impl Iterator<Item = ScopeSize> {
+    let mut totals = BTreeMap::new();
+    for scope in files.flat_map(|file| &file.map().scopes) {
+        let empty = || ScopeSize { prefix: scope.prefix.clone(), ..ScopeSize::default() };
+        let total = totals.entry(&scope.prefix).or_insert_with(empty);
+        total.pairs += scope.pairs;
+        total.raw_bytes += scope.raw_bytes;
+        total.deletions += scope.deletions;
+    }
+    totals.into_values()
 }

@@ -78,6 +78,10 @@ impl Engine for Encrypted {
         self.engine.sync()
     }
 
+    fn sync_frees_space(&self) -> bool {
+        self.engine.sync_frees_space()
+    }
+
     fn close(self: Box<Self>) -> Result<(), Fault> {
         self.engine.close()
     }

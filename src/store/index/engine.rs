@@ -65,6 +65,10 @@ pub trait Engine: Send + Sync + 'static {
     fn write(&self, pairs: &[Pair]) -> Result<(), Fault>;
     /// Makes all writes so far durable, with a real fsync.
     fn sync(&self) -> Result<(), Fault>;
+    /// Whether the engine has files that it can remove only after the next `sync`.
+    fn sync_frees_space(&self) -> bool {
+        false
+    }
     /// Makes all writes durable and closes the files.
     fn close(self: Box<Self>) -> Result<(), Fault>;
     /// Whether a full disk has broken the engine for good, reads included, and not only made one write fail.

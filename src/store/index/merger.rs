@@ -2,8 +2,8 @@
 //!
 //! Readers get an index only after a [pass](super::pass) has compared it with the files. One that a start has found usually lacks
 //! the newest runs; what differs is written, and a second pass must then find no difference. An index is thrown away if it breaks,
-//! if a snapshot or a rewrite has replaced the files, if it is encrypted and a compaction has overtaken it, or if the disk is short of
-//! space. A new one is built when there is room for it.
+//! if a snapshot or a rewrite has replaced the files, if it is encrypted and a compaction has overtaken it, or if the disk has no space
+//! to spare. A new one is built when there is room for it.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -89,7 +89,8 @@ impl Merger {
     /// Whether the index can grow by so much without taking the room that a running node needs.
     fn has_room(&self, bytes: u64) -> Result<bool, Fault> {
         let needed = bytes.saturating_add(self.floor_bytes).saturating_add(2 * ROOM_BYTES);
-        Ok(!self.is_on_disk() || (!self.shared.is_short_of_space() && self.shared.files.unreserved_bytes()? >= needed))
+        Ok(!self.is_on_disk()
+            || (self.shared.spare_bytes()? > bytes && self.shared.files.unreserved_bytes()? >= needed))
     }
 
     /// Opens the index that the start has found, or else creates one. `None` if there is no room.
@@ -135,7 +136,7 @@ impl Merger {
             }
             return Ok(if self.current.is_some() { Step::Again } else { Step::WaitFor(BUILD_RETRY) });
         };
-        let takes_needed_room = self.is_on_disk() && self.shared.is_short_of_space();
+        let takes_needed_room = self.is_on_disk() && self.shared.spare_bytes()? == 0;
         if takes_needed_room {
             self.floor_bytes = self.floor_bytes.max(self.shared.files.unreserved_bytes()?);
         }
@@ -200,7 +201,15 @@ impl Current {
             self.pass = Some(Pass::begin(&self.index, indexed_revision, set, &*shared.auditor)?);
             return Ok(Step::Again);
         };
-        match pass.step(&self.index, shared.options.merge_pairs.max(1))? {
+        // A verification expects to find no difference, so its files must stay the same.
+        if matches!(self.stage, Stage::Building | Stage::Serving(_)) {
+            pass = pass.follow(&self.index, set, &*shared.auditor)?;
+        }
+        let progress = pass.step(&self.index, shared.options.merge_pairs.max(1))?;
+        if self.index.call(|engine| Ok(engine.sync_frees_space())) == Some(true) {
+            self.index.sync()?;
+        }
+        match progress {
             Progress::Unfinished => self.pass = Some(pass),
             Progress::Finished => self.finish(shared, pass)?,
         }
@@ -208,7 +217,7 @@ impl Current {
     }
 
     fn finish(&mut self, shared: &Shared, pass: Pass) -> Result<(), Fault> {
-        let Pass { files, scanned, written, .. } = pass;
+        let Pass { files, revision, scanned, written, .. } = pass;
         if written > 0 {
             // Nothing depends on that, but it saves the next start work, and the engine frees space then.
             self.index.sync()?;
@@ -225,13 +234,13 @@ impl Current {
             }
             Stage::Verifying | Stage::VerifyingAgain => {
                 tracing::info!(scanned, "scanned the index");
-                self.serve(shared, files.revision());
+                self.serve(shared, revision);
             }
             Stage::Building => {
                 tracing::info!(pairs = written, "built the index");
-                self.serve(shared, files.revision());
+                self.serve(shared, revision);
             }
-            Stage::Serving(_) => self.serve(shared, files.revision()),
+            Stage::Serving(_) => self.serve(shared, revision),
         }
         Ok(())
     }

@@ -5,6 +5,9 @@
 //! * Otherwise it is *compared* with all files, side by side, and each difference is written. That builds an empty index. It also
 //!   verifies one that a start has found: no checksum would reveal a key that it has lost.
 //!
+//! A pass can *follow* the files when they change, so that it does not keep replaced ones on the disk. Later keys are then ahead of
+//! the revision that the pass began with, which is harmless: the next pass writes whatever has changed since that revision.
+//!
 //! An encrypted index cannot list its keys, so it is compared only while it is empty. The merger replaces one that would need more.
 
 use std::{
@@ -21,10 +24,7 @@ use super::{
     engine::{Page, Pair},
 };
 use crate::{
-    files::{
-        FileSet,
-        format::{Caching, Range},
-    },
+    files::{FileSet, Source, StoredFile, format::Caching},
     integrity::{Audit, Auditor},
     merge::Merge,
     pace::{Progress, STEP_BYTES, pair_bytes},
@@ -33,17 +33,21 @@ use crate::{
 /// Whether merging runs brings an index from this revision to that of the files.
 pub(super) fn can_merge(indexed_revision: u64, files: &FileSet) -> bool {
     // A base has no tombstones, so a newer one does not tell what was deleted.
-    files.base.as_ref().is_none_or(|base| base.revision <= indexed_revision)
+    files.base_revision() <= indexed_revision
 }
 
 /// A pass that is under way.
 pub(super) struct Pass {
-    pairs: Peekable<Merge<Range>>,
+    pairs: Peekable<Merge<Source>>,
     pub(super) files: Arc<FileSet>,
+    /// The revision that the index has reached when the pass ends.
+    pub(super) revision: u64,
     /// Tells which scopes are dropped; `None` if there are no files.
     integrity_check: Option<Box<dyn Audit>>,
-    /// The key at which the comparison goes on; `None` for a merge.
-    compare_from: Option<Bytes>,
+    /// The revision after which runs are merged; `None` for a comparison.
+    merged_up_to: Option<u64>,
+    /// The key at which it goes on.
+    next_key: Bytes,
     /// Pairs that were read from the index.
     pub(super) scanned: u64,
     /// Pairs that were written into the index or removed from it.
@@ -58,27 +62,54 @@ impl Pass {
         files: Arc<FileSet>,
         auditor: &dyn Auditor,
     ) -> Result<Self, Fault> {
+        Self::begin_at(Bytes::new(), index, indexed_revision, files, auditor)
+    }
+
+    fn begin_at(
+        next_key: Bytes,
+        index: &Index,
+        indexed_revision: Option<u64>,
+        files: Arc<FileSet>,
+        auditor: &dyn Auditor,
+    ) -> Result<Self, Fault> {
         let merged_up_to = indexed_revision.filter(|indexed| can_merge(*indexed, &files));
-        let start = Bytes::from(vec![*RESIDENT_KEYSPACES.start()]);
+        let start = next_key.clone().max(Bytes::from(vec![*RESIDENT_KEYSPACES.start()]));
         let end = Bytes::from(vec![RESIDENT_KEYSPACES.end() + 1]);
-        let lacking = files.newest_first().filter(|file| merged_up_to.is_none_or(|merged| file.revision > merged));
-        let pairs = Merge::new(lacking.map(|file| file.sorted.range_of(&start, Some(&end), false, Caching::Bypass)));
+        // A merge needs no part: what a part has beyond the indexed revision is still in the runs, too.
+        let parts = if merged_up_to.is_some() { Vec::new() } else { files.parts_within(&start, Some(&end)).to_vec() };
+        let pairs_of = move |file: Arc<StoredFile>| file.sorted.range_of(&start, Some(&end), false, Caching::Bypass);
+        let lacking = files.runs.iter().rev().filter(|run| merged_up_to.is_none_or(|merged| run.revision > merged));
+        let mut sources: Vec<Source> = lacking.map(|run| Box::new(pairs_of(Arc::clone(run))) as Source).collect();
+        sources.push(Box::new(parts.into_iter().flat_map(pairs_of)));
         let integrity_check =
             files.checkpoint.as_ref().map(|checkpoint| auditor.begin(&checkpoint.meta)).transpose()?;
-        index.horizon.store(files.revision(), Ordering::SeqCst);
-        let compare_from = merged_up_to.is_none().then(Bytes::new);
-        Ok(Self { pairs: pairs.peekable(), files, integrity_check, compare_from, scanned: 0, written: 0 })
+        let revision = files.revision();
+        index.horizon.store(revision, Ordering::SeqCst);
+        let pairs = Merge::new(sources).peekable();
+        Ok(Self { pairs, files, revision, integrity_check, merged_up_to, next_key, scanned: 0, written: 0 })
+    }
+
+    /// Goes on with newer files, unless that would turn the merge into an encrypted index into a comparison.
+    pub(super) fn follow(self, index: &Index, files: Arc<FileSet>, auditor: &dyn Auditor) -> Result<Self, Fault> {
+        let can_follow = index.is_ordered || self.merged_up_to.is_none_or(|merged| can_merge(merged, &files));
+        if !can_follow || Arc::ptr_eq(&self.files, &files) {
+            return Ok(self);
+        }
+        let Self { revision, merged_up_to, next_key, scanned, written, .. } = self;
+        Ok(Self { revision, scanned, written, ..Self::begin_at(next_key, index, merged_up_to, files, auditor)? })
     }
 
     /// Handles up to `limit` pairs. If the index breaks, the pass is unfinished. Errors: damage in a data file.
     pub(super) fn step(&mut self, index: &Index, limit: usize) -> Result<Progress, Fault> {
-        let Some(from) = self.compare_from.clone() else {
+        if self.merged_up_to.is_some() {
             let changes = self.next_pairs(None, limit)?;
             self.write(index, &changes);
-            return Ok(if changes.is_empty() { Progress::Finished } else { Progress::Unfinished });
-        };
+            let Some((last_key, _)) = changes.last() else { return Ok(Progress::Finished) };
+            self.next_key = successor(last_key).into();
+            return Ok(Progress::Unfinished);
+        }
         let page = match index.is_ordered {
-            true => index.call(|engine| engine.range(&from, None, limit)),
+            true => index.call(|engine| engine.range(&self.next_key, None, limit)),
             false => Some(Page { pairs: Vec::new(), complete: true }),
         };
         let Some(page) = page else { return Ok(Progress::Unfinished) };
@@ -96,7 +127,7 @@ impl Pass {
         changes.extend(found.into_keys().map(|surplus| (surplus, None)));
         self.write(index, &changes);
         let Some(last_key) = last_key else { return Ok(Progress::Finished) };
-        self.compare_from = Some(successor(&last_key).into());
+        self.next_key = successor(&last_key).into();
         Ok(Progress::Unfinished)
     }
 

@@ -47,8 +47,8 @@ pub(crate) struct Flusher {
 
 struct Flush {
     frozen: Arc<FrozenTable>,
-    /// The files below the run.
-    older: Arc<FileSet>,
+    /// The generation of the files below the run.
+    generation: u64,
     /// The number of the run file.
     number: u64,
     writer: Writer,
@@ -75,7 +75,7 @@ impl Flusher {
         let number = files.new_number();
         self.flush = Some(Flush {
             frozen: Arc::clone(frozen),
-            older: Arc::clone(&tables.files),
+            generation: tables.files.generation,
             number,
             writer: files.create(number, FileKind::Run, &frozen.checkpoint)?,
             last_key: None,
@@ -85,11 +85,11 @@ impl Flusher {
     }
 
     fn finish(&mut self, flush: Flush) -> Result<(), Fault> {
-        let Flush { frozen, older, number, writer, began, .. } = flush;
+        let Flush { frozen, generation, number, writer, began, .. } = flush;
         let files = &self.shared.files;
-        let run = files.open_new(number, frozen.checkpoint.revision, writer.finish_with_map()?)?;
+        let run = files.open_new(number, FileKind::Run, &frozen.checkpoint, writer.finish_with_map()?)?;
         let bytes = run.bytes;
-        files.commit(older.generation, |set| {
+        files.commit(generation, |set| {
             set.runs.push(run);
             set.checkpoint = Some(Arc::new(frozen.checkpoint.clone()));
         })?;
@@ -105,7 +105,9 @@ impl Flusher {
 
     fn write(&mut self) -> Result<Step, Fault> {
         let Some(mut flush) = self.flush.take() else { return self.begin() };
-        match flush.write_next_pairs()? {
+        // Taken anew for each step, so that a flush does not keep the files that a compaction replaces meanwhile.
+        let older = self.shared.files.set();
+        match flush.write_next_pairs(&older)? {
             Progress::Unfinished => self.flush = Some(flush),
             Progress::Finished => {
                 self.finish(flush)?;
@@ -117,13 +119,13 @@ impl Flusher {
 }
 
 impl Flush {
-    fn write_next_pairs(&mut self) -> Result<Progress, Fault> {
+    fn write_next_pairs(&mut self, older: &FileSet) -> Result<Progress, Fault> {
         let mut bytes = 0;
         let start = self.last_key.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         for pair in self.frozen.table.scan(start, None, u64::MAX) {
             bytes += pair_bytes(&pair);
             let (key, value) = pair;
-            if value.is_some() || self.older.may_have(&key) {
+            if value.is_some() || older.may_have(&key) {
                 self.writer.push(&key, value.as_deref())?;
             }
             if bytes >= STEP_BYTES {

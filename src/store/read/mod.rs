@@ -13,7 +13,7 @@ pub(crate) mod tables;
 mod tombstones;
 pub(crate) mod view;
 
-use std::ops::Bound;
+use std::{ops::Bound, sync::Arc};
 
 use bytes::Bytes;
 use meshstore_api::error::Fault;
@@ -21,7 +21,7 @@ use meshstore_api::error::Fault;
 use self::{tables::Tables, tombstones::Tombstones};
 use crate::{
     files::{
-        FileSet,
+        FileSet, StoredFile,
         format::{Caching, KeyHash},
     },
     index::engine::Pair,
@@ -37,7 +37,7 @@ pub(crate) fn get(tables: &Tables, key: &[u8], revision: u64) -> Result<Option<B
         return Ok(version);
     }
     let hash = KeyHash::of(key);
-    for file in open_files(tables)?.newest_first() {
+    for file in open_files(tables)?.files_for(key) {
         let Some(block) = file.sorted.block_of(key, hash) else { continue };
         if revision != LATEST
             && let Some(value) = tables.index_value(key, file)
@@ -106,10 +106,25 @@ fn merged<'t>(
             true => sources.push(Box::new(table.scan_back(start, end_key, revision).with_gaps().map(Ok))),
         }
     }
-    for file in open_files(tables)?.newest_first() {
+    let files = open_files(tables)?;
+    let parts = files.parts_within(start, end_key);
+    let only_part = parts.first().filter(|_| parts.len() == 1);
+    for file in files.runs.iter().rev().chain(only_part) {
         let pairs = file.sorted.range_of(start, end, back, Caching::Keep);
         if !pairs.is_empty() {
             sources.push(Box::new(pairs.map(|pair| pair.map(Next::Pair))));
+        }
+    }
+    if parts.len() > 1 {
+        // One source for all of them, so that a part is read only when the scan reaches it.
+        let start = start.clone();
+        let end = end.cloned();
+        let pairs_of = move |part: &Arc<StoredFile>| {
+            part.sorted.range_of(&start, end.as_ref(), back, Caching::Keep).map(|pair| pair.map(Next::Pair))
+        };
+        match back {
+            false => sources.push(Box::new(parts.iter().flat_map(pairs_of))),
+            true => sources.push(Box::new(parts.iter().rev().flat_map(pairs_of))),
         }
     }
     Ok(if back { Merge::back(sources) } else { Merge::new(sources) })

@@ -7,40 +7,41 @@
 
 use std::{
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use meshstore_api::error::Fault;
 use meshstore_platform::{
     Environment,
-    disk::{Disk, File, sync_parent},
+    disk::{Disk, sync_parent},
 };
 
 use crate::{
+    Options,
     checkpoint::Checkpoint,
-    encryption,
     files::{
-        file_name,
-        format::{FileKind, Writer},
+        format::FileKind,
         manifest::{Manifest, ManifestEntry},
+        parts::{Destination, NewPart, PartWriter, part_bytes},
     },
     index::engine::Pair,
     integrity::Auditor,
-    snapshot::receive::{ReceiveError, verify},
+    snapshot::{
+        receive::ReceiveError,
+        unpack::{Unpacker, verify},
+    },
 };
-
-/// The number of the only file in a new directory.
-const BASE_NUMBER: u64 = 1;
 
 /// A storage directory that is being written, under a temporary name.
 pub struct Replacement {
-    disk: Arc<dyn Disk>,
     auditor: Arc<dyn Auditor>,
     directory: PathBuf,
-    new: PathBuf,
-    cluster: u128,
-    file: Option<Box<dyn File>>,
-    length: u64,
+    new: Destination,
+    part_bytes: u64,
+    unpacker: Box<Unpacker>,
 }
 
 /// A storage directory that is complete, but not in its place yet.
@@ -61,7 +62,7 @@ impl Replacement {
         auditor: Arc<dyn Auditor>,
     ) -> Result<Self, Fault> {
         let disk = Arc::clone(&environment.disk);
-        let new = directory.with_extension("new");
+        let new = temporary_path(directory);
         let create = || {
             if disk.exists(&new)? {
                 disk.remove_dir_all(&new)?;
@@ -69,65 +70,59 @@ impl Replacement {
             disk.create_dir_all(&new)
         };
         create().map_err(|error| Fault::io("making", &new, &error))?;
-        Ok(Self { disk, auditor, directory: directory.to_owned(), new, cluster, file: None, length: 0 })
-    }
-
-    fn base(&self) -> PathBuf {
-        self.new.join(file_name(BASE_NUMBER, FileKind::Base))
+        let part_bytes = part_bytes(Options::new(directory, cluster).flush_bytes, 0);
+        let new = Destination { disk, directory: new, cluster, next_number: Arc::new(AtomicU64::new(1)) };
+        let unpacker = Box::new(Unpacker::new(new.clone(), part_bytes));
+        Ok(Self { auditor, directory: directory.to_owned(), new, part_bytes, unpacker })
     }
 
     /// Appends the next bytes of a received base. Writes to disk: do not call this from an async task.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), Fault> {
-        let path = self.base();
-        let file = match &mut self.file {
-            Some(file) => file,
-            None => self.file.insert(encryption::create(&*self.disk, &path)?),
-        };
-        file.write_all_at(bytes, self.length).map_err(|error| Fault::io("writing", &path, &error))?;
-        self.length += bytes.len() as u64;
-        Ok(())
+        self.unpacker.push(bytes)
     }
 
     /// Writes a base with these pairs, instead of a received one. They must be in order and without deletions.
     pub fn write(
-        mut self,
+        self,
         checkpoint: &Checkpoint,
         pairs: impl IntoIterator<Item = Result<Pair, Fault>>,
     ) -> Result<Prepared, ReceiveError> {
-        let mut writer = Writer::create(&self.disk, &self.base(), FileKind::Base, self.cluster, checkpoint)?;
+        let mut writer =
+            PartWriter::new(self.new.clone(), Arc::new(checkpoint.clone()), FileKind::Base, self.part_bytes);
         for pair in pairs {
             let (key, value) = pair?;
-            writer.push(&key, value.as_deref())?;
+            writer.push(&key, &value.ok_or_else(|| ReceiveError::Refused("a base holds a deletion".into()))?)?;
         }
-        let (length, guard) = writer.finish()?;
-        guard.keep();
-        self.length = length;
-        self.complete()
+        let parts = writer.finish_with_checkpoint()?;
+        verify(&self.new, &parts, checkpoint, &*self.auditor)?;
+        Ok(Prepared::commit(self.directory, self.new, checkpoint.clone(), &parts)?)
     }
 
     /// Ends a received base: syncs it and reads all of it back.
     ///
     /// Errors: `Refused` if it is no complete, undamaged base of this cluster.
-    pub fn finish(mut self) -> Result<Prepared, ReceiveError> {
-        if let Some(file) = self.file.take() {
-            file.sync().map_err(|error| Fault::io("syncing", &self.base(), &error))?;
-        }
-        self.complete()
-    }
-
-    fn complete(self) -> Result<Prepared, ReceiveError> {
-        let Self { ref disk, ref auditor, cluster, length, .. } = self;
-        let (checkpoint, map) = verify(disk, &self.base(), cluster, &**auditor)?;
-        map.save(&**disk, &self.base())?;
-        let base = Some(ManifestEntry::new(BASE_NUMBER, length));
-        // Writing the manifest also syncs the directory, and with it the name of the base.
-        Manifest { cluster, next_number: BASE_NUMBER + 1, base, ..Manifest::default() }.write(disk, &self.new)?;
-        let Self { disk, directory, new, .. } = self;
-        Ok(Prepared { disk, directory, new, checkpoint, pairs: map.pairs() })
+    pub fn finish(self) -> Result<Prepared, ReceiveError> {
+        let (checkpoint, parts) = self.unpacker.finish(&*self.auditor)?;
+        Ok(Prepared::commit(self.directory, self.new, checkpoint, &parts)?)
     }
 }
 
 impl Prepared {
+    /// Completes the new directory with the maps and the manifest of its verified parts.
+    fn commit(directory: PathBuf, new: Destination, checkpoint: Checkpoint, parts: &[NewPart]) -> Result<Self, Fault> {
+        let Destination { disk, directory: new, cluster, next_number } = new;
+        for part in parts {
+            part.file.map.save(&*disk, part.path())?;
+            part.file.guard.keep();
+        }
+        let mut listed = parts.iter().map(|part| ManifestEntry::new(part.number, part.file.bytes));
+        let base = listed.next();
+        let next_number = next_number.load(Ordering::Relaxed);
+        Manifest { cluster, next_number, base, runs: listed.collect(), ..Manifest::default() }.write(&disk, &new)?;
+        let pairs = parts.iter().map(|part| part.file.map.pairs()).sum();
+        Ok(Self { disk, directory, new, checkpoint, pairs })
+    }
+
     /// The checkpoint whose state it holds.
     pub fn checkpoint(&self) -> &Checkpoint {
         &self.checkpoint
@@ -146,6 +141,11 @@ impl Prepared {
         sync_parent(&*disk, &directory)?;
         Ok(aside)
     }
+}
+
+/// Where the replacement of a directory is written.
+pub(super) fn temporary_path(directory: &Path) -> PathBuf {
+    directory.with_extension("new")
 }
 
 /// Renames a directory durably to an unused name, `NAME.damaged-N`. Returns that path; `None` if there is no such directory.

@@ -218,12 +218,7 @@ fn open_set(
     let mut set = FileSet::default();
     for (ListedFile { entry, kind, path, checkpoint, .. }, map) in listed.into_iter().zip(maps).rev() {
         let file = MappedFile { bytes: entry.bytes, guard: Disposable::file(disk.clone(), path), map };
-        let file = open_stored(disk, cache, entry.number, checkpoint.revision, file)?;
-        match kind {
-            FileKind::Base => set.base = Some(file),
-            FileKind::Run => set.runs.push(file),
-        }
-        set.checkpoint = Some(Arc::new(checkpoint));
+        set.push_listed(open_stored(disk, cache, entry.number, kind, &checkpoint, file)?, checkpoint);
     }
     Ok(set)
 }

@@ -69,10 +69,7 @@ impl Backup {
 }
 
 /// Reads a base completely. Returns its checkpoint and number of pairs, or how it differs from its recorded totals.
-pub(crate) fn verify_base(
-    reader: &mut Reader,
-    auditor: &dyn Auditor,
-) -> Result<Result<(Checkpoint, u64), String>, Fault> {
+fn verify_base(reader: &mut Reader, auditor: &dyn Auditor) -> Result<Result<(Checkpoint, u64), String>, Fault> {
     if reader.header().kind != FileKind::Base {
         return Ok(Err("it is not a base".into()));
     }

@@ -3,8 +3,9 @@
 
 pub(crate) mod backup;
 pub(crate) mod receive;
+pub(crate) mod unpack;
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use bytes::Bytes;
 use meshstore_api::{error::Fault, limits};
@@ -12,8 +13,8 @@ use meshstore_api::{error::Fault, limits};
 use crate::{
     checkpoint::Checkpoint,
     files::{
-        FileSet,
-        format::{Encoder, FileKind, Reader},
+        FileSet, Source,
+        format::{Encoder, FileKind},
     },
     integrity::Audit,
     merge::Merge,
@@ -25,7 +26,7 @@ const PIECE_BYTES: usize = 256 << 10;
 
 const _: () = assert!(PIECE_BYTES <= limits::SNAPSHOT_CHUNK_BYTES);
 
-/// All pairs as of the newest file. Its files are kept while it or one of its readers lives. Cheap to clone.
+/// All pairs as of the newest file. Its files are kept while it lives, or a reader has yet to read them. Cheap to clone.
 #[derive(Clone)]
 pub struct Snapshot {
     shared: Arc<Shared>,
@@ -47,7 +48,7 @@ impl Snapshot {
 
     /// An upper bound of the bytes that a reader will answer.
     pub fn bytes(&self) -> u64 {
-        self.set.newest_first().map(|file| file.bytes).sum()
+        self.set.bytes()
     }
 
     /// Streams the snapshot as one base file, in pieces of at most [`limits::SNAPSHOT_CHUNK_BYTES`]. Each reader goes through the
@@ -55,17 +56,16 @@ impl Snapshot {
     /// then ends there, incomplete.
     pub fn reader(&self) -> Result<SnapshotReader, Fault> {
         let files = &self.shared.files;
-        let readers = self.set.newest_first().map(|file| files.read(file)).collect::<Result<Vec<_>, _>>()?;
         let mut buffer = Vec::with_capacity(PIECE_BYTES * 2);
         let encoder = Encoder::new(FileKind::Base, files.cluster, &self.checkpoint, &mut buffer)?;
         Ok(SnapshotReader {
             shared: Arc::clone(&self.shared),
-            _set: self.set.clone(),
-            pairs: Merge::new(readers),
+            pairs: Merge::new(files.read_set(&self.set)),
             integrity_check: self.shared.auditor.begin(&self.checkpoint.meta)?,
             encoder: Some(encoder),
             buffer,
             ready: Bytes::new(),
+            is_yielding: false,
         })
     }
 }
@@ -73,19 +73,28 @@ impl Snapshot {
 /// An iterator over the bytes of a [`Snapshot`], encoded as one base file.
 pub struct SnapshotReader {
     shared: Arc<Shared>,
-    /// Keeps the files until the last byte is read.
-    _set: Arc<FileSet>,
-    pairs: Merge<Reader>,
+    pairs: Merge<Source>,
     integrity_check: Box<dyn Audit>,
     /// `None` once the trailer is written, or after a fault.
     encoder: Option<Encoder>,
     buffer: Vec<u8>,
     /// Finished bytes, handed out piece by piece.
     ready: Bytes,
+    is_yielding: bool,
 }
 
 impl SnapshotReader {
+    /// Has it end with a [full disk](Fault::is_full) if the files that it keeps take the space that writes need. For a transfer
+    /// that is tried again anyway.
+    #[must_use]
+    pub fn yielding(self) -> Self {
+        Self { is_yielding: true, ..self }
+    }
+
     fn fill(&mut self) -> Result<(), Fault> {
+        if self.is_yielding && self.encoder.is_some() && self.shared.needs_pinned_space.load(Ordering::Acquire) {
+            return Err(Fault::full("the sender is short of disk space, and must compact its files first"));
+        }
         while self.buffer.len() < PIECE_BYTES {
             let Some(encoder) = &mut self.encoder else { break };
             match self.pairs.next() {

@@ -1,33 +1,28 @@
 //! Receives a snapshot and installs it in place of everything.
 //!
-//! The snapshot is received as a new base, verified completely and synced. Then the manifest switches to it, atomically. A crash
+//! The snapshot is [unpacked](super::unpack) into a new base, verified completely and synced. Then the manifest switches to it, atomically. A crash
 //! before the switch leaves the old state; one after it leaves the received state.
 //!
 //! All that touches the disk happens without the lock of the core; the install itself only exchanges pointers. Afterwards the
-//! compactor rewrites the base with small blocks, and the merger builds a new index.
+//! merger builds a new index.
 
-use std::{
-    path::Path,
-    sync::{Arc, PoisonError, atomic::Ordering},
-};
+use std::sync::{Arc, PoisonError, atomic::Ordering};
 
 use meshstore_api::error::Fault;
-use meshstore_platform::disk::{Disk, File};
 
-use super::backup::verify_base;
+use super::unpack::Unpacker;
 use crate::{
     checkpoint::Checkpoint,
-    encryption,
     files::{
-        disposable::Disposable,
-        format::{FileKind, Map, MappedFile, Reader},
+        parts::{NewPart, part_bytes},
+        usage::scale,
     },
-    integrity::Auditor,
     read::tables::Tables,
+    recovery::outdated::Outdated,
     shared::{Ages, Shared},
 };
 
-/// The free disk space is checked each time that this many bytes were received.
+/// The free disk space is checked each time that this many bytes were written.
 const SPACE_CHECK_BYTES: u64 = 8 << 20;
 
 /// Why a snapshot was not received.
@@ -44,47 +39,79 @@ pub enum ReceiveError {
 /// A snapshot that is being received. If dropped before it is installed, it leaves no file behind.
 pub struct Incoming {
     shared: Arc<Shared>,
-    file: Box<dyn File>,
-    guard: Disposable,
-    number: u64,
+    unpacker: Box<Unpacker>,
     length: u64,
+    /// How many bytes were on disk at the last check of the free space.
+    checked_bytes: u64,
 }
 
 /// A snapshot that was received, verified and synced. If dropped before it is installed, it leaves no file behind.
 pub struct Received {
-    file: Box<MappedFile>,
-    number: u64,
+    parts: Vec<NewPart>,
     checkpoint: Checkpoint,
 }
 
 impl Incoming {
-    pub(crate) fn begin(shared: Arc<Shared>) -> Result<Self, Fault> {
-        let number = shared.files.new_number();
-        let path = shared.files.path(number, FileKind::Base);
-        let file = encryption::create(&*shared.files.disk, &path)?;
-        let guard = Disposable::file(shared.files.disk.clone(), path);
-        guard.dispose();
-        Ok(Self { shared, file, guard, number, length: 0 })
+    pub(crate) fn begin(shared: Arc<Shared>) -> Self {
+        let unpacker = Unpacker::new(shared.files.destination(), part_bytes(shared.options.flush_bytes, 0));
+        Self { shared, unpacker: Box::new(unpacker), length: 0, checked_bytes: 0 }
     }
 
     /// Appends the next bytes. Writes to disk: do not call this from an async task.
     ///
-    /// Errors: also when it would leave too little free space, so that the snapshot fails and not the log.
+    /// Errors: also when it would leave too little free space, so that the snapshot fails and not the log. If it would fit in place
+    /// of the present files, those are marked as outdated, and the fault [asks for a restart](Fault::asks_for_rebuild).
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), Fault> {
-        if self.length / SPACE_CHECK_BYTES != (self.length + bytes.len() as u64) / SPACE_CHECK_BYTES {
-            self.check_disk_space()?;
+        let Err(fault) = self.write(bytes) else { return Ok(()) };
+        let written = self.unpacker.written();
+        self.unpacker.abort(fault.clone());
+        let Some(checkpoint) = self.unpacker.checkpoint().filter(|_| fault.is_full()) else { return Err(fault) };
+        if !self.fits_in_place_of_files(checkpoint, written)? {
+            return Err(fault);
         }
-        let written = self.file.write_all_at(bytes, self.length);
-        written.map_err(|error| Fault::io("writing", self.guard.path(), &error))?;
+        Outdated::mark(&*self.shared.files.disk, &self.shared.files.directory, checkpoint.position.index)?;
+        Err(Fault::rebuild(format!("{fault}; the node restarts to fetch the snapshot in place of its outdated data")))
+    }
+
+    /// Whether the snapshot, of which `written` bytes have fitted, is newer than the files, and would leave enough free without them.
+    fn fits_in_place_of_files(&self, snapshot: &Checkpoint, written: u64) -> Result<bool, Fault> {
+        let Shared { files, auditor, .. } = &*self.shared;
+        let set = files.set();
+        let is_newer = set.checkpoint.as_ref().is_some_and(|own| own.position.index < snapshot.position.index);
+        let Some(raw_bytes) = auditor.begin(&snapshot.meta)?.accounted_bytes().filter(|_| is_newer) else {
+            return Ok(false);
+        };
+        // It presumably compresses as well as the present data.
+        let snapshot_bytes = scale(raw_bytes, set.bytes(), set.raw_bytes()).max(written);
+        Ok(snapshot_bytes.saturating_add(self.shared.min_free_bytes())
+            <= files.free_bytes()?.saturating_add(set.bytes()))
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> Result<(), Fault> {
+        let written = self.unpacker.written();
+        if written + bytes.len() as u64 >= self.checked_bytes + SPACE_CHECK_BYTES {
+            self.check_disk_space(SPACE_CHECK_BYTES)?;
+            self.checked_bytes = written;
+        }
+        self.unpacker.push(bytes)?;
+        if self.length == 0 {
+            // A leader sends its snapshot again and again, and each attempt would use up what is left of a full disk.
+            self.check_disk_space(0)?;
+        }
         self.length += bytes.len() as u64;
         Ok(())
     }
 
-    fn check_disk_space(&self) -> Result<(), Fault> {
+    fn check_disk_space(&self, bytes: u64) -> Result<(), Fault> {
+        // They give up the index and the garbage if space gets tight.
+        self.shared.wake_workers();
         let free = self.shared.files.free_bytes()?;
-        let path = self.guard.path();
-        if free < self.shared.options.floor_bytes.saturating_add(SPACE_CHECK_BYTES) {
-            return Err(Fault::new(format!("there is no room for {}: {} MiB are free", path.display(), free >> 20)));
+        let directory = self.shared.files.directory.display();
+        if free < self.shared.options.floor_bytes.saturating_add(bytes) {
+            return Err(Fault::full(format!(
+                "there is no room for a snapshot in {directory}: {} MiB are free",
+                free >> 20
+            )));
         }
         Ok(())
     }
@@ -94,30 +121,12 @@ impl Incoming {
         self.length
     }
 
-    /// Syncs the file and reads all of it back to verify checksums, counts, order, cluster and the accounts of the core. Takes as
-    /// long as reading the file: do not call this from an async task.
+    /// Syncs the files and reads them back to verify checksums, counts, order and the accounts of the core. Takes as long as reading
+    /// them: do not call this from an async task.
     pub fn finish(self) -> Result<Received, ReceiveError> {
-        let Self { shared, file, guard, number, length } = self;
-        let failed = |error| Fault::io("syncing", guard.path(), &error);
-        file.sync().map_err(failed)?;
-        shared.files.disk.sync_dir(&shared.files.directory).map_err(failed)?;
-        drop(file);
-        let (checkpoint, map) = verify(&shared.files.disk, guard.path(), shared.files.cluster, &*shared.auditor)?;
-        Ok(Received { file: Box::new(MappedFile { bytes: length, guard, map }), number, checkpoint })
+        let (checkpoint, parts) = self.unpacker.finish(&*self.shared.auditor)?;
+        Ok(Received { parts, checkpoint })
     }
-}
-
-/// Verifies a received base. Returns its checkpoint and its map.
-pub(crate) fn verify(
-    disk: &Arc<dyn Disk>,
-    path: &Path,
-    cluster: u128,
-    auditor: &dyn Auditor,
-) -> Result<(Checkpoint, Map), ReceiveError> {
-    let refused = |fault: Fault| ReceiveError::Refused(fault.to_string());
-    let mut reader = Reader::open(disk, path, cluster).map_err(refused)?.mapping();
-    let (checkpoint, _) = verify_base(&mut reader, auditor).map_err(refused)?.map_err(ReceiveError::Refused)?;
-    Ok((checkpoint, reader.into_map()?))
 }
 
 impl Received {
@@ -128,14 +137,15 @@ impl Received {
 
     /// How many pairs it holds.
     pub fn pairs(&self) -> u64 {
-        self.file.map.pairs()
+        self.parts.iter().map(|part| part.file.map.pairs()).sum()
     }
 
     /// Switches the manifest to the received base.
     pub(crate) fn build(self, shared: &Shared) -> Result<Built, Fault> {
-        let Self { file, number, checkpoint } = self;
-        let base = shared.files.open_new(number, checkpoint.revision, *file)?;
-        shared.files.commit_generation(base, checkpoint.clone())?;
+        let Self { parts, checkpoint } = self;
+        let open = |part: NewPart| shared.files.open_new(part.number, part.kind, &checkpoint, part.file);
+        let parts = parts.into_iter().map(open).collect::<Result<_, _>>()?;
+        shared.files.commit_generation(parts, checkpoint.clone())?;
         Ok(Built { checkpoint })
     }
 }

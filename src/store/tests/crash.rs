@@ -12,12 +12,13 @@ use meshstore_test_support::{
 };
 
 use super::{
-    harness::{Bench, Model, key, latest, options, value},
+    harness::{Bench, Model, key, latest, noise, options, value},
+    parts::read_as_base_and_runs,
     snapshot::{bytes_of, receive},
 };
 
 fn small() -> Options {
-    Options { compact_bytes: 300, compact_runs: 3, ..options("/data/store", EngineKind::Memory) }
+    Options { flush_bytes: 8 << 10, compact_bytes: 300, compact_runs: 3, ..options("/data/store", EngineKind::Memory) }
 }
 
 /// What the store had reported as flushed before the kill, and the model of all states that may be found.
@@ -46,9 +47,33 @@ fn flushes(disk: &SimDisk, promise: &mut Promise) -> Result<(), Fault> {
     bench.close().map(drop)
 }
 
+/// Compacts a base of several parts: all of them, some of them, and some of which nothing is left.
+fn compactions(disk: &SimDisk, promise: &mut Promise) -> Result<(), Fault> {
+    let mut bench = Bench::open(Arc::new(disk.clone()), small(), promise.model.clone())?;
+    // So that every flush is followed by a compaction.
+    bench.store.set_short_of_space(true);
+    let put = |number: u32, round: u32| (key(number), Some(noise((round * 100 + number).into(), 2_100)));
+    let rounds: [Vec<_>; 4] = [
+        (0..8).map(|number| put(number * 2, 0)).collect(),
+        vec![put(1, 1), (key(6), None), put(14, 1), put(20, 1)],
+        (0..12).map(|number| (key(number), None)).collect(),
+        vec![put(0, 3), (key(20), None)],
+    ];
+    for pairs in rounds {
+        bench.write(pairs);
+        bench.freeze();
+        promise.model = bench.model.clone();
+        let settled = bench.settle();
+        promise.flushed = *bench.store.flushed().borrow();
+        settled?;
+    }
+    bench.close().map(drop)
+}
+
 /// Checks that the checkpoint is complete, and no older than what was reported as flushed.
 fn check(disk: &SimDisk, promise: &Promise, what: &str) {
-    let bench = Bench::open(Arc::new(disk.clone()), small(), promise.model.clone()).unwrap();
+    let disk: Arc<dyn Disk> = Arc::new(disk.clone());
+    let mut bench = Bench::open(disk.clone(), small(), promise.model.clone()).unwrap();
     let checkpoint = bench.store.checkpoint().unwrap_or_default();
     assert!(checkpoint.position >= promise.flushed.unwrap_or_default(), "{what}");
     assert_eq!(latest(&bench.store), promise.model.at(checkpoint.revision), "{what}");
@@ -58,6 +83,12 @@ fn check(disk: &SimDisk, promise: &Promise, what: &str) {
         let index = checkpoint.position.index;
         assert_eq!(Model { revision, index, writes, dropped }.checkpoint(), checkpoint, "{what}");
     }
+    // An earlier release finds the same, also after the interrupted compaction was resumed.
+    let expected = (checkpoint, latest(&bench.store));
+    assert!(read_as_base_and_runs(&disk, &small().directory) == expected, "{what}");
+    bench.store.set_short_of_space(true);
+    bench.settle().unwrap();
+    assert!(read_as_base_and_runs(&disk, &small().directory) == expected, "{what}");
 }
 
 pub fn losses() -> impl Iterator<Item = (Loss, u64)> {
@@ -82,6 +113,36 @@ fn a_kill_at_any_moment_of_flush_merge_and_compaction() {
             disk.crash();
             check(&disk, &promise, &format!("{loss:?}, seed {seed}, change {at} of {changes}"));
         }
+    }
+}
+
+#[test]
+fn a_kill_at_any_moment_of_a_compaction_by_key_range() {
+    let whole = SimDisk::new(0);
+    compactions(&whole, &mut Promise::default()).unwrap();
+    for (loss, seed) in losses().take(4) {
+        for at in 1..=whole.operations() {
+            let disk = SimDisk::new(seed);
+            disk.set_loss(loss);
+            disk.fail_at(at);
+            let mut promise = Promise::default();
+            let ended = compactions(&disk, &mut promise);
+            disk.crash();
+            check(&disk, &promise, &format!("{loss:?}, seed {seed}, change {at}: {ended:?}"));
+        }
+    }
+}
+
+#[test]
+fn a_disk_that_fills_during_a_compaction_by_key_range_costs_nothing() {
+    for capacity in (1_000..45_000).step_by(499) {
+        let disk = SimDisk::new(1);
+        disk.set_capacity(Some(capacity));
+        let mut promise = Promise::default();
+        compactions(&disk, &mut promise).unwrap();
+        disk.set_capacity(None);
+        disk.crash();
+        check(&disk, &promise, &format!("{capacity} bytes"));
     }
 }
 
@@ -172,7 +233,8 @@ fn a_kill_at_any_moment_of_an_install() {
     let donor_disk = SimDisk::new(1);
     let mut donor = Bench::open(Arc::new(donor_disk), small(), Model::default()).unwrap();
     for number in 0..30 {
-        donor.put(number, "of the donor");
+        // Enough for three parts.
+        donor.write([(key(number), Some(noise(number.into(), 350)))]);
     }
     donor.flush().unwrap();
     let bytes = bytes_of(&donor.store.snapshot().unwrap());

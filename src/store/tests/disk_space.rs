@@ -9,15 +9,15 @@ use std::{
     },
 };
 
-use meshstore_platform::{
-    Step,
-    disk::{Disk, File, OpenMode, RealDisk},
-};
+use meshstore_platform::disk::{Disk, File, OpenMode, RealDisk};
+use meshstore_store::EngineKind;
+use meshstore_test_support::sim_disk::SimDisk;
 
 use super::{
-    harness::{Bench, COMPACTOR, Model, key, value},
+    harness::{Bench, Model, key, noise, options, value},
     index::StoreDirectory,
-    snapshot::{bytes_of, receive},
+    parts::single_base,
+    snapshot::bytes_of,
 };
 
 /// The real disk, which reports so many bytes as free.
@@ -107,20 +107,38 @@ fn the_index_gives_up_its_room_until_there_is_enough() {
 }
 
 #[test]
-fn a_rewrite_that_has_run_out_of_room_waits_for_more() {
-    let mut place = StoreDirectory::new();
-    place.options.floor_bytes = 1 << 20;
-    let free = Arc::new(AtomicU64::new(100 << 20));
+fn the_index_gives_way_before_the_disk_is_short() {
+    let place = StoreDirectory::new();
+    let free = Arc::new(AtomicU64::new(1 << 30));
     let mut bench =
         Bench::open(Arc::new(WithFreeBytes(free.clone())), place.options.clone(), Model::default()).unwrap();
-    bench.write((0..20_000).map(|number| (key(number), Some(value("x".repeat(500))))));
-    bench.flush().unwrap();
-    let received = receive(&bench.store, &bytes_of(&bench.store.snapshot().unwrap())).unwrap();
-    bench.store.install(bench.store.build(received).unwrap());
-    let coarse_bytes = bench.store.status().base_bytes;
-    let mut goes_on_with = |copies: u64| {
-        free.store(place.options.floor_bytes + copies * coarse_bytes - 1, SeqCst);
-        bench.step(COMPACTOR).unwrap() == Step::Again
+    bench.store.leave_free(500 << 20);
+    fill(&mut bench, 0);
+    assert_eq!(indexes(&place.options.directory).len(), 1);
+    free.store(501 << 20, SeqCst);
+    fill(&mut bench, 1);
+    assert!(indexes(&place.options.directory).is_empty());
+}
+
+#[test]
+fn a_rewrite_that_has_run_out_of_room_waits_for_more() {
+    let options = options("/data/store", EngineKind::Memory);
+    let mut donor = Bench::open(Arc::new(SimDisk::new(1)), options.clone(), Model::default()).unwrap();
+    // Large blocks compress these values to a sixteenth, and small ones not at all.
+    donor.write((0..1_000).map(|number| (key(number), Some(noise(1, 3_000)))));
+    donor.flush().unwrap();
+    let snapshot = bytes_of(&donor.store.snapshot().unwrap());
+    let disk = single_base(&snapshot);
+    let mut bench = Bench::open(Arc::new(disk.clone()), options, donor.model).unwrap();
+    disk.fill_up(5 * snapshot.len() as u64);
+    let mut written_by_attempt = || {
+        let before = disk.written();
+        bench.settle().unwrap();
+        disk.written() - before
     };
-    assert_eq!([2, 3, 0, 3, 5].map(&mut goes_on_with), [false, true, false, false, true]);
+    let attempts = [(); 8].map(|()| written_by_attempt());
+    assert!(attempts[0] > 0 && attempts[7] == 0, "{attempts:?}");
+    disk.set_capacity(None);
+    assert!(written_by_attempt() > 3_000_000);
+    bench.check_latest();
 }

@@ -114,7 +114,14 @@ fn a_snapshot_is_encrypted_while_it_arrives() {
     let disk = SimDisk::new(1);
     let bench = open(KeyFile::generate().attach(disk.clone()), &Model::default()).unwrap();
     let mut incoming = bench.store.receive().unwrap();
-    incoming.push(&b"personal".repeat(1_000)).unwrap();
+    let mut donor = open(Arc::new(SimDisk::new(1)), &Model::default()).unwrap();
+    // Noise is stored as it is, so a plain file would show the text.
+    let personal = |number: u32| [&b"personal"[..], &super::harness::noise(number.into(), 10_000)].concat().into();
+    donor.write((0..100).map(|number| (key(number), Some(personal(number)))));
+    donor.flush().unwrap();
+    let snapshot = super::snapshot::bytes_of(&donor.store.snapshot().unwrap());
+    assert!(String::from_utf8_lossy(&snapshot).contains("personal"));
+    incoming.push(&snapshot[..snapshot.len() / 2]).unwrap();
     let base = disk.list(Path::new(DIRECTORY)).unwrap().into_iter().find(|name| name.ends_with(".base")).unwrap();
     let stored = disk.bytes(Path::new(DIRECTORY).join(base));
     assert!(stored.len() > STORED_PAGE_BYTES && !String::from_utf8_lossy(&stored).contains("personal"));

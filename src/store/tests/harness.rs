@@ -22,8 +22,9 @@ use meshstore_platform::{Clock, Disk, Environment, Step, executor::Threads};
 use meshstore_store::{
     Checkpoint, EngineKind, NamedWorker, Options, Store, codec,
     engine::Pair,
-    integrity::{Audit, Auditor},
+    integrity::{Audit, Auditor, ScopeAccount},
 };
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::sync::watch;
 
 pub const CLUSTER: u128 = 0xC1;
@@ -31,8 +32,8 @@ pub const CLUSTER: u128 = 0xC1;
 pub type Content = BTreeMap<Bytes, Bytes>;
 pub type Prefix = [u8; PREFIX_BYTES];
 
-/// The auditor's data in a checkpoint: number of pairs, a sum over them, and dropped scopes.
-type Meta = (u64, u64, Vec<Prefix>);
+/// The auditor's data in a checkpoint: number of pairs, a sum over them, dropped scopes, and the pairs and bytes of each scope.
+type Meta = (u64, u64, Vec<Prefix>, BTreeMap<Prefix, [u64; 2]>);
 
 /// Compares the number and sum of live pairs with those in the checkpoint.
 pub struct TestAuditor;
@@ -54,6 +55,15 @@ impl Audit for TestAudit {
         scope_of(key).is_none_or(|scope| !self.expected.2.contains(&scope.prefix()))
     }
 
+    fn account(&self, prefix: &[u8]) -> Option<ScopeAccount> {
+        let [pairs, bytes] = self.expected.3.get(prefix).copied().unwrap_or_default();
+        Some(ScopeAccount { pairs, bytes })
+    }
+
+    fn accounted_bytes(&self) -> Option<u64> {
+        Some(self.expected.3.values().map(|[_, bytes]| bytes).sum())
+    }
+
     fn count(&self, key: &[u8], value: &[u8]) -> Result<(), Fault> {
         let (pairs, sum) = &mut *self.counted.lock().unwrap();
         *pairs += 1;
@@ -62,7 +72,7 @@ impl Audit for TestAudit {
     }
 
     fn finish(self: Box<Self>) -> Result<(), String> {
-        let (pairs, sum, _) = self.expected;
+        let (pairs, sum, ..) = self.expected;
         let counted = self.counted.into_inner().unwrap();
         if counted == (pairs, sum) {
             return Ok(());
@@ -125,6 +135,13 @@ pub fn value(text: impl AsRef<str>) -> Bytes {
     Bytes::copy_from_slice(text.as_ref().as_bytes())
 }
 
+/// A value that cannot be compressed.
+pub fn noise(seed: u64, bytes: usize) -> Bytes {
+    let mut noise = vec![0_u8; bytes];
+    StdRng::seed_from_u64(seed).fill(&mut noise[..]);
+    noise.into()
+}
+
 /// Every version of every key.
 #[derive(Clone, Default)]
 pub struct Model {
@@ -159,7 +176,14 @@ impl Model {
     pub fn checkpoint(&self) -> Checkpoint {
         let content = self.at(self.revision);
         let sum = content.iter().fold(0u64, |sum, (key, value)| sum.wrapping_add(weight(key, value)));
-        let meta: Meta = (content.len() as u64, sum, self.dropped_at(self.revision));
+        let mut accounts = BTreeMap::<Prefix, [u64; 2]>::new();
+        for (key, value) in &content {
+            let [pairs, bytes] = accounts.entry(key.first_chunk().copied().unwrap_or_default()).or_default();
+            *pairs += 1;
+            // Like the core, it counts another overhead than the files have.
+            *bytes += (key.len() + value.len() + 64) as u64;
+        }
+        let meta: Meta = (content.len() as u64, sum, self.dropped_at(self.revision), accounts);
         Checkpoint {
             position: Position { term: 1, index: self.index },
             revision: self.revision,

@@ -244,7 +244,7 @@ fn filled(disk: &SimDisk) -> (Bench, u64) {
 fn deletions_give_their_room_back_while_the_disk_is_short() {
     let disk = SimDisk::new(1);
     let (mut bench, base) = filled(&disk);
-    bench.write((0..40).map(|number| (key(number), None)));
+    bench.write((0..20).map(|number| (key(number), None)));
     bench.flush().unwrap();
     let status = bench.store.status();
     assert_eq!((status.base_bytes, status.runs), (base, 1), "most of the base is still needed");
@@ -253,10 +253,10 @@ fn deletions_give_their_room_back_while_the_disk_is_short() {
     let status = bench.store.status();
     assert!(status.base_bytes < base && status.runs == 0, "{status:?}");
     bench.check_latest();
-    // A run without deletions frees no space, so it causes no further compaction.
-    bench.put(7, "again");
+    // An overwritten value is garbage, too.
+    bench.put(77, "again");
     bench.flush().unwrap();
-    assert_eq!(bench.store.status().runs, 1);
+    assert_eq!(bench.store.status().runs, 0);
     assert_eq!(bench.store.status().compacting_bytes, 0);
 }
 
@@ -292,11 +292,18 @@ fn a_compaction_waits_for_the_room_that_it_needs() {
 #[test]
 fn a_snapshot_is_not_received_into_the_last_room() {
     let disk = SimDisk::new(1);
+    let mut donor = open(&SimDisk::new(1), memory());
+    donor.write((0..20).map(|number| (key(number), Some(super::harness::noise(number.into(), 1 << 20)))));
+    donor.flush().unwrap();
     let bench = open(&disk, Options { floor_bytes: 1 << 20, ..memory() });
     disk.set_capacity(Some(20 << 20));
     let mut incoming = bench.store.receive().unwrap();
-    let refused = (0..20).find_map(|_| incoming.push(&vec![1; 1 << 20]).err()).unwrap().to_string();
-    assert!(refused.starts_with("there is no room for /data/store/"), "{refused}");
+    let mut pieces = donor.store.snapshot().unwrap().reader().unwrap();
+    let refused = pieces.find_map(|piece| incoming.push(&piece.unwrap()).err()).unwrap().to_string();
+    assert!(refused.starts_with("there is no room for a snapshot in /data/store"), "{refused}");
     drop(incoming);
     assert!(disk.available_bytes("/data".as_ref()).unwrap() > 19 << 20, "nothing is left behind");
+    disk.fill_up(1 << 19);
+    let first = donor.store.snapshot().unwrap().reader().unwrap().next().unwrap().unwrap();
+    assert!(bench.store.receive().unwrap().push(&first).unwrap_err().is_full());
 }

@@ -21,6 +21,7 @@ mod index;
 mod index_in_use;
 mod lifecycle;
 mod model;
+mod parts;
 mod quick_start;
 mod race;
 mod read_cost;

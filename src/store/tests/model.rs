@@ -8,7 +8,10 @@ use meshstore_store::{EngineKind, Options, View};
 use meshstore_test_support::sim_disk::SimDisk;
 use proptest::{collection::vec, prelude::*};
 
-use super::harness::{Bench, Model, latest, mixed_key, options, value};
+use super::{
+    harness::{Bench, Model, latest, mixed_key, noise, options},
+    parts::read_as_base_and_runs,
+};
 
 #[derive(Clone, Debug)]
 enum Action {
@@ -23,6 +26,11 @@ enum Action {
     Read(usize, u32, u32, usize),
     Durable(u64),
     Restart(bool),
+    /// Deletes this many keys from the first on, which empties whole parts.
+    Clear(u32, u32),
+    /// On a disk that is short of space, each flush is followed by a compaction of the parts that it changes.
+    Short(bool),
+    Rewrite,
 }
 
 const KEYS: u32 = 40;
@@ -40,7 +48,10 @@ fn action() -> impl Strategy<Value = Action> {
         2 => (0..8usize).prop_map(Action::Close),
         8 => (0..8usize, 0..KEYS, 0..=KEYS, 0..30usize).prop_map(|(view, from, to, limit)| Action::Read(view, from, to, limit)),
         1 => (0..4u64).prop_map(Action::Durable),
-        1 => any::<bool>().prop_map(Action::Restart),
+        2 => any::<bool>().prop_map(Action::Restart),
+        1 => (0..KEYS, 1..KEYS / 2).prop_map(|(first, count)| Action::Clear(first, count)),
+        2 => prop::bool::weighted(0.7).prop_map(Action::Short),
+        1 => Just(Action::Rewrite),
     ]
 }
 
@@ -49,20 +60,33 @@ struct Run {
     disk: Arc<dyn Disk>,
     options: Options,
     views: VecDeque<View>,
+    is_short: bool,
 }
 
 impl Run {
     fn new(disk: Arc<dyn Disk>, options: Options) -> Self {
         let bench = Bench::open(disk.clone(), options.clone(), Model::default()).unwrap();
-        Self { bench, disk, options, views: VecDeque::new() }
+        Self { bench, disk, options, views: VecDeque::new(), is_short: false }
     }
 
     fn act(mut self, action: &Action) -> Self {
         match action {
             Action::Write(pairs) => {
-                // Long enough that files have several blocks.
-                let text = format!("value of revision {:>500}", self.bench.model.revision + 1);
-                self.bench.write(pairs.iter().map(|(number, put)| (key(*number), put.then(|| value(&text)))));
+                // Long enough that files have several blocks, and the base several parts.
+                let value = |number: u32| noise(self.bench.model.revision << 32 | u64::from(number), 1_300);
+                let pairs: Vec<_> =
+                    pairs.iter().map(|(number, put)| (key(*number), put.then(|| value(*number)))).collect();
+                self.bench.write(pairs);
+            }
+            Action::Clear(first, count) => self.bench.write((*first..first + count).map(|number| (key(number), None))),
+            Action::Short(short) => {
+                // It would end them.
+                self.views.clear();
+                self.is_short = *short;
+                self.bench.store.set_short_of_space(*short);
+            }
+            Action::Rewrite => {
+                self.bench.store.rewrite();
             }
             Action::Freeze => self.bench.freeze(),
             Action::Step(worker, steps) => {
@@ -70,6 +94,7 @@ impl Run {
                     self.bench.step(*worker).unwrap();
                 }
             }
+            Action::Open(_) if self.is_short => self.bench.check_latest(),
             Action::Open(back) => {
                 let revision = self.bench.model.revision.saturating_sub(*back);
                 match self.bench.store.view(revision) {
@@ -110,20 +135,21 @@ impl Run {
     /// Restarts from the newest checkpoint on disk, and replays the log after it.
     fn restart(mut self, clean: bool) -> Self {
         self.views.clear();
-        let Self { bench, disk, options, views } = self;
+        let Self { bench, disk, options, views, .. } = self;
         let told = *bench.store.flushed().borrow();
         let model = if clean { bench.close().unwrap() } else { bench.model.clone() };
         let bench = Bench::open(disk.clone(), options.clone(), model).unwrap();
         let checkpoint = bench.store.checkpoint().unwrap_or_default();
         assert_eq!(told.unwrap_or_default(), checkpoint.position);
         assert_eq!(latest(&bench.store), bench.model.at(checkpoint.revision));
+        assert_eq!(read_as_base_and_runs(&disk, &options.directory), (checkpoint.clone(), latest(&bench.store)));
         for (revision, pairs) in bench.model.writes.clone() {
             if revision > checkpoint.revision {
                 bench.store.write(revision, pairs);
             }
         }
         bench.durable.send_replace(bench.model.index);
-        Self { bench, disk, options, views }
+        Self { bench, disk, options, views, is_short: false }
     }
 
     fn end(mut self) {
@@ -146,7 +172,7 @@ impl Run {
 }
 
 fn small(options: Options) -> Options {
-    Options { compact_bytes: 2_000, compact_runs: 3, ..options }
+    Options { flush_bytes: 8 << 10, compact_bytes: 2_000, compact_runs: 3, ..options }
 }
 
 proptest! {

@@ -184,8 +184,8 @@ fn a_map_that_is_missing_damaged_or_foreign_is_made_again() {
         mishap(&place);
         let mut bench = place.open(model);
         assert_eq!(verified(&bench), 99, "the files were verified first");
-        finish(&mut bench);
         assert!(fs::read(map(&place)).unwrap() == whole);
+        finish(&mut bench);
     }
 }
 
@@ -201,7 +201,7 @@ fn a_snapshot_ends_the_verification_and_leaves_nothing_behind() {
     finish(&mut bench);
     assert_ne!(place.index(), index);
     assert!(map(&place).exists());
-    assert_eq!(fs::read_dir(&place.options.directory).unwrap().count(), 4, "manifest, base, map and index");
+    assert_eq!(fs::read_dir(&place.options.directory).unwrap().count(), 7, "manifest, index, three parts, two maps");
     for _ in 0..3 {
         write(&mut bench, 0..10);
         bench.flush().unwrap();

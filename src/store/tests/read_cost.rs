@@ -9,7 +9,8 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::{
     harness::{Bench, COMPACTOR, FLUSHER, MERGER, Model, key, options, unindexed_key, value},
-    snapshot::{bytes_of, receive},
+    parts::single_base,
+    snapshot::bytes_of,
 };
 
 const KEYS: u32 = 20_000;
@@ -124,12 +125,12 @@ fn what_is_deleted_before_its_flush_never_reaches_the_disk() {
 }
 
 #[test]
-fn the_large_blocks_of_a_snapshot_are_read_and_then_rewritten() {
-    let disk = SimDisk::new(1);
+fn the_large_blocks_of_an_earlier_release_are_read_and_then_rewritten() {
+    let mut donor = open(&SimDisk::new(1), 0);
+    fill(&mut donor, unindexed_key);
+    let disk = single_base(&bytes_of(&donor.store.snapshot().unwrap()));
     let mut bench = open(&disk, 0);
-    fill(&mut bench, unindexed_key);
-    let received = receive(&bench.store, &bytes_of(&bench.store.snapshot().unwrap())).unwrap();
-    bench.store.install(bench.store.build(received).unwrap());
+    bench.model = donor.model;
     let blocks = |bench: &Bench| reads_of(&disk, || drop(bench.store.range_latest(b"", None, usize::MAX).unwrap()));
     let coarse = blocks(&bench);
     assert_eq!(bench.store.get_latest(&unindexed_key(4)).unwrap(), Some(value(format!("{:>100}", 4))));

@@ -139,6 +139,33 @@ impl Map {
         number * SECTION_BLOCKS + section.blocks.partition_point(|block| is_before(section.first_key_of(block)))
     }
 
+    /// The lowest key; empty if the file has none.
+    pub(crate) fn first_key(&self) -> &[u8] {
+        self.sections.first().map_or(&[], Section::first_key)
+    }
+
+    /// The highest key; empty if the file has none.
+    pub(crate) fn last_key(&self) -> &[u8] {
+        &self.last_key
+    }
+
+    /// Size of the blocks that can have keys in `start..end`.
+    pub(crate) fn bytes_within(&self, start: &[u8], end: Option<&[u8]>) -> u64 {
+        let blocks = self.blocks_within(start, end);
+        let entry = |number: Option<usize>| Some(self.block(number?)?.0);
+        match (entry(blocks.clone().next()), entry(blocks.clone().next_back())) {
+            (Some(first), Some(last)) => last.offset - first.offset + u64::from(last.bytes),
+            _ => 0,
+        }
+    }
+
+    /// Size of all blocks but the last, which may be a single pair of any size.
+    pub(crate) fn bytes_before_last_block(&self) -> u64 {
+        let first = self.sections.first().and_then(|section| section.blocks.first());
+        let last = self.sections.last().and_then(|section| section.blocks.last());
+        first.zip(last).map_or(0, |(first, last)| last.offset - first.offset)
+    }
+
     /// The number of pairs with a value.
     pub(crate) fn pairs(&self) -> u64 {
         self.scopes.iter().map(|scope| scope.pairs).sum()

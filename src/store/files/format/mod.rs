@@ -25,9 +25,10 @@ use bytes::Bytes;
 pub(crate) use filter::KeyHash;
 pub(crate) use map::{MAPPED_BYTES, Map, ScopeSize};
 use meshstore_api::{error::Fault, model::Position};
+pub(crate) use read::Decoder;
 pub use read::Reader;
 use serde::{Deserialize, Serialize};
-pub(crate) use sorted_file::{Caching, Range};
+pub(crate) use sorted_file::Caching;
 pub use sorted_file::{SortedFile, SortedFile as Chunks};
 pub(crate) use write::MappedFile;
 pub use write::{Encoder, Writer};
@@ -60,7 +61,7 @@ const ZSTD_RATIO_MAX: usize = (128 << 10) / 4;
 pub enum FileKind {
     /// Changes since the previous file: newest values and deletions (tombstones).
     Run,
-    /// The complete state, without deletions.
+    /// A file without deletions, on top of nothing: the complete state, or in a store its first keys.
     Base,
 }
 

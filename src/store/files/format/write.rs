@@ -124,6 +124,7 @@ pub struct Writer {
     encoder: Encoder,
     buffer: Vec<u8>,
     offset: u64,
+    header_bytes: u64,
 }
 
 /// A complete, durable file with its map.
@@ -147,7 +148,8 @@ impl Writer {
         guard.dispose();
         let mut buffer = Vec::with_capacity(BUFFER_BYTES + CHUNK_BYTES);
         let encoder = Encoder::new(kind, cluster, checkpoint, &mut buffer)?.for_random_reads()?;
-        Ok(Self { disk: disk.clone(), file, guard, encoder, buffer, offset: 0 })
+        let header_bytes = encoder.offset;
+        Ok(Self { disk: disk.clone(), file, guard, encoder, buffer, offset: 0, header_bytes })
     }
 
     /// Adds a pair. Keys must be ascending.
@@ -162,6 +164,11 @@ impl Writer {
     /// Bytes in the file so far.
     pub fn written(&self) -> u64 {
         self.offset
+    }
+
+    /// Size of the blocks so far; the open one counts as uncompressed.
+    pub(crate) fn content_bytes(&self) -> u64 {
+        self.encoder.offset - self.header_bytes + self.encoder.raw.len() as u64
     }
 
     /// Completes the file and makes its content and name durable. Returns its length in bytes, and a guard that removes the file

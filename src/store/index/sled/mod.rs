@@ -42,7 +42,7 @@ use sled::{Config, Db, IVec, Mode, Tree};
 
 use self::{
     keys::{escape, unescape},
-    values::{ReadAhead, ValuePointer, Values},
+    values::{DEAD_DIVISOR, ReadAhead, ValuePointer, Values},
 };
 use super::engine::{Engine, Page, Pair, ROOM_BYTES};
 
@@ -233,7 +233,7 @@ impl Sled {
         self.db.insert(DEAD_BYTES_KEY, self.values.dead()).map(drop).map_err(|error| self.fault(error))
     }
 
-    /// Continues to empty value files that are mostly dead, by about `bytes`: entries still in use are appended elsewhere.
+    /// Continues to empty value files with much garbage, by about `bytes`: entries still in use are appended elsewhere.
     fn collect_garbage(
         &self,
         WriterState { scratch, collecting }: &mut WriterState,
@@ -313,8 +313,8 @@ impl Engine for Sled {
         if freed > 0 {
             self.save_dead_bytes()?;
         }
-        // A file is emptied once half of it is dead. Twice as much as this write has freed therefore keeps up with any load.
-        match self.collect_garbage(&mut writing, 2 * freed) {
+        // At least that fraction of an emptied file is dead, so this keeps up with any load.
+        match self.collect_garbage(&mut writing, DEAD_DIVISOR * freed) {
             // A later write continues.
             Err(fault) if fault.is_full() => Ok(()),
             emptied => emptied,
@@ -330,6 +330,10 @@ impl Engine for Sled {
         self.sync_data_file()?;
         sync_index(&self.directory)?;
         self.values.remove_emptied()
+    }
+
+    fn sync_frees_space(&self) -> bool {
+        self.values.has_emptied()
     }
 
     fn close(self: Box<Self>) -> Result<(), Fault> {

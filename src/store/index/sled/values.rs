@@ -31,10 +31,14 @@ use meshstore_api::error::Fault;
 
 use crate::codec::{self, Kind};
 
-/// A new file is begun after this many bytes. The size keeps the number of open files small even with hundreds of gigabytes.
-const FILE_BYTES: u64 = 256 << 20;
-/// The file that is being written is emptied only from this size on.
-const MIN_COLLECT_BYTES: u64 = 16 << 20;
+/// Files are emptied when this fraction (1/5) of all bytes is dead, so they take 1.25 times the live bytes.
+pub(super) const DEAD_DIVISOR: u64 = 5;
+/// The values are spread over about this many files, since emptying one needs room for a copy of it.
+const FILES: u64 = 32;
+/// A new file is begun after this many bytes at the latest.
+const MAX_FILE_BYTES: u64 = 256 << 20;
+/// The file that is being written is neither closed nor emptied below this size.
+const MIN_FILE_BYTES: u64 = 16 << 20;
 /// Bytes that are written at once, or read at once while a file is emptied; more if an entry is longer.
 const PIECE_BYTES: usize = 1 << 20;
 /// Most bytes that are read at once when entries are read in sequence.
@@ -247,7 +251,9 @@ impl Values {
     /// Number, handle and length of the file to write to. Begins a new one if the last is full.
     fn active_file(&self) -> Result<(u32, Arc<File>, u64), Fault> {
         let mut files = self.files_mut();
-        if files.stored.get(&files.last).is_some_and(|stored| stored.bytes >= FILE_BYTES) {
+        let all_bytes: u64 = files.stored.values().map(|stored| stored.bytes).sum();
+        let file_bytes = (all_bytes / FILES).clamp(MIN_FILE_BYTES, MAX_FILE_BYTES);
+        if files.stored.get(&files.last).is_some_and(|stored| stored.bytes >= file_bytes) {
             files.last += 1;
         }
         let number = files.last;
@@ -272,14 +278,19 @@ impl Values {
         pointers.iter().map(|pointer| u64::from(pointer.bytes)).sum()
     }
 
-    /// A file of which at least half is dead, if there is one. Nothing is appended to it from then on.
+    /// The file with the largest share of dead bytes, if that is half of it or there are too many in all. Nothing is appended to it
+    /// from then on.
     pub(super) fn next_to_collect(&self) -> Option<u32> {
         let mut files = self.files_mut();
         let last = files.last;
-        let (number, _) = files.stored.iter().find(|(number, stored)| {
-            let worth = **number != last || stored.bytes >= MIN_COLLECT_BYTES;
-            worth && !stored.emptied && stored.dead >= stored.bytes / 2
-        })?;
+        let in_use = || files.stored.iter().filter(|(_, stored)| !stored.emptied);
+        let all_bytes: u64 = in_use().map(|(_, stored)| stored.bytes).sum();
+        let all_dead: u64 = in_use().map(|(_, stored)| stored.dead).sum();
+        let divisor = if all_dead >= all_bytes / DEAD_DIVISOR { DEAD_DIVISOR } else { 2 };
+        let (number, _) = in_use()
+            .filter(|(number, stored)| **number != last || stored.bytes >= MIN_FILE_BYTES)
+            .filter(|(_, stored)| stored.dead >= stored.bytes / divisor)
+            .max_by_key(|(_, stored)| stored.dead * 1_000 / stored.bytes.max(1))?;
         let number = *number;
         files.last = last.max(number + 1);
         Some(number)
@@ -320,6 +331,11 @@ impl Values {
         if let Some(stored) = self.files_mut().stored.get_mut(&number) {
             stored.emptied = true;
         }
+    }
+
+    /// Whether a file is marked as unused.
+    pub(super) fn has_emptied(&self) -> bool {
+        self.files().stored.values().any(|stored| stored.emptied)
     }
 
     /// The number of dead bytes of each file, encoded for the next [`open`](Self::open).

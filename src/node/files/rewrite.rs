@@ -148,7 +148,7 @@ impl Node {
                 RewriteProgress::Done => return Ok(()),
                 RewriteProgress::OldViews => self.enter_stage(readers.unwrap_or("waiting for earlier reads to end"))?,
                 RewriteProgress::Compacting if self.shared.network.space().level() >= Level::Short => {
-                    self.enter_stage("short of disk space for a new copy of its data")?;
+                    self.enter_stage("short of disk space for rewriting its data")?;
                 }
                 RewriteProgress::Compacting => self.enter_stage("writing a new copy of its data")?,
                 RewriteProgress::InUse(name) => match readers {

@@ -23,11 +23,10 @@ const FREEZE_CHECK: Duration = Duration::from_secs(1);
 const EXPIRY_CHECK: Duration = Duration::from_secs(1);
 /// The pause after a tick for expiry was refused.
 const EXPIRY_RETRY: Duration = Duration::from_millis(100);
-/// How much longer than usual the log may get for a member that is behind, in bytes. The size of the files that the member
-/// may be sent is added to it.
-const LAGGING_MEMBER_BYTES: u64 = 1 << 30;
-/// How often a purge that waits for a lagging member is reconsidered.
-const LAGGING_MEMBER_CHECK: Duration = Duration::from_millis(200);
+/// How often a purge that is due, but not done, is reconsidered.
+const PENDING_PURGE_CHECK: Duration = Duration::from_millis(200);
+/// How often the length of the log is compared with the space on the disk otherwise.
+const PURGE_CHECK: Duration = Duration::from_secs(1);
 
 /// Notes in the directory that something was applied: from then on an empty log means that the log was lost.
 pub(crate) async fn mark_started(shared: Arc<Shared>) {
@@ -51,16 +50,26 @@ pub(crate) async fn freeze_memtable(shared: Arc<Shared>) {
 }
 
 /// After every flush: allows the log to be purged up to there, and tells Raft that it has a newer snapshot. Raft is told only
-/// when each member that answers has the entries that would then be purged, unless the log gets too long. Otherwise a member
-/// that installs a snapshot, which takes long for large data, would find the entries after it purged, need another
-/// snapshot, and so on.
+/// when each member that answers has the entries that would then be purged. Otherwise a member that installs a snapshot, which
+/// takes long for large data, would find the entries after it purged, need another snapshot, and so on.
+///
+/// No member holds up the purge of more log than the disk can spare: one that never catches up would fill it.
 pub(crate) async fn advance_snapshot(shared: Arc<Shared>) {
-    let mut flushed = shared.machine.store().flushed();
+    let store = shared.machine.store();
+    let mut flushed = store.flushed();
     let answers_within = shared.elections.max * 2;
-    // How much had been written to the log when the wait for a member began.
-    let mut written_at_wait_start = None;
+    let mut announced = None;
     loop {
         let position = *flushed.borrow_and_update();
+        let files = store.status();
+        let usage = shared.network.space().own();
+        let retention = shared.disk_layout.log_retention(usage, files.base_bytes + files.run_bytes);
+        if shared.log.excess(retention.max_bytes) > position.map(|position| position.index) && files.frozen_tables == 0
+        {
+            // Writes to few keys fill the log, but not the memtable.
+            store.request_flush();
+        }
+        let mut is_pending = false;
         if let Some(position) = position {
             if sabotage::on(Sabotage::PurgeEarly) {
                 let applied = shared.machine.progress().borrow().position;
@@ -68,19 +77,25 @@ pub(crate) async fn advance_snapshot(shared: Arc<Shared>) {
                 let _ = shared.log.purge(applied).await;
             }
             shared.log.set_purge_floor(position);
-            let written = shared.log.statistics().bytes;
-            let files = shared.machine.store().status();
-            let max_extra_bytes = LAGGING_MEMBER_BYTES + files.base_bytes + files.run_bytes;
+            let purged = shared.log.purged().map(|purged| purged.index);
+            let purgeable_beyond = |bytes| {
+                shared.log.excess(bytes).map(|index| index.min(position.index)).filter(|index| Some(*index) > purged)
+            };
+            let due = purgeable_beyond(retention.keep_bytes);
+            let overdue = purgeable_beyond(retention.max_bytes);
             let member_lags = shared.network.installs() || shared.consensus.holds_up(position.index, answers_within);
-            written_at_wait_start = member_lags
-                .then(|| written_at_wait_start.unwrap_or(written))
-                .filter(|before| written < before + max_extra_bytes);
-            if written_at_wait_start.is_none() {
+            if overdue.is_some() || (announced != Some(position) && !member_lags) {
                 shared.consensus.snapshot_advanced().await;
-                if let Some(index) = shared.log.excess(shared.disk_layout.keep_bytes) {
-                    shared.consensus.purge(index, answers_within).await;
-                }
+                announced = Some(position);
             }
+            if let Some(index) = due.filter(|_| !member_lags) {
+                shared.consensus.purge(index, answers_within).await;
+            }
+            if let Some(index) = overdue {
+                shared.consensus.force_purge(index).await;
+            }
+            shared.log.set_overdue(overdue.unwrap_or(0));
+            is_pending = due.is_some() || announced != Some(position);
         }
         tokio::select! {
             changed = flushed.changed() => {
@@ -89,7 +104,7 @@ pub(crate) async fn advance_snapshot(shared: Arc<Shared>) {
                 }
                 shared.measures.record_flush(shared.environment.clock.monotonic());
             }
-            () = tokio::time::sleep(LAGGING_MEMBER_CHECK), if written_at_wait_start.is_some() => {}
+            () = tokio::time::sleep(if is_pending { PENDING_PURGE_CHECK } else { PURGE_CHECK }) => {}
         }
     }
 }

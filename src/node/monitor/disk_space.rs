@@ -1,11 +1,14 @@
 //! The alarm for disk space: it is measured here and reported to the leader, which decides what writes are accepted.
 //!
-//! A node is *short* of space while less is free than it needs for a compaction of all its files, two segments of the log,
+//! A node is *short* of space while less is free than it needs for the next compaction, two segments of the log,
 //! and the reserve. A leader that is short refuses writes that grow the data, and transfers leadership to a voter with room. A
 //! follower that is short is reported, and the cluster goes on as long as a quorum of the voters has room: one small disk of
 //! three stops nobody's writes, just as one dead node does not. Without such a quorum writes that grow the data are refused,
 //! even if a majority is alive, since each entry would have to go to a disk that is about to fill. Deletes, reads, and
 //! keeping sessions and leases alive go on. While a node is short, deletions are compacted soon, so that they free space.
+//!
+//! What is free beyond that need is *spare*, and is the one budget of all that a node can do without: garbage in the data files,
+//! the index, and log that is kept for other members. Each shrinks with it, so that none of them makes the node short.
 //!
 //! The reserve is [held](meshstore_platform::disk::reserve), so if something else fills the disk to the last byte the node still
 //! has it, and deletes get their room from it. It counts as free. A node is *full* when half of the reserve is gone. Then it
@@ -43,6 +46,19 @@ const ENFORCE_INTERVAL: Duration = Duration::from_millis(500);
 /// When a caller should try again, in milliseconds: somebody has to free space on a full disk.
 const RETRY_AFTER_MS: u64 = 60_000;
 
+/// How much longer than usual the log may get for a member that is behind, in bytes. The size of the files that the member
+/// may be sent is added to it.
+const LAGGING_MEMBER_BYTES: u64 = 1 << 30;
+
+/// How many bytes of log are retained although their entries are flushed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LogRetention {
+    /// For members that are down for a while.
+    pub(crate) keep_bytes: u64,
+    /// For members that answer, but lag.
+    pub(crate) max_bytes: u64,
+}
+
 /// The directories of a node, and the sizes from which its need for disk space is computed.
 #[derive(Clone)]
 pub(crate) struct DiskLayout {
@@ -65,7 +81,7 @@ impl DiskLayout {
     /// would write.
     fn measure(&self, disk: &dyn Disk, data: u64) -> std::io::Result<(u64, u64)> {
         let free = |path: &Path| disk.available_bytes(path);
-        let log = self.segment_bytes.saturating_mul(2).saturating_add(self.reserve_bytes);
+        let log = self.log_needs();
         if disk.same_file_system(&self.storage, &self.log)? {
             return Ok((free(&self.storage)?, log.saturating_add(data)));
         }
@@ -73,6 +89,28 @@ impl DiskLayout {
         let log = (free(&self.log)?, log);
         let spare = |(free, needed): (u64, u64)| i128::from(free) - i128::from(needed);
         Ok(if spare(log) < spare(storage) { log } else { storage })
+    }
+
+    /// The free bytes that the file system of the log needs.
+    fn log_needs(&self) -> u64 {
+        self.segment_bytes.saturating_mul(2).saturating_add(self.reserve_bytes)
+    }
+
+    /// The free bytes that the file system of the store needs, other than for compaction.
+    fn store_must_leave(&self, disk: &dyn Disk) -> u64 {
+        let is_shared = disk.same_file_system(&self.storage, &self.log).unwrap_or(true);
+        if is_shared { self.log_needs() } else { self.reserve_bytes }
+    }
+
+    /// How much log to retain on a disk with this usage, for data files of this size: at most half of the spare bytes.
+    pub(crate) fn log_retention(&self, usage: Option<DiskUsage>, file_bytes: u64) -> LogRetention {
+        let spare = usage.map_or(u64::MAX, |usage| usage.free.saturating_sub(usage.needed));
+        // The log is purged in whole segments.
+        let affordable = spare / 2 / self.segment_bytes * self.segment_bytes;
+        let keep_bytes = self.keep_bytes.min(affordable);
+        // Even a healthy member lags a little, and a snapshot would cost it more space than that.
+        let for_lagging = affordable.min(LAGGING_MEMBER_BYTES + file_bytes).max(2 * self.segment_bytes);
+        LogRetention { keep_bytes, max_bytes: keep_bytes.saturating_add(for_lagging) }
     }
 
     /// The level of a disk that was at level `before`. With hysteresis, or else the level would flap
@@ -101,10 +139,10 @@ pub(crate) fn refill(reserve: &Reserve) {
 pub(crate) fn measure(shared: &Shared) {
     refill(&shared.disk_layout.reserve);
     let store = shared.machine.store();
-    let status = store.status();
-    let data = status.base_bytes.saturating_add(status.run_bytes).saturating_sub(status.compacting_bytes);
+    let data = store.compaction_bytes().saturating_sub(store.status().compacting_bytes);
     let space = shared.network.space();
     let layout = &shared.disk_layout;
+    store.leave_free(layout.store_must_leave(&*shared.environment.disk));
     let before = space.level();
     let (free, needed) = match layout.measure(&*shared.environment.disk, data) {
         Ok(measured) => measured,
@@ -317,6 +355,16 @@ mod tests {
             keep_bytes: 128 * MIB,
             reserve_bytes: 256 * MIB,
         }
+    }
+
+    #[test]
+    fn the_log_retains_what_the_disk_can_spare() {
+        let retention = |spare_mib: u64| {
+            let usage = DiskUsage { free: (500 + spare_mib) * MIB, needed: 500 * MIB, level: Level::Ample };
+            let LogRetention { keep_bytes, max_bytes } = layout().log_retention(Some(usage), 100 * MIB);
+            [keep_bytes / MIB, max_bytes / MIB]
+        };
+        assert_eq!([100_000, 1_000, 200, 0].map(retention), [[128, 1_252], [128, 576], [64, 192], [0, 128]]);
     }
 
     #[test]

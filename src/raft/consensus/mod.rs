@@ -296,9 +296,14 @@ impl Consensus {
     /// lacks that entry.
     pub async fn purge(&self, index: u64, within: Duration) {
         if !self.live_member_lacks(index, within) {
-            // An error means that Raft has stopped.
-            let _ = self.raft.trigger().purge_log(index).await;
+            self.force_purge(index).await;
         }
+    }
+
+    /// Purges the log up to `index`, as far as a snapshot covers it. A member that lacks that entry then needs a snapshot.
+    pub async fn force_purge(&self, index: u64) {
+        // An error means that Raft has stopped.
+        let _ = self.raft.trigger().purge_log(index).await;
     }
 
     fn live_member_lacks(&self, needed: u64, within: Duration) -> bool {

@@ -114,6 +114,8 @@ struct Shared {
     floor: watch::Sender<()>,
     /// Segments with lower sequence numbers are retired.
     first_wanted_segment: AtomicU64,
+    /// Entries up to this index must be purged, even if a member is still being sent them.
+    overdue_index: AtomicU64,
     /// Segments with lower sequence numbers are removed, durably.
     first_stored_segment: AtomicU64,
     statistics: Counters,
@@ -164,6 +166,7 @@ impl Log {
             durable: watch::Sender::new(durable),
             floor: watch::Sender::new(()),
             first_wanted_segment: AtomicU64::new(0),
+            overdue_index: AtomicU64::new(0),
             first_stored_segment: AtomicU64::new(0),
             statistics: Counters::default(),
             syncs: Histogram::default(),
@@ -377,6 +380,17 @@ impl Log {
     pub fn excess(&self, bytes: u64) -> Option<u64> {
         let full = usize::try_from(bytes.div_ceil(self.segment_bytes())).ok()?;
         self.0.state().index.last_before(full.saturating_add(1))
+    }
+
+    /// Says up to which index the log must be purged for lack of space; 0 if it need not. openraft postpones a purge for as long as
+    /// a stream of appends reads those entries, so such a stream has to [end](Self::is_overdue).
+    pub fn set_overdue(&self, index: u64) {
+        self.0.overdue_index.store(index, Relaxed);
+    }
+
+    /// Whether the entry with this index must not be sent any more.
+    pub fn is_overdue(&self, index: u64) -> bool {
+        index <= self.0.overdue_index.load(Relaxed)
     }
 
     /// Has the writer go on in a new segment, so that all present ones can be removed once their entries are purged.

@@ -335,6 +335,9 @@ impl<D> Incoming<'_, D> {
         if let Some(log) = &self.connection.log
             && let Some(last) = last.filter(|_| sent.bytes > 0)
         {
+            if log.is_overdue(last.index + 1) {
+                return Err(unreachable("it lags by more log than this node has room for, and will get a snapshot"));
+            }
             let is_needed = pacing::is_needed(log, last.index);
             self.pipeline
                 .is_needed

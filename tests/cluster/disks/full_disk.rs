@@ -85,7 +85,7 @@ impl Mount {
 
     /// Takes the reserve from a node for good, as if it had been used up: it becomes the ballast, and a directory takes its place.
     /// If it were deleted instead, the node could be creating it again, and that space would become free at an unknown time.
-    fn spend_reserve(&self, node: &Node) {
+    pub fn spend_reserve(&self, node: &Node) {
         fs::create_dir(self.ballast()).unwrap();
         renameat_with(CWD, self.ballast(), CWD, node.data.join("reserve"), RenameFlags::EXCHANGE).unwrap();
     }

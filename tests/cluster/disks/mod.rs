@@ -2,6 +2,7 @@
 
 mod damage;
 mod failed_syncs;
+mod footprint;
 pub mod full_disk;
 mod no_space_left;
 mod recover;

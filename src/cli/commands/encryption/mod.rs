@@ -33,12 +33,10 @@ pub(crate) enum Command {
         file: PathBuf,
     },
     /// Have each node read its keys again, and rewrite what is under an old key or under none
-    #[command(
-        after_help = "The nodes do this one after the other, and serve meanwhile. Each needs room for a copy of its data. If \
+    #[command(after_help = "The nodes do this one after the other, and serve meanwhile. If \
                             the command is interrupted, run it again. Once it has succeeded, these nodes need only the key that it \
                             names. It exits with 5 if the new key has not reached a node.\n\nExamples:\n  \
-                            meshstore encryption rotate --key-id 5c1e9b0d7a3f2e48\n  meshstore encryption rotate --node 2"
-    )]
+                            meshstore encryption rotate --key-id 5c1e9b0d7a3f2e48\n  meshstore encryption rotate --node 2")]
     Rotate {
         /// Only this node [default: all members]
         #[arg(long, value_name = "ID")]

@@ -242,6 +242,9 @@ impl<D> Incoming<'_, D> {
             && let Ok(Some(matched)) = &result
             && oldest.sent.bytes > 0
         {
+            if log.is_overdue(matched.index + 1) {
+                return Err(unreachable("it lags by more log than this node has room for, and will get a snapshot"));
+            }
             let is_needed = pacing::is_needed(log, matched.index);
             self.is_needed.send_if_modified(|was_needed| std::mem::replace(was_needed, is_needed) != is_needed);
         }

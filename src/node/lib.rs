@@ -34,7 +34,7 @@ pub use files::inventory::check_keys;
 pub use jobs::leader::Decide;
 pub use lifecycle::{
     fault::Faults,
-    start::{Parts, Running, start},
+    start::{Parts, Running, start, start_within},
 };
 pub use members::{ChangeContext, ListedMember, MemberList, NewAddresses, RemovedMember};
 use meshstore_api::{
@@ -48,7 +48,7 @@ use meshstore_api::{
     },
 };
 use meshstore_core::{cache::Cache, results::CallResult};
-use meshstore_platform::{Environment, executor};
+use meshstore_platform::{Environment, config::MemoryShares, executor};
 use meshstore_raft::{
     consensus::{Consensus, Leadership},
     log::{self, Log},
@@ -116,6 +116,7 @@ struct Shared {
     read_index: ReadIndex,
     pages: PagedViews<meshstore_store::View>,
     cache: Cache,
+    memory: MemoryShares,
     watches: Arc<Hub>,
     network: Arc<Peers>,
     log_clock: Arc<LogClock>,
@@ -273,6 +274,11 @@ impl Node {
     /// The state of storage, for status and metrics.
     pub fn storage_status(&self) -> StoreStatus {
         self.shared.machine.store().status()
+    }
+
+    /// How much memory the parts of this node may take.
+    pub fn memory_shares(&self) -> &MemoryShares {
+        &self.shared.memory
     }
 
     /// What the log has done since the start.

@@ -42,7 +42,7 @@ use meshstore_node::{Faults, Node, Running};
 use meshstore_platform::{
     Environment,
     config::{Config, Settings},
-    net,
+    net, os,
     security::{Callers, Security},
 };
 use meshstore_raft::{
@@ -130,6 +130,8 @@ pub fn run_with_settings(
     when_ready: WhenReady,
 ) -> Result<(), Fault> {
     net::raise_file_limit();
+    // Only a node with a process of its own looks at the machine, so simulations do not depend on it.
+    let settings = settings.with_detected_memory(os::memory_limit());
     let runtime = |name: &str, threads: usize| {
         tokio::runtime::Builder::new_multi_thread()
             .worker_threads(threads)
@@ -212,11 +214,12 @@ fn serve_boxed(
 async fn serve_until(
     http: Http,
     environment: Environment,
-    settings: Settings,
+    mut settings: Settings,
     hooks: Hooks,
     raft: Handle,
     mut stop: oneshot::Receiver<()>,
 ) -> Result<(), Fault> {
+    let memory = settings.fit_to_memory();
     let faults = Faults::default();
     let networks = Arc::new(Networks::open(&environment, &settings)?);
     let config = settings.config;
@@ -251,7 +254,7 @@ async fn serve_until(
         faults: faults.clone(),
         calls: Box::new(forwarded),
     };
-    let starting = raft.spawn(meshstore_node::start(parts, config.clone()));
+    let starting = raft.spawn(meshstore_node::start_within(parts, config.clone(), memory));
     let running = tokio::select! {
         started = starting => started.map_err(|error| Fault::new(format!("starting panicked: {error}")))??,
         _ = &mut stop => return Ok(()),

@@ -6,7 +6,7 @@ use meshstore_api::error::Fault;
 use meshstore_core::integrity::Accounts;
 use meshstore_platform::{
     Environment,
-    config::{self, Config},
+    config::{self, Config, MemoryShares},
 };
 use meshstore_raft::log::{self, Log};
 use meshstore_store::{EngineKind, NamedWorker, Store};
@@ -25,8 +25,17 @@ use crate::{
 /// Opens the log, and starts its writer.
 ///
 /// Errors: it is damaged, or cannot be written.
-pub(crate) fn open_log(environment: &Environment, config: &Config, faults: &Faults) -> Result<Log, Fault> {
-    let options = log::Options { segment_bytes: config.cluster.raft.segment_bytes, ..log::Options::default() };
+pub(crate) fn open_log(
+    environment: &Environment,
+    config: &Config,
+    memory: &MemoryShares,
+    faults: &Faults,
+) -> Result<Log, Fault> {
+    let options = log::Options {
+        segment_bytes: config.cluster.raft.segment_bytes,
+        tail_bytes: memory.log_tail_bytes,
+        ..log::Options::default()
+    };
     let directory = config.data_dir.join(LOG_DIR);
     let (log, writer, signal) = Log::open(environment, &directory, options).map_err(with_rejoin_advice)?;
     supervise(environment, faults, ("log-writer", writer, signal));
@@ -48,6 +57,7 @@ pub(crate) fn with_rejoin_advice(fault: Fault) -> Fault {
 pub(crate) async fn open_or_repair(
     environment: &Environment,
     config: &Config,
+    memory: &MemoryShares,
     directory: &Arc<Directory>,
     formed: &Formed,
     log: &Log,
@@ -55,7 +65,7 @@ pub(crate) async fn open_or_repair(
     let storage = config.data_dir.join(STORAGE_DIR);
     let opened = match divergence::read_mark(environment.disk.as_ref(), &storage)? {
         Some(fault) => Err(fault),
-        None => open_store(environment, config, formed, log),
+        None => open_store(environment, config, memory, formed, log),
     };
     let fault = match opened {
         Ok((store, workers)) if !repair::has_gap(log, store.checkpoint().as_ref()) => {
@@ -70,7 +80,7 @@ pub(crate) async fn open_or_repair(
     let nodes = repair::known_nodes(addresses(config), &environment.disk, log, &storage)?;
     let repair = Repair { environment, directory, log, nodes, storage, cluster: *cluster };
     repair.run(fault).await?;
-    let (store, workers) = open_store(environment, config, formed, log)?;
+    let (store, workers) = open_store(environment, config, memory, formed, log)?;
     align_log(log, &store)?;
     Ok((store, workers))
 }
@@ -88,6 +98,7 @@ fn align_log(log: &Log, store: &Store) -> Result<(), Fault> {
 fn open_store(
     environment: &Environment,
     config: &Config,
+    memory: &MemoryShares,
     formed: &Formed,
     log: &Log,
 ) -> Result<(Store, Vec<NamedWorker>), Fault> {
@@ -98,6 +109,7 @@ fn open_store(
         cache_bytes: settings.cache_bytes,
         flush_bytes: usize::try_from(settings.flush_bytes).unwrap_or(usize::MAX),
         flush_after: settings.flush_after,
+        undo_bytes: memory.view_bytes,
         floor_bytes: settings.reserve_bytes / 2,
         ..meshstore_store::Options::new(config.data_dir.join(STORAGE_DIR), *cluster)
     };

@@ -16,7 +16,7 @@ use meshstore_api::{error::Fault, limits};
 use meshstore_core::cache::Cache;
 use meshstore_platform::{
     Environment, Signal,
-    config::{self, Config},
+    config::{self, Config, MemoryShares},
     disk::reserve::Reserve,
     encryption::Keyring,
     executor::run_blocking,
@@ -87,10 +87,15 @@ pub struct Running {
 /// Errors: the directory cannot be used, is damaged, or is not this node's; an address is taken; the cluster does
 /// not know this directory.
 pub fn start(parts: Parts, config: Config) -> BoxFuture<'static, Result<Running, Fault>> {
-    Box::pin(open_and_run(parts, config))
+    start_within(parts, config, MemoryShares::default())
 }
 
-async fn open_and_run(parts: Parts, config: Config) -> Result<Running, Fault> {
+/// Like [`start`], with the sizes of the caches and buffers that the configuration has no field for.
+pub fn start_within(parts: Parts, config: Config, memory: MemoryShares) -> BoxFuture<'static, Result<Running, Fault>> {
+    Box::pin(open_and_run(parts, config, memory))
+}
+
+async fn open_and_run(parts: Parts, config: Config, memory: MemoryShares) -> Result<Running, Fault> {
     let (Parts { environment, observer, faults, calls }, reserve) = with_reserve(parts, &config);
     let environment = with_keys(environment, &config).await?;
     let directory = Directory::open(&environment, &config.data_dir, config.node.id);
@@ -98,14 +103,14 @@ async fn open_and_run(parts: Parts, config: Config) -> Result<Running, Fault> {
     // Before anything is recovered, repaired or removed.
     let inventory = Inventory::take(&*environment.disk, &config.data_dir)?;
     inventory.check_keys(environment.disk.keyring())?;
-    let log = open_log(&environment, &config, &faults)?;
+    let log = open_log(&environment, &config, &memory, &faults)?;
     let disk_layout = disk_layout(&config, &log, reserve);
     let freshness = Arc::new(Freshness::new(Arc::clone(&environment.clock)));
     directory.identity().run_as(freshness.process());
     let formed = find_cluster(&environment, &config, &directory, &log, &freshness, &faults).await?;
     let began_empty = log.last().is_none() && log.vote().is_none();
 
-    let (store, workers) = open_or_repair(&environment, &config, &directory, &formed, &log).await?;
+    let (store, workers) = open_or_repair(&environment, &config, &memory, &directory, &formed, &log).await?;
     workers.into_iter().for_each(|worker| supervise(&environment, &faults, worker));
     let report = faults.clone();
     let checks = Checks::new(config.cluster.raft.check_entries);
@@ -144,7 +149,8 @@ async fn open_and_run(parts: Parts, config: Config) -> Result<Running, Fault> {
         proposer: Mutex::new(Some(proposer)),
         read_index: ReadIndex::default(),
         pages: PagedViews::new(limits::PAGED_REVISIONS),
-        cache: Cache::new(limits::SEARCH_CACHE_BYTES),
+        cache: Cache::new(memory.search_cache_bytes),
+        memory,
         watches,
         network,
         log_clock,

@@ -19,9 +19,11 @@ use super::{
     cors::{self, CorsTable},
     encryption::{self, Encryption, EncryptionTable},
     etcd::{self, Etcd, EtcdTable},
+    memory::{MIN_LIMIT_MIB, MemorySettings, MemoryShares},
     syntax,
     tls::{self, AuthTable, TlsTable},
 };
+use crate::os::{MemoryLimit, MemorySource};
 
 /// The checked content of the file, and where in it the addresses of the nodes are.
 pub(super) struct ParsedFile {
@@ -34,6 +36,7 @@ pub(super) struct ParsedFile {
     pub(super) etcd: Etcd,
     pub(super) encryption: Option<Encryption>,
     pub(super) memory_bytes: usize,
+    pub(super) memory: MemorySettings,
     pub(super) address_spans: AddressSpans,
 }
 
@@ -101,6 +104,7 @@ struct LimitsTable {
     calls_per_principal: Option<Spanned<u64>>,
     watch_mib: Option<Spanned<u64>>,
     memory_mib: Option<Spanned<u64>>,
+    node_memory_mib: Option<Spanned<u64>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -175,6 +179,7 @@ pub(super) fn read(text: &str, path: &Path) -> Result<ParsedFile, Invalid> {
     let raft = raft(&source, &file.raft)?;
     let limits = limits(&source, &file.limits)?;
     let memory_bytes = memory_bytes(&source, &file.limits)?;
+    let memory = memory(&source, &file.storage, &file.limits)?;
     let audit = audit(&source, &file.audit)?;
     let backup = file.backup.as_ref().map(|table| backup::read(&source, table)).transpose()?;
     let encryption = file.encryption.map(|table| encryption::read(&source, &table, backup.as_ref())).transpose()?;
@@ -193,6 +198,7 @@ pub(super) fn read(text: &str, path: &Path) -> Result<ParsedFile, Invalid> {
         etcd: etcd::read(&source, &file.etcd)?,
         encryption,
         memory_bytes,
+        memory,
         address_spans,
     })
 }
@@ -202,8 +208,11 @@ fn storage(source: &Source<'_>, table: &StorageTable) -> Result<Storage, Invalid
         None => Engine::default(),
         Some(name) => name.get_ref().parse().map_err(|rule: String| source.invalid(&name.span(), rule))?,
     };
-    let cache_mib = source.number("cache_mib", table.cache_mib.as_ref(), 64, 1..1_048_577)?;
-    let flush_mib = source.number("flush_mib", table.flush_mib.as_ref(), 64, 1..16_385)?;
+    let default = MemoryShares::default();
+    let cache_mib =
+        source.number("cache_mib", table.cache_mib.as_ref(), default.cache_bytes as u64 >> 20, 1..1_048_577)?;
+    let flush_mib =
+        source.number("flush_mib", table.flush_mib.as_ref(), default.memtable_bytes as u64 >> 20, 1..16_385)?;
     let flush_after_s = source.number("flush_after_s", table.flush_after_s.as_ref(), 30, 1..86_401)?;
     let reserve_mib = source.number("reserve_mib", table.reserve_mib.as_ref(), 256, 16..1_048_577)?;
     Ok(Storage {
@@ -218,7 +227,8 @@ fn storage(source: &Source<'_>, table: &StorageTable) -> Result<Storage, Invalid
 fn limits(source: &Source<'_>, table: &LimitsTable) -> Result<Limits, Invalid> {
     let default = limits::CALLS_PER_PRINCIPAL as u64;
     let calls = source.number("calls_per_principal", table.calls_per_principal.as_ref(), default, 1..1_000_001)?;
-    let watch_mib = source.number("watch_mib", table.watch_mib.as_ref(), 64, 1..16_385)?;
+    let default = MemoryShares::default().watch_bytes as u64 >> 20;
+    let watch_mib = source.number("watch_mib", table.watch_mib.as_ref(), default, 1..16_385)?;
     let size = |number| usize::try_from(number).unwrap_or(usize::MAX);
     Ok(Limits { calls_per_principal: size(calls), watch_bytes: size(watch_mib << 20) })
 }
@@ -227,6 +237,18 @@ fn memory_bytes(source: &Source<'_>, table: &LimitsTable) -> Result<usize, Inval
     let default = limits::MEMORY_BYTES as u64 >> 20;
     let memory_mib = source.number("memory_mib", table.memory_mib.as_ref(), default, 128..1_048_577)?;
     Ok(usize::try_from(memory_mib << 20).unwrap_or(usize::MAX))
+}
+
+fn memory(source: &Source<'_>, storage: &StorageTable, limits: &LimitsTable) -> Result<MemorySettings, Invalid> {
+    let given = limits.node_memory_mib.as_ref();
+    let limit_mib = source.number("node_memory_mib", given, 0, MIN_LIMIT_MIB..16_777_217)?;
+    Ok(MemorySettings {
+        limit: given.map(|_| MemoryLimit { bytes: limit_mib << 20, source: MemorySource::Setting }),
+        derives_cache: storage.cache_mib.is_none(),
+        derives_memtable: storage.flush_mib.is_none(),
+        derives_watches: limits.watch_mib.is_none(),
+        derives_calls: limits.memory_mib.is_none(),
+    })
 }
 
 fn audit(source: &Source<'_>, table: &AuditTable) -> Result<Rules, Invalid> {

@@ -5,7 +5,7 @@ use std::{
     path::Path,
 };
 
-use super::{Config, Flags, Invalid, file, read_text};
+use super::{Config, Flags, Invalid, file, memory::MemorySettings, read_text};
 
 /// The whole configuration of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,6 +13,7 @@ pub struct Settings {
     /// The settings that the released types hold.
     pub config: Config,
     pub(crate) auth: AuthSettings,
+    pub(super) memory: MemorySettings,
 }
 
 /// The settings of `[auth]` that [`Tls`](super::Tls) does not hold.
@@ -63,7 +64,8 @@ impl Settings {
     pub fn parse(text: &str, path: &Path, flags: &Flags) -> Result<Self, Invalid> {
         let file = file::read(text, path)?;
         let auth = file.auth.clone();
-        Ok(Self { config: Config::from_file(file, text, path, flags)?, auth })
+        let memory = file.memory;
+        Ok(Self { config: Config::from_file(file, text, path, flags)?, auth, memory })
     }
 
     /// The name of a setting that is in use, and that the [`Config`] alone would lose.
@@ -71,6 +73,7 @@ impl Settings {
         let AuthSettings { common_names, shared_bundles, issuers } = &self.auth;
         let mut rules = issuers.values().flat_map(|issuer| &issuer.rules);
         let in_use = [
+            ("node_memory_mib", self.memory.limit.is_some()),
             ("common_names", *common_names),
             ("shared_bundle", !shared_bundles.is_empty()),
             ("token_type", issuers.values().any(|issuer| !issuer.token_types.is_empty())),
@@ -84,6 +87,6 @@ impl Settings {
 
 impl From<Config> for Settings {
     fn from(config: Config) -> Self {
-        Self { config, auth: AuthSettings::default() }
+        Self { config, auth: AuthSettings::default(), memory: MemorySettings::default() }
     }
 }

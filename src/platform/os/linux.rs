@@ -16,7 +16,7 @@ use rustix::{
     process::{DumpableBehavior, Signal, set_dumpable_behavior, set_parent_process_death_signal},
 };
 
-use super::FileSystem;
+use super::{FileSystem, MemoryLimit, cgroup};
 
 pub(super) const URL_OPENER: &str = "xdg-open";
 
@@ -57,6 +57,10 @@ pub(super) fn resident_bytes() -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     let size = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     size.trim().strip_suffix(" kB")?.parse::<u64>().ok().map(|kib| kib << 10)
+}
+
+pub(super) fn memory_limit() -> Option<MemoryLimit> {
+    cgroup::memory_limit(Path::new("/"))
 }
 
 pub(super) fn running_program() -> io::Result<PathBuf> {

@@ -14,7 +14,7 @@ use rustix::{
     io::Errno,
 };
 
-use super::{FileSystem, orphans};
+use super::{FileSystem, MemoryLimit, orphans};
 
 pub(super) const URL_OPENER: &str = "open";
 
@@ -56,6 +56,11 @@ pub(super) fn hide_memory() -> io::Result<()> {
 
 /// Asking the kernel would need `unsafe` code.
 pub(super) fn resident_bytes() -> Option<u64> {
+    None
+}
+
+/// Asking the kernel would need `unsafe` code.
+pub(super) fn memory_limit() -> Option<MemoryLimit> {
     None
 }
 

@@ -9,6 +9,8 @@
 //! * **The clock that counts sleep** is in [`meshstore_api::uptime`](mod@meshstore_api::uptime), since clients need it, too.
 
 #[cfg(target_os = "linux")]
+mod cgroup;
+#[cfg(target_os = "linux")]
 mod linux;
 #[cfg(target_os = "macos")]
 mod macos;
@@ -21,6 +23,7 @@ compile_error!(
 );
 
 use std::{
+    fmt,
     fs::File,
     io,
     os::unix::net::SocketAddr,
@@ -51,6 +54,41 @@ pub enum FileSystem {
     Nfs,
     /// Any other.
     Other,
+}
+
+/// How much memory a process may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryLimit {
+    /// The limit.
+    pub bytes: u64,
+    /// What sets it.
+    pub source: MemorySource,
+}
+
+/// What sets a [`MemoryLimit`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemorySource {
+    /// The control group of a container or service, or one of its parents.
+    ControlGroup,
+    /// The machine has no more.
+    Machine,
+    /// The configuration.
+    Setting,
+}
+
+impl fmt::Display for MemorySource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::ControlGroup => "cgroup",
+            Self::Machine => "machine",
+            Self::Setting => "node_memory_mib",
+        })
+    }
+}
+
+/// How much memory this process may use. `None` on macOS.
+pub fn memory_limit() -> Option<MemoryLimit> {
+    system::memory_limit()
 }
 
 /// The kind of file system that holds `path`.

@@ -91,7 +91,7 @@ impl Security {
 
     /// Like [`open`](Self::open), with all settings of a node; `None` if it has no TLS.
     pub fn from_settings(settings: &Settings, clock: &Arc<dyn Clock>) -> std::result::Result<Option<Arc<Self>>, Fault> {
-        let Settings { config, auth } = settings;
+        let Settings { config, auth, .. } = settings;
         config.tls.as_ref().map(|files| Self::open_with(files, auth, config.node.id, clock)).transpose()
     }
 

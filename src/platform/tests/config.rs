@@ -7,7 +7,10 @@ use std::{
     time::Duration,
 };
 
-use meshstore_platform::config::{Config, Engine, Flags};
+use meshstore_platform::{
+    config::{Config, Engine, Flags, MemoryShares, Settings},
+    os::{MemoryLimit, MemorySource},
+};
 
 const FILE: &str = include_str!("../../../cluster.toml");
 
@@ -59,6 +62,45 @@ fn the_shipped_file_is_valid_for_each_node_and_shows_the_defaults() {
     assert_eq!(raft.keep_entries, 50_000);
     let limits = parse(FILE, &flags()).unwrap().cluster.limits;
     assert_eq!((limits.calls_per_principal, limits.watch_bytes), (10_000, 64 << 20));
+}
+
+/// The configuration and the shares of a node in a container of this size.
+fn fitted(text: &str, container_mib: u64) -> (Config, MemoryShares) {
+    let detected = MemoryLimit { bytes: container_mib << 20, source: MemorySource::ControlGroup };
+    let settings = Settings::parse(text, Path::new("some/cluster.toml"), &flags()).unwrap();
+    let mut settings = settings.with_detected_memory(Some(detected));
+    let shares = settings.fit_to_memory();
+    (settings.config, shares)
+}
+
+/// `cache_mib`, `flush_mib`, `watch_mib` and `memory_mib`.
+fn sizes_mib(Config { cluster, memory_bytes, .. }: &Config) -> [u64; 4] {
+    let storage = cluster.storage;
+    [storage.cache_bytes, storage.flush_bytes, cluster.limits.watch_bytes as u64, *memory_bytes as u64]
+        .map(|bytes| bytes >> 20)
+}
+
+#[test]
+fn sizes_that_the_file_leaves_open_are_derived_from_the_memory_limit() {
+    let unfitted = parse(FILE, &flags()).unwrap();
+    assert_eq!(sizes_mib(&unfitted), [64, 64, 64, 1_024]);
+    assert_eq!(fitted(FILE, 2_048), (unfitted.clone(), MemoryShares::default()));
+    assert_eq!(sizes_mib(&fitted(FILE, 512).0), [32, 32, 16, 153]);
+    let (small, shares) = fitted(FILE, 256);
+    assert_eq!((sizes_mib(&small), shares.log_tail_bytes), ([16, 16, 8, 64], 4 << 20));
+    assert_eq!(sizes_mib(&fitted(FILE, 1).0), [8, 8, 4, 64]);
+
+    let given = FILE.replace("# cache_mib", "cache_mib").replace("# memory_mib", "memory_mib");
+    assert_eq!(sizes_mib(&fitted(&given, 256).0), [64, 16, 8, 1_024]);
+    let overridden = FILE.replace("# node_memory_mib", "node_memory_mib");
+    assert_eq!(fitted(&overridden, 256).0, unfitted);
+    assert!(parse(&overridden, &flags()).unwrap_err().contains("cannot hold the setting node_memory_mib"));
+
+    // A program that builds its own `Config` gets the sizes that are in it.
+    let detected = MemoryLimit { bytes: 256 << 20, source: MemorySource::Machine };
+    let mut settings = Settings::from(unfitted.clone()).with_detected_memory(Some(detected));
+    settings.fit_to_memory();
+    assert_eq!(settings.config, unfitted);
 }
 
 #[test]
@@ -152,10 +194,11 @@ fn values_must_be_in_range() {
     refused(20, "segment_mib = 0", "20: segment_mib must be from 1 to 1024 (given: 0)");
     refused(21, "check_entries = 0", "21: check_entries must be from 1 to 1000000 (given: 0)");
     refused(42, "calls_per_principal = 0", "42: calls_per_principal must be from 1 to 1000000 (given: 0)");
-    refused(48, "reads = \"late\"", "48: reads = \"late\": must be \"sync\", \"batched\" or \"off\"");
-    refused(49, "keep_days = 0", "49: keep_days must be from 1 to 36500 (given: 0)");
+    refused(49, "reads = \"late\"", "49: reads = \"late\": must be \"sync\", \"batched\" or \"off\"");
+    refused(50, "keep_days = 0", "50: keep_days must be from 1 to 36500 (given: 0)");
     refused(43, "watch_mib = 0", "43: watch_mib must be from 1 to 16384 (given: 0)");
     refused(44, "memory_mib = 127", "44: memory_mib must be from 128 to 1048576 (given: 127)");
+    refused(45, "node_memory_mib = 127", "45: node_memory_mib must be from 128 to 16777216 (given: 127)");
     refused(4, "name = \"\"", "4: the cluster's name must have 1 to 64 printable characters");
 }
 

@@ -124,7 +124,7 @@ impl Setup {
             )));
         }
         let settings = match self.file() {
-            _ if self.is_built_in() => built_in(flags)?.into(),
+            _ if self.is_built_in() => built_in(flags)?,
             file if pipe::is_dash(file) => Settings::parse(&pipe::settings_text()?, Path::new(STANDARD_INPUT), &flags)?,
             file => Settings::load(file, &flags)?,
         };
@@ -165,7 +165,7 @@ pub(crate) fn built_in_data_dir(id: u64) -> PathBuf {
     if id == 1 { "meshstore-data".into() } else { format!("meshstore-data-{id}").into() }
 }
 
-fn built_in(mut flags: Flags) -> Result<Config, Failure> {
+fn built_in(mut flags: Flags) -> Result<Settings, Failure> {
     let id = match flags.node {
         None if flags.join.is_empty() => 1,
         None => {
@@ -186,5 +186,5 @@ fn built_in(mut flags: Flags) -> Result<Config, Failure> {
         let _ = writeln!(text, "{name} = {}", serde_json::Value::from(address));
     }
     flags.data_dir.get_or_insert_with(|| built_in_data_dir(id));
-    Ok(Config::parse(&text, Path::new("(built-in configuration)"), &flags)?)
+    Ok(Settings::parse(&text, Path::new("(built-in configuration)"), &flags)?)
 }

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use meshstore_api::{
     Error, Result,
     error::Fault,
-    limits,
     model::{Outcome, ReadMode, ReadStamp, Refusal, ScopeId, lease::Fence, session::Attempt, transaction as core},
 };
 use meshstore_core::{
@@ -87,7 +86,7 @@ impl<'a, H: Home> Inside<'a, H> {
     fn overlay(&self, base: Arc<View>) -> Result<View> {
         let mut transaction = lock(&self.slot.transaction);
         self.rebase(&mut transaction, &base)?;
-        let left = limits::OPEN_TRANSACTIONS_BYTES.saturating_sub(self.pending_bytes());
+        let left = self.store.max_pending_bytes().saturating_sub(self.pending_bytes());
         let (view, reads) = transaction.view(self.abort_if_too_old(base), left);
         lock(&self.reads).extend(reads);
         Ok(view)
@@ -191,10 +190,10 @@ impl<'a, H: Home> Inside<'a, H> {
     fn check_room(&self, requested: &core::Transaction) -> Result<()> {
         let bytes = bytes_of(&requested.then);
         let pending_bytes = self.pending_bytes();
-        if pending_bytes + bytes <= limits::OPEN_TRANSACTIONS_BYTES {
+        let max = self.store.max_pending_bytes();
+        if pending_bytes + bytes <= max {
             return Ok(());
         }
-        let max = limits::OPEN_TRANSACTIONS_BYTES;
         Err(exhausted(format!(
             "the open transactions hold {pending_bytes} bytes that are not committed; the limit is {max}"
         )))

@@ -85,9 +85,17 @@ pub trait Home: Core {
     fn capacity(&self) -> Option<u64> {
         None
     }
+    /// The most bytes of uncommitted writes in all open transactions.
+    fn max_pending_bytes(&self) -> usize {
+        limits::OPEN_TRANSACTIONS_BYTES
+    }
 }
 
 impl Home for Node {
+    fn max_pending_bytes(&self) -> usize {
+        self.memory_shares().transaction_bytes
+    }
+
     fn id(&self) -> u64 {
         Self::id(self)
     }

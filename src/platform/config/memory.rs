@@ -1,0 +1,138 @@
+//! Divides the memory of a node among its caches, buffers and calls.
+//!
+//! Each share is a fixed part of the limit, up to its default. From 2 GiB on, all have their defaults. A share that the file sets
+//! is never changed.
+
+use meshstore_api::limits;
+
+use super::Settings;
+use crate::os::MemoryLimit;
+
+const MIB: usize = 1 << 20;
+/// The smallest limit for which shares are derived. A lower one gets the same.
+pub(super) const MIN_LIMIT_MIB: u64 = 128;
+/// The budget of calls has room for the largest aggregation, however low the limit is.
+const MIN_CALL_BYTES: usize = 64 * MIB;
+
+/// What the file says about memory, beyond the values in the [`Config`](super::Config). By default every value counts as set.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MemorySettings {
+    /// `node_memory_mib`, or else what was detected.
+    pub(super) limit: Option<MemoryLimit>,
+    pub(super) derives_cache: bool,
+    pub(super) derives_memtable: bool,
+    pub(super) derives_watches: bool,
+    pub(super) derives_calls: bool,
+}
+
+/// How much memory each part of a node may take, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryShares {
+    /// The caches of data files and index: `cache_mib`.
+    pub cache_bytes: usize,
+    /// A memtable: `flush_mib`.
+    pub memtable_bytes: usize,
+    /// Recent changes for watchers: `watch_mib`.
+    pub watch_bytes: usize,
+    /// All calls: `memory_mib`.
+    pub call_bytes: usize,
+    /// The newest entries of the log.
+    pub log_tail_bytes: usize,
+    /// What is kept for open views, beside one memtable.
+    pub view_bytes: usize,
+    /// The cached matches of text searches.
+    pub search_cache_bytes: usize,
+    /// The uncommitted writes of interactive transactions.
+    pub transaction_bytes: usize,
+}
+
+impl MemoryShares {
+    /// The shares of a node that may use so many bytes.
+    fn of(limit_bytes: u64) -> Self {
+        let limit = usize::try_from(limit_bytes.max(MIN_LIMIT_MIB << 20)).unwrap_or(usize::MAX);
+        let part = |divisor: usize, default: usize| (limit / divisor / MIB * MIB).min(default);
+        // The program, the maps of the data files and the buffers of background work do not shrink with the limit.
+        let for_calls = limit.saturating_sub(256 * MIB) / 5 * 3 / MIB * MIB;
+        Self {
+            cache_bytes: part(16, 64 * MIB),
+            memtable_bytes: part(16, 64 * MIB),
+            watch_bytes: part(32, 64 * MIB),
+            call_bytes: for_calls.clamp(MIN_CALL_BYTES, limits::MEMORY_BYTES),
+            log_tail_bytes: part(64, 16 * MIB),
+            view_bytes: part(32, 64 * MIB),
+            search_cache_bytes: part(64, limits::SEARCH_CACHE_BYTES),
+            transaction_bytes: part(8, limits::OPEN_TRANSACTIONS_BYTES),
+        }
+    }
+}
+
+impl Default for MemoryShares {
+    /// The shares on a large machine.
+    fn default() -> Self {
+        Self::of(u64::MAX)
+    }
+}
+
+impl Settings {
+    /// Takes the limit of the container or machine, unless `node_memory_mib` is set.
+    pub fn with_detected_memory(mut self, detected: Option<MemoryLimit>) -> Self {
+        self.memory.limit = self.memory.limit.or(detected);
+        self
+    }
+
+    /// Derives the sizes that the file leaves open from the memory limit, if one is known. Writes them into the
+    /// [`Config`](super::Config), and logs and returns the shares in force.
+    pub fn fit_to_memory(&mut self) -> MemoryShares {
+        let limit = self.memory.limit;
+        let derived = limit.map_or_else(MemoryShares::default, |limit| MemoryShares::of(limit.bytes));
+        let config = &mut self.config;
+        if self.memory.derives_cache {
+            config.cluster.storage.cache_bytes = derived.cache_bytes as u64;
+        }
+        if self.memory.derives_memtable {
+            config.cluster.storage.flush_bytes = derived.memtable_bytes as u64;
+        }
+        if self.memory.derives_watches {
+            config.cluster.limits.watch_bytes = derived.watch_bytes;
+        }
+        if self.memory.derives_calls {
+            config.memory_bytes = derived.call_bytes;
+        }
+        let shares = MemoryShares {
+            cache_bytes: usize::try_from(config.cluster.storage.cache_bytes).unwrap_or(usize::MAX),
+            memtable_bytes: usize::try_from(config.cluster.storage.flush_bytes).unwrap_or(usize::MAX),
+            watch_bytes: config.cluster.limits.watch_bytes,
+            call_bytes: config.memory_bytes,
+            ..derived
+        };
+        if let Some(limit) = limit {
+            log(limit, &shares);
+        }
+        shares
+    }
+}
+
+fn log(limit: MemoryLimit, shares: &MemoryShares) {
+    let limit_mib = limit.bytes >> 20;
+    tracing::info!(
+        limit_mib,
+        source = %limit.source,
+        cache_mib = shares.cache_bytes / MIB,
+        flush_mib = shares.memtable_bytes / MIB,
+        watch_mib = shares.watch_bytes / MIB,
+        memory_mib = shares.call_bytes / MIB,
+        log_tail_mib = shares.log_tail_bytes / MIB,
+        views_mib = shares.view_bytes / MIB,
+        search_cache_mib = shares.search_cache_bytes / MIB,
+        transactions_mib = shares.transaction_bytes / MIB,
+        "sized caches and buffers for the memory limit"
+    );
+    let settings = [shares.cache_bytes, shares.memtable_bytes, shares.watch_bytes, shares.call_bytes];
+    let total_mib = settings.into_iter().map(|bytes| (bytes / MIB) as u64).sum::<u64>();
+    if total_mib > limit_mib {
+        tracing::warn!(
+            "cache_mib, flush_mib, watch_mib and memory_mib add up to {total_mib} MiB, but the node has {limit_mib} MiB and may \
+             run out of memory; remove these settings so that they are derived, or give the node more memory"
+        );
+    }
+}

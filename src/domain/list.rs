@@ -25,6 +25,8 @@ use xxhash_rust::xxh3::xxh3_64;
 /// How many records are read at once. While a page is built, at most this many values of the largest size are in memory besides
 /// it.
 const READ_BATCH: usize = 32;
+/// The first batch is smaller, since the size of the items is not known yet.
+const FIRST_BATCH: usize = 8;
 
 /// The page size for a requested `limit`; 0: the default. Errors: `InvalidArgument`.
 pub fn page_limit(limit: u32) -> Result<usize> {
@@ -124,13 +126,13 @@ impl Pager {
         let mut last_position = Bytes::new();
         let mut start = self.start();
         let mut has_skipped_items = false;
+        let mut max_batch = FIRST_BATCH;
         loop {
             if self.range.end.as_ref().is_some_and(|end| start.as_slice() >= end.as_ref()) {
                 return Ok(self.page(view, items, None));
             }
             // One more than fits on the page, to find out whether there is another page.
-            let batch_size =
-                if has_skipped_items { READ_BATCH } else { (self.limit - items.len() + 1).min(READ_BATCH) };
+            let batch_size = if has_skipped_items { max_batch } else { (self.limit - items.len() + 1).min(max_batch) };
             let chunk = fetch(&start, self.range.end.as_deref(), batch_size)?;
             let ended = chunk.len() < batch_size;
             if let Some((position, _)) = chunk.last() {
@@ -151,6 +153,7 @@ impl Pager {
             if ended {
                 return Ok(self.page(view, items, None));
             }
+            max_batch = (limits::PAGE_BYTES / (bytes / items.len().max(1)).max(1)).clamp(1, READ_BATCH);
         }
     }
 

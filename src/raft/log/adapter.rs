@@ -6,6 +6,7 @@ use std::{
     ops::{Bound, Range, RangeBounds},
 };
 
+use futures_util::{Stream, stream};
 use meshstore_api::{error::Fault, limits};
 use meshstore_platform::timeline::StageStart;
 use openraft::{
@@ -59,6 +60,30 @@ impl RaftLogReader<TypeConfig> for LogStore {
         range: RB,
     ) -> io::Result<Vec<LogEntry>> {
         self.log.entries(indexes(&range), usize::MAX).map_err(to_io_error)
+    }
+
+    /// Apply reads through this. It may be far behind, so the entries are not read all at once.
+    async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = io::Result<LogEntry>> + OptionalSend {
+        let log = self.log.clone();
+        let mut unread = indexes(&range);
+        let mut has_begun = false;
+        let batches = std::iter::from_fn(move || {
+            let mut read = (!unread.is_empty()).then(|| log.entries(unread.clone(), limits::APPEND_BYTES))?;
+            let first = read.as_ref().ok().and_then(|entries| entries.first()).map(|first| first.log_id().index);
+            if std::mem::replace(&mut has_begun, true) && first.is_some_and(|first| first != unread.start) {
+                read = Err(Fault::bug(format!("log entry {} was purged before it was applied", unread.start)));
+            }
+            let last = read.as_ref().ok().and_then(|entries| entries.last());
+            unread.start = last.map_or(unread.end, |last| last.log_id().index.saturating_add(1));
+            Some(match read {
+                Ok(entries) => entries.into_iter().map(Ok).collect(),
+                Err(fault) => vec![Err(to_io_error(fault))],
+            })
+        });
+        stream::iter(batches.flatten())
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {

@@ -290,10 +290,34 @@ impl Call {
         read: impl FnOnce(&View) -> Result<T>,
     ) -> Result<Response<A>, Status> {
         let target = self.enter(node).await?;
-        let (view, stamp) = self.view(&target, options, revision).await?;
-        self.reserve_answer(limits::ANSWER_BYTES).await?;
+        let (view, stamp) = self.view_with_room(&target, options, revision).await?;
         let answer = read(&view)?;
         Ok(Response::new(A::with_header(read_header(stamp, node.id()), answer)))
+    }
+
+    /// Like [`Self::view`], and reserves memory for the answer. A view that is held while the call waits for memory keeps memtables
+    /// alive, and may be ended for that. So a call that is free to read a later revision opens another one afterwards.
+    async fn view_with_room(
+        &self,
+        target: &impl Core,
+        options: Option<v1::ReadOptions>,
+        revision: Option<u64>,
+    ) -> Result<(View, ReadStamp)> {
+        let (view, stamp) = self.view(target, options, revision).await?;
+        if self.memory.reserve(Part::Answer, limits::ANSWER_BYTES).is_ok() {
+            return Ok((view, stamp));
+        }
+        let options = options.unwrap_or_default();
+        if self.transaction.is_some() || options.keep || exact_revision(options.revision, revision)?.is_some() {
+            self.reserve_answer(limits::ANSWER_BYTES).await?;
+            return Ok((view, stamp));
+        }
+        let at_least = ReadMode::AtLeast(view.revision());
+        drop(view);
+        self.reserve_answer(limits::ANSWER_BYTES).await?;
+        let (view, later) = Box::pin(target.read(at_least, None, self.deadline)).await?;
+        self.check_permit()?;
+        Ok((view, ReadStamp { revision: later.revision, ..stamp }))
     }
 
     /// Opens the view that the call reads. `revision` is that of the previous pages, if any.
@@ -329,8 +353,7 @@ impl Call {
         read: impl FnOnce(&View) -> Result<Page<T>>,
     ) -> Result<Response<A>, Status> {
         let target = self.enter(node).await?;
-        let (view, stamp) = self.view(&target, options, revision).await?;
-        self.reserve_answer(limits::ANSWER_BYTES).await?;
+        let (view, stamp) = self.view_with_room(&target, options, revision).await?;
         let page = read(&view)?;
         if !page.next_cursor.is_empty() {
             node.keep_for_pages(&view);

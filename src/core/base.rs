@@ -1,7 +1,10 @@
 //! The interface to the stored pairs on which apply works.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use meshstore_api::error::Fault;
+use meshstore_store::Spill;
 
 /// An ordered map of bytes that shows every write at once.
 pub trait Base {
@@ -11,4 +14,9 @@ pub trait Base {
     fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>, Fault>;
     /// Writes the pairs of one revision; `None` removes a key.
     fn write(&mut self, revision: u64, pairs: Vec<(Bytes, Option<Bytes>)>) -> Result<(), Fault>;
+    /// Like [`Base::write`], for pairs that apply has spilled. By default they are read into memory.
+    #[doc(hidden)]
+    fn write_spill(&mut self, revision: u64, pairs: Arc<Spill>) -> Result<(), Fault> {
+        self.write(revision, pairs.range(&[], None, false).collect::<Result<_, _>>()?)
+    }
 }

@@ -1,7 +1,7 @@
 //! The changes of applied transactions, as a change stream that feeds watches, caches and metrics.
 
 use bytes::Bytes;
-use meshstore_api::model::{Key, Record, ScopeId};
+use meshstore_api::model::{Key, Record, ScopeId, key};
 
 /// All changes of one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +62,16 @@ impl Interest {
             Self::Key(one) => one == key,
             Self::Prefix(prefix) => key.as_bytes().starts_with(prefix.as_bytes()),
             Self::Entries { records, .. } => key.scope() == *records,
+        }
+    }
+
+    /// The first key that it [may include](Self::may_include), and the key after the last.
+    pub fn key_range(&self) -> (Bytes, Option<Bytes>) {
+        let with_prefix = |prefix: &Key| (prefix.as_bytes().clone(), key::prefix_end(prefix.as_bytes()));
+        match self {
+            Self::Key(one) => (one.as_bytes().clone(), Some(key::successor(one.as_bytes()).into())),
+            Self::Prefix(prefix) => with_prefix(prefix),
+            Self::Entries { records, .. } => with_prefix(&records.key(&[])),
         }
     }
 

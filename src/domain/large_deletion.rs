@@ -1,6 +1,6 @@
 //! Deletions beyond the usual limits of a transaction: of a range, or of all that a lease holds.
 //!
-//! Such a deletion is one revision. Every node holds its records in memory meanwhile, and applies nothing else.
+//! Such a deletion is one revision. Every node spills it to a temporary file meanwhile, and applies nothing else.
 
 use meshstore_api::{
     Error, Result, limits,

@@ -17,7 +17,7 @@ use meshstore_api::{
     },
 };
 
-use meshstore_core::{Commit, Interest, View};
+use meshstore_core::{ChangedRecords as _, Commit, Interest, LargeCommit, View};
 
 #[doc(hidden)] // Released name.
 pub use self::{Subscription as Lens, TopologyReplay as Past};
@@ -257,36 +257,98 @@ impl Subscription {
             if bytes >= limits::PAGE_BYTES {
                 return Ok((changes, Some(position)));
             }
-            let decoded = match &mut self.source {
-                Source::Values(values) => {
-                    self.definition_changed |= key.scope() == values.definition_scope();
-                    values.decode_change(view, key, old, new, commit, self.include_previous)?
-                }
-                Source::Documents(documents) => {
-                    self.definition_changed |= documents.depends_on(key);
-                    documents.translate_change(view, key, old, new, commit, self.include_previous)?
-                }
-                Source::Table(table) => {
-                    let before = old.as_ref().filter(|_| self.include_previous).cloned();
-                    Some(table.decode_change(view, key, Versions { now: new.clone(), before })?)
-                }
-                Source::Mailbox(mailbox) => {
-                    mailbox.decode_change(view, key, old.as_ref(), new.as_ref(), self.include_previous)?
-                }
-                Source::History => {
-                    // An entry is written again only to be compacted, which changes no topology.
-                    let added = new.as_ref().filter(|_| old.is_none());
-                    let entry = added.map(|record| history::entry(view, key, record)).transpose()?;
-                    entry.map(Change::Topology)
-                }
-                Source::Graph(graph) => graph.decode_change(view, key, old.as_ref(), new.as_ref())?,
-            };
-            if let Some(change) = decoded {
+            if let Some(change) = self.translate(view, commit, key, old, new)? {
                 bytes += change.bytes();
                 changes.push(change);
             }
         }
         Ok((changes, None))
+    }
+
+    /// Like [`changes`](Self::changes), for a commit whose records are on disk. It begins at the key `from`, and returns the key at
+    /// which to continue. `outline` has the scopes that the commit drops, and `view` is of the present.
+    ///
+    /// Errors: `NoLongerCovered` if a history has dropped the commit meanwhile.
+    pub fn changes_of_large(
+        &mut self,
+        view: &View,
+        outline: &Commit,
+        large: &LargeCommit,
+        mut from: Bytes,
+    ) -> Result<(Vec<Change>, Option<Bytes>)> {
+        let mut changes = Vec::new();
+        let mut bytes = 0;
+        let mut rest = None;
+        // The interests are looked up anew for each range, since a change may move the target.
+        while let Some((start, end)) = self.next_key_range(&from) {
+            large.scan(view, &start, end.as_deref(), &mut |change| {
+                let meshstore_core::Change::Record { key, old, new } = &change else { return Ok(true) };
+                if bytes >= limits::PAGE_BYTES {
+                    rest = Some(key.as_bytes().clone());
+                    return Ok(false);
+                }
+                // Of the other changes in the commit, only these matter for this one.
+                let mut context = Commit { revision: outline.revision, changes: Vec::new() };
+                if let Source::Values(values) = &self.source
+                    && let Some(counterpart) = values.counterpart(key)
+                {
+                    context.changes.extend(large.find(view, &counterpart)?);
+                }
+                context.changes.extend_from_slice(&outline.changes);
+                if self.selects(key, &context)
+                    && let Some(change) = self.translate(view, &context, key, old, new)?
+                {
+                    bytes += change.bytes();
+                    changes.push(change);
+                }
+                Ok(true)
+            })?;
+            let Some(end) = end.filter(|_| rest.is_none()) else { break };
+            from = end;
+        }
+        Ok((changes, rest))
+    }
+
+    /// The first range of keys from `from` on that the subscription reads.
+    fn next_key_range(&self, from: &Bytes) -> Option<(Bytes, Option<Bytes>)> {
+        let ranges = self.interests().into_iter().map(|interest| interest.key_range());
+        let (start, end) = ranges.filter(|(_, end)| end.as_ref().is_none_or(|end| from < end)).min()?;
+        Some((start.max(from.clone()), end))
+    }
+
+    /// The event for a changed record that the subscription selects, if there is one.
+    fn translate(
+        &mut self,
+        view: &View,
+        commit: &Commit,
+        key: &Key,
+        old: &Option<Record>,
+        new: &Option<Record>,
+    ) -> Result<Option<Change>> {
+        Ok(match &mut self.source {
+            Source::Values(values) => {
+                self.definition_changed |= key.scope() == values.definition_scope();
+                values.decode_change(view, key, old, new, commit, self.include_previous)?
+            }
+            Source::Documents(documents) => {
+                self.definition_changed |= documents.depends_on(key);
+                documents.translate_change(view, key, old, new, commit, self.include_previous)?
+            }
+            Source::Table(table) => {
+                let before = old.as_ref().filter(|_| self.include_previous).cloned();
+                Some(table.decode_change(view, key, Versions { now: new.clone(), before })?)
+            }
+            Source::Mailbox(mailbox) => {
+                mailbox.decode_change(view, key, old.as_ref(), new.as_ref(), self.include_previous)?
+            }
+            Source::History => {
+                // An entry is written again only to be compacted, which changes no topology.
+                let added = new.as_ref().filter(|_| old.is_none());
+                let entry = added.map(|record| history::entry(view, key, record)).transpose()?;
+                entry.map(Change::Topology)
+            }
+            Source::Graph(graph) => graph.decode_change(view, key, old.as_ref(), new.as_ref())?,
+        })
     }
 
     /// Whether a changed record may concern the watcher.

@@ -23,7 +23,7 @@ use meshstore_domain::kv::raw;
 use crate::{NAMESPACE, wire::KeyValue};
 
 /// How many records are in memory at once while a range is read.
-const READ_BATCH: usize = 100;
+const READ_BATCH: usize = 25;
 /// Most records that are guarded one by one: as many as may be deleted at once, and some more.
 const MAX_GUARDED_RECORDS: u64 = 5_000;
 /// The `range_end` that means "to the last key".
@@ -144,6 +144,8 @@ pub struct Keys<'v> {
     pub(crate) scope: Option<ScopeId>,
     /// Keys that differ from the view; `None`: the key does not exist.
     pub(crate) overlay: BTreeMap<Bytes, Option<KeyValue>>,
+    /// Ranges whose stored keys do not exist any more, and are too many for the overlay.
+    pub(crate) deleted: Vec<Span>,
     pub(crate) guards: Vec<Compare>,
 }
 
@@ -154,7 +156,7 @@ impl<'v> Keys<'v> {
     }
 
     pub(crate) fn in_scope(view: &'v View, scope: Option<ScopeId>) -> Self {
-        Self { view, past: None, scope, overlay: BTreeMap::new(), guards: Vec::new() }
+        Self { view, past: None, scope, overlay: BTreeMap::new(), deleted: Vec::new(), guards: Vec::new() }
     }
 
     /// The guards of all reads. Apply looks at each guarded record, and holds up all writes meanwhile; so if they are many, the
@@ -166,6 +168,12 @@ impl<'v> Keys<'v> {
             Some(scope) => vec![Compare::unchanged_since(scope, self.view.revision())],
             None => self.guards,
         }
+    }
+
+    /// Hides all keys of a span from later reads.
+    pub(crate) fn delete_all(&mut self, span: Span) {
+        self.overlay.retain(|key, _| !span.contains(key));
+        self.deleted.push(span);
     }
 
     /// Reads one key.
@@ -191,7 +199,8 @@ impl<'v> Keys<'v> {
                 is_replaced = *other == name;
                 now.iter().try_for_each(|now| visit(KeyRef::Changed(now)))?;
             }
-            if is_replaced { Ok(()) } else { visit(KeyRef::Stored(view, key, record)) }
+            let is_deleted = self.deleted.iter().any(|span| span.contains(&name));
+            if is_replaced || is_deleted { Ok(()) } else { visit(KeyRef::Stored(view, key, record)) }
         };
         if let Some(scope) = self.scope {
             self.guards.extend(scan_stored(view, scope, span, merge)?);

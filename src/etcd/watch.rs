@@ -3,15 +3,18 @@
 //! They share one pass through the node's changes, which begins at the position of the one that is furthest behind. A watch gets
 //! each revision once, in order, and in one message unless it has asked for fragments. As in etcd, the revisions from before it was
 //! created share messages.
+//!
+//! A large revision is read for one watch at a time, in batches, and each batch is sent before the next is read. Without fragments
+//! the batches are [parts](MessagePart) of one message. That begins with its length, so the revision is read twice.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use meshstore_api::{
-    Result, limits,
-    model::{ScopeId, policy::Rule},
+    Error, Result, limits,
+    model::{ScopeId, key::successor, policy::Rule},
 };
-use meshstore_core::{Commit, Interest, View};
+use meshstore_core::{Change, ChangedRecords, Commit, Interest, View};
 use meshstore_domain::kv::raw;
 use prost::Message as _;
 
@@ -29,6 +32,8 @@ use crate::{
 const NO_WATCH: i64 = -1;
 /// Backpressure: once this many bytes of events are queued, they must be sent before more are produced.
 const QUEUED_BYTES: usize = 1 << 20;
+/// A batch of the events of a large revision ends when they take this much memory, or fill a fragment.
+const BATCH_BYTES: usize = 2 << 20;
 /// The memory of an idle watch of short keys, in bytes.
 pub const WATCH_BYTES: usize = 2 * (size_of::<Watch>() + limits::KEY_BYTES);
 
@@ -61,6 +66,53 @@ pub struct Watches {
     queued_bytes: usize,
     /// Messages to send. Their headers have only the revision.
     pub outbox: VecDeque<WatchResponse>,
+    /// What to send after them.
+    pub part: Option<MessagePart>,
+    unfinished: Option<Unfinished>,
+}
+
+/// A part of a message that is too large for memory. Protobuf merges concatenated messages, so the encoded parts together are the
+/// encoded message.
+pub enum MessagePart {
+    /// The beginning.
+    First {
+        /// All fields, with the first events. Its header has only the revision.
+        message: WatchResponse,
+        /// The encoded length of the parts that follow.
+        following_bytes: usize,
+    },
+    /// A message with nothing but further events.
+    Next(WatchResponse),
+}
+
+/// A watch that has got a part of a large revision.
+struct Unfinished {
+    id: i64,
+    /// The stored key at which its events go on.
+    next_key: Bytes,
+}
+
+/// Some of the events that a watch gets for a large revision.
+struct Batch {
+    events: Vec<Event>,
+    /// The stored key at which they go on; `None` if these are the last.
+    next_key: Option<Bytes>,
+}
+
+/// Whether the events of a commit in memory are so many that they must be [sent in batches](Watches::dispatch_large).
+pub fn is_large(commit: &Commit) -> bool {
+    let bytes_of = |change: &Change| match change {
+        Change::Record { key, old, new } => {
+            let values = old.iter().chain(new).map(|record| record.value.len());
+            size_of::<Event>() + key.as_bytes().len() + values.sum::<usize>()
+        }
+        Change::ScopeDropped { .. } => 0,
+    };
+    commit.changes.len() > 1 && commit.changes.iter().map(bytes_of).sum::<usize>() > QUEUED_BYTES
+}
+
+fn with_events(events: Vec<Event>) -> WatchResponse {
+    WatchResponse { events, ..WatchResponse::default() }
 }
 
 fn message(watch_id: i64, revision: u64) -> WatchResponse {
@@ -238,6 +290,97 @@ impl Watches {
         Ok(true)
     }
 
+    /// Like [`Watches::dispatch`], for a large commit. `view` is of the present.
+    ///
+    /// Errors: `Unavailable` if the commit is compacted when a part of it was sent. The client then resumes, and is told so.
+    pub fn dispatch_large(
+        &mut self,
+        view: &View,
+        commit: &dyn ChangedRecords,
+        values: &mut Option<ScopeId>,
+    ) -> Result<bool> {
+        let revision = commit.revision();
+        let was_unfinished = self.is_in_revision();
+        let dispatched = match self.unfinished.take().zip(*values) {
+            Some((unfinished, values)) => self.continue_large(view, commit, values, unfinished).map(|()| false),
+            None => self.begin_large(view, commit, values),
+        };
+        match dispatched {
+            Err(Error::NoLongerCovered { .. }) if was_unfinished => {
+                let reason = format!("revision {revision} was compacted while its events were being sent");
+                Err(Error::Unavailable { reason, leader: None })
+            }
+            Err(Error::NoLongerCovered { oldest, .. }) => {
+                self.end_before(revision, oldest.max(revision) + 1);
+                Ok(true)
+            }
+            dispatched => dispatched,
+        }
+    }
+
+    /// Whether a watch has got only a part of a revision. Nothing else may be sent until it has the rest.
+    pub fn is_in_revision(&self) -> bool {
+        self.unfinished.is_some()
+    }
+
+    /// Gives a large commit to the watches that have not seen it, up to the first that needs several batches.
+    fn begin_large(&mut self, view: &View, commit: &dyn ChangedRecords, values: &mut Option<ScopeId>) -> Result<bool> {
+        let revision = commit.revision();
+        let definition = Commit { revision, changes: Vec::from_iter(commit.find(view, &raw::record_key(NAMESPACE))?) };
+        history::changes(view, &definition, values)?.ok_or_else(|| replaced_at(revision))?;
+        let Some(values) = *values else {
+            self.advance(revision);
+            return Ok(true);
+        };
+        for (id, watch) in self.by_id.iter_mut().filter(|(_, watch)| watch.position < revision) {
+            if self.queued_bytes > QUEUED_BYTES {
+                self.flush_all();
+                return Ok(false);
+            }
+            let Batch { events, next_key } = watch.read_batch(view, commit, values, None)?;
+            let Some(next_key) = next_key else {
+                self.queued_bytes += events.iter().map(event_bytes).sum::<usize>();
+                watch.unsent.extend(events);
+                watch.advance(*id, revision, &mut self.outbox);
+                continue;
+            };
+            watch.flush(*id, &mut self.outbox);
+            let message = WatchResponse { events, ..message(*id, revision) };
+            if watch.wants_fragments() {
+                self.outbox.push_back(WatchResponse { fragment: true, ..message });
+            } else {
+                let following_bytes = watch.encoded_len_from(view, commit, values, next_key.clone())?;
+                self.part = Some(MessagePart::First { message, following_bytes });
+            }
+            self.unfinished = Some(Unfinished { id: *id, next_key });
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    fn continue_large(
+        &mut self,
+        view: &View,
+        commit: &dyn ChangedRecords,
+        values: ScopeId,
+        Unfinished { id, next_key }: Unfinished,
+    ) -> Result<()> {
+        let Some(watch) = self.by_id.get_mut(&id) else { return Ok(()) };
+        let Batch { events, next_key } = watch.read_batch(view, commit, values, Some(next_key))?;
+        if watch.wants_fragments() {
+            let fragment = next_key.is_some();
+            self.outbox.push_back(WatchResponse { events, fragment, ..message(id, commit.revision()) });
+        } else {
+            self.part = Some(MessagePart::Next(with_events(events)));
+        }
+        if next_key.is_none() {
+            watch.position = commit.revision();
+            watch.had_events = true;
+        }
+        self.unfinished = next_key.map(|next_key| Unfinished { id, next_key });
+        Ok(())
+    }
+
     /// Answers a progress request: all watches have seen everything up to `revision`. As in etcd nothing is sent if a watch starts
     /// later, because its client would resume it too early.
     pub fn report_progress(&mut self, revision: u64) {
@@ -282,6 +425,67 @@ impl Watch {
         self.span.contains(name) && if changed.new.is_some() { self.wants_puts } else { self.wants_deletions }
     }
 
+    fn wants_fragments(&self) -> bool {
+        self.fragment_bytes < usize::MAX
+    }
+
+    /// Its next events of a large commit, from the first or from a stored key on.
+    fn read_batch(
+        &self,
+        view: &View,
+        commit: &dyn ChangedRecords,
+        values: ScopeId,
+        from: Option<Bytes>,
+    ) -> Result<Batch> {
+        let revision = commit.revision();
+        let (start, end) = match &self.span {
+            Span::One(key) => (key, keys::stored_end(values, Some(&successor(key)))),
+            Span::Many { start, end } => (start, keys::stored_end(values, end.as_deref())),
+        };
+        let start = from.unwrap_or_else(|| values.key(start).as_bytes().clone());
+        let mut batch = Batch { events: Vec::new(), next_key: None };
+        let mut encoded_bytes = 0;
+        commit.scan(view, &start, Some(&end), &mut |change| {
+            let Change::Record { key, old, new } = &change else { return Ok(true) };
+            if new.as_ref().is_some_and(|new| new.mod_revision != revision) {
+                return Err(replaced_at(revision));
+            }
+            let old = old.as_ref().filter(|_| revision > self.previous_after);
+            let changed = KeyChange { key, old, new: new.as_ref() };
+            if !self.wants(&key.user_bytes(), &changed) {
+                return Ok(true);
+            }
+            let event = event(view, &changed, revision)?;
+            encoded_bytes += event.encoded_len();
+            let memory_bytes = encoded_bytes + batch.events.len() * size_of::<Event>();
+            if (encoded_bytes > limits::VALUE_BYTES || memory_bytes > BATCH_BYTES) && !batch.events.is_empty() {
+                batch.next_key = Some(key.as_bytes().clone());
+                return Ok(false);
+            }
+            batch.events.push(event);
+            Ok(true)
+        })?;
+        Ok(batch)
+    }
+
+    /// The encoded length of its events of a large commit from a stored key on. It reads them.
+    fn encoded_len_from(
+        &self,
+        view: &View,
+        commit: &dyn ChangedRecords,
+        values: ScopeId,
+        from: Bytes,
+    ) -> Result<usize> {
+        let mut bytes = 0;
+        let mut from = Some(from);
+        while from.is_some() {
+            let Batch { events, next_key } = self.read_batch(view, commit, values, from)?;
+            bytes += with_events(events).encoded_len();
+            from = next_key;
+        }
+        Ok(bytes)
+    }
+
     /// While the watch catches up on revisions from before its creation, its events are batched; afterwards they are sent at once.
     fn advance(&mut self, id: i64, revision: u64, outbox: &mut VecDeque<WatchResponse>) {
         self.position = self.position.max(revision);
@@ -308,6 +512,16 @@ impl Watch {
             outbox.push_back(last);
         }
     }
+}
+
+/// The error for a commit that clears, replaces or imports into the namespace.
+fn replaced_at(revision: u64) -> Error {
+    Error::NoLongerCovered { revision: revision.saturating_sub(1), oldest: revision }
+}
+
+/// About how much memory the events of a message take.
+pub fn bytes_of_events(message: &WatchResponse) -> usize {
+    message.events.iter().map(event_bytes).sum()
 }
 
 fn event_bytes(event: &Event) -> usize {

@@ -12,7 +12,7 @@
 //!  view(R) ◄─ memtables ≤ R, then the files ◄─ block cache ◄─────┴─merger─► index (sled)
 //! ```
 //!
-//! * The writer (apply) only writes to memory. It freezes the memtable at a [`Checkpoint`] and continues with an empty one.
+//! * The writer (apply) writes to memory, or [spills](memtable::spill) a large revision. It freezes the memtable at a [`Checkpoint`] and continues with an empty one.
 //! * The [flusher](memtable::flush) writes a frozen table as a run once the log is durable up to the same position, so no run
 //!   ever holds what the log could still lose. After that the log may be purged up to there. The [compactor](files::compact)
 //!   joins files, and the [merger](index::merger) brings the index up to date. All three are step functions, so that the
@@ -50,6 +50,7 @@ pub use checkpoint::Checkpoint;
 pub use files::holds_data;
 pub use files::rewrite::{Rewrite, RewriteProgress};
 pub use index::engine::Pair;
+pub use memtable::spill::{Spill, SpillFile, SpillRange, SpillSpace};
 pub use read::view::{View, ViewError};
 pub use recovery::offline::{Archive, Pairs};
 pub use recovery::replace::{Prepared, Replacement, set_aside};

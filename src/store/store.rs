@@ -22,7 +22,11 @@ use crate::{
     },
     index::{engine::Pair, merger::Merger},
     integrity::Auditor,
-    memtable::flush::Flusher,
+    memtable::{
+        Memtable,
+        flush::Flusher,
+        spill::{Spill, SpillSpace},
+    },
     read::{
         self,
         tables::FrozenTable,
@@ -51,6 +55,11 @@ const SUPERSEDED_DIVISOR: usize = 4;
 /// A memtable is also frozen when this many times its size limit was written into it, even if overwrites kept it small: all of
 /// those writes are still in the log and would have to be replayed.
 const WRITTEN_FACTOR: usize = 4;
+
+/// An ordinary log entry is not spilled, however small the memtable is.
+const MIN_ENTRY_MEMORY_BYTES: usize = 8 << 20;
+/// Free space that spills leave on the disk, beside its reserve.
+const SPILL_FLOOR_BYTES: u64 = 16 << 20;
 
 /// The index gets this fraction (1/4) of the memory for caches, the blocks of the data files the rest.
 const INDEX_CACHE_DIVISOR: u64 = 4;
@@ -240,13 +249,36 @@ impl Store {
             return;
         }
         let tables = self.0.tables.load();
-        if tables.active.is_empty() {
-            let now = self.0.environment.clock.monotonic();
-            self.0.ages.lock().unwrap_or_else(PoisonError::into_inner).written_since = Some(now);
-        }
+        self.note_first_write(&tables.active);
         for (key, value) in pairs {
             tables.active.insert(revision, key, value);
         }
+    }
+
+    /// Like [`Store::write`], for all pairs of a revision that is too large for memory.
+    pub fn write_spill(&self, revision: u64, pairs: Arc<Spill>) -> Result<(), Fault> {
+        let active = Arc::clone(&self.0.tables.load().active);
+        self.note_first_write(&active);
+        active.attach(revision, pairs)
+    }
+
+    fn note_first_write(&self, active: &Memtable) {
+        if active.is_empty() {
+            let now = self.0.environment.clock.monotonic();
+            self.0.ages.lock().unwrap_or_else(PoisonError::into_inner).written_since = Some(now);
+        }
+    }
+
+    /// Where the writer may spill.
+    pub fn spill_space(&self) -> SpillSpace {
+        let Shared { environment, options, .. } = &*self.0;
+        let disk = Arc::clone(&environment.disk);
+        SpillSpace { disk, directory: options.directory.clone(), floor_bytes: SPILL_FLOOR_BYTES }
+    }
+
+    /// How much of one log entry the writer should keep in memory before it spills, in bytes: half a memtable.
+    pub fn entry_memory_bytes(&self) -> usize {
+        (self.0.options.flush_bytes / 2).max(MIN_ENTRY_MEMORY_BYTES)
     }
 
     /// Declares `revision` readable. If superseded versions take more than their share of the memtable, those up to this revision

@@ -203,6 +203,11 @@ impl Store {
         self.applied.commits.clone()
     }
 
+    /// The batches that were applied.
+    pub fn batches(&self) -> impl Iterator<Item = &Batch> {
+        self.log.iter().map(|(batch, _)| batch)
+    }
+
     pub fn revision(&self) -> u64 {
         self.state.meta().revision
     }

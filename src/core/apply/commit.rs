@@ -1,12 +1,16 @@
 //! The end of a transaction: its changes to the state.
 
-use bytes::Bytes;
-use meshstore_api::model::ScopeId;
+use std::{collections::BTreeSet, sync::Arc};
 
-use super::{operation::may_have_scopes, overlay::Overlay};
+use bytes::Bytes;
+use meshstore_api::{error::Fault, model::ScopeId};
+use meshstore_store::Spill;
+
+use super::{history::without_user_indexes, operation::may_have_scopes, overlay::Overlay};
 use crate::{
     base::Base,
     change::{Change, Commit},
+    large_commit::LargeCommit,
     meta::Meta,
     scope::{self, Scope},
 };
@@ -14,15 +18,61 @@ use crate::{
 /// The changes of a transaction, separated from the overlay, which borrows the state to be changed.
 pub(crate) struct Effect {
     pub(crate) pairs: Vec<(Bytes, Option<Bytes>)>,
+    /// If the transaction has spilled: all pairs, instead of `pairs`.
+    pub(crate) spill: Option<Arc<Spill>>,
     pub(crate) commit: Commit,
+    /// If the transaction has spilled: the changes of records, of which `commit` has only an outline.
+    pub(crate) large_commit: Option<LargeCommit>,
+    /// What `pairs` and `commit` take, in bytes.
+    pub(crate) memory_bytes: usize,
     scopes: Vec<(ScopeId, Option<Scope>)>,
     links: Vec<((ScopeId, ScopeId), i64)>,
     last_scope: u32,
 }
 
 impl<B: Base> Overlay<'_, B> {
+    /// Adds the transaction to the histories, and returns its changes. To be called after its last operation.
+    pub(crate) fn finish(mut self, principal: &str) -> Result<Effect, Fault> {
+        self.record_changes(principal)?;
+        let large_commit = self.spill_changes()?;
+        Ok(Effect { large_commit, ..self.into_effect() })
+    }
+
+    /// If the transaction is too large to stay in memory, spills all of it, and its changes for watchers.
+    fn spill_changes(&mut self) -> Result<Option<LargeCommit>, Fault> {
+        /// Changes are written in batches of this size.
+        const BATCH_BYTES: usize = 256 << 10;
+        let Some(memory) = self.memory else { return Ok(None) };
+        if self.pairs.spill.is_none() && self.memory_bytes() <= memory.available_bytes() {
+            return Ok(None);
+        }
+        self.spill()?;
+        let mut spill = Spill::new(Arc::clone(&memory.changes_file));
+        let mut scopes = BTreeSet::new();
+        let mut batch = Vec::new();
+        let mut batch_bytes = 0;
+        self.for_each_change(
+            |_, scope| (memory.bound.is_watchable)(scope),
+            |_, key, change| {
+                let [old, new] = [change.old, change.new].map(|record| record.map(without_user_indexes));
+                let encoded = LargeCommit::encode(old.as_ref(), new.as_ref());
+                scopes.insert(key.scope());
+                batch_bytes += key.as_bytes().len() + encoded.len();
+                batch.push((key.as_bytes().clone(), Some(encoded)));
+                if batch_bytes >= BATCH_BYTES {
+                    batch_bytes = 0;
+                    spill.add(batch.drain(..))?;
+                }
+                Ok(())
+            },
+        )?;
+        spill.add(batch)?;
+        Ok(Some(LargeCommit::spilled(self.revision, scopes.into_iter().collect(), spill)))
+    }
+
     /// The changes that this transaction makes to the state.
     pub(crate) fn into_effect(self) -> Effect {
+        let memory_bytes = self.memory_bytes();
         let mut scopes = Vec::new();
         for (id, changed) in &self.scopes {
             if !self.deltas.contains_key(id) {
@@ -45,7 +95,10 @@ impl<B: Base> Overlay<'_, B> {
             visible.map(|(key, change)| Change::Record { key, old: change.old, new: change.new }).collect();
         changes.extend(dropped);
         Effect {
-            pairs: self.pairs.into_iter().collect(),
+            pairs: self.pairs.in_memory.into_iter().collect(),
+            spill: self.pairs.spill,
+            large_commit: None,
+            memory_bytes,
             commit: Commit { revision: self.revision, changes },
             scopes,
             links: self.links.into_iter().collect(),

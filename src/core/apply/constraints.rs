@@ -1,16 +1,19 @@
 //! Deferred constraints, checked at the end of a transaction: unique entries, references (foreign keys) and the limits of scopes.
 
-use meshstore_api::model::{Entry, Key, Record, ReferenceMode, Refusal, ScopeId, keyspace};
+use meshstore_api::{
+    error::Fault,
+    model::{Entry, Key, Record, ReferenceMode, Refusal, ScopeId, keyspace},
+};
 
 use super::overlay::{Abort, DisplacedEntry, Overlay};
 use crate::base::Base;
 
 impl<B: Base> Overlay<'_, B> {
     /// The checks that must wait for the last operation: unique entries, references and limits of scopes.
-    pub(crate) fn check_constraints(&self) -> Result<(), Abort> {
+    pub(crate) fn check_constraints(&mut self) -> Result<(), Abort> {
         for displaced in &self.displaced {
             let index = ScopeId::new(keyspace::UNIQUE, displaced.index);
-            if self.is_live(index) && self.still_claims(displaced) {
+            if self.is_live(index) && self.still_claims(displaced)? {
                 let DisplacedEntry { index, entry_key, owner } = displaced.clone();
                 return Err(Refusal::UniqueTaken { scope: index, entry: entry_key, owner }.into());
             }
@@ -19,27 +22,28 @@ impl<B: Base> Overlay<'_, B> {
         // restricts, or was written since.
         let mut written = self.changed_records.values().filter_map(|change| change.new.as_ref());
         let may_dangle = self.has_met_restriction || written.any(|record| !record.references.is_empty());
-        for (record_key, change) in &self.changed_records {
-            match &change.new {
-                Some(record) => self.check_references(record_key, record)?,
-                None if may_dangle => self.check_referrers(record_key)?,
-                None => {}
-            }
+        if may_dangle {
+            self.for_each_changed_key(|overlay, record_key| {
+                match overlay.changed_records.get(&record_key).and_then(|change| change.new.as_ref()) {
+                    Some(record) => overlay.check_references(&record_key, record),
+                    None => overlay.check_referrers(&record_key),
+                }
+            })?;
         }
         self.check_scopes().map_err(Abort::Refused)
     }
 
-    fn still_claims(&self, displaced: &DisplacedEntry) -> bool {
+    fn still_claims(&self, displaced: &DisplacedEntry) -> Result<bool, Fault> {
         let claims = |record: &Record| {
             let same =
                 |entry: &Entry| entry.unique && entry.scope == displaced.index && entry.key == displaced.entry_key;
             record.entries.iter().any(same)
         };
-        match self.changed_records.get(&displaced.owner) {
+        Ok(match self.changed_records.get(&displaced.owner) {
             Some(change) => change.new.as_ref().is_some_and(claims),
-            // The owner was not changed, so it still has the entry, unless its scope was dropped.
-            None => self.is_live(displaced.owner.scope()),
-        }
+            // The owner still has the entry, unless it was deleted or its scope was dropped.
+            None => self.is_live(displaced.owner.scope()) && !self.has_changed(&displaced.owner)?,
+        })
     }
 
     fn check_references(&self, referrer: &Key, record: &Record) -> Result<(), Abort> {

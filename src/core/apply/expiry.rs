@@ -53,7 +53,7 @@ impl<B: Base> Overlay<'_, B> {
         let next = self.expire_due(log_time_ms, &mut restricted)?;
         for record_key in restricted {
             // It may have been deleted meanwhile, together with a record that came later in the list.
-            if !self.changed_records.contains_key(&record_key) {
+            if !self.has_changed(&record_key)? {
                 self.postpone(&record_key, log_time_ms)?;
             }
         }
@@ -74,7 +74,7 @@ impl<B: Base> Overlay<'_, B> {
             {
                 return Ok(Some(at_ms));
             }
-            if self.changed_records.contains_key(&record_key) {
+            if self.has_changed(&record_key)? {
                 continue;
             }
             if !self.exists(&record_key)? {
@@ -143,7 +143,7 @@ impl<B: Base> Overlay<'_, B> {
             {
                 break;
             }
-            if self.changed_records.contains_key(candidate) {
+            if self.has_changed(candidate)? {
                 continue;
             }
             let delete_set = self.delete_set(candidate)?;

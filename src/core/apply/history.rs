@@ -22,26 +22,21 @@ use crate::{
 
 impl<B: Base> Overlay<'_, B> {
     /// Records what readers see of this transaction. To be called once, after its last operation.
-    pub(crate) fn record_changes(&mut self, principal: &str) {
-        let mut pairs = Vec::new();
-        for (key, change) in &self.changed_records {
-            if !change.visible || !self.keeps_changes(key.scope()) {
-                continue;
-            }
+    pub(crate) fn record_changes(&mut self, principal: &str) -> Result<(), Fault> {
+        self.for_each_change(Self::keeps_changes, |overlay, key, change| {
             if let Some(old) = &change.old {
-                pairs.push((Replacement::position(key, self.revision), Replacement::value(old)));
+                let position = Replacement::position(&key, overlay.revision);
+                overlay.set_derived(&position, None, Some(&Replacement::value(old)));
             }
             let stored = StoredChange {
-                at_ms: self.wall_ms,
+                at_ms: overlay.wall_ms,
                 principal: principal.into(),
                 is_deletion: change.new.is_none(),
-                old: change.old.clone().map(without_user_indexes),
+                old: change.old.map(without_user_indexes),
             };
-            pairs.push((format::change_key(key, self.revision), stored.encode()));
-        }
-        for (pair_key, value) in pairs {
-            self.set_derived(&pair_key, None, Some(&value));
-        }
+            overlay.set_derived(&format::change_key(&key, overlay.revision), None, Some(&stored.encode()));
+            overlay.spill_if_large()
+        })
     }
 
     fn keeps_changes(&self, scope: ScopeId) -> bool {
@@ -93,7 +88,7 @@ impl<B: Base> Overlay<'_, B> {
 }
 
 /// The entries of such indexes can be larger than the value, and reads of the past do not use them.
-fn without_user_indexes(mut record: Record) -> Record {
+pub(super) fn without_user_indexes(mut record: Record) -> Record {
     record.entries.retain(|entry| entry.scope < keyspace::FIRST_DYNAMIC_SCOPE);
     record
 }

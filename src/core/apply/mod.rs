@@ -9,23 +9,29 @@ mod history;
 mod key_index;
 mod operation;
 pub(crate) mod overlay;
+mod write_set;
 
 use meshstore_api::{
     error::Fault,
     model::{
-        OperationResult, Outcome, Refusal, ScopeId, keyspace,
+        OperationResult, Outcome, Refusal, ScopeId, key, keyspace,
         proposal::{Action, Batch, Call, Guards, Proposal},
         transaction::{Operation, Put, Relation, Transaction},
     },
 };
-use meshstore_store::codec;
+use meshstore_store::{Pair, codec};
 
-use self::overlay::{Abort, Overlay};
+pub use self::write_set::MemoryBound;
+use self::{
+    overlay::{Abort, Overlay},
+    write_set::EntryMemory,
+};
 use crate::{
     base::Base,
     change::Commit,
     constants::{APPLY_VERSION, OUTCOME_BYTES, SESSIONS},
     derived,
+    large_commit::LargeCommit,
     meta::{self, Meta},
     results::{self, CallResult},
     session::CallStatus,
@@ -46,6 +52,23 @@ pub struct Applied {
     pub outcomes: Vec<Outcome>,
     /// The transactions that changed something, including expiries, in order of revision.
     pub commits: Vec<Commit>,
+}
+
+/// The result of applying a batch in bounded memory.
+#[derive(Debug)]
+pub struct BoundedApplied {
+    /// Outcomes and commits. Of a large commit there is only an outline: the dropped scopes, and the written records without the
+    /// old ones.
+    pub applied: Applied,
+    /// The commits that did not fit into memory, in order of revision.
+    pub large_commits: Vec<LargeCommit>,
+}
+
+/// What a batch has done so far.
+struct BatchProgress<'a> {
+    commits: Vec<Commit>,
+    large_commits: Vec<LargeCommit>,
+    memory: Option<EntryMemory<'a>>,
 }
 
 impl State {
@@ -81,16 +104,40 @@ impl State {
         batch: &Batch,
         results: &[(u32, CallResult)],
     ) -> Result<Applied, Fault> {
+        Ok(self.apply_batch(base, batch, results, None)?.applied)
+    }
+
+    /// Like [`State::apply_with_results`], with the same outcomes and state. What exceeds the bound is kept in temporary files.
+    #[doc(hidden)]
+    pub fn apply_bounded(
+        &mut self,
+        base: &mut impl Base,
+        batch: &Batch,
+        results: &[(u32, CallResult)],
+        bound: &MemoryBound<'_>,
+    ) -> Result<BoundedApplied, Fault> {
+        self.apply_batch(base, batch, results, Some(EntryMemory::new(bound)))
+    }
+
+    fn apply_batch(
+        &mut self,
+        base: &mut impl Base,
+        batch: &Batch,
+        results: &[(u32, CallResult)],
+        memory: Option<EntryMemory<'_>>,
+    ) -> Result<BoundedApplied, Fault> {
         let mut results = results.iter().peekable();
         let proposals = batch.proposals.len();
-        let mut applied = Applied { outcomes: Vec::with_capacity(proposals), commits: Vec::with_capacity(proposals) };
+        let mut outcomes = Vec::with_capacity(proposals);
+        let mut progress = BatchProgress { commits: Vec::with_capacity(proposals), large_commits: Vec::new(), memory };
         for (ordinal, proposal) in (0..).zip(&batch.proposals) {
-            self.advance_time(base, batch, &mut applied)?;
+            self.advance_time(base, batch, &mut progress)?;
             let result = results.next_if(|(position, _)| *position == ordinal).map(|(_, result)| result);
-            let outcome = self.apply_one(base, batch, proposal, result, &mut applied)?;
-            applied.outcomes.push(outcome);
+            let outcome = self.apply_one(base, batch, proposal, result, &mut progress)?;
+            outcomes.push(outcome);
         }
-        Ok(applied)
+        let BatchProgress { commits, large_commits, .. } = progress;
+        Ok(BoundedApplied { applied: Applied { outcomes, commits }, large_commits })
     }
 
     fn has_expiries(&self) -> bool {
@@ -98,25 +145,29 @@ impl State {
     }
 
     /// Advances log time, and deletes the records that have expired.
-    fn advance_time(&mut self, base: &mut impl Base, batch: &Batch, applied: &mut Applied) -> Result<(), Fault> {
+    fn advance_time(
+        &mut self,
+        base: &mut impl Base,
+        batch: &Batch,
+        progress: &mut BatchProgress<'_>,
+    ) -> Result<(), Fault> {
         self.meta.log_time_ms = self.meta.log_time_ms.max(batch.log_time_ms);
         let now_ms = self.meta.log_time_ms;
         self.meta.sessions.expire(now_ms);
         if !self.has_expiries() || self.next_expiry_ms.is_some_and(|next| next > now_ms) {
             return Ok(());
         }
-        let mut overlay = Overlay::new(&self.meta, &*base, batch.wall_ms);
+        let mut overlay = Overlay::new(&self.meta, &*base, batch.wall_ms).within(progress.memory.as_ref());
         let next = match overlay.expire(now_ms) {
             Ok(next) => next,
             Err(Abort::Fault(fault)) => return Err(fault),
             Err(Abort::Refused(refusal)) => return Err(Fault::bug(format!("expiry was refused: {refusal}"))),
         };
-        overlay.record_changes("");
         // Set before the effect is committed, which may lower it again: a record whose expiry was postponed may be due earlier.
-        let effect = overlay.has_changes().then(|| overlay.into_effect());
+        let effect = overlay.has_changes().then(|| overlay.finish("")).transpose()?;
         self.next_expiry_ms = next;
         match effect {
-            Some(effect) => self.commit_effect(base, effect, applied),
+            Some(effect) => self.commit_effect(base, effect, progress),
             None => Ok(()),
         }
     }
@@ -127,7 +178,7 @@ impl State {
         batch: &Batch,
         proposal: &Proposal,
         result: Option<&CallResult>,
-        applied: &mut Applied,
+        progress: &mut BatchProgress<'_>,
     ) -> Result<Outcome, Fault> {
         let now_ms = self.meta.log_time_ms;
         if let Some(call) = &proposal.call {
@@ -141,7 +192,7 @@ impl State {
             }
         }
         let outcome = match &proposal.action {
-            Action::Transact(transaction) => self.transact(base, batch, proposal, transaction, result, applied)?,
+            Action::Transact(transaction) => self.transact(base, batch, proposal, transaction, result, progress)?,
             Action::OpenSession { ttl_ms } => self.open_session(&proposal.principal, *ttl_ms, now_ms),
             Action::KeepSession { session } if self.meta.sessions.keep(*session, &proposal.principal, now_ms) => {
                 self.empty_outcome(true)
@@ -175,9 +226,9 @@ impl State {
         proposal: &Proposal,
         transaction: &Transaction,
         result: Option<&CallResult>,
-        applied: &mut Applied,
+        progress: &mut BatchProgress<'_>,
     ) -> Result<Outcome, Fault> {
-        let mut overlay = Overlay::new(&self.meta, &*base, batch.wall_ms);
+        let mut overlay = Overlay::new(&self.meta, &*base, batch.wall_ms).within(progress.memory.as_ref());
         if !overlay.guards_hold(&proposal.guards)? {
             return Ok(Outcome::Raced);
         }
@@ -201,9 +252,8 @@ impl State {
             Err(Abort::Fault(fault)) => return Err(fault),
         };
         if overlay.has_changes() {
-            overlay.record_changes(&proposal.principal);
-            let effect = overlay.into_effect();
-            self.commit_effect(base, effect, applied)?;
+            let effect = overlay.finish(&proposal.principal)?;
+            self.commit_effect(base, effect, progress)?;
         }
         Ok(Outcome::Applied { revision: self.meta.revision, succeeded, results })
     }
@@ -212,19 +262,34 @@ impl State {
         &mut self,
         base: &mut impl Base,
         effect: commit::Effect,
-        applied: &mut Applied,
+        progress: &mut BatchProgress<'_>,
     ) -> Result<(), Fault> {
         effect.apply_to(&mut self.meta);
-        for (pair_key, value) in &effect.pairs {
-            // A new expiry may be earlier than the next one known so far.
-            if value.is_some() && pair_key.starts_with(&derived::EXPIRY.prefix()) {
-                let at_ms = derived::parse_expiry(pair_key).map(|(at_ms, _)| at_ms);
-                self.next_expiry_ms = self.next_expiry_ms.zip(at_ms).map(|(next, at_ms)| next.min(at_ms));
+        effect.pairs.iter().for_each(|pair| self.note_expiry(pair));
+        match effect.spill {
+            Some(spill) => {
+                let start = derived::EXPIRY.prefix();
+                for pair in spill.range(&start, key::prefix_end(&start).as_deref(), false) {
+                    self.note_expiry(&pair?);
+                }
+                base.write_spill(effect.commit.revision, spill)?;
             }
+            None => base.write(effect.commit.revision, effect.pairs)?,
         }
-        base.write(effect.commit.revision, effect.pairs)?;
-        applied.commits.push(effect.commit);
+        if let Some(memory) = &mut progress.memory {
+            memory.used_bytes += effect.memory_bytes;
+        }
+        progress.commits.push(effect.commit);
+        progress.large_commits.extend(effect.large_commit);
         Ok(())
+    }
+
+    /// A new expiry may be earlier than the next one known so far.
+    fn note_expiry(&mut self, (pair_key, value): &Pair) {
+        if value.is_some() && pair_key.starts_with(&derived::EXPIRY.prefix()) {
+            let at_ms = derived::parse_expiry(pair_key).map(|(at_ms, _)| at_ms);
+            self.next_expiry_ms = self.next_expiry_ms.zip(at_ms).map(|(next, at_ms)| next.min(at_ms));
+        }
     }
 
     fn open_session(&mut self, principal: &str, ttl_ms: u64, now_ms: u64) -> Outcome {

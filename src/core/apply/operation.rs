@@ -9,7 +9,7 @@ use meshstore_api::{
     },
 };
 
-use super::overlay::{Abort, Overlay, is_record_keyspace};
+use super::overlay::{Abort, FIRST_PAGE, Overlay, is_record_keyspace, next_page_size, record_key_of};
 use crate::{
     base::Base,
     constants::{ANSWER_BYTES, HISTORY, RAISED_REVISION, RANGE_BYTES, RANGE_RECORDS},
@@ -23,6 +23,7 @@ impl<B: Base> Overlay<'_, B> {
     pub(crate) fn execute(&mut self, operation: &Operation, log_time_ms: u64) -> Result<OperationResult, Abort> {
         let result = self.dispatch(operation, log_time_ms)?;
         self.check_replaced_bytes()?;
+        self.spill_if_large()?;
         Ok(result)
     }
 
@@ -168,16 +169,18 @@ impl<B: Base> Overlay<'_, B> {
     fn delete_range(&mut self, start: &Key, end: &Bytes) -> Result<OperationResult, Abort> {
         check_writable(start)?;
         self.check_single_scope(start, end)?;
-        let mut keys = Vec::new();
-        if self.is_live(start.scope()) {
-            self.scan(start.as_bytes(), end, self.max_deleted_records + 1, |found, _| {
-                keys.push(Key::from_bytes(found).ok_or_else(|| Fault::bug("a stored key without a scope"))?);
-                Ok::<_, Fault>(true)
-            })?;
-        }
         let mut total = 0;
-        for found in &keys {
-            total += self.delete(found)?;
+        let mut from = self.is_live(start.scope()).then(|| start.as_bytes().to_vec());
+        let mut page_size = FIRST_PAGE;
+        // `delete` refuses the record that exceeds the limit, so this ends there at the latest.
+        while let Some(start) = from {
+            let page = self.pairs_in(&start, Some(end), page_size)?;
+            from = page.get(page_size - 1).map(|(last, _)| key::successor(last));
+            page_size = next_page_size(&page);
+            for (found, _) in page {
+                // Copied, or its tombstone would keep the whole block in memory.
+                total += self.delete(&record_key_of(Bytes::copy_from_slice(&found))?)?;
+            }
         }
         Ok(OperationResult::Deleted(total))
     }
@@ -221,8 +224,11 @@ impl<B: Base> Overlay<'_, B> {
             return Ok(OperationResult::Changed(false));
         }
         let first = scope.key(&[]);
-        if let Some((written, _)) = self.changed_records.range(first..).next().filter(|(key, _)| key.scope() == scope) {
-            return Err(Refusal::KeyWrittenTwice(written.clone()).into());
+        if is_record_keyspace(scope.keyspace)
+            && let Some(end) = key::prefix_end(first.as_bytes())
+            && let Some(written) = self.next_changed(first.as_bytes(), &end)?.into_iter().next()
+        {
+            return Err(Refusal::KeyWrittenTwice(written).into());
         }
         if self.is_live(history::changes_scope(scope)) {
             self.delete(&history::record_key(scope))?;
@@ -245,7 +251,7 @@ impl<B: Base> Overlay<'_, B> {
             self.scan(start.as_bytes(), end, limit, |found, value| {
                 let record = stored::decode(&found, &value)?;
                 bytes += scope::answer_bytes(&found, &record);
-                let found = Key::from_bytes(found).ok_or_else(|| Fault::bug("a stored key without a scope"))?;
+                let found = record_key_of(found)?;
                 records.push((found, record));
                 Ok::<_, Fault>(bytes < RANGE_BYTES)
             })?;
@@ -261,7 +267,7 @@ impl<B: Base> Overlay<'_, B> {
         if !self.is_live(record_key.scope()) {
             return Err(Refusal::NoSuchScope(record_key.scope()).into());
         }
-        if self.changed_records.contains_key(record_key) {
+        if self.has_changed(record_key)? {
             return Err(Refusal::KeyWrittenTwice(record_key.clone()).into());
         }
         Ok(self.record(record_key)?)

@@ -1,4 +1,7 @@
 //! The write set of a transaction, on top of the state before it. To roll back a refused transaction, the overlay is dropped.
+//!
+//! A transaction that outgrows its memory *spills*: its pairs move to a temporary file, and it forgets the records that it has
+//! replaced. Both can be read again. A deletion is a tombstone among the pairs, and the base is unchanged until the commit.
 
 use std::{collections::BTreeMap, ops::Bound};
 
@@ -8,6 +11,7 @@ use meshstore_api::{
     model::{Key, Record, Refusal, ScopeId, key, keyspace},
 };
 
+use super::write_set::{EntryMemory, WriteSet};
 use crate::{
     base::Base,
     constants::{DELETES, HISTORY, REPLACED_BYTES},
@@ -18,8 +22,13 @@ use crate::{
     stored,
 };
 
-/// Pairs that are read from the base at once, where there may be many or large ones.
+/// The most pairs that are read from the base at once, where there may be many or large ones.
 const PAGE: usize = 64;
+/// A scan begins with a page of so many pairs. Pages grow while they have fewer than [`PAGE_BYTES`], and shrink beyond that.
+pub(crate) const FIRST_PAGE: usize = 8;
+const PAGE_BYTES: usize = 512 << 10;
+/// The memory of a [`RecordChange`] beside its key and old record, here and later among the changes that watchers read.
+const CHANGE_OVERHEAD_BYTES: usize = 640;
 
 /// Why a transaction stops early.
 #[derive(Debug)]
@@ -45,7 +54,7 @@ impl From<Refusal> for Abort {
 /// A record that the transaction has written or deleted.
 #[derive(Clone, Debug)]
 pub(crate) struct RecordChange {
-    /// Before the transaction.
+    /// Before the transaction. Once that has spilled, only [`Overlay::for_each_change`] knows it.
     pub(crate) old: Option<Record>,
     /// After the transaction.
     pub(crate) new: Option<Record>,
@@ -64,6 +73,13 @@ pub(crate) struct DisplacedEntry {
     pub(crate) owner: Key,
 }
 
+/// An older version of a record, or the marker of a deletion, without its value.
+struct OlderVersion {
+    pair_key: Bytes,
+    mod_revision: u64,
+    is_deletion: bool,
+}
+
 /// The writes of a transaction so far.
 pub(crate) struct Overlay<'a, B> {
     pub(crate) meta: &'a Meta,
@@ -71,9 +87,14 @@ pub(crate) struct Overlay<'a, B> {
     /// The revision that the transaction will have.
     pub(crate) revision: u64,
     pub(crate) wall_ms: u64,
-    /// The pairs to store, derived ones included; `None` removes a key.
-    pub(crate) pairs: BTreeMap<Bytes, Option<Bytes>>,
+    /// The pairs to store, derived ones included.
+    pub(crate) pairs: WriteSet,
+    /// All records that were written, and those that were deleted since the last spill.
     pub(crate) changed_records: BTreeMap<Key, RecordChange>,
+    /// The memory of the changes since the last spill.
+    change_bytes: usize,
+    /// `None` if the transaction never spills.
+    pub(crate) memory: Option<&'a EntryMemory<'a>>,
     /// Changes of the scopes' accounts.
     pub(crate) deltas: BTreeMap<ScopeId, Delta>,
     /// Changes of [`Meta::links`].
@@ -102,8 +123,10 @@ impl<'a, B: Base> Overlay<'a, B> {
             base,
             revision: meta.revision + 1,
             wall_ms,
-            pairs: BTreeMap::new(),
+            pairs: WriteSet::default(),
             changed_records: BTreeMap::new(),
+            change_bytes: 0,
+            memory: None,
             deltas: BTreeMap::new(),
             links: BTreeMap::new(),
             scopes: BTreeMap::new(),
@@ -117,6 +140,98 @@ impl<'a, B: Base> Overlay<'a, B> {
             result_bytes: 0,
             stamped_keys: 0,
         }
+    }
+
+    /// Lets the transaction spill what exceeds the memory of its log entry.
+    pub(crate) fn within(self, memory: Option<&'a EntryMemory<'a>>) -> Self {
+        Self { memory, ..self }
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.pairs.memory_bytes + self.change_bytes
+    }
+
+    /// Spills if the transaction has outgrown its memory.
+    pub(crate) fn spill_if_large(&mut self) -> Result<(), Fault> {
+        if self.memory.is_some_and(|memory| self.memory_bytes() > memory.working_bytes()) {
+            self.spill()?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn spill(&mut self) -> Result<(), Fault> {
+        let Some(memory) = self.memory else { return Ok(()) };
+        self.pairs.spill_to(&memory.pairs_file)?;
+        self.changed_records.retain(|_, change| {
+            change.old = None;
+            change.new.is_some()
+        });
+        self.change_bytes = 0;
+        Ok(())
+    }
+
+    /// Whether the transaction has written or deleted a record.
+    pub(crate) fn has_changed(&self, record_key: &Key) -> Result<bool, Fault> {
+        Ok(self.changed_records.contains_key(record_key) || self.has_spilled(record_key)?)
+    }
+
+    fn has_spilled(&self, record_key: &Key) -> Result<bool, Fault> {
+        Ok(self.pairs.spill.is_some()
+            && is_record_keyspace(record_key.scope().keyspace)
+            && self.pairs.spilled(record_key.as_bytes())?.is_some())
+    }
+
+    /// The keys of the next few records in `start..end` that the transaction has written or deleted, in order.
+    pub(crate) fn next_changed(&self, start: &[u8], end: &[u8]) -> Result<Vec<Key>, Fault> {
+        let in_memory = self.pairs.in_memory.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end)));
+        let mut keys: Vec<Bytes> = in_memory.take(PAGE).map(|(key, _)| key.clone()).collect();
+        for pair in self.pairs.spill.iter().flat_map(|spill| spill.range(start, Some(end), false)).take(PAGE) {
+            keys.push(Bytes::copy_from_slice(&pair?.0));
+        }
+        keys.sort_unstable();
+        keys.truncate(PAGE);
+        keys.into_iter().map(record_key_of).collect()
+    }
+
+    /// Calls `visit` with the key of each record that the transaction has written or deleted, in order. `visit` may write derived
+    /// pairs, and spill.
+    pub(crate) fn for_each_changed_key<E: From<Fault>>(
+        &mut self,
+        mut visit: impl FnMut(&mut Self, Key) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut start = vec![keyspace::FIRST_RECORD];
+        loop {
+            let keys = self.next_changed(&start, &[keyspace::LAST_RECORD + 1])?;
+            let Some(last) = keys.last() else { return Ok(()) };
+            start = key::successor(last.as_bytes());
+            keys.into_iter().try_for_each(|record_key| visit(self, record_key))?;
+        }
+    }
+
+    /// Like [`Overlay::for_each_changed_key`], with the changes that readers see in the scopes that `selects`.
+    pub(crate) fn for_each_change(
+        &mut self,
+        selects: impl Fn(&Self, ScopeId) -> bool,
+        mut visit: impl FnMut(&mut Self, Key, RecordChange) -> Result<(), Fault>,
+    ) -> Result<(), Fault> {
+        if !self.deltas.keys().any(|scope| is_record_keyspace(scope.keyspace) && selects(self, *scope)) {
+            return Ok(());
+        }
+        self.for_each_changed_key(|overlay, record_key| {
+            if !selects(overlay, record_key.scope()) {
+                return Ok(());
+            }
+            let deletion = RecordChange { old: None, new: None, visible: true };
+            let mut change = overlay.changed_records.get(&record_key).cloned().unwrap_or(deletion);
+            if !change.visible {
+                return Ok(());
+            }
+            if overlay.pairs.spill.is_some() {
+                let old = overlay.base.get(record_key.as_bytes())?;
+                change.old = old.map(|old| stored::decode(record_key.as_bytes(), &old)).transpose()?;
+            }
+            visit(overlay, record_key, change)
+        })
     }
 
     pub(crate) fn has_changes(&self) -> bool {
@@ -138,8 +253,8 @@ impl<'a, B: Base> Overlay<'a, B> {
     }
 
     pub(crate) fn pair(&self, pair_key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        match self.pairs.get(pair_key) {
-            Some(pending) => Ok(pending.clone()),
+        match self.pairs.get(pair_key)? {
+            Some(pending) => Ok(pending),
             None => self.base.get(pair_key),
         }
     }
@@ -151,7 +266,7 @@ impl<'a, B: Base> Overlay<'a, B> {
         end: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<(Bytes, Bytes)>, Fault> {
-        merge_range(&self.pairs, start, end, limit, |start, end, limit| self.base.range(start, end, limit))
+        self.pairs.range(self.base, start, end, limit)
     }
 
     /// Calls `visit` with up to `limit` pairs in `start..end`, with the writes of this transaction, until it returns false. Reads
@@ -165,9 +280,11 @@ impl<'a, B: Base> Overlay<'a, B> {
     ) -> Result<(), E> {
         let mut from = Bytes::copy_from_slice(start);
         let mut left = limit;
+        let mut page_size = FIRST_PAGE;
         while left > 0 {
-            let page_limit = left.min(PAGE);
+            let page_limit = left.min(page_size);
             let page = self.pairs_in(&from, Some(end), page_limit)?;
+            page_size = next_page_size(&page);
             left = if page.len() < page_limit { 0 } else { left - page_limit };
             if let Some((last, _)) = page.last() {
                 from = key::successor(last).into();
@@ -201,7 +318,8 @@ impl<'a, B: Base> Overlay<'a, B> {
 
     fn stored_record(&self, record_key: &Key) -> Result<Option<Bytes>, Fault> {
         let scope = record_key.scope();
-        if is_record_keyspace(scope.keyspace) && self.is_live(scope) {
+        // The spilled records that still exist are in `changed_records`, where callers have looked.
+        if is_record_keyspace(scope.keyspace) && self.is_live(scope) && !self.has_spilled(record_key)? {
             self.base.get(record_key.as_bytes())
         } else {
             Ok(None)
@@ -216,7 +334,7 @@ impl<'a, B: Base> Overlay<'a, B> {
         new: Option<Record>,
         visible: bool,
     ) -> Result<(), Abort> {
-        if self.changed_records.contains_key(record_key) {
+        if self.has_changed(record_key)? {
             return Err(Refusal::KeyWrittenTwice(record_key.clone()).into());
         }
         // An entry of a dropped index is ignored. An entry of an index that was never created is refused: the index may still be
@@ -235,7 +353,9 @@ impl<'a, B: Base> Overlay<'a, B> {
         self.replace_indexed_key(record_key, old.as_ref(), new.as_ref());
         let delta = self.deltas.entry(record_key.scope()).or_default();
         if let Some(old) = &old {
-            self.replaced_bytes += scope::answer_bytes(record_key.as_bytes(), old);
+            let old_bytes = scope::answer_bytes(record_key.as_bytes(), old);
+            self.replaced_bytes += old_bytes;
+            self.change_bytes += old_bytes;
             delta.subtract(scope::weigh_record(record_key.as_bytes(), old));
         }
         if let Some(new) = &new {
@@ -245,7 +365,8 @@ impl<'a, B: Base> Overlay<'a, B> {
         let (stored, new) = new.map(stored::encode_shared).unzip();
         self.pairs.insert(record_key.as_bytes().clone(), stored);
         self.changed_records.insert(record_key.clone(), RecordChange { old, new, visible });
-        Ok(())
+        self.change_bytes += CHANGE_OVERHEAD_BYTES;
+        Ok(self.spill_if_large()?)
     }
 
     fn replace_derived(&mut self, record_key: &Key, old: Option<&Record>, new: Option<&Record>) -> Result<(), Fault> {
@@ -351,13 +472,13 @@ impl<'a, B: Base> Overlay<'a, B> {
             self.set_history(&derived::history(record_key, self.revision), None, Some(&deletion))?;
         }
         let all = self.versions(record_key)?;
-        let mut excess = all.iter().filter(|(version, _)| !derived::is_deletion(version)).count().saturating_sub(keep);
-        for (version, pair_key) in &all {
-            if derived::is_deletion(version) {
-                self.set_history(pair_key, Some(version), None)?;
+        let mut excess = all.iter().filter(|version| !version.is_deletion).count().saturating_sub(keep);
+        for version in &all {
+            if version.is_deletion {
+                self.drop_version(version)?;
             } else if excess > 0 {
                 excess -= 1;
-                self.set_history(pair_key, Some(version), None)?;
+                self.drop_version(version)?;
             } else {
                 break;
             }
@@ -365,12 +486,25 @@ impl<'a, B: Base> Overlay<'a, B> {
         Ok(())
     }
 
-    /// The older versions of a record and the markers of its deletions, oldest first, each with the key of its pair.
-    fn versions(&self, record_key: &Key) -> Result<Vec<(Record, Bytes)>, Fault> {
+    /// The older versions of a record and the markers of its deletions, oldest first.
+    fn versions(&self, record_key: &Key) -> Result<Vec<OlderVersion>, Fault> {
         let prefix = derived::history_prefix(record_key);
         let max_entries = 2 * (HISTORY as usize + 1);
-        let pairs = self.pairs_in(&prefix, key::prefix_end(&prefix).as_deref(), max_entries)?;
-        pairs.into_iter().map(|(pair_key, bytes)| Ok((stored::decode(&pair_key, &bytes)?, pair_key))).collect()
+        let end = key::prefix_end(&prefix).ok_or_else(|| Fault::bug("the older versions of a record have no end"))?;
+        let mut versions = Vec::new();
+        self.scan(&prefix, &end, max_entries, |pair_key, bytes| {
+            let record = stored::decode(&pair_key, &bytes)?;
+            let pair_key = Bytes::copy_from_slice(&pair_key);
+            let is_deletion = derived::is_deletion(&record);
+            versions.push(OlderVersion { pair_key, mod_revision: record.mod_revision, is_deletion });
+            Ok::<_, Fault>(true)
+        })?;
+        Ok(versions)
+    }
+
+    fn drop_version(&mut self, OlderVersion { pair_key, .. }: &OlderVersion) -> Result<(), Fault> {
+        let bytes = self.pair(pair_key)?.ok_or_else(|| Fault::bug("an older version has vanished"))?;
+        self.set_history(pair_key, Some(&stored::decode(pair_key, &bytes)?), None)
     }
 
     /// Drops those up to a revision, and returns their number.
@@ -380,9 +514,9 @@ impl<'a, B: Base> Overlay<'a, B> {
             return Ok(0);
         }
         let mut dropped = self.versions(record_key)?;
-        dropped.retain(|(version, _)| version.mod_revision <= until);
-        for (version, pair_key) in &dropped {
-            self.set_history(pair_key, Some(version), None)?;
+        dropped.retain(|version| version.mod_revision <= until);
+        for version in &dropped {
+            self.drop_version(version)?;
         }
         Ok(dropped.len() as u64)
     }
@@ -426,6 +560,16 @@ impl<'a, B: Base> Overlay<'a, B> {
     }
 }
 
+/// How many pairs to read after this page.
+pub(crate) fn next_page_size(page: &[(Bytes, Bytes)]) -> usize {
+    let bytes: usize = page.iter().map(|(key, value)| key.len() + value.len()).sum();
+    (page.len() * PAGE_BYTES / bytes.max(1)).min(2 * page.len()).clamp(1, PAGE)
+}
+
+pub(crate) fn record_key_of(pair_key: Bytes) -> Result<Key, Fault> {
+    Key::from_bytes(pair_key).ok_or_else(|| Fault::bug("a stored key without a scope"))
+}
+
 /// Up to `limit` pairs in `start..end`: those that `range` returns, overlaid with pending writes.
 pub(crate) fn merge_range<E>(
     pending: &BTreeMap<Bytes, Option<Bytes>>,
@@ -445,9 +589,11 @@ pub(crate) fn merge_range<E>(
     // Neither side is read further than needed for the result, since a transaction may read often while much is pending.
     let mut found = Vec::new();
     let mut from = Bytes::copy_from_slice(start);
+    let mut page_size = limit.max(FIRST_PAGE);
     loop {
-        let page = range(&from, end, limit.max(PAGE))?;
-        let next = page.last().filter(|_| page.len() >= limit.max(PAGE)).map(|(key, _)| key::successor(key).into());
+        let page = range(&from, end, page_size)?;
+        let next = page.last().filter(|_| page.len() >= page_size).map(|(key, _)| key::successor(key).into());
+        page_size = limit.max(next_page_size(&page));
         for (key, value) in page {
             while let Some((earlier, value)) = pending.next_if(|(pending, _)| **pending < key) {
                 found.extend(value.clone().map(|value| (earlier.clone(), value)));

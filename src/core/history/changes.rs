@@ -14,12 +14,16 @@ use super::{
     History,
     format::{self, Replacement, StoredChange},
 };
-use crate::{Change, Commit, View, constants::KEY_OVERHEAD_BYTES, view::Source};
+use crate::{
+    Change, Commit, LargeCommit, View, apply::overlay::next_page_size, constants::KEY_OVERHEAD_BYTES, view::Source,
+};
 
-/// How many changes are read at once. Each may hold a record of the largest size.
+/// The most changes that are read at once. Each may hold a record of the largest size.
 const READ_BATCH: usize = 16;
 /// [`commits_after`] begins no further revision after it has read so many bytes of one history.
-const COMMITS_BYTES: u64 = 256 << 10;
+pub const COMMITS_BYTES: u64 = 256 << 10;
+/// What a change takes in memory beside its key and records.
+const CHANGE_BYTES: u64 = 512;
 
 /// A change of one record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,13 +103,36 @@ pub(super) fn parse_replacements(view: &View, records: ScopeId, pairs: &[(Bytes,
 impl History {
     /// Visits the stored changes from a revision on, in order, until `visit` returns false. Those up to the history's start are
     /// among them until they are dropped.
-    pub fn scan(&self, view: &View, from: u64, mut visit: impl FnMut(KeptChange) -> Result<bool>) -> Result<()> {
-        let mut start = format::changes_from(self.scope, from);
-        let end = format::changes_from(self.scope, u64::MAX);
+    pub fn scan(&self, view: &View, from: u64, visit: impl FnMut(KeptChange) -> Result<bool>) -> Result<()> {
+        let start = format::changes_from(self.scope, from);
+        self.scan_pairs(view, start, &format::changes_from(self.scope, u64::MAX), visit)
+    }
+
+    /// Like [`History::scan`], for the changes of one revision to the records with names in `start..end`.
+    pub(crate) fn scan_revision(
+        &self,
+        view: &View,
+        revision: u64,
+        start: &[u8],
+        end: Option<&[u8]>,
+        visit: impl FnMut(KeptChange) -> Result<bool>,
+    ) -> Result<()> {
+        let position = |name: &[u8]| format::change_key(&self.scope.key(name), revision).to_vec();
+        let end = end.map_or_else(|| format::changes_from(self.scope, revision.saturating_add(1)), position);
+        self.scan_pairs(view, position(start), &end, visit)
+    }
+
+    fn scan_pairs(
+        &self,
+        view: &View,
+        mut start: Vec<u8>,
+        end: &[u8],
+        mut visit: impl FnMut(KeptChange) -> Result<bool>,
+    ) -> Result<()> {
         // Many callers want only the first.
         let mut limit = 1;
         loop {
-            let pairs = view.range(&start, Some(&end), limit)?;
+            let pairs = view.range(&start, Some(end), limit)?;
             for (pair_key, value) in &pairs {
                 if !visit(KeptChange::decode(view, self.scope, pair_key, value)?)? {
                     return Ok(());
@@ -113,7 +140,7 @@ impl History {
             }
             let Some((last, _)) = pairs.get(limit - 1) else { return Ok(()) };
             start = successor(last);
-            limit = READ_BATCH;
+            limit = next_page_size(&pairs).min(READ_BATCH);
         }
     }
 
@@ -190,6 +217,51 @@ pub fn commits_after(
     after: u64,
     is_wanted: impl Fn(&Key) -> bool,
 ) -> Result<Commits> {
+    Ok(read_commits(view, histories, after, is_wanted, COMMITS_BYTES, u64::MAX)?.commits)
+}
+
+/// What follows a revision in some histories.
+#[derive(Debug)]
+pub enum NextCommits {
+    /// Whole revisions, in memory.
+    Small(Commits),
+    /// Nothing is wanted before this revision, which is too large for memory.
+    Large(LargeCommit),
+}
+
+/// Like [`commits_after`], but holds about `bytes` for each history, and at most twice that and one change.
+pub fn next_commits(
+    view: &View,
+    histories: &[History],
+    after: u64,
+    is_wanted: impl Fn(&Key) -> bool,
+    bytes: u64,
+) -> Result<NextCommits> {
+    let ReadCommits { commits, is_next_large } = read_commits(view, histories, after, is_wanted, bytes, 2 * bytes)?;
+    if !is_next_large || !commits.commits.is_empty() {
+        return Ok(NextCommits::Small(commits));
+    }
+    let mut scopes: Vec<ScopeId> = histories.iter().map(|history| history.scope).collect();
+    scopes.sort_unstable();
+    Ok(NextCommits::Large(LargeCommit::kept(commits.until + 1, scopes)))
+}
+
+struct ReadCommits {
+    commits: Commits,
+    /// Whether the revision after them was given up as too large.
+    is_next_large: bool,
+}
+
+/// Begins no further revision after `enough_bytes` of one history, and gives up a revision with changes beyond `max_bytes`.
+fn read_commits(
+    view: &View,
+    histories: &[History],
+    after: u64,
+    is_wanted: impl Fn(&Key) -> bool,
+    enough_bytes: u64,
+    max_bytes: u64,
+) -> Result<ReadCommits> {
+    let mut large = None;
     let mut in_key_order = histories.to_vec();
     in_key_order.sort_by_key(|history| history.scope.prefix());
     let mut by_revision: BTreeMap<u64, Vec<Change>> = BTreeMap::new();
@@ -201,18 +273,27 @@ pub fn commits_after(
                 return Ok(false);
             }
             let revision = change.revision;
+            if bytes >= max_bytes {
+                large = Some(revision);
+                until = revision - 1;
+                return Ok(false);
+            }
             bytes += change.bytes;
             if is_wanted(&change.key) {
                 let new = change.new_record(view)?;
-                bytes += new.as_ref().map_or(0, |record| record.value.len() as u64);
+                bytes += CHANGE_BYTES + new.as_ref().map_or(0, |record| record.value.len() as u64);
                 by_revision.entry(revision).or_default().push(Change::Record { key: change.key, old: change.old, new });
             }
-            if bytes >= COMMITS_BYTES {
+            if bytes >= enough_bytes {
                 until = revision;
             }
             Ok(true)
         })?;
     }
     let complete = by_revision.into_iter().take_while(|(revision, _)| *revision <= until);
-    Ok(Commits { commits: complete.map(|(revision, changes)| Commit { revision, changes }).collect(), until })
+    let commits = complete.map(|(revision, changes)| Commit { revision, changes }).collect();
+    Ok(ReadCommits {
+        commits: Commits { commits, until },
+        is_next_large: large.is_some_and(|large| large - 1 == until),
+    })
 }

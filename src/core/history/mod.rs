@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::past::ReplacedSince;
 pub use self::{
-    changes::{Commits, KeptChange, commits_after},
+    changes::{COMMITS_BYTES, Commits, KeptChange, NextCommits, commits_after, next_commits},
     format::{changes_scope, replacements_scope},
     past::Past,
 };

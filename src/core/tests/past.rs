@@ -120,6 +120,7 @@ proptest! {
             commits.extend(store.applied.commits.iter().filter(|commit| changes(commit, |key| key.scope() == scope)).cloned());
         }
 
+        crate::spills::check_bounded_replay(store.batches(), 20_000);
         let view = present(&store);
         let history = kept(&store, scope);
         let at = |revision| Past::view(view.clone(), revision, |_| None).unwrap();

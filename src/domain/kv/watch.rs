@@ -105,6 +105,17 @@ impl WatchedNamespace {
             && find_change(commit, &namespace.values().key(&name)).is_none()
     }
 
+    /// The record whose change is reported together with that of `key`: the attributes of a value, or the reverse.
+    pub(crate) fn counterpart(&self, key: &Key) -> Option<Key> {
+        let namespace = self.current.as_ref().filter(|_| self.include_attributes)?;
+        let other = match key.scope() {
+            scope if scope == namespace.values() => namespace.attributes(),
+            scope if scope == namespace.attributes() => namespace.values(),
+            _ => return None,
+        };
+        Some(other.key(&key.user_bytes()))
+    }
+
     /// Translates the change of a record into a change event. If the namespace itself changes, the watch follows it.
     pub(crate) fn decode_change(
         &mut self,

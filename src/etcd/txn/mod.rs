@@ -233,13 +233,19 @@ impl Evaluator<'_> {
     fn delete(&mut self, delete: &DeleteRangeRequest) -> Result<DeleteRangeResponse> {
         let mut response = DeleteRangeResponse::default();
         let mut names = Vec::new();
+        let mut name_bytes = 0;
+        // Single deletions are counted by the audit trail, but must fit into the log entry.
+        let can_name_each = |keys: usize, bytes: usize| keys <= DELETES && bytes <= limits::PAGE_BYTES;
         let span = Span::new(&delete.key, &delete.range_end);
         self.keys.visit(&span, |found| {
             self.deleted_keys += 1;
             self.deleted_bytes += found.stored_bytes();
             large_deletion::check_size(self.deleted_keys, self.deleted_bytes)?;
-            // Copied, since it is a slice of a whole block.
-            names.push(Bytes::copy_from_slice(&found.key()));
+            name_bytes += found.key().len();
+            if names.is_empty() || can_name_each(self.deleted_keys, name_bytes) {
+                // Copied, since it is a slice of a whole block.
+                names.push(Bytes::copy_from_slice(&found.key()));
+            }
             response.deleted += 1;
             if delete.prev_kv {
                 let before = found.decode()?;
@@ -254,17 +260,17 @@ impl Evaluator<'_> {
             self.operations.push(large_deletion::RAISE_LIMITS);
         }
         let scope = self.namespace.scope();
-        // Single deletions are counted by the audit trail, but must fit into the log entry.
-        let can_name_each =
-            self.deleted_keys <= DELETES && names.iter().map(Bytes::len).sum::<usize>() <= limits::PAGE_BYTES;
-        match span {
-            Span::Many { start, end } if !can_name_each => {
+        match &span {
+            Span::Many { start, end } if !can_name_each(self.deleted_keys, name_bytes) => {
                 let end = keys::stored_end(scope, end.as_deref());
-                self.operations.push(Operation::DeleteRange { start: scope.key(&start), end });
+                self.operations.push(Operation::DeleteRange { start: scope.key(start), end });
+                self.keys.delete_all(span);
             }
-            _ => self.operations.extend(names.iter().map(|name| Operation::Delete { key: scope.key(name) })),
+            _ => {
+                self.operations.extend(names.iter().map(|name| Operation::Delete { key: scope.key(name) }));
+                self.keys.overlay.extend(names.into_iter().map(|name| (name, None)));
+            }
         }
-        self.keys.overlay.extend(names.into_iter().map(|name| (name, None)));
         Ok(response)
     }
 }

@@ -14,7 +14,9 @@ use std::{
 
 use bytes::Bytes;
 use meshstore_api::model::{ScopeId, keyspace};
-use meshstore_core::{Change, Commit, Interest};
+use meshstore_core::{Change, Interest};
+
+use super::Group;
 
 /// The most hits that are kept. The ring bounds them too, unless many nested prefixes are watched.
 const MAX_HITS: usize = 1 << 18;
@@ -87,11 +89,20 @@ impl KeyIndex {
     }
 
     /// Notes the hits of a group, and adds their slots to `touched`.
-    pub(super) fn add(&mut self, commits: &[Commit], touched: &mut BTreeSet<SlotId>) {
+    pub(super) fn add(&mut self, group: &Group, touched: &mut BTreeSet<SlotId>) {
+        let commits = group.commits();
         let Some(revision) = commits.last().map(|commit| commit.revision) else { return };
         let Self { keys, prefixes, entries, slots, hits, .. } = self;
         if slots.is_empty() {
             return;
+        }
+        // The keys of a large commit are on disk, so it counts as a hit for all watchers of its scopes.
+        let large_scopes: BTreeSet<&ScopeId> = group.large_commits().iter().flat_map(|large| large.scopes()).collect();
+        let mut near_large = Vec::new();
+        if !large_scopes.is_empty() {
+            let ids = keys.values().chain(prefixes.values()).chain(entries.values()).copied();
+            let is_near = |id: &SlotId| slots.get(id).is_some_and(|slot| large_scopes.contains(&slot.interest.scope()));
+            near_large.extend(ids.filter(is_near));
         }
         let mut hit = |id: SlotId| {
             if let Some(slot) = slots.get_mut(&id).filter(|slot| slot.hits.back() != Some(&revision)) {
@@ -100,6 +111,7 @@ impl KeyIndex {
                 touched.insert(id);
             }
         };
+        near_large.into_iter().for_each(&mut hit);
         for change in commits.iter().flat_map(|commit| &commit.changes) {
             match change {
                 Change::ScopeDropped { scope } => visit_prefixes(prefixes, &scope.prefix(), &mut hit),

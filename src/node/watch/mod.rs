@@ -7,7 +7,7 @@
 //!
 //! A [`Watcher`] reads the ring from its own position, one group at a time, and buffers nothing. There is no backpressure: one
 //! that has not read a change of its own when the ring drops it goes on from the [`history`] on disk, or without one gets
-//! `NoLongerCovered`.
+//! `NoLongerCovered`. What all watchers have read from histories is bounded ([`read_ahead`]), and a [`LargeCommit`] stays on disk.
 //!
 //! Watchers with identical requests share the encoded messages ([`message_cache`]). After a start the ring is filled again, as
 //! the unflushed log is replayed; an installed snapshot empties it.
@@ -15,6 +15,7 @@
 mod key_index;
 mod message_cache;
 mod queues;
+mod read_ahead;
 mod ring;
 mod throttle;
 
@@ -35,8 +36,8 @@ use meshstore_api::{
     model::{Key, Position, ScopeId},
 };
 use meshstore_core::{
-    Commit, Interest, Meta, View,
-    history::{self, Commits, History},
+    ChangedRecords as _, Commit, Interest, LargeCommit, Meta, View,
+    history::{self, Commits, History, NextCommits},
 };
 use meshstore_raft::state_machine::Observer;
 use tokio::sync::Notify;
@@ -44,7 +45,8 @@ use tokio::sync::Notify;
 use self::{
     key_index::{KeyIndex, SlotId},
     message_cache::MessageCache,
-    ring::Ring,
+    read_ahead::ReadAhead,
+    ring::{Ring, is_watchable},
     throttle::Throttle,
 };
 pub use self::{
@@ -64,6 +66,7 @@ pub struct Hub {
     /// The watchers to wake, by slot and watcher.
     waiting: Mutex<BTreeMap<(SlotId, u64), Arc<Notify>>>,
     queues: Queues,
+    read_ahead: ReadAhead,
     /// Signals that watchers may have to be woken.
     touched: Notify,
     watchers: AtomicUsize,
@@ -110,6 +113,7 @@ impl Hub {
             message_cache: Mutex::default(),
             waiting: Mutex::default(),
             queues: Queues::default(),
+            read_ahead: ReadAhead::new(bytes),
             touched: Notify::new(),
             watchers: AtomicUsize::new(0),
             next_id: AtomicU64::new(0),
@@ -210,11 +214,19 @@ impl Observer for Hub {
     }
 
     fn applied(&self, revision: u64, commits: Vec<Commit>) {
+        self.applied_with_large(revision, commits, Vec::new());
+    }
+
+    fn is_watchable(&self, scope: ScopeId) -> bool {
+        is_watchable(scope)
+    }
+
+    fn applied_with_large(&self, revision: u64, commits: Vec<Commit>, large_commits: Vec<LargeCommit>) {
         self.queues.committed(&commits);
-        let group = Group::from_commits(commits);
+        let group = Group::from_commits(commits, large_commits);
         let Recent { ring, index, touched } = &mut *lock(&self.recent);
         if let Some(group) = &group {
-            index.add(group.commits(), touched);
+            index.add(group, touched);
         }
         ring.push(revision, group);
         index.evict(ring.oldest_of_all());
@@ -322,9 +334,18 @@ impl Watcher {
     /// Like [`Self::changes_after`], from histories that cover the revision. It reads from disk.
     pub fn kept_changes_after(&self, view: &View, histories: &[History], after: u64) -> Result<NextChanges> {
         let is_followed = |key: &Key| self.slots.keys().any(|interest| interest.may_include(key));
-        let Commits { commits, until } = history::commits_after(view, histories, after, is_followed)?;
+        let reservation = self.hub.read_ahead.reserve(histories.len());
+        let next = history::next_commits(view, histories, after, is_followed, reservation.read_bytes())?;
+        let (Commits { commits, until }, large_commits) = match next {
+            NextCommits::Small(commits) => (commits, Vec::new()),
+            NextCommits::Large(large) => {
+                let revision = large.revision();
+                (Commits { commits: vec![Commit { revision, changes: Vec::new() }], until: revision }, vec![large])
+            }
+        };
         let until = commits.first().map_or(until, |first| first.revision - 1);
-        Ok(NextChanges { group: Group::from_commits(commits).map(Arc::new), until, newest: false })
+        let group = Group::from_commits(commits, large_commits).map(|group| Arc::new(group.holding(reservation)));
+        Ok(NextChanges { group, until, newest: false })
     }
 
     /// Shares encoded messages with all watchers that pass the same name. They must all receive identical messages.

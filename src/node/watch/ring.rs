@@ -3,7 +3,8 @@
 //! A [`Group`] is what one log entry changed in the keyspaces that can be watched. The oldest groups are dropped first. For
 //! each scope the ring remembers its last change, and the last one that was dropped. So a watcher of a quiet namespace stays
 //! covered however much others write, even after a reset from a snapshot, and needs no scan. The newest
-//! group always stays, so that a change larger than the ring reaches those who keep up.
+//! group always stays, so that a change larger than the ring reaches those who keep up. A commit that is too large for memory
+//! is in a temporary file, which counts with its size.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -18,9 +19,9 @@ use meshstore_api::model::{
         TOPOLOGY_CHANGES, VALUES,
     },
 };
-use meshstore_core::{Change, Commit, epoch, history::EPOCH_GAP};
+use meshstore_core::{Change, ChangedRecords as _, Commit, LargeCommit, epoch, history::EPOCH_GAP};
 
-use super::key_index::NextHit;
+use super::{key_index::NextHit, read_ahead::Reservation};
 
 /// The keyspaces whose changes are kept.
 const WATCHABLE: [Keyspace; 15] = [
@@ -50,6 +51,11 @@ const MAX_SCOPES: usize = 1 << 16;
 /// up to 2^28 revisions after that, so revisions of the old epoch are at least this far behind.
 const MIN_EPOCH_GAP: u64 = (1 << 32) - (1 << 28);
 
+/// Whether the changes of a scope are kept.
+pub(super) fn is_watchable(scope: ScopeId) -> bool {
+    WATCHABLE.contains(&scope.keyspace)
+}
+
 /// Whether a revision is so far behind `newest` that it must be of an earlier epoch: of the cluster from which this one was
 /// restored or recovered.
 pub fn is_from_earlier_epoch(revision: u64, newest: u64) -> bool {
@@ -63,17 +69,28 @@ const MAX_SCANNED_GROUPS: usize = 1_024;
 #[derive(Debug)]
 pub struct Group {
     commits: Vec<Commit>,
+    /// In order of revision.
+    large_commits: Vec<LargeCommit>,
     /// Sorted, for binary search.
     scopes: Vec<ScopeId>,
     bytes: usize,
+    /// For a group that one watcher has read from a history.
+    _reservation: Option<Reservation>,
 }
 
 impl Group {
     /// The part of these commits that is kept; `None` if there is none.
-    pub(super) fn from_commits(mut commits: Vec<Commit>) -> Option<Self> {
-        let mut scopes = BTreeSet::new();
+    pub(super) fn from_commits(mut commits: Vec<Commit>, mut large_commits: Vec<LargeCommit>) -> Option<Self> {
+        large_commits.retain(|large| !large.scopes().is_empty());
+        let mut scopes = BTreeSet::<ScopeId>::new();
         let mut bytes = GROUP_BYTES;
         commits.retain_mut(|commit| {
+            let large = find_large(&large_commits, commit.revision);
+            if let Some(large) = large {
+                commit.changes.retain(|change| matches!(change, Change::ScopeDropped { .. }));
+                scopes.extend(large.scopes());
+                bytes += large.spilled_bytes();
+            }
             commit.changes.retain_mut(|change| {
                 let (scope, size) = match change {
                     Change::Record { key, old, new } => {
@@ -81,7 +98,7 @@ impl Group {
                     }
                     Change::ScopeDropped { scope } => (*scope, 0),
                 };
-                let retained = WATCHABLE.contains(&scope.keyspace);
+                let retained = is_watchable(scope);
                 if retained {
                     if let Change::Record { key, .. } = change {
                         // The key is a slice of the log entry, which would stay in memory with it. The values are shared with
@@ -95,13 +112,29 @@ impl Group {
             });
             // Their capacity is that for all changes of the entry.
             commit.changes.shrink_to_fit();
-            !commit.changes.is_empty()
+            !commit.changes.is_empty() || large.is_some()
         });
         commits.shrink_to_fit();
-        (!commits.is_empty()).then(|| Self { commits, scopes: scopes.into_iter().collect(), bytes })
+        let scopes = scopes.into_iter().collect();
+        (!commits.is_empty()).then_some(Self { commits, large_commits, scopes, bytes, _reservation: None })
     }
 
-    /// Its commits, in order of revision.
+    /// Keeps as much of a reservation as the group takes.
+    pub(super) fn holding(self, mut reservation: Reservation) -> Self {
+        reservation.shrink_to(self.bytes);
+        Self { _reservation: Some(reservation), ..self }
+    }
+
+    /// The changes of records in one of its commits, if they are too large for memory.
+    pub fn large_commit(&self, revision: u64) -> Option<&LargeCommit> {
+        find_large(&self.large_commits, revision)
+    }
+
+    pub(super) fn large_commits(&self) -> &[LargeCommit] {
+        &self.large_commits
+    }
+
+    /// Its commits, in order of revision. A [large](Self::large_commit) one has only the scopes that it drops.
     pub fn commits(&self) -> &[Commit] {
         &self.commits
     }
@@ -113,6 +146,10 @@ impl Group {
     fn touches(&self, scopes: &[ScopeId]) -> bool {
         scopes.iter().any(|scope| self.scopes.binary_search(scope).is_ok())
     }
+}
+
+fn find_large(large_commits: &[LargeCommit], revision: u64) -> Option<&LargeCommit> {
+    large_commits.get(large_commits.binary_search_by_key(&revision, LargeCommit::revision).ok()?)
 }
 
 /// The indexes by whose entries watchers select records: the sender and the receiver of a message.
@@ -210,7 +247,7 @@ impl Ring {
     pub(super) fn reset(&mut self, revision: u64, changed: impl Iterator<Item = (ScopeId, u64)>) {
         let changed: BTreeMap<ScopeId, u64> = changed.collect();
         let epoch_start = changed.get(&epoch::SCOPE).copied().unwrap_or_default();
-        let retained = changed.into_iter().filter(|(scope, _)| WATCHABLE.contains(&scope.keyspace));
+        let retained = changed.into_iter().filter(|(scope, _)| is_watchable(*scope));
         let scopes: BTreeMap<_, _> = retained
             .map(|(scope, newest)| (scope, ScopeRevisions { newest, evicted: newest }))
             .take(MAX_SCOPES + 1)
@@ -294,7 +331,7 @@ mod tests {
 
     /// Takes in commits: the scopes that are touched.
     fn push(ring: &mut Ring, revision: u64, commits: Vec<Commit>) -> Vec<ScopeId> {
-        let group = Group::from_commits(commits);
+        let group = Group::from_commits(commits, Vec::new());
         let touched = group.as_ref().map(|group| group.scopes.clone()).unwrap_or_default();
         ring.push(revision, group);
         touched

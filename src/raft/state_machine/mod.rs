@@ -19,19 +19,22 @@ use bytes::Bytes;
 use meshstore_api::{
     error::Fault,
     model::{
-        Key, Position, features,
+        Key, Position, ScopeId, features,
         outcome::Outcome,
         proposal::{Action, Batch, Guards, Proposal},
     },
 };
-use meshstore_core::{Base, Commit, Meta, State, batch, epoch, results::CallResult, session::Sessions};
+use meshstore_core::{
+    Base, BoundedApplied, Commit, LargeCommit, MemoryBound, Meta, State, batch, epoch, results::CallResult,
+    session::Sessions,
+};
 use meshstore_platform::{
     Environment,
     metrics::Histogram,
     sabotage::{self, Sabotage},
     timeline::{StageStart, Timeline},
 };
-use meshstore_store::{Checkpoint, Store, codec};
+use meshstore_store::{Checkpoint, Spill, Store, codec};
 use openraft::{
     EntryPayload,
     entry::RaftEntry,
@@ -61,11 +64,22 @@ const BACKED_UP_CHECK: Duration = Duration::from_millis(2);
 
 /// Observes applied entries. Its methods run within apply, so they must be quick.
 pub trait Observer: Send + Sync + 'static {
-    /// The commits of one entry, in order. Called under the apply lock, before readers can see them.
+    /// The commits of one entry, in order. Called under the apply lock, before readers can see them. Of a commit that is
+    /// too large for memory they have only the outline that [`BoundedApplied`] describes.
     fn committed(&self, position: Position, commits: &[Commit]);
 
     /// Takes ownership of the commits of one entry. Called once readers can see `revision`.
     fn applied(&self, _revision: u64, _commits: Vec<Commit>) {}
+
+    /// Like [`Observer::applied`], with the changes of the commits that are too large for memory.
+    fn applied_with_large(&self, revision: u64, commits: Vec<Commit>, _large_commits: Vec<LargeCommit>) {
+        self.applied(revision, commits);
+    }
+
+    /// Whether large commits must have the changes of a scope.
+    fn is_watchable(&self, _scope: ScopeId) -> bool {
+        false
+    }
 
     /// The state comes from files (at a start, or from a snapshot), so there are no commits that led to it.
     fn skipped(&self, _meta: &Meta) {}
@@ -140,6 +154,10 @@ impl Base for LatestState<'_> {
     fn write(&mut self, revision: u64, pairs: Vec<(Bytes, Option<Bytes>)>) -> Result<(), Fault> {
         self.0.write(revision, pairs);
         Ok(())
+    }
+
+    fn write_spill(&mut self, revision: u64, pairs: Arc<Spill>) -> Result<(), Fault> {
+        self.0.write_spill(revision, pairs)
     }
 }
 
@@ -286,6 +304,7 @@ impl Machine {
         let mut base = LatestState(&self.inner.store);
         let mut outcomes = Vec::new();
         let mut commits = Vec::new();
+        let mut large_commits = Vec::new();
         let mut features_supported = Ok(());
         match entry.payload() {
             EntryPayload::Blank => {}
@@ -295,9 +314,15 @@ impl Machine {
             EntryPayload::Normal(Command(sealed)) => {
                 let (batch, results) = batch::decode_with_results(sealed)
                     .map_err(|error| Fault::new(format!("log entry {} cannot be applied: {error}", log_id.index)))?;
-                let applied = apply(&mut core.state, &mut base, batch, &results, log_id.index);
+                let Inner { store, observer, .. } = &*self.inner;
+                let is_watchable = |scope| observer.as_ref().is_some_and(|observer| observer.is_watchable(scope));
+                let bytes = store.entry_memory_bytes();
+                let bound = MemoryBound { bytes, space: store.spill_space(), is_watchable: &is_watchable };
+                let applied = apply(&mut core.state, &mut base, batch, &results, &bound, log_id.index);
                 // After a fault the memtable may hold a part of this entry, so it must never be frozen.
-                let applied = applied.inspect_err(|_| core.last_frozen = core.applied)?;
+                let bounded = applied.inspect_err(|_| core.last_frozen = core.applied)?;
+                let applied = bounded.applied;
+                large_commits = bounded.large_commits;
                 self.inner.checks.committed(&applied.commits);
                 if let Some(observer) = &self.inner.observer {
                     observer.committed(position_of(log_id), &applied.commits);
@@ -317,7 +342,7 @@ impl Machine {
         let next_expiry_ms = core.state.next_expiry_ms(&base)?;
         self.inner.publisher.publish(core.progress(next_expiry_ms), core.state.meta(), &self.inner.checks);
         if let Some(observer) = &self.inner.observer {
-            observer.applied(core.state.meta().revision, commits);
+            observer.applied_with_large(core.state.meta().revision, commits, large_commits);
         }
         self.inner.store.settle(core.state.meta().revision);
         if self.inner.store.freeze_due() {
@@ -455,12 +480,13 @@ fn apply(
     base: &mut LatestState<'_>,
     mut batch: Batch,
     results: &[(u32, CallResult)],
+    bound: &MemoryBound<'_>,
     index: u64,
-) -> Result<meshstore_core::Applied, Fault> {
+) -> Result<BoundedApplied, Fault> {
     if sabotage::on(Sabotage::SessionSkipped) {
         batch.proposals.iter_mut().for_each(|proposal| proposal.call = None);
     }
-    let applied = state.apply_with_results(base, &batch, results)?;
+    let applied = state.apply_bounded(base, &batch, results, bound)?;
     if sabotage::on(Sabotage::ApplyTwice) && index.is_multiple_of(50) {
         batch.proposals.iter_mut().for_each(|proposal| proposal.call = None);
         state.apply(base, &batch)?;

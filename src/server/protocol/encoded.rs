@@ -28,14 +28,19 @@ const BATCH_BYTES: usize = 32 << 10;
 
 /// Encodes a message as a stream of gRPC has it: with its length before it. Errors: it is larger than clients accept.
 pub(crate) fn framed(message: &impl Message) -> Result<Bytes> {
-    framed_up_to(message, limits::CLIENT_DECODE_BYTES)
+    framed_up_to(message, 0, limits::CLIENT_DECODE_BYTES)
 }
 
-fn framed_up_to(message: &impl Message, max: usize) -> Result<Bytes> {
-    let length = message.encoded_len();
+/// Like [`framed`], for a message of any size, of which so many more bytes follow.
+pub(crate) fn framed_beginning(message: &impl Message, following_bytes: usize) -> Result<Bytes> {
+    framed_up_to(message, following_bytes, usize::MAX)
+}
+
+fn framed_up_to(message: &impl Message, following_bytes: usize, max: usize) -> Result<Bytes> {
+    let length = message.encoded_len() + following_bytes;
     let too_large = || Error::Unexpected(format!("a message has {length} bytes, more than clients accept"));
     let length_prefix = u32::try_from(length).ok().filter(|_| length <= max).ok_or_else(too_large)?;
-    let mut framed = BytesMut::with_capacity(FRAME_BYTES + length);
+    let mut framed = BytesMut::with_capacity(FRAME_BYTES + length - following_bytes);
     framed.extend_from_slice(&frame_head(length_prefix));
     message.encode(&mut framed).map_err(|error| Error::Unexpected(error.to_string()))?;
     Ok(framed.freeze())
@@ -52,12 +57,15 @@ impl Encoded {
     }
 }
 
-/// Sends a streaming response, with each message encoded into a buffer of its own.
+/// Sends a streaming response, with each message encoded into a buffer of its own, unless its handler has made the body.
 pub(crate) fn encode_separately<A: Message + 'static>(
     mut answer: Response<BoxStream<'static, Result<A, Status>>>,
 ) -> Response<BoxStream<'static, Result<A, Status>>> {
+    if answer.extensions().get::<Encoded>().is_some() {
+        return answer;
+    }
     let messages = std::mem::replace(answer.get_mut(), stream::empty().boxed());
-    let encoded = messages.map(|message| Ok(framed_up_to(&message?, usize::MAX)?));
+    let encoded = messages.map(|message| Ok(framed_beginning(&message?, 0)?));
     answer.extensions_mut().insert(Encoded::new(encoded.boxed()));
     answer
 }

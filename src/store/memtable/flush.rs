@@ -10,10 +10,10 @@
 //! On a full disk the flush waits: the table stays in memory and in the log, and its run is written from the start when there is
 //! room.
 
-use std::{ops::Bound, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use meshstore_api::error::Fault;
+use meshstore_api::{error::Fault, model::key::successor};
 use meshstore_platform::{Step, Worker};
 use tokio::sync::watch;
 
@@ -119,8 +119,9 @@ impl Flusher {
 impl Flush {
     fn write_next_pairs(&mut self) -> Result<Progress, Fault> {
         let mut bytes = 0;
-        let start = self.last_key.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        for pair in self.frozen.table.scan(start, None, u64::MAX) {
+        let start = self.last_key.as_deref().map(successor).unwrap_or_default();
+        for pair in self.frozen.table.newest_from(&start) {
+            let pair = pair?;
             bytes += pair_bytes(&pair);
             let (key, value) = pair;
             if value.is_some() || self.older.may_have(&key) {

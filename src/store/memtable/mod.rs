@@ -8,11 +8,15 @@
 //! A superseded version is kept only for readers of older revisions. The memtable does not know which revisions can still be
 //! read; the store tells it up to which one superseded versions may go ([`Memtable::retire`]). So a key that is overwritten again
 //! and again takes little memory. It also costs the disk only one write for each flush, and not one for each overwrite.
+//!
+//! A revision that is too large for memory is attached as a [spill]. Those of its keys that have a slot get their version there,
+//! too. So a version in a slot is never older than a spilled one that the same reader can see, and readers look at the slots first.
 
 mod dead_ranges;
 pub(crate) mod flush;
 mod order;
 mod scan;
+pub(crate) mod spill;
 
 use std::{
     collections::VecDeque,
@@ -20,12 +24,13 @@ use std::{
     ops::{Bound, Range},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError, RwLock,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
 };
 
 use bytes::Bytes;
 use hashbrown::HashTable;
+use meshstore_api::error::Fault;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub use self::scan::{Scan, ScanBack};
@@ -33,7 +38,9 @@ use self::{
     dead_ranges::DeadRanges,
     order::{KeyOrder, OrderedSlot},
     scan::Direction,
+    spill::Spill,
 };
+use crate::{index::engine::Pair, merge::Merge};
 
 /// Memory for a key beyond the bytes of the key and its newest value: slot, entries in tree and hash table, and the value's
 /// `Bytes`.
@@ -173,6 +180,12 @@ struct Superseded {
     bytes: usize,
 }
 
+/// The pairs of a revision that is too large for memory.
+struct SpilledRevision {
+    revision: u64,
+    pairs: Arc<Spill>,
+}
+
 /// Recent versions of keys.
 #[derive(Default)]
 pub struct Memtable {
@@ -191,6 +204,10 @@ pub struct Memtable {
     /// The revision at which the table before it was frozen. All newer versions are in this table.
     begins_after: u64,
     dead_ranges: Mutex<DeadRanges>,
+    /// Oldest first.
+    spilled: RwLock<Vec<SpilledRevision>>,
+    /// Saves readers that lock, since most tables have no spill.
+    has_spills: AtomicBool,
 }
 
 impl Memtable {
@@ -216,13 +233,60 @@ impl Memtable {
             self.slots.add(hash, slot);
             self.bytes.fetch_add(key.len() + bytes + SLOT_OVERHEAD, Ordering::Relaxed);
         }
+        self.note_revision(revision);
+        if is_live {
+            self.dead_ranges().remove_key(&key);
+        }
+    }
+
+    fn note_revision(&self, revision: u64) {
         if self.lowest.load(Ordering::Relaxed) == 0 {
             self.lowest.store(revision.saturating_add(1), Ordering::Release);
         }
         self.highest.store(revision, Ordering::Release);
-        if is_live {
-            self.dead_ranges().remove_key(&key);
+    }
+
+    /// Adds all pairs of a revision. They count as if they were in memory, so that the table is flushed as soon.
+    pub(crate) fn attach(&self, revision: u64, pairs: Arc<Spill>) -> Result<(), Fault> {
+        // First, so that no range with one of its keys is reported as dead after the loop has passed that key.
+        let spilled = SpilledRevision { revision, pairs: Arc::clone(&pairs) };
+        self.spilled.write().unwrap_or_else(PoisonError::into_inner).push(spilled);
+        self.has_spills.store(true, Ordering::Release);
+        self.note_revision(revision);
+        self.bytes.fetch_add(pairs.bytes(), Ordering::Relaxed);
+        self.written.fetch_add(pairs.bytes(), Ordering::Relaxed);
+        for pair in pairs.range(&[], None, false) {
+            let (key, value) = pair?;
+            if value.is_some() {
+                self.dead_ranges().remove_key(&key);
+            }
+            if let Some(slot) = self.slots.with_slot(xxh3_64(&key), &key, Arc::clone) {
+                // Copied, since it is a slice of a block.
+                self.supersede(slot, Version { revision, value: value.as_deref().map(Bytes::copy_from_slice) });
+            }
         }
+        Ok(())
+    }
+
+    /// The spills that a reader of a revision sees, newest first.
+    pub(crate) fn spills(&self, revision: u64) -> Vec<Arc<Spill>> {
+        if !self.has_spills.load(Ordering::Acquire) {
+            return Vec::new();
+        }
+        let spilled = self.spilled.read().unwrap_or_else(PoisonError::into_inner);
+        spilled.iter().rev().filter(|one| one.revision <= revision).map(|one| Arc::clone(&one.pairs)).collect()
+    }
+
+    fn has_spill_after(&self, revision: u64) -> bool {
+        self.spilled.read().unwrap_or_else(PoisonError::into_inner).last().is_some_and(|last| last.revision > revision)
+    }
+
+    /// Like [`Memtable::get`], with the spilled revisions.
+    pub(crate) fn get_with_spills(&self, key: &[u8], revision: u64) -> Result<Option<Option<Bytes>>, Fault> {
+        if let Some(version) = self.get(key, revision) {
+            return Ok(Some(version));
+        }
+        self.spills(revision).iter().find_map(|spill| spill.get(key).transpose()).transpose()
     }
 
     fn dead_ranges(&self) -> MutexGuard<'_, DeadRanges> {
@@ -238,7 +302,7 @@ impl Memtable {
     pub(crate) fn add_dead_range(&self, Range { start, end }: Range<Bytes>, revision: u64) {
         let mut dead_ranges = self.dead_ranges();
         let is_known = dead_ranges.containing(&start, revision).is_some_and(|known| known.end >= end);
-        if is_known || revision < self.begins_after {
+        if is_known || revision < self.begins_after || self.has_spill_after(revision) {
             return;
         }
         let stays_dead = |slot: &Slot| {
@@ -319,6 +383,20 @@ impl Memtable {
         Scan::new(&self.order, start, Direction::Ascending { end: end.map(Bytes::copy_from_slice) }, revision)
     }
 
+    /// The newest version of each key from `start` on, in key order, with deletions and with the spilled revisions.
+    fn newest_from<'t>(&'t self, start: &[u8]) -> Box<dyn Iterator<Item = Result<Pair, Fault>> + 't> {
+        let in_memory = Box::new(self.scan(Bound::Included(start), None, u64::MAX).map(Ok));
+        let spills = self.spills(u64::MAX);
+        if spills.is_empty() {
+            return in_memory;
+        }
+        let mut sources: Vec<Box<dyn Iterator<Item = Result<Pair, Fault>> + 't>> = vec![in_memory];
+        for spill in spills {
+            sources.push(Box::new(spill.range(start, None, false)));
+        }
+        Box::new(Merge::new(sources))
+    }
+
     /// Like [`Memtable::scan`], but in reverse order, from the greatest key on.
     pub fn scan_back(&self, start: &[u8], end: Option<&[u8]>, revision: u64) -> ScanBack<'_> {
         let from = end.map_or(Bound::Unbounded, Bound::Excluded);
@@ -359,7 +437,6 @@ impl Memtable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::index::engine::Pair;
 
     fn bytes(text: &str) -> Bytes {
         Bytes::copy_from_slice(text.as_bytes())

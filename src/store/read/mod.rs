@@ -33,8 +33,8 @@ pub(crate) const LATEST: u64 = u64::MAX;
 
 /// The value of a key at a revision.
 pub(crate) fn get(tables: &Tables, key: &[u8], revision: u64) -> Result<Option<Bytes>, Fault> {
-    if let Some(version) = tables.memtables().find_map(|table| table.get(key, revision)) {
-        return Ok(version);
+    if let Some(version) = tables.memtables().find_map(|table| table.get_with_spills(key, revision).transpose()) {
+        return version;
     }
     let hash = KeyHash::of(key);
     for file in open_files(tables)?.newest_first() {
@@ -104,6 +104,9 @@ fn merged<'t>(
         match back {
             false => sources.push(Box::new(table.scan(Bound::Included(start), end_key, revision).with_gaps().map(Ok))),
             true => sources.push(Box::new(table.scan_back(start, end_key, revision).with_gaps().map(Ok))),
+        }
+        for spill in table.spills(revision) {
+            sources.push(Box::new(spill.range(start, end_key, back).map(|pair| pair.map(Next::Pair))));
         }
     }
     for file in open_files(tables)?.newest_first() {

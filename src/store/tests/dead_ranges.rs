@@ -23,6 +23,8 @@ enum Action {
     Put(u32),
     /// Deletes so many keys from one on.
     DeleteRun(u32, u32),
+    /// Like `DeleteRun`, and then puts a key, in one spilled revision.
+    Spill(u32, u32, u32),
     Freeze,
     /// Steps this worker several times.
     Step(usize, u8),
@@ -35,6 +37,7 @@ fn action() -> impl Strategy<Value = Action> {
     prop_oneof![
         8 => (0..KEYS).prop_map(Action::Put),
         5 => (0..KEYS, 1..KEYS).prop_map(|(start, length)| Action::DeleteRun(start, length)),
+        4 => (0..KEYS, 0..KEYS, 0..KEYS).prop_map(|(start, length, live)| Action::Spill(start, length, live)),
         2 => Just(Action::Freeze),
         3 => (0..3usize, 1..6u8).prop_map(|(worker, steps)| Action::Step(worker, steps)),
         6 => Just(Action::Open),
@@ -76,6 +79,10 @@ proptest! {
             match action {
                 Action::Put(number) => bench.put(number, "live"),
                 Action::DeleteRun(start, length) => bench.write((start..start + length).map(|number| (key(number), None))),
+                Action::Spill(start, length, live) => {
+                    let deletions = (start..start + length).map(|number| (key(number), None)).collect();
+                    bench.spill(vec![deletions, vec![(key(live), Some(value("spilled")))]]);
+                }
                 Action::Freeze => bench.freeze(),
                 Action::Step(worker, steps) => { for _ in 0..steps { bench.step(worker).unwrap(); } }
                 Action::Open => views.insert(0, bench.store.view(bench.model.revision).unwrap()),

@@ -207,6 +207,17 @@ impl Bench {
         self.store.write(self.model.revision, pairs);
     }
 
+    /// Writes one revision through a spill. Each part is sorted, and replaces those before it.
+    pub fn spill(&mut self, parts: Vec<Vec<Pair>>) {
+        let mut spill = meshstore_store::Spill::new(meshstore_store::SpillFile::new(self.store.spill_space()));
+        parts.iter().for_each(|part| spill.add(part.clone()).unwrap());
+        let pairs: BTreeMap<_, _> = parts.into_iter().flatten().collect();
+        self.model.revision += 1;
+        self.model.index += 1;
+        self.model.writes.push((self.model.revision, pairs.into_iter().collect()));
+        self.store.write_spill(self.model.revision, Arc::new(spill)).unwrap();
+    }
+
     pub fn put(&mut self, number: u32, text: impl AsRef<str>) {
         self.write([(key(number), Some(value(text)))]);
     }

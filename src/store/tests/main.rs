@@ -26,3 +26,4 @@ mod race;
 mod read_cost;
 mod replace;
 mod snapshot;
+mod spills;

@@ -1,6 +1,7 @@
 //! etcd's API where it meets the rest of the store, and where it has limits of its own. That it answers like etcd is tested
 //! against a real one, in `tests/etcd`.
 
+mod large_revisions;
 mod users;
 
 use futures_util::{StreamExt as _, future::join_all, stream};

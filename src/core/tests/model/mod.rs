@@ -76,6 +76,8 @@ fn run(rounds: &[Round]) {
         check(&naive, &mut state, &pairs);
         log.push(batch);
     }
+    // With no memory every write spills; with a little, some transactions do.
+    crate::spills::check_bounded_replay(&log, log.len() % 3 * 3_000);
     let mut again = State::default();
     let mut again_pairs = Pairs::default();
     for batch in &log {

@@ -122,7 +122,7 @@ pub(super) struct MeteredStream {
 }
 
 impl MeteredStream {
-    /// The stream ends with the status of `end`, if that comes first. The frames of `inner` must be whole messages.
+    /// The stream ends with the status of `end`, if that comes first. That cuts off a message that spans frames of `inner`.
     pub(super) fn new(inner: Body, memory: Memory, end: BoxFuture<'static, Status>) -> Self {
         Self { inner: Some(inner), memory, room: None, end }
     }

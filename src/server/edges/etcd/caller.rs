@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::{
     FutureExt as _, StreamExt as _, TryFutureExt as _, TryStreamExt as _,
     future::{OptionFuture, pending},
-    stream::{self, select},
+    stream::{self, BoxStream, select},
 };
 use http::{
     HeaderMap, HeaderValue, Method, Request, Response, Uri, Version,
@@ -38,7 +38,10 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Code, Status, body::Body};
 use tower::ServiceExt as _;
 
-use super::{GRPC, Messages, Shared, locks, messages, single};
+use super::{
+    GRPC, Messages, Shared, locks, messages, single,
+    watch::{Pieces, pieces},
+};
 use crate::{
     door::{
         authenticate::Credentials,
@@ -155,11 +158,8 @@ impl Caller {
         if caller.lacks_leader() { Err(NO_LEADER.into()) } else { Ok(caller) }
     }
 
-    /// Dispatches a call by its gRPC path.
+    /// Dispatches a call by its gRPC path. Watches go through [`Self::watch_in_pieces`].
     pub(super) async fn call(&self, path: &str, mut requests: Messages) -> Result<Answer, Status> {
-        if path == path::WATCH {
-            return Ok(Answer::Many(self.with_stream_end(Box::pin(self.watch(requests)).await?)));
-        }
         if path == path::KEEP_ALIVE {
             let caller = self.clone();
             let keep_alive = move |request: wire::LeaseKeepAliveRequest| {
@@ -195,11 +195,20 @@ impl Caller {
         decode(self.unary(path, request.encode_to_vec().into(), time, None).await?)
     }
 
-    /// Opens a stream of watches.
+    /// Opens a stream of watches whose messages are small.
     pub(super) async fn watch(&self, requests: Messages) -> Result<Messages, Status> {
+        self.open_watch(requests).await.map(answers_of)
+    }
+
+    /// Opens a client's stream of watches.
+    pub(super) async fn watch_in_pieces(&self, requests: Messages) -> Result<Pieces, Status> {
+        Ok(self.with_stream_end(pieces(Box::pin(self.open_watch(requests)).await?.into_body())))
+    }
+
+    async fn open_watch(&self, requests: Messages) -> Result<Response<Body>, Status> {
         let frames = requests.map_ok(|request| http_body::Frame::data(Frame::of(request).encoded()));
         let request = self.request(path::WATCH, Body::new(StreamBody::new(frames)));
-        self.open_stream(request).await.map(answers_of).map_err(to_etcd_status)
+        self.open_stream(request).await.map_err(to_etcd_status)
     }
 
     /// The answer to a range; `None` if it must be read by [`Self::large_range`] or [`Self::range_chunks`].
@@ -256,7 +265,10 @@ impl Caller {
     }
 
     /// Ends a stream with an error when the credentials are revoked, the timeout passes, or the node cannot go on.
-    pub(super) fn with_stream_end(&self, messages: Messages) -> Messages {
+    pub(super) fn with_stream_end<T: Send + 'static>(
+        &self,
+        messages: BoxStream<'static, Result<T, Status>>,
+    ) -> BoxStream<'static, Result<T, Status>> {
         let ended = self.clone().end_of_stream().map(|status| Some(Err(status)));
         // `None` marks the end of the messages.
         let both = select(messages.map(Some).chain(stream::iter([None])), stream::once(ended));

@@ -20,6 +20,7 @@ use super::{
     caller::{Answer, Caller},
     json::{range_in_parts, requests, to_json},
     single,
+    watch::{JsonLines, Pieces},
 };
 use crate::{
     edges::web::http_status,
@@ -97,6 +98,9 @@ async fn call(shared: Arc<Shared>, path: &'static str, request: Request<Body>) -
     if path == wire::path::RANGE {
         return range(&caller, kind, single(&mut requests).await?).await;
     }
+    if path == wire::path::WATCH {
+        return watch(&caller, kind, caller.watch_in_pieces(requests).await?);
+    }
     let mut answers = match caller.call(path, requests).await? {
         Answer::One(message) => stream::iter([Ok(message)]).boxed(),
         Answer::Many(messages) => messages,
@@ -124,6 +128,21 @@ async fn range(caller: &Caller, kind: MessageDescriptor, request: Bytes) -> Resu
         None => Box::pin(caller.range_chunks(request)).await?,
     };
     let parts = range_in_parts(kind, chunks, caller.memory.clone())?.map_ok(http_body::Frame::data);
+    Ok(caller.in_pieces(Body::new(StreamBody::new(parts))))
+}
+
+/// The lines of a stream of watches. It ends with its first error, which breaks off an unfinished line.
+fn watch(caller: &Caller, kind: MessageDescriptor, pieces: Pieces) -> Result<Body, Status> {
+    let lines = JsonLines::new(kind, caller.memory.clone())?;
+    let parts = stream::unfold(Some((pieces, lines)), |open| async move {
+        let (mut pieces, mut lines) = open?;
+        let (part, open) = match pieces.next().await?.and_then(|piece| lines.convert(piece)) {
+            Ok(part) => (part, Some((pieces, lines))),
+            Err(status) if lines.is_in_line() => ([&b"\n"[..], &line(Err(status))].concat().into(), None),
+            Err(status) => (line(Err(status)), None),
+        };
+        Some((Ok::<_, Status>(http_body::Frame::data(part)), open))
+    });
     Ok(caller.in_pieces(Body::new(StreamBody::new(parts))))
 }
 

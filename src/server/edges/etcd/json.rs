@@ -28,7 +28,7 @@ use crate::{
 /// Most values in the JSON of a request, counted by its commas.
 const JSON_VALUES: usize = 50_000;
 /// The conversion of a longer answer would hold up other calls.
-const SHORT_BYTES: usize = 64 << 10;
+pub(super) const SHORT_BYTES: usize = 64 << 10;
 
 /// The requests in a body, encoded.
 pub(super) fn requests(body: Body, method: &MethodDescriptor, max_bytes: usize, memory: Memory) -> Messages {

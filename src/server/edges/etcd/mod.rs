@@ -11,6 +11,7 @@ mod json;
 mod locks;
 mod metrics;
 mod probes;
+mod watch;
 
 use std::{
     convert::Infallible,
@@ -36,7 +37,7 @@ use meshstore_etcd::{
 };
 use meshstore_node::Node;
 use tokio::{
-    sync::watch,
+    sync::watch::Receiver,
     time::{Instant, timeout_at},
 };
 use tonic::{Code, Status, body::Body};
@@ -79,7 +80,7 @@ struct Shared {
     handled: metrics::Handled,
     started_at: Instant,
     /// Becomes true when the node stops.
-    drain: watch::Receiver<bool>,
+    drain: Receiver<bool>,
 }
 
 impl Edge {
@@ -90,7 +91,7 @@ impl Edge {
         api: Api,
         authenticate: Authenticate,
         load_limits: &Arc<LoadLimits>,
-        drain: watch::Receiver<bool>,
+        drain: Receiver<bool>,
     ) -> Self {
         Self(Arc::new(Shared {
             node: node.clone(),
@@ -173,6 +174,9 @@ async fn grpc_call(shared: Arc<Shared>, request: Request<Body>) -> Result<Respon
     let mut requests = messages(body, max_bytes, caller.memory.clone());
     let body = if head.uri.path() == path::RANGE {
         range(&caller, single(&mut requests).await?).await?
+    } else if head.uri.path() == path::WATCH {
+        let pieces = caller.watch_in_pieces(requests).await?;
+        caller.in_pieces_with_pauses(with_status(pieces.map_ok(watch::Piece::into_grpc).boxed()))
     } else {
         match caller.call(head.uri.path(), requests).await? {
             Answer::One(message) => whole(&caller, message),

@@ -6,7 +6,7 @@ use meshstore_api::{
     Error, Result, limits,
     model::{ReadMode, ScopeId, features},
 };
-use meshstore_core::{Commit, View};
+use meshstore_core::{Commit, View, constants::DELETES};
 use meshstore_domain::{kv::raw, lease};
 use meshstore_etcd::{
     NAMESPACE, chunks,
@@ -40,7 +40,10 @@ const WHOLE_RANGE_BYTES: usize = 16 << 20;
 
 /// Bytes of memory for each encoded byte of a response that is being built: short keys are mostly struct.
 const MEMORY_FACTOR: usize = 3;
-/// About what each node holds for a small key while it applies its deletion. Apply cannot refuse for lack of memory, so the call must.
+/// From this feature level on, a node applies a deletion of any size in bounded memory.
+const BOUNDED_APPLY: u32 = features::LEVEL;
+/// About what an older member holds for a small key while it applies its deletion. Apply cannot refuse for lack of memory, so the
+/// call must.
 const DELETED_KEY_BYTES: usize = 2 << 10;
 
 impl Etcd {
@@ -145,7 +148,9 @@ impl Etcd {
                 let decided = run_by_size(is_small && bytes == limits::MANY_BYTES, evaluate);
                 if !budget.was_too_small() || bytes >= max {
                     let (write, found) = decided?;
-                    let deletion_bytes = DELETED_KEY_BYTES * deleted_keys(&found);
+                    let deleted = deleted_keys(&found);
+                    let is_bounded = deleted <= DELETES || self.node.members_support(BOUNDED_APPLY);
+                    let deletion_bytes = if is_bounded { 0 } else { DELETED_KEY_BYTES * deleted };
                     memory.reserve(Part::Answer, MEMORY_FACTOR * found.encoded_len() + deletion_bytes)?;
                     return Ok(Decision { write, found });
                 }
@@ -260,14 +265,19 @@ impl History for WatchHistory<'_> {
         visit: &mut dyn FnMut(&Commit) -> Result<()>,
     ) -> Result<()> {
         let mut watcher = self.0.watches().watcher()?;
-        watcher.follow(scopes);
+        watcher.follow(scopes.clone());
         while revision < view.revision() {
             view.check()?;
             let batch = watcher.changes_after(revision)?;
             revision = batch.until;
             for commit in batch.group.iter().flat_map(|group| group.commits()) {
                 if commit.revision > revision && commit.revision <= view.revision() {
-                    visit(commit)?;
+                    match batch.group.as_ref().and_then(|group| group.large_commit(commit.revision)) {
+                        Some(large) => {
+                            scopes.iter().try_for_each(|scope| large.for_each_in(view, *scope, &mut *visit))?
+                        }
+                        None => visit(commit)?,
+                    }
                 }
                 revision = revision.max(commit.revision);
             }

@@ -8,6 +8,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use futures_util::{
     FutureExt as _, StreamExt as _,
     stream::{
@@ -15,17 +16,18 @@ use futures_util::{
     },
 };
 use meshstore_api::{Error, Result, model::ScopeId};
-use meshstore_core::View;
+use meshstore_core::{ChangedRecords, View};
 use meshstore_domain::kv::raw;
 use meshstore_etcd::{
     FIRST_REVISION, NAMESPACE,
     auth::read_rule,
     errors::{self, PERMISSION_DENIED},
     history,
-    watch::{Watches, bytes_of, interest_of},
+    watch::{MessagePart, Watches, bytes_of, bytes_of_events, interest_of, is_large},
     wire::{ResponseHeader, WatchRequest, WatchResponse, watch_request::RequestUnion},
 };
 use meshstore_node::{Group, NextChanges, Node, Watcher};
+use prost::Message as _;
 use tokio::{task::coop::consume_budget, time::Instant};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -37,6 +39,7 @@ use crate::{
         principal_of,
     },
     execution::blocking,
+    protocol::encoded::{Encoded, framed_beginning},
     services::{handlers::Answer, watch::Reader},
 };
 
@@ -81,7 +84,9 @@ impl Etcd {
         let messages = stream::try_unfold(watch_stream, |mut watch_stream| async move {
             Ok(Some((watch_stream.next().await?, watch_stream)))
         });
-        Ok(Response::new(messages.boxed()))
+        let mut answer = Response::new(stream::empty().boxed());
+        answer.extensions_mut().insert(Encoded::new(messages.boxed()));
+        Ok(answer)
     }
 }
 
@@ -122,18 +127,20 @@ struct WatchStream {
 }
 
 impl WatchStream {
-    async fn next(&mut self) -> Result<WatchResponse, Status> {
+    /// The next bytes of the body: a message, or a part of one.
+    async fn next(&mut self) -> Result<Bytes, Status> {
         let to_status = |error: Error| errors::status(&error);
         loop {
-            if let Some(message) = self.watches.outbox.pop_front() {
+            if let Some(part) = self.next_part() {
                 self.reauthorise().map_err(to_status)?;
-                let header =
-                    message.header.map(|own| ResponseHeader { revision: own.revision, ..header(&self.node, 0) });
-                return Ok(WatchResponse { header, ..message });
+                return self.encode(part).map_err(to_status);
             }
             consume_budget().await;
             // Requests go first, so that a busy watch can be cancelled.
-            let mut request = self.requests.next().now_or_never().flatten();
+            let mut request = match self.watches.is_in_revision() {
+                true => None,
+                false => self.requests.next().now_or_never().flatten(),
+            };
             if request.is_none() && !self.measured_step().map_err(to_status)? && self.watches.outbox.is_empty() {
                 let until = if self.progress_requested_at.is_some() || self.watches.is_catching_up() {
                     Instant::now() + POLL_INTERVAL
@@ -149,6 +156,25 @@ impl WatchStream {
             if let Some(request) = request.transpose()?.and_then(|request| request.request_union) {
                 self.handle_request(request).await.map_err(to_status)?;
             }
+        }
+    }
+
+    fn next_part(&mut self) -> Option<MessagePart> {
+        let Some(message) = self.watches.outbox.pop_front() else { return self.watches.part.take() };
+        // From here on it counts as an answer. Streams that wait for room must not hold it with what they have sent already.
+        self.reserved_bytes = self.reserved_bytes.saturating_sub(bytes_of_events(&message));
+        self.memory.count(Part::State, self.reserved_bytes);
+        Some(MessagePart::First { message, following_bytes: 0 })
+    }
+
+    fn encode(&self, part: MessagePart) -> Result<Bytes> {
+        match part {
+            MessagePart::First { message, following_bytes } => {
+                let header =
+                    message.header.map(|own| ResponseHeader { revision: own.revision, ..header(&self.node, 0) });
+                framed_beginning(&WatchResponse { header, ..message }, following_bytes)
+            }
+            MessagePart::Next(events) => Ok(events.encode_to_vec().into()),
         }
     }
 
@@ -235,7 +261,20 @@ impl WatchStream {
         if let Some(Cursor { group, commit, scope }) = &mut self.cursor
             && let Some(next) = group.commits().get(*commit)
         {
-            *commit += usize::from(self.watches.dispatch(&self.empty_view, next, scope)?);
+            let large: Option<&dyn ChangedRecords> = match group.large_commit(next.revision) {
+                Some(on_disk) => Some(on_disk),
+                None if is_large(next) => Some(next),
+                None => None,
+            };
+            let is_done = match large {
+                Some(large) => blocking(|| self.watches.dispatch_large(&self.node.local_view()?, large, scope))?,
+                None => self.watches.dispatch(&self.empty_view, next, scope)?,
+            };
+            *commit += usize::from(is_done);
+            if *commit == group.commits().len() {
+                // A slow reader must not keep the group in memory.
+                self.cursor = None;
+            }
             return Ok(true);
         }
         self.cursor = None;

@@ -3,8 +3,8 @@
 //! A watch has a position, the revision up to which everything was sent. From there it reads the ring buffer of recent changes
 //! (`node::watch`). A message is made only when the watcher is ready for it, and encoded once for all watchers of the same
 //! subscription, which share it as a [`Piece`] in the node's message cache. A slow watcher therefore costs one message, and the
-//! group of changes that it is reading, which is shared with others. If the ring has dropped changes that a watcher has not seen,
-//! it reads them from the target's history on disk. Without one the watch ends with `NoLongerCovered`.
+//! group of changes that it is reading, which is shared with others, or on disk if it is large. If the ring has dropped changes that
+//! a watcher has not seen, it reads them from the target's history on disk. Without one the watch ends with `NoLongerCovered`.
 //!
 //! A watch in the read mode *stale* ends with `TooStale` once the node's data is older than that mode allows: a node that is cut off
 //! receives no changes, and the watcher would conclude that there are none.
@@ -73,6 +73,14 @@ struct Cursor {
     group: Arc<Group>,
     commit_index: usize,
     change_index: usize,
+    /// Within a large commit, the key of the next change instead.
+    next_key: Option<Bytes>,
+}
+
+impl Cursor {
+    fn is_within_commit(&self) -> bool {
+        self.change_index > 0 || self.next_key.is_some()
+    }
 }
 
 /// How old the node's data may be.
@@ -260,7 +268,7 @@ impl Watch {
 
     /// The next messages from the message cache, if another watcher has encoded them already.
     fn next_from_cache(&mut self) -> Result<Option<Bytes>> {
-        let is_between_commits = self.cursor.as_ref().is_none_or(|cursor| cursor.change_index == 0);
+        let is_between_commits = self.cursor.as_ref().is_none_or(|cursor| !cursor.is_within_commit());
         if !self.is_started || self.has_ended || !matches!(self.phase, Phase::Changes) {
             return Ok(None);
         }
@@ -338,7 +346,7 @@ impl Watch {
             match batch.group {
                 Some(group) => {
                     let commit_index = group.commits().partition_point(|commit| commit.revision <= self.position);
-                    self.cursor = Some(Cursor { group, commit_index, change_index: 0 });
+                    self.cursor = Some(Cursor { group, commit_index, change_index: 0, next_key: None });
                 }
                 None if !batch.newest => {}
                 None if self.watcher.check_open().is_err() => {
@@ -363,17 +371,27 @@ impl Watch {
 
     /// The next message of the current group; `None` if nothing is left of it.
     fn next_from_group(&mut self) -> Result<Option<WatchMessage>> {
-        while let Some(Cursor { group, commit_index, change_index }) = &mut self.cursor {
+        while let Some(cursor) = &mut self.cursor {
+            let is_continuation = cursor.is_within_commit();
+            let Cursor { group, commit_index, change_index, next_key } = cursor;
             let Some(commit) = group.commits().get(*commit_index) else { break };
-            let is_continuation = *change_index > 0;
-            let (changes, continues_at) = self.subscription.changes(&self.empty_view, commit, *change_index)?;
+            let changes = if let Some(large) = group.large_commit(commit.revision) {
+                let view = self.node.local_view()?;
+                let from = next_key.clone().unwrap_or_default();
+                let (changes, rest) = blocking(|| self.subscription.changes_of_large(&view, commit, large, from))?;
+                *next_key = rest;
+                changes
+            } else {
+                let (changes, rest) = self.subscription.changes(&self.empty_view, commit, *change_index)?;
+                *change_index = rest.unwrap_or(0);
+                changes
+            };
             self.position = commit.revision;
-            match continues_at {
-                Some(index) => *change_index = index,
-                None => {
-                    *commit_index += 1;
-                    *change_index = 0;
-                }
+            let more = cursor.is_within_commit();
+            cursor.commit_index += usize::from(!more);
+            if cursor.commit_index == cursor.group.commits().len() {
+                // A slow reader must not keep the group in memory.
+                self.cursor = None;
             }
             // Asking resets the flag, so each move is handled once.
             if self.subscription.has_moved() {
@@ -387,11 +405,11 @@ impl Watch {
                 self.watcher.count_sent(changes.len());
                 let after = self.last_change_revision;
                 let until = self.position;
-                let is_whole_commit = after < until && continues_at.is_none() && !is_continuation;
+                let is_whole_commit = after < until && !more && !is_continuation;
                 self.cache_entry =
                     is_whole_commit.then(|| Piece { after, until, changes: changes.len(), bytes: Bytes::new() });
                 self.last_change_revision = until;
-                return Ok(Some(WatchMessage::Changes { revision: until, changes, more: continues_at.is_some() }));
+                return Ok(Some(WatchMessage::Changes { revision: until, changes, more }));
             }
         }
         self.cursor = None;
@@ -471,7 +489,14 @@ async fn resolve_at(
             continue;
         };
         for commit in group.commits().iter().filter(|commit| commit.revision > revision) {
-            if subscription.resolve_before(current_view, commit)? {
+            let mut is_resolved = subscription.resolve_before(current_view, commit)?;
+            if let Some(large) = group.large_commit(commit.revision) {
+                large.for_each_in(current_view, definition_scope, |one| {
+                    is_resolved |= subscription.resolve_before(current_view, one)?;
+                    Ok(())
+                })?;
+            }
+            if is_resolved {
                 return Ok(());
             }
             position = position.max(commit.revision);

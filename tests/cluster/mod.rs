@@ -13,6 +13,7 @@
 //! | `security` | TLS and tokens, invalid input from the network |
 //! | `encryption` | encryption at rest, rotation of keys, erasure |
 //! | `doors` | the limits of memory, time and credentials at every door |
+//! | `memory` | much data and large revisions on a node with little memory |
 //! | `commands` | the command line: first steps, `doctor`, pipes, input files, the runbooks |
 //! | `dev` | `meshstore dev`: each fault, starts and stops, `dev check`, the fixture |
 //! | `transcripts` | every command that the manual shows, with its output |
@@ -29,6 +30,7 @@ mod encryption;
 mod faults;
 mod lifecycle;
 mod members;
+mod memory;
 mod monitoring;
 mod released;
 mod security;

@@ -1,0 +1,201 @@
+//! A node with default settings stays within 256 MiB. What counts is its anonymous memory: the kernel reclaims the page cache and
+//! the pages of the program before it kills a container.
+
+use std::{
+    fs,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    thread,
+    time::Duration,
+};
+
+use futures_util::{StreamExt as _, future::join_all, stream};
+use meshstore::{
+    Client,
+    client::{Set, Value},
+};
+use meshstore_etcd::wire::{self, DeleteRangeRequest, PutRequest, TxnRequest, WatchCreateRequest, path};
+use meshstore_test_support::{
+    processes::{Cluster, Node, Settings, until},
+    skip,
+};
+use prost::Message;
+use rand::{Rng as _, RngCore as _, SeedableRng as _, rngs::StdRng};
+use tonic::{Request, client::Grpc, transport::Channel};
+use tonic_prost::ProstCodec;
+
+const LIMIT_MIB: u64 = 256;
+const SETTINGS: Settings = Settings { storage: "", raft: "[limits]\nnode_memory_mib = 256\n" };
+
+/// The most anonymous memory that the process of a node has had, in MiB. It is sampled until the process ends.
+struct Peak(Arc<AtomicU64>);
+
+impl Peak {
+    fn of(node: &Node) -> Self {
+        let peak = Arc::new(AtomicU64::new(0));
+        let seen = Arc::clone(&peak);
+        let process = node.process_id();
+        thread::spawn(move || {
+            while let Some(mib) = anonymous_mib(process) {
+                seen.fetch_max(mib, Relaxed);
+                thread::sleep(Duration::from_millis(5));
+            }
+        });
+        Self(peak)
+    }
+
+    /// Checks and prints the peak since the last call.
+    fn check(&self, during: &str) {
+        let peak = self.0.swap(0, Relaxed);
+        println!("{during}: at most {peak} MiB");
+        assert!((1..=LIMIT_MIB).contains(&peak), "the node had {peak} MiB during {during}");
+    }
+}
+
+fn anonymous_mib(process: u32) -> Option<u64> {
+    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
+    Some(kib.trim().trim_end_matches(" kB").parse::<u64>().ok()? >> 10)
+}
+
+fn can_measure() -> bool {
+    let can = anonymous_mib(std::process::id()).is_some();
+    if !can {
+        skip("the memory of a process can be measured only on Linux");
+    }
+    can
+}
+
+/// Bytes that do not compress.
+fn value(seed: u64, bytes: usize) -> Vec<u8> {
+    let mut value = vec![0; bytes];
+    StdRng::seed_from_u64(seed).fill_bytes(&mut value);
+    value
+}
+
+async fn grpc(node: &Node) -> Grpc<Channel> {
+    let channel = Channel::from_shared(format!("http://{}", node.client)).unwrap().connect_lazy();
+    let mut grpc = Grpc::new(channel).max_decoding_message_size(usize::MAX);
+    grpc.ready().await.unwrap();
+    grpc
+}
+
+async fn call<A: Message + Default + 'static>(node: &Node, path: &str, message: impl Message + 'static) -> A {
+    let mut request = Request::new(message);
+    request.set_timeout(Duration::from_secs(300));
+    grpc(node).await.unary(request, path.parse().unwrap(), ProstCodec::default()).await.unwrap().into_inner()
+}
+
+/// How many events a watch of all keys gets in its first message.
+async fn first_events(node: &Node, start_revision: i64, prev_kv: bool) -> usize {
+    let everything = || vec![0].into();
+    let create = WatchCreateRequest {
+        key: everything(),
+        range_end: everything(),
+        start_revision,
+        prev_kv,
+        ..Default::default()
+    };
+    let request = wire::WatchRequest { request_union: Some(wire::watch_request::RequestUnion::CreateRequest(create)) };
+    let codec = ProstCodec::<_, wire::WatchResponse>::default();
+    let requests = Request::new(stream::iter([request]));
+    let mut messages = grpc(node).await.streaming(requests, path::WATCH.parse().unwrap(), codec).await.unwrap();
+    assert!(messages.get_mut().next().await.unwrap().unwrap().created);
+    messages.get_mut().next().await.unwrap().unwrap().events.len()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
+async fn a_large_deletion_is_applied_replayed_and_watched_within_the_limit() {
+    const KEYS: u64 = 15_000;
+    if !can_measure() {
+        return;
+    }
+    let mut cluster = Cluster::start(1, SETTINGS).await;
+    let node = cluster.node(1);
+    let peak = Peak::of(node);
+    for first in (0..KEYS).step_by(100) {
+        let put = |n| PutRequest { key: format!("k{n}").into(), value: value(n, 10_000).into(), ..Default::default() };
+        let puts = (first..first + 100).map(|n| put(n).into()).collect();
+        call::<wire::TxnResponse>(node, path::TXN, TxnRequest::always(puts)).await;
+    }
+    peak.check("the writes");
+    let deletion = DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: false };
+    let deleted: wire::DeleteRangeResponse = call(node, path::DELETE_RANGE, deletion).await;
+    // Before it is flushed, so that the next start replays it.
+    node.kill();
+    assert_eq!(deleted.deleted, KEYS.cast_signed());
+    peak.check("the deletion");
+
+    node.start();
+    let peak = Peak::of(node);
+    node.ready().await;
+    peak.check("the replay");
+    let revision = deleted.header.unwrap().revision;
+    for source in ["recent changes", "history"] {
+        let counts = join_all((0..8).map(|number| first_events(node, revision, number < 3))).await;
+        assert_eq!(counts, [KEYS as usize; 8]);
+        peak.check(&format!("watches from the {source}"));
+        call::<wire::PutResponse>(node, path::PUT, PutRequest { key: "z".into(), ..Default::default() }).await;
+    }
+}
+
+const VALUE_BYTES: usize = 4_000;
+const BATCH: u64 = 64;
+const WRITERS: usize = 16;
+
+/// Writes a batch of records to a namespace, or every fourth to the state, which is also kept in sled.
+async fn write(client: &Client, batch: u64, seed: u64) {
+    let numbers = batch * BATCH..(batch + 1) * BATCH;
+    if batch % 4 == 3 {
+        client.state().put(&batch.to_string(), value(seed, BATCH as usize * VALUE_BYTES)).await.unwrap();
+        return;
+    }
+    let set = |n: u64| Set::new(format!("{n:09}"), Value::Bytes(value(seed ^ n, VALUE_BYTES).into()));
+    client.kv("data").set_many(numbers.map(set).collect()).await.unwrap();
+}
+
+async fn read(client: &Client, batch: u64) {
+    if batch % 4 == 3 {
+        assert_eq!(client.state().get(&batch.to_string()).await.unwrap().value.len(), BATCH as usize * VALUE_BYTES);
+        return;
+    }
+    let keys = (batch * BATCH..(batch + 1) * BATCH).map(|n| format!("{n:09}")).collect();
+    assert_eq!(client.kv("data").get_many(keys).await.unwrap().0.len(), BATCH as usize);
+}
+
+/// `MESHSTORE_DATA_MIB` sets the amount of data.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
+async fn much_more_data_than_memory_is_written_overwritten_and_read() {
+    if !can_measure() {
+        return;
+    }
+    let data_mib: u64 = std::env::var("MESHSTORE_DATA_MIB").map_or(512, |mib| mib.parse().unwrap());
+    let batches = (data_mib << 20) / (BATCH * VALUE_BYTES as u64);
+    let mut cluster = Cluster::start(1, SETTINGS).await;
+    let client = &cluster.client().with_deadline(Duration::from_secs(120));
+    let node = cluster.node(1);
+    assert!(node.log().contains("limit_mib=256 source=node_memory_mib cache_mib=16"), "{}", node.log());
+    let peak = Peak::of(node);
+    stream::iter(0..batches).for_each_concurrent(WRITERS, |batch| write(client, batch, batch)).await;
+    peak.check("the writes");
+
+    let mut random = StdRng::seed_from_u64(1);
+    let load = (0..batches).map(|step| (step, random.random_range(0..batches)));
+    let run = |(step, batch): (u64, u64)| async move {
+        if step % 2 == 0 { write(client, batch, step << 32).await } else { read(client, batch).await }
+    };
+    stream::iter(load).for_each_concurrent(2 * WRITERS, run).await;
+    peak.check("the overwrites and reads");
+
+    node.kill();
+    node.start();
+    let peak = Peak::of(node);
+    node.ready().await;
+    until("the next write", async || client.state().put("after", "").await.ok()).await;
+    stream::iter((0..batches).step_by(7)).for_each_concurrent(WRITERS, |batch| read(client, batch)).await;
+    peak.check("a restart");
+}

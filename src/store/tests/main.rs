@@ -27,3 +27,4 @@ mod race;
 mod read_cost;
 mod replace;
 mod snapshot;
+mod spills;

@@ -12,6 +12,7 @@
 //! The log holds the transaction that a layer made of a call, never the call itself. So any release may change a layer's rules:
 //! replaying old log entries still gives what was decided then. JSON that is stored is checked and then kept byte for byte.
 
+pub mod ages;
 pub mod audit;
 pub mod backups;
 mod check;

@@ -3,6 +3,7 @@
 use meshstore_api::{
     Result,
     model::{
+        Record,
         audit::{Entry, Reads, Rules},
         transaction::Operation,
     },
@@ -10,20 +11,26 @@ use meshstore_api::{
 use meshstore_core::{View, sweep::Step};
 
 use super::{RECORDS, record, seal::Seals};
-use crate::erasure::{Erasure, Progress};
+use crate::{
+    ages::Ages,
+    erasure::{Erasure, Progress},
+};
 
 /// Nodes record reads about a second late. So what is recorded up to this long after the erasure began goes, too.
 const LATE_MS: u64 = 3_000;
 
-pub(crate) fn step(view: &View, erasure: &Erasure, wall_ms: u64) -> Result<Progress> {
+pub(crate) fn step(view: &View, erasure: &Erasure, ages: &Ages) -> Result<Progress> {
     let begun = erasure.begun();
-    let end_ms = begun.at_ms.saturating_add(LATE_MS);
+    let has_ended = ages.age_ms(begun.revision, begun.at_ms) > LATE_MS;
+    // In either direction, since a clock may have been corrected after the erasure began.
+    let is_later =
+        |record: &Record| record.mod_revision > begun.revision && record.created_at_ms.abs_diff(begun.at_ms) > LATE_MS;
     let oldest = view.records(RECORDS, &[], None, 1)?.pop();
-    if oldest.is_none_or(|(_, oldest)| oldest.mod_revision > begun.revision && oldest.created_at_ms > end_ms) {
-        return Ok(if wall_ms > end_ms { Progress::Done } else { Progress::Wait });
+    if oldest.is_none_or(|(_, oldest)| is_later(&oldest)) {
+        return Ok(if has_ended { Progress::Done } else { Progress::Wait });
     }
     let keep_nothing = Rules { on: true, reads: Reads::Off, keep_ms: 0, keep_bytes: 0 };
-    Ok(match Seals::new(keep_nothing).drop_oldest(view, u64::MAX, 0)? {
+    Ok(match Seals::new(keep_nothing).drop_oldest(view, &Ages::at(u64::MAX), 0)? {
         Some(Step::Propose(guards, transaction)) => Progress::Write(guards, transaction.then),
         // It is not sealed yet.
         _ => Progress::Wait,

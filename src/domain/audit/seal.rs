@@ -30,7 +30,10 @@ use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
 use super::{MARKS, RECORDS, SEALS, decode_position, encode_position, entries};
-use crate::list::successor;
+use crate::{
+    ages::{AgeMarks, Ages},
+    list::successor,
+};
 
 /// Most records that a seal covers.
 const MAX_RECORDS: usize = 1_000;
@@ -181,6 +184,7 @@ pub struct Seals {
     pause_next: bool,
     /// How many more deletions take priority over sealing. Otherwise a busy cluster would always seal, and never delete.
     deletions_first: u32,
+    age_marks: AgeMarks,
 }
 
 /// The write of a new seal.
@@ -194,7 +198,12 @@ struct SealWrite {
 impl Seals {
     /// Makes the sweep with the configured rules.
     pub fn new(rules: Rules) -> Self {
-        Self { rules, sealed_revision: None, pause_next: false, deletions_first: 0 }
+        Self::with_marks(rules, AgeMarks::default())
+    }
+
+    /// A sweep that also deletes ranges whose timestamps are in the future.
+    pub fn with_marks(rules: Rules, age_marks: AgeMarks) -> Self {
+        Self { rules, sealed_revision: None, pause_next: false, deletions_first: 0, age_marks }
     }
 
     /// Seals the next records, if there are any.
@@ -244,13 +253,13 @@ impl Seals {
     }
 
     /// Deletes the oldest range if it is too old, or if the trail is too large.
-    pub(super) fn drop_oldest(&self, view: &View, wall_ms: u64, trail_bytes: u64) -> Result<Option<Step>> {
+    pub(super) fn drop_oldest(&self, view: &View, ages: &Ages, trail_bytes: u64) -> Result<Option<Step>> {
         let (dropped, guard) = read_mark(view, DROPPED)?;
         let Some((key, record)) = view.records(SEALS, &successor(&dropped), None, 1)?.pop() else { return Ok(None) };
         let Some(seal) = StoredSeal::decode(&record) else { return Ok(None) };
-        // The age is that of the seal, whose time is the leader's. The entries have the times of their nodes, whose clocks may be
-        // wrong.
-        let is_expired = record.created_at_ms.saturating_add(self.rules.keep_ms) <= wall_ms;
+        // The age is that of the seal, whose time is the leader's. The entries have the times of their nodes.
+        let sealed_at_ms = ages.written_at_ms(record.create_revision, record.created_at_ms);
+        let is_expired = sealed_at_ms.saturating_add(self.rules.keep_ms) <= ages.now_ms();
         if !is_expired && trail_bytes <= self.rules.keep_bytes {
             return Ok(None);
         }
@@ -277,8 +286,9 @@ impl Sweep for Seals {
             return Ok(Step::Rest(PAUSE_MS));
         }
         let view = (context.view)()?;
+        let ages = self.age_marks.ages(&view, context.wall_ms)?;
         if self.deletions_first > 0
-            && let Some(deletion) = self.drop_oldest(&view, context.wall_ms, account.bytes)?
+            && let Some(deletion) = self.drop_oldest(&view, &ages, account.bytes)?
         {
             self.deletions_first -= 1;
             return Ok(deletion);
@@ -295,11 +305,11 @@ impl Sweep for Seals {
             }
             self.sealed_revision = Some(view.revision());
         }
-        let deletion = self.drop_oldest(&view, context.wall_ms, account.bytes)?;
+        let deletion = self.drop_oldest(&view, &ages, account.bytes)?;
         Ok(deletion.unwrap_or(Step::Rest(PAUSE_MS)))
     }
 
     fn begin_anew(&mut self) {
-        *self = Self::new(self.rules);
+        *self = Self::with_marks(self.rules, self.age_marks.clone());
     }
 }

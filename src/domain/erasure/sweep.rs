@@ -7,7 +7,7 @@ use meshstore_core::{
 };
 
 use super::{Erasure, Progress, Stage, keyspaces::Cleanups, orphans::Orphans, versions::OlderVersions};
-use crate::{audit, documents::outdated::OutdatedDocuments, history, mesh::large::Reclaim, topology};
+use crate::{ages::AgeMarks, audit, documents::outdated::OutdatedDocuments, history, mesh::large::Reclaim, topology};
 
 /// The pause while there is no work, in milliseconds.
 const IDLE_MS: u64 = 1_000;
@@ -25,6 +25,7 @@ pub struct Erase {
     orphans: Orphans,
     topology: topology::compaction::Compaction,
     messages: Reclaim,
+    marks: AgeMarks,
 }
 
 impl Sweep for Erase {
@@ -33,7 +34,7 @@ impl Sweep for Erase {
         let erasure = Erasure::last(&view)?.filter(|erasure| erasure.stage() != Stage::Files);
         let Some(erasure) = erasure else { return Ok(Step::Rest(IDLE_MS)) };
         if self.stage_revision != erasure.record.mod_revision {
-            *self = Self { stage_revision: erasure.record.mod_revision, ..Self::default() };
+            *self = Self { stage_revision: erasure.record.mod_revision, ..Self::with_marks(self.marks.clone()) };
         }
         Ok(match self.work(context, &view, &erasure)? {
             Progress::Write(mut guards, operations) => {
@@ -57,6 +58,11 @@ impl Sweep for Erase {
 }
 
 impl Erase {
+    /// A sweep that also completes an erasure whose timestamp is in the future.
+    pub fn with_marks(marks: AgeMarks) -> Self {
+        Self { marks, ..Self::default() }
+    }
+
     fn work(&mut self, context: &SweepContext<'_>, view: &View, erasure: &Erasure) -> Result<Progress> {
         match erasure.stage() {
             Stage::Documents => self.documents.step(view, erasure),
@@ -73,7 +79,9 @@ impl Erase {
                 Step::Next => Progress::More,
                 Step::Rest(_) => Progress::Done,
             }),
-            Stage::Audit if erasure.order().audit => audit::erase::step(view, erasure, context.wall_ms),
+            Stage::Audit if erasure.order().audit => {
+                audit::erase::step(view, erasure, &self.marks.ages(view, context.wall_ms)?)
+            }
             Stage::Audit => Ok(Progress::Done),
             Stage::Sessions | Stage::Files => Ok(Progress::Wait),
         }

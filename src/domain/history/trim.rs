@@ -14,11 +14,12 @@ use meshstore_api::{
 use meshstore_core::{
     View,
     constants::{DELETES, DROPPED_CHANGES_BYTES},
-    history::{self, History},
+    history::{self, History, Start},
     sweep::{Step, Sweep, SweepContext},
 };
 
 use super::{definitions_of, holds_definitions};
+use crate::ages::{AgeMarks, Ages};
 
 /// The pause after a pass that found nothing to drop.
 const REST_MS: u64 = 1_000;
@@ -32,6 +33,7 @@ pub struct Trim {
     has_backlog: bool,
     /// For each history, a revision before which it has no changes. Searching from there passes few tombstones.
     first_revisions: BTreeMap<ScopeId, u64>,
+    marks: AgeMarks,
 }
 
 impl Sweep for Trim {
@@ -66,6 +68,11 @@ impl Sweep for Trim {
 }
 
 impl Trim {
+    /// A sweep that also drops changes whose timestamps are in the future.
+    pub fn with_marks(marks: AgeMarks) -> Self {
+        Self { marks, ..Self::default() }
+    }
+
     fn operations(&mut self, context: &SweepContext<'_>, view: &View, history: History) -> Result<Vec<Operation>> {
         let scope = history.scope;
         let mut unneeded_until = history.start.revision;
@@ -80,23 +87,31 @@ impl Trim {
             let forget = Operation::Delete { key: history::record_key(scope) };
             return Ok(history.is_stopped().then_some(forget).into_iter().collect());
         };
-        let Some(until) = self.last_due(context, view, history, from, unneeded_until)? else { return Ok(vec![]) };
+        let ages = self.marks.ages(view, context.wall_ms)?;
+        let Some(last) = self.last_due(context, view, &ages, history, from, unneeded_until)? else { return Ok(vec![]) };
+        let until = last.revision;
         let mut operations = vec![Operation::DropChanges { scope, from, until }];
         if until > history.start.revision {
-            operations.push(history.compacted(view, until)?.put());
+            let mut compacted = history.compacted(view, until)?;
+            // Compaction never moves the time back, so one from the future would refuse all reads by time until it has come.
+            if ages.now_ms() > 0 && ages.is_future(compacted.start.at_ms) {
+                compacted.start.at_ms = ages.written_at_ms(until, last.at_ms);
+            }
+            operations.push(compacted.put());
         }
         Ok(operations)
     }
 
-    /// The revision up to which to drop changes in one step; `None` if none is due.
+    /// The last change to drop in one step; `None` if none is due.
     fn last_due(
         &mut self,
         context: &SweepContext<'_>,
         view: &View,
+        ages: &Ages,
         history: History,
         from: u64,
         unneeded_until: u64,
-    ) -> Result<Option<u64>> {
+    ) -> Result<Option<Start>> {
         let HistoryLimits { max_age_ms, max_bytes, max_revisions } = history.limits;
         let exceeds = |actual: u64, max: u64| max > 0 && actual > max;
         let stored_bytes = (context.account)(history::changes_scope(history.scope)).bytes;
@@ -105,13 +120,13 @@ impl Trim {
         let mut bytes = 0;
         history.scan(view, from, |change| {
             let is_due = change.revision <= unneeded_until
-                || exceeds(context.wall_ms.saturating_sub(change.at_ms), max_age_ms)
+                || (max_age_ms > 0 && ages.age_ms(change.revision, change.at_ms) > max_age_ms)
                 || exceeds(stored_bytes.saturating_sub(bytes), max_bytes)
                 || exceeds(view.revision().saturating_sub(change.revision), max_revisions);
             if !is_due {
                 return Ok(false);
             }
-            last = Some(change.revision);
+            last = Some(Start { revision: change.revision, at_ms: change.at_ms });
             count += 1;
             bytes += change.bytes;
             let is_full = count == DELETES || bytes >= DROPPED_CHANGES_BYTES as u64;

@@ -3,7 +3,7 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicUsize, Ordering::Relaxed},
+    atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
 };
 
 use bytes::Bytes;
@@ -25,6 +25,7 @@ use meshstore_core::{
 };
 use meshstore_domain::{
     Write,
+    ages::AgeMarks,
     mesh::{
         large::{
             Assembled, Assembly, Reclaim, UploadId, {self},
@@ -401,6 +402,38 @@ fn many_small_mailboxes_share_transactions() {
         assert_eq!(store.account(ScopeId::new(keyspace::MESSAGES, 0)).count, left);
         store.wall_ms += 60_000;
     }
+}
+
+#[test]
+fn a_message_from_the_future_goes_when_the_log_has_seen_its_age() {
+    const YEAR_MS: u64 = 365 * 86_400_000;
+    let mut store = Store::new();
+    let log_time_ms = Arc::new(AtomicU64::new(0));
+    // Each time by a new leader, which remembers nothing.
+    let sweep_after = |store: &mut Store, ms: u64| {
+        store.wall_ms += ms;
+        let now_ms = log_time_ms.fetch_add(ms, Relaxed) + ms;
+        let mut marks = AgeMarks::new(move || now_ms);
+        sweep(store, &mut Trim::with_marks(marks.clone()));
+        sweep(store, &mut marks)
+    };
+    rule(&mut store, "t", Some(60_000), None);
+    store.wall_ms = 3 * YEAR_MS;
+    fill(&mut store, "t", [1]);
+    store.wall_ms = 2 * YEAR_MS;
+    assert_eq!(sweep_after(&mut store, 0), 1);
+    fill(&mut store, "t", [2]);
+    assert_eq!(sweep_after(&mut store, 30_000), 0, "one mark is enough");
+    fill(&mut store, "t", [3]);
+
+    // A clock that is behind takes all timestamps for the future. Its mark shortens no life.
+    store.wall_ms -= YEAR_MS;
+    assert_eq!(sweep_after(&mut store, 0), 1);
+    store.wall_ms += YEAR_MS;
+    sweep_after(&mut store, 29_999);
+    assert_eq!(timestamps(&store, "t"), [1, 2, 3]);
+    sweep_after(&mut store, 1);
+    assert_eq!(timestamps(&store, "t"), [3]);
 }
 
 #[test]

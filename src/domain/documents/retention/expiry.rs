@@ -26,6 +26,7 @@ pub use self::{
     DocumentToDelete as Going, ExpiredDocument as Due, MAX_BATCH as TOGETHER, MAX_SCANNED as LOOKED, ScanResult as Part,
 };
 use super::{Policy, find};
+use crate::ages::Ages;
 #[expect(deprecated, reason = "keeps the released paths")]
 #[doc(hidden)] // Released name.
 pub use crate::documents::compat::look;
@@ -212,6 +213,18 @@ pub fn scan(
     until: Option<&[u8]>,
     now_ms: u64,
 ) -> Result<Option<ScanResult>> {
+    scan_by_ages(view, policy, after, until, &Ages::at(now_ms))
+}
+
+/// As [`scan`], but it also finds documents whose time of insertion is in the future.
+pub fn scan_by_ages(
+    view: &View,
+    policy: &Policy,
+    after: &[u8],
+    until: Option<&[u8]>,
+    ages: &Ages,
+) -> Result<Option<ScanResult>> {
+    let now_ms = ages.now_ms();
     let name = &policy.retained.collection;
     let Some(collection) = Collection::find(view, name)? else { return Ok(None) };
     let Some(current) = find(view, name)? else { return Ok(None) };
@@ -237,7 +250,7 @@ pub fn scan(
             part.looked += 1;
             start = successor(&key.user_bytes());
             let since_ms = match &field {
-                None => Some(record.created_at_ms),
+                None => Some(ages.written_at_ms(record.create_revision, record.created_at_ms)),
                 Some(path) => document_date_ms(path, &collection.decode(view, key, record)?, record),
             };
             let due_ms = since_ms.map(|since_ms| since_ms.saturating_add(retention.after_ms));

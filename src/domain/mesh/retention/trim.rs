@@ -37,6 +37,7 @@ use super::{
     oldest::{Arrival, MAX_QUEUED, Queue, Search},
 };
 use crate::{
+    ages::{AgeMarks, Ages},
     list::{Range, successor},
     mesh::{mailbox::settings, message},
 };
@@ -77,6 +78,7 @@ pub struct Trim {
     queues: BTreeMap<String, Queue>,
     /// By mailbox: a wall time before which none of its messages was stored.
     oldest_ms: BTreeMap<String, u64>,
+    marks: AgeMarks,
 }
 
 /// The revisions of the last change to any message and to any rule.
@@ -95,6 +97,7 @@ struct Rule {
 /// One pass through all mailboxes.
 struct Pass {
     rules: BTreeMap<String, Rule>,
+    marks: AgeMarks,
     /// The first mailbox name that was not examined yet.
     from: String,
     mailbox: Option<Mailbox>,
@@ -113,9 +116,9 @@ struct Pass {
 /// A mailbox that is being examined.
 struct Mailbox {
     name: String,
-    /// The view from which it is read, and the wall time when the view was opened.
+    /// The view from which it is read, and the ages when the view was opened.
     view: View,
-    wall_ms: u64,
+    ages: Ages,
     /// Guards that the rule has not changed.
     guards: Vec<Compare>,
     retention: Retention,
@@ -141,6 +144,13 @@ struct Batch {
     compares: Vec<Compare>,
     operations: Vec<Operation>,
     bytes: usize,
+}
+
+impl Trim {
+    /// A sweep that also deletes messages whose timestamps are in the future.
+    pub fn with_marks(marks: AgeMarks) -> Self {
+        Self { marks, ..Self::default() }
+    }
 }
 
 impl Sweep for Trim {
@@ -176,7 +186,7 @@ impl Sweep for Trim {
         if are_changes_harmless && self.due_ms.is_none_or(|due_ms| due_ms > context.wall_ms) {
             return Ok(Step::Rest(PAUSE_MS));
         }
-        let pass = Pass::begin(&view, mem::take(&mut self.queues), mem::take(&mut self.oldest_ms))?;
+        let pass = Pass::begin(&view, self.marks.clone(), mem::take(&mut self.queues), mem::take(&mut self.oldest_ms))?;
         self.unseen_due_ms = context.wall_ms.saturating_add(pass.shortest_stay_ms()).saturating_sub(IN_FLIGHT_MS);
         self.pass = Some(pass);
         self.last_changes = Some(last_changes);
@@ -184,13 +194,14 @@ impl Sweep for Trim {
     }
 
     fn begin_anew(&mut self) {
-        *self = Self::default();
+        *self = Self::with_marks(self.marks.clone());
     }
 }
 
 impl Pass {
     fn begin(
         view: &View,
+        marks: AgeMarks,
         earlier_queues: BTreeMap<String, Queue>,
         earlier_oldest_ms: BTreeMap<String, u64>,
     ) -> Result<Self> {
@@ -211,6 +222,7 @@ impl Pass {
             if ended {
                 return Ok(Self {
                     rules,
+                    marks,
                     from: String::new(),
                     mailbox: None,
                     examined: 0,
@@ -298,22 +310,23 @@ impl Pass {
     /// The next mailbox to examine. If there is a common rule, that is the next one with messages, otherwise the next one with a
     /// rule.
     fn next_mailbox(&self, view: View, wall_ms: u64) -> Result<Option<Mailbox>> {
+        let ages = self.marks.ages(&view, wall_ms)?;
         let Some(common) = self.rules.get("") else {
             let next = self.rules.range(self.from.clone()..).next();
-            return Ok(next.map(|(name, rule)| Mailbox::open(name.clone(), rule, false, view, wall_ms)));
+            return Ok(next.map(|(name, rule)| Mailbox::open(name.clone(), rule, false, view, ages)));
         };
         let first = view.entries(INDEX_MESSAGE_TO, &message::mailbox(&self.from).start, None, 1)?;
         let name = first.first().and_then(|entry| message::receiver(&entry.entry_key));
         Ok(name.map(|name| match self.rules.get(&name) {
-            Some(rule) => Mailbox::open(name, rule, false, view, wall_ms),
-            None => Mailbox::open(name, common, true, view, wall_ms),
+            Some(rule) => Mailbox::open(name, rule, false, view, ages),
+            None => Mailbox::open(name, common, true, view, ages),
         }))
     }
 }
 
 impl Mailbox {
     /// Begins with a mailbox. `common`: it has no rule of its own, and the common one applies.
-    fn open(name: String, rule: &Rule, common: bool, view: View, wall_ms: u64) -> Self {
+    fn open(name: String, rule: &Rule, common: bool, view: View, ages: Ages) -> Self {
         let own_key = TABLE.scope().key(name.as_bytes());
         let common_key = TABLE.scope().key(b"");
         let guards = if common {
@@ -325,7 +338,7 @@ impl Mailbox {
         Self {
             name,
             view,
-            wall_ms,
+            ages,
             guards,
             retention: rule.retention,
             range,
@@ -346,7 +359,7 @@ impl Mailbox {
 
     /// Takes over what an earlier pass knew: no message was stored before `oldest_ms`. If that is recent enough, none is too old.
     fn recall_oldest(&mut self, oldest_ms: u64) {
-        if self.expiry_ms(oldest_ms).is_some_and(|expiry_ms| expiry_ms > self.wall_ms) {
+        if self.expiry_ms(oldest_ms).is_some_and(|expiry_ms| expiry_ms > self.ages.now_ms()) {
             self.checks_age = false;
             self.oldest_ms = Some(oldest_ms);
         }
@@ -354,7 +367,14 @@ impl Mailbox {
 
     /// Whether a message is too old. Then it was deleted while the mailbox was counted, although the view still shows it.
     fn has_expired(&self, record: &Record) -> bool {
-        self.expiry_ms(record.updated_at_ms).is_some_and(|expiry_ms| expiry_ms <= self.wall_ms)
+        self.retention
+            .max_age_ms
+            .is_some_and(|age_ms| self.stored_ms(record).saturating_add(age_ms) <= self.ages.now_ms())
+    }
+
+    /// The time from which the age of a message counts.
+    fn stored_ms(&self, record: &Record) -> u64 {
+        self.ages.written_at_ms(record.mod_revision, record.updated_at_ms)
     }
 
     /// The next index entries, and whether these are the last.
@@ -380,7 +400,7 @@ impl Mailbox {
             }
             let Some(record) = self.view.record_without_entries(&entry.record_key)? else { continue };
             if !self.has_expired(&record) {
-                self.oldest_ms = self.oldest_ms.into_iter().chain([record.updated_at_ms]).min();
+                self.oldest_ms = self.oldest_ms.into_iter().chain([self.stored_ms(&record)]).min();
                 self.unexpired += 1;
                 continue;
             }

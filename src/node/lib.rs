@@ -34,7 +34,7 @@ pub use files::inventory::check_keys;
 pub use jobs::leader::Decide;
 pub use lifecycle::{
     fault::Faults,
-    start::{Parts, Running, start},
+    start::{Parts, Running, start, start_reporting},
 };
 pub use members::{ChangeContext, ListedMember, MemberList, NewAddresses, RemovedMember};
 use meshstore_api::{
@@ -48,7 +48,7 @@ use meshstore_api::{
     },
 };
 use meshstore_core::{cache::Cache, results::CallResult};
-use meshstore_platform::{Environment, executor};
+use meshstore_platform::{Clock as _, Environment, executor};
 use meshstore_raft::{
     consensus::{Consensus, Leadership},
     log::{self, Log},
@@ -57,8 +57,10 @@ use meshstore_raft::{
 };
 use meshstore_store::StoreStatus;
 pub use monitor::{
+    clock::CLOCK_ALARM,
     health::{Leader, Vitals},
     metrics::{Counts, Measures},
+    stalls::CATCH_UP_ALARM,
     status::{MemberStatus, Status},
 };
 pub use read::pages::PagedViews;
@@ -119,6 +121,7 @@ struct Shared {
     watches: Arc<Hub>,
     network: Arc<Peers>,
     log_clock: Arc<LogClock>,
+    cluster_clock: Arc<monitor::clock::ClusterClock>,
     measures: Arc<Measures>,
     faults: Faults,
     disk_layout: monitor::disk_space::DiskLayout,
@@ -372,7 +375,7 @@ impl Node {
 
     /// What new ids are made of: milliseconds since 1970, and random bits.
     pub fn id_parts(&self) -> (u64, u128) {
-        let clock = &self.shared.environment.clock;
+        let clock = &self.shared.cluster_clock;
         (clock.wall_ms(), clock.random())
     }
 
@@ -383,9 +386,9 @@ impl Node {
         self.shared.ids.next(wall_ms, random)
     }
 
-    /// Milliseconds since 1970.
+    /// The cluster's time for timestamps, in milliseconds since 1970. To delete by age, use [`Node::earliest_wall_ms`].
     pub fn wall_ms(&self) -> u64 {
-        self.shared.environment.clock.wall_ms()
+        self.shared.cluster_clock.wall_ms()
     }
 
     /// The executor for background work.

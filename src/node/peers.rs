@@ -113,6 +113,11 @@ impl NodeInfo for RunningNodeInfo {
         self.0.log.vote().is_some_and(|vote| (vote.term, vote.node) == (term, leader))
     }
 
+    fn member_levels(&self) -> BTreeMap<u128, u32> {
+        let levels = self.0.directory.member_levels();
+        self.members().into_values().filter_map(|directory| Some((directory, levels.get(directory)?))).collect()
+    }
+
     fn state_hash(&self, index: u64) -> Option<u128> {
         self.0.machine.checks().noted(index)
     }

@@ -60,7 +60,7 @@ use tower::{Layer as _, ServiceBuilder, util::BoxCloneSyncService};
 
 pub use self::supervisor::WhenReady;
 use crate::{
-    backup::{Archives, Backups, DocumentExpiry, Schedule},
+    backup::{Archives, Backups, DocumentExpiry, Schedule, start_age_marks},
     door::{
         authenticate::Authenticate,
         authorise::Authorise,
@@ -251,10 +251,15 @@ async fn serve_until(
         faults: faults.clone(),
         calls: Box::new(forwarded),
     };
-    let starting = raft.spawn(meshstore_node::start(parts, config.clone()));
+    let starting = raft.spawn(meshstore_node::start_reporting(parts, config.clone(), http.waiting()));
+    let client_address = config.node.client.to_string();
+    let authenticate = Authenticate::new(networks.security.clone());
+    let web = Web::new(Origins(config.origins.clone()), authenticate, Arc::clone(calls.load_limits()));
+    let refusing = edges::waiting::refuse_calls(&networks.clients, &client_address, web, http.waiting().subscribe());
     let running = tokio::select! {
         started = starting => started.map_err(|error| Fault::new(format!("starting panicked: {error}")))??,
         _ = &mut stop => return Ok(()),
+        never = refusing => match never {},
     };
     // Only now is the data directory known to be this node's.
     if let Some(security) = networks.security.clone() {
@@ -318,16 +323,17 @@ pub fn start_leader_jobs(node: &Node, audited: Rules) {
         let write = meshstore_domain::presence::end_before(view, &rollback)?.unwrap_or(rollback);
         Ok(Some((write.guards, write.transaction)))
     };
+    let marks = start_age_marks(node);
     node.spawn_leader_job("rollback of unconfirmed changes", Arc::new(roll_back_overdue));
     node.spawn_sweep("reclaim of large messages", mesh::large::Reclaim::default());
-    node.spawn_sweep("retention of messages", mesh::retention::Trim::default());
+    node.spawn_sweep("retention of messages", mesh::retention::Trim::with_marks(marks.clone()));
     node.spawn_sweep("building of indexes", kv::index::build::Build::default());
     node.spawn_sweep("building of indexes of documents", documents::index::Build::default());
     node.spawn_sweep("migrations of collections", documents::migration::Migrate::default());
-    node.spawn_sweep("trimming of histories", meshstore_domain::history::Trim::default());
+    node.spawn_sweep("trimming of histories", meshstore_domain::history::Trim::with_marks(marks.clone()));
     node.spawn_result_sweep();
-    node.spawn_sweep("erasure", meshstore_domain::erasure::Erase::default());
-    node.spawn_sweep("seals of the audit trail", audit::seal::Seals::new(audited));
+    node.spawn_sweep("erasure", meshstore_domain::erasure::Erase::with_marks(marks.clone()));
+    node.spawn_sweep("seals of the audit trail", audit::seal::Seals::with_marks(audited, marks));
 }
 
 async fn shut_down(

@@ -42,7 +42,8 @@ async fn put_through_etcd(cluster: &Cluster) -> Result<PutResponse, Status> {
     Ok(grpc.unary(request, path::PUT.parse().unwrap(), ProstCodec::default()).await?.into_inner())
 }
 
-/// The first use of a new feature needs only a majority if all members have reported their feature level before.
+/// The first use of a new feature needs only a majority if all members have reported their feature level before, even to
+/// another node, and before a restart.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_used_first_needs_a_majority() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
@@ -50,8 +51,16 @@ async fn what_is_used_first_needs_a_majority() {
         until("all members to report their feature level", async || node.log().contains(ALL_REPORTED).then_some(()))
             .await;
     }
-    let leader = cluster.leader().await;
-    cluster.node(leader).kill();
+    // Node 2 has to learn from node 1, which has to remember.
+    let saved = cluster.node(1).data.join("MEMBER_LEVELS");
+    let has_both = async || std::fs::read_to_string(&saved).ok().filter(|levels| levels.matches(';').count() == 2);
+    until("node 1 to save the levels", has_both).await;
+    cluster.kill_all();
+    cluster.node(2).forget_member_levels();
+    cluster.node(1).start();
+    cluster.node(2).start();
+    cluster.node(2).ready().await;
+    cluster.client().cluster().transfer_leadership(2).await.unwrap();
     cluster.client().retention().set(Some("n1"), RULE).await.unwrap();
 }
 
@@ -64,6 +73,9 @@ async fn what_is_used_first_waits_for_who_has_not_said_what_it_knows() {
     cluster.node(silent).pause();
     for id in (1..=3).filter(|id| *id != silent) {
         cluster.node(id).kill();
+        cluster.node(id).forget_member_levels();
+    }
+    for id in (1..=3).filter(|id| *id != silent) {
         cluster.node(id).start();
     }
     cluster.leader().await;

@@ -370,6 +370,14 @@ impl Node {
         fs::read(&self.log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
     }
 
+    /// Removes what a stopped node has saved of the other members' feature levels.
+    pub fn forget_member_levels(&self) {
+        let saved = self.data.join("MEMBER_LEVELS");
+        if saved.exists() {
+            std::fs::remove_file(saved).unwrap();
+        }
+    }
+
     /// The log since the last start.
     pub fn log(&self) -> String {
         self.whole_log()[self.began..].to_owned()

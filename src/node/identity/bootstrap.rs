@@ -33,12 +33,14 @@ use meshstore_raft::{
         identity::{Identity, from_hex, hex},
         peers::{Client, status_text},
     },
+    peer::report::Report,
     types::{Member, NodeId},
 };
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 use tonic::{Code, Status, transport::Channel};
 
 use super::Directory;
+use crate::members::supported_level;
 
 /// Where a node of `cluster.toml` is reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,6 +70,8 @@ pub enum Formed {
 
 /// The pause before peers are polled again, while a node waits for them to start or to answer as expected.
 pub const PAUSE: Duration = Duration::from_millis(500);
+/// What a node says between its id and what it needs before it can start.
+pub const WAITING: &str = " is waiting for ";
 /// Time limit of one `Identify` or `Adopt` call.
 const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 /// What is waited for is logged when it changes, and again after this time.
@@ -107,8 +111,14 @@ pub async fn form_cluster(
     if let Some(cluster) = joined.filter(|_| !directory.is_founder()) {
         return Ok(Formed::Adopted { cluster });
     }
-    let bootstrap =
-        Bootstrap { directory, identity, node, nodes, clients: clients(net, nodes)?, waiting: WaitLogger::default() };
+    let bootstrap = Bootstrap {
+        directory,
+        identity,
+        node,
+        nodes,
+        clients: clients(net, nodes)?,
+        waiting: WaitLogger::reporting(directory),
+    };
     if joined.is_some() || nodes.keys().next() == Some(&node) {
         bootstrap.found_cluster(joined).await
     } else {
@@ -225,7 +235,9 @@ impl Bootstrap<'_> {
         for (node, answer) in identify_all(&self.clients).await {
             match answer {
                 Ok(answer) => {
+                    let level = supported_level(&answer);
                     if let Some(answer) = self.parse_response(node, answer)? {
+                        self.directory.member_levels().record(answer.directory, level);
                         answers.insert(node, answer);
                     }
                 }
@@ -351,8 +363,16 @@ pub(super) async fn identify_all(
 
 /// Asks a node who it is. Returns its answer, or what is wrong with it.
 pub async fn identify(channel: Channel) -> Result<IdentifyResponse, String> {
+    identify_with_report(channel).await.map(|(answer, _)| answer)
+}
+
+/// As [`identify`], with the report that comes with the answer.
+pub(crate) async fn identify_with_report(channel: Channel) -> Result<(IdentifyResponse, Report), String> {
     match tokio::time::timeout(RPC_TIMEOUT, PeerClient::new(channel).identify(IdentifyRequest {})).await {
-        Ok(Ok(answer)) => Ok(answer.into_inner()),
+        Ok(Ok(answer)) => {
+            let report = Report::read(answer.metadata());
+            Ok((answer.into_inner(), report))
+        }
         Ok(Err(status)) => Err(describe_failure(&status)),
         Err(_) => Err("does not answer".into()),
     }
@@ -418,11 +438,33 @@ fn new_node_advice(node: NodeId) -> String {
 #[derive(Default)]
 pub(crate) struct WaitLogger {
     last: Option<(String, Instant)>,
+    /// Who else is told, for as long as this logger exists.
+    report: Option<WaitReport>,
+}
+
+struct WaitReport {
+    node: NodeId,
+    waiting: watch::Sender<Option<String>>,
+}
+
+impl Drop for WaitReport {
+    fn drop(&mut self) {
+        self.waiting.send_replace(None);
+    }
 }
 
 impl WaitLogger {
+    /// A logger for a wait that keeps the node from starting, so that probes and clients are told, too.
+    pub(super) fn reporting(directory: &Directory) -> Self {
+        let report = WaitReport { node: directory.identity().node(), waiting: directory.waiting.clone() };
+        Self { last: None, report: Some(report) }
+    }
+
     pub(crate) fn log(&mut self, what: fmt::Arguments<'_>) {
-        let what = what.to_string();
+        let what = what.to_string().trim_end_matches("; ").to_owned();
+        if let Some(WaitReport { node, waiting }) = &self.report {
+            waiting.send_replace(Some(format!("node {node}{WAITING}{what}")));
+        }
         let now = Instant::now();
         let again = self.last.as_ref().is_none_or(|(logged, at)| *logged != what || now - *at >= REPEAT_LOG_AFTER);
         if again {

@@ -57,7 +57,7 @@ pub async fn join_cluster(joining: Joining<'_>) -> Result<Formed, Fault> {
         joining.check_same_cluster().await?;
         return Ok(Formed::Adopted { cluster });
     }
-    let mut waiting = WaitLogger::default();
+    let mut waiting = WaitLogger::reporting(joining.directory);
     loop {
         let round = joining.round(&mut waiting);
         // A member may have added this node in the meantime.

@@ -8,6 +8,7 @@
 pub(crate) mod address_check;
 pub mod bootstrap;
 mod join;
+mod member_levels;
 mod recognise;
 mod replace_data;
 
@@ -17,8 +18,8 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-pub(super) use bootstrap::WaitLogger;
-pub use bootstrap::{Address, Formed, PAUSE, check_membership, form_cluster, identify, lost_log};
+pub use bootstrap::{Address, Formed, PAUSE, WAITING, check_membership, form_cluster, identify, lost_log};
+pub(super) use bootstrap::{WaitLogger, identify_with_report};
 pub use join::{Joining, join_cluster};
 use meshstore_api::error::Fault;
 use meshstore_platform::{
@@ -35,7 +36,9 @@ pub use recognise::recognise;
 pub use replace_data::LockedDirectory;
 pub(crate) use replace_data::is_set_aside;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
+use self::member_levels::MemberLevels;
 use crate::RESERVE_FILE;
 
 #[doc(hidden)] // Released name.
@@ -47,8 +50,8 @@ const IDENTITY_FILE: &str = "IDENTITY";
 const IDENTITY_TMP_FILE: &str = "IDENTITY.tmp";
 const LOCK_FILE: &str = "LOCK";
 /// What a directory may hold and still count as empty: a crash may have come before the identity was complete, a node that
-/// was set aside leaves its reserve, and the root of a file system has a `lost+found`.
-const IGNORED_NAMES: [&str; 4] = [LOCK_FILE, IDENTITY_TMP_FILE, RESERVE_FILE, "lost+found"];
+/// was set aside leaves its reserve and the members' levels, and the root of a file system has a `lost+found`.
+const IGNORED_NAMES: [&str; 5] = [LOCK_FILE, IDENTITY_TMP_FILE, RESERVE_FILE, member_levels::FILE, "lost+found"];
 /// An identity is about 60 bytes; anything much longer is not one.
 const FILE_BYTES_MAX: u64 = 4096;
 
@@ -72,6 +75,9 @@ pub struct Directory {
     identity: Identity,
     stored: Mutex<DiskState>,
     lock: Mutex<Option<Box<dyn File>>>,
+    member_levels: MemberLevels,
+    /// What the node is waiting for while the directory belongs to no cluster.
+    waiting: watch::Sender<Option<String>>,
 }
 
 /// The identity as it is on disk, or why that is unknown.
@@ -113,7 +119,30 @@ impl Directory {
         }
         let identity = Identity::new(node, stored.directory, stored.cluster);
         let stored = Mutex::new(DiskState { stored, failed: None });
-        Ok(Self { environment: environment.clone(), path: path.into(), identity, stored, lock: Mutex::new(Some(lock)) })
+        Ok(Self {
+            environment: environment.clone(),
+            path: path.into(),
+            identity,
+            stored,
+            lock: Mutex::new(Some(lock)),
+            member_levels: MemberLevels::load(disk, path),
+            waiting: watch::Sender::new(None),
+        })
+    }
+
+    /// Has `waiting` told what the node is waiting for while it forms or joins a cluster.
+    pub(crate) fn reporting_to(self, waiting: watch::Sender<Option<String>>) -> Self {
+        Self { waiting, ..self }
+    }
+
+    /// The feature levels that other nodes have reported.
+    pub(crate) fn member_levels(&self) -> &MemberLevels {
+        &self.member_levels
+    }
+
+    /// Writes those levels to disk. Errors: they cannot be written, which does not harm the node.
+    pub(crate) fn save_member_levels(&self) -> Result<(), Fault> {
+        self.member_levels.save(self.environment.disk.as_ref(), &self.path)
     }
 
     /// Releases the directory's lock. Afterwards this value may be read, but nothing may be written through it.

@@ -136,7 +136,7 @@ impl Node {
             let read_account = |_, meta: &meshstore_core::Meta| meta.scopes.get(&id).map(|scope| scope.account);
             self.shared.machine.with_state(read_account).unwrap_or_default()
         };
-        let wall_ms = self.shared.environment.clock.wall_ms();
+        let wall_ms = self.earliest_wall_ms();
         sweep.step(&SweepContext { view: &|| self.view(None, None), wall_ms, account: &account })
     }
 

@@ -44,6 +44,7 @@ use crate::{
     identity::{self, Directory, Formed, Joining, address_check, form_cluster, join_cluster},
     jobs, members,
     monitor::{
+        clock::{ClusterClock, last_stamp_ms},
         disk_space, divergence, doctor,
         elections::{self, Elections},
         metrics::Measures,
@@ -87,14 +88,23 @@ pub struct Running {
 /// Errors: the directory cannot be used, is damaged, or is not this node's; an address is taken; the cluster does
 /// not know this directory.
 pub fn start(parts: Parts, config: Config) -> BoxFuture<'static, Result<Running, Fault>> {
-    Box::pin(open_and_run(parts, config))
+    start_reporting(parts, config, watch::Sender::new(None))
 }
 
-async fn open_and_run(parts: Parts, config: Config) -> Result<Running, Fault> {
+/// Starts a node as [`start`] does. While it waits for other nodes, `waiting` says for which.
+pub fn start_reporting(
+    parts: Parts,
+    config: Config,
+    waiting: watch::Sender<Option<String>>,
+) -> BoxFuture<'static, Result<Running, Fault>> {
+    Box::pin(open_and_run(parts, config, waiting))
+}
+
+async fn open_and_run(parts: Parts, config: Config, waiting: watch::Sender<Option<String>>) -> Result<Running, Fault> {
     let (Parts { environment, observer, faults, calls }, reserve) = with_reserve(parts, &config);
     let environment = with_keys(environment, &config).await?;
     let directory = Directory::open(&environment, &config.data_dir, config.node.id);
-    let directory = Arc::new(directory.map_err(with_rejoin_advice)?);
+    let directory = Arc::new(directory.map_err(with_rejoin_advice)?.reporting_to(waiting));
     // Before anything is recovered, repaired or removed.
     let inventory = Inventory::take(&*environment.disk, &config.data_dir)?;
     inventory.check_keys(environment.disk.keyring())?;
@@ -133,7 +143,8 @@ async fn open_and_run(parts: Parts, config: Config) -> Result<Running, Fault> {
 
     let log_clock = Arc::new(LogClock::new(config.cluster.raft.election_max));
     let measures = Measures::begin(&environment);
-    let clock = Arc::clone(&environment.clock);
+    let cluster_clock = Arc::new(ClusterClock::new(Arc::clone(&environment.clock), last_stamp_ms(&log)));
+    let clock = Arc::<ClusterClock>::clone(&cluster_clock);
     let (proposer, packer) = Proposer::new(consensus.clone(), clock, Arc::clone(&log_clock), Arc::clone(&measures));
     let shared = Arc::new(Shared {
         node_id: config.node.id,
@@ -148,6 +159,7 @@ async fn open_and_run(parts: Parts, config: Config) -> Result<Running, Fault> {
         watches,
         network,
         log_clock,
+        cluster_clock,
         measures,
         faults,
         disk_layout,
@@ -351,7 +363,7 @@ fn start_jobs(node: &Node, config: &Config) {
     let peer_addresses = nodes.chain(join_addresses(config)).collect();
     tasks.push(tokio::spawn(members::track_members(node.clone())));
     tasks.push(tokio::spawn(members::run_reconciler(node.clone())));
-    tasks.push(tokio::spawn(members::poll_feature_levels(node.clone())));
+    tasks.push(tokio::spawn(members::poll_members(node.clone())));
     tasks.push(tokio::spawn(members::notice_removal(node.clone(), peer_addresses)));
 }
 

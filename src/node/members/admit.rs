@@ -114,7 +114,9 @@ impl Node {
         let (answer, _) = response.map_err(unavailable)?;
         check_answer(&answer, node, member.directory)
             .map_err(|problem| Error::Refused(describe_unreachable(problem)))?;
-        self.check_features(node, &answer)
+        self.check_features(node, &answer)?;
+        self.shared.directory.member_levels().record(member.directory, super::supported_level(&answer));
+        Ok(())
     }
 
     /// Tells a node that is to become a member which cluster it belongs to. May be repeated.

@@ -7,19 +7,15 @@
 //! need no guard for it. A program that knows less can neither join nor start on such data, and one that lags behind stops
 //! when its log or a snapshot tells it of the level.
 //!
-//! While a member is down, its last answer counts ([`poll_feature_levels`]). Every node asks the others early, so that the
-//! first use of a feature needs only a majority, as any write. If that member comes back with an older program, it does not
-//! start.
+//! While a member is down, its last answer counts, so that the first use of a feature needs only a majority, as any write. Nodes
+//! learn these answers when the cluster is formed and by [polling](super::poll), pass them on, and keep them on disk. If that
+//! member comes back with an older program, it stops at the record of the level, which precedes every entry that needs it.
 //!
 //! *Why a level is raised only when it is first needed*, not as soon as possible: a cluster that uses nothing new can be
 //! downgraded. The levels that ordinary writes in sessions would raise wait for the operator, unless the cluster is new
 //! ([`Node::may_go_back`], [`Node::was_upgraded`]).
 
-use std::{
-    collections::BTreeMap,
-    sync::{PoisonError, atomic::Ordering},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
 
 use futures_util::future::BoxFuture;
 use meshstore_api::{
@@ -45,7 +41,7 @@ use tokio::time::Instant;
 use super::{Node, Target, record};
 use crate::{INTERNAL_TIMEOUT, NODE_PRINCIPAL};
 
-/// How often members are polled that have not yet reported this program's feature level. Restarts and upgrades cause no event.
+/// How often it is checked whether a level that is waited for can be reached.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The record of a level that was reached. Frozen (kind `FeatureLevel`, version 1).
@@ -69,7 +65,7 @@ fn level_of(view: &View) -> Result<u32> {
 }
 
 /// The highest feature level that a member supports.
-fn supported_level(answer: &IdentifyResponse) -> u32 {
+pub(crate) fn supported_level(answer: &IdentifyResponse) -> u32 {
     answer.feature_level.max(1)
 }
 
@@ -105,33 +101,16 @@ fn unreadable(error: Error) -> Fault {
     Fault::new(format!("the feature level cannot be read: {error}"))
 }
 
-/// Asks the other members for their levels, and remembers the answers, until all of them know everything that this program
-/// does.
-pub(crate) async fn poll_feature_levels(node: Node) {
-    let mut was_waiting = false;
-    loop {
-        let mut others = node.shared.consensus.members().all;
-        others.retain(|id, member| *id != node.id() && !node.has_reported_level(member, features::LEVEL));
-        if was_waiting && others.is_empty() {
-            tracing::info!(level = features::LEVEL, "every member supports the features of this program");
-        }
-        was_waiting = !others.is_empty();
-        node.identify_members(&others).await;
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
 impl Node {
     /// Whether a member has said that it knows a level.
     fn has_reported_level(&self, member: &Member, level: u32) -> bool {
-        let reported_levels = self.shared.membership.reported_levels.lock().unwrap_or_else(PoisonError::into_inner);
-        reported_levels.get(&member.directory).is_some_and(|known| *known >= level)
+        self.shared.directory.member_levels().get(member.directory).is_some_and(|known| known >= level)
     }
 
-    /// Remembers a member's answer for [`Node::has_reported_level`].
-    pub(super) fn record_reported_level(&self, member: &Member, answer: &IdentifyResponse) {
-        let mut reported_levels = self.shared.membership.reported_levels.lock().unwrap_or_else(PoisonError::into_inner);
-        reported_levels.insert(member.directory, supported_level(answer));
+    /// Whether all other members have said that they know a level.
+    pub(super) fn have_all_reported_level(&self, level: u32) -> bool {
+        let members = self.shared.consensus.members().all;
+        members.iter().all(|(id, member)| *id == self.id() || self.has_reported_level(member, level))
     }
 
     /// The level that the cluster has reached, as far as that is applied here.
@@ -241,9 +220,7 @@ impl Node {
 
     /// Raises the level if every member has said that it knows it. For features that can wait.
     pub async fn reach_if_known(&self, level: u32, deadline: Instant) {
-        let others = self.shared.consensus.members().all;
-        let known = || others.iter().all(|(id, member)| *id == self.id() || self.has_reported_level(member, level));
-        if self.has_reached(level) || !known() {
+        if self.has_reached(level) || !self.have_all_reported_level(level) {
             return;
         }
         if let Err(error) = self.require(level, deadline).await {

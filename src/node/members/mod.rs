@@ -4,7 +4,7 @@
 //! ([`record`]). It is written first. So an id is never used twice, and whoever leads can finish what another leader has
 //! begun ([`reconcile`]). [`rules`] says what may be changed, as pure functions; [`change`] does what operators ask, [`admit`]
 //! lets new nodes in, [`moved`] records where nodes are that were started elsewhere, [`list`] lists the members, [`features`]
-//! knows which records all of them can read. One change is made at a time.
+//! knows which records all of them can read, and [`poll`] asks them regularly. One change is made at a time.
 //!
 //! *Why this is no layer*: a layer turns a call into one transaction. A change of the membership is a transaction, calls
 //! to other nodes, and Raft configuration entries.
@@ -18,6 +18,7 @@ mod change;
 mod features;
 mod list;
 mod moved;
+mod poll;
 mod reconcile;
 mod record;
 mod removal;
@@ -32,7 +33,7 @@ use std::{
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 pub use change::{ChangeContext, NewAddresses};
-pub(super) use features::{check_known_features, poll_feature_levels};
+pub(super) use features::{check_known_features, supported_level};
 use futures_util::future::join_all;
 pub use list::{ListedMember, MemberList, RemovedMember};
 use meshstore_api::{
@@ -51,9 +52,11 @@ use meshstore_raft::{
         Lane,
         identity::{from_hex, hex},
     },
+    peer::report::Report,
     types::{Member, NodeId},
 };
 pub(super) use moved::update_command;
+pub(super) use poll::poll_members;
 pub(super) use reconcile::run_reconciler;
 pub(super) use removal::{SILENCE_MS, notice_removal};
 use tokio::{
@@ -78,8 +81,8 @@ pub(crate) struct Membership {
     removed: ArcSwap<BTreeMap<NodeId, u128>>,
     /// A feature level that is known to be reached; there may be a higher one. Levels never decrease.
     level: AtomicU32,
-    /// The feature level that each node named when it last answered, by data directory.
-    reported_levels: std::sync::Mutex<BTreeMap<u128, u32>>,
+    /// When each other member last answered a poll, by the monotonic clock.
+    answered_at: std::sync::Mutex<BTreeMap<NodeId, Duration>>,
 }
 
 impl Membership {
@@ -169,14 +172,22 @@ impl Node {
     }
 
     pub(crate) async fn identify_member(&self, id: NodeId, member: &Member) -> Result<IdentifyResponse, String> {
+        self.identify_member_with_report(id, member).await.map(|(answer, _)| answer)
+    }
+
+    async fn identify_member_with_report(
+        &self,
+        id: NodeId,
+        member: &Member,
+    ) -> Result<(IdentifyResponse, Report), String> {
         let channel = self.shared.network.channel(id, member, Lane::Liveness).map_err(|error| error.to_string())?;
-        let answer = tokio::time::timeout(RPC_TIMEOUT, identity::identify(channel)).await;
-        let answer = answer.map_err(|_| "does not answer")??;
+        let answer = tokio::time::timeout(RPC_TIMEOUT, identity::identify_with_report(channel)).await;
+        let (answer, report) = answer.map_err(|_| "does not answer")??;
         check_answer(&answer, id, member.directory)?;
         match from_hex(&answer.cluster) {
             cluster if cluster == self.shared.cluster() => {
-                self.record_reported_level(member, &answer);
-                Ok(answer)
+                self.shared.directory.member_levels().record(member.directory, supported_level(&answer));
+                Ok((answer, report))
             }
             Some(cluster) => Err(format!("belongs to cluster {}", hex(cluster))),
             None => Err("belongs to no cluster yet".into()),

@@ -36,11 +36,11 @@ impl DoctorConfig {
 impl Node {
     /// Measures the round trips to the other members, and reports them with the node's clock, disk, limits and settings.
     pub async fn examine(&self) -> ExamineResponse {
-        let received_at_ms = self.wall_ms();
+        let machine_clock = &self.shared.environment.clock;
+        let received_at_ms = machine_clock.wall_ms();
         let others = self.shared.consensus.members().all.into_iter().filter(|(id, _)| *id != self.id());
         let round_trips = join_all(others.map(|(id, member)| self.round_trip(id, member))).await;
         let key_problem = self.key_problem().await.unwrap_or_default();
-        let vitals = self.vitals();
         let syncs = self.log_syncs();
         let config = &self.shared.doctor_config;
         ExamineResponse {
@@ -51,12 +51,12 @@ impl Node {
             sync_median_us: microseconds(syncs.quantile(50)),
             sync_p99_us: microseconds(syncs.quantile(99)),
             open_files_limit: net::file_limit(),
-            not_ready: vitals.check(self.shared.elections).err().unwrap_or_default(),
+            not_ready: self.check_ready().err().unwrap_or_default(),
             settings: config.settings.clone().into_iter().collect(),
             certificate_expires_at_ms: self.certificate_expires_at_ms(),
             session_checks_off: !self.has_reached(features::RESULTS) && self.was_upgraded(),
             tls: self.shared.environment.net.security().map(|security| security.report(&config.tls_addresses)),
-            answered_at_ms: self.wall_ms(),
+            answered_at_ms: machine_clock.wall_ms(),
         }
     }
 

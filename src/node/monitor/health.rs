@@ -2,13 +2,13 @@
 //!
 //! That a process answers proves little. So a node is judged by signs of progress: whether it hears its leader,
 //! or as the leader its quorum; the index that it applies; the syncs of its log. [`Vitals::check`] is the rule, a pure
-//! function of what was measured. Each reason says what to look for.
+//! function of what was measured. A leader must also commit ([`super::stalls`]). Each reason says what to look for.
 
 use std::{sync::PoisonError, time::Duration};
 
 use meshstore_raft::{consensus::Leadership, monitor::space::Level};
 
-use super::elections::Elections;
+use super::{elections::Elections, stalls::StallTimer};
 use crate::Node;
 
 /// A follower is ready if it has heard of its cluster within this many of the longest election timeouts: an election fits
@@ -70,6 +70,26 @@ impl Vitals {
         if self.leader == Leader::Unknown {
             return Err(with_distance("no leader is known: an election is under way, or no quorum is reached".into()));
         }
+        self.check_own_progress()?;
+        let max_silence = match self.leader {
+            Leader::Me => elections.earliest_failover(),
+            _ => elections.max * READY_ELECTIONS,
+        };
+        match (self.leader, self.age_ms) {
+            (_, age_ms) if u128::from(age_ms) <= max_silence.as_millis() => Ok(()),
+            // The leader that a stored vote names may be long gone.
+            (Leader::Me | Leader::Unknown, _) => {
+                Err(with_distance("this node is leader, but no quorum answers it in time".into()))
+            }
+            (Leader::Other(id), u64::MAX) => Err(format!("node {id}, the last known leader, has sent nothing yet")),
+            (Leader::Other(id), age_ms) => {
+                Err(format!("the newest data from node {id}, the last known leader, is {age_ms} ms old"))
+            }
+        }
+    }
+
+    /// Whether the node syncs and applies the entries that it has. Errors: what has stalled.
+    fn check_own_progress(&self) -> Result<(), String> {
         if let Some(syncing) = self.syncing.filter(|syncing| *syncing >= STALL_LIMIT) {
             let seconds = syncing.as_secs();
             return Err(format!("the disk does not respond: a write to the log has not finished for {seconds} s"));
@@ -88,21 +108,7 @@ impl Vitals {
                  {MAX_APPLY_LAG} for {seconds} s"
             ));
         }
-        let max_silence = match self.leader {
-            Leader::Me => elections.earliest_failover(),
-            _ => elections.max * READY_ELECTIONS,
-        };
-        match (self.leader, self.age_ms) {
-            (_, age_ms) if u128::from(age_ms) <= max_silence.as_millis() => Ok(()),
-            // The leader that a stored vote names may be long gone.
-            (Leader::Me | Leader::Unknown, _) => {
-                Err(with_distance("this node is leader, but no quorum answers it in time".into()))
-            }
-            (Leader::Other(id), u64::MAX) => Err(format!("node {id}, the last known leader, has sent nothing yet")),
-            (Leader::Other(id), age_ms) => {
-                Err(format!("the newest data from node {id}, the last known leader, is {age_ms} ms old"))
-            }
-        }
+        Ok(())
     }
 
     /// Problems that leave the node ready. It still serves reads and deletes, so a load balancer should not take it out.
@@ -117,27 +123,18 @@ impl Vitals {
 /// Tracks the progress of apply, sampled at each health check.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ApplyTracker {
-    /// The applied index at the last sample.
-    applied: Option<u64>,
-    /// When apply was last seen to have moved, or to have nothing to do.
-    progressed_at: Duration,
+    stall: StallTimer,
     /// When it was last seen not to be far behind.
-    caught_up_at: Duration,
+    caught_up_at: Option<Duration>,
 }
 
 impl ApplyTracker {
     /// Notes what is seen now. Returns how long apply has been stalled, and how long it has been lagging.
     fn observe(&mut self, now: Duration, applied: u64, committed: u64) -> (Duration, Duration) {
         let behind = committed.saturating_sub(applied);
-        // An installed snapshot may set it back to where it was, which is progress as well.
-        if behind == 0 || self.applied != Some(applied) {
-            self.progressed_at = now;
-        }
-        if behind <= MAX_APPLY_LAG || self.applied.is_none() {
-            self.caught_up_at = now;
-        }
-        self.applied = Some(applied);
-        (now.saturating_sub(self.progressed_at), now.saturating_sub(self.caught_up_at))
+        let caught_up_at = self.caught_up_at.filter(|_| behind > MAX_APPLY_LAG).unwrap_or(now);
+        self.caught_up_at = Some(caught_up_at);
+        (self.stall.observe(now, applied, behind > 0), now.saturating_sub(caught_up_at))
     }
 }
 
@@ -145,7 +142,18 @@ impl Node {
     /// Whether calls to this node will be answered now. Errors: why not.
     pub fn check_ready(&self) -> Result<Vitals, String> {
         let vitals = self.vitals();
-        vitals.check(self.shared.elections).map(|()| vitals)
+        // Sampled before either check can return, so that its timers miss nothing.
+        let stalls = self.stalls();
+        vitals.check(self.shared.elections)?;
+        stalls.commit.map_or(Ok(vitals), Err)
+    }
+
+    /// Alarms for `meshstore status`: what has stalled here or, on the leader, in another member; and a wrong clock.
+    pub fn health_alarms(&self) -> Vec<String> {
+        let stalls = self.stalls();
+        let own = self.vitals().check_own_progress().err().or(stalls.commit);
+        let own = own.map(|reason| format!("node {} makes no progress: {reason}", self.id()));
+        own.into_iter().chain(stalls.members).chain(self.clock_alarm()).collect()
     }
 
     /// What is measured now. Has to be called regularly: a stall is timed from the first call that saw it.

@@ -11,7 +11,7 @@ use std::{
 use meshstore_api::model::ReadMode;
 use meshstore_platform::{Environment, metrics::Histogram};
 
-use super::health::ApplyTracker;
+use super::{health::ApplyTracker, stalls::ReplicationTimers};
 use crate::Node;
 
 /// The histograms and counters of a node.
@@ -30,6 +30,7 @@ pub struct Measures {
     /// When storage finished its last flush, in milliseconds of the monotonic clock.
     flushed_ms: AtomicU64,
     pub(crate) apply_tracker: Mutex<ApplyTracker>,
+    pub(crate) replication_timers: Mutex<ReplicationTimers>,
 }
 
 /// The counters at one moment.

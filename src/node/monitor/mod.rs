@@ -1,6 +1,7 @@
 //! What a node observes of itself and of its cluster: reports for operators ([`status`], [`health`], [`metrics`], [`spans`],
-//! [`doctor`]), and the alarms that it raises ([`disk_space`], [`divergence`], [`elections`]).
+//! [`doctor`]), and the alarms that it raises ([`clock`], [`disk_space`], [`divergence`], [`elections`], [`stalls`]).
 
+pub(crate) mod clock;
 pub(crate) mod disk_space;
 pub(crate) mod divergence;
 pub(crate) mod doctor;
@@ -8,4 +9,5 @@ pub(crate) mod elections;
 pub(crate) mod health;
 pub(crate) mod metrics;
 pub(crate) mod spans;
+pub(crate) mod stalls;
 pub(crate) mod status;

@@ -8,6 +8,7 @@ pub mod check;
 mod group;
 mod node_interface;
 pub mod receive;
+pub mod report;
 mod unformed;
 
 use std::{collections::BTreeMap, future::Future, sync::Arc};
@@ -24,7 +25,7 @@ use meshstore_api::{
         peer_server::{Peer, PeerServer},
     },
 };
-use meshstore_platform::{Environment, Executor};
+use meshstore_platform::{Clock, Environment, Executor};
 use meshstore_store::codec::DecodeError;
 pub use node_interface::{
     Admission, Adopt, Joined, Newcomer, NodeInfo, ProposalSink, ReadIndexSource, SnapshotProvider, SnapshotResult,
@@ -100,6 +101,7 @@ pub trait Consensus: Send + Sync + 'static {
 pub struct PeerService<C> {
     parts: Arc<PeerParts<C>>,
     executor: Arc<dyn Executor>,
+    clock: Arc<dyn Clock>,
     /// Has one permit, so that one snapshot is received at a time.
     receive_permits: Arc<Semaphore>,
     /// Attempts to receive a snapshot.
@@ -145,6 +147,7 @@ impl<C: Consensus> PeerService<C> {
         Self {
             parts: Arc::new(parts),
             executor: environment.executor.clone(),
+            clock: Arc::clone(&environment.clock),
             receive_permits,
             receive_attempts,
             fetch_permits,
@@ -164,7 +167,7 @@ impl<C: Consensus> Peer for PeerService<C> {
         let PeerParts { identity, standing, addresses, .. } = &*self.parts;
         let directories =
             |by_node: BTreeMap<NodeId, u128>| by_node.into_iter().map(|(node, id)| (node, hex(id))).collect();
-        Ok(Response::new(IdentifyResponse {
+        let mut response = Response::new(IdentifyResponse {
             node_id: identity.node(),
             directory: hex(identity.directory()),
             cluster: identity.cluster().map(hex).unwrap_or_default(),
@@ -178,7 +181,10 @@ impl<C: Consensus> Peer for PeerService<C> {
             feature_level: standing.feature_level(),
             process: identity.process(),
             last_log_index: standing.last_log_index(),
-        }))
+        });
+        let report = report::Report { wall_ms: Some(self.clock.wall_ms()), levels: standing.member_levels() };
+        report.write(response.metadata_mut());
+        Ok(response)
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {

@@ -33,6 +33,10 @@ pub trait NodeInfo: Send + Sync + 'static {
     fn feature_level(&self) -> u32 {
         features::LEVEL
     }
+    /// The feature level that each other member supported when it last answered, by its data directory.
+    fn member_levels(&self) -> BTreeMap<u128, u32> {
+        BTreeMap::new()
+    }
     /// The hash of the state at a log index, if it is known.
     fn state_hash(&self, _index: u64) -> Option<u128> {
         None

@@ -25,13 +25,14 @@ mod schedule;
 mod source;
 mod upload;
 
+pub(crate) use self::document_retention::start_age_marks;
 pub use self::{
     archive::Archives,
     description::{Description, Name},
     document_retention::DocumentExpiry,
     encryption::{Key, Recipients, Sealing},
     location::Location,
-    retention::{Keep, expendable},
+    retention::{Keep, expendable, expendable_at},
     schedule::{Backups, Schedule},
     source::{BackupSource, OnProgress, find, find_of_cluster, is_directory, open},
     upload::upload,

@@ -23,6 +23,8 @@ impl Default for Keep {
 }
 
 const DAY_MS: u64 = 86_400_000;
+/// How far the clock that dated a backup may be ahead of the one that prunes.
+const CLOCK_TOLERANCE_MS: u64 = 60_000;
 
 /// The backups that need not be kept, oldest first. The newest of each cluster is always kept, however old it is. Days
 /// without a backup do not count, so a cluster that does not run loses none.
@@ -34,14 +36,33 @@ pub fn expendable(names: &[Name], keep: Keep) -> Vec<Name> {
     let mut kept = BTreeSet::new();
     for names in clusters.values_mut() {
         names.sort_by(|a, b| b.cmp(a));
-        let newest_ms = names.first().map_or(0, |newest| newest.made_at_ms());
-        kept.extend(names.iter().filter(|name| newest_ms - name.made_at_ms() < DAY_MS));
-        kept.extend(last_of_each(names, keep.daily, |date| (date.year(), date.ordinal())));
-        kept.extend(last_of_each(names, keep.monthly, |date| (date.year(), u16::from(u8::from(date.month())))));
+        // The backup with the highest revision is the newest, whatever the clocks said. If others have later dates, a clock was
+        // wrong, and it is not known which. So the rules are applied both with and without those.
+        let newest = names.iter().max_by_key(|name| (name.revision(), name.made_at_ms()));
+        let newest_ms = newest.map_or(0, |newest| newest.made_at_ms());
+        let not_later: Vec<&Name> = names.iter().copied().filter(|name| name.made_at_ms() <= newest_ms).collect();
+        kept.extend(kept_by_date(names, keep));
+        kept.extend(kept_by_date(&not_later, keep));
     }
     let mut expendable: Vec<Name> = names.iter().filter(|name| !kept.contains(name)).cloned().collect();
     expendable.sort();
     expendable
+}
+
+/// As [`expendable`], but a backup that is dated after `now_ms` makes none expendable that is not. Its clock may have been ahead.
+pub fn expendable_at(names: &[Name], keep: Keep, now_ms: u64) -> Vec<Name> {
+    let is_past = |name: &Name| name.made_at_ms() <= now_ms.saturating_add(CLOCK_TOLERANCE_MS);
+    let (past, future): (Vec<Name>, Vec<Name>) = names.iter().cloned().partition(is_past);
+    [expendable(&past, keep), expendable(&future, keep)].concat()
+}
+
+/// The backups of one cluster that the rules keep. `names`: the latest date first.
+fn kept_by_date<'a>(names: &[&'a Name], keep: Keep) -> Vec<&'a Name> {
+    let latest_ms = names.first().map_or(0, |latest| latest.made_at_ms());
+    let mut kept: Vec<&Name> = names.iter().copied().filter(|name| latest_ms - name.made_at_ms() < DAY_MS).collect();
+    kept.extend(last_of_each(names, keep.daily, |date| (date.year(), date.ordinal())));
+    kept.extend(last_of_each(names, keep.monthly, |date| (date.year(), u16::from(u8::from(date.month())))));
+    kept
 }
 
 /// The newest backup of each of the last periods that have one. `names`: the newest first.
@@ -86,6 +107,20 @@ mod tests {
         assert_eq!((kept.len(), months), (30 + 3 + months, 10));
         assert!(kept.iter().all(|name| name.to_string().contains("T180000") || *name > &names[1_595]), "{kept:?}");
         assert!(gone.windows(2).all(|pair| pair[0] < pair[1]), "oldest first");
+    }
+
+    #[test]
+    fn a_backup_with_a_wrong_date_displaces_no_other() {
+        let name = |hours: u64, revision| Name::new(1_767_225_600_000 + hours * HOUR_MS, revision, 1 << 96).unwrap();
+        let keep = Keep { daily: 2, monthly: 0 };
+        let right = [name(9_000, 1), name(9_024, 2), name(9_048, 3), name(9_049, 5)];
+        assert_eq!(expendable(&right, keep), [right[0].clone()]);
+        let ahead = [right.as_slice(), &[name(18_000, 4)]].concat();
+        assert_eq!(expendable(&ahead, keep), [right[0].clone()]);
+        let newest_ahead = [right.as_slice(), &[name(18_000, 6)]].concat();
+        assert_eq!(expendable_at(&newest_ahead, keep, right[3].made_at_ms()), [right[0].clone()]);
+        let behind = [right.as_slice(), &[name(0, 6)]].concat();
+        assert_eq!(expendable(&behind, keep), [right[0].clone()]);
     }
 
     #[test]

@@ -39,7 +39,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{BackupSource, Description, Keep, Key, Location, Name, Recipients, expendable, upload};
+use super::{BackupSource, Description, Keep, Key, Location, Name, Recipients, expendable_at, upload};
 
 /// How often a leader checks whether something is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -214,7 +214,9 @@ impl Schedule {
                 // While new backups cannot be restored, no old ones are deleted.
                 let is_trial_ok = ledger.trial.as_ref().is_none_or(|trial| !trial.has_failed());
                 ledger.failed = match is_trial_ok {
-                    true => self.prune(&place, &name).await.err().map(|fault| failed(1, fault)),
+                    true => {
+                        self.prune(&place, &name, node.earliest_wall_ms()).await.err().map(|fault| failed(1, fault))
+                    }
                     false => None,
                 };
             }
@@ -244,14 +246,14 @@ impl Schedule {
     }
 
     /// Deletes those of this cluster's backups that need not be kept, but never `newest`.
-    async fn prune(&self, place: &Location, newest: &Name) -> Result<(), Fault> {
+    async fn prune(&self, place: &Location, newest: &Name, now_ms: u64) -> Result<(), Fault> {
         let (mut complete, mut unfinished) = place.look().await?;
         complete.retain(|name| name.cluster() == newest.cluster());
         unfinished.retain(|name| {
-            name.cluster() == newest.cluster() && name.made_at_ms() + UNFINISHED_MS < newest.made_at_ms()
+            name.cluster() == newest.cluster() && name.made_at_ms() + UNFINISHED_MS < newest.made_at_ms().min(now_ms)
         });
         let keep = Keep { daily: self.config.keep_daily, monthly: self.config.keep_monthly };
-        for name in expendable(&complete, keep).into_iter().filter(|name| name != newest).chain(unfinished) {
+        for name in expendable_at(&complete, keep, now_ms).into_iter().filter(|name| name != newest).chain(unfinished) {
             place.delete(&name).await?;
             tracing::info!(backup = %name, "deleted an old backup");
         }

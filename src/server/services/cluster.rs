@@ -89,6 +89,7 @@ impl handlers::Cluster for Cluster {
         status.encryption = self.node.encryption_status();
         let mut status = latest::StatusResponse::from(status);
         status.old_key_ids = self.node.old_key_ids();
+        status.alarms.extend(self.node.health_alarms());
         status.alarms.extend(self.node.key_alarm());
         status.alarms.extend(issuer_alarms(&self.node));
         if let Some(pending) =

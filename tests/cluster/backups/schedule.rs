@@ -77,6 +77,8 @@ async fn what_fails_is_told_and_tried_again() {
 async fn who_is_down_before_the_first_backup_is_named() {
     let mut cluster = Cluster::start(3, EAGER).await;
     cluster.kill_all();
+    // As after an upgrade that node 3 has missed.
+    cluster.nodes.iter().for_each(|node| node.forget_member_levels());
     let toml = cluster.nodes[0].toml.clone();
     let own = fs::read_to_string(&toml).unwrap();
     fs::write(&toml, own + "[backup]\nplace = \"kept\"\nevery_s = 1\ntrial_every = 0\n").unwrap();

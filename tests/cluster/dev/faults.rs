@@ -14,10 +14,10 @@ use meshstore::{
     model::document::{FindAndUpdate, Modification},
     testing::Cluster,
 };
-use meshstore_test_support::processes::until;
+use meshstore_test_support::processes::{run, until};
 use serde_json::json;
 
-use super::{start, status};
+use super::{node_status, start, status};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -128,6 +128,23 @@ async fn a_full_disk_refuses_writes_but_not_deletes() {
     state.delete("key").await.unwrap();
     cluster.heal();
     state.put("more", "value").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
+async fn status_and_doctor_name_a_follower_whose_disk_hangs() {
+    let cluster = start(&[]);
+    let follower = cluster.leader() % 3 + 1;
+    cluster.slow_disk(follower, HOUR);
+    patient(&cluster).state().put("key", "value").await.unwrap();
+    let behind = format!("node {follower} does not catch up");
+    let report =
+        until("the leader's alarm", async || Some(node_status(&cluster)).filter(|text| text.contains(&behind))).await;
+    assert!(report.contains(&format!("node {follower} makes no progress: the disk does not respond")), "{report}");
+    let (code, findings, _) = run(&["--endpoints", &cluster.endpoints().join(","), "doctor"]);
+    assert!(code == 5 && findings.contains(&behind), "{findings}");
+    cluster.heal();
+    until("the alarms to end", async || (!node_status(&cluster).contains("ALARM")).then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,7 @@
 //! `meshstore dev`, through the command line and through the fixture of the Rust client.
 
 mod check;
+mod clocks;
 mod example;
 mod faults;
 mod lifecycle;
@@ -11,7 +12,7 @@ use std::{
 };
 
 use meshstore::testing::Cluster;
-use meshstore_test_support::processes::binary;
+use meshstore_test_support::processes::{binary, run};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -21,6 +22,11 @@ fn start(options: &[&str]) -> Cluster {
 
 fn status(cluster: &Cluster) -> Value {
     serde_json::from_str(&cluster.run(["status", "--json"])).unwrap()
+}
+
+/// What `meshstore status` prints. It has the alarms, unlike the status of the supervisor.
+fn node_status(cluster: &Cluster) -> String {
+    run(&["--endpoints", &cluster.endpoints().join(","), "status"]).1
 }
 
 /// A working directory, and temporary files among which no other test's cluster is found.

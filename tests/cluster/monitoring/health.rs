@@ -9,7 +9,7 @@ use meshstore::{
 };
 use meshstore_test_support::{
     keys::KeyFile,
-    processes::{Cluster, Settings, http_get, until},
+    processes::{Cluster, Settings, http_get, http_post, run, until},
 };
 use serde_json::Value;
 use tokio_stream::StreamExt;
@@ -66,6 +66,31 @@ async fn a_node_without_a_quorum_says_so_and_why() {
     }
     let serves = async || health(&client, "").await.filter(|status| *status == ServingStatus::Serving);
     until("the node to serve again", serves).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_of_a_new_cluster_says_for_whom_it_waits() {
+    let mut cluster = Cluster::new(2, Settings::default());
+    let missing = format!("node 2 at {}", cluster.node(2).peer);
+    let node = cluster.node(1);
+    node.start();
+    let call = async || http_post(&node.client, "/v3/kv/range", "{}").await;
+    let answers = [until("the node to refuse a call", call).await, http_get(&node.http, "/readyz").await.unwrap()];
+    for (code, text) in answers {
+        assert!(code == 503 && text.contains("node 1 is waiting for") && text.contains(&missing), "{code} {text}");
+    }
+    for (command, exit_code) in
+        [(&["status"][..], 4), (&["doctor"], 5), (&["--timeout", "500ms", "state", "get", "a"], 4)]
+    {
+        let (code, out, error) = run(&[&["--endpoints", &node.client], command].concat());
+        assert!(code == exit_code && format!("{out}{error}").contains(&missing), "{command:?}: {code} {out} {error}");
+    }
+    // A client that was refused goes on by itself.
+    let client = node.pinned();
+    assert!(client.cluster().status_of_all(false).await[0].1.is_err());
+    cluster.node(2).start();
+    cluster.node(1).ready().await;
+    client.state().put("a", "1").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

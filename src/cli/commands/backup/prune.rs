@@ -1,15 +1,16 @@
 //! `meshstore backup prune`: deletes the backups that the retention rules do not keep.
 
 use meshstore_platform::Environment;
-use meshstore_server::backup::{Keep, Location, expendable};
+use meshstore_server::backup::{Keep, Location, expendable_at};
 use serde_json::json;
 
 use crate::{failure::Failure, output::Output};
 
 pub(super) async fn prune(out: &Output, place: &str, keep: Keep, dry_run: bool) -> Result<(), Failure> {
-    let place = Location::open(&Environment::real().disk, place)?;
+    let environment = Environment::real();
+    let place = Location::open(&environment.disk, place)?;
     let names = place.names().await?;
-    let expired = expendable(&names, keep);
+    let expired = expendable_at(&names, keep, environment.clock.wall_ms());
     for name in expired.iter().filter(|_| !dry_run) {
         place.delete(name).await?;
     }

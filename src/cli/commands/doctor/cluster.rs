@@ -11,7 +11,8 @@ use meshstore_api::{
     model::features,
     proto::{status::is_endpoint_error, v1::ExamineResponse},
 };
-use meshstore_client::{Client, Status};
+use meshstore_client::{Client, Status, latest_status_of_all};
+use meshstore_node::{CATCH_UP_ALARM, CLOCK_ALARM};
 use meshstore_platform::{Clock, clock::RealClock};
 
 use super::{
@@ -25,6 +26,7 @@ use super::{
     },
 };
 use crate::{
+    commands::status::waiting_reason,
     failure::Failure,
     output::{time, visible},
     session::Session,
@@ -61,11 +63,15 @@ type Answers = [(String, meshstore_api::Result<Status>)];
 /// Errors: `Unavailable` if no node answers; the caller is not known or not allowed.
 pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> {
     let client = &session.reader()?;
-    let answers = client.cluster().status_of_all(false).await;
+    let answers = latest_status_of_all(&client.cluster(), false).await;
+    let alarms = answers.iter().filter_map(|(_, status)| status.as_ref().ok()).flat_map(|status| &status.alarms);
+    let alarms: BTreeSet<String> = alarms.cloned().collect();
+    let answers: Vec<_> = answers.into_iter().map(|(address, status)| (address, status.map(Status::from))).collect();
     let answered = answers.iter().filter_map(|(address, status)| Some((address, status.as_ref().ok()?)));
     let statuses: BTreeMap<_, _> = answered.map(|(address, status)| (status.node_id, (address, status))).collect();
     let Some((_, newest)) = statuses.values().max_by_key(|(_, status)| (status.term, status.last_log_index)) else {
-        return Err(no_answer_failure(&answers));
+        let waiting = waiting_nodes(&answers);
+        return if waiting.is_empty() { Err(no_answer_failure(&answers)) } else { Ok(waiting) };
     };
     let mut nodes = Vec::new();
     let mut unexamined = Vec::new();
@@ -94,8 +100,10 @@ pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> 
     }
     findings.extend(endpoints(&answers, newest));
     findings.extend(unexamined);
+    findings.extend(waiting_nodes(&answers));
     // Without a quorum no node is ready, which says nothing new.
     findings.extend(nodes.iter().filter(|_| !quorum.is_lost()).filter_map(unready));
+    findings.extend(alarms.iter().map(String::as_str).filter_map(alarm_finding));
     let all_statuses: Vec<_> = statuses.values().map(|(_, status)| *status).collect();
     findings.push(versions(&all_statuses, &nodes).needing_all_voters());
     findings.extend(settings(&nodes).into_iter().map(Finding::needing_all_voters));
@@ -128,6 +136,22 @@ async fn unfinished_erasure(client: &Client) -> Option<Finding> {
         Err(error) => format!("cannot tell whether the last erasure is complete: {error}"),
     };
     Some(Finding::ok("erasure", seen).warning("`meshstore erase --status` says what it waits for"))
+}
+
+/// The nodes that run, but have not found their cluster yet.
+fn waiting_nodes(answers: &Answers) -> Vec<Finding> {
+    let reasons = answers.iter().filter_map(|(_, answer)| waiting_reason(answer.as_ref().err()?));
+    let advice = "start the nodes that it names and open their peer ports, or correct the addresses in cluster.toml";
+    reasons.map(|reason| Finding::ok("members", reason).problem(advice)).collect()
+}
+
+/// The finding for an alarm about something that only a node can see, because it takes time to observe.
+fn alarm_finding(alarm: &str) -> Option<Finding> {
+    if alarm.starts_with(CLOCK_ALARM) {
+        return Some(Finding::ok("clocks", alarm).problem("synchronise the clock of that machine with NTP"));
+    }
+    let advice = "check its disk, and whether the link from the leader carries large packets";
+    alarm.contains(CATCH_UP_ALARM).then(|| Finding::ok("members", alarm).problem(advice))
 }
 
 fn no_answer_failure(answers: &Answers) -> Failure {

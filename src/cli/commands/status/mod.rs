@@ -5,8 +5,9 @@ mod compare;
 use std::time::Duration;
 
 use clap::Args;
-use meshstore_api::{model::features, proto::latest::StatusResponse as NodeStatus};
+use meshstore_api::{Error, model::features, proto::latest::StatusResponse as NodeStatus};
 use meshstore_client::{Client, DiskSpace, ReadMode, ScheduledBackups, latest_status_of_all, mailbox::MailboxTotals};
+use meshstore_node::identity::WAITING;
 use serde_json::{Value, json};
 
 use self::compare::{Comparison, compare, poll_until_comparable, without_quorum};
@@ -37,6 +38,12 @@ type Responses = Vec<(String, meshstore_api::Result<NodeStatus>)>;
 /// The statuses of the nodes that responded.
 fn alive(responses: &Responses) -> impl Iterator<Item = &NodeStatus> {
     responses.iter().filter_map(|(_, answer)| answer.as_ref().ok())
+}
+
+/// What a node is waiting for, if it has refused a call because it has not found its cluster yet.
+pub(super) fn waiting_reason(error: &Error) -> Option<&str> {
+    let Error::Unavailable { reason, .. } = error else { return None };
+    reason.contains(WAITING).then_some(reason.as_str())
 }
 
 impl Status {
@@ -76,7 +83,11 @@ impl Status {
                 + &mailboxes.as_ref().map(mailboxes_text).unwrap_or_default()
         })?;
         if !responses.iter().any(|(_, answer)| answer.is_ok()) {
-            return Err(Failure::Unavailable("no node answers".into()));
+            let waiting = responses.iter().find_map(|(_, answer)| waiting_reason(answer.as_ref().err()?));
+            return Err(Failure::Unavailable(match waiting {
+                Some(reason) => format!("no node serves yet: {}", output::visible(reason)),
+                None => "no node answers".into(),
+            }));
         }
         let without_quorum = without_quorum(&responses);
         match comparison {
@@ -284,6 +295,7 @@ fn text(responses: &Responses, hash: Option<&Comparison>) -> String {
     ];
     columns.extend(hash.map(|_| "state hash"));
     let rows = responses.iter().map(|(address, answer)| match answer {
+        Err(error) if waiting_reason(error).is_some() => vec![address.clone(), "?".into(), "waiting".into()],
         Err(_) => vec![address.clone(), "?".into(), "unreachable".into()],
         Ok(status) => {
             let mut row = vec![address.clone(), status.node_id.to_string(), output::cell(&status.role)];

@@ -33,9 +33,10 @@ use meshstore_api::{
 };
 use meshstore_domain::{
     Write,
+    ages::AgeMarks,
     documents::retention::{
         Policy,
-        expiry::{ExpiredDocument, MAX_BATCH, ScanResult, delete, scan},
+        expiry::{ExpiredDocument, MAX_BATCH, ScanResult, delete, scan_by_ages},
         {self},
     },
     refusal,
@@ -88,19 +89,29 @@ struct CollectionState {
 impl DocumentExpiry {
     /// Does what is due, whenever this node leads.
     pub async fn run(self, node: Node) {
+        let marks = start_age_marks(&node);
         let mut states = HashMap::new();
+        let mut checked_at_ms = 0;
         loop {
             sleep(CHECK_INTERVAL).await;
-            if node.leads().is_none() {
+            let now_ms = node.earliest_wall_ms();
+            // What is known of quiet stretches is void once the time has been set back.
+            let is_set_back = now_ms < std::mem::replace(&mut checked_at_ms, now_ms);
+            if node.leads().is_none() || now_ms == 0 || is_set_back {
                 states.clear();
-            } else if let Err(error) = self.run_due(&node, &mut states).await {
+            } else if let Err(error) = self.run_due(&node, &marks, &mut states).await {
                 tracing::debug!(error = redact::error(&error), "looking for expired documents failed; trying again");
             }
         }
     }
 
     /// Makes the passes that are due. `states`: by collection.
-    async fn run_due(&self, node: &Node, states: &mut HashMap<String, CollectionState>) -> Result<()> {
+    async fn run_due(
+        &self,
+        node: &Node,
+        marks: &AgeMarks,
+        states: &mut HashMap<String, CollectionState>,
+    ) -> Result<()> {
         let (_, accounts) = crate::execution::blocking(|| node.accounts(&[retention::SCOPE]));
         if accounts.iter().flatten().all(|account| account.count == 0) {
             states.clear();
@@ -119,7 +130,7 @@ impl DocumentExpiry {
                 continue;
             }
             let stretches = previous.map(|previous| previous.stretches.clone()).unwrap_or_default();
-            let (pause, stretches) = self.pass(node, policy, stretches).await.unwrap_or_else(|error| {
+            let (pause, stretches) = self.pass(node, marks, policy, stretches).await.unwrap_or_else(|error| {
                 tracing::debug!(
                     collection,
                     error = redact::error(&error),
@@ -135,9 +146,16 @@ impl DocumentExpiry {
 
     /// Goes through a collection without its quiet stretches. Returns the pause until the next pass, and what is known of the
     /// collection now.
-    async fn pass(&self, node: &Node, policy: Policy, stretches: Stretches) -> Result<(Duration, Stretches)> {
+    async fn pass(
+        &self,
+        node: &Node,
+        marks: &AgeMarks,
+        policy: Policy,
+        stretches: Stretches,
+    ) -> Result<(Duration, Stretches)> {
         let before = policy.retained.clone();
-        let mut pass = Pass { expiry: self, node, findings: Findings::default(), batch: vec![], bytes: 0, policy };
+        let mut pass =
+            Pass { expiry: self, node, marks, findings: Findings::default(), batch: vec![], bytes: 0, policy };
         let result = pass.run(stretches).await;
         let Findings { held, held_by, undated, deleted, scan_time } = pass.findings;
         let (problem, stretches) = match result {
@@ -167,6 +185,14 @@ impl DocumentExpiry {
     }
 }
 
+/// Starts the sweep that stores the marks for jobs that delete by age.
+pub(crate) fn start_age_marks(node: &Node) -> AgeMarks {
+    let log_clock = node.clone();
+    let marks = AgeMarks::new(move || log_clock.log_time_ms());
+    node.spawn_sweep("marks for timestamps in the future", marks.clone());
+    marks
+}
+
 /// The findings of a pass.
 #[derive(Default)]
 struct Findings {
@@ -184,6 +210,7 @@ struct Findings {
 struct Pass<'p> {
     expiry: &'p DocumentExpiry,
     node: &'p Node,
+    marks: &'p AgeMarks,
     policy: Policy,
     findings: Findings,
     /// The documents to archive and delete next, and their size.
@@ -198,7 +225,7 @@ impl Pass<'_> {
         let mut after_id = Bytes::new();
         for stretch in stretches.into_iter() {
             let until = stretch.until.clone();
-            if stretch.quiet_until_ms > self.node.wall_ms() {
+            if stretch.quiet_until_ms > self.node.earliest_wall_ms() {
                 new_stretches.push(stretch);
             } else {
                 loop {
@@ -222,11 +249,11 @@ impl Pass<'_> {
     /// Examines the next documents.
     async fn scan_next(&mut self, after_id: Bytes, until: Option<Bytes>) -> Result<ScanResult> {
         let view = self.node.local_view()?;
-        let now_ms = self.node.wall_ms();
+        let ages = self.marks.ages(&view, self.node.earliest_wall_ms())?;
         let policy = self.policy.clone();
         let timed_scan = move || {
             let began = Instant::now();
-            (scan(&view, &policy, &after_id, until.as_deref(), now_ms), began.elapsed())
+            (scan_by_ages(&view, &policy, &after_id, until.as_deref(), &ages), began.elapsed())
         };
         let (part, scan_time) = self.node.run_blocking("retention of documents", timed_scan).await?;
         let part = part?.ok_or_else(retention_changed)?;

@@ -65,6 +65,7 @@ fn write_node(node: &Node, status: &Status, text: &mut Text) {
     ];
     gauges(text, rows);
     text.seconds("data_age_seconds", "How old the data here may be.", node.age_ms());
+    text.seconds("clock_skew_seconds", "How far this node's clock is from the cluster's time.", node.clock_skew_ms());
     let unreachable = node.security().map_or(0, |security| security.unreachable_issuers().len());
     gauges(text, [("issuers_unreachable", "Issuers of tokens whose keys this node cannot fetch.", unreachable as u64)]);
     if let Some(at_ms) = node.certificate_expires_at_ms() {

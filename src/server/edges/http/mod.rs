@@ -45,7 +45,8 @@ pub struct MetricSources {
 /// The phase of the node's life.
 #[derive(Clone)]
 enum Phase {
-    Starting,
+    /// With what the node is waiting for, if it waits for other nodes.
+    Starting(watch::Receiver<Option<String>>),
     Serving {
         node: Node,
         sources: MetricSources,
@@ -59,6 +60,7 @@ enum Phase {
 /// The HTTP listener of a node. It ends with its runtime.
 pub struct Http {
     phase: watch::Sender<Phase>,
+    waiting: watch::Sender<Option<String>>,
 }
 
 /// Tells whether the node of an HTTP listener is ready.
@@ -69,7 +71,9 @@ impl Readiness {
     pub(crate) fn check(&self) -> Result<Vitals, String> {
         let phase = self.0.borrow().clone();
         match phase {
-            Phase::Starting => Err("starting: recovering the log, or waiting for the other nodes".into()),
+            Phase::Starting(waiting) => {
+                Err(format!("starting: {}", waiting.borrow().as_deref().unwrap_or("opening the data directory")))
+            }
             Phase::Stopping => Err("stopping".into()),
             Phase::Serving { node, .. } => node.check_ready(),
         }
@@ -79,7 +83,7 @@ impl Readiness {
     pub(crate) fn node(&self) -> Option<Node> {
         match &*self.0.borrow() {
             Phase::Serving { node, .. } => Some(node.clone()),
-            Phase::Starting | Phase::Stopping => None,
+            Phase::Starting(_) | Phase::Stopping => None,
         }
     }
 }
@@ -87,7 +91,13 @@ impl Readiness {
 impl Http {
     /// A listener that does not listen yet.
     pub(crate) fn new() -> Self {
-        Self { phase: watch::Sender::new(Phase::Starting) }
+        let waiting = watch::Sender::new(None);
+        Self { phase: watch::Sender::new(Phase::Starting(waiting.subscribe())), waiting }
+    }
+
+    /// Where a starting node says which other nodes it is waiting for.
+    pub(crate) fn waiting(&self) -> watch::Sender<Option<String>> {
+        self.waiting.clone()
     }
 
     /// What `/readyz` says, for others in this process.

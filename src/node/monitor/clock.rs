@@ -1,0 +1,424 @@
+//! Cluster time: the wall time that stamps writes, and by which data is deleted for its age.
+//!
+//! One wall clock is not trusted with that. If it is ahead, everything looks old; if it is behind, new writes look old once it is
+//! corrected. So a node keeps *bounds* of the true time, as offsets from its monotonic clock. It stamps with the latest and
+//! deletes by the earliest, so that doubt can only delay a deletion. While all clocks agree, both are the node's own clock.
+//!
+//! * **In a cluster** the bounds come from the clocks of a majority of the voters. One wrong clock moves neither bound, and
+//!   clocks that agree after a month of downtime are believed at once. If too few voters answer to outvote a wrong clock, the
+//!   monotonic clock decides between them.
+//! * **A single voter** has only its monotonic clock, and the last timestamp in its log. A step away from these is believed once it
+//!   has lasted as long as it is large, but at most [`STEP_DOUBT`], or [`START_DOUBT`] if it happened while the node was down.
+//!   The same holds among voters whose release does not report its clock.
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use meshstore_api::model::consensus_log::RaftPayload;
+use meshstore_platform::Clock;
+use meshstore_raft::log::Log;
+
+use crate::Node;
+
+/// Clocks that are at most this far apart agree.
+const TOLERANCE_MS: u64 = 2_000;
+/// A clock that is wrong by more than this raises an alarm.
+const ALARM_MS: u64 = 60_000;
+/// The longest time for which a running node doubts a step of its clock.
+const STEP_DOUBT: Duration = Duration::from_secs(86_400);
+/// The same after a start. Downtime looks like a step, so this only gives the machine time to synchronise its clock.
+const START_DOUBT: Duration = Duration::from_secs(600);
+/// How many entries at the end of the log are searched for a timestamp. Those of elections have none.
+const SEARCHED_ENTRIES: u64 = 64;
+
+/// How the alarm about a wrong clock begins.
+pub const CLOCK_ALARM: &str = "the clock of node ";
+
+/// A wall time minus this node's monotonic time, in milliseconds. It stays the same until that clock is stepped.
+pub(crate) type Offset = i64;
+
+/// The offset of a wall clock that was read at a monotonic time.
+pub(crate) fn offset(wall_ms: u64, monotonic: Duration) -> Offset {
+    signed(wall_ms.into()).saturating_sub(signed(monotonic.as_millis()))
+}
+
+fn signed(ms: u128) -> i64 {
+    i64::try_from(ms).unwrap_or(i64::MAX)
+}
+
+fn agree(one: Offset, other: Offset) -> bool {
+    one.abs_diff(other) <= TOLERANCE_MS
+}
+
+/// The true time is between these.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Bounds {
+    earliest: Offset,
+    latest: Offset,
+}
+
+/// What the bounds rest on.
+#[derive(Clone, Copy, Debug)]
+enum Witness {
+    Majority(Bounds),
+    /// This node's clock as it was last believed, and a step away from that.
+    Own {
+        believed: Offset,
+        step: Option<Step>,
+    },
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Step {
+    to: Offset,
+    /// The monotonic time from which it is believed.
+    believed_at: Duration,
+    /// Whether the time for which the node was idle or down would explain it.
+    may_be_downtime: bool,
+}
+
+impl Step {
+    fn new(from: Offset, to: Offset, now: Duration, max_doubt: Duration) -> Self {
+        let doubt = Duration::from_millis(from.abs_diff(to)).min(max_doubt);
+        Self { to, believed_at: now + doubt, may_be_downtime: false }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct State {
+    witness: Witness,
+    /// Whether a majority of the voters has answered since the start.
+    is_checked: bool,
+}
+
+/// The result of asking the other voters for their clocks, all at once.
+#[derive(Debug, Default)]
+pub(crate) struct Poll {
+    /// How many voters there are.
+    pub(crate) voters: usize,
+    /// Whether this node is one of them.
+    pub(crate) is_voter: bool,
+    /// One for each other voter that has answered; `None` if its release does not report its clock.
+    pub(crate) answers: Vec<Option<Offset>>,
+}
+
+/// How far this node's clock is from the time that it uses.
+struct Skew {
+    ahead_ms: i64,
+    /// What it is compared with, and what follows.
+    reference: &'static str,
+}
+
+/// The cluster time of a node. As a [`Clock`], it shows the time for timestamps.
+pub(crate) struct ClusterClock {
+    machine: Arc<dyn Clock>,
+    state: Mutex<State>,
+}
+
+impl ClusterClock {
+    /// `last_stamp_ms`: the last timestamp in the log.
+    pub(crate) fn new(machine: Arc<dyn Clock>, last_stamp_ms: Option<u64>) -> Self {
+        let now = machine.monotonic();
+        let own = offset(machine.wall_ms(), now);
+        let believed = last_stamp_ms.map_or(own, |stamp_ms| offset(stamp_ms, now));
+        let step = Step { may_be_downtime: own > believed, ..Step::new(believed, own, now, START_DOUBT) };
+        let state = State { witness: Witness::Own { believed, step: Some(step) }, is_checked: false };
+        Self { machine, state: Mutex::new(state) }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Moves the bounds to what a poll has found.
+    pub(crate) fn observe(&self, poll: &Poll) {
+        let now = self.machine.monotonic();
+        let own = offset(self.machine.wall_ms(), now);
+        let majority = poll.voters / 2 + 1;
+        if poll.answers.len() + usize::from(poll.is_voter) < majority {
+            return;
+        }
+        let mut clocks: Vec<Offset> =
+            poll.answers.iter().flatten().copied().chain(poll.is_voter.then_some(own)).collect();
+        clocks.sort_unstable();
+        let is_alone = poll.is_voter && poll.voters == 1;
+        let reached_by_majority = clocks.iter().nth_back(majority - 1).filter(|_| !is_alone);
+        let not_passed_by_majority = clocks.get(majority - 1);
+        let mut state = self.state();
+        state.is_checked = true;
+        state.witness = match (reached_by_majority.zip(not_passed_by_majority), state.witness) {
+            (Some((&earliest, &latest)), before) => Witness::Majority(narrow(Bounds { earliest, latest }, before)),
+            (None, Witness::Own { believed, step }) => follow(own, believed, step, now),
+            (None, Witness::Majority(Bounds { earliest, latest })) if is_alone => {
+                follow(own, own.max(earliest).min(latest), None, now)
+            }
+            (None, before) => before,
+        };
+    }
+
+    /// Whether a majority has answered, and this node's clock agrees with both bounds.
+    pub(crate) fn is_settled(&self) -> bool {
+        let now = self.machine.monotonic();
+        let Bounds { earliest, latest } = self.bounds(offset(self.machine.wall_ms(), now));
+        self.state().is_checked && agree(earliest, latest) && self.skew().is_none()
+    }
+
+    fn bounds(&self, own: Offset) -> Bounds {
+        let or_own = |bound: Offset| if agree(own, bound) { own } else { bound };
+        match self.state().witness {
+            Witness::Majority(Bounds { earliest, latest }) => {
+                Bounds { earliest: or_own(earliest), latest: or_own(latest) }
+            }
+            Witness::Own { believed, .. } => {
+                Bounds { earliest: or_own(believed).min(own), latest: or_own(believed).max(own) }
+            }
+        }
+    }
+
+    /// One of the bounds, in milliseconds since 1970.
+    fn read(&self, bound: fn(Bounds) -> Offset) -> u64 {
+        let now = self.machine.monotonic();
+        let bounds = self.bounds(offset(self.machine.wall_ms(), now));
+        u64::try_from(signed(now.as_millis()).saturating_add(bound(bounds))).unwrap_or(0)
+    }
+
+    /// A time that has certainly come; 0 until a majority has answered.
+    pub(crate) fn earliest_ms(&self) -> u64 {
+        let is_checked = self.state().is_checked;
+        if is_checked { self.read(|bounds| bounds.earliest) } else { 0 }
+    }
+
+    fn skew(&self) -> Option<Skew> {
+        let now = self.machine.monotonic();
+        let own = offset(self.machine.wall_ms(), now);
+        let witness = self.state().witness;
+        let (from, reference) = match witness {
+            Witness::Majority(Bounds { earliest, latest }) if agree(earliest, latest) => {
+                (earliest, "the majority's, whose time the node uses instead")
+            }
+            Witness::Majority(Bounds { earliest, latest }) => (
+                if own.abs_diff(earliest) > own.abs_diff(latest) { earliest } else { latest },
+                "that of another voter, and no majority agrees on the time, so deletions by age may be late",
+            ),
+            Witness::Own { step: Some(step), .. } if step.may_be_downtime && agree(own, step.to) => return None,
+            Witness::Own { believed, .. } => {
+                (believed, "its earlier time, and no other clock confirms the step, so deletions by age may be late")
+            }
+        };
+        (!agree(own, from)).then(|| Skew { ahead_ms: own.saturating_sub(from), reference })
+    }
+
+    fn alarm(&self, node_id: u64) -> Option<String> {
+        let Skew { ahead_ms, reference } = self.skew().filter(|skew| skew.ahead_ms.unsigned_abs() > ALARM_MS)?;
+        let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
+        let amount = match ahead_ms.unsigned_abs().saturating_add(30_000) / 60_000 {
+            minutes @ ..120 => format!("{minutes} min"),
+            minutes @ ..2_880 => format!("{} h", minutes / 60),
+            minutes => format!("{} days", minutes / 1_440),
+        };
+        Some(format!("{CLOCK_ALARM}{node_id} is {amount} {direction} {reference}"))
+    }
+}
+
+impl Clock for ClusterClock {
+    fn wall_ms(&self) -> u64 {
+        self.read(|bounds| bounds.latest)
+    }
+
+    fn random(&self) -> u128 {
+        self.machine.random()
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.machine.monotonic()
+    }
+}
+
+/// The bounds after a majority has shown `found`.
+fn narrow(found: Bounds, before: Witness) -> Bounds {
+    let Witness::Majority(before) = before else { return found };
+    if !agree(found.earliest, found.latest) && agree(before.earliest, before.latest) {
+        // The voters that answer disagree, so the time on which they agreed before is carried on.
+        let carried = before.earliest.max(found.earliest).min(found.latest);
+        return Bounds { earliest: carried, latest: carried };
+    }
+    // Each poll has its own delays. Jobs start again when the time goes back, so it must not jitter.
+    let is_jitter = |old: Offset, new: Offset| old.abs_diff(new) <= TOLERANCE_MS / 2;
+    if is_jitter(before.earliest, found.earliest) && is_jitter(before.latest, found.latest) { before } else { found }
+}
+
+/// Follows this node's own clock, and a step of it only when that has lasted.
+fn follow(own: Offset, believed: Offset, step: Option<Step>, now: Duration) -> Witness {
+    let step = step.filter(|step| agree(own, step.to)).unwrap_or_else(|| Step::new(believed, own, now, STEP_DOUBT));
+    if agree(own, believed) || now >= step.believed_at {
+        Witness::Own { believed: own, step: None }
+    } else {
+        Witness::Own { believed, step: Some(step) }
+    }
+}
+
+/// The last timestamp in a log. Damage is left for Raft to report.
+pub(crate) fn last_stamp_ms(log: &Log) -> Option<u64> {
+    let last = log.last()?.index;
+    let first = log.first_index().max(last.saturating_sub(SEARCHED_ENTRIES));
+    (first..=last).rev().find_map(|index| {
+        let entry = log.entries(index..index + 1, 0).ok()?.pop()?.opened().ok()?;
+        let RaftPayload::Batch(batch) = entry.payload else { return None };
+        Some(batch.wall_ms)
+    })
+}
+
+impl Node {
+    /// The time by which data may be deleted for its age, in milliseconds since 1970. Unlike [`Node::wall_ms`], it is never ahead
+    /// because one clock is. It is 0 until a majority of the voters has answered this node.
+    pub fn earliest_wall_ms(&self) -> u64 {
+        self.shared.cluster_clock.earliest_ms()
+    }
+
+    /// How far the clock of this machine is from the time of the cluster, in milliseconds; 0 if they agree.
+    pub fn clock_skew_ms(&self) -> u64 {
+        self.shared.cluster_clock.skew().map_or(0, |skew| skew.ahead_ms.unsigned_abs())
+    }
+
+    /// What is wrong with the clock of this machine.
+    pub(crate) fn clock_alarm(&self) -> Option<String> {
+        self.shared.cluster_clock.alarm(self.id())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+
+    use super::*;
+
+    const START_MS: i64 = 1_800_000_000_000;
+    const MINUTE: i64 = 60_000;
+    const DAY: i64 = 86_400_000;
+    const YEAR: i64 = 365 * DAY;
+
+    #[derive(Default)]
+    struct Machine {
+        passed_ms: AtomicI64,
+        ahead_ms: AtomicI64,
+    }
+
+    impl Clock for Machine {
+        fn wall_ms(&self) -> u64 {
+            (START_MS + self.passed_ms.load(Relaxed) + self.ahead_ms.load(Relaxed)).cast_unsigned()
+        }
+
+        fn random(&self) -> u128 {
+            0
+        }
+
+        fn monotonic(&self) -> Duration {
+            Duration::from_millis(self.passed_ms.load(Relaxed).cast_unsigned())
+        }
+    }
+
+    /// A voter. All times are differences from the true time.
+    struct Voter {
+        machine: Arc<Machine>,
+        clock: ClusterClock,
+        voters: usize,
+    }
+
+    impl Voter {
+        fn start(voters: usize, ahead_ms: i64, last_stamp: Option<i64>) -> Self {
+            let machine = Arc::new(Machine { ahead_ms: ahead_ms.into(), ..Machine::default() });
+            let last_stamp_ms = last_stamp.map(|stamp| (START_MS + stamp).cast_unsigned());
+            Self { clock: ClusterClock::new(Arc::<Machine>::clone(&machine), last_stamp_ms), machine, voters }
+        }
+
+        fn set_clock(&self, ahead_ms: i64) {
+            self.machine.ahead_ms.store(ahead_ms, Relaxed);
+        }
+
+        /// The errors of the times for deletions and for timestamps.
+        fn errors(&self) -> [i64; 2] {
+            let true_ms = START_MS + self.machine.passed_ms.load(Relaxed);
+            [self.clock.earliest_ms(), self.clock.wall_ms()].map(|ms| ms.cast_signed() - true_ms)
+        }
+
+        fn poll_after(&self, ms: i64, others: &[i64]) -> [i64; 2] {
+            self.machine.passed_ms.fetch_add(ms, Relaxed);
+            let answers = others.iter().map(|ahead_ms| Some(START_MS + ahead_ms)).collect();
+            self.clock.observe(&Poll { voters: self.voters, is_voter: true, answers });
+            self.errors()
+        }
+    }
+
+    #[test]
+    fn one_wrong_clock_of_three_changes_nothing_however_long_it_is_wrong() {
+        for (wrong, words) in [(YEAR, "365 days ahead of the majority's"), (-YEAR, "365 days behind the majority's")] {
+            let voter = Voter::start(3, 0, None);
+            assert_eq!(voter.poll_after(0, &[0, wrong]), [0, 0]);
+            assert_eq!(voter.poll_after(DAY, &[wrong]), [0, 0], "the third voter is down");
+            assert_eq!(voter.clock.alarm(1), None);
+            voter.set_clock(wrong);
+            assert_eq!(voter.errors(), [0, 0], "before the next poll");
+            for others in [&[0, 0][..], &[0], &[]] {
+                assert_eq!(voter.poll_after(2 * DAY, others), [0, 0]);
+                assert!(voter.clock.alarm(1).unwrap().contains(words));
+            }
+            voter.set_clock(0);
+            assert!(voter.clock.alarm(1).is_none() && voter.clock.is_settled());
+        }
+    }
+
+    #[test]
+    fn after_a_start_only_a_majority_sets_the_time() {
+        let voter = Voter::start(3, YEAR, None);
+        voter.poll_after(DAY, &[]);
+        assert_eq!(voter.clock.earliest_ms(), 0);
+        assert_eq!(voter.poll_after(0, &[0]), [0, YEAR]);
+        assert!(voter.clock.alarm(1).unwrap().contains("no majority agrees"));
+        assert_eq!(voter.poll_after(0, &[0, 0]), [0, 0]);
+
+        assert_eq!(Voter::start(3, 0, Some(-30 * DAY)).poll_after(0, &[0]), [0, 0], "off for a month");
+        assert_eq!(Voter::start(3, 0, Some(YEAR)).poll_after(0, &[0]), [0, 0], "the log is from the future");
+    }
+
+    #[test]
+    fn a_single_voter_believes_a_step_only_when_it_has_lasted() {
+        for (step, doubted) in [(YEAR, [0, YEAR]), (-YEAR, [-YEAR, 0])] {
+            let voter = Voter::start(1, 0, None);
+            assert_eq!(voter.poll_after(0, &[]), [0, 0]);
+            voter.set_clock(step);
+            assert_eq!([voter.errors(), voter.poll_after(0, &[]), voter.poll_after(DAY - 1, &[])], [doubted; 3]);
+            assert!(voter.clock.alarm(1).unwrap().contains("no other clock confirms"));
+            voter.set_clock(0);
+            assert_eq!(voter.poll_after(0, &[]), [0, 0]);
+            voter.set_clock(step);
+            assert_eq!(voter.poll_after(DAY, &[]), doubted, "a new step");
+            assert_eq!(voter.poll_after(DAY, &[]), [step, step]);
+            assert_eq!(voter.clock.alarm(1), None);
+        }
+    }
+
+    #[test]
+    fn a_single_voter_counts_its_downtime_after_ten_minutes() {
+        let voter = Voter::start(1, 0, Some(-30 * DAY));
+        assert_eq!(voter.poll_after(9 * MINUTE, &[]), [-30 * DAY, 0]);
+        assert_eq!(voter.clock.alarm(1), None);
+        assert_eq!(voter.poll_after(MINUTE, &[]), [0, 0]);
+
+        let voter = Voter::start(1, -YEAR, Some(0));
+        assert_eq!(voter.poll_after(MINUTE, &[]), [-YEAR, 0], "the machine has lost its time");
+        assert!(voter.clock.alarm(1).is_some());
+    }
+
+    #[test]
+    fn among_older_releases_a_voter_doubts_its_own_steps() {
+        let voter = Voter::start(3, 0, None);
+        let poll = Poll { voters: 3, is_voter: true, answers: vec![None, None] };
+        voter.clock.observe(&poll);
+        assert_eq!(voter.errors(), [0, 0]);
+        voter.set_clock(YEAR);
+        voter.clock.observe(&poll);
+        assert_eq!(voter.errors(), [0, YEAR]);
+    }
+}

@@ -102,6 +102,14 @@ groups:
           summary: Node {{ $labels.member }} is {{ $value }} entries behind its leader {{ $labels.instance }}.
           runbook: docs/reference/alerts.md#a-member-is-behind
 
+      - alert: MeshstoreClockWrong
+        expr: meshstore_clock_skew_seconds > 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} from the cluster's time.
+          runbook: docs/reference/alerts.md#a-wrong-clock
+
       - alert: MeshstoreStateDiverged
         # The range keeps the alert while the node restarts to rebuild itself, and across a change of the leader.
         expr: max_over_time(meshstore_state_diverged[10m]) > 0

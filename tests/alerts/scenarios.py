@@ -254,6 +254,20 @@ def issuer_is_unreachable(cluster: Cluster) -> None:
     cluster.silent()
 
 
+def clock_is_wrong(cluster: Cluster) -> None:
+    cluster.configure(3)
+    cluster.launch(1)
+    cluster.launch(2)
+    library = next(Path("/usr/lib").glob("**/faketime/libfaketimeMT.so.1"))
+    cluster.environment = {"LD_PRELOAD": str(library), "FAKETIME": "+1d", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+    cluster.start()
+    cluster.expect("ClockWrong")
+    cluster.stop(3)
+    cluster.environment = {}
+    cluster.start()
+    cluster.silent()
+
+
 SCENARIOS = [
     healthy,
     nodes_stop,
@@ -273,6 +287,7 @@ SCENARIOS = [
     erasure_is_stuck,
     certificate_expires,
     issuer_is_unreachable,
+    clock_is_wrong,
 ]
 
 

@@ -99,6 +99,8 @@ class Cluster:
         self.number = number
         self.ids: list[int] = []
         self.running: dict[int, subprocess.Popen[bytes]] = {}
+        # The environment variables of the nodes that are launched next.
+        self.environment: dict[str, str] = {}
         # The alerts that were seen to fire when they should.
         self.caused: set[str] = set()
         home.mkdir()
@@ -128,7 +130,7 @@ class Cluster:
         self.data(node).mkdir(parents=True, exist_ok=True)
         with (self.home / f"{node}.log").open("a") as log:
             command = [str(self.binary), "serve", f"--node={node}", f"--data={self.data(node)}", *flags]
-            self.running[node] = subprocess.Popen(command, cwd=self.home, env={}, stderr=log, stdout=log)
+            self.running[node] = subprocess.Popen(command, cwd=self.home, env=self.environment, stderr=log, stdout=log)
 
     def start(self) -> None:
         """Starts all nodes that do not run, and waits until they are ready."""

@@ -159,3 +159,24 @@ fn thin_out(marks: &mut Vec<Mark>) {
         marks.remove(before + 1);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn after_a_day_of_marks_every_write_has_most_of_its_age() {
+        let mut marks = Vec::new();
+        for second in 1..=86_400 {
+            marks.push(Mark { revision: second, log_time_ms: second * 1_000 });
+            thin_out(&mut marks);
+        }
+        assert_eq!(marks.len(), MAX_MARKS);
+        let ages = Ages { log_time_ms: 86_400_000, marks, ..Ages::at(1 << 40) };
+        for second in 1..=86_400 {
+            let true_ms = (86_400 - second) * 1_000;
+            let age_ms = ages.age_ms(second, u64::MAX);
+            assert!((true_ms * 2 / 3..=true_ms).contains(&age_ms), "{age_ms} ms instead of {true_ms}");
+        }
+    }
+}

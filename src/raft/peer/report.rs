@@ -54,3 +54,20 @@ pub fn parse_levels(text: &str) -> Levels {
     };
     text.split_inclusive(';').filter_map(parse).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_is_read_back_and_what_is_broken_is_left_out() {
+        let report = Report { wall_ms: Some(7), levels: [(1, 22), (0xab, 23)].into() };
+        let mut metadata = MetadataMap::new();
+        assert_eq!(Report::read(&metadata), Report::default());
+        report.write(&mut metadata);
+        assert_eq!(Report::read(&metadata), report);
+        let text = format_levels(&report.levels);
+        assert_eq!(text, "00000000000000000000000000000001=22;000000000000000000000000000000ab=23;");
+        assert_eq!(parse_levels(&format!("x=1;=;{}", &text[..text.len() - 2])), [(1, 22)].into());
+    }
+}

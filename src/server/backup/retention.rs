@@ -110,6 +110,20 @@ mod tests {
     }
 
     #[test]
+    fn a_backup_with_a_wrong_date_displaces_no_other() {
+        let name = |hours: u64, revision| Name::new(1_767_225_600_000 + hours * HOUR_MS, revision, 1 << 96).unwrap();
+        let keep = Keep { daily: 2, monthly: 0 };
+        let right = [name(9_000, 1), name(9_024, 2), name(9_048, 3), name(9_049, 5)];
+        assert_eq!(expendable(&right, keep), [right[0].clone()]);
+        let ahead = [right.as_slice(), &[name(18_000, 4)]].concat();
+        assert_eq!(expendable(&ahead, keep), [right[0].clone()]);
+        let newest_ahead = [right.as_slice(), &[name(18_000, 6)]].concat();
+        assert_eq!(expendable_at(&newest_ahead, keep, right[3].made_at_ms()), [right[0].clone()]);
+        let behind = [right.as_slice(), &[name(0, 6)]].concat();
+        assert_eq!(expendable(&behind, keep), [right[0].clone()]);
+    }
+
+    #[test]
     fn the_newest_of_each_cluster_stays_whatever_is_said() {
         let names = [made(0, 1), made(100, 1), made(0, 2), made(9_000, 3)];
         let gone = expendable(&names, Keep { daily: 0, monthly: 0 });

@@ -117,6 +117,11 @@ impl NodeInfo for RunningNodeInfo {
         self.0.watchdog.is_fit_to_lead()
     }
 
+    fn member_levels(&self) -> BTreeMap<u128, u32> {
+        let levels = self.0.directory.member_levels();
+        self.members().into_values().filter_map(|directory| Some((directory, levels.get(directory)?))).collect()
+    }
+
     fn state_hash(&self, index: u64) -> Option<u128> {
         self.0.machine.checks().noted(index)
     }

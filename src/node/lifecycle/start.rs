@@ -44,6 +44,7 @@ use crate::{
     identity::{self, Directory, Formed, Joining, address_check, form_cluster, join_cluster},
     jobs, members,
     monitor::{
+        clock::{ClusterClock, last_stamp_ms},
         disk_space, divergence, doctor,
         elections::{self, Elections},
         metrics::Measures,
@@ -87,19 +88,30 @@ pub struct Running {
 /// Errors: the directory cannot be used, is damaged, or is not this node's; an address is taken; the cluster does
 /// not know this directory.
 pub fn start(parts: Parts, config: Config) -> BoxFuture<'static, Result<Running, Fault>> {
-    start_within(parts, config, MemoryShares::default())
+    start_with(parts, config, MemoryShares::default(), watch::Sender::new(None))
 }
 
-/// Like [`start`], with the sizes of the caches and buffers that the configuration has no field for.
-pub fn start_within(parts: Parts, config: Config, memory: MemoryShares) -> BoxFuture<'static, Result<Running, Fault>> {
-    Box::pin(open_and_run(parts, config, memory))
+/// Like [`start`], with the sizes of the caches and buffers that the configuration has no field for. While the node waits for other
+/// nodes, `waiting` says for which.
+pub fn start_with(
+    parts: Parts,
+    config: Config,
+    memory: MemoryShares,
+    waiting: watch::Sender<Option<String>>,
+) -> BoxFuture<'static, Result<Running, Fault>> {
+    Box::pin(open_and_run(parts, config, memory, waiting))
 }
 
-async fn open_and_run(parts: Parts, config: Config, memory: MemoryShares) -> Result<Running, Fault> {
+async fn open_and_run(
+    parts: Parts,
+    config: Config,
+    memory: MemoryShares,
+    waiting: watch::Sender<Option<String>>,
+) -> Result<Running, Fault> {
     let (Parts { environment, observer, faults, calls }, reserve) = with_reserve(parts, &config);
     let environment = with_keys(environment, &config).await?;
     let directory = Directory::open(&environment, &config.data_dir, config.node.id);
-    let directory = Arc::new(directory.map_err(with_rejoin_advice)?);
+    let directory = Arc::new(directory.map_err(with_rejoin_advice)?.reporting_to(waiting));
     // Before anything is recovered, repaired or removed.
     let inventory = Inventory::take(&*environment.disk, &config.data_dir)?;
     inventory.check_keys(environment.disk.keyring())?;
@@ -138,7 +150,8 @@ async fn open_and_run(parts: Parts, config: Config, memory: MemoryShares) -> Res
 
     let log_clock = Arc::new(LogClock::new(config.cluster.raft.election_max));
     let measures = Measures::begin(&environment);
-    let clock = Arc::clone(&environment.clock);
+    let cluster_clock = Arc::new(ClusterClock::new(Arc::clone(&environment.clock), last_stamp_ms(&log)));
+    let clock = Arc::<ClusterClock>::clone(&cluster_clock);
     let (proposer, packer) = Proposer::new(consensus.clone(), clock, Arc::clone(&log_clock), Arc::clone(&measures));
     let watchdog = Watchdog::new(consensus.clone(), log.clone(), machine.progress(), Arc::clone(&network));
     let shared = Arc::new(Shared {
@@ -156,6 +169,7 @@ async fn open_and_run(parts: Parts, config: Config, memory: MemoryShares) -> Res
         network,
         watchdog,
         log_clock,
+        cluster_clock,
         measures,
         faults,
         disk_layout,
@@ -360,7 +374,7 @@ fn start_jobs(node: &Node, config: &Config) {
     let peer_addresses = nodes.chain(join_addresses(config)).collect();
     tasks.push(tokio::spawn(members::track_members(node.clone())));
     tasks.push(tokio::spawn(members::run_reconciler(node.clone())));
-    tasks.push(tokio::spawn(members::poll_feature_levels(node.clone())));
+    tasks.push(tokio::spawn(members::poll_members(node.clone())));
     tasks.push(tokio::spawn(members::notice_removal(node.clone(), peer_addresses)));
 }
 

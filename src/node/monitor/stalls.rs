@@ -1,7 +1,8 @@
 //! Stalls of replication, as the leader sees them: entries that are not committed, and members that do not catch up.
 //!
 //! A position in the log is stalled while something waits for it and it does not move. So an idle cluster has no stall, and
-//! neither has a slow one that advances. Stalls of a node's own disk and of apply are in [`super::health`].
+//! neither has a slow one that advances. Stalls of a node's own disk and of apply are in [`super::health`]. This
+//! module only reports; [`meshstore_raft::monitor::stall`] replaces a stalled leader, if it can, before these limits are reached.
 
 use std::{collections::BTreeMap, sync::PoisonError, time::Duration};
 
@@ -57,6 +58,8 @@ struct Sample {
     /// The other members that are not down.
     running: Vec<NodeId>,
     full_disks: Vec<NodeId>,
+    /// The members to which entries are on their way. A large entry on a thin link moves no position for a long time.
+    receiving: Vec<NodeId>,
 }
 
 /// What has stalled, each with its cause.
@@ -76,7 +79,8 @@ impl ReplicationTimers {
         if raft.role != "leader" {
             return Stalls::default();
         }
-        let has_work = sample.has_proposals || raft.last_log_index > raft.committed_index;
+        let is_replicating = raft.members.iter().any(|(id, _, is_voter)| *is_voter && sample.receiving.contains(id));
+        let has_work = !is_replicating && (sample.has_proposals || raft.last_log_index > raft.committed_index);
         let stalled = self.commit.observe(sample.now, raft.committed_index, has_work);
         let commit = (stalled >= COMMIT_LIMIT).then(|| commit_stall(raft, stalled));
 
@@ -87,8 +91,9 @@ impl ReplicationTimers {
             let last = raft.last_log_index;
             let may_get_snapshot = sample.sends_snapshot && matched < raft.purged_index;
             let timer = self.members.entry(*id).or_default();
+            let is_under_way = may_get_snapshot || sample.receiving.contains(id);
             let stalled =
-                timer.observe(sample.now, matched, matched < last && sample.running.contains(id) && !may_get_snapshot);
+                timer.observe(sample.now, matched, matched < last && sample.running.contains(id) && !is_under_way);
             if stalled < CATCH_UP_LIMIT {
                 continue;
             }
@@ -130,6 +135,12 @@ impl Node {
             now: shared.environment.clock.monotonic(),
             has_proposals: self.counts().waiting_bytes > 0,
             running: self.members_heard_within(SILENCE_LIMIT),
+            receiving: raft
+                .members
+                .iter()
+                .map(|(id, ..)| *id)
+                .filter(|id| shared.watchdog.is_delivering(*id))
+                .collect(),
             sends_snapshot: shared.network.installs(),
             full_disks: disks.iter().filter(|(_, disk)| disk.level == Level::Full).map(|(id, _)| *id).collect(),
         };

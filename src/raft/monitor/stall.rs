@@ -38,7 +38,7 @@ const PROBATION: Duration = Duration::from_secs(20);
 
 /// A stage of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+enum Stage {
     /// Writing entries to this node's disk.
     Sync,
     /// On the leader: getting entries to a quorum.
@@ -49,11 +49,11 @@ pub enum Stage {
 
 /// Entries wait at a stage, and none passes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stall {
+struct Stall {
     /// The first stage that is stalled.
-    pub stage: Stage,
+    stage: Stage,
     /// For how long.
-    pub duration: Duration,
+    duration: Duration,
 }
 
 impl fmt::Display for Stall {
@@ -129,8 +129,13 @@ impl Watchdog {
         Arc::new(Self { consensus, log, progress, peers, waits: Mutex::default() })
     }
 
+    /// Whether entries are crossing the link to a node, however slowly.
+    pub fn is_delivering(&self, node: NodeId) -> bool {
+        self.peers.is_delivering(node, 2 * SLOW_TIME)
+    }
+
     /// The stall that this node is in.
-    pub fn stall(&self) -> Option<Stall> {
+    fn stall(&self) -> Option<Stall> {
         self.waits().stall()
     }
 
@@ -155,9 +160,8 @@ impl Watchdog {
 
     async fn observe(&self) {
         while let Ok(status) = self.consensus.status() {
-            let is_delivering = || {
-                status.members.iter().any(|(node, _, is_voter)| *is_voter && self.peers.is_delivering(*node, SLOW_TIME))
-            };
+            let is_delivering =
+                || status.members.iter().any(|(node, _, is_voter)| *is_voter && self.is_delivering(*node));
             let positions = Positions {
                 appended: self.log.last().map_or(0, |last| last.index),
                 synced: *self.log.durable_index().borrow(),

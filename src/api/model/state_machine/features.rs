@@ -34,6 +34,7 @@ pub const LEVELS: &[(u32, &str)] = &[
     (APPLICATIONS, "expiring values, generated defaults, and the types uuid and decimal"),
     (ERASURE, "erasure"),
     (RESULTS, "results of any size for retried writes, and renaming fields whose value is null"),
+    (BOUNDED_APPLY, "large deletions in bounded memory"),
 ];
 /// Messages with large content, and retention rules for messages.
 pub const LARGE_MESSAGES: u32 = 2;
@@ -81,8 +82,10 @@ pub const ERASURE: u32 = 21;
 pub const RESULTS: u32 = 22;
 /// Migration steps that keep a null when they rename its field.
 pub const NULL_RENAMES: u32 = RESULTS;
+/// Deletions of any size without a reservation of memory for their keys, since every member spills them to disk.
+pub const BOUNDED_APPLY: u32 = 23;
 /// The highest level that this program supports.
-pub const LEVEL: u32 = RESULTS;
+pub const LEVEL: u32 = BOUNDED_APPLY;
 
 /// A short description of what a level introduced.
 pub fn describe_level(level: u32) -> &'static str {

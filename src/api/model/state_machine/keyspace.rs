@@ -45,7 +45,8 @@ pub const QUEUE_BACKFILL: Keyspace = 0x1E;
 /// Every proposal contains the revision of the last change in this keyspace on which its permission was checked.
 pub const SECURITY: Keyspace = 0x20;
 
-/// The state hash on which a majority of the replicas agreed, with the log index to which it belongs. Key: `agreed`.
+/// The state hash on which a majority of the replicas agreed, with the log index to which it belongs. Key: `agreed`. Also
+/// the marks by which timestamps from the future are aged. Key: `ages`.
 pub const STATE_CHECKS: Keyspace = 0x21;
 
 /// The highest scope number that was used. Key: `last`. Whoever creates a scope writes this record, so concurrent creations

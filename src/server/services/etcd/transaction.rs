@@ -40,8 +40,6 @@ const WHOLE_RANGE_BYTES: usize = 16 << 20;
 
 /// Bytes of memory for each encoded byte of a response that is being built: short keys are mostly struct.
 const MEMORY_FACTOR: usize = 3;
-/// From this feature level on, a node applies a deletion of any size in bounded memory.
-const BOUNDED_APPLY: u32 = features::LEVEL;
 /// About what an older member holds for a small key while it applies its deletion. Apply cannot refuse for lack of memory, so the
 /// call must.
 const DELETED_KEY_BYTES: usize = 2 << 10;
@@ -149,7 +147,7 @@ impl Etcd {
                 if !budget.was_too_small() || bytes >= max {
                     let (write, found) = decided?;
                     let deleted = deleted_keys(&found);
-                    let is_bounded = deleted <= DELETES || self.node.members_support(BOUNDED_APPLY);
+                    let is_bounded = deleted <= DELETES || self.node.members_support(features::BOUNDED_APPLY);
                     let deletion_bytes = if is_bounded { 0 } else { DELETED_KEY_BYTES * deleted };
                     memory.reserve(Part::Answer, MEMORY_FACTOR * found.encoded_len() + deletion_bytes)?;
                     return Ok(Decision { write, found });

@@ -31,6 +31,8 @@ use meshstore_raft::{
 use tokio::sync::Notify;
 use tonic::{Code, metadata::MetadataMap, service::Routes, transport::Server};
 
+use tonic::transport::Channel;
+
 use super::*;
 
 /// The forwarded caller and the headers of a call.

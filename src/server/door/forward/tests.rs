@@ -29,9 +29,12 @@ use meshstore_raft::{
     },
 };
 use tokio::sync::Notify;
-use tonic::{Code, metadata::MetadataMap, service::Routes, transport::Server};
-
-use tonic::transport::Channel;
+use tonic::{
+    Code,
+    metadata::MetadataMap,
+    service::Routes,
+    transport::{Channel, Server},
+};
 
 use super::*;
 

@@ -187,6 +187,9 @@ impl WatchedKeys {
         while watch.revision() < until {
             match watch.next().await? {
                 client::Event::Progress { .. } => {}
+                // The changes were lost after the start, as when the node installs a snapshot. This watch does not know the keys of
+                // the one that it resumes, and says that it cannot report deletions.
+                client::Event::Reset { complete: false, .. } => return Ok(()),
                 told => self.record_event(seat, watcher, event(told)),
             }
         }

@@ -33,6 +33,7 @@ const LOAD_TIME: Duration = Duration::from_secs(60);
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(30);
 /// The pause between two attempts, and between two looks at a condition.
 const PAUSE: Duration = Duration::from_millis(250);
+/// How often memory and disk usage are measured during the load.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A cluster with lasting faults, and what is required of it.

@@ -3,9 +3,9 @@
 //! A call has one deadline and as many attempts as fit into it. Each attempt goes to the endpoint that seems best at that
 //! moment, and has a timeout of its own, a part of the deadline, so that a node that is frozen or cut off does not use up the
 //! whole call. A read goes on beyond its timeout as long as its node shows that it is alive (`liveness.rs`): started again
-//! elsewhere, a long query would never end. So do a write by filter, which runs a query first, and a large write, which may have
-//! to cross thin links, as long as their node leads with a quorum. Other writes take long only if something is wrong, and are sent again. The client waits between attempts, longer each
-//! time, with jitter.
+//! elsewhere, a long query would never end. Two kinds of writes go on, too, as long as their node leads with a quorum: a write by
+//! filter, which runs a query first, and a large write, which may have to cross thin links. Other writes take long only if
+//! something is wrong, and are sent again. The client waits between attempts, longer each time, with jitter.
 //!
 //! What matters about a failed attempt of a write is whether it may have been executed. *Certainly not* (no connection, or a
 //! node refused it): it can always be repeated. *Perhaps* (the connection broke, or a timeout): this is remembered in

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::Orders;
 
-/// A slow sync sleeps in steps of this length, so that `heal` ends a long one early.
+/// A slow or hung disk sleeps in steps of this length, so that `heal` ends the wait.
 const HEAL_CHECK: Duration = Duration::from_millis(20);
 
 pub(super) struct FaultyDisk {

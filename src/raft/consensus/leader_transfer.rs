@@ -1,7 +1,7 @@
 //! Leadership transfer to another voter.
 //!
-//! From the moment openraft is asked for this, the leader takes no writes, so that its successor can catch up. If that has not taken
-//! over within an election timeout, the leader stands for election again.
+//! From the moment openraft is asked for this, the leader takes no writes, so that its successor can catch up. If the successor has
+//! not taken over within an election timeout, the leader stands for election again.
 //!
 //! A leader that is stalled cannot bring a successor up to date, and takes [another way](crate::monitor::stall).
 

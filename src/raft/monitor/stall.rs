@@ -179,6 +179,7 @@ impl Watchdog {
             if let Some(stall) = self.stall().filter(|_| status.role == "leader") {
                 self.seek_successor(&status, stall).await;
             }
+            // A stall causes no event. The pause also spaces the requests to followers that refuse.
             tokio::time::sleep(INTERVAL * 2).await;
         }
     }

@@ -52,7 +52,7 @@ const ENTRIES_TIMEOUT: Duration = Duration::from_secs(3);
 /// joins takes only a share of the leader's time from writers. Only learners are slowed down, since no write waits for them;
 /// a voter that lags may be the one whose acknowledgement is needed.
 const LEARNER_PAUSE_FACTOR: u32 = 6;
-/// The longest pause between two appends to a learner. One whose appends take longer than this is not slowed down any further.
+/// The longest pause between two appends to a learner. If an append itself takes longer than this, no pause follows it.
 const LEARNER_PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// Makes connections for openraft. `D` is the state machine's snapshot data.

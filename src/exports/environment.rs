@@ -59,7 +59,7 @@ pub mod os {
 }
 
 pub mod sabotage {
-    pub use meshstore_platform::sabotage::{Sabotage, on};
+    pub use meshstore_platform::compat::{Sabotage, on};
 }
 
 pub mod timeline {

@@ -9,6 +9,7 @@
 //! its own files, and configuration, certificates, keys and the input of the command line are read as plain files.
 //! Secrets and nonces come straight from the kernel.
 
+pub mod compat;
 pub mod config;
 pub mod encryption;
 pub mod metrics;

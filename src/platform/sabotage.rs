@@ -1,11 +1,13 @@
 //! Deliberate bugs (mutation testing), with which the tests prove that they would find such bugs.
 //!
 //! They are compiled only with the feature `sabotage`, which tests have and no release. The environment variable `MESHSTORE_SABOTAGE`
-//! selects one. Without the feature, [`on`] is a constant `false`. `scripts/sabotage` shows that each bug is found.
+//! selects one. Without the feature, [`Bug::is_on`] is a constant `false`. `scripts/sabotage` shows that each bug is found.
+
+use std::{env, sync::LazyLock};
 
 /// A deliberate bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sabotage {
+pub enum Bug {
     /// Linearizable reads are answered from local data, however old that is.
     StaleRead,
     /// The leader does not ask a quorum whether it still leads.
@@ -32,26 +34,17 @@ pub enum Sabotage {
     ReplacedLeaseKept,
     /// A read of the past takes every scope for unchanged since.
     PastNotUndone,
+    /// A request to a peer times out although its bytes are still arriving.
+    ProgressIgnored,
+    /// A leader that can neither commit nor apply does not hand over.
+    StalledLeaderStays,
+    /// The log is retained for a lagging member, however little disk space is left.
+    UnboundedLog,
+    /// A node uses its own clock as the cluster time.
+    OwnClockTrusted,
 }
 
-impl Sabotage {
-    /// All of them.
-    pub const ALL: [Self; 13] = [
-        Self::StaleRead,
-        Self::NoReadIndex,
-        Self::LongLease,
-        Self::AckBeforeSync,
-        Self::VoteNotSynced,
-        Self::ApplyTwice,
-        Self::SessionSkipped,
-        Self::PurgeEarly,
-        Self::AppliedReadIndex,
-        Self::DeadRangeKept,
-        Self::ClaimNotChecked,
-        Self::ReplacedLeaseKept,
-        Self::PastNotUndone,
-    ];
-
+impl Bug {
     /// Its name in `MESHSTORE_SABOTAGE`.
     pub const fn name(self) -> &'static str {
         match self {
@@ -68,22 +61,17 @@ impl Sabotage {
             Self::ClaimNotChecked => "claim-not-checked",
             Self::ReplacedLeaseKept => "replaced-lease-kept",
             Self::PastNotUndone => "past-not-undone",
+            Self::ProgressIgnored => "progress-ignored",
+            Self::StalledLeaderStays => "stalled-leader-stays",
+            Self::UnboundedLog => "unbounded-log",
+            Self::OwnClockTrusted => "own-clock-trusted",
         }
     }
-}
 
-/// Whether this bug is active in the process.
-#[cfg(feature = "sabotage")]
-pub fn on(sabotage: Sabotage) -> bool {
-    static CHOSEN: std::sync::OnceLock<Option<Sabotage>> = std::sync::OnceLock::new();
-    *CHOSEN.get_or_init(|| {
-        let name = std::env::var("MESHSTORE_SABOTAGE").ok()?;
-        Sabotage::ALL.into_iter().find(|sabotage| sabotage.name() == name)
-    }) == Some(sabotage)
-}
-
-/// Always false, because the feature is off.
-#[cfg(not(feature = "sabotage"))]
-pub const fn on(_: Sabotage) -> bool {
-    false
+    /// Whether this bug is active in the process.
+    #[inline]
+    pub fn is_on(self) -> bool {
+        static CHOSEN: LazyLock<Option<String>> = LazyLock::new(|| env::var("MESHSTORE_SABOTAGE").ok());
+        cfg!(feature = "sabotage") && CHOSEN.as_deref() == Some(self.name())
+    }
 }

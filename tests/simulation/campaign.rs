@@ -161,7 +161,7 @@ fn verdict_of_twice(outcome: Outcome) -> Result<(), String> {
 
 /// Runs one seed with a deliberate bug, in a process of its own. Returns why it failed, if it did.
 #[cfg(feature = "sabotage")]
-pub fn run_with(bug: meshstore::environment::sabotage::Sabotage, seed: u64, length: Duration) -> Option<String> {
+pub fn run_with(bug: meshstore_platform::sabotage::Bug, seed: u64, length: Duration) -> Option<String> {
     run_apart(seed, length, &[("MESHSTORE_SABOTAGE", bug.name())]).failed
 }
 

@@ -20,7 +20,7 @@ use super::{
     clients::{self, Ended, Plan},
     invariants,
     ledger::Event,
-    world::{self, Script, run_script},
+    world::{self, Report, Script, run_script},
 };
 
 /// The free space of a disk that has a size, when the phase begins.
@@ -129,7 +129,7 @@ async fn buffered_bytes(node: u64) -> Option<u64> {
 }
 
 /// Runs a scenario on three nodes that had no faults before, with so much load.
-fn run(seed: u64, scenario: Scenario, total_mib: u64) {
+fn run(seed: u64, scenario: Scenario, total_mib: u64) -> Report {
     let mut liveness = Liveness::of(scenario);
     liveness.load.total_bytes = total_mib << 20;
     let script = Script {
@@ -143,6 +143,7 @@ fn run(seed: u64, scenario: Scenario, total_mib: u64) {
     let history = report.ledger.history();
     invariants::check(&report).unwrap_or_else(|broken| panic!("{broken}\n{history}"));
     println!("{history}");
+    report
 }
 
 fn leader(fault: Lasting) -> Scenario {
@@ -165,6 +166,11 @@ fn writes_go_on_over_links_of_4_mbit() {
 #[test]
 fn writes_go_on_when_the_disk_of_the_leader_hangs() {
     run(2, leader(Lasting::HungDisk), 7);
+}
+
+#[test]
+fn the_leader_stays_when_the_disk_of_a_follower_hangs() {
+    assert_eq!(run(4, follower(Lasting::HungDisk), 2).ledger.elections(), 1);
 }
 
 #[test]

@@ -123,7 +123,7 @@ fn all_invariants_hold_for_fresh_seeds() {
 #[cfg(feature = "sabotage")]
 #[test]
 fn the_fixed_seeds_catch_a_read_that_goes_back() {
-    let bug = meshstore::environment::sabotage::Sabotage::AppliedReadIndex;
+    let bug = meshstore_platform::sabotage::Bug::AppliedReadIndex;
     for (seed, under_lease) in [(25_u64, false), (32, true)] {
         assert_eq!(seed.is_multiple_of(world::LEASE_READS), under_lease);
         let why = campaign::run_with(bug, seed, LENGTH).unwrap_or_else(|| panic!("seed {seed} notices nothing"));

@@ -7,7 +7,7 @@ pub(crate) mod wakeups;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use meshstore_api::{error::Fault, model::proposal::Action};
-use meshstore_platform::sabotage::{self, Sabotage};
+use meshstore_platform::sabotage::Bug;
 use meshstore_raft::{consensus::Leadership, state_machine::Observer, types::NodeId};
 
 use self::wakeups::Wakeups;
@@ -71,7 +71,7 @@ pub(crate) async fn advance_snapshot(shared: Arc<Shared>) {
         }
         let mut is_pending = false;
         if let Some(position) = position {
-            if sabotage::on(Sabotage::PurgeEarly) {
+            if Bug::PurgeEarly.is_on() {
                 let applied = shared.machine.progress().borrow().position;
                 shared.log.set_purge_floor(applied);
                 let _ = shared.log.purge(applied).await;
@@ -82,7 +82,7 @@ pub(crate) async fn advance_snapshot(shared: Arc<Shared>) {
                 shared.log.excess(bytes).map(|index| index.min(position.index)).filter(|index| Some(*index) > purged)
             };
             let due = purgeable_beyond(retention.keep_bytes);
-            let overdue = purgeable_beyond(retention.max_bytes);
+            let overdue = purgeable_beyond(retention.max_bytes).filter(|_| !Bug::UnboundedLog.is_on());
             let member_lags = shared.network.installs() || shared.consensus.holds_up(position.index, answers_within);
             if overdue.is_some() || (announced != Some(position) && !member_lags) {
                 shared.consensus.snapshot_advanced().await;

@@ -17,7 +17,7 @@ use std::{
 };
 
 use meshstore_api::model::consensus_log::RaftPayload;
-use meshstore_platform::Clock;
+use meshstore_platform::{Clock, sabotage::Bug};
 use meshstore_raft::log::Log;
 
 use crate::Node;
@@ -166,7 +166,7 @@ impl ClusterClock {
     }
 
     fn bounds(&self, own: Offset) -> Bounds {
-        let or_own = |bound: Offset| if agree(own, bound) { own } else { bound };
+        let or_own = |bound: Offset| if agree(own, bound) || Bug::OwnClockTrusted.is_on() { own } else { bound };
         match self.state().witness {
             Witness::Majority(Bounds { earliest, latest }) => {
                 Bounds { earliest: or_own(earliest), latest: or_own(latest) }

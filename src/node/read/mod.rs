@@ -24,7 +24,7 @@ use meshstore_core::{
     scope::{self, Account, Scope},
     view::Source,
 };
-use meshstore_platform::sabotage::{self, Sabotage};
+use meshstore_platform::sabotage::Bug;
 use meshstore_raft::state_machine::Progress;
 use meshstore_store::ViewError;
 use tokio::{sync::watch, time::Instant};
@@ -51,7 +51,7 @@ impl Node {
         let budget = deadline.saturating_duration_since(Instant::now());
         let mut progress = shared.machine.progress();
         let age_ms = match mode {
-            ReadMode::Linearizable if sabotage::on(Sabotage::StaleRead) => 0,
+            ReadMode::Linearizable if Bug::StaleRead.is_on() => 0,
             ReadMode::Linearizable => {
                 let _span = spans::start("wait for the read index");
                 let index = tokio::time::timeout_at(deadline, shared.read_index.get()).await;
@@ -100,7 +100,7 @@ impl Node {
         let node = Arc::downgrade(&self.shared);
         Past::view(present, revision, move |id| {
             match node.upgrade()?.machine.with_state(|_, meta| meta.scopes.get(&id).copied()) {
-                _ if sabotage::on(Sabotage::PastNotUndone) => Some(0),
+                _ if Bug::PastNotUndone.is_on() => Some(0),
                 Some(scope) => Some(scope.account.last_revision.max(scope.incarnation)),
                 None => scope::is_permanent(id).then_some(0),
             }

@@ -17,7 +17,7 @@ use std::{
 
 use futures_util::{FutureExt, future::BoxFuture};
 use meshstore_api::error::Result;
-use meshstore_platform::sabotage::{self, Sabotage};
+use meshstore_platform::sabotage::Bug;
 use meshstore_raft::{
     consensus::{Consensus, Leadership},
     types::{Member, NodeId},
@@ -189,7 +189,7 @@ impl Rounds {
 
     async fn index(&self) -> Result<u64> {
         match self.consensus.leadership() {
-            Leadership::Me { .. } if sabotage::on(Sabotage::NoReadIndex) => Ok(0),
+            Leadership::Me { .. } if Bug::NoReadIndex.is_on() => Ok(0),
             Leadership::Me { term } => match self.quorum_check.index(&self.consensus, term).await {
                 Some(index) => Ok(index),
                 None => self.consensus.read_index().await,

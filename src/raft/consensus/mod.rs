@@ -22,7 +22,7 @@ use meshstore_api::{
     error::{Error, Fault},
     model::Outcome,
 };
-use meshstore_platform::sabotage::{self, Sabotage};
+use meshstore_platform::sabotage::Bug;
 use openraft::{
     Config, LinearizerOption, LogIdOptionExt, ReadPolicy, ServerState, SnapshotPolicy,
     async_runtime::{Instant as _, watch::WatchReceiver},
@@ -281,7 +281,7 @@ impl Consensus {
     /// can have been elected and have committed anything. A tenth is left for clocks that run at different rates.
     pub fn leased_index(&self, applied: impl FnOnce() -> Position) -> Option<u64> {
         let lease = Duration::from_millis(self.raft.config().election_timeout_min) * 9 / 10;
-        let lease = if sabotage::on(Sabotage::LongLease) { lease * 100 } else { lease };
+        let lease = if Bug::LongLease.is_on() { lease * 100 } else { lease };
         // `lead` measures the quorum's age by a clock that keeps running while the machine is suspended.
         let lead = self.lead(applied)?;
         let metrics = self.raft.metrics();
@@ -417,7 +417,7 @@ impl Consensus {
     /// Followers apply only what they are told, so this is taken from the appends as they leave. The commit index in openraft's
     /// metrics and the one in the log will not do: both are written after the followers are told.
     pub fn commit_index(&self, applied: u64) -> u64 {
-        if sabotage::on(Sabotage::AppliedReadIndex) {
+        if Bug::AppliedReadIndex.is_on() {
             return applied;
         }
         applied.max(self.followers.announced())

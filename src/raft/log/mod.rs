@@ -43,7 +43,7 @@ use meshstore_api::{error::Fault, model::Position};
 use meshstore_platform::{
     Environment, Signal, Worker,
     metrics::{Histogram, UnderWay},
-    sabotage::{self, Sabotage},
+    sabotage::Bug,
     timeline::Timeline,
 };
 use tokio::sync::{oneshot, watch};
@@ -265,7 +265,7 @@ impl Log {
         entries: Vec<LogEntry>,
         done: impl FnOnce(Result<(), Fault>) + Send + 'static,
     ) -> Result<(), Fault> {
-        if sabotage::on(Sabotage::AckBeforeSync) {
+        if Bug::AckBeforeSync.is_on() {
             self.change(|state| state.append(entries, Box::new(|_| ())))?;
             done(Ok(()));
             return Ok(());
@@ -286,7 +286,7 @@ impl Log {
             state.save_vote(vote, done);
             Ok(())
         })?;
-        if sabotage::on(Sabotage::VoteNotSynced) {
+        if Bug::VoteNotSynced.is_on() {
             return Ok(());
         }
         saved.await.unwrap_or_else(|_| Err(Fault::bug("the log forgot a vote")))

@@ -16,6 +16,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
+use meshstore_platform::sabotage::Bug;
 use tokio::sync::watch;
 
 use super::space::Level;
@@ -149,7 +150,7 @@ impl Watchdog {
         tokio::select! {
             biased;
             () = self.observe() => {}
-            () = self.replace_stalled_leader() => {}
+            () = self.replace_stalled_leader(), if !Bug::StalledLeaderStays.is_on() => {}
         }
     }
 

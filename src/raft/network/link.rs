@@ -19,6 +19,7 @@ use bytes::Bytes;
 use http::{Request, Response, Version, header::CONTENT_TYPE};
 use http_body::Frame;
 use http_body_util::{BodyExt, Full};
+use meshstore_platform::sabotage::Bug;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{
     Status,
@@ -104,6 +105,7 @@ impl Link {
         loop {
             match timeout_at(progress_at + limit, &mut answer).await {
                 Ok(answer) => return Some(answer),
+                Err(_) if Bug::ProgressIgnored.is_on() => return None,
                 Err(_) => progress_at = self.delivered_at().filter(|at| *at > progress_at)?,
             }
         }

@@ -31,7 +31,7 @@ use meshstore_core::{
 use meshstore_platform::{
     Environment,
     metrics::Histogram,
-    sabotage::{self, Sabotage},
+    sabotage::Bug,
     timeline::{StageStart, Timeline},
 };
 use meshstore_store::{Checkpoint, Spill, Store, codec};
@@ -483,11 +483,11 @@ fn apply(
     bound: &MemoryBound<'_>,
     index: u64,
 ) -> Result<BoundedApplied, Fault> {
-    if sabotage::on(Sabotage::SessionSkipped) {
+    if Bug::SessionSkipped.is_on() {
         batch.proposals.iter_mut().for_each(|proposal| proposal.call = None);
     }
     let applied = state.apply_bounded(base, &batch, results, bound)?;
-    if sabotage::on(Sabotage::ApplyTwice) && index.is_multiple_of(50) {
+    if Bug::ApplyTwice.is_on() && index.is_multiple_of(50) {
         batch.proposals.iter_mut().for_each(|proposal| proposal.call = None);
         state.apply(base, &batch)?;
     }

@@ -13,7 +13,7 @@ use meshstore_domain::{
     presence::{self, Join, Reporter, graph},
 };
 use meshstore_node::Node;
-use meshstore_platform::sabotage::{self, Sabotage};
+use meshstore_platform::sabotage::Bug;
 use tonic::{Request, Response};
 
 use super::{
@@ -49,7 +49,7 @@ impl handlers::Presence for Presence {
         let decide = |view: &View| {
             let lease_id = lease::generate_id(self.node.id_parts().1);
             let (mut write, node) = presence::join(view, &principal, lease_id, &join)?;
-            if sabotage::on(Sabotage::ReplacedLeaseKept) {
+            if Bug::ReplacedLeaseKept.is_on() {
                 use meshstore_api::model::transaction::Operation::Delete;
                 write
                     .transaction

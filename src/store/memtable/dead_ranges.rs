@@ -18,7 +18,7 @@ use std::{
 
 use bytes::Bytes;
 use meshstore_api::model::key::successor;
-use meshstore_platform::sabotage::{self, Sabotage};
+use meshstore_platform::sabotage::Bug;
 
 /// Most ranges that a new memtable inherits. Each write looks its key up among them.
 const INHERITED_RANGES: usize = 4_096;
@@ -71,7 +71,7 @@ impl DeadRanges {
 
     /// Cuts a key out of its range, if it is in one.
     pub(super) fn remove_key(&mut self, key: &[u8]) {
-        let Some((start, range)) = self.around(key).filter(|_| !sabotage::on(Sabotage::DeadRangeKept)) else { return };
+        let Some((start, range)) = self.around(key).filter(|_| !Bug::DeadRangeKept.is_on()) else { return };
         let start = start.clone();
         let range = range.clone();
         self.0.remove(&start);

@@ -21,7 +21,7 @@ use meshstore_domain::{
     },
 };
 use meshstore_node::{Node, Request};
-use meshstore_platform::sabotage::{self, Sabotage};
+use meshstore_platform::sabotage::Bug;
 use tokio::time::{Instant, timeout_at};
 
 use crate::execution::{
@@ -115,7 +115,7 @@ pub(super) async fn ack(
     let changes = settle::changes(ack.transaction)?;
     let decide = |view: &View| {
         let (write, sent) = match settle::ack(view, &claims, &outbox, &changes, node.log_time_ms()) {
-            Err(Error::NotFound { .. }) if sabotage::on(Sabotage::ClaimNotChecked) => outbox.write(view)?,
+            Err(Error::NotFound { .. }) if Bug::ClaimNotChecked.is_on() => outbox.write(view)?,
             decided => decided?,
         };
         Ok(unless_empty(write, sent))

@@ -215,6 +215,7 @@ impl Bootstrap<'_> {
                         Some(cluster) => self.waiting.log(format_args!(
                             "cluster {}, which exists already and does not know this node, to add it", hex(cluster)
                         )),
+                        None if unreachable.is_empty() => self.waiting.log(format_args!("node {founder} to form the cluster")),
                         None => self.waiting.log(format_args!("node {founder} to form the cluster; {}", unreachable.join("; "))),
                     }
                 }
@@ -461,7 +462,7 @@ impl WaitLogger {
     }
 
     pub(crate) fn log(&mut self, what: fmt::Arguments<'_>) {
-        let what = what.to_string().trim_end_matches("; ").to_owned();
+        let what = what.to_string();
         if let Some(WaitReport { node, waiting }) = &self.report {
             waiting.send_replace(Some(format!("node {node}{WAITING}{what}")));
         }

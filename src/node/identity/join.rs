@@ -99,7 +99,8 @@ impl Joining<'_> {
             }
         }
         self.directory.check()?;
-        waiting.log(format_args!("a member to let this node in; {}", problems.join("; ")));
+        problems.insert(0, "a member to let this node in".into());
+        waiting.log(format_args!("{}", problems.join("; ")));
         tokio::time::sleep(PAUSE).await;
         Ok(None)
     }

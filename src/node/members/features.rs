@@ -137,8 +137,7 @@ impl Node {
 
     /// Whether every member is known to support a level, though the cluster may not have reached it.
     pub fn members_support(&self, level: u32) -> bool {
-        let supports = |(id, member): (&NodeId, &Member)| *id == self.id() || self.has_reported_level(member, level);
-        self.has_reached(level) || self.shared.consensus.members().all.iter().all(supports)
+        self.has_reached(level) || self.have_all_reported_level(level)
     }
 
     /// Returns once a level is reached. While this node leads, it raises the level as soon as all members support it.

@@ -20,6 +20,7 @@ const (
 	maxFirstAttemptTimeout = 5 * time.Second
 	firstBackoff           = 20 * time.Millisecond
 	maxBackoff             = time.Second
+	maxRetryAfter          = 5 * time.Second
 	largeRequestBytes      = 64 << 10
 )
 
@@ -280,7 +281,8 @@ func (c *call) waitToRetry(err *Error) *Error {
 		if deadline, _ := c.ctx.Deadline(); err.RetryAfter > time.Until(deadline) {
 			return c.finalError(err)
 		}
-		wait = spread(clamp(err.RetryAfter, firstBackoff, maxDeadline))
+		// A full disk asks for a minute, but a compaction may free space much sooner.
+		wait = spread(clamp(err.RetryAfter, firstBackoff, maxRetryAfter))
 	case err.leader != "" && c.attempts == 1:
 		wait = 0
 	}

@@ -34,7 +34,8 @@ type endpoint struct {
 
 // exchange makes one attempt of a unary call.
 func (e *endpoint) exchange(ctx context.Context, method *method, body []byte, options []grpc.CallOption) ([]byte, *Error) {
-	if method.waits {
+	// On a thin link, small calls and probes would queue behind a large request.
+	if method.waits || len(body) > largeRequestBytes {
 		connection, err := e.reserve()
 		if err != nil {
 			return nil, err

@@ -172,6 +172,18 @@ func TestALargeMessageWithALostAnswerIsStoredOnce(t *testing.T) {
 	Equal(t, bytes.Equal(stored.Content, message.Content), true)
 }
 
+func TestSlowLargeValuesAndMessagesCrossAThinLink(t *testing.T) {
+	cluster, client := single(t)
+	ctx, value := Context(t), randomBytes(900<<10)
+	cluster.Run("throttle", "clients", "1mbit")
+	// The link cannot carry any of them twice before its deadline.
+	state := client.WithDeadline(14 * time.Second).State()
+	Must(state.Put(ctx, "key", value))(t)
+	Equal(t, bytes.Equal(Must(state.Get(ctx, "key"))(t).Value, value), true)
+	message := meshstore.Message{ID: "m", From: "a", To: "b", Content: randomBytes(3 << 20)}
+	Must(client.WithDeadline(45*time.Second).StoreMessage(ctx, message))(t)
+}
+
 func TestSlowCallsAndWatchesLeaveAFrozenLeader(t *testing.T) {
 	t.Parallel()
 	cluster, ctx := Start(t, Options{Nodes: 3}), Context(t)

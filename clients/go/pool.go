@@ -27,7 +27,7 @@ type pool struct {
 	// shared are the connections for calls that end soon, used in rotation.
 	shared []*connection
 	turn   int
-	// lasting are the connections for streams and calls that wait. Those would block the shared ones.
+	// lasting are the connections for streams, large requests and calls that wait. Those would block the shared ones.
 	lasting []*connection
 	// retired are the connections that get no more calls.
 	retired []*connection

@@ -116,7 +116,7 @@ impl Builder {
     }
 
     /// How many connections to keep to each endpoint, from 1 to 64. Default: 1, which is best unless a single core cannot keep
-    /// up with the traffic of the connection.
+    /// up with the traffic of the connection. Watches and requests over 64 KiB open connections of their own.
     pub fn connections(mut self, connections: usize) -> Self {
         self.connections = connections;
         self

@@ -46,6 +46,7 @@ use crate::Client;
 
 const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The writes that select documents by a filter, and may therefore take as long as a query.
 const WRITES_BY_FILTER: [&str; 3] =
     ["/meshstore.v1.Broker/Update", "/meshstore.v1.Broker/FindAndUpdate", "/meshstore.v1.Broker/DeleteDocuments"];
@@ -347,7 +348,10 @@ impl<'a> Call<'a> {
             {
                 return Err(error);
             }
-            Error::ResourceExhausted { retry_after_ms, .. } => jitter.spread(Duration::from_millis(*retry_after_ms)),
+            // A full disk asks for a minute, but a compaction may free space much sooner.
+            Error::ResourceExhausted { retry_after_ms, .. } => {
+                jitter.spread(Duration::from_millis(*retry_after_ms).min(MAX_RETRY_AFTER))
+            }
             // A node named the leader: follow the first such hint without a wait.
             Error::Unavailable { leader: Some(_), .. } if self.attempts == 1 => Duration::ZERO,
             _ => jitter.backoff(self.attempts),

@@ -4,7 +4,7 @@
 //! finish. So the client keeps waiting as long as the node answers requests for its status over the same connection. The status
 //! must also show that the node is able to finish the work ([`Work`]): otherwise another node may be.
 
-use std::time::Duration;
+use std::{error::Error as _, time::Duration};
 
 use bytes::Bytes;
 use meshstore_api::{model::features, proto::v1::StatusResponse};
@@ -27,6 +27,8 @@ pub(crate) enum Work {
     Read { min_revision: u64 },
     /// Work that only the leader can do. The node must be the leader, and have a quorum.
     Lead,
+    /// An upload, which a follower forwards. The node must know a leader, and must not lead without a quorum.
+    Upload,
 }
 
 /// Checks whether the node at the other end of a connection is alive.
@@ -39,13 +41,16 @@ pub(crate) struct LivenessProbe<'a> {
 impl LivenessProbe<'_> {
     /// Whether the node answers within `timeout` that it can finish its work.
     pub(crate) async fn is_alive(&self, timeout: Duration) -> bool {
+        let frames_before = self.connection.received.frames();
         match (tokio::time::timeout(timeout, self.request_status(timeout)).await, self.work) {
             (Ok(Ok(response)), work) => {
                 StatusResponse::decode(response.into_inner()).is_ok_and(|status| work.can_be_done_by(&status))
             }
             // A node that refuses the request is alive. A status without a source was sent by the node.
-            (Ok(Err(status)), Work::Read { .. }) => std::error::Error::source(&status).is_none(),
-            (Ok(Err(_)), Work::Lead) | (Err(_), _) => false,
+            (Ok(Err(status)), Work::Read { .. } | Work::Upload) if status.source().is_none() => true,
+            // On a thin link, the status queues behind a large response.
+            (_, Work::Read { .. }) => self.connection.received.frames() > frames_before,
+            (_, Work::Lead | Work::Upload) => false,
         }
     }
 
@@ -56,7 +61,7 @@ impl LivenessProbe<'_> {
         match self.work {
             Work::Read { .. } => connection.call(STATUS_METHOD, request).await,
             // Bypass the shared stream: another call may be blocking it, which would make a healthy leader look dead.
-            Work::Lead => connection.call_unmultiplexed(STATUS_METHOD, request).await,
+            Work::Lead | Work::Upload => connection.call_unmultiplexed(STATUS_METHOD, request).await,
         }
     }
 
@@ -90,6 +95,7 @@ impl Work {
     fn can_be_done_by(self, status: &StatusResponse) -> bool {
         match self {
             Self::Read { min_revision } => status.leader_id != 0 && status.revision >= min_revision,
+            Self::Upload => status.leader_id != 0 && !status.without_quorum,
             Self::Lead => {
                 status.leader_id == status.node_id
                     && status.leader_id != 0

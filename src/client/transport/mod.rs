@@ -16,6 +16,7 @@ pub(crate) mod call;
 mod codec;
 pub(crate) mod endpoints;
 pub(crate) mod failures;
+mod frame_counter;
 pub(crate) mod liveness;
 pub(crate) mod multiplex;
 pub(crate) mod pool;

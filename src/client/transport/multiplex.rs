@@ -38,7 +38,11 @@ use tonic::{
     transport::Channel,
 };
 
-use super::{codec::BytesCodec, endpoints::lock};
+use super::{
+    codec::BytesCodec,
+    endpoints::lock,
+    frame_counter::{CountedChannel, FrameCounter},
+};
 
 /// No further call is added to a message that has this many bytes of requests.
 const BATCH_BYTES: usize = 64 << 10;
@@ -53,6 +57,9 @@ pub(crate) const AUTHORIZATION: &str = "authorization";
 #[derive(Clone)]
 pub(crate) struct Connection {
     pub(crate) channel: Channel,
+    /// A second connection, for large requests. On a thin link, small calls and liveness probes would queue behind them.
+    pub(crate) bulk_channel: Arc<Channel>,
+    pub(super) received: FrameCounter,
     /// `None` if every call is made as an ordinary call.
     slot: Option<Arc<Mutex<StreamSlot>>>,
 }
@@ -92,8 +99,13 @@ enum Outcome {
 
 impl Connection {
     /// With `streaming`, small calls share a stream of the connection.
-    pub(crate) fn new(channel: Channel, streaming: bool) -> Self {
-        Self { channel, slot: streaming.then(Arc::default) }
+    pub(crate) fn new(channel: Channel, bulk_channel: Channel, streaming: bool) -> Self {
+        Self {
+            channel,
+            bulk_channel: Arc::new(bulk_channel),
+            received: FrameCounter::default(),
+            slot: streaming.then(Arc::default),
+        }
     }
 
     /// Makes a unary call, in the shared stream or as an ordinary call.
@@ -112,7 +124,10 @@ impl Connection {
     ) -> Result<Response<Bytes>, Status> {
         // Boxed, since the future of every call would otherwise have room for it, and be copied with that room several times.
         Box::pin(async move {
-            let mut client = Grpc::new(self.channel).max_decoding_message_size(limits::PEER_DECODE_BYTES);
+            let is_large = request.get_ref().len() > limits::MULTIPLEXED_BYTES;
+            let channel = if is_large { Arc::unwrap_or_clone(self.bulk_channel) } else { self.channel };
+            let mut client =
+                Grpc::new(self.received.count(channel)).max_decoding_message_size(limits::PEER_DECODE_BYTES);
             client.ready().await.map_err(|error| Status::unknown(format!("the connection is not ready: {error}")))?;
             client.unary(request, PathAndQuery::from_static(method), BytesCodec).await
         })
@@ -162,7 +177,7 @@ impl Connection {
         let calls = Arc::<Calls>::default();
         let waiting = Calls::add(&calls, call).ok();
         slot.open = Some(OpenStream(calls.clone()));
-        tokio::spawn(calls.run(self.channel.clone(), metadata.get(AUTHORIZATION).cloned()));
+        tokio::spawn(calls.run(self.received.count(self.channel.clone()), metadata.get(AUTHORIZATION).cloned()));
         waiting
     }
 }
@@ -234,7 +249,7 @@ impl Calls {
     }
 
     /// Opens the stream and passes responses to the callers, until the stream ends.
-    async fn run(self: Arc<Self>, channel: Channel, authorization: Option<AsciiMetadataValue>) {
+    async fn run(self: Arc<Self>, channel: CountedChannel, authorization: Option<AsciiMetadataValue>) {
         let mut request = Request::new(Outgoing(self.clone()));
         if let Some(authorization) = authorization {
             request.metadata_mut().insert(AUTHORIZATION, authorization);

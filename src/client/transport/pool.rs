@@ -18,6 +18,8 @@ use crate::credentials::{CredentialProvider, Credentials, Tls};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Behind a large request, a ping has to wait for all that the sockets have buffered.
+const BULK_KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(limits::SILENCE_MS);
 /// How many watches share a connection.
 const WATCHES_PER_CHANNEL: usize = 32;
 /// Flow-control window of a watch: how many bytes can be under way to a reader that does not read them.
@@ -134,7 +136,10 @@ impl Connections {
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
             .keep_alive_while_idle(true);
-        let connection = |_| Connection::new((settings.connect)(endpoint.clone()), settings.streaming);
+        let bulk_endpoint = endpoint.clone().keep_alive_timeout(BULK_KEEPALIVE_TIMEOUT);
+        let connect = &settings.connect;
+        let connection =
+            |_| Connection::new(connect(endpoint.clone()), connect(bulk_endpoint.clone()), settings.streaming);
         let for_calls = (0..settings.connections).map(connection).collect();
         let opened_at = Instant::now();
         Ok(Self { credentials, endpoint, opened_at, are_refused: false, for_calls, turn: 0, for_watches: Vec::new() })

@@ -136,7 +136,9 @@ impl Retryable for v1::ReadLargeMessageRequest {
     async fn attempt(&self, call: &mut Call<'_>, _: Option<Attempt>) -> Result<Self::Response> {
         let timeout = call.prepare_attempt(self.encoded_len())?;
         let send = |request: Request<Self>, connection: Connection| async {
-            let response = MeshClient::new(connection.channel.clone()).read_large_message(request).await;
+            let response = MeshClient::new(connection.received.count(connection.channel.clone()))
+                .read_large_message(request)
+                .await;
             response.map(|response| response.map(|frames| (frames, connection)))
         };
         call.attempt_via(Kind::READ, self.clone(), timeout, send).await

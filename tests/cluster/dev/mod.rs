@@ -5,6 +5,7 @@ mod clocks;
 mod example;
 mod faults;
 mod lifecycle;
+mod thin_links;
 
 use std::{
     fs,

@@ -184,6 +184,9 @@ impl Shared {
     /// Frees the memtables, files and indexes that nobody needs any more. Unfinished if a reader still uses some of them.
     pub(crate) fn release_unused(&self) -> Progress {
         let mut retired = self.unpin();
+        if self.is_short_of_space() {
+            self.end_views_of_replaced_files();
+        }
         retired.append(&mut self.retired());
         // Nobody can come by a retired set any more, so a count of one stays one.
         retired.retain(|tables| Arc::strong_count(tables) > 1);
@@ -192,6 +195,16 @@ impl Shared {
         }
         self.retired().append(&mut retired);
         Progress::Unfinished
+    }
+
+    /// Ends the views that keep files which a compaction has replaced. [`Shared::release_unused`] then frees those.
+    pub(crate) fn end_views_of_replaced_files(&self) {
+        let keeps_garbage = |tables: &Tables| tables.files.newest_first().any(|file| file.guard.is_disposed());
+        let mut unpinned: Vec<_> = std::iter::from_fn(|| self.views().end_oldest(keeps_garbage)).collect();
+        if !unpinned.is_empty() {
+            tracing::warn!("old views kept files on a disk that is short of space; ended them");
+            self.retired().append(&mut unpinned);
+        }
     }
 
     /// Takes the pinned tables that no view needs, and those that cost too much, whose views are ended.
@@ -203,13 +216,6 @@ impl Shared {
             && let Some(tables) = views.end_oldest(|tables| tables.memtable_bytes() > 0)
         {
             tracing::warn!(bound, "old views kept too much data; ended the oldest ones");
-            unpinned.push(tables);
-        }
-        let keeps_garbage = |tables: &Tables| tables.files.newest_first().any(|file| file.guard.is_disposed());
-        while self.is_short_of_space()
-            && let Some(tables) = views.end_oldest(keeps_garbage)
-        {
-            tracing::warn!("old views kept files on a disk that is short of space; ended them");
             unpinned.push(tables);
         }
         unpinned

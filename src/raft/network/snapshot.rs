@@ -42,10 +42,17 @@ pub trait SnapshotSource: Send + 'static {
 pub trait SnapshotReader: Send {
     /// The next bytes, as many as is convenient; `None` behind the last. May block on files.
     fn next_chunk(&mut self) -> Result<Option<Bytes>, Fault>;
+
+    /// Called while the receiver takes no bytes. Errors: the reader must be dropped, because its files take space that is needed.
+    fn check_space(&self) -> Result<(), Fault> {
+        Ok(())
+    }
 }
 
 /// Chunks that are read before they can be sent.
 const READ_AHEAD_CHUNKS: usize = 4;
+/// How often a reader that waits for its receiver checks whether it may keep its files.
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The most bytes in a message to a peer. Progress is seen by the message, so one must cross a thin link within [`STALL_TIMEOUT`].
 const MESSAGE_BYTES: usize = 128 << 10;
 /// A receiver that takes nothing for so long is given up.
@@ -72,7 +79,7 @@ struct Progress {
 }
 
 /// What the worker sends: bytes, a fault, or `Ok(None)` at the end. If the channel closes without one of the last two, the
-/// worker was torn down.
+/// worker has given up or was torn down.
 type Piece = Result<Option<Bytes>, Fault>;
 
 impl Outgoing {
@@ -279,8 +286,12 @@ impl Worker for ReadAhead {
             Ok(()) if last => Ok(Step::Done),
             Ok(()) => Ok(Step::Again),
             Err(mpsc::error::TrySendError::Full(piece)) => {
+                if let Err(fault) = self.reader.check_space() {
+                    tracing::info!(%fault, "giving up a snapshot whose receiver is slow");
+                    return Ok(Step::Done);
+                }
                 self.pending = Some(piece);
-                Ok(Step::Wait)
+                Ok(Step::WaitFor(SPACE_CHECK_INTERVAL))
             }
             Err(mpsc::error::TrySendError::Closed(_)) => Ok(Step::Done),
         }

@@ -39,6 +39,10 @@ impl SnapshotReader for Pieces {
     fn next_chunk(&mut self) -> Result<Option<Bytes>, Fault> {
         self.0.next().transpose()
     }
+
+    fn check_space(&self) -> Result<(), Fault> {
+        self.0.check_space()
+    }
 }
 
 /// Receives snapshots into a store.

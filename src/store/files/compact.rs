@@ -71,6 +71,7 @@ pub(crate) struct Compactor {
     stall: Option<Stall>,
     /// Whether writes or free space wait for the compaction of the base.
     is_behind: bool,
+    waits_for_readers: bool,
     _exit: WorkerExitGuard,
 }
 
@@ -122,6 +123,7 @@ impl Compactor {
             room: Room::new(),
             stall: None,
             is_behind: false,
+            waits_for_readers: false,
         };
         compactor.measure()?;
         Ok(compactor)
@@ -256,15 +258,20 @@ impl Compactor {
         }
         let Some((mut base, backlog)) = self.base.take() else { return Ok(next_look) };
         let mut next = Step::Again;
+        let has_waited = std::mem::take(&mut self.waits_for_readers);
         match base.step(&self.shared, &mut self.room)? {
             Outcome::Unfinished => {
                 self.throttle(&base, &backlog);
                 self.base = Some((base, backlog));
             }
             Outcome::WaitsForReaders => {
+                // Most readers are done after one pause.
+                if has_waited {
+                    self.reclaim_pinned_space(&base)?;
+                }
                 self.base = Some((base, backlog));
                 self.is_behind = true;
-                self.ask_for_pinned_space()?;
+                self.waits_for_readers = true;
                 next = Step::WaitFor(READERS_POLL);
             }
             Outcome::Finished => self.stall = None,
@@ -277,10 +284,14 @@ impl Compactor {
         Ok(next)
     }
 
-    /// Ends the transfers of snapshots until the compaction is over, if the disk is about to be short and that would prevent it.
-    fn ask_for_pinned_space(&self) -> Result<(), Fault> {
+    /// Ends the views that keep replaced files, and the transfers of snapshots until the compaction is over, if the disk is about
+    /// to be short and that would prevent it.
+    fn reclaim_pinned_space(&self, base: &BaseCompaction) -> Result<(), Fault> {
+        let is_almost_short = self.shared.spare_bytes()? < base.headroom_bytes(&self.shared);
         let missing = self.shared.min_free_bytes().saturating_sub(self.shared.files.free_bytes()?);
-        if (1..=self.room.pinned_bytes() + self.usage.garbage_bytes()).contains(&missing) {
+        if is_almost_short && missing <= self.room.pinned_bytes() + self.usage.garbage_bytes() {
+            self.shared.end_views_of_replaced_files();
+            self.shared.release_unused();
             self.shared.needs_pinned_space.store(true, Ordering::Release);
         }
         Ok(())

@@ -22,7 +22,7 @@ use super::{
     FileSet, Source, StoredFile,
     format::{Caching, FileKind},
     parts::{NewPart, PartWriter},
-    usage::{Usage, scale},
+    usage::{BACKLOG_DIVISOR, Usage, scale},
 };
 use crate::{
     checkpoint::Checkpoint,
@@ -36,6 +36,8 @@ use crate::{
 const COARSE_GROWTH: u64 = 2;
 /// A part of less than this fraction (1/4) of the part size is always rewritten, which joins it with its neighbours.
 const SMALL_PART_DIVISOR: u64 = 4;
+/// Readers may keep replaced files up to this fraction (1/4) of the spare bytes without holding up a compaction.
+const PINNED_DIVISOR: u64 = 4;
 
 /// Whether a part must be rewritten although no run changes it: it is slow to read, or too large to be compacted in little space.
 pub(super) fn is_misshapen(part: &StoredFile, part_bytes: u64) -> bool {
@@ -232,10 +234,8 @@ impl BaseCompaction {
         let free_bytes = shared.files.free_bytes()?;
         let stage = match self.stage.take() {
             Some(stage) => stage,
-            None => match self.first_stage(shared, room, range, free_bytes) {
-                Some(stage) => stage,
-                None => return Ok(Outcome::WaitsForReaders),
-            },
+            None if self.must_wait_for_readers(shared, room)? => return Ok(Outcome::WaitsForReaders),
+            None => self.first_stage(shared, room, range, free_bytes),
         };
         match stage {
             Stage::Measuring { mut pairs, raw_room } => {
@@ -276,21 +276,34 @@ impl BaseCompaction {
         }
     }
 
-    /// How the work on a range begins; `None` if it has to wait for readers.
-    fn first_stage(&self, shared: &Shared, room: &Room, range: &KeyRange, free_bytes: u64) -> Option<Stage> {
+    /// Rewriting a part that a reader keeps frees nothing. If the disk has no space for copies of all remaining parts, the spare
+    /// bytes are left to writes instead, which gives the reader the most time.
+    fn must_wait_for_readers(&self, shared: &Shared, room: &Room) -> Result<bool, Fault> {
+        let wanted_bytes = self.remaining_bytes().min(room.pinned_bytes() * PINNED_DIVISOR);
+        Ok(wanted_bytes > 0 && shared.spare_bytes()? < wanted_bytes + self.headroom_bytes(shared))
+    }
+
+    /// The spare bytes that writes need until the compaction has freed its runs, even if they are throttled.
+    pub(super) fn headroom_bytes(&self, shared: &Shared) -> u64 {
+        (self.remaining_bytes() / BACKLOG_DIVISOR).max(shared.options.flush_bytes as u64)
+    }
+
+    fn remaining_bytes(&self) -> u64 {
+        self.total_bytes - self.done_bytes
+    }
+
+    /// How the work on a range begins.
+    fn first_stage(&self, shared: &Shared, room: &Room, range: &KeyRange, free_bytes: u64) -> Stage {
         let growth: u64 = range.parts.iter().map(|part| room.rewritten_bytes(part) - part.bytes).sum();
         let at_most = self.input_bytes(range) + growth;
-        if room.pinned_bytes() > 0 && free_bytes < shared.min_free_bytes().saturating_add(at_most) {
-            return None;
-        }
         let room_bytes = free_bytes.saturating_sub(shared.options.floor_bytes);
         if at_most <= room_bytes {
-            return Some(self.copying(shared, range));
+            return self.copying(shared, range);
         }
         let inputs = || self.runs.iter().chain(&range.parts);
         let raw_bytes = inputs().map(|file| file.map().raw_bytes).sum();
         let raw_room = scale(room_bytes, raw_bytes, inputs().map(|file| room.rewritten_bytes(file)).sum());
-        Some(Stage::Measuring { pairs: self.pairs(shared, range), raw_room })
+        Stage::Measuring { pairs: self.pairs(shared, range), raw_room }
     }
 
     fn copying(&self, shared: &Shared, range: &KeyRange) -> Stage {

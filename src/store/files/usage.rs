@@ -18,7 +18,7 @@ use crate::{
 /// and have each byte rewritten more often.
 const CHANGED_DIVISOR: u64 = 4;
 /// Writes during a compaction may add this fraction (1/8) of the live bytes.
-const BACKLOG_DIVISOR: u64 = 8;
+pub(super) const BACKLOG_DIVISOR: u64 = 8;
 
 /// The space that a set of files takes on disk, in bytes.
 #[derive(Clone, Copy, Debug, Default)]

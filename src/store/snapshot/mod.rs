@@ -91,10 +91,16 @@ impl SnapshotReader {
         Self { is_yielding: true, ..self }
     }
 
-    fn fill(&mut self) -> Result<(), Fault> {
+    /// Errors: it is [yielding](Self::yielding), and must end now.
+    pub fn check_space(&self) -> Result<(), Fault> {
         if self.is_yielding && self.encoder.is_some() && self.shared.needs_pinned_space.load(Ordering::Acquire) {
             return Err(Fault::full("the sender is short of disk space, and must compact its files first"));
         }
+        Ok(())
+    }
+
+    fn fill(&mut self) -> Result<(), Fault> {
+        self.check_space()?;
         while self.buffer.len() < PIECE_BYTES {
             let Some(encoder) = &mut self.encoder else { break };
             match self.pairs.next() {

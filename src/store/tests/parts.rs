@@ -241,6 +241,31 @@ fn a_reader_of_replaced_parts_pauses_the_compaction_before_the_disk_fills() {
     assert_eq!(bench.store.status().runs, 0);
 }
 
+/// Overwrites a few values in each round, and returns the number of rounds. The disk must never be short.
+fn overwrite_until(disk: &SimDisk, bench: &mut Bench, is_done: impl Fn() -> bool) -> u32 {
+    for round in 0..20 {
+        if is_done() {
+            return round;
+        }
+        put(bench, (round..KEYS).step_by(20).map(key));
+        bench.flush().unwrap();
+        bench.settle().unwrap();
+        let free = disk.available_bytes(STORE.as_ref()).unwrap();
+        assert!(free >= 100_000 + bench.store.compaction_bytes(), "{free} bytes are free after round {round}");
+    }
+    panic!("the reader was not ended");
+}
+
+#[test]
+fn an_old_view_ends_before_it_makes_the_disk_short() {
+    let (disk, mut bench) = filled();
+    let view = bench.store.view(bench.model.revision).unwrap();
+    bench.store.leave_free(100_000);
+    disk.fill_up(600_000);
+    let rounds = overwrite_until(&disk, &mut bench, || view.get(&key(0)).is_err());
+    assert!(rounds > 4, "it ended after {rounds} rounds, while there was space to spare");
+}
+
 #[test]
 fn a_snapshot_for_a_member_ends_before_it_makes_the_disk_short() {
     let (disk, mut bench) = filled();
@@ -248,11 +273,8 @@ fn a_snapshot_for_a_member_ends_before_it_makes_the_disk_short() {
     let mut backup = bench.store.snapshot().unwrap().reader().unwrap();
     bench.store.leave_free(100_000);
     disk.fill_up(600_000);
-    for _ in 0..2 {
-        assert!(transfer.next().unwrap().is_ok());
-        put(&mut bench, (0..KEYS).step_by(4).map(key));
-        bench.flush().unwrap();
-    }
+    let rounds = overwrite_until(&disk, &mut bench, || transfer.check_space().is_err());
+    assert!(rounds > 4, "it ended after {rounds} rounds, while there was space to spare");
     assert!(transfer.find_map(Result::err).unwrap().is_full());
     assert!(backup.all(|piece| piece.is_ok()));
     drop(transfer);

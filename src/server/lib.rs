@@ -88,6 +88,9 @@ use crate::{
 
 /// How long open calls may continue after the node was told to stop.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a runtime keeps a thread that has no work. Each blocking call moves a worker to another thread, and the allocator
+/// cannot reuse the memory of the one that it leaves until that ends.
+const IDLE_THREAD_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Runs a node until it is told to stop (SIGTERM, SIGINT) or is broken. After a fault that
 /// [`asks_for_rebuild`](Fault::asks_for_rebuild), the caller should run the node again in a new process.
@@ -136,6 +139,7 @@ pub fn run_with_settings(
         tokio::runtime::Builder::new_multi_thread()
             .worker_threads(threads)
             .thread_name(name)
+            .thread_keep_alive(IDLE_THREAD_TIMEOUT)
             .enable_all()
             .build()
             .map_err(|error| Fault::new(format!("cannot start the {name} threads: {error}")))

@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use futures_util::{StreamExt as _, future::join_all, stream};
 use meshstore::{
     Client,
@@ -140,6 +141,22 @@ async fn a_large_deletion_is_applied_replayed_and_watched_within_the_limit() {
         peak.check(&format!("watches from the {source}"));
         call::<wire::PutResponse>(node, path::PUT, PutRequest { key: "z".into(), ..Default::default() }).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
+async fn more_large_writes_than_the_node_can_take_are_refused_within_the_limit() {
+    if !can_measure() {
+        return;
+    }
+    let mut cluster = Cluster::start(1, SETTINGS).await;
+    let clients = [(); 4].map(|()| cluster.client().with_deadline(Duration::from_secs(5)));
+    let peak = Peak::of(cluster.node(1));
+    let value = Bytes::from(value(0, 500_000));
+    let put = async |key: usize| clients[key % clients.len()].state().put(&key.to_string(), value.clone()).await;
+    let outcomes: Vec<_> = stream::iter(0..1_000).map(put).buffer_unordered(256).collect().await;
+    assert!(outcomes.iter().any(Result::is_ok), "{:?}", outcomes[0]);
+    peak.check("the overload");
 }
 
 const VALUE_BYTES: usize = 4_000;

@@ -24,6 +24,7 @@ use meshstore_api::{
 };
 use meshstore_domain::backups::{Backup, Failures, Ledger, Trial};
 use meshstore_node::{ChangeContext, MemberStatus, NewAddresses, Node, backup};
+use tokio::sync::Mutex;
 use tonic::{Request, Response, Status};
 
 use super::{erasure, handlers};
@@ -38,12 +39,14 @@ pub(super) struct Cluster {
     node: Arc<Node>,
     backups: Backups,
     console_url: Option<String>,
+    /// A status takes a thread while it waits for apply, and clients request one for each slow call. So they take turns.
+    status_turn: Mutex<()>,
 }
 
 impl Cluster {
     /// `backups` has the results of the cluster's scheduled backups.
     pub(super) fn new(node: Arc<Node>, backups: Backups, console_url: Option<String>) -> Self {
-        Self { node, backups, console_url }
+        Self { node, backups, console_url, status_turn: Mutex::default() }
     }
 
     /// The answer to a change of the membership.
@@ -82,6 +85,7 @@ fn issuer_alarms(node: &Node) -> Vec<String> {
 
 impl handlers::Cluster for Cluster {
     async fn status(self: Arc<Self>, request: Request<StatusRequest>) -> handlers::Answer<latest::StatusResponse> {
+        let _turn = self.status_turn.lock().await;
         let mut status = status_message(blocking(|| self.node.status(request.into_inner().with_hash)));
         let to_message = |ledger| backups_message(ledger, self.backups.running(), self.node.wall_ms());
         status.backups = self.backups.ledger(&self.node).map(to_message);

@@ -3,6 +3,7 @@
 
 Each node has a network namespace. This script carries the packets between them, on one link for each direction of each pair, with
 a queue of 1,000 packets as Linux has by default. It fails if meshstore uses less than 70 % of a link, or holds an election.
+At the end the leader's links lose their large packets, so that only heartbeats pass; writes must resume within 10 s.
 """
 
 import base64
@@ -33,6 +34,9 @@ QUEUE_PACKETS = 1000
 TARGET = 0.7
 WRITERS = 16
 WARM_UP_SECONDS = 4
+SMALL_PACKET_BYTES = 1200
+RESUME_TARGET_SECONDS = 10
+RESUME_LIMIT_SECONDS = 40
 
 
 def address(host: int) -> str:
@@ -61,6 +65,7 @@ class Network:
     def __init__(self, cleanup: ExitStack, round_trip: float) -> None:
         self.bytes_per_second = float("inf")
         self.delay = round_trip / 2
+        self.loses_large_packets: int | None = None  # a node
         self.links: dict[tuple[int, int], Link] = defaultdict(Link)
         self.devices = {host: self.attach(cleanup, host) for host in (*NODES, CLIENT)}
         self.stopping = threading.Event()
@@ -104,6 +109,8 @@ class Network:
             return
         if CLIENT in (source, destination):
             self.deliver(packet)
+            return
+        if self.loses_large_packets in (source, destination) and len(packet) > SMALL_PACKET_BYTES:
             return
         link = self.links[source, destination]
         now = time.monotonic()
@@ -211,6 +218,26 @@ def catch_up(cluster: Cluster, network: Network, seconds: float, value_bytes: in
     return values * value_bytes / (time.monotonic() - begin)
 
 
+def resume(cluster: Cluster, network: Network) -> float | None:
+    """The seconds until a follower acknowledges a write after the leader has become useless; None if it does not."""
+    follower = cluster.follower()
+    network.loses_large_packets = cluster.leader().number
+    begin = time.monotonic()
+    acknowledged: list[float] = []
+
+    def write() -> None:
+        if put(follower, 4 * SMALL_PACKET_BYTES):
+            acknowledged.append(time.monotonic() - begin)
+
+    # A write does not wait for the one before it, which may be stuck at the old leader.
+    with ThreadPoolExecutor(64) as writers:
+        while not acknowledged and time.monotonic() - begin < RESUME_LIMIT_SECONDS:
+            writers.submit(write)
+            time.sleep(0.25)
+    network.loses_large_packets = None
+    return min(acknowledged, default=None)
+
+
 def listens(node: Node) -> bool:
     host, port = node.peer.split(":")
     with socket.socket() as probe:
@@ -232,8 +259,13 @@ def measure(system: System, network: Network, mbit: float, seconds: float) -> bo
         settle(cluster)
         caught_up = catch_up(cluster, network, seconds, value_bytes) / rate
         elections = term(cluster) - first_term
-    print(f"| {mbit:g} | {system.name} | {writes:.0%} | {caught_up:.0%} | {large} | {elections} |", flush=True)
-    return min(writes, caught_up) >= TARGET and elections == 0
+    with system.running() as cluster:
+        settle(cluster)
+        pause = resume(cluster, network)
+    resumed = f"over {RESUME_LIMIT_SECONDS} s" if pause is None else f"{pause:.1f} s"
+    cells = [f"{mbit:g}", system.name, f"{writes:.0%}", f"{caught_up:.0%}", large, str(elections), resumed]
+    print(f"| {' | '.join(cells)} |", flush=True)
+    return min(writes, caught_up) >= TARGET and elections == 0 and pause is not None and pause <= RESUME_TARGET_SECONDS
 
 
 def main() -> int:
@@ -245,7 +277,8 @@ def main() -> int:
     options = parser.parse_args()
     ours = System("meshstore", options.binary, meshstore_command, "/readyz")
     theirs = System("etcd", options.etcd / "etcd", etcd_command, "/health")
-    print("| Mbit/s | | writes | catch-up | one value of 900 KiB | elections |\n|---:|---|---:|---:|---:|---:|")
+    print("| Mbit/s | | writes | catch-up | one value of 900 KiB | elections | writes resume after |")
+    print("|---:|---|---:|---:|---:|---:|---:|")
     is_met = True
     with ExitStack() as cleanup:
         network = Network(cleanup, options.round_trip_ms / 1000)

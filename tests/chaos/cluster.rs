@@ -46,6 +46,7 @@ pub struct Settings {
     pub network: bool,
     /// Gives each node a volume.
     pub volumes: Option<FileSystem>,
+    pub volume_mib: u64,
     /// Starts the nodes as `meshstore dev` does, with faults inside them.
     pub inner_faults: bool,
     /// Additional lines for the sections `[storage]` and `[raft]`.
@@ -65,6 +66,7 @@ impl Settings {
             nodes,
             network: false,
             volumes: None,
+            volume_mib: 1_024,
             inner_faults: false,
             storage,
             raft,
@@ -106,7 +108,9 @@ impl Cluster {
                 Some(network) => [7_401, 7_402, 7_403].map(|port| format!("{}:{port}", network.address(id as usize))),
                 None => addresses(),
             };
-            let volume = settings.volumes.map(|kind| Volume::create(directory.path(), &format!("node-{id}"), kind));
+            let volume = settings
+                .volumes
+                .map(|kind| Volume::create(directory.path(), &format!("node-{id}"), kind, settings.volume_mib));
             let data = match &volume {
                 Some(volume) => volume.path().join("data"),
                 None => directory.path().join(format!("node-{id}")),

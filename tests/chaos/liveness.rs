@@ -14,7 +14,7 @@ use meshstore_test_support::{
 };
 
 use super::{
-    cluster::LIMIT,
+    cluster::{Cluster, LIMIT},
     nemesis::{World, network},
     node::Node,
 };
@@ -24,32 +24,21 @@ const FREE_BYTES: u64 = 64 << 20;
 
 /// Runs the phase on a healthy cluster, and heals it afterwards. Returns a summary, or the violation.
 pub async fn run(world: &mut World, scenario: &Scenario) -> Result<String, String> {
-    let client = world.cluster.client(LIMIT);
-    let ages = AgeLimits::prepare(&client).await.map_err(|error| error.to_string())?;
+    let ages = AgeLimits::prepare(&world.cluster.client(LIMIT)).await.map_err(|error| error.to_string())?;
     let leader = world.leader().await;
     let victims = scenario.victims(&world.cluster.ids(), leader);
+    if scenario.limits_disks() {
+        world.cluster.nodes.iter_mut().for_each(|node| node.shrink_disk(FREE_BYTES));
+    }
     inflict(world, scenario, &victims);
 
-    let fault_of = |node: &Node| victims.iter().find(|(id, _)| *id == node.id).map(|(_, fault)| *fault);
-    let endpoints = |wanted: fn(Option<Lasting>) -> bool| {
-        let nodes = world.cluster.nodes.iter().filter(|node| wanted(fault_of(node)));
-        nodes.map(|node| node.client.clone()).collect()
-    };
     let overwritten_bytes = if scenario.small_disks { 20 << 20 } else { 4 << 20 };
-    let phase = Phase {
-        client,
-        now_ns,
-        channel,
-        healthy: endpoints(|fault| fault.is_none()),
-        reachable: endpoints(|fault| fault.is_some_and(Lasting::is_reachable)),
-        bits_per_second: scenario.thinnest(),
-        recovery: Duration::ZERO,
-        has_small_disks: scenario.small_disks,
-        load: Load { overwritten_bytes, deleted_keys: 8_192, total_bytes: 128 << 20, bytes_per_second: 8 << 20 },
-    };
+    let load = Load { overwritten_bytes, deleted_keys: 8_192, total_bytes: 128 << 20, bytes_per_second: 8 << 20 };
+    let phase = phase(&world.cluster, scenario, &victims, load);
+    let is_healthy = |node: &Node| phase.healthy.contains(&node.client);
     let serving = world.cluster.nodes.iter().filter(|node| node.serves());
     let measured: Vec<_> =
-        serving.map(|node| (node.id, node.http.clone(), fault_of(node).is_none().then(|| node.data.clone()))).collect();
+        serving.map(|node| (node.id, node.http.clone(), is_healthy(node).then(|| node.data.clone()))).collect();
     let measure = async || {
         let mut usage = Vec::new();
         for (node, http, data) in &measured {
@@ -72,12 +61,30 @@ pub async fn run(world: &mut World, scenario: &Scenario) -> Result<String, Strin
     outcome
 }
 
-fn inflict(world: &mut World, scenario: &Scenario, victims: &[(u64, Lasting)]) {
+/// What is required of a cluster with these faults.
+pub fn phase(cluster: &Cluster, scenario: &Scenario, victims: &[(u64, Lasting)], load: Load) -> Phase {
+    let fault_of = |node: &Node| victims.iter().find(|(id, _)| *id == node.id).map(|(_, fault)| *fault);
+    let endpoints = |wanted: fn(Option<Lasting>) -> bool| {
+        let nodes = cluster.nodes.iter().filter(|node| wanted(fault_of(node)));
+        nodes.map(|node| node.client.clone()).collect()
+    };
+    Phase {
+        client: cluster.client(LIMIT),
+        now_ns,
+        channel,
+        healthy: endpoints(|fault| fault.is_none()),
+        reachable: endpoints(|fault| fault.is_some_and(Lasting::is_reachable)),
+        bits_per_second: scenario.thinnest(),
+        recovery: Duration::ZERO,
+        has_small_disks: scenario.small_disks,
+        load,
+    }
+}
+
+/// Turns on the faults of the links and of the victims.
+pub fn inflict(world: &mut World, scenario: &Scenario, victims: &[(u64, Lasting)]) {
     let all = world.cluster.ids();
-    for node in &mut world.cluster.nodes {
-        if scenario.limits_disks() {
-            node.shrink_disk(FREE_BYTES);
-        }
+    for node in &world.cluster.nodes {
         if let Some(bits_per_second) = scenario.bits_per_second {
             world.links.throttle(Party::Node(node.id), bits_per_second);
             world.links.delay(node.id, THIN_LINK_DELAY);

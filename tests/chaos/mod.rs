@@ -3,7 +3,7 @@
 //!
 //! `run` makes one run: a cluster (`cluster`, `node`, `network`, `volume`), faults chosen by a seed (`nemesis`), and
 //! the workloads, checkers and report of `meshstore dev check` (`src/check`). `cycles` has many short lives
-//! that end in a kill, a power cut or damaged files; `failover`, `greedy` and `joining` measure. Most tests here
+//! that end in a kill, a power cut or damaged files; `soak`, `failover`, `greedy` and `joining` measure. Most tests here
 //! are short samples of this. Those named `driven_*` are started by `scripts/chaos`, `scripts/failover` and others, which pass their
 //! options in `CHAOS_*`.
 //!
@@ -17,10 +17,12 @@ mod failover;
 mod greedy;
 mod joining;
 mod liveness;
+mod memory_group;
 mod nemesis;
 mod network;
 mod node;
 mod run;
+mod soak;
 mod tools;
 mod volume;
 mod writers;
@@ -243,6 +245,17 @@ async fn driven_power_cuts() {
 #[ignore = "scripts/chaos runs it"]
 async fn driven_damages() {
     judge(&cycles::damages(number("CHAOS_CYCLES").unwrap_or(200), campaign::seed(), &out()).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "scripts/chaos runs it"]
+async fn driven_soak() {
+    if volume::rerun_with_private_mounts() {
+        return;
+    }
+    assert_eq!(volume::Volume::missing().or(memory_group::MemoryGroup::missing()), None, "this cannot be run here");
+    let length = Duration::from_mins(number("CHAOS_CYCLES").unwrap_or(60));
+    soak::run(length, &out()).await.unwrap_or_else(|violation| panic!("{violation}"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

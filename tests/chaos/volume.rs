@@ -29,8 +29,6 @@ pub struct Volume {
     mounted: bool,
 }
 
-/// Size of the image in MiB. The file is sparse, so it takes only as much space as is written.
-const MIB: u64 = 1_024;
 /// Space that preallocation leaves free. The rest is filled by writing, which is slower but exact.
 const ROUGHLY_KIB: u64 = 16_384;
 
@@ -62,12 +60,13 @@ impl Volume {
             .or_else(|| run("unshare", &["--mount", "losetup", "--find"]).err())
     }
 
-    pub fn create(directory: &Path, name: &str, kind: FileSystem) -> Self {
+    /// The image is sparse, so it takes only as much space as is written.
+    pub fn create(directory: &Path, name: &str, kind: FileSystem, size_mib: u64) -> Self {
         assert!(env::var_os(PRIVATE_MOUNTS).is_some(), "a test with volumes must begin with rerun_with_private_mounts");
         let image = directory.join(format!("{name}.image"));
         let mount = directory.join(format!("{name}.mount"));
         fs::create_dir(&mount).unwrap();
-        fs::File::create(&image).unwrap().set_len(MIB << 20).unwrap();
+        fs::File::create(&image).unwrap().set_len(size_mib << 20).unwrap();
         let text = image.to_str().unwrap();
         match kind {
             FileSystem::Ext4 => must("mkfs.ext4", &["-q", "-F", "-m", "0", text]),

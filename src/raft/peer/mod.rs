@@ -283,7 +283,9 @@ impl<C: Consensus> Peer for PeerService<C> {
 
     async fn write(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let Frame { envelope, call } = request.into_inner();
-        self.parts.scribe.write(wire::open_write(&envelope).map_err(malformed)?).await?;
+        // The caller would drop a transaction that is refused as invalid.
+        let damaged = |error| Status::unavailable(format!("the transaction was damaged in transit: {error}"));
+        self.parts.scribe.write(wire::open_write(&envelope).map_err(damaged)?).await?;
         Ok(Response::new(Frame { envelope: wire::written(), call }))
     }
 

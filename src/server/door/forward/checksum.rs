@@ -74,8 +74,8 @@ impl Checksum {
     pub(super) fn take(self, headers: &mut HeaderMap, call: Option<&HeaderValue>) -> Option<bool> {
         let expected = headers.remove(CHECKSUM)?;
         let is_intact = expected.to_str().ok().and_then(|sum| sum.parse().ok()) == Some(self.with_status(headers).0);
-        // An older leader does not say which call it answers.
-        let is_same_call = headers.remove(CALL).is_none_or(|answered| Some(&answered) == call);
+        // The checksum covers values, not names. Without this, a number that has arrived under another name would pass.
+        let is_same_call = headers.remove(CALL).as_ref() == call;
         Some(is_intact && is_same_call)
     }
 }

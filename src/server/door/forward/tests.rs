@@ -436,9 +436,9 @@ async fn an_answer_that_is_not_what_was_sent_says_that_the_outcome_is_unknown() 
     let mut sum = Checksum::default();
     sum.add(b"\0\0\0");
     let mut of_another = trailers.clone();
-    let mut of_an_older = trailers.clone();
+    let mut unnumbered = trailers.clone();
     sum.put(&mut of_another, Some(HeaderValue::from(8)));
-    sum.put(&mut of_an_older, None);
+    sum.put(&mut unnumbered, None);
     sum.put(&mut trailers, Some(HeaderValue::from(7)));
     let mut damaged = trailers.clone();
     damaged.insert("grpc-status", HeaderValue::from_static("1"));
@@ -451,7 +451,7 @@ async fn an_answer_that_is_not_what_was_sent_says_that_the_outcome_is_unknown() 
         (vec![data(), data(), Ok(Frame::trailers(trailers.clone()))], &lost),
         // An intact answer that reaches the wrong call, because a bit in the number of its stream was flipped.
         (vec![data(), Ok(Frame::trailers(of_another))], &lost),
-        (vec![data(), Ok(Frame::trailers(of_an_older))], &(Code::Ok, String::new())),
+        (vec![data(), Ok(Frame::trailers(unnumbered))], &lost),
         (vec![data(), Ok(Frame::trailers(trailers))], &(Code::Ok, String::new())),
     ] {
         let body = StreamBody::new(futures_util::stream::iter(frames));
@@ -480,7 +480,10 @@ fn a_refusal_of_another_call_is_not_taken_for_this_ones() {
     let taken = |mut headers: HeaderMap| Checksum::default().take(&mut headers, Some(&this));
     assert_eq!(taken(sealed(Some(7))), Some(true));
     assert_eq!(taken(sealed(Some(8))), Some(false));
-    assert_eq!(taken(sealed(None)), Some(true), "a leader of an older version");
+    let mut renamed = sealed(Some(7));
+    renamed.remove(CALL);
+    renamed.insert(DETAILS, this.clone());
+    assert_eq!(taken(renamed), Some(false), "tonic would panic on these details");
     assert_eq!(taken(refusal.clone()), None);
     let mut renumbered = sealed(Some(8));
     renumbered.insert(CALL, this.clone());

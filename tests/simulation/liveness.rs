@@ -245,6 +245,15 @@ fn a_seed_with_a_liveness_phase_gives_the_same_trace() {
     super::campaign::run_twice_with_liveness(3, Duration::from_secs(10)).unwrap();
 }
 
+/// In these, old views and a member that takes no entries press on the leader's disk.
+#[test]
+#[ignore = "second tier"]
+fn the_disk_of_the_leader_does_not_fill_for_seeds_that_once_failed() {
+    for seed in [15, 31, 82, 119] {
+        super::run_with_script(seed, super::LENGTH, world::script_with_liveness(seed, None));
+    }
+}
+
 #[test]
 #[ignore = "second tier"]
 fn a_healed_majority_makes_progress_for_seeds_0_to_7() {

@@ -41,6 +41,8 @@ use crate::Shared;
 
 /// How often free space is measured. File systems send no notice when they fill up.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
+/// The same on a [tight](is_tight) disk, on which writes could use up the reserve within a second.
+const TIGHT_MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 /// How often a leader looks at the reports of the others.
 const ENFORCE_INTERVAL: Duration = Duration::from_millis(500);
 /// When a caller should try again, in milliseconds: somebody has to free space on a full disk.
@@ -170,12 +172,18 @@ pub(crate) struct SpaceMonitor(pub(crate) Weak<Shared>);
 
 impl Worker for SpaceMonitor {
     fn step(&mut self) -> Result<Step, Fault> {
-        match self.0.upgrade().filter(|shared| !shared.stopping.load(Ordering::Acquire)) {
-            Some(shared) => measure(&shared),
-            None => return Ok(Step::Done),
-        }
-        Ok(Step::WaitFor(MEASURE_INTERVAL))
+        let Some(shared) = self.0.upgrade().filter(|shared| !shared.stopping.load(Ordering::Acquire)) else {
+            return Ok(Step::Done);
+        };
+        measure(&shared);
+        let is_tight = shared.network.space().own().is_some_and(is_tight);
+        Ok(Step::WaitFor(if is_tight { TIGHT_MEASURE_INTERVAL } else { MEASURE_INTERVAL }))
     }
+}
+
+/// Whether less than four times the needed space is free.
+fn is_tight(usage: DiskUsage) -> bool {
+    usage.free / 4 < usage.needed
 }
 
 /// On the leader: decides whether there is room for writes, and transfers leadership to a voter with room if this node has none.

@@ -115,7 +115,7 @@ struct Shared {
     /// Segments with lower sequence numbers are retired.
     first_wanted_segment: AtomicU64,
     /// Entries up to this index must be purged, even if a member is still being sent them.
-    overdue_index: AtomicU64,
+    overdue_index: watch::Sender<u64>,
     /// Segments with lower sequence numbers are removed, durably.
     first_stored_segment: AtomicU64,
     statistics: Counters,
@@ -166,7 +166,7 @@ impl Log {
             durable: watch::Sender::new(durable),
             floor: watch::Sender::new(()),
             first_wanted_segment: AtomicU64::new(0),
-            overdue_index: AtomicU64::new(0),
+            overdue_index: watch::Sender::new(0),
             first_stored_segment: AtomicU64::new(0),
             statistics: Counters::default(),
             syncs: Histogram::default(),
@@ -385,12 +385,17 @@ impl Log {
     /// Says up to which index the log must be purged for lack of space; 0 if it need not. openraft postpones a purge for as long as
     /// a stream of appends reads those entries, so such a stream has to [end](Self::is_overdue).
     pub fn set_overdue(&self, index: u64) {
-        self.0.overdue_index.store(index, Relaxed);
+        self.0.overdue_index.send_if_modified(|overdue| std::mem::replace(overdue, index) != index);
     }
 
     /// Whether the entry with this index must not be sent any more.
     pub fn is_overdue(&self, index: u64) -> bool {
-        index <= self.0.overdue_index.load(Relaxed)
+        index <= *self.0.overdue_index.borrow()
+    }
+
+    pub(crate) async fn until_overdue(&self, index: u64) {
+        let mut changes = self.0.overdue_index.subscribe();
+        while !self.is_overdue(index) && changes.changed().await.is_ok() {}
     }
 
     /// Has the writer go on in a new segment, so that all present ones can be removed once their entries are purged.

@@ -14,7 +14,7 @@ use std::{
 };
 
 use futures_util::{
-    Stream, StreamExt,
+    FutureExt, Stream, StreamExt,
     stream::{self, BoxStream},
 };
 use meshstore_api::proto::v1::{AppendRequest, AppendResponse};
@@ -26,12 +26,13 @@ use tokio::{
 use tonic::{Code, Response, Streaming};
 
 use super::{
-    Link, Peers,
+    Lane, Link, Peers,
     adapter::{AppendState, PeerConnection, Result, SentAppend, append_limit, unreachable},
     pacing::{self, Pacing},
 };
 use crate::{
-    types::{NodeId, TypeConfig},
+    log::Log,
+    types::{LogId, NodeId, TypeConfig},
     wire::Append,
 };
 
@@ -130,18 +131,42 @@ pub(super) fn answers<'s, D: 'static>(
             Stage::Opening(connection, mut input, option) => {
                 let first = input.next().await?;
                 connection.install = None;
-                match open(connection, first, input, option).await {
+                let log = replicated_log(connection);
+                match unless_overdue(log, first.prev_log_id, open(connection, first, input, option)).await {
                     Ok(incoming) => Box::new(incoming),
                     Err(error) => return Some((Err(error), None)),
                 }
             }
             Stage::Open(incoming) => incoming,
         };
-        let answer = incoming.next_answer().await?;
+        let log = replicated_log(incoming.connection);
+        let answer = unless_overdue(log, incoming.matched, incoming.next_answer().map(Option::transpose));
+        let answer = answer.await.transpose()?;
         let has_more = matches!(answer, Ok(Ok(_)));
         Some((answer, has_more.then_some(Stage::Open(incoming))))
     });
     answers.boxed()
+}
+
+/// This node's log, if the connection carries its entries.
+fn replicated_log<D>(connection: &PeerConnection<D>) -> Option<Log> {
+    connection.log.clone().filter(|_| connection.append_lane == Lane::Log)
+}
+
+/// Gives up as soon as the entry after `matched` must be purged. The disk may be full before an unanswered append times out.
+async fn unless_overdue<T>(
+    log: Option<Log>,
+    matched: Option<LogId>,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let Some(log) = log else { return work.await };
+    tokio::select! {
+        biased;
+        () = log.until_overdue(matched.map_or(0, |matched| matched.index) + 1) => {
+            Err(unreachable("it lags by more log than this node has room for, and will get a snapshot"))
+        }
+        result = work => result,
+    }
 }
 
 enum Stage<'s, D> {
@@ -161,6 +186,7 @@ async fn open<'s, D>(
     let lane = connection.append_lane;
     let link = connection.link(lane).map_err(unreachable)?;
     let mut client = connection.client(lane).map_err(unreachable)?;
+    let matched = first.prev_log_id;
     let in_flight = InFlight::default();
     let is_needed = watch::Sender::new(true);
     let outgoing = Outgoing {
@@ -189,13 +215,25 @@ async fn open<'s, D>(
         connection.unary_until = Some(Instant::now() + UNARY_FALLBACK);
         return Err(unreachable("it runs an older version, which accepts one append at a time"));
     };
-    Ok(Incoming { connection, link, in_flight, is_needed, answers, last_response_at: Instant::now(), ttl, open })
+    Ok(Incoming {
+        connection,
+        link,
+        matched,
+        in_flight,
+        is_needed,
+        answers,
+        last_response_at: Instant::now(),
+        ttl,
+        open,
+    })
 }
 
 /// The answers of one stream.
 struct Incoming<'s, D> {
     connection: &'s mut PeerConnection<D>,
     link: Link,
+    /// The entry before the oldest that the follower has not acknowledged.
+    matched: Option<LogId>,
     in_flight: InFlight,
     /// Whether the follower's last answer has helped to commit its entries.
     is_needed: watch::Sender<bool>,
@@ -238,13 +276,11 @@ impl<D> Incoming<'_, D> {
         if result.as_ref().is_ok_and(|matched| *matched != oldest.sent.last) {
             return Err(unreachable("the node has accepted only a part of an append"));
         }
+        self.matched = oldest.sent.last;
         if let Some(log) = &self.connection.log
             && let Ok(Some(matched)) = &result
             && oldest.sent.bytes > 0
         {
-            if log.is_overdue(matched.index + 1) {
-                return Err(unreachable("it lags by more log than this node has room for, and will get a snapshot"));
-            }
             let is_needed = pacing::is_needed(log, matched.index);
             self.is_needed.send_if_modified(|was_needed| std::mem::replace(was_needed, is_needed) != is_needed);
         }

@@ -141,7 +141,7 @@ async fn a_small_disk_is_filled_by_writes() {
         if refusal.is_some() {
             break;
         }
-        // Free space is measured once a second, and the reserve must last until then.
+        // The reserve must last until free space is measured again.
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     assert!(matches!(refusal, Some(Error::ResourceExhausted { .. })), "{refusal:?}");

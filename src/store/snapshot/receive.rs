@@ -22,7 +22,7 @@ use crate::{
     shared::{Ages, Shared},
 };
 
-/// The free disk space is checked each time that this many bytes were written.
+/// Each time that this many bytes were written, there must be room for as many again.
 const SPACE_CHECK_BYTES: u64 = 8 << 20;
 
 /// Why a snapshot was not received.
@@ -90,21 +90,19 @@ impl Incoming {
     fn write(&mut self, bytes: &[u8]) -> Result<(), Fault> {
         let written = self.unpacker.written();
         if written + bytes.len() as u64 >= self.checked_bytes + SPACE_CHECK_BYTES {
+            // They give up the index and the garbage if space gets tight.
+            self.shared.wake_workers();
             self.check_disk_space(SPACE_CHECK_BYTES)?;
             self.checked_bytes = written;
         }
         self.unpacker.push(bytes)?;
-        if self.length == 0 {
-            // A leader sends its snapshot again and again, and each attempt would use up what is left of a full disk.
-            self.check_disk_space(0)?;
-        }
+        // The log and the flusher write meanwhile, and an install that finds no room for its manifest stops the node.
+        self.check_disk_space(0)?;
         self.length += bytes.len() as u64;
         Ok(())
     }
 
     fn check_disk_space(&self, bytes: u64) -> Result<(), Fault> {
-        // They give up the index and the garbage if space gets tight.
-        self.shared.wake_workers();
         let free = self.shared.files.free_bytes()?;
         let directory = self.shared.files.directory.display();
         if free < self.shared.options.floor_bytes.saturating_add(bytes) {

@@ -86,6 +86,7 @@ pub async fn check(plan: Plan, liveness: Liveness, disks: Vec<SimDisk>, stage: R
         channel: clients::channel,
         healthy: (1..=disks.len() as u64).filter(is_healthy).map(endpoint).collect(),
         reachable: victims.iter().filter(|(_, fault)| fault.is_reachable()).map(|(id, _)| endpoint(*id)).collect(),
+        partly_connected: victims.iter().filter(|(_, fault)| *fault == Lasting::Unhealed).map(|(id, _)| *id).collect(),
         bits_per_second: liveness.scenario.thinnest(),
         recovery: if had_faults { RECOVERY } else { Duration::ZERO },
         has_small_disks: liveness.scenario.small_disks,
@@ -245,11 +246,11 @@ fn a_seed_with_a_liveness_phase_gives_the_same_trace() {
     super::campaign::run_twice_with_liveness(3, Duration::from_secs(10)).unwrap();
 }
 
-/// In these, old views and a member that takes no entries press on the leader's disk.
+/// In these, old views, a member that takes no entries, or a snapshot press on a disk.
 #[test]
 #[ignore = "second tier"]
-fn the_disk_of_the_leader_does_not_fill_for_seeds_that_once_failed() {
-    for seed in [15, 31, 82, 119] {
+fn no_disk_fills_for_seeds_that_once_failed() {
+    for seed in [15, 31, 82, 119, 162] {
         super::run_with_script(seed, super::LENGTH, world::script_with_liveness(seed, None));
     }
 }

@@ -23,7 +23,7 @@ pub use self::{
     load::Load,
     probe::{Probe, Progress},
 };
-use self::{growth::Sample, load::Writer};
+use self::{growth::Sample, load::Writer, probe::KEY};
 
 /// How long writes may stop while a majority is healthy and connected.
 pub const STALL_LIMIT: Duration = Duration::from_secs(10);
@@ -48,6 +48,9 @@ pub struct Phase {
     pub healthy: Vec<String>,
     /// The endpoints of the other nodes that must catch up, such as those behind a thin link.
     pub reachable: Vec<String>,
+    /// The nodes that may be cut off from only some of the others. Raft lets one of them lead while it reaches a quorum, and the
+    /// followers that it does not reach cannot catch up.
+    pub partly_connected: Vec<u64>,
     /// The bandwidth of the thinnest link, if any is limited.
     pub bits_per_second: Option<u64>,
     /// How much longer the first write may take, because the majority still recovers from earlier faults.
@@ -134,6 +137,10 @@ impl Phase {
 
     async fn wait_for_followers(&self, limit: Duration) -> Result<(), String> {
         let revision = self.client.last_seen_revision();
+        let written = retry("a small write has not committed", limit, async || self.client.state().put(KEY, "").await);
+        if self.partly_connected.contains(&written.await?.leader_id) {
+            return Ok(());
+        }
         for endpoint in self.healthy.iter().chain(&self.reachable) {
             let client = self.client.clone().pin(endpoint).map_err(|error| error.to_string())?;
             let has_caught_up = async || match client.cluster().status(false).await {

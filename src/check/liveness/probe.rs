@@ -15,7 +15,7 @@ use tokio::{task::JoinSet, time::sleep};
 use super::{PAUSE, STALL_LIMIT};
 use crate::report::Report;
 
-const KEY: &str = "liveness/probe";
+pub(super) const KEY: &str = "liveness/probe";
 
 /// Writes to each node in turn, until it is dropped.
 pub struct Probe {

@@ -241,17 +241,23 @@ fn a_reader_of_replaced_parts_pauses_the_compaction_before_the_disk_fills() {
     assert_eq!(bench.store.status().runs, 0);
 }
 
-/// Overwrites a few values in each round, and returns the number of rounds. The disk must never be short.
-fn overwrite_until(disk: &SimDisk, bench: &mut Bench, is_done: impl Fn() -> bool) -> u32 {
+/// Overwrites values until a reader is ended. That must happen before the disk is short, but not while much is spare.
+fn overwrite_until(disk: &SimDisk, bench: &mut Bench, has_ended: impl Fn() -> bool) {
+    // The store's margin of two runs, and what is written during a compaction.
+    let max_spare = 2 * small().flush_bytes as u64 + LIVE_BYTES / 6;
     for round in 0..20 {
-        if is_done() {
-            return round;
-        }
         put(bench, (round..KEYS).step_by(20).map(key));
-        bench.flush().unwrap();
-        bench.settle().unwrap();
-        let free = disk.available_bytes(STORE.as_ref()).unwrap();
-        assert!(free >= 100_000 + bench.store.compaction_bytes(), "{free} bytes are free after round {round}");
+        bench.freeze();
+        bench.run(FLUSHER);
+        bench.run(MERGER);
+        for _ in 0..100 {
+            let free = disk.available_bytes(STORE.as_ref()).unwrap();
+            let spare = free.checked_sub(100_000 + bench.store.compaction_bytes()).expect("the disk is short");
+            bench.step(COMPACTOR).unwrap();
+            if has_ended() {
+                return assert!(spare < max_spare, "it ended in round {round}, with {spare} of {free} bytes spare");
+            }
+        }
     }
     panic!("the reader was not ended");
 }
@@ -262,8 +268,7 @@ fn an_old_view_ends_before_it_makes_the_disk_short() {
     let view = bench.store.view(bench.model.revision).unwrap();
     bench.store.leave_free(100_000);
     disk.fill_up(600_000);
-    let rounds = overwrite_until(&disk, &mut bench, || view.get(&key(0)).is_err());
-    assert!(rounds > 4, "it ended after {rounds} rounds, while there was space to spare");
+    overwrite_until(&disk, &mut bench, || view.get(&key(0)).is_err());
 }
 
 #[test]
@@ -273,8 +278,7 @@ fn a_snapshot_for_a_member_ends_before_it_makes_the_disk_short() {
     let mut backup = bench.store.snapshot().unwrap().reader().unwrap();
     bench.store.leave_free(100_000);
     disk.fill_up(600_000);
-    let rounds = overwrite_until(&disk, &mut bench, || transfer.check_space().is_err());
-    assert!(rounds > 4, "it ended after {rounds} rounds, while there was space to spare");
+    overwrite_until(&disk, &mut bench, || transfer.check_space().is_err());
     assert!(transfer.find_map(Result::err).unwrap().is_full());
     assert!(backup.all(|piece| piece.is_ok()));
     drop(transfer);

@@ -79,6 +79,8 @@ impl Settings {
 pub struct Cluster {
     pub nodes: Vec<Node>,
     pub network: Option<Network>,
+    /// How long a node may take to become ready.
+    pub ready_limit: Duration,
     /// The highest node id ever used.
     youngest: u64,
     /// The beginning of every configuration, before the list of nodes.
@@ -124,7 +126,7 @@ impl Cluster {
             nodes.push(node);
         }
         fs::write(&toml, text).unwrap();
-        Self { nodes, network, youngest: settings.nodes, common, _directory: directory }
+        Self { nodes, network, ready_limit: LIMIT, youngest: settings.nodes, common, _directory: directory }
     }
 
     /// Starts a cluster and waits until it is ready.
@@ -145,14 +147,14 @@ impl Cluster {
     /// Waits until all nodes are ready.
     pub async fn ready(&mut self) -> Result<(), String> {
         for node in &mut self.nodes {
-            let ready = within(LIMIT, async || match node.has_ended() {
+            let ready = within(self.ready_limit, async || match node.has_ended() {
                 true => Some(false),
                 false => node.is_ready().await.then_some(true),
             });
             match ready.await {
                 Some(true) => {}
                 Some(false) => return Err(format!("node {} ended while it started: {}", node.id, node.last_words())),
-                None => return Err(format!("node {} is not ready after {LIMIT:?}", node.id)),
+                None => return Err(format!("node {} is not ready after {:?}", node.id, self.ready_limit)),
             }
         }
         Ok(())

@@ -67,6 +67,7 @@ pub async fn run(length: Duration, out: &Path) -> Result<(), String> {
         node.enter = group.enter();
     }
     cluster.start_all().await?;
+    cluster.ready_limit = CATCH_UP_LIMIT;
     let load = MixedLoad::new(cluster.client(LIMIT));
     let timeline = Timeline::new(&cluster, &groups);
     let mut world = World::new(cluster, StdRng::seed_from_u64(0), None);

@@ -40,6 +40,9 @@ use crate::{
 const CHUNK_BYTES: usize = 512 << 10;
 /// Additional time per MiB of content.
 const TIME_PER_MIB: Duration = Duration::from_secs(1);
+/// An attempt fails if the connection takes no chunk, and no response comes, for this long and for half of its time. Buffers hold
+/// several MiB, which take long to reach a quorum over thin links.
+const MIN_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often an upload is checked for progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -177,10 +180,11 @@ impl Retryable for Upload {
         };
         let caller = call.client();
         let timeout = call.attempt_timeout();
+        let stall_timeout = MIN_STALL_TIMEOUT.max(remaining / 2);
         call.attempt_via(Kind::WRITE, frames, remaining, |request, connection| async move {
             let mut client = v1::mesh_client::MeshClient::new((*connection.bulk_channel).clone());
             let probe = LivenessProbe { client: caller, connection: &connection, work: Work::Upload };
-            await_upload(client.store_large_message(request), &frames_sent, probe, timeout).await
+            await_upload(client.store_large_message(request), &frames_sent, probe, timeout, stall_timeout).await
         })
         .await
         .map_err(retryable_if_damaged)
@@ -199,12 +203,13 @@ pub(crate) fn retryable_if_damaged(error: Error) -> Error {
 }
 
 /// Waits for the response for as long as the connection takes frames. If it has taken none for `timeout`, the node must show that
-/// it is alive: buffers hold several MiB, which take long to reach a quorum over thin links.
+/// it is alive. After `stall_timeout` that no longer suffices.
 async fn await_upload<T>(
     response: impl Future<Output = Result<T, Status>>,
     frames_sent: &AtomicU64,
     probe: LivenessProbe<'_>,
     timeout: Duration,
+    stall_timeout: Duration,
 ) -> Result<T, Status> {
     tokio::pin!(response);
     let mut frames_before = 0;
@@ -227,7 +232,7 @@ async fn await_upload<T>(
                 alive = probe.is_alive(timeout) => if alive { last_alive = Instant::now() },
             }
         }
-        if last_alive.elapsed() >= timeout {
+        if last_progress.elapsed() >= stall_timeout || last_alive.elapsed() >= timeout {
             // With a source the status counts as an unanswered call, so another attempt finds out whether the message was
             // stored.
             let text =

@@ -89,7 +89,7 @@ use crate::{
 /// How long open calls may continue after the node was told to stop.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a runtime keeps a thread that has no work. Each blocking call moves a worker to another thread, and the allocator
-/// cannot reuse the memory of the one that it leaves until that ends.
+/// cannot reuse the old thread's memory until that thread exits.
 const IDLE_THREAD_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Runs a node until it is told to stop (SIGTERM, SIGINT) or is broken. After a fault that

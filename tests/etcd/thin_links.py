@@ -229,7 +229,7 @@ def resume(cluster: Cluster, network: Network) -> float | None:
         if put(follower, 4 * SMALL_PACKET_BYTES):
             acknowledged.append(time.monotonic() - begin)
 
-    # A write does not wait for the one before it, which may be stuck at the old leader.
+    # Four writes start each second. None waits for the one before it, which may be stuck at the old leader.
     with ThreadPoolExecutor(64) as writers:
         while not acknowledged and time.monotonic() - begin < RESUME_LIMIT_SECONDS:
             writers.submit(write)

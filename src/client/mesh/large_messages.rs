@@ -40,8 +40,8 @@ use crate::{
 const CHUNK_BYTES: usize = 512 << 10;
 /// Additional time per MiB of content.
 const TIME_PER_MIB: Duration = Duration::from_secs(1);
-/// An attempt fails if the connection takes no chunk, and no response comes, for this long and for half of its time. Buffers hold
-/// several MiB, which take long to reach a quorum over thin links.
+/// An attempt fails if the connection takes no chunk, and no response comes, for half of the call's remaining time, but at least
+/// this long. Buffers hold several MiB, which take long to reach a quorum over thin links.
 const MIN_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often an upload is checked for progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

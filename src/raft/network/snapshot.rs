@@ -51,7 +51,7 @@ pub trait SnapshotReader: Send {
 
 /// Chunks that are read before they can be sent.
 const READ_AHEAD_CHUNKS: usize = 4;
-/// How often a reader that waits for its receiver checks whether it may keep its files.
+/// How often a reader that waits for its receiver checks whether it may keep its files. The store sends no signal for that.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The most bytes in a message to a peer. Progress is seen by the message, so one must cross a thin link within [`STALL_TIMEOUT`].
 const MESSAGE_BYTES: usize = 128 << 10;

@@ -22,7 +22,7 @@ use crate::{
     shared::{Ages, Shared},
 };
 
-/// Each time that this many bytes were written, there must be room for as many again.
+/// A snapshot is written in steps of this size. Each step after the first must fit on the disk before it begins.
 const SPACE_CHECK_BYTES: u64 = 8 << 20;
 
 /// Why a snapshot was not received.
@@ -90,7 +90,7 @@ impl Incoming {
     fn write(&mut self, bytes: &[u8]) -> Result<(), Fault> {
         let written = self.unpacker.written();
         if written + bytes.len() as u64 >= self.checked_bytes + SPACE_CHECK_BYTES {
-            // They give up the index and the garbage if space gets tight.
+            // The workers give up the index and the garbage if space gets tight.
             self.shared.wake_workers();
             self.check_disk_space(SPACE_CHECK_BYTES)?;
             self.checked_bytes = written;

@@ -15,6 +15,7 @@ use self::chart::{Line, Scale};
 use super::{DISK_MIB, MEMORY_MIB, load::MixedLoad};
 use crate::chaos::{cluster::Cluster, memory_group::MemoryGroup};
 
+/// The time between samples. It is short, since a peak of memory may last less than a second.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// How many points a line of the plot has. Each is the peak of its samples.
 const POINTS: usize = 180;

@@ -117,6 +117,10 @@ impl NodeInfo for RunningNodeInfo {
         self.0.watchdog.is_fit_to_lead()
     }
 
+    fn note_forward_failure(&self) {
+        self.0.watchdog.note_forward_failure();
+    }
+
     fn member_levels(&self) -> BTreeMap<u128, u32> {
         let levels = self.0.directory.member_levels();
         self.members().into_values().filter_map(|directory| Some((directory, levels.get(directory)?))).collect()

@@ -7,6 +7,9 @@
 //! A stalled leader cannot bring a successor up to date. It asks the follower with the most complete log to stand for election at
 //! once; the voters compare logs as always. Two rules keep the lead from going round in circles: the other voters must be a quorum
 //! without this node, and a follower that is slow itself refuses.
+//!
+//! Writes that are lost on their way to the leader leave no entry waiting. So a follower whose forwarded call has failed tells the
+//! leader, which tests its links for a [black hole](crate::network::black_hole).
 
 use std::{
     cmp::Reverse,
@@ -36,6 +39,8 @@ const STALL_TIME: Duration = Duration::from_secs(4);
 const SLOW_TIME: Duration = Duration::from_secs(1);
 /// A node that was stalled, or nearly so, is not fit to lead for this long.
 const PROBATION: Duration = Duration::from_secs(20);
+/// The pause between two tests for a black hole. Each opens a connection to every voter.
+const BLACK_HOLE_PAUSE: Duration = Duration::from_secs(2);
 
 /// A stage of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,12 +150,18 @@ impl Watchdog {
         self.waits().is_fit_to_lead()
     }
 
+    /// Notes that a follower has failed to forward a call to this node.
+    pub fn note_forward_failure(&self) {
+        self.peers.forward_failed.notify_one();
+    }
+
     /// Watches until Raft stops.
     pub async fn run(self: Arc<Self>) {
         tokio::select! {
             biased;
             () = self.observe() => {}
             () = self.replace_stalled_leader(), if !Bug::StalledLeaderStays.is_on() => {}
+            () = self.replace_leader_in_black_hole(), if !Bug::StalledLeaderStays.is_on() => {}
         }
     }
 
@@ -178,15 +189,32 @@ impl Watchdog {
     async fn replace_stalled_leader(&self) {
         while let Ok(status) = self.consensus.status() {
             if let Some(stall) = self.stall().filter(|_| status.role == "leader") {
-                self.seek_successor(&status, stall).await;
+                self.seek_successor(&status, &stall.to_string()).await;
             }
             // A stall causes no event. The pause also spaces the requests to followers that refuse.
             tokio::time::sleep(INTERVAL * 2).await;
         }
     }
 
+    /// The lead moves only if the follower's links carry large packets, and the leader's do not.
+    async fn replace_leader_in_black_hole(&self) {
+        loop {
+            self.peers.forward_failed.notified().await;
+            let reaches_quorum = self.peers.large_packets_reach_quorum().await;
+            let Ok(status) = self.consensus.status() else { return };
+            if status.role == "leader" {
+                if !reaches_quorum {
+                    self.seek_successor(&status, "its large packets do not reach a quorum").await;
+                }
+            } else if reaches_quorum && let Some(leader) = status.leader_id {
+                self.peers.report_forward_failure(leader).await;
+            }
+            tokio::time::sleep(BLACK_HOLE_PAUSE).await;
+        }
+    }
+
     /// Asks a follower to take over, or notes that one has.
-    async fn seek_successor(&self, status: &RaftStatus, stall: Stall) {
+    async fn seek_successor(&self, status: &RaftStatus, reason: &str) {
         let term = status.term;
         let members = self.consensus.members();
         let quorum = members.voters.len() / 2 + 1;
@@ -210,7 +238,7 @@ impl Watchdog {
         for to in able {
             self.consensus.give_up_lease(term);
             if self.peers.request_takeover(to, term, MIN_RPC_TIMEOUT).await {
-                return tracing::warn!(to, "handing over the lead: {stall}");
+                return tracing::warn!(to, "handing over the lead: {reason}");
             }
         }
     }

@@ -9,6 +9,7 @@
 
 pub mod adapter;
 pub(crate) mod attempts;
+pub(crate) mod black_hole;
 mod confirm;
 pub mod identity;
 pub mod link;

@@ -19,7 +19,10 @@ use meshstore_api::{
     proto::v1::{IdentifyRequest, peer_client::PeerClient},
 };
 use meshstore_platform::net::{self, ChannelOptions, Net, to_node::to_node};
-use tokio::{sync::oneshot, time::Instant};
+use tokio::{
+    sync::{Notify, oneshot},
+    time::Instant,
+};
 use tonic::{Code, Status, body::Body, service::interceptor::InterceptedService, transport::Channel};
 use tower::Service;
 
@@ -75,6 +78,8 @@ pub struct Peers {
     refusals: Mutex<BTreeMap<NodeId, String>>,
     /// Attempts to send snapshots to members.
     pub(super) snapshots: Attempts,
+    /// Notified when a call that was forwarded by or to this node has failed.
+    pub(crate) forward_failed: Notify,
     /// The number of the last call.
     calls: AtomicU64,
     /// How many [`InstallGuard`]s there are.
@@ -132,6 +137,7 @@ impl Peers {
             members: ArcSwap::default(),
             refusals: Mutex::default(),
             snapshots: Attempts::default(),
+            forward_failed: Notify::new(),
             calls: AtomicU64::default(),
             snapshot_installs: AtomicUsize::default(),
             address_book: AddressBook::default(),
@@ -249,6 +255,9 @@ impl Peers {
     ///
     /// Keep-alives do not find every useless connection: one whose flow control was damaged answers pings, and carries no data.
     pub fn note_failure(&self, node: NodeId, lane: Lane) {
+        if lane == Lane::Forward {
+            self.forward_failed.notify_one();
+        }
         let mut connections = self.connections();
         let Some(connection) = connections.get_mut(&(node, lane)) else { return };
         let failures = connection.failures.get_or_insert_with(|| Failures { count: 0, since: Instant::now() });

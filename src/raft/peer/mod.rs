@@ -40,6 +40,7 @@ use crate::{
     monitor::{freshness::Freshness, space::Space},
     network::{
         attempts::Attempts,
+        black_hole::{FORWARD_FAILED, PADDING},
         identity::{Identity, from_hex, hex},
         snapshot::served,
     },
@@ -318,7 +319,14 @@ impl<C: Consensus> Peer for PeerService<C> {
     }
 
     async fn follows(&self, request: Request<FollowsRequest>) -> Result<Response<FollowsResponse>, Status> {
-        Ok(Response::new(self.parts.follows_response(&request.into_inner())))
+        if request.metadata().contains_key(FORWARD_FAILED) {
+            self.parts.standing.note_forward_failure();
+        }
+        let mut response = Response::new(self.parts.follows_response(request.get_ref()));
+        if let Some(padding) = request.metadata().get(PADDING) {
+            response.metadata_mut().insert(PADDING, padding.clone());
+        }
+        Ok(response)
     }
 
     type KeepsFollowingStream = BoxStream<'static, Result<FollowsResponse, Status>>;

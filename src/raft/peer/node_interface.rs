@@ -33,6 +33,8 @@ pub trait NodeInfo: Send + Sync + 'static {
     fn is_fit_to_lead(&self) -> bool {
         true
     }
+    /// Notes that a follower has failed to forward a call to it.
+    fn note_forward_failure(&self) {}
     /// The highest feature level that its program knows.
     fn feature_level(&self) -> u32 {
         features::LEVEL

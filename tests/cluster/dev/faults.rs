@@ -125,6 +125,33 @@ async fn thin_and_lossy_links_and_a_hung_disk_hold_up_a_large_write_until_they_a
     }
 }
 
+/// A client that knows only one follower, which forwards its writes.
+async fn through_a_follower(cluster: &Cluster) -> Client {
+    let client = at(cluster, cluster.leader() % 3 + 1);
+    client.state().put("small", "value").await.unwrap();
+    client
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_leader_that_large_writes_do_not_reach_is_replaced() {
+    let cluster = start(&[]);
+    let client = through_a_follower(&cluster).await;
+    let leader = cluster.leader();
+    cluster.run(["drop-packets", "leader", "--larger-than", "1200"]);
+    assert_ne!(client.state().put("large", vec![0; 5_000]).await.unwrap().leader_id, leader);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
+async fn an_idle_leader_stays_if_all_nodes_lose_large_packets() {
+    let cluster = start(&[]);
+    let client = through_a_follower(&cluster).await.with_deadline(Duration::from_secs(15));
+    let leader = cluster.leader();
+    cluster.run(["drop-packets", "all", "--larger-than", "1200"]);
+    client.state().put("large", vec![0; 5_000]).await.unwrap_err();
+    assert_eq!(cluster.leader(), leader);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_small_disk_is_filled_by_writes() {
     let cluster = start(&["--nodes", "1"]);

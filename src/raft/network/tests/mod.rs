@@ -11,7 +11,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use meshstore_api::{error::Fault, limits};
+use meshstore_api::{
+    error::{Error, Fault},
+    limits,
+    proto::v1::Frame,
+};
 use meshstore_platform::{Environment, clock::RealClock, net::RealNet};
 use openraft::{
     EntryPayload, RaftNetworkFactory, RaftNetworkV2,
@@ -162,6 +166,15 @@ async fn the_read_index_comes_from_the_leader_or_not_at_all() {
     assert!(error.to_string().contains("once a quorum has elected another"), "{error}");
     node.standing.index.store(42, Ordering::SeqCst);
     assert_eq!(peers.read_index(2, &node.member(), timeout).await, Ok(42));
+}
+
+#[tokio::test]
+async fn a_damaged_write_can_be_sent_again() {
+    let node = FakeNode::second().await;
+    let mut client = peers(first()).client(2, &node.member(), Lane::Forward).unwrap();
+    let damaged = Frame { envelope: Bytes::from_static(b"damaged"), call: 1 };
+    let error = Error::from(client.write(damaged).await.unwrap_err());
+    assert!(error.is_retryable() && error.to_string().contains("damaged in transit"), "{error}");
 }
 
 fn assert_unreachable(error: &RPCError<TypeConfig>, expected: &str) {

@@ -38,6 +38,8 @@ use crate::{
 const READERS_POLL: Duration = Duration::from_millis(50);
 /// Bytes that may be written for each step of a compaction that has fallen behind.
 const THROTTLED_STEP_BYTES: u64 = STEP_BYTES as u64 / 8;
+/// The same on a disk that has no space for that rate. Less would hold up a large write for seconds.
+const ALMOST_SHORT_STEP_BYTES: u64 = THROTTLED_STEP_BYTES / 2;
 
 /// How many of the newest runs to join, given the sizes of all (oldest first).
 fn runs_to_join(runs: &[u64], max_runs: usize) -> usize {
@@ -261,7 +263,7 @@ impl Compactor {
         let has_waited = std::mem::take(&mut self.waits_for_readers);
         match base.step(&self.shared, &mut self.room)? {
             Outcome::Unfinished => {
-                self.throttle(&base, &backlog);
+                self.throttle(&base, &backlog)?;
                 self.base = Some((base, backlog));
             }
             Outcome::WaitsForReaders => {
@@ -287,9 +289,8 @@ impl Compactor {
     /// Ends the views that keep replaced files, and the transfers of snapshots until the compaction is over, if the disk is about
     /// to be short and that would prevent it.
     fn reclaim_pinned_space(&self, base: &BaseCompaction) -> Result<(), Fault> {
-        let is_almost_short = self.shared.spare_bytes()? < base.headroom_bytes(&self.shared);
         let missing = self.shared.min_free_bytes().saturating_sub(self.shared.files.free_bytes()?);
-        if is_almost_short && missing <= self.room.pinned_bytes() + self.usage.garbage_bytes() {
+        if self.is_almost_short(base)? && missing <= self.room.pinned_bytes() + self.usage.garbage_bytes() {
             self.shared.end_views_of_replaced_files();
             self.shared.release_unused();
             self.shared.needs_pinned_space.store(true, Ordering::Release);
@@ -298,7 +299,7 @@ impl Compactor {
     }
 
     /// Lets writes use up their backlog in step with the compaction: a quarter at once, and the rest by its end.
-    fn throttle(&mut self, base: &BaseCompaction, backlog: &Backlog) {
+    fn throttle(&mut self, base: &BaseCompaction, backlog: &Backlog) -> Result<(), Fault> {
         let tables = self.shared.tables.load();
         let in_runs: u64 = tables.files.runs.iter().skip(base.runs()).map(|run| run.map().raw_bytes).sum();
         let written = (in_runs + tables.memtable_bytes() as u64).saturating_sub(backlog.initial_bytes);
@@ -307,8 +308,15 @@ impl Compactor {
         self.is_behind = backlog.is_tight || written > allowed / 2;
         match allowed.checked_sub(written).filter(|left| *left > THROTTLED_STEP_BYTES) {
             Some(left) => self.shared.throttle.allow(left),
+            None if self.is_almost_short(base)? => self.shared.throttle.allow_more(ALMOST_SHORT_STEP_BYTES),
             None => self.shared.throttle.allow_more(THROTTLED_STEP_BYTES),
         }
+        Ok(())
+    }
+
+    /// Whether even throttled writes would use up the spare bytes before the compaction ends.
+    fn is_almost_short(&self, base: &BaseCompaction) -> Result<bool, Fault> {
+        Ok(self.shared.spare_bytes()? < base.headroom_bytes(&self.shared))
     }
 
     /// Whether reads are slow, or writes are at risk, until compaction has caught up.

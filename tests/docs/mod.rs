@@ -3,6 +3,8 @@
 //! Each row of `limits.md` ends with a comment that names its constants, in the order in which their values appear in the row:
 //! `<!-- VALUE_BYTES domain/json.rs:DEPTH SCOPES/2 -->`. Names without a file refer to `api/limits.rs`.
 
+mod configuration;
+
 use std::{collections::BTreeSet, fs, path::Path};
 
 use regex::{Match, Regex};

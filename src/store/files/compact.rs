@@ -73,7 +73,7 @@ pub(crate) struct Compactor {
     stall: Option<Stall>,
     /// Whether writes or free space wait for the compaction of the base.
     is_behind: bool,
-    waits_for_readers: bool,
+    waits_for_readers_since: Option<Duration>,
     _exit: WorkerExitGuard,
 }
 
@@ -125,7 +125,7 @@ impl Compactor {
             room: Room::new(),
             stall: None,
             is_behind: false,
-            waits_for_readers: false,
+            waits_for_readers_since: None,
         };
         compactor.measure()?;
         Ok(compactor)
@@ -253,27 +253,34 @@ impl Compactor {
     /// Takes a step of a compaction, or says how long to wait if there is none.
     fn compact(&mut self) -> Result<Step, Fault> {
         let next_look = self.begin_if_due()?;
+        let waits_since = self.waits_for_readers_since.take();
         if let Some(join) = self.join.take() {
             self.shared.throttle.lift();
             self.join = join.step(&self.shared)?;
             return Ok(Step::Again);
         }
-        let Some((mut base, backlog)) = self.base.take() else { return Ok(next_look) };
+        let Some((mut base, backlog)) = self.base.take() else {
+            // Not sooner, or writes would run unthrottled between two compactions.
+            self.shared.throttle.lift();
+            return Ok(next_look);
+        };
         let mut next = Step::Again;
-        let has_waited = std::mem::take(&mut self.waits_for_readers);
         match base.step(&self.shared, &mut self.room)? {
             Outcome::Unfinished => {
                 self.throttle(&base, &backlog)?;
                 self.base = Some((base, backlog));
             }
             Outcome::WaitsForReaders => {
-                // Most readers are done after one pause.
-                if has_waited {
+                let now = self.shared.environment.clock.monotonic();
+                let since = waits_since.unwrap_or(now);
+                // Most readers are done after one pause. Writes do not wait for the others.
+                if now >= since + READERS_POLL {
+                    self.shared.throttle.lift();
                     self.reclaim_pinned_space(&base)?;
                 }
                 self.base = Some((base, backlog));
                 self.is_behind = true;
-                self.waits_for_readers = true;
+                self.waits_for_readers_since = Some(since);
                 next = Step::WaitFor(READERS_POLL);
             }
             Outcome::Finished => self.stall = None,
@@ -321,6 +328,9 @@ impl Compactor {
 
     /// Whether reads are slow, or writes are at risk, until compaction has caught up.
     fn is_urgent(&self) -> bool {
+        if self.shared.throttle.is_exhausted() {
+            return true;
+        }
         let set = self.shared.files.set();
         let has_too_many_runs = set.runs.len() > 2 * self.shared.options.compact_runs;
         (self.base.is_some() || self.join.is_some())
@@ -339,6 +349,7 @@ impl Compactor {
                 tracing::info!(%fault, "a compaction was abandoned");
                 self.base = None;
                 self.room.ran_out();
+                self.shared.throttle.lift();
                 Step::WaitFor(DISK_FULL_RETRY)
             }
             next => next?,
@@ -346,10 +357,6 @@ impl Compactor {
         if self.base.is_none() {
             self.is_behind = false;
             self.shared.needs_pinned_space.store(false, Ordering::Release);
-        }
-        // Writes wait only for work that is going on.
-        if self.base.is_none() || next != Step::Again {
-            self.shared.throttle.lift();
         }
         let joined = self.join.as_ref().map_or(0, |join| join.writer.written());
         let written = joined + self.base.as_ref().map_or(0, |(base, _)| base.written());

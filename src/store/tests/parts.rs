@@ -1,6 +1,6 @@
 //! The base in parts: compaction by key range, the space that it needs, and what earlier releases make of its files.
 
-use std::{path::Path, sync::Arc};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use meshstore_api::model::key::ScopeId;
@@ -219,7 +219,7 @@ fn the_checkpoint_survives_the_part_that_recorded_it() {
     // The run is empty, so the next start takes it for a part. It is the first to be compacted, and no pair takes its place.
     let mut bench = open(&disk, bench.close().unwrap());
     assert_eq!(bench.store.status().runs, 0);
-    bench.clock.advance(std::time::Duration::from_secs(10));
+    bench.clock.advance(Duration::from_secs(10));
     while bench.step(COMPACTOR).unwrap() == Step::Again {
         assert_eq!(open(&disk.fork(), bench.model.clone()).store.checkpoint(), Some(bench.model.checkpoint()));
     }
@@ -254,6 +254,7 @@ fn overwrite_until(disk: &SimDisk, bench: &mut Bench, has_ended: impl Fn() -> bo
             let free = disk.available_bytes(STORE.as_ref()).unwrap();
             let spare = free.checked_sub(100_000 + bench.store.compaction_bytes()).expect("the disk is short");
             bench.step(COMPACTOR).unwrap();
+            bench.clock.advance(Duration::from_millis(50));
             if has_ended() {
                 return assert!(spare < max_spare, "it ended in round {round}, with {spare} of {free} bytes spare");
             }
@@ -320,6 +321,44 @@ fn writes_wait_for_a_compaction_that_they_outrun() {
         assert_eq!(bench.step(COMPACTOR).unwrap(), Step::Again);
     }
     assert_eq!(bench.store.status().runs, 1, "they go on before it ends");
+}
+
+/// Begins a compaction on a tight disk, and writes more than it can make up for.
+fn overdraw(disk: &SimDisk, bench: &mut Bench) {
+    put(bench, (0..KEYS).step_by(4).map(key));
+    bench.store.leave_free(100_000);
+    disk.fill_up(600_000);
+    bench.freeze();
+    bench.run(FLUSHER);
+    bench.run(MERGER);
+    bench.step(COMPACTOR).unwrap();
+    put(bench, (0..8 * KEYS).map(key));
+}
+
+#[test]
+fn writes_stay_throttled_until_no_further_compaction_is_due() {
+    let (disk, mut bench) = filled();
+    overdraw(&disk, &mut bench);
+    while bench.store.status().runs > 0 {
+        bench.run(MERGER);
+        assert_eq!(bench.step(COMPACTOR).unwrap(), Step::Again);
+        assert!(bench.store.is_backed_up());
+    }
+    assert_eq!(bench.step(COMPACTOR).unwrap(), Step::Wait);
+    assert!(!bench.store.is_backed_up());
+}
+
+#[test]
+fn throttled_writes_wait_for_a_brief_reader_but_not_for_a_long_one() {
+    let (disk, mut bench) = filled();
+    let _reader = bench.store.snapshot().unwrap();
+    overdraw(&disk, &mut bench);
+    bench.run(COMPACTOR);
+    let Step::WaitFor(pause) = bench.step(COMPACTOR).unwrap() else { panic!("the compaction does not wait") };
+    assert!(bench.store.is_backed_up());
+    bench.clock.advance(pause);
+    bench.step(COMPACTOR).unwrap();
+    assert!(!bench.store.is_backed_up());
 }
 
 #[test]

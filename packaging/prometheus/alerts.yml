@@ -193,7 +193,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: An erasure of {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }} has not finished within an hour.
-          runbook: docs/guides/erasure.md#what-it-waits-for
+          runbook: docs/guides/erasure.md#troubleshooting-a-stalled-erasure
 
       - alert: MeshstoreCertificateExpiring
         expr: meshstore_certificate_expiry_seconds < 14 * 86400 unless meshstore_certificate_renewal_seconds > 0

@@ -173,7 +173,7 @@ fn every_operation_of_the_audit_trail_is_written_down() {
     let source = read("src/api/model/security/audit.rs");
     let names =
         |text: &str, mark: char| text.split(mark).skip(1).step_by(2).map(str::to_owned).collect::<BTreeSet<_>>();
-    let table = page.split_once("| operations | of |").unwrap().1.split_once("\n\n").unwrap().0;
+    let table = page.split_once("| Operations | Scope |").unwrap().1.split_once("\n\n").unwrap().0;
     let cells: String = table.lines().filter_map(|row| row.strip_prefix('|')?.split('|').next()).collect();
     let list = source.split_once("pub const OPERATIONS").unwrap().1.split_once("];\n").unwrap().0;
     assert_eq!(names(&cells, '`'), names(list, '"'));

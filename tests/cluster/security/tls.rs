@@ -306,8 +306,7 @@ async fn the_commands_of_the_manual_replace_the_authority() {
     for name in ["admin.crt", "admin.key"] {
         fs::copy(secured.tls.join(name), secured.tls.with_file_name(name)).unwrap();
     }
-    let (_, section) =
-        include_str!("../../../docs/guides/security.md").split_once("### Replacing the authority").unwrap();
+    let (_, section) = include_str!("../../../docs/guides/security.md").split_once("### Rotating the CA").unwrap();
     for line in section.split("```").nth(1).unwrap().lines().skip(1) {
         assert_eq!(put_as("../admin").0, 0, "the old certificate works until the last step");
         let reloads = || nodes.iter().map(|node| node.log().matches("certificates were reloaded").count());

@@ -43,6 +43,8 @@ use crate::Shared;
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 /// The same on a [tight](is_tight) disk, on which writes could use up the reserve within a second.
 const TIGHT_MEASURE_INTERVAL: Duration = Duration::from_millis(100);
+/// A disk with fewer spare bytes is tight.
+const TIGHT_SPARE_BYTES: u64 = 1 << 30;
 /// How often a leader looks at the reports of the others.
 const ENFORCE_INTERVAL: Duration = Duration::from_millis(500);
 /// When a caller should try again, in milliseconds: somebody has to free space on a full disk.
@@ -181,9 +183,8 @@ impl Worker for SpaceMonitor {
     }
 }
 
-/// Whether less than four times the needed space is free.
 fn is_tight(usage: DiskUsage) -> bool {
-    usage.free / 4 < usage.needed
+    usage.free.saturating_sub(usage.needed) < TIGHT_SPARE_BYTES
 }
 
 /// On the leader: decides whether there is room for writes, and transfers leadership to a voter with room if this node has none.

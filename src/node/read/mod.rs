@@ -34,6 +34,9 @@ use crate::{INTERNAL_TIMEOUT, Node, lifecycle::fault::Faults, monitor::spans, st
 /// A node that waits until it can be read tries again after this time, if nothing wakes it earlier.
 const READ_RETRY: Duration = Duration::from_millis(50);
 
+/// How long a linearizable read waits on a follower that applies nothing.
+const FOLLOWER_STALL_TIME: Duration = Duration::from_secs(4);
+
 /// How often opening a view is tried again, if a merge has just made its revision unreadable.
 const VIEW_ATTEMPTS: usize = 5;
 
@@ -41,8 +44,8 @@ impl Node {
     /// A view that is as fresh as `mode` asks, of `revision` if one is named (the next page of a list), else of
     /// the newest revision here.
     ///
-    /// Errors: `Unavailable` if no leader confirms a linearizable read; `TooStale`; `ViewTooOld`, here or from
-    /// the view, if the named revision is no longer kept; `DeadlineExceeded`.
+    /// Errors: `Unavailable` if no leader confirms a linearizable read, or this follower does not catch up; `TooStale`;
+    /// `ViewTooOld`, here or from the view, if the named revision is no longer kept; `DeadlineExceeded`.
     pub async fn read(&self, mode: ReadMode, revision: Option<u64>, deadline: Instant) -> Result<(View, ReadStamp)> {
         let shared = &self.shared;
         shared.check_running()?;
@@ -56,8 +59,7 @@ impl Node {
                 let _span = spans::start("wait for the read index");
                 let index = tokio::time::timeout_at(deadline, shared.read_index.get()).await;
                 let index = index.map_err(|_| read_index_timeout(budget))??;
-                wait_until_applied(&mut progress, |progress| progress.position.index >= index, deadline, budget)
-                    .await?;
+                self.wait_for_index(&mut progress, index, deadline, budget).await?;
                 0
             }
             ReadMode::AtLeast(min_revision) => {
@@ -93,6 +95,32 @@ impl Node {
         shared.check_state()?;
         let stamp = ReadStamp { revision: view.revision(), age_ms };
         Ok((view, stamp))
+    }
+
+    /// Waits until a read index is applied. A follower gives up if it makes no progress, so that the client tries another node.
+    async fn wait_for_index(
+        &self,
+        progress: &mut watch::Receiver<Progress>,
+        index: u64,
+        deadline: Instant,
+        budget: Duration,
+    ) -> Result<()> {
+        let mut applied = progress.borrow().position.index;
+        while applied < index {
+            let advance = wait_until_applied(progress, |progress| progress.position.index > applied, deadline, budget);
+            match tokio::time::timeout(FOLLOWER_STALL_TIME, advance).await {
+                Ok(reached) => applied = reached?.position.index,
+                Err(_) if self.leads().is_some() => {}
+                Err(_) => {
+                    return Err(unavailable(&format!(
+                        "node {} is behind the leader, and has applied nothing for {} s; try another node",
+                        self.id(),
+                        FOLLOWER_STALL_TIME.as_secs()
+                    )));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// A view of a revision before `present`. It can read what keeps a history, and what has not changed since.

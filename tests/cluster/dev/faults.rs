@@ -125,6 +125,18 @@ async fn thin_and_lossy_links_and_a_hung_disk_hold_up_a_large_write_until_they_a
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_that_cannot_catch_up_sends_readers_to_another_node() {
+    let cluster = start(&[]);
+    let leader = cluster.leader();
+    let follower = leader % 3 + 1;
+    cluster.run(["drop-packets", &follower.to_string(), "--larger-than", "1200"]);
+    at(&cluster, leader).state().put("large", vec![0; 5_000]).await.unwrap();
+    let endpoint = &cluster.endpoints()[follower as usize - 1];
+    let read = || post(endpoint, "/meshstore.v1.Mesh/GetState", r#"{"key": "large"}"#);
+    until("the refusal", async || read().contains("has applied nothing for 4 s; try another node").then_some(())).await;
+}
+
 /// A client that knows only one follower, which forwards its writes.
 async fn through_a_follower(cluster: &Cluster) -> Client {
     let client = at(cluster, cluster.leader() % 3 + 1);

@@ -39,7 +39,7 @@ const STALL_TIME: Duration = Duration::from_secs(4);
 const SLOW_TIME: Duration = Duration::from_secs(1);
 /// A node that was stalled, or nearly so, is not fit to lead for this long.
 const PROBATION: Duration = Duration::from_secs(20);
-/// The pause between two tests for a black hole. Each opens a connection to every voter.
+/// The pause between two tests for a black hole.
 const BLACK_HOLE_PAUSE: Duration = Duration::from_secs(2);
 
 /// A stage of the log.
@@ -209,6 +209,7 @@ impl Watchdog {
             } else if reaches_quorum && let Some(leader) = status.leader_id {
                 self.peers.report_forward_failure(leader).await;
             }
+            // Calls fail in bursts, and each test opens a connection to every voter.
             tokio::time::sleep(BLACK_HOLE_PAUSE).await;
         }
     }

@@ -260,7 +260,7 @@ impl Compactor {
             return Ok(Step::Again);
         }
         let Some((mut base, backlog)) = self.base.take() else {
-            // Not sooner, or writes would run unthrottled between two compactions.
+            // Lifted only when no compaction follows, or writes would run unthrottled between two of them.
             self.shared.throttle.lift();
             return Ok(next_look);
         };

@@ -106,7 +106,7 @@ impl Incoming {
         let free = self.shared.files.free_bytes()?;
         let directory = self.shared.files.directory.display();
         if free < self.shared.options.floor_bytes.saturating_add(bytes) {
-            // They may make room for the next attempt.
+            // The workers may make room for the next attempt.
             self.shared.wake_workers();
             return Err(Fault::full(format!(
                 "there is no room for a snapshot in {directory}: {} MiB are free",

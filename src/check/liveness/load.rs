@@ -39,7 +39,7 @@ pub struct Load {
     pub deleted_keys: u64,
     /// The load ends when it has written this much.
     pub total_bytes: u64,
-    /// It writes no faster than this.
+    /// Its average rate is at most this. After a stall it catches up in a burst.
     pub bytes_per_second: u64,
 }
 

@@ -41,7 +41,7 @@ use crate::Shared;
 
 /// How often free space is measured. File systems send no notice when they fill up.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
-/// The same on a [tight](is_tight) disk, on which writes could use up the reserve within a second.
+/// The same on a tight disk, on which writes could use up the reserve within a second.
 const TIGHT_MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 /// A disk with fewer spare bytes is tight.
 const TIGHT_SPARE_BYTES: u64 = 1 << 30;
@@ -108,7 +108,7 @@ impl DiskLayout {
 
     /// How much log to retain on a disk with this usage, for data files of this size: at most half of the spare bytes.
     pub(crate) fn log_retention(&self, usage: Option<DiskUsage>, file_bytes: u64) -> LogRetention {
-        let spare = usage.map_or(u64::MAX, |usage| usage.free.saturating_sub(usage.needed));
+        let spare = usage.map_or(u64::MAX, spare_bytes);
         // The log is purged in whole segments.
         let affordable = spare / 2 / self.segment_bytes * self.segment_bytes;
         let keep_bytes = self.keep_bytes.min(affordable);
@@ -178,13 +178,13 @@ impl Worker for SpaceMonitor {
             return Ok(Step::Done);
         };
         measure(&shared);
-        let is_tight = shared.network.space().own().is_some_and(is_tight);
+        let is_tight = shared.network.space().own().is_some_and(|usage| spare_bytes(usage) < TIGHT_SPARE_BYTES);
         Ok(Step::WaitFor(if is_tight { TIGHT_MEASURE_INTERVAL } else { MEASURE_INTERVAL }))
     }
 }
 
-fn is_tight(usage: DiskUsage) -> bool {
-    usage.free.saturating_sub(usage.needed) < TIGHT_SPARE_BYTES
+fn spare_bytes(usage: DiskUsage) -> u64 {
+    usage.free.saturating_sub(usage.needed)
 }
 
 /// On the leader: decides whether there is room for writes, and transfers leadership to a voter with room if this node has none.

@@ -25,17 +25,14 @@ use meshstore_core::{
     view::Source,
 };
 use meshstore_platform::sabotage::Bug;
-use meshstore_raft::state_machine::Progress;
+use meshstore_raft::{monitor::stall::STALL_TIME, state_machine::Progress};
 use meshstore_store::ViewError;
-use tokio::{sync::watch, time::Instant};
+use tokio::time::Instant;
 
 use crate::{INTERNAL_TIMEOUT, Node, lifecycle::fault::Faults, monitor::spans, stopping};
 
 /// A node that waits until it can be read tries again after this time, if nothing wakes it earlier.
 const READ_RETRY: Duration = Duration::from_millis(50);
-
-/// How long a linearizable read waits on a follower that applies nothing.
-const FOLLOWER_STALL_TIME: Duration = Duration::from_secs(4);
 
 /// How often opening a view is tried again, if a merge has just made its revision unreadable.
 const VIEW_ATTEMPTS: usize = 5;
@@ -51,20 +48,18 @@ impl Node {
         shared.check_running()?;
         shared.check_state()?;
         shared.measures.count_read(mode);
-        let budget = deadline.saturating_duration_since(Instant::now());
-        let mut progress = shared.machine.progress();
+        let deadline = Deadline::new(deadline);
         let age_ms = match mode {
             ReadMode::Linearizable if Bug::StaleRead.is_on() => 0,
             ReadMode::Linearizable => {
                 let _span = spans::start("wait for the read index");
-                let index = tokio::time::timeout_at(deadline, shared.read_index.get()).await;
-                let index = index.map_err(|_| read_index_timeout(budget))??;
-                self.wait_for_index(&mut progress, index, deadline, budget).await?;
+                let index = tokio::time::timeout_at(deadline.at, shared.read_index.get()).await;
+                let index = index.map_err(|_| deadline.exceeded("a quorum to confirm the leader"))??;
+                self.wait_until_applied(|progress| progress.position.index >= index, deadline).await?;
                 0
             }
             ReadMode::AtLeast(min_revision) => {
-                wait_until_applied(&mut progress, |progress| progress.revision >= min_revision, deadline, budget)
-                    .await?;
+                self.wait_until_applied(|progress| progress.revision >= min_revision, deadline).await?;
                 self.age_ms()
             }
             ReadMode::Stale(max_age) => {
@@ -77,9 +72,9 @@ impl Node {
             }
         };
         if let Some(revision) = revision {
-            wait_until_applied(&mut progress, |progress| progress.revision >= revision, deadline, budget).await?;
+            self.wait_until_applied(|progress| progress.revision >= revision, deadline).await?;
         }
-        let until = Some(Deadline { at: deadline, budget });
+        let until = Some(deadline);
         let present = self.view(None, until)?;
         let view = match revision.filter(|revision| *revision < present.revision()) {
             None => present,
@@ -97,25 +92,25 @@ impl Node {
         Ok((view, stamp))
     }
 
-    /// Waits until a read index is applied. A follower gives up if it makes no progress, so that the client tries another node.
-    async fn wait_for_index(
-        &self,
-        progress: &mut watch::Receiver<Progress>,
-        index: u64,
-        deadline: Instant,
-        budget: Duration,
-    ) -> Result<()> {
-        let mut applied = progress.borrow().position.index;
-        while applied < index {
-            let advance = wait_until_applied(progress, |progress| progress.position.index > applied, deadline, budget);
-            match tokio::time::timeout(FOLLOWER_STALL_TIME, advance).await {
-                Ok(reached) => applied = reached?.position.index,
+    /// Waits until enough of the log is applied here. A follower gives up if it makes no progress, so that the client tries
+    /// another node.
+    async fn wait_until_applied(&self, is_enough: impl Fn(&Progress) -> bool, deadline: Deadline) -> Result<()> {
+        let mut progress = self.shared.machine.progress();
+        while !is_enough(&progress.borrow_and_update()) {
+            let until = deadline.at.min(Instant::now() + STALL_TIME);
+            match tokio::time::timeout_at(until, progress.changed()).await {
+                Ok(changed) => changed.map_err(|_| stopping())?,
+                Err(_) if until == deadline.at => {
+                    return Err(deadline.exceeded("this node to apply the writes that the read must show"));
+                }
+                // This node is current, so the caller waits for a revision that does not exist yet.
+                Err(_) if Duration::from_millis(self.age_ms()) < STALL_TIME => {}
                 Err(_) if self.leads().is_some() => {}
                 Err(_) => {
                     return Err(unavailable(&format!(
-                        "node {} is behind the leader, and has applied nothing for {} s; try another node",
+                        "node {} is behind, and has applied nothing for {} s; try another node",
                         self.id(),
-                        FOLLOWER_STALL_TIME.as_secs()
+                        STALL_TIME.as_secs()
                     )));
                 }
             }
@@ -181,16 +176,13 @@ impl Node {
     /// On the leader: waits until it has applied up to its commit index. Asks no quorum, so another may lead already
     /// and have more. Returns the term in which it leads: if an entry of that term is committed later, there was no other.
     ///
-    /// Errors: `DeadlineExceeded`; `Unavailable` when the node stops.
+    /// Errors: `DeadlineExceeded`; `Unavailable` when the node stops, or has become a follower that does not catch up.
     pub async fn catch_up(&self, deadline: Instant) -> Result<Option<u64>> {
         let term = self.leads();
         let applied_index = self.applied_index();
         let committed = self.shared.consensus.commit_index(applied_index);
         if applied_index < committed {
-            let budget = deadline.saturating_duration_since(Instant::now());
-            let mut progress = self.shared.machine.progress();
-            wait_until_applied(&mut progress, |progress| progress.position.index >= committed, deadline, budget)
-                .await?;
+            self.wait_until_applied(|progress| progress.position.index >= committed, Deadline::new(deadline)).await?;
         }
         Ok(term)
     }
@@ -243,38 +235,12 @@ impl Node {
     pub fn local_view_until(&self, deadline: Instant) -> Result<View> {
         self.shared.check_running()?;
         self.shared.check_state()?;
-        self.view(None, Some(Deadline { at: deadline, budget: deadline.saturating_duration_since(Instant::now()) }))
+        self.view(None, Some(Deadline::new(deadline)))
     }
 }
 
 pub(crate) fn unavailable(reason: &str) -> Error {
     Error::Unavailable { reason: reason.into(), leader: None }
-}
-
-fn read_index_timeout(budget: Duration) -> Error {
-    Error::DeadlineExceeded {
-        deadline_ms: u64::try_from(budget.as_millis()).unwrap_or(u64::MAX),
-        waiting_for: "a quorum to confirm the leader".into(),
-        may_have_applied: false,
-    }
-}
-
-/// Waits until enough of the log is applied here.
-async fn wait_until_applied(
-    progress: &mut watch::Receiver<Progress>,
-    enough: impl Fn(&Progress) -> bool,
-    deadline: Instant,
-    budget: Duration,
-) -> Result<Progress> {
-    match tokio::time::timeout_at(deadline, progress.wait_for(|progress| enough(progress))).await {
-        Ok(Ok(reached)) => Ok(*reached),
-        Ok(Err(_)) => Err(unavailable("the node is stopping")),
-        Err(_) => Err(Error::DeadlineExceeded {
-            deadline_ms: u64::try_from(budget.as_millis()).unwrap_or(u64::MAX),
-            waiting_for: "this node to apply the writes that the read must show".into(),
-            may_have_applied: false,
-        }),
-    }
 }
 
 /// The deadline of a call.
@@ -283,6 +249,20 @@ pub(crate) struct Deadline {
     at: Instant,
     /// The time that the call was given, for the error message.
     budget: Duration,
+}
+
+impl Deadline {
+    fn new(at: Instant) -> Self {
+        Self { at, budget: at.saturating_duration_since(Instant::now()) }
+    }
+
+    fn exceeded(self, waiting_for: &str) -> Error {
+        Error::DeadlineExceeded {
+            deadline_ms: u64::try_from(self.budget.as_millis()).unwrap_or(u64::MAX),
+            waiting_for: waiting_for.into(),
+            may_have_applied: false,
+        }
+    }
 }
 
 /// A storage view as a source for the views of the state.
@@ -323,12 +303,8 @@ impl Source for NodeView {
     }
 
     fn check(&self) -> Result<()> {
-        if let Some(Deadline { budget, .. }) = self.until.filter(|deadline| Instant::now() >= deadline.at) {
-            return Err(Error::DeadlineExceeded {
-                deadline_ms: u64::try_from(budget.as_millis()).unwrap_or(u64::MAX),
-                waiting_for: "the search to finish; narrow the query, or allow more time".into(),
-                may_have_applied: false,
-            });
+        if let Some(deadline) = self.until.filter(|deadline| Instant::now() >= deadline.at) {
+            return Err(deadline.exceeded("the search to finish; narrow the query, or allow more time"));
         }
         Ok(())
     }
@@ -387,7 +363,7 @@ mod tests {
     async fn what_nobody_waits_for_any_more_is_not_read() {
         let directory = tempfile::TempDir::new().unwrap();
         let options = Options { engine: EngineKind::Memory, ..Options::new(directory.path(), 1) };
-        let durable = watch::channel(0).1;
+        let durable = tokio::sync::watch::channel(0).1;
         let (store, _workers) = Store::open(&Environment::real(), options, Arc::new(Accounts), durable).unwrap();
         store.write(1, vec![(Bytes::from_static(b"key"), Some(Bytes::from_static(b"value")))]);
         let budget = Duration::from_secs(2);

@@ -33,6 +33,11 @@ impl Members {
     pub fn is_learner(&self, node: NodeId) -> bool {
         !self.joint && !self.voters.contains(&node) && self.all.contains_key(&node)
     }
+
+    /// The size of a majority of the voters.
+    pub(crate) fn quorum(&self) -> usize {
+        self.voters.len() / 2 + 1
+    }
 }
 
 type Changes = ChangeMembers<NodeId, Member>;

@@ -34,7 +34,7 @@ use crate::{
 /// How often the positions of the log are read. Time is counted in these intervals, so a process that was paused finds no stall.
 const INTERVAL: Duration = Duration::from_millis(250);
 /// A stage that makes no progress for this long is stalled.
-const STALL_TIME: Duration = Duration::from_secs(4);
+pub const STALL_TIME: Duration = Duration::from_secs(4);
 /// A node that has waited this long for its disk or for apply is no better than a stalled leader.
 const SLOW_TIME: Duration = Duration::from_secs(1);
 /// A node that was stalled, or nearly so, is not fit to lead for this long.
@@ -218,7 +218,7 @@ impl Watchdog {
     async fn seek_successor(&self, status: &RaftStatus, reason: &str) {
         let term = status.term;
         let members = self.consensus.members();
-        let quorum = members.voters.len() / 2 + 1;
+        let quorum = members.quorum();
         let others = members.voters.iter().copied().filter(|node| *node != self.peers.identity().node());
         let ask = async |node: NodeId| (node, self.peers.confirm_leadership(node, term, MIN_RPC_TIMEOUT).await);
         let answers = join_all(others.map(ask)).await;

@@ -29,7 +29,7 @@ impl Peers {
     /// Whether this node can exchange large packets with a quorum of the voters.
     pub(crate) async fn large_packets_reach_quorum(&self) -> bool {
         let members = self.members();
-        let quorum = members.voters.len() / 2 + 1;
+        let quorum = members.quorum();
         let voters = members.all.iter().filter(|(node, _)| members.voters.contains(node));
         let echoes: FuturesUnordered<_> = voters.map(|(node, member)| self.echoes_padding(*node, member)).collect();
         echoes.filter(|has_echoed| ready(*has_echoed)).take(quorum).count().await == quorum

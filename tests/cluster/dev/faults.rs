@@ -131,10 +131,14 @@ async fn a_follower_that_cannot_catch_up_sends_readers_to_another_node() {
     let leader = cluster.leader();
     let follower = leader % 3 + 1;
     cluster.run(["drop-packets", &follower.to_string(), "--larger-than", "1200"]);
-    at(&cluster, leader).state().put("large", vec![0; 5_000]).await.unwrap();
+    let written = at(&cluster, leader).state().put("large", vec![0; 5_000]).await.unwrap();
     let endpoint = &cluster.endpoints()[follower as usize - 1];
-    let read = || post(endpoint, "/meshstore.v1.Mesh/GetState", r#"{"key": "large"}"#);
-    until("the refusal", async || read().contains("has applied nothing for 4 s; try another node").then_some(())).await;
+    for mode in [json!({"linearizable": true}), json!({"atLeastRevision": written.revision})] {
+        let request = json!({"key": "large", "read": mode}).to_string();
+        let read = || post(endpoint, "/meshstore.v1.Mesh/GetState", &request);
+        until("the refusal", async || read().contains("has applied nothing for 4 s; try another node").then_some(()))
+            .await;
+    }
 }
 
 /// A client that knows only one follower, which forwards its writes.

@@ -5,6 +5,7 @@
 //! unit test of a file on is ignored, since tests may use what they like.
 
 use std::{
+    collections::BTreeSet,
     fmt::Write,
     fs,
     path::{Path, PathBuf},
@@ -74,6 +75,45 @@ const BANNED: &[(&str, &[&str], &str)] = &[
 
 /// The folders of the server. Each may import only those after it.
 const SERVER_FOLDERS: &[&str] = &["supervisor", "edges", "services", "door", "protocol", "backup", "execution"];
+
+/// The same for all modules of the domain.
+const DOMAIN_MODULES: &[&str] = &[
+    // Features that span layers.
+    "compat",
+    "erasure",
+    "transaction",
+    "outcome",
+    "history",
+    "watch",
+    // Layers.
+    "registry",
+    "documents",
+    "lock",
+    "lease_keys",
+    "kv",
+    "presence",
+    "mesh",
+    "topology",
+    "policy",
+    "audit",
+    "backups",
+    "refusal",
+    "consensus_log",
+    "lease",
+    // Building blocks.
+    "search",
+    "query",
+    "watch_filter",
+    "erasure_state",
+    "ages",
+    "large_deletion",
+    "scopes",
+    "list",
+    "yaml",
+    "json",
+    "check",
+    "write",
+];
 
 /// Words that mark unfinished code. They are forbidden in comments, too.
 const UNFINISHED: &[&str] = &["todo!", "unimplemented!", "simplified", "for now"];
@@ -345,19 +385,41 @@ fn every_place_of_a_rule_exists() {
     );
 }
 
-#[test]
-fn imports_in_the_server_run_one_way() {
+/// The path of a file's module in the crate with this folder; `None` for a file of another crate.
+fn module_of<'a>(source: &'a Source, folder: &str) -> Option<Vec<&'a str>> {
+    let file = source.path.strip_prefix(folder)?.strip_suffix(".rs")?;
+    Some(file.split('/').filter(|name| *name != "mod").collect())
+}
+
+/// The imports in a crate that go to an earlier one of `modules`.
+fn upward_imports(folder: &str, modules: &[&str]) -> Vec<String> {
     let mut broken = Vec::new();
     for source in sources().iter().filter(|source| !is_test(&source.path)) {
-        let is_home = |folder: &&str| source.path.starts_with(&format!("src/server/{folder}"));
-        let Some(level) = SERVER_FOLDERS.iter().position(is_home) else { continue };
-        for (line, path) in paths(&source.code, "crate") {
-            if SERVER_FOLDERS[..level].iter().any(|above| begins(&path, &format!("crate::{above}"))) {
-                broken.push(format!("{}:{line}: `{path}` is above this folder", source.path));
+        let Some(module) = module_of(source, folder) else { continue };
+        let Some(level) = modules.iter().position(|name| *name == module[0]) else { continue };
+        let relative_root = "super::".repeat(module.len());
+        for (line, path) in [paths(&source.code, "crate"), paths(&source.code, "super")].concat() {
+            let Some(from_root) = path.strip_prefix("crate::").or(path.strip_prefix(&relative_root)) else { continue };
+            if modules[..level].iter().any(|above| begins(from_root, above)) {
+                broken.push(format!("{}:{line}: `{path}` is above this module", source.path));
             }
         }
     }
-    assert_none_broken(&broken);
+    broken
+}
+
+#[test]
+fn imports_in_the_server_run_one_way() {
+    assert_none_broken(&upward_imports("src/server/", SERVER_FOLDERS));
+}
+
+#[test]
+fn imports_in_the_domain_run_one_way() {
+    assert_none_broken(&upward_imports("src/domain/", DOMAIN_MODULES));
+    let sources = sources();
+    let found: BTreeSet<_> = sources.iter().filter_map(|source| Some(module_of(source, "src/domain/")?[0])).collect();
+    let listed = DOMAIN_MODULES.iter().copied().chain(["lib", "testing"]).collect();
+    assert_eq!(found, listed, "DOMAIN_MODULES must list every module");
 }
 
 #[test]

@@ -17,8 +17,6 @@ use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)] // Released name.
-pub use self::{Backup as Made, Failures as Failed};
 use super::Write;
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::CLUSTER_BACKUPS, keyspace::NO_SCOPE);

@@ -11,7 +11,7 @@
 //! reference their lease, so a client that disappears loses both.
 //!
 //! In each queue a lease has either one place or the lock, never more, because the keys attached to the lease are guarded during
-//! the decision ([`lease::recount`]). So acquiring is idempotent. That is how a client continues to wait after a lost answer or a
+//! the decision ([`lease_keys::recount`]). So acquiring is idempotent. That is how a client continues to wait after a lost answer or a
 //! change of leader, and why acquiring needs no session.
 //!
 //! There is no separate interface for elections: campaigning, leading, resigning and observing are the same as waiting, holding,
@@ -26,7 +26,7 @@ use meshstore_api::{
         Key, Record, ScopeId,
         key::{self, prefix_end, successor},
         keyspace, kind,
-        lease::{AttachedKey, Fence, Holder},
+        lease::{Fence, Holder},
         presence::fenced_node,
         transaction::{Compare, NumberField, Operation, Put, Relation},
     },
@@ -36,12 +36,10 @@ use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)] // Released name.
-pub use self::ClaimStatus as Standing;
 use super::{
     Write,
     check::{check_length, check_name},
-    lease, presence,
+    lease, lease_keys, presence,
 };
 
 /// The scope of locks and their queues.
@@ -99,14 +97,6 @@ fn queue_range(name: &str) -> (Vec<u8>, Option<Bytes>) {
     let bytes = key_prefix(name);
     let end = prefix_end(&bytes);
     (successor(&bytes), end)
-}
-
-/// Describes a lock or queue entry for the list of a lease's attached keys.
-pub(super) fn attached_key(key: &Key) -> Option<AttachedKey> {
-    let bytes = key.user_bytes();
-    let (name, rest) = key::unescape(&bytes)?;
-    let name = String::from_utf8(name).ok()?;
-    Some(if rest.is_empty() { AttachedKey::Lock(name) } else { AttachedKey::WaitsFor(name) })
 }
 
 fn check_lock_name(name: &str) -> Result<()> {
@@ -168,7 +158,7 @@ pub fn acquire(view: &View, principal: &str, claim: &Claim) -> Result<(Option<Wr
             (Some(Write::guarded(guards, operations)), ClaimStatus::Takes)
         }
         (true, None, _) => {
-            let lease::CounterUpdate { mut guards, operation: counter } = lease::recount(view, *lease, 1)?;
+            let lease::CounterUpdate { mut guards, operation: counter } = lease_keys::recount(view, *lease, 1)?;
             let (start, end) = queue_range(name);
             let start = SCOPE.key(&start);
             let end = end.map_or_else(Bytes::new, |end| SCOPE.key(&end).as_bytes().clone());
@@ -178,7 +168,7 @@ pub fn acquire(view: &View, principal: &str, claim: &Claim) -> Result<(Option<Wr
         (_, _, Some(_)) => (None, ClaimStatus::Waits),
         (_, _, None) if *only_if_free => (None, ClaimStatus::Waits),
         (_, _, None) => {
-            let lease::CounterUpdate { guards, operation: counter } = lease::recount(view, *lease, 1)?;
+            let lease::CounterUpdate { guards, operation: counter } = lease_keys::recount(view, *lease, 1)?;
             let Operation::Put { key: prefix, put } = put(key, &stored) else {
                 return Err(view.fault(Fault::bug("a lock is not put")));
             };
@@ -296,8 +286,6 @@ mod tests {
         assert_eq!(put.value.as_ref(), b"MS\x3e\x01\0\x07\0\0\0\x30\xe5\x57\xf1\x07\x03ada\x01v");
         assert_eq!(put.references, [lease::reference(7)]);
         let waiter = SCOPE.key(b"n\0\x01\0\0\0\0\0\0\0\x05\0\0\0\0");
-        assert_eq!(attached_key(key), Some(AttachedKey::Lock("n".into())));
-        assert_eq!(attached_key(&waiter), Some(AttachedKey::WaitsFor("n".into())));
         let (start, end) = queue_range("n");
         let inside = |key: &Key| key.user_bytes() >= start && end.as_ref().is_some_and(|end| key.user_bytes() < *end);
         assert!(inside(&waiter) && !inside(key) && !inside(&lock_key("n\0")) && !inside(&lock_key("o")));

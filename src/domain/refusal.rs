@@ -7,8 +7,6 @@
 use meshstore_api::model::{Key, Refusal, key::unescape, keyspace};
 use meshstore_core::constants::{ANSWER_BYTES, DELETES, REPLACED_BYTES, SESSIONS};
 
-#[doc(hidden)] // Released name.
-pub use self::describe as described;
 use crate::{consensus_log, lease};
 
 /// The error message for a refused transaction.

@@ -11,7 +11,6 @@ use meshstore_api::{
     Error, Result, limits,
     model::{
         Key, Record, ScopeId,
-        key::prefix_end,
         topology::HistoryEntry,
         watch::{Change, Keys, Target},
     },
@@ -19,8 +18,6 @@ use meshstore_api::{
 
 use meshstore_core::{ChangedRecords as _, Commit, Interest, LargeCommit, View};
 
-#[doc(hidden)] // Released name.
-pub use self::{Subscription as Lens, TopologyReplay as Past};
 use super::{
     documents::{access::Actor, watch as documents},
     kv::watch::WatchedNamespace,
@@ -28,91 +25,9 @@ use super::{
     mesh::watch::{self as mesh, Versions, WatchedMailbox, WatchedTable},
     presence::graph::WatchedGraph,
     topology::history,
+    watch_filter::Filter,
 };
-
-/// How many records are read at once.
-const READ_BATCH: usize = 32;
-/// Most records that are examined for one part.
-const MAX_EXAMINED: usize = limits::PAGE_MAX;
-
-/// The keys that are watched.
-#[derive(Clone, Debug)]
-pub(super) struct Filter(Keys);
-
-impl Filter {
-    pub(super) fn new(keys: Keys) -> Self {
-        Self(keys)
-    }
-
-    /// Whether a key is watched.
-    pub(super) fn selects(&self, key: &[u8]) -> bool {
-        match &self.0 {
-            Keys::All => true,
-            Keys::One(one) => key == one.as_bytes(),
-            Keys::Prefix(prefix) => key.starts_with(prefix.as_bytes()),
-        }
-    }
-
-    /// The watched records of a scope.
-    pub(super) fn interest(&self, scope: ScopeId) -> Interest {
-        match &self.0 {
-            Keys::All => Interest::all_of(scope),
-            Keys::One(key) => Interest::Key(scope.key(key.as_bytes())),
-            Keys::Prefix(prefix) => Interest::Prefix(scope.key(prefix.as_bytes())),
-        }
-    }
-
-    fn range(&self) -> (Vec<u8>, Option<Bytes>) {
-        match &self.0 {
-            Keys::All => (vec![], None),
-            Keys::One(key) => (key.as_bytes().to_vec(), Some(successor(key.as_bytes()).into())),
-            Keys::Prefix(prefix) => (prefix.as_bytes().to_vec(), prefix_end(prefix.as_bytes())),
-        }
-    }
-
-    /// Reads a part of the records of a scope, beginning at a position. `to_change` turns each into a change, or leaves it out.
-    pub(super) fn part(
-        &self,
-        view: &View,
-        scope: ScopeId,
-        from: &[u8],
-        to_change: impl Fn(Key, Record) -> Result<Option<Change>>,
-    ) -> Result<Part> {
-        let (start, end) = self.range();
-        let mut start = start.max(from.to_vec());
-        let mut part = Part::default();
-        let mut bytes = 0;
-        let mut examined = 0;
-        loop {
-            let records = view.records(scope, &start, end.as_deref(), READ_BATCH)?;
-            let ended = records.len() < READ_BATCH;
-            for (key, record) in records {
-                start = successor(&key.user_bytes());
-                if let Some(change) = to_change(key, record)? {
-                    bytes += change.bytes();
-                    part.changes.push(change);
-                }
-                examined += 1;
-                if bytes >= limits::PAGE_BYTES || examined >= MAX_EXAMINED {
-                    part.next = Some(start);
-                    return Ok(part);
-                }
-            }
-            if ended {
-                return Ok(part);
-            }
-        }
-    }
-}
-
-/// A page of the initial snapshot of a watch.
-#[derive(Debug, Default)]
-pub struct Part {
-    /// The records, as changes.
-    pub changes: Vec<Change>,
-    /// Where the next part begins; `None`: this was the last.
-    pub next: Option<Vec<u8>>,
-}
+pub use crate::watch_filter::Part;
 
 #[derive(Debug)]
 enum Source {
@@ -166,7 +81,7 @@ impl Subscription {
                 (Source::Documents(Box::new(watched)), Keys::All)
             }
         };
-        Ok(Self { source, name, filter: Filter(keys), include_previous: previous, definition_changed: false })
+        Ok(Self { source, name, filter: Filter::new(keys), include_previous: previous, definition_changed: false })
     }
 
     /// Identifies what is watched. Subscriptions with the same name translate a commit into the same changes.

@@ -18,7 +18,7 @@ use meshstore_api::{
     },
 };
 use meshstore_core::{Interest, View, constants::UNCHANGED_KEYS, scope::answer_bytes};
-use meshstore_domain::kv::raw;
+use meshstore_domain::{kv::raw, lease};
 
 use crate::{NAMESPACE, wire::KeyValue};
 
@@ -131,7 +131,7 @@ pub fn decode(view: &View, key: &Key, record: &Record) -> Result<KeyValue> {
         mod_revision: record.mod_revision.cast_signed(),
         version: record.version.cast_signed(),
         value: raw::value(view, record)?,
-        lease: raw::lease(record).unwrap_or_default().cast_signed(),
+        lease: lease::of_record(record).unwrap_or_default().cast_signed(),
     })
 }
 

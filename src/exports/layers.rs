@@ -1,12 +1,17 @@
 //! The released paths of `meshstore_domain`. They are internal, so this list does not grow.
 
-pub use meshstore_domain::{AffectedCollection, Decided, Meaning, Reached, Write, WriteResult, page_limit};
+pub use meshstore_domain::{
+    AffectedCollection, AffectedCollection as Reached, Meaning, Write, WriteResult as Decided, WriteResult, page_limit,
+};
 
 pub mod audit {
-    pub use meshstore_domain::audit::{cut, gathered, record_batch, strip_result, truncate, without};
+    pub use meshstore_domain::audit::{
+        record_batch as gathered, record_batch, strip_result, strip_result as without, truncate as cut, truncate,
+    };
 
     pub mod list {
-        pub use meshstore_domain::audit::list::{List, list, request};
+        pub use meshstore_domain::audit::list::{List, request};
+        pub use meshstore_domain::compat::audit_list as list;
     }
 
     pub mod seal {
@@ -20,7 +25,7 @@ pub mod audit {
 
 pub mod backups {
     pub use meshstore_domain::backups::{
-        Backup, CLAIM_MS, Due, Failed, Failures, Ledger, Made, Trial, claim, finish, renew,
+        Backup, Backup as Made, CLAIM_MS, Due, Failures as Failed, Failures, Ledger, Trial, claim, finish, renew,
     };
 }
 
@@ -37,13 +42,14 @@ pub mod documents {
 
     pub mod access {
         pub use meshstore_domain::documents::access::{
-            Actor, Grants, grant, grants, held, may, owned, owner_permission, revoke, revoke_grant, service_permissions,
+            Actor, Grants, grant, grants, may, owner_permission as owned, owner_permission, revoke_grant,
+            service_permissions as held, service_permissions,
         };
+        pub use meshstore_domain::documents::compat::revoke;
 
         pub mod requests {
-            pub use meshstore_domain::documents::access::requests::{
-                Decision, Requests, decide, decide_request, requests,
-            };
+            pub use meshstore_domain::documents::access::requests::{Decision, Requests, decide_request, requests};
+            pub use meshstore_domain::documents::compat::decide;
         }
     }
 
@@ -53,13 +59,14 @@ pub mod documents {
 
     pub mod collection {
         pub use meshstore_domain::documents::collection::{
-            Collection, Declared, List, declare, declare_collection, drop, has_datetime_fields, holds_moments, list,
-            show, swap, swap_names,
+            Collection, Declared, List, declare_collection, drop, has_datetime_fields,
+            has_datetime_fields as holds_moments, list, show, swap_names,
         };
+        pub use meshstore_domain::documents::compat::{declare, swap};
 
         pub mod growth {
             pub use meshstore_domain::documents::collection::growth::{
-                DAY_MS, all, is_due, sample, size_history, sized,
+                DAY_MS, all, is_due, sample, size_history, size_history as sized,
             };
         }
 
@@ -81,13 +88,16 @@ pub mod documents {
     }
 
     pub mod read {
+        pub use meshstore_domain::documents::compat::{check_still, count, distinct, get};
         pub use meshstore_domain::documents::read::{
-            Search, check_still, count, count_documents, distinct, distinct_values, documents_of, get, get_document,
-            misfits, recheck_access, search, typed_fields, typed_fields_within,
+            Search, count_documents, distinct_values, documents_of, get_document, misfits, recheck_access, search,
+            typed_fields, typed_fields_within,
         };
 
         pub mod query_shape {
-            pub use meshstore_domain::documents::read::query_shape::{of_filter, of_sort, suggested_index, wanted};
+            pub use meshstore_domain::documents::read::query_shape::{
+                of_filter, of_sort, suggested_index, suggested_index as wanted,
+            };
         }
 
         pub mod related {}
@@ -95,24 +105,29 @@ pub mod documents {
 
     pub mod retention {
         pub use meshstore_domain::documents::retention::{
-            Policy, SCOPE, all, archived_of, authorize_archive_access, clear, find, set, show,
+            Policy, SCOPE, all, authorize_archive_access as archived_of, authorize_archive_access, clear, find, set,
+            show,
         };
 
         pub use crate::layers::documents::retention::expiry as due;
 
         pub mod expiry {
+            pub use meshstore_domain::documents::compat::look;
             pub use meshstore_domain::documents::retention::expiry::{
-                Deletion, DocumentToDelete, Due, ExpiredDocument, Going, LOOKED, MAX_BATCH, MAX_SCANNED, Part,
-                ScanResult, TOGETHER, delete, look, scan,
+                Deletion, DocumentToDelete, DocumentToDelete as Going, ExpiredDocument as Due, ExpiredDocument,
+                MAX_BATCH, MAX_BATCH as TOGETHER, MAX_SCANNED as LOOKED, MAX_SCANNED, ScanResult as Part, ScanResult,
+                delete, scan,
             };
         }
     }
 
     pub mod write {
+        pub use meshstore_domain::documents::compat::{answered, delete, insert, replace};
         pub use meshstore_domain::documents::write::{
-            CHANGED_BYTES, Inserts, Replacement, answered, delete, delete_documents, deleted, deleted_count,
-            find_and_update, hides, insert, insert_documents, may_delete_hidden, modified_before,
-            modified_from_outcome, replace, replace_document, returned_document, update,
+            CHANGED_BYTES, Inserts, Replacement, delete_documents, deleted_count as deleted, deleted_count,
+            find_and_update, insert_documents, may_delete_hidden as hides, may_delete_hidden,
+            modified_from_outcome as modified_before, modified_from_outcome, replace_document, returned_document,
+            update,
         };
     }
 }
@@ -160,12 +175,14 @@ pub mod kv {
     }
 
     pub mod raw {
-        pub use meshstore_domain::kv::raw::{Raw, is_record_of, lease, record_key, scope, scope_in, value};
+        pub use meshstore_domain::kv::raw::{Raw, is_record_of, record_key, scope, scope_in, value};
+        pub use meshstore_domain::lease::of_record as lease;
     }
 
     pub mod read {
+        pub use meshstore_domain::compat::kv_get as get;
         pub use meshstore_domain::kv::read::{
-            List, count, get, get_entry, get_many, has, history, list, metadata, values_of,
+            List, count, get_entry, get_many, has, history, list, metadata, values_of,
         };
     }
 
@@ -174,8 +191,9 @@ pub mod kv {
     }
 
     pub mod write {
+        pub use meshstore_domain::compat::{kv_restore as restore, kv_set_attributes as set_attributes};
         pub use meshstore_domain::kv::write::{
-            Deletes, Sets, delete, restore, restore_version, set, set_attributes, set_expiring, update_attributes,
+            Deletes, Sets, delete, restore_version, set, set_expiring, update_attributes,
         };
     }
 }
@@ -185,15 +203,17 @@ pub mod large_deletion {
 }
 
 pub mod lease {
+    pub use meshstore_domain::compat::lease_grant as grant;
     pub use meshstore_domain::lease::{
-        Attachments, List, affected_owners, check_exists, create, create_for_any_time, find, find_foreign, foreign,
-        generate_id, grant, id_from, id_of_key, keep_alive, keys, list, noted, revoke, show, update_counters,
+        Attachments, List, affected_owners, check_exists, create, create_for_any_time, find, find_foreign,
+        find_foreign as foreign, generate_id, generate_id as id_from, id_of_key, keep_alive, keys, list, revoke,
     };
+    pub use meshstore_domain::lease_keys::{show, update_counters as noted, update_counters};
 }
 
 pub mod lock {
     pub use meshstore_domain::lock::{
-        Claim, ClaimStatus, SCOPE, Standing, acquire, check_fence, guard, holder, is_due, release, show,
+        Claim, ClaimStatus, ClaimStatus as Standing, SCOPE, acquire, check_fence, guard, holder, is_due, release, show,
     };
 }
 
@@ -269,13 +289,14 @@ pub mod mesh {
 
 pub mod policy {
     pub use meshstore_domain::policy::{
-        Grants, delete_role, effective_rules, grant, grants, grants_to, held, is_operator, put_role, revoke, role,
-        roles, rules_with_roles, store_role, unchanged,
+        Grants, delete_role, effective_rules, effective_rules as held, grant, grants, grants_to, is_operator, put_role,
+        revoke, role, roles, rules_with_roles, store_role, unchanged,
     };
 
     pub mod quota {
+        pub use meshstore_domain::compat::check_room;
         pub use meshstore_domain::policy::quota::{
-            Usage, all, check_capacity, check_room, delete, for_principal, of, put,
+            Usage, all, check_capacity, delete, for_principal, for_principal as of, put,
         };
     }
 
@@ -310,8 +331,8 @@ pub mod query {
 
     pub mod order {
         pub use meshstore_domain::query::order::{
-            By, Held, INDEXED_LENGTH, IndexedValue, KEPT, NULL, component, decode_entry, directed, held, key,
-            text_prefix, type_bounds,
+            By, INDEXED_LENGTH, INDEXED_LENGTH as KEPT, IndexedValue as Held, IndexedValue, NULL, component,
+            decode_entry, decode_entry as held, directed, key, text_prefix, type_bounds,
         };
     }
 
@@ -321,7 +342,7 @@ pub mod query {
 }
 
 pub mod refusal {
-    pub use meshstore_domain::refusal::{describe, described};
+    pub use meshstore_domain::refusal::{describe, describe as described};
 }
 
 pub mod registry {
@@ -330,17 +351,22 @@ pub mod registry {
     pub use crate::layers::registry::action as act;
 
     pub mod action {
-        pub use meshstore_domain::registry::action::{act, apply};
+        pub use meshstore_domain::compat::registry_act as act;
+        pub use meshstore_domain::registry::action::apply;
     }
 
     pub mod contract {
+        pub use meshstore_domain::compat::{registry_follow as follow, registry_push as push};
         pub use meshstore_domain::registry::contract::{
-            adopt_defaults, defaults, follow, push, push_version, set_defaults, set_settings, settings,
+            adopt_defaults, defaults, push_version, set_defaults, set_settings, settings,
         };
     }
 
     pub mod entry {
-        pub use meshstore_domain::registry::entry::{act, apply_action, create, create_item, delete, delete_item};
+        pub use meshstore_domain::compat::{
+            registry_act_on_item as act, registry_create_item as create, registry_delete_item as delete,
+        };
+        pub use meshstore_domain::registry::entry::{apply_action, create_item, delete_item};
     }
 
     pub mod exact {
@@ -351,20 +377,24 @@ pub mod registry {
         pub use meshstore_domain::registry::odcs::Odcs;
 
         pub mod layout {
-            pub use meshstore_domain::registry::odcs::layout::{id, is_older, is_v2, to_v3, today};
+            pub use meshstore_domain::registry::odcs::layout::{id, is_v2 as is_older, is_v2, to_v3, to_v3 as today};
         }
 
         pub mod personal {
             pub use meshstore_domain::registry::odcs::personal::{
-                contains_personal_data, is_in, is_marked_personal, is_said,
+                contains_personal_data, contains_personal_data as is_in, is_marked_personal,
+                is_marked_personal as is_said,
             };
         }
     }
 
     pub mod read {
+        pub use meshstore_domain::compat::{
+            registry_diff as diff, registry_get as get, registry_list as list, registry_search as search,
+            registry_statistics as statistics,
+        };
         pub use meshstore_domain::registry::read::{
-            diff, diff_versions, get, get_item, ids, list, list_items, search, search_contracts, statistics,
-            validation_statistics,
+            diff_versions, get_item, ids, list_items, search_contracts, validation_statistics,
         };
     }
 }
@@ -381,10 +411,13 @@ pub mod topology {
     }
 
     pub mod change {
+        pub use meshstore_domain::compat::{
+            topology_add_route as add_route, topology_delete_route as delete_route,
+            topology_modify_route as modify_route,
+        };
         pub use meshstore_domain::topology::change::{
-            Ids, add_region, add_route, create_route, delete_mesh, delete_region, delete_route, join_key_hash,
-            join_mesh, modify_mesh, modify_node, modify_region, modify_route, remove_node, remove_route, seed_mesh,
-            update_route,
+            Ids, add_region, create_route, delete_mesh, delete_region, join_key_hash, join_mesh, modify_mesh,
+            modify_node, modify_region, remove_node, remove_route, seed_mesh, update_route,
         };
     }
 
@@ -397,7 +430,7 @@ pub mod topology {
 
     pub mod history {
         pub use meshstore_domain::topology::history::{
-            List, diff, is_entry, last_change_of, list, told, uncommitted_edits,
+            List, diff, is_entry, last_change_of, list, uncommitted_edits as told, uncommitted_edits,
         };
     }
 
@@ -409,15 +442,16 @@ pub mod topology {
 }
 
 pub mod transaction {
-    pub use meshstore_domain::transaction::{
-        Transaction, bytes_of, commit_error, conflict, describe_conflict, refused,
-    };
+    pub use meshstore_domain::compat::{transaction_conflict as conflict, transaction_refused as refused};
+    pub use meshstore_domain::transaction::{Transaction, bytes_of, commit_error, describe_conflict};
 }
 
 pub mod watch {
-    pub use meshstore_domain::watch::{Lens, Part, Past, Subscription, TopologyReplay};
+    pub use meshstore_domain::watch::{
+        Part, Subscription as Lens, Subscription, TopologyReplay as Past, TopologyReplay,
+    };
 }
 
 pub mod yaml {
-    pub use meshstore_domain::yaml::{document, json, read, to_string, written};
+    pub use meshstore_domain::yaml::{document, json, read, to_string, to_string as written};
 }

@@ -13,7 +13,7 @@ use meshstore_core::{View, sweep::Step};
 use super::{RECORDS, record, seal::Seals};
 use crate::{
     ages::Ages,
-    erasure::{Erasure, Progress},
+    erasure_state::{Erasure, Progress},
 };
 
 /// Nodes record reads about a second late. So what is recorded up to this long after the erasure began goes, too.

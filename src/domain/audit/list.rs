@@ -17,9 +17,6 @@ use super::{
     POSITION_BYTES, RECORDS, SEALS, decode_position, encode_position, entries,
     seal::{StoredSeal, first_kept},
 };
-#[allow(deprecated, reason = "keeps the released paths")]
-#[doc(hidden)] // Released name.
-pub use crate::compat::audit_list as list;
 use crate::{
     check,
     list::{Cursor, fingerprint, page_limit, successor},

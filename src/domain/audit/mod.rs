@@ -1,6 +1,6 @@
 //! The audit trail (audit log): who did what, with which data, and with what result.
 //!
-//! *The record of a change is written by the transaction of the change* ([`Write::audited`](super::Write::audited)). So neither can
+//! *The record of a change is written by the transaction of the change* ([`Write::audited`]). So neither can
 //! exist without the other, whatever fails, and a repeated attempt is recorded once. The core makes the record's key from the
 //! revision, so concurrent writers do not conflict. Calls that change nothing (reads, refusals) are gathered by the server, and
 //! many of them share one record ([`record_batch`]).
@@ -29,9 +29,7 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-#[doc(hidden)] // Released name.
-pub use self::{record_batch as gathered, strip_result as without, truncate as cut};
-use super::AffectedCollection;
+use crate::{AffectedCollection, Write};
 
 const RECORDS: ScopeId = ScopeId::new(keyspace::AUDIT, NO_SCOPE);
 const SEALS: ScopeId = ScopeId::new(keyspace::AUDIT_SEALS, NO_SCOPE);
@@ -55,14 +53,28 @@ pub fn truncate(text: &str) -> String {
     shortened(text, TEXT_BYTES)
 }
 
+impl Write {
+    /// Adds a record to the audit trail, in the same transaction, for each collection that the write changes. The number of
+    /// changed records is taken from the operations.
+    #[must_use]
+    pub fn audited(mut self, entry: &Entry) -> Self {
+        let operations = &mut self.transaction.then;
+        operations.push(record(match self.reached.split_first() {
+            None => vec![Entry { count: count_changes(operations), ..entry.clone() }],
+            Some((first, others)) => entries_per_collection(entry, first, others),
+        }));
+        self
+    }
+}
+
 /// The operation that adds entries to the trail, at the revision of its transaction.
-pub(super) fn record(entries: Vec<Entry>) -> Operation {
+fn record(entries: Vec<Entry>) -> Operation {
     let value = codec::encode(Kind::AuditRecord, &StoredRecord { entries });
     Operation::PutStamped { prefix: RECORDS.key(b""), put: Put::value(value) }
 }
 
 /// How many documents, collections and values a transaction changes.
-pub(super) fn count_changes(operations: &[Operation]) -> u64 {
+fn count_changes(operations: &[Operation]) -> u64 {
     let is_change = |operation: &&Operation| match operation {
         Operation::Put { key, .. } | Operation::PutUntil { key, .. } | Operation::Delete { key } => {
             matches!(key.scope().keyspace, keyspace::DOCUMENTS | keyspace::COLLECTIONS | keyspace::VALUES)
@@ -75,11 +87,7 @@ pub(super) fn count_changes(operations: &[Operation]) -> u64 {
 
 /// The entries of a change to several collections, each with its own count. The first collection is the one named in the request;
 /// the others are changed because of references.
-pub(super) fn entries_per_collection(
-    entry: &Entry,
-    first: &AffectedCollection,
-    others: &[AffectedCollection],
-) -> Vec<Entry> {
+fn entries_per_collection(entry: &Entry, first: &AffectedCollection, others: &[AffectedCollection]) -> Vec<Entry> {
     let other = |AffectedCollection { collection, count, allowed_by }: &AffectedCollection| Entry {
         collection: truncate(collection),
         filter: truncate(&json!({ "with": first.collection }).to_string()),

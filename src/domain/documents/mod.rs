@@ -27,7 +27,7 @@
 pub mod access;
 pub mod aggregate;
 pub mod collection;
-mod compat;
+pub mod compat;
 mod filter;
 pub mod index;
 mod json;
@@ -57,12 +57,6 @@ use meshstore_store::codec::{self, DecodeError, Kind};
 use serde::{Deserialize, Serialize};
 
 pub use self::schema::generated::has_application_rules;
-#[doc(hidden)] // Released name.
-pub use self::{
-    access::requests,
-    collection::{growth, usage},
-    read::{query_shape, related},
-};
 use self::{
     json::path::{Document, Metadata},
     read::projection::Projection,

@@ -15,7 +15,7 @@ use super::{
     index,
 };
 use crate::{
-    erasure::{Erasure, Progress},
+    erasure_state::{Erasure, Progress},
     list::successor,
 };
 

@@ -26,7 +26,7 @@ use super::{
     is_internal_rewrite,
     read::projection::Projection,
 };
-use crate::watch::{Filter, Part};
+use crate::watch_filter::{Filter, Part};
 
 /// The documents that are watched, at the revision that the watch has reached.
 #[derive(Debug)]

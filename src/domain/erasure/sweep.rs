@@ -33,8 +33,8 @@ impl Sweep for Erase {
         let view = (context.view)()?;
         let erasure = Erasure::last(&view)?.filter(|erasure| erasure.stage() != Stage::Files);
         let Some(erasure) = erasure else { return Ok(Step::Rest(IDLE_MS)) };
-        if self.stage_revision != erasure.record.mod_revision {
-            *self = Self { stage_revision: erasure.record.mod_revision, ..Self::with_marks(self.marks.clone()) };
+        if self.stage_revision != erasure.stage_revision() {
+            *self = Self { stage_revision: erasure.stage_revision(), ..Self::with_marks(self.marks.clone()) };
         }
         Ok(match self.work(context, &view, &erasure)? {
             Progress::Write(mut guards, operations) => {

@@ -7,7 +7,7 @@ use meshstore_core::{
 };
 
 use super::{compact_in, holds_definitions, trim::oldest_start_defined_in};
-use crate::{Write, erasure::Progress};
+use crate::{Write, erasure_state::Progress};
 
 pub(crate) fn erase(view: &View, until: u64, is_kept: impl Fn(ScopeId) -> bool) -> Result<Progress> {
     let mut too_long = Vec::new();

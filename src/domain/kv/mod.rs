@@ -81,7 +81,7 @@ fn decode(view: &View, key: String, record: &Record) -> Result<Entry> {
         mod_revision: record.mod_revision,
         version: record.version,
         principal: stored.principal,
-        lease: raw::lease(record),
+        lease: crate::lease::of_record(record),
         attributes: None,
         attributes_revision: 0,
     };

@@ -102,8 +102,3 @@ pub fn value(view: &View, record: &Record) -> Result<Bytes> {
     let corrupt = |error| view.fault(Fault::bug(format!("a stored value is broken: {error}")));
     Ok(codec::decode::<StoredValue>(Kind::StoredValue, &record.value).map_err(corrupt)?.data)
 }
-
-/// The lease to which a value is attached.
-pub fn lease(record: &Record) -> Option<u64> {
-    record.references.iter().find_map(|reference| lease::id_of_key(&reference.key))
-}

@@ -22,9 +22,6 @@ use super::{
     namespace::{Namespace, check_name},
     with_attributes,
 };
-#[allow(deprecated, reason = "keeps the released paths")]
-#[doc(hidden)] // Released name.
-pub use crate::compat::kv_get as get;
 use crate::{
     check,
     list::{Pager, Range, successor},
@@ -101,7 +98,7 @@ fn attributes_as_of(
 
 /// Errors: `InvalidArgument` if an erasure may have dropped the version that a key had at a revision.
 fn check_not_erased(view: &View, key: &Key, revision: u64) -> Result<()> {
-    let floor = crate::erasure::floor(view, key.scope())?;
+    let floor = crate::erasure_state::floor(view, key.scope())?;
     if revision >= floor {
         return Ok(());
     }

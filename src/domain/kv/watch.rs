@@ -20,7 +20,7 @@ use super::{
     namespace::{self, Namespace, check_name, record_key},
     with_attributes,
 };
-use crate::watch::{Filter, Part};
+use crate::watch_filter::{Filter, Part};
 
 const NAMESPACES: ScopeId = ScopeId::new(keyspace::NAMESPACES, NO_SCOPE);
 

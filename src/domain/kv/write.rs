@@ -20,9 +20,6 @@ use super::{
     namespace::{Creation, Namespace, for_writing},
     read, unchanged,
 };
-#[allow(deprecated, reason = "keeps the released paths")]
-#[doc(hidden)] // Released name.
-pub use crate::compat::{kv_restore as restore, kv_set_attributes as set_attributes};
 use crate::{Write, check, json, lease::Attachments};
 
 /// The keys of a batch that are refused: the error of each, by its position. Frozen: sessions keep it for retries.

@@ -1,4 +1,4 @@
-//! The records attached to a lease: their limits, their counter, and their names.
+//! The records attached to a lease: their limits and their counter.
 //!
 //! **Why there are limits.** Everything attached must be deleted in one transaction with the lease. The core limits how many
 //! records and bytes one transaction may delete, and lets larger ones expire in parts. A lease that expired in parts could be
@@ -12,29 +12,22 @@
 //! guarded by its not having changed. Inside an interactive transaction the keys are always counted, because a blind addition
 //! cannot wait for the commit.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use meshstore_api::{
-    Error, Result,
-    error::Fault,
-    limits,
+    Error, Result, limits,
     model::{
         Key, ScopeId, keyspace,
-        lease::AttachedKey,
-        mesh::RecordId,
         transaction::{Compare, Operation, Put, Relation},
     },
-    redact,
 };
 use meshstore_core::{View, constants};
 
-use super::{check_exists, key, reference, weight};
-use crate::{Write, kv, lock, query::order::INDEXED_LENGTH};
+use super::{Attachments, key, of_record, reference};
+use crate::{Write, query::order::INDEXED_LENGTH};
 
 const COUNTERS: ScopeId = ScopeId::new(keyspace::LEASE_LOADS, keyspace::NO_SCOPE);
 /// Most records that may refer to a lease, including those left in dropped namespaces, which stay until the lease ends. This
 /// bounds the work of counting.
-const MAX_REFERRERS: usize = 8 * limits::LEASE_KEYS;
+pub(crate) const MAX_REFERRERS: usize = 8 * limits::LEASE_KEYS;
 
 // Each value of the storage contract may have a record of attributes. The lease and its counter are deleted, too, and so are a
 // presence and its link reports.
@@ -54,10 +47,6 @@ pub(crate) struct CounterUpdate {
     pub(crate) guards: Vec<Compare>,
     pub(crate) operation: Operation,
 }
-
-/// How many records a write attaches to each lease.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Attachments(BTreeMap<u64, usize>);
 
 impl Attachments {
     /// Whether nothing is to be attached.
@@ -89,36 +78,23 @@ impl Attachments {
             *self.0.entry(lease).or_default() += count;
         }
     }
-
-    /// The updates of the leases' counters. Errors: `NotFound` for a lease; `Refused` if a lease would hold too much.
-    fn counter_updates(self, view: &View, writes: &[Operation]) -> Result<Vec<CounterUpdate>> {
-        let mut updates = vec![];
-        for (lease, count) in self.0 {
-            check_exists(view, lease)?;
-            let increment =
-                if view.is_uncommitted() { None } else { try_increment(view, lease, count, limits::LEASE_KEYS)? };
-            let update = match increment {
-                Some(increment) => increment,
-                None => recount_for_writes(view, lease, writes)?,
-            };
-            updates.push(update);
-        }
-        Ok(updates)
-    }
 }
 
-/// Adds to a write what updates the counters of the leases that it attaches records to. Errors: `NotFound` for a lease; `Refused`
-/// if a lease would hold too much.
-pub fn update_counters(view: &View, mut write: Write) -> Result<Write> {
-    if !write.attached.is_empty() {
-        let attached = std::mem::take(&mut write.attached);
-        let updates = attached.counter_updates(view, &write.transaction.then)?;
-        for CounterUpdate { guards, operation } in updates {
-            write.guards.extend(guards);
-            write.transaction.then.push(operation);
+impl Write {
+    /// Attaches all records that are put to a lease, so that they are deleted with it. 0: no lease. Errors: `InvalidArgument` if
+    /// a value is too large to be attached.
+    pub fn attached_to(mut self, lease: u64) -> Result<Self> {
+        if lease == 0 {
+            return Ok(self);
         }
+        for operation in &mut self.transaction.then {
+            if let Operation::Put { put, .. } = operation {
+                let bytes = put.value.len();
+                self.attached.attach(lease, "value", bytes, put)?;
+            }
+        }
+        Ok(self)
     }
-    Ok(write)
 }
 
 /// Keeps the records that a write overwrites attached to their leases, unless it attaches them to others. Errors:
@@ -131,7 +107,7 @@ pub fn keep_leases(view: &View, mut write: Write) -> Result<Write> {
         }
         let record = view.record(key)?;
         write.guards.push(Compare::written_at(key.clone(), record.as_ref().map_or(0, |record| record.mod_revision)));
-        if let Some(lease) = record.as_ref().and_then(kv::raw::lease) {
+        if let Some(lease) = record.as_ref().and_then(of_record) {
             // The counter of the lease includes this record already.
             Attachments::default().attach(lease, "value", put.value.len(), put)?;
         }
@@ -151,7 +127,7 @@ pub(super) fn counts_more_than(view: &View, lease: u64, count: usize) -> Result<
 
 /// Adds `more` to the counter blindly, with a guard that it stays within `limit`. `None` if it would not, or if there is no counter
 /// yet.
-pub(super) fn try_increment(view: &View, lease: u64, more: usize, limit: usize) -> Result<Option<CounterUpdate>> {
+pub(crate) fn try_increment(view: &View, lease: u64, more: usize, limit: usize) -> Result<Option<CounterUpdate>> {
     let key = COUNTERS.key(&lease.to_be_bytes());
     let Some(max) = limit.checked_sub(more) else { return Ok(None) };
     // The numbers are not negative, so their big-endian bytes have the same order.
@@ -169,56 +145,8 @@ pub(super) fn try_increment(view: &View, lease: u64, more: usize, limit: usize) 
     Ok(Some(CounterUpdate { guards: vec![guard], operation: add }))
 }
 
-/// Sets the counter to the number of keys that are attached once `writes` are applied. Keys that are attached already count once.
-fn recount_for_writes(view: &View, lease: u64, writes: &[Operation]) -> Result<CounterUpdate> {
-    let reference = reference(lease);
-    let mut added = BTreeSet::new();
-    for operation in writes {
-        if let Operation::Put { key, put } = operation
-            && put.references.contains(&reference)
-        {
-            added.insert(key);
-        }
-    }
-    let referrers = keys(view, lease)?;
-    for key in &referrers {
-        added.remove(key);
-    }
-    let more = added.len();
-    check_and_set_counter(view, lease, referrers, more)
-}
-
-/// Sets the counter to what is attached now, and `more`. If another write attaches something to this lease in between, the guard
-/// fails and the call is decided again. So a decision that depends on what is attached is safe, too.
-pub(crate) fn recount(view: &View, lease: u64, more: usize) -> Result<CounterUpdate> {
-    check_and_set_counter(view, lease, keys(view, lease)?, more)
-}
-
-/// Checks that `more` keys fit beside `referrers`, which [`keys`] returned, and sets the counter.
-fn check_and_set_counter(view: &View, lease: u64, referrers: Vec<Key>, more: usize) -> Result<CounterUpdate> {
-    let refuse = |text: String| Err(Error::Refused(format!("{text}: take another lease")));
-    if referrers.len() + more > MAX_REFERRERS {
-        return refuse(format!(
-            "{referrers} keys have been attached to lease {lease}, of {MAX_REFERRERS} allowed, including those in namespaces \
-             that were cleared or deleted",
-            referrers = referrers.len()
-        ));
-    }
-    let oversized_weight = weight::oversized_weight(view, &referrers)?;
-    let mut attached = referrers.len();
-    if attached + more > limits::LEASE_KEYS {
-        // Keys in dropped namespaces do not count. Finding them reads the namespaces, so it is done only when it matters.
-        attached = describe_keys(view, lease, referrers)?.len();
-    }
-    if attached + more > limits::LEASE_KEYS {
-        let max = limits::LEASE_KEYS;
-        return refuse(format!("at most {max} keys can be attached to a lease, and lease {lease} has {attached}"));
-    }
-    set_counter(view, lease, attached + more + oversized_weight)
-}
-
 /// Sets the counter, guarded by its not having changed.
-pub(super) fn set_counter(view: &View, lease: u64, count: usize) -> Result<CounterUpdate> {
+pub(crate) fn set_counter(view: &View, lease: u64, count: usize) -> Result<CounterUpdate> {
     let key = COUNTERS.key(&lease.to_be_bytes());
     let revision = view.record(&key)?.map_or(0, |record| record.mod_revision);
     let put = Put { references: vec![reference(lease)], ..Put::value(encode_count(count).to_vec()) };
@@ -235,64 +163,10 @@ pub fn keys(view: &View, lease: u64) -> Result<Vec<Key>> {
     Ok(keys)
 }
 
-/// What is attached to a lease, under the names that callers use. Values in dropped namespaces are left out.
-pub(super) fn describe_attachments(view: &View, lease: u64) -> Result<Vec<AttachedKey>> {
-    describe_keys(view, lease, keys(view, lease)?)
-}
-
-fn describe_keys(view: &View, lease: u64, keys: Vec<Key>) -> Result<Vec<AttachedKey>> {
-    let scopes = keys.iter().map(Key::scope).filter(|scope| scope.keyspace == keyspace::VALUES).collect();
-    let namespaces = kv::namespace::names_of(view, scopes)?;
-    let mut described = Vec::with_capacity(keys.len());
-    for key in keys {
-        let corrupt =
-            || view.fault(Fault::bug(format!("{} is attached to lease {lease}", redact::key(key.as_bytes()))));
-        let text = || String::from_utf8(key.user_bytes().into()).map_err(|_| corrupt());
-        described.push(match key.scope().keyspace {
-            keyspace::MESSAGES => AttachedKey::Record(RecordId::Message(text()?)),
-            keyspace::STATE => AttachedKey::Record(RecordId::State(text()?)),
-            keyspace::NODE_STATE => AttachedKey::Record(RecordId::NodeState(text()?)),
-            keyspace::ROUTING_TABLE => AttachedKey::Record(RecordId::Route(text()?)),
-            keyspace::RUNTIME_CONFIG => AttachedKey::Record(RecordId::Config(text()?)),
-            keyspace::VALUES => match namespaces.get(&key.scope()) {
-                Some(namespace) => AttachedKey::Value { namespace: namespace.clone(), key: kv::key_text(&key) },
-                None => continue,
-            },
-            keyspace::LOCKS => lock::attached_key(&key).ok_or_else(corrupt)?,
-            _ => return Err(corrupt()),
-        });
-    }
-    Ok(described)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{super::missing, *};
+    use super::*;
     use crate::testing::Pairs;
-
-    #[test]
-    fn a_counter_has_exactly_these_bytes() {
-        let view = Pairs::default().view(1);
-        let CounterUpdate { guards, operation: load } = recount(&view, 258, 3).unwrap();
-        let Operation::Put { key, put } = load else { panic!("{load:?}") };
-        assert_eq!(key.as_bytes().as_ref(), b"\x52\0\0\0\0\0\0\0\0\0\0\x01\x02");
-        assert_eq!((put.value.as_ref(), put.references), (&b"\0\0\0\0\0\0\0\x03"[..], vec![reference(258)]));
-        assert_eq!(guards.len(), 2, "that there is the lease, and no counter yet");
-    }
-
-    #[test]
-    fn what_is_attached_is_counted_and_bounded() {
-        let value = |bytes| Write::always(vec![Operation::Put { key: key(1), put: Put::value(vec![0; bytes]) }]);
-        let attached = value(limits::LEASED_VALUE_BYTES).attached_to(7).unwrap();
-        assert_eq!(attached.attached, Attachments([(7, 1)].into()));
-        let Some(Operation::Put { put, .. }) = attached.transaction.then.first() else { panic!("{attached:?}") };
-        assert_eq!(put.references, [reference(7)]);
-        assert!(matches!(value(limits::LEASED_VALUE_BYTES + 1).attached_to(7), Err(Error::InvalidArgument { .. })));
-        let not = value(limits::VALUE_BYTES).attached_to(0).unwrap();
-        assert!(not.attached.is_empty());
-        assert_eq!(update_counters(&Pairs::default().view(1), not.clone()), Ok(not));
-        assert_eq!(update_counters(&Pairs::default().view(1), attached), Err(missing(7)));
-    }
 
     #[test]
     fn a_counter_is_added_to_as_long_as_it_says_that_there_is_room() {

@@ -10,21 +10,20 @@
 //! Lease ids are random. Revisions would be shorter, but a caller may choose the id, and could choose a revision that is still to
 //! come.
 
-mod attachments;
-mod weight;
+pub(crate) mod attachments;
+pub(crate) mod weight;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use attachments::describe_attachments;
-pub use attachments::{Attachments, keep_leases, keys, update_counters};
-pub(super) use attachments::{CounterUpdate, recount};
+pub(super) use attachments::CounterUpdate;
+pub use attachments::{keep_leases, keys};
 use meshstore_api::{
     Error, Result,
     error::Fault,
     limits,
     model::{
         Key, Record, Reference, ReferenceMode, ScopeId, keyspace, kind,
-        lease::{AttachedKey, Lease, Renewals},
+        lease::{Lease, Renewals},
         mesh::{Page, PageRequest},
         transaction::{Compare, NumberField, Operation, Put, Relation},
     },
@@ -36,21 +35,13 @@ use meshstore_store::codec::{
 use serde::{Deserialize, Serialize};
 pub(super) use weight::count_by_weight;
 
-#[doc(hidden)] // Released name.
-pub use self::find_foreign as foreign;
-#[doc(hidden)] // Released name.
-pub use self::generate_id as id_from;
-#[doc(hidden)] // Released name.
-pub use self::update_counters as noted;
 use super::{
     Write,
     check::check_some,
     large_deletion,
     list::{Pager, Range, records},
 };
-#[allow(deprecated, reason = "keeps the released paths")]
-#[doc(hidden)] // Released name.
-pub use crate::compat::lease_grant as grant;
+pub use crate::write::Attachments;
 
 pub(super) const SCOPE: ScopeId = ScopeId::new(keyspace::LEASES, keyspace::NO_SCOPE);
 /// The largest generated id. Numbers up to 2^53 - 1 are exact in every JSON parser.
@@ -74,7 +65,12 @@ pub fn id_of_key(key: &Key) -> Option<u64> {
     (key.scope() == SCOPE).then(|| u64::from_be_bytes(bytes))
 }
 
-fn missing(id: u64) -> Error {
+/// The lease to which a record is attached.
+pub fn of_record(record: &Record) -> Option<u64> {
+    record.references.iter().find_map(|reference| id_of_key(&reference.key))
+}
+
+pub(crate) fn missing(id: u64) -> Error {
     Error::NotFound { kind: kind::LEASE, name: id.to_string() }
 }
 
@@ -104,7 +100,7 @@ pub(crate) fn exists(view: &View, id: u64) -> Result<bool> {
     Ok(view.record(&key(id))?.is_some())
 }
 
-fn check_id(field: &str, id: u64) -> Result<()> {
+pub(crate) fn check_id(field: &str, id: u64) -> Result<()> {
     if id == 0 { Err(Error::invalid(field, "0", "must be the id of a lease")) } else { Ok(()) }
 }
 
@@ -223,11 +219,21 @@ pub fn affected_owners(view: &View, write: &Write) -> Result<BTreeMap<u64, Strin
     }
     let mut owners = BTreeMap::new();
     for id in touched {
-        if let Some(record) = view.record(&key(id))?.filter(|record| !crate::presence::replaces(write, record)) {
+        if let Some(record) = view.record(&key(id))?.filter(|record| !replaces_presence(write, record)) {
             owners.insert(id, decode(view, id, &record)?.principal);
         }
     }
     Ok(owners)
+}
+
+/// Whether a write replaces the presence to which a lease belongs. Whoever may join as a node may end that lease.
+fn replaces_presence(write: &Write, lease: &Record) -> bool {
+    write.transaction.then.iter().any(|operation| match operation {
+        Operation::Put { key, .. } => {
+            key.scope().keyspace == keyspace::PRESENCE && lease.references.iter().any(|owner| owner.key == *key)
+        }
+        _ => false,
+    })
 }
 
 fn to_lease(view: &View, id: u64, record: &Record, now_ms: u64) -> Result<Lease> {
@@ -246,14 +252,7 @@ fn to_lease(view: &View, id: u64, record: &Record, now_ms: u64) -> Result<Lease>
     })
 }
 
-/// Shows a lease and what is attached to it. `now_ms`: log time. Errors: `InvalidArgument`, `NotFound`. On a follower log time
-/// may be behind, so the remaining time is never too short.
-pub fn show(view: &View, id: u64, now_ms: u64) -> Result<(Lease, Vec<AttachedKey>)> {
-    check_id("id", id)?;
-    Ok((find(view, id, now_ms)?.ok_or_else(|| missing(id))?, describe_attachments(view, id)?))
-}
-
-/// Like [`show`], without what is attached; `None` if there is no such lease.
+/// A lease; `None` if it does not exist. `now_ms`: log time.
 pub fn find(view: &View, id: u64, now_ms: u64) -> Result<Option<Lease>> {
     view.record(&key(id))?.map(|record| to_lease(view, id, &record, now_ms)).transpose()
 }

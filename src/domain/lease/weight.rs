@@ -51,7 +51,7 @@ impl Capacity {
 
 /// The total weight of the values that only etcd's API can attach, because of their size. The native API adds it when it recounts a
 /// lease, since it would otherwise count each of them as one key.
-pub(super) fn oversized_weight(view: &View, keys: &[Key]) -> Result<usize> {
+pub(crate) fn oversized_weight(view: &View, keys: &[Key]) -> Result<usize> {
     let mut total = 0;
     let largest = limits::LEASED_VALUE_BYTES + limits::KEY_BYTES;
     for key in keys.iter().filter(|key| key.scope().keyspace == keyspace::VALUES) {

@@ -22,7 +22,7 @@ use super::{
 use crate::{
     check::stored,
     list::Range,
-    watch::{Filter, Part},
+    watch_filter::{Filter, Part},
 };
 
 /// The most messages of a mailbox that are sorted by id in memory.

@@ -37,8 +37,6 @@ use meshstore_store::codec::{
 };
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)] // Released name.
-pub use self::effective_rules as held;
 use super::{
     Write, check,
     list::{Pager, Range, records},

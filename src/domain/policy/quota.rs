@@ -19,12 +19,7 @@ use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)] // Released name.
-pub use self::for_principal as of;
 use super::{SCOPE, check_grantee_name, grantees};
-#[allow(deprecated, reason = "keeps the released paths")]
-#[doc(hidden)] // Released name.
-pub use crate::compat::check_room;
 use crate::{Write, check};
 
 /// Prefix of the keys of quotas. The name of the principal or group follows.

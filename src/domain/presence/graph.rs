@@ -21,8 +21,8 @@ use meshstore_store::codec::Kind;
 
 use super::{StoredPresence, links};
 use crate::{
-    topology::item,
-    watch::{Filter, Part},
+    topology::{PRESENCES, item},
+    watch_filter::{Filter, Part},
 };
 
 /// Room for the tags, lengths and numbers around a name in an answer, in bytes.
@@ -41,7 +41,7 @@ struct Section {
 const SECTIONS: [Section; 4] = [
     Section { scope: links::SCOPE, label: LINKS_KEY_PREFIX, prefix: "node_" },
     Section { scope: item::SCOPE, label: "", prefix: "node_" },
-    Section { scope: super::SCOPE, label: PRESENCE_KEY_PREFIX, prefix: "node_" },
+    Section { scope: PRESENCES, label: PRESENCE_KEY_PREFIX, prefix: "node_" },
     Section { scope: item::SCOPE, label: "", prefix: "route_" },
 ];
 
@@ -107,7 +107,7 @@ impl WatchedGraph {
     }
 
     pub(crate) fn scopes() -> Vec<ScopeId> {
-        vec![item::SCOPE, super::SCOPE, links::SCOPE]
+        vec![item::SCOPE, PRESENCES, links::SCOPE]
     }
 
     /// Whether a record may belong to a graph.
@@ -139,7 +139,7 @@ impl WatchedGraph {
             let reports = links::decode(view, key, record)?;
             return Ok((reports.mesh_id == self.mesh_id).then_some(GraphItem::Links { node_id, links: reports.links }));
         }
-        if key.scope() == super::SCOPE {
+        if key.scope() == PRESENCES {
             let stored: StoredPresence = super::decode(view, Kind::Presence, key, record)?;
             return Ok((stored.mesh_id == self.mesh_id).then(|| GraphItem::Presence(stored.into_info(node_id, record))));
         }

@@ -23,7 +23,7 @@ use meshstore_api::{
     error::Fault,
     limits,
     model::{
-        Key, Record, Reference, ReferenceMode, ScopeId, keyspace, kind,
+        Key, Record, Reference, ReferenceMode, kind,
         mesh::Stored,
         presence::{self, Observation, PresenceInfo},
         topology::{ItemKind, Node},
@@ -41,10 +41,8 @@ use crate::{
     check::{check_length, check_name},
     lease,
     mesh::node_state,
-    topology::{applied, item, read},
+    topology::{PRESENCES, applied, item, read},
 };
-
-const SCOPE: ScopeId = ScopeId::new(keyspace::PRESENCE, keyspace::NO_SCOPE);
 
 /// The value of a presence. Frozen (kind `Presence`, version 1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,12 +92,12 @@ pub struct Reporter {
 
 /// The key of a node's presence.
 pub(crate) fn key(node_id: &str) -> Key {
-    SCOPE.key(node_id.as_bytes())
+    PRESENCES.key(node_id.as_bytes())
 }
 
 /// The id of the node, if `key` is the key of its presence.
 pub fn node_of_key(key: &Key) -> Option<String> {
-    (key.scope() == SCOPE).then(|| item::id_of(key))
+    (key.scope() == PRESENCES).then(|| item::id_of(key))
 }
 
 fn cascade(key: Key) -> Reference {
@@ -173,14 +171,6 @@ fn add_reference(write: &mut Write, reference: Reference) {
             put.references.push(reference.clone());
         }
     }
-}
-
-/// Whether a write replaces the presence to which a lease belongs. Whoever may join as a node may end that lease.
-pub(crate) fn replaces(write: &Write, lease: &Record) -> bool {
-    write.transaction.then.iter().any(|operation| match operation {
-        Operation::Put { key, .. } => key.scope() == SCOPE && lease.references.iter().any(|owner| owner.key == *key),
-        _ => false,
-    })
 }
 
 /// Guards that a node is present with this token; for 0, that it is not present.

@@ -10,10 +10,6 @@
 
 use meshstore_api::model::key;
 
-#[doc(hidden)] // Released name.
-pub use self::INDEXED_LENGTH as KEPT;
-#[doc(hidden)] // Released name.
-pub use self::{IndexedValue as Held, decode_entry as held};
 use super::{Document, Field, decimal::Decimal, value::Value};
 
 /// The encoding of null.

@@ -17,9 +17,6 @@ use super::{
     store::UnitOfWork,
     version::{bump_version, version_id},
 };
-#[allow(deprecated, reason = "keeps the released paths")]
-#[doc(hidden)] // Released name.
-pub use crate::compat::registry_act as act;
 use crate::{Write, check, registry::contract};
 
 /// Longest text in an action, in bytes.

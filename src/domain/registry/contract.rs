@@ -29,9 +29,6 @@ use super::{
     store::UnitOfWork,
     version::{check_version, next_version, version_id},
 };
-#[allow(deprecated, reason = "keeps the released paths")]
-#[doc(hidden)] // Released name.
-pub use crate::compat::{registry_follow as follow, registry_push as push};
 use crate::{Write, check};
 
 /// Most breaking changes that an error lists.

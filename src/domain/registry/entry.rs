@@ -26,9 +26,6 @@ use super::{
     missing, review,
     store::UnitOfWork,
 };
-#[allow(deprecated, reason = "keeps the released paths")]
-#[doc(hidden)] // Released name.
-pub use crate::compat::{registry_act_on_item as act, registry_create_item as create, registry_delete_item as delete};
 use crate::{Write, check};
 
 /// Most sample errors in a validation record.

@@ -26,9 +26,6 @@ mod review;
 mod store;
 mod version;
 
-#[doc(hidden)] // Released name.
-pub use self::action as act;
-
 use meshstore_api::{Error, model::registry::Repository};
 
 pub use self::{catalog::rebuild, store::prepare};

@@ -29,12 +29,6 @@ use super::{
     store::{ORDER, UNIQUE_NAME, read},
     version::version_id,
 };
-#[allow(deprecated, reason = "keeps the released paths")]
-#[doc(hidden)] // Released name.
-pub use crate::compat::{
-    registry_diff as diff, registry_get as get, registry_list as list, registry_search as search,
-    registry_statistics as statistics,
-};
 use crate::documents::{access::Actor, read as documents};
 
 /// Most items on a page.

@@ -26,7 +26,7 @@ use meshstore_core::{
 };
 
 use crate::{
-    erasure::{Erasure, Progress},
+    erasure_state::{Erasure, Progress},
     list::successor,
 };
 

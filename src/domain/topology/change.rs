@@ -12,11 +12,6 @@ use meshstore_api::{
 
 use super::{draft::Draft, item};
 use crate::check::{check_length, check_name};
-#[allow(deprecated, reason = "keeps the released paths")]
-#[doc(hidden)] // Released name.
-pub use crate::compat::{
-    topology_add_route as add_route, topology_delete_route as delete_route, topology_modify_route as modify_route,
-};
 
 /// Longest free text, such as a description, public key or location, in bytes. Names and addresses have [`limits::ID_BYTES`].
 const TEXT_BYTES: usize = 4 << 10;

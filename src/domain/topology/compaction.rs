@@ -17,7 +17,7 @@ use meshstore_store::codec::{self, Kind};
 
 use super::{confirm, history};
 use crate::{
-    erasure::{self, Progress},
+    erasure_state::{self, Progress},
     list::successor,
 };
 
@@ -79,7 +79,7 @@ impl Compaction {
             self.from = successor(last);
             return Ok(Progress::More);
         }
-        operations.push(erasure::put_floor(history::scope(), survey.floor));
+        operations.push(erasure_state::put_floor(history::scope(), survey.floor));
         Ok(Progress::Write(vec![], operations))
     }
 }
@@ -96,14 +96,14 @@ fn note_last_change(view: &View, mesh_id: &str, floor: u64) -> Result<Option<Ope
         Err(Error::NotFound { .. }) => return Ok(None),
         last => last?,
     };
-    let key = erasure::last_change_key(mesh_id);
-    let is_needed = last <= floor && erasure::read_revision(view, &key)? < last;
-    Ok(is_needed.then(|| erasure::put_revision(key, last)))
+    let key = erasure_state::last_change_key(mesh_id);
+    let is_needed = last <= floor && erasure_state::read_revision(view, &key)? < last;
+    Ok(is_needed.then(|| erasure_state::put_revision(key, last)))
 }
 
 impl Survey {
     fn of(view: &View, until: u64) -> Result<Self> {
-        let mut survey = Self { floor: erasure::floor(view, history::scope())?, ..Self::default() };
+        let mut survey = Self { floor: erasure_state::floor(view, history::scope())?, ..Self::default() };
         history::for_each_entry(view, 0, until, |HistoryEntry { revision, change, .. }| {
             for edit in &change.edits {
                 survey.last_edits.extend(edit.item().map(|item| (item.id().to_owned(), revision)));

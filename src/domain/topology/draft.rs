@@ -25,9 +25,11 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
 use super::{history, holds::Footprint, item};
-use crate::{Write, presence};
+use crate::Write;
 
 pub(crate) const SCOPE: ScopeId = ScopeId::new(keyspace::TOPOLOGY, keyspace::NO_SCOPE);
+/// The [presence](crate::presence) of each node, by its id.
+pub(crate) const PRESENCES: ScopeId = ScopeId::new(keyspace::PRESENCE, keyspace::NO_SCOPE);
 /// How many index entries are read at once.
 pub(super) const READ_BATCH: usize = 256;
 /// Deletions reserved for the identity records of storage nodes, which are deleted with their mesh nodes.
@@ -517,7 +519,7 @@ fn operations(edits: &[Edit]) -> Vec<Operation> {
         if let (Some(Item::Node(before)), Some(Item::Node(after))) = (&edit.before, &edit.after)
             && before.name != after.name
         {
-            operations.push(Operation::Delete { key: presence::key(&after.id) });
+            operations.push(Operation::Delete { key: PRESENCES.key(after.id.as_bytes()) });
         }
     }
     operations

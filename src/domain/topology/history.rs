@@ -15,11 +15,9 @@ use meshstore_api::{
 use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 
-#[doc(hidden)] // Released name.
-pub use self::uncommitted_edits as told;
 use super::draft::{Draft, corrupt};
 use crate::{
-    erasure,
+    erasure_state,
     list::{Pager, Range, records, successor},
 };
 
@@ -176,13 +174,13 @@ pub fn diff(view: &View, from: u64, to: u64) -> Result<Vec<Edit>> {
 
 /// If an erasure has [compacted](super::compaction) the history beyond a revision: the oldest one that it still has, apart from 0.
 pub(crate) fn erased_up_to(view: &View, revision: u64) -> Result<Option<u64>> {
-    Ok(Some(erasure::floor(view, SCOPE)?).filter(|floor| (1..*floor).contains(&revision)))
+    Ok(Some(erasure_state::floor(view, SCOPE)?).filter(|floor| (1..*floor).contains(&revision)))
 }
 
 /// One change that stands for the compacted past, and creates each item after those that it refers to. Empty if there is no such past.
 pub(crate) fn erased_past(view: &View) -> Result<Vec<HistoryEntry>> {
-    let revision = erasure::floor(view, SCOPE)?;
-    let Some(last) = erasure::Erasure::last(view)?.filter(|_| revision > 0) else { return Ok(Vec::new()) };
+    let revision = erasure_state::floor(view, SCOPE)?;
+    let Some(last) = erasure_state::Erasure::last(view)?.filter(|_| revision > 0) else { return Ok(Vec::new()) };
     let entry = |edits| {
         let change =
             Change { author: String::new(), reason: "earlier changes were erased".into(), cause: Cause::Edit, edits };
@@ -270,7 +268,7 @@ pub fn last_change_of(view: &View, mesh_id: &str) -> Result<u64> {
         Item::Route(route) => nodes.iter().any(|node| node.id == route.source_node_id),
         Item::Region(region) => nodes.iter().any(|node| node.region_id.as_ref() == Some(&region.id)),
     };
-    let erased = erasure::read_revision(view, &erasure::last_change_key(mesh_id))?;
+    let erased = erasure_state::read_revision(view, &erasure_state::last_change_key(mesh_id))?;
     let mut end = None;
     loop {
         let records = view.records_back(SCOPE, &[], end.as_deref(), READ_BATCH)?;

@@ -19,10 +19,8 @@ mod holds;
 pub(crate) mod item;
 pub mod read;
 
-#[doc(hidden)] // Released name.
-pub use self::read as show;
-
 pub use apply::apply;
+pub(crate) use draft::PRESENCES;
 pub use draft::{Draft, passes_pending_change};
 use meshstore_api::{Result, limits, model::topology::Note};
 

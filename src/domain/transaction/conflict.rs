@@ -20,12 +20,13 @@ use crate::{
     documents::{
         access,
         collection::Collection,
-        index::{UniqueIndex, duplicate_error},
+        index::duplicate_error,
         write::{HIDDEN_DOCUMENT, document_id},
     },
     kv::namespace::Namespace,
     list::successor,
     refusal,
+    write::UniqueIndex,
 };
 
 /// Describes the first guard that does not hold on a view; `None` if all hold. Errors: those of the view.

@@ -49,9 +49,6 @@ use meshstore_store::codec;
 
 use self::{guards::GuardSet, operation_reads::SplitOperations};
 use super::{check, refusal};
-#[allow(deprecated, reason = "keeps the released paths")]
-#[doc(hidden)] // Released name.
-pub use crate::compat::{transaction_conflict as conflict, transaction_refused as refused};
 
 /// Upper bound on the encoded size of a proposal without its operations and compares, in bytes.
 const PROPOSAL_BYTES: usize = 4 << 10;

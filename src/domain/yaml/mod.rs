@@ -13,8 +13,6 @@ mod spaces;
 use serde_saphyr::{Error, Options};
 
 pub use self::document::document;
-#[doc(hidden)] // Released name.
-pub use self::to_string as written;
 
 fn options() -> Options {
     serde_saphyr::options! {

@@ -45,7 +45,7 @@ use meshstore_core::{
 use meshstore_domain::{
     Meaning, Write, WriteResult,
     audit::strip_result,
-    lease as leases, lock as fencing,
+    lease as leases, lease_keys, lock as fencing,
     mesh::{
         mailbox,
         message::{self, Parties},
@@ -258,7 +258,7 @@ impl Caller {
             })?;
             write.guards.push(unchanged(view));
         }
-        let complete = |write| leases::update_counters(view, mailbox::enqueue(view, write)?);
+        let complete = |write| lease_keys::update_counters(view, mailbox::enqueue(view, write)?);
         let mut write = write.map(complete).transpose()?;
         if let Some(write) = &mut write
             && let Some(fence) = &self.fence

@@ -28,13 +28,6 @@ use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)] // Released name.
-pub use self::owner_permission as owned;
-#[doc(hidden)] // Released name.
-pub use self::service_permissions as held;
-#[expect(deprecated, reason = "keeps the released paths")]
-#[doc(hidden)] // Released name.
-pub use super::compat::revoke;
 use super::{
     collection::{self, Collection},
     schema::generated::Stamp,

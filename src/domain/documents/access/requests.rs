@@ -22,9 +22,6 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
 use super::{Actor, MAX_REASON_BYTES};
-#[expect(deprecated, reason = "keeps the released paths")]
-#[doc(hidden)] // Released name.
-pub use crate::documents::compat::decide;
 use crate::{
     Write, check,
     documents::{

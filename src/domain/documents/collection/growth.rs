@@ -18,13 +18,11 @@ use meshstore_core::{View, scope::Account};
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)] // Released name.
-pub use self::size_history as sized;
 use super::Collection;
 use crate::{
     Write,
     documents::retention,
-    erasure::{Erasure, Progress},
+    erasure_state::{Erasure, Progress},
     list::successor,
 };
 

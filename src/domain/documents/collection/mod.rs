@@ -33,8 +33,6 @@ use meshstore_api::{
 use meshstore_core::View;
 
 pub(crate) use self::declare::CollectionBatch;
-#[doc(hidden)] // Released name.
-pub use self::has_datetime_fields as holds_moments;
 pub use self::{
     declare::{Declared, declare_collection},
     rename::{Renames, rename_references},
@@ -44,9 +42,6 @@ use self::{
     migrating::PendingMigration,
     stored::{CollectionV3, CollectionV4, StoredCollection},
 };
-#[expect(deprecated, reason = "keeps the released paths")]
-#[doc(hidden)] // Released name.
-pub use super::compat::{declare, swap};
 use super::{
     DecodedDocument,
     access::{self, Actor, row_level},

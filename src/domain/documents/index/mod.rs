@@ -55,7 +55,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::build::Build;
 use self::definition::IndexedField;
-pub(crate) use self::unique::{UniqueIndex, duplicate_error};
+pub(crate) use self::unique::duplicate_error;
 pub(super) use self::{
     changes::{MigrationIndexes, Plan, plan_migration},
     definition::{Definition, IndexRules},

@@ -2,7 +2,7 @@
 
 use meshstore_api::{
     Error,
-    model::{duplicate::Duplicate, kind, query::SortField},
+    model::{duplicate::Duplicate, kind},
 };
 
 use super::Index;
@@ -12,17 +12,8 @@ use crate::{
         Field,
         order::{self, By, IndexedValue},
     },
+    write::UniqueIndex,
 };
-
-/// What the error for a duplicate needs of an index.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct UniqueIndex {
-    /// The scope of its unique entries.
-    pub(crate) scope: u32,
-    name: String,
-    collection: String,
-    fields: Vec<SortField>,
-}
 
 impl UniqueIndex {
     pub(crate) fn all_of(collection: &Collection) -> Vec<Self> {

@@ -6,7 +6,7 @@ use meshstore_core::View;
 use super::{HEAD_PREFIX, SCOPE, job::service_of, read_head};
 use crate::{
     documents::collection::Collection,
-    erasure::{Erasure, Progress},
+    erasure_state::{Erasure, Progress},
     search::backfill::moved_cursor,
 };
 

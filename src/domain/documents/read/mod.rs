@@ -25,9 +25,6 @@ use meshstore_api::{
 use meshstore_core::View;
 
 use self::{projection::Projection, related::Related, text_search::Window};
-#[expect(deprecated, reason = "keeps the released paths")]
-#[doc(hidden)] // Released name.
-pub use super::compat::{check_still, count, distinct, get};
 use super::{
     access::{
         self, Actor,

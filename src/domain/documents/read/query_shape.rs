@@ -13,8 +13,6 @@ use meshstore_api::{
 };
 use serde_json::value::RawValue;
 
-#[doc(hidden)] // Released name.
-pub use self::suggested_index as wanted;
 use crate::{
     documents::{
         filter::Matcher,

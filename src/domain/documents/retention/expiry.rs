@@ -21,15 +21,8 @@ use meshstore_api::{
 use meshstore_core::{View, constants::REPLACED_BYTES};
 use time::{Date, OffsetDateTime, format_description::well_known::Rfc3339, macros::format_description};
 
-#[doc(hidden)] // Released name.
-pub use self::{
-    DocumentToDelete as Going, ExpiredDocument as Due, MAX_BATCH as TOGETHER, MAX_SCANNED as LOOKED, ScanResult as Part,
-};
 use super::{Policy, find};
 use crate::ages::Ages;
-#[expect(deprecated, reason = "keeps the released paths")]
-#[doc(hidden)] // Released name.
-pub use crate::documents::compat::look;
 use crate::{
     Write,
     documents::{

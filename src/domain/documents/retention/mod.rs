@@ -29,10 +29,6 @@ use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)] // Released name.
-pub use self::authorize_archive_access as archived_of;
-#[doc(hidden)] // Released name.
-pub use self::expiry as due;
 use super::{
     access::{self, Actor, row_level},
     collection::{self, Collection},
@@ -40,7 +36,7 @@ use super::{
 };
 use crate::{
     Write,
-    erasure::{Erasure, Progress},
+    erasure_state::{Erasure, Progress},
     list::successor,
 };
 

@@ -31,29 +31,11 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::delete::expire;
 pub use self::delete::{delete_documents, deleted_count, may_delete_hidden};
-#[doc(hidden)] // Released name.
-pub use self::deleted_count as deleted;
-#[doc(hidden)] // Released name.
-pub use self::may_delete_hidden as hides;
-#[doc(hidden)] // Released name.
-pub use self::modified_from_outcome as modified_before;
 use self::target::{Target, check_id};
 pub(crate) use self::{
     batch::Batch,
     target::{HIDDEN_DOCUMENT, document_id, still_referenced},
 };
-#[expect(deprecated, reason = "keeps the released paths")]
-#[doc(hidden)] // Released name.
-pub use super::compat::answered;
-#[expect(deprecated, reason = "keeps the released paths")]
-#[doc(hidden)] // Released name.
-pub use super::compat::delete;
-#[expect(deprecated, reason = "keeps the released paths")]
-#[doc(hidden)] // Released name.
-pub use super::compat::insert;
-#[expect(deprecated, reason = "keeps the released paths")]
-#[doc(hidden)] // Released name.
-pub use super::compat::replace;
 use super::{
     access::Actor,
     collection::Collection,

@@ -26,11 +26,12 @@ use crate::{
         },
         collection::{Collection, migrating},
         filter::Matcher,
-        index::{self, UniqueIndex},
+        index,
         json::path::{Document, ID, Metadata},
         schema::{DocumentWithDefaults, Link, generated::Stamp, violation_error},
     },
     json, policy,
+    write::UniqueIndex,
 };
 
 /// Bytes that a guard, deletion or index entry adds to a transaction in addition to its key.
@@ -273,10 +274,10 @@ impl Target {
     /// The transaction, even if it has only guards.
     pub(super) fn into_write(self) -> Write {
         let Self { collection, guards, operations, row_filter, .. } = self;
-        let taken = UniqueIndex::all_of(&collection);
+        let unique_indexes = UniqueIndex::all_of(&collection);
         let hidden = row_filter.map(|_| collection.documents().scope).into_iter().collect();
         let write = Write::guarded(guards, operations).if_full(collection.full());
-        Write { meaning: Meaning { taken, hidden, ..write.meaning }, ..write }
+        Write { meaning: Meaning { unique_indexes, hidden, ..write.meaning }, ..write }
     }
 }
 

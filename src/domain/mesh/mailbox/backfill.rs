@@ -16,7 +16,7 @@ use meshstore_core::View;
 use super::{BATCH_BYTES, entry::QueueEntry};
 use crate::{
     Write,
-    erasure::{Erasure, Progress},
+    erasure_state::{Erasure, Progress},
     list::successor,
     mesh::message::{self, Parties},
 };

@@ -7,8 +7,6 @@ use std::borrow::Cow;
 
 use serde_json::{Map, Value};
 
-#[doc(hidden)] // Released name.
-pub use self::{is_v2 as is_older, to_v3 as today};
 use super::text;
 
 /// Old and new names of members: of the contract, of a table, and of a column.

@@ -2,8 +2,6 @@
 
 use serde_json::Value;
 
-#[doc(hidden)] // Released name.
-pub use self::{contains_personal_data as is_in, is_marked_personal as is_said};
 use super::{list, text};
 use crate::registry::exact;
 

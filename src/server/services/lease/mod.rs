@@ -12,7 +12,7 @@ use meshstore_api::{
     proto::v1,
 };
 use meshstore_core::View;
-use meshstore_domain::lease;
+use meshstore_domain::{lease, lease_keys};
 use meshstore_node::Node;
 use tonic::{Request, Response};
 
@@ -54,7 +54,7 @@ impl handlers::Lease for Lease {
         let (call, v1::ShowLeaseRequest { read, id }) = Call::open(request).await?;
         let permit = call.permit.clone();
         let show = |view: &View| {
-            let (info, attached) = lease::show(view, id, self.node.log_time_ms())?;
+            let (info, attached) = lease_keys::show(view, id, self.node.log_time_ms())?;
             if let Some(permit) = permit {
                 permit.check_lease_in(view, id, &info.principal)?;
             }

@@ -1,0 +1,135 @@
+//! What a layer makes of a call: a transaction, its guards, and how to interpret its outcome.
+
+use std::collections::BTreeMap;
+
+use meshstore_api::{
+    Error,
+    model::{
+        Key,
+        query::SortField,
+        transaction::{Compare, Operation, Transaction},
+    },
+};
+
+/// One domain call as one transaction, with what its outcome means.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Write {
+    /// The transaction to propose.
+    pub transaction: Transaction,
+    /// What the decision relied on. If a guard does not hold when the transaction is applied, nothing is changed and the call is
+    /// decided again.
+    pub guards: Vec<Compare>,
+    /// How to translate the outcome for the caller.
+    pub meaning: Meaning,
+    /// How many records the write attaches to which leases. [`update_counters`](crate::lease_keys::update_counters) must be called
+    /// before the write is proposed.
+    pub attached: Attachments,
+    /// The collections that the write changes, beginning with the one named in the request. Empty if the write cannot affect any
+    /// other.
+    pub reached: Vec<AffectedCollection>,
+}
+
+/// How many records a write attaches to each lease.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Attachments(pub(crate) BTreeMap<u64, usize>);
+
+/// What a write does to one collection, for the audit trail.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AffectedCollection {
+    /// `service.collection`.
+    pub collection: String,
+    /// How many of its documents are changed or deleted.
+    pub count: u64,
+    /// The rule that allows the change. For the first collection this is ignored: the caller's audit entry has it already.
+    pub allowed_by: &'static str,
+}
+
+/// What the outcome of a transaction means to the caller who asked for it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Meaning {
+    /// The error if a compare did not hold. `None`: that is no error, and [`WriteResult::succeeded`] is false.
+    pub(crate) failed_compare_error: Option<Error>,
+    /// The error if a scope has no room for the write.
+    pub(crate) scope_full_error: Option<Error>,
+    /// The unique indexes of the collections that are written.
+    pub(crate) unique_indexes: Vec<UniqueIndex>,
+    /// Scopes of documents whose ids the caller may not see. Refusals leave these ids out.
+    pub(crate) hidden: Vec<u32>,
+    /// The scope of the documents that the caller deletes. The ids of the deleted documents are visible even if the scope is
+    /// hidden.
+    pub(crate) deleted_from: Option<u32>,
+}
+
+/// What the error for a duplicate needs of an index.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct UniqueIndex {
+    /// The scope of its unique entries.
+    pub(crate) scope: u32,
+    pub(crate) name: String,
+    pub(crate) collection: String,
+    pub(crate) fields: Vec<SortField>,
+}
+
+impl Write {
+    /// These operations, unconditionally.
+    pub fn always(operations: Vec<Operation>) -> Self {
+        Self { transaction: Transaction::blind(operations), ..Self::default() }
+    }
+
+    /// These operations if all compares hold; the answer says whether they did.
+    pub fn compared(compares: Vec<Compare>, operations: Vec<Operation>) -> Self {
+        let transaction = Transaction { compares, then: operations, otherwise: vec![] };
+        Self { transaction, ..Self::default() }
+    }
+
+    /// These operations, if all `guards` hold when they are applied. Otherwise the call is decided again.
+    pub fn guarded(guards: Vec<Compare>, operations: Vec<Operation>) -> Self {
+        Self { guards, ..Self::always(operations) }
+    }
+
+    /// These operations if the key has no record; otherwise nothing happens and the answer is `present`.
+    pub fn if_missing(key: Key, operations: Vec<Operation>, present: Error) -> Self {
+        let compares = vec![Compare::Exists { key, exists: false }];
+        let transaction = Transaction { compares, then: operations, otherwise: vec![] };
+        Self { transaction, meaning: Meaning::on_failed_compare(present), ..Self::default() }
+    }
+
+    /// These operations if the key has a record; otherwise nothing happens and the answer is `missing`.
+    pub fn if_exists(key: Key, operations: Vec<Operation>, missing: Error) -> Self {
+        let compares = vec![Compare::Exists { key, exists: true }];
+        let transaction = Transaction { compares, then: operations, otherwise: vec![] };
+        Self { transaction, meaning: Meaning::on_failed_compare(missing), ..Self::default() }
+    }
+
+    /// Sets the error that is returned if a scope has no room for the write.
+    #[must_use]
+    pub fn if_full(mut self, full: Error) -> Self {
+        self.meaning.scope_full_error = Some(full);
+        self
+    }
+
+    /// Joins another write to this one, as one transaction.
+    #[must_use]
+    pub(crate) fn with(mut self, other: Self) -> Self {
+        self.guards.extend(other.guards);
+        self.transaction.then.extend(other.transaction.then);
+        self.meaning.unique_indexes.extend(other.meaning.unique_indexes);
+        self.meaning.hidden.extend(other.meaning.hidden);
+        self
+    }
+}
+
+/// The result of a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WriteResult {
+    /// The revision that contains the change.
+    pub revision: u64,
+    /// Whether all compares held.
+    pub succeeded: bool,
+}
+
+impl Meaning {
+    pub(crate) fn on_failed_compare(error: Error) -> Self {
+        Self { failed_compare_error: Some(error), ..Self::default() }
+    }
+}

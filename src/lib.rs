@@ -118,6 +118,10 @@ mod examples {
     mod registry {}
     #[doc = include_str!("../docs/guides/presence.md")]
     mod presence {}
+    #[doc = include_str!("../docs/guides/engines.md")]
+    mod engines {}
+    #[doc = include_str!("../docs/guides/mailboxes.md")]
+    mod mailboxes {}
     /// What programs were told when 221b1da was released must go on compiling.
     #[doc = include_str!("../tests/released/221b1da/rust.md")]
     mod released {}

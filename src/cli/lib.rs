@@ -31,7 +31,7 @@ use self::{
     commands::{
         audit, backup, bench, broker, completions, config, data, dev, doc, doctor, election, encryption, erase, etcd,
         follow, history, init, kv, lease, lock, log, mailbox, manual, member, mesh, message, node_state, policy,
-        recover, registry, route, security, serve, state, status, studio, txn, verify, version, watch, whoami,
+        records, recover, registry, route, security, serve, state, status, studio, txn, verify, version, watch, whoami,
     },
     failure::Failure,
     input::{
@@ -100,7 +100,7 @@ enum Command {
     #[command(subcommand)]
     Mailbox(mailbox::Command),
     /// Read and write shared state: bytes by key
-    State(Transactional<state::Command>),
+    State(Transactional<records::Command<state::State>>),
     /// Read, write and query values by key in namespaces, with history
     Kv(Transactional<kv::Command>),
     /// Insert, find, change and delete JSON documents in collections
@@ -130,9 +130,9 @@ enum Command {
     #[command(subcommand)]
     Election(election::Command),
     /// Read and write the runtime state of mesh nodes: JSON by node ID
-    NodeState(Transactional<node_state::Command>),
+    NodeState(Transactional<records::Command<node_state::NodeStates>>),
     /// Read and write the routing table: JSON by destination
-    Route(Transactional<route::Command>),
+    Route(Transactional<records::Command<route::Routes>>),
     /// Read and write runtime configuration: JSON by key; check cluster.toml
     Config(Transactional<config::Command>),
     /// Read and append to the Raft log and logs of consensus groups

@@ -206,7 +206,7 @@ fn leaves(path: &str) -> Vec<String> {
     let output = Command::new(binary()).args(arguments).env("COLUMNS", "200").output().unwrap();
     let help = String::from_utf8(output.stdout).unwrap();
     let Some((_, listed)) = help.split_once("\nCommands:\n") else { return vec![path.trim().to_owned()] };
-    let listed = listed.split("\n\n").next().unwrap_or_default().lines();
+    let listed = listed.lines().take_while(|line| line.is_empty() || line.starts_with(' '));
     let names = listed.filter(|line| line.starts_with("  ") && !line.starts_with("   "));
     names.filter_map(|line| line.split_whitespace().next()).flat_map(|name| leaves(&format!("{path} {name}"))).collect()
 }

@@ -52,7 +52,7 @@ pub(crate) enum Command {
     },
     /// Check that no sealed record was altered, removed or added
     #[command(after_help = "\
-            Exits with 5 if something is wrong. Keep the last seal in another place: with --seal you can check \
+            Exits with 5 if something is wrong. Keep the last seal elsewhere: with --seal you can check \
             later that nobody has replaced the whole trail.\n\n\
             Examples:\n  \
             meshstore audit verify\n  \

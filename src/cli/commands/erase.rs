@@ -42,8 +42,8 @@ pub(crate) struct Erase {
     /// Also delete the audit trail up to now, which has the ids and filters of calls
     #[arg(long)]
     audit: bool,
-    /// Look for backups in this place, too, beside the one in cluster.toml. May be repeated
-    #[arg(long, value_name = "PLACE")]
+    /// Search this backup location in addition to the one in cluster.toml. May be repeated
+    #[arg(long, value_name = "LOCATION")]
     backups: Vec<String>,
     /// Return as soon as the erasure has begun
     #[arg(long, conflicts_with = "backups")]

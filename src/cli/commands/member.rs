@@ -33,8 +33,8 @@ pub(crate) enum Command {
     },
     /// Remove a member for good; its id can never be used again
     #[command(
-        after_help = "If the member leads, it hands over the lead first. The removed node stops by itself. You cannot remove the last \
-                      voter, nor a member without which the voters that answer would be no quorum.\n\nExample:\n  meshstore member remove 2"
+        after_help = "A leader transfers leadership first. The removed node stops by itself. You cannot remove the last \
+                      voter, nor a member without which the reachable voters would not form a quorum.\n\nExample:\n  meshstore member remove 2"
     )]
     Remove {
         /// Id of the member
@@ -48,7 +48,7 @@ pub(crate) enum Command {
     },
     /// Change the recorded addresses of a member
     #[command(
-        after_help = "Start the node at its new address first: it must answer there. Where it listens depends on its cluster.toml or \
+        after_help = "Start the node at its new address first: it must be reachable there. Where it listens depends on its cluster.toml or \
                       its flags, not on this command. Give --peer, --client, or both.\n\nExamples:\n  meshstore member update 3 --peer 10.0.0.7:7501 --client 10.0.0.7:7401"
     )]
     Update {

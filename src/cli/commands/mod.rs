@@ -31,6 +31,7 @@ pub(crate) mod mesh;
 pub(crate) mod message;
 pub(crate) mod node_state;
 pub(crate) mod policy;
+pub(crate) mod records;
 pub(crate) mod recover;
 pub(crate) mod registry;
 pub(crate) mod route;

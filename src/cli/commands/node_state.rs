@@ -1,91 +1,54 @@
 //! `meshstore node-state`: the runtime state of mesh nodes, as JSON by node id.
 
-use clap::Subcommand;
-use meshstore_client::HistoryTarget;
+use meshstore_client::{Client, HistoryTarget, Json, Stored, Written};
 
+use super::records::{Examples, KeyArg, Keyspace, Names, render};
 use crate::{
     failure::Failure,
-    input::{
-        self,
-        at::At,
-        options::LeaseArgs,
-        paging::{Listing, Paging},
-    },
-    output::{self, List},
-    session::Session,
+    input::{self, paging::Paging},
+    output::Output,
 };
 
-#[derive(Debug, Subcommand)]
-pub(crate) enum Command {
-    /// Create or overwrite the state of a node
-    #[command(
-        after_help = "Pass JSON as text, @FILE to read a file, or - to read standard input.\n\nExamples:\n  meshstore node-state save node-1 '{\"load\":0.5}'\n  meshstore node-state save node-1 @node-state.json"
-    )]
-    Save {
-        /// Id of the mesh node, at most 255 bytes
-        node_id: String,
-        /// State as JSON, at most 1 MiB; stored unchanged [default: standard input]
-        #[arg(value_name = "JSON", allow_hyphen_values = true)]
-        value: Option<String>,
-        #[command(flatten)]
-        attachment: LeaseArgs,
-    },
-    /// Print the state of a node
-    #[command(
-        after_help = "Examples:\n  meshstore node-state get node-1\n  meshstore node-state get node-1 --raw | jq ."
-    )]
-    Get {
-        /// Id of the mesh node
-        node_id: String,
-        /// Print only the JSON text, exactly as it was stored
-        #[arg(long, conflicts_with = "json")]
-        raw: bool,
-        #[command(flatten)]
-        at: At,
-    },
-    /// List the states of nodes, ordered by node id
-    #[command(after_help = "Examples:\n  meshstore node-state list\n  meshstore node-state list --all --json")]
-    List {
-        #[command(flatten)]
-        paging: Paging,
-        #[command(flatten)]
-        at: At,
-    },
-    /// Delete the state of a node
-    #[command(after_help = "Example:\n  meshstore node-state delete node-1")]
-    Delete {
-        /// Id of the mesh node
-        node_id: String,
-    },
-}
+#[derive(Debug)]
+pub(crate) struct NodeStates;
 
-impl Command {
-    pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
-        let out = &session.out;
-        match self {
-            Self::Save { node_id, value, attachment } => {
-                let value = input::json(&input::or_stdin(value)?)?;
-                out.written(attachment.writer(session)?.node_state().save_json(&node_id, &value).await?)
-            }
-            Self::Get { node_id, raw, at } => {
-                let stored = at.reader(session, HistoryTarget::NodeStates).await?.node_state().get(&node_id).await?;
-                if raw {
-                    return out.raw(stored.value.raw().as_bytes());
-                }
-                let (json, text) = output::stored_json("node_id", &node_id, "state", &stored);
-                out.answer(&json, || text)
-            }
-            Self::List { paging, at } => {
-                let states = at.reader(session, HistoryTarget::NodeStates).await?.node_state();
-                let Listing { items: found, next_cursor, revision } =
-                    paging.fetch(states.list_all(), states.list(paging.request())).await?;
-                let object = |(key, stored): &(String, _)| output::stored_json("node_id", key, "state", stored).0;
-                let items = found.iter().map(object).collect();
-                let rows = found.iter().map(|(key, stored)| output::json_row(key, stored)).collect();
-                let list = List { items, rows, next_cursor, revision };
-                out.list(&["node id", "state", "version", "revision", "updated"], list)
-            }
-            Self::Delete { node_id } => out.written(session.writer()?.node_state().delete(&node_id).await?),
-        }
+impl Keyspace for NodeStates {
+    const NAMES: Names = Names {
+        save: "save",
+        record: "the state of a node",
+        list: "the states of nodes, ordered by node ID",
+        key_argument: "NODE_ID",
+        key_help: "ID of the mesh node, at most 255 bytes",
+        key_field: "node_id",
+        value_field: "state",
+    };
+    const EXAMPLES: Examples = Examples {
+        save: &[r#"node-state save node-1 '{"load":0.5}'"#, "node-state save node-1 @node-state.json"],
+        get: &["node-state get node-1", "node-state get node-1 --raw | jq ."],
+        list: &["node-state list", "node-state list --all --json"],
+        delete: &["node-state delete node-1"],
+    };
+    const HISTORY: HistoryTarget = HistoryTarget::NodeStates;
+
+    type Value = Json;
+    type ListArgs = ();
+    type DeleteArgs = KeyArg<Self>;
+
+    async fn save(client: &Client, key: &str, argument: &str) -> Result<Written, Failure> {
+        Ok(client.node_state().save_json(key, &input::json(argument)?).await?)
+    }
+
+    async fn get(client: &Client, key: &str) -> meshstore_api::Result<Stored<Json>> {
+        client.node_state().get(key).await
+    }
+
+    async fn list(client: &Client, (): (), paging: &Paging, out: &Output) -> Result<(), Failure> {
+        let states = client.node_state();
+        let listing = paging.fetch(states.list_all(), states.list(paging.request())).await?;
+        render::list::<Self>(out, listing)
+    }
+
+    async fn delete(client: &Client, arguments: KeyArg<Self>, out: &Output) -> Result<(), Failure> {
+        out.written(client.node_state().delete(&arguments.key).await?)
     }
 }

@@ -12,7 +12,7 @@ use crate::{failure::Failure, output::visible, session::Session};
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Every node serves the console at its HTTP address. The command prints the address of one that answers, and opens it with the program in BROWSER, or else with your default browser.\n\nExamples:\n  meshstore studio\n  meshstore studio --no-open --endpoints 10.0.0.1:7401"
+    after_help = "Every node serves the console at its HTTP address. The command prints the address of a reachable one, and opens it with the program in BROWSER, or else with your default browser.\n\nExamples:\n  meshstore studio\n  meshstore studio --no-open --endpoints 10.0.0.1:7401"
 )]
 pub(crate) struct Studio {
     /// Only print the address

@@ -8,7 +8,7 @@ use clap::{
 };
 use meshstore_api::model::lookalike;
 
-use super::{pipe, trailing_options};
+use super::{command_groups::with_grouped_help, pipe, trailing_options};
 use crate::{Cli, output::lists};
 
 /// The names that people know from shells, `etcdctl` and `consul`, and the commands for which they stand. In each group a name
@@ -43,6 +43,9 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Arg
     let grammar = command();
     let arguments = trailing_options::move_to_front(&grammar, arguments);
     let matches = grammar.try_get_matches_from(&arguments).map_err(|error| {
+        if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand) {
+            return with_grouped_help(command()).try_get_matches_from(&arguments).err().unwrap_or(error);
+        }
         if !error.use_stderr() {
             return error;
         }

@@ -8,6 +8,16 @@ use serde_json::json;
 
 use crate::{failure::Failure, output::Output};
 
+/// Which keys are listed, and how.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ListArgs {
+    /// List only keys with this prefix [default: all]
+    #[arg(default_value = "", hide_default_value = true)]
+    pub(crate) prefix: String,
+    #[command(flatten)]
+    pub(crate) keys_only: KeysOnly,
+}
+
 /// Options to print only the keys of a list.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct KeysOnly {

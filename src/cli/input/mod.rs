@@ -4,6 +4,7 @@
 //! unchanged. If a file is refused, [`FileKind`] tells whether it was meant for another reader.
 
 pub(crate) mod at;
+mod command_groups;
 pub(crate) mod condition;
 pub(crate) mod documents;
 pub(crate) mod grammar;

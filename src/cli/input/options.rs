@@ -43,7 +43,7 @@ pub(crate) struct Options {
         help_heading = "Global options"
     )]
     pub(crate) endpoints: Vec<String>,
-    /// Print the answer as one JSON value, and errors as JSON on standard error
+    /// Print the result as one JSON value, and errors as JSON on standard error
     #[arg(long, global = true, help_heading = "Global options")]
     pub(crate) json: bool,
     /// From `--csv` or `--tsv`, which only commands that print lists have.
@@ -66,7 +66,7 @@ pub(crate) struct Options {
     #[arg(long, global = true, value_name = "LOCK:TOKEN", value_parser = fence, help_heading = "Global options")]
     pub(crate) fence: Option<Fence>,
     // These fields have the prefix `tls_`, because subcommands have arguments with the id `key`.
-    /// Certificate of the cluster's authority. Turns on TLS; without it connections use plain text
+    /// CA certificate of the cluster. Turns on TLS; without it connections use plain text
     #[arg(long = "ca", global = true, env = "MESHSTORE_CA", value_name = "FILE", help_heading = "Global options")]
     pub(crate) tls_ca: Option<PathBuf>,
     /// SPIFFE ID that nodes must have, instead of a certificate for their host, such as spiffe://prod/meshstore/node/*; needs --ca

@@ -42,7 +42,7 @@ pub(crate) fn check(command: &Command, matches: &ArgMatches) -> Result<(), clap:
         |argument: &Arg, kind: &str| argument.get_value_names().unwrap_or_default().iter().any(|name| name == kind);
     let usage_error = |text: String| Err(clap::Error::raw(ErrorKind::InvalidValue, text + "\n"));
     if let Some(directory) =
-        dashes.iter().find(|argument| has_value_name(argument, "DIR") || has_value_name(argument, "PLACE"))
+        dashes.iter().find(|argument| has_value_name(argument, "DIR") || has_value_name(argument, "LOCATION"))
     {
         return usage_error(format!("{} cannot be a pipe: for a directory named -, write ./-", name(directory)));
     }

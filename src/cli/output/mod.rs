@@ -15,7 +15,7 @@ use std::{
 use base64::{Engine, prelude::BASE64_STANDARD};
 use comfy_table::{ContentArrangement, Table, presets};
 use meshstore_api::model::isolation::UNCOMMITTED;
-use meshstore_client::{Json, Stored, Written};
+use meshstore_client::{Stored, Written};
 use serde_json::{Map, Value, json};
 
 use self::lists::{DocumentPrinter, TableFormat};
@@ -247,35 +247,6 @@ pub(crate) fn key(key: &str) -> String {
 /// unchanged.
 pub(crate) fn parsed(text: &str) -> Value {
     digits::read(text).unwrap_or_else(|_| text.into())
-}
-
-/// A JSON value with its version, revisions and times, both as JSON and as text.
-pub(crate) fn stored_json(
-    key_name: &'static str,
-    key: &str,
-    name: &'static str,
-    stored: &Stored<Json>,
-) -> (Value, String) {
-    let mut object = Map::new();
-    object.insert(key_name.into(), key.into());
-    object.insert(name.into(), parsed(stored.value.raw()));
-    put_version(&mut object, stored);
-    let mut lines = vec![(key_name, visible(key).into_owned()), (name, visible(stored.value.raw()).into_owned())];
-    lines.extend(version_fields(stored));
-    (Value::Object(object), fields(&lines))
-}
-
-/// A stored JSON value as a table row: key, value, version, revision and time of the last update.
-pub(crate) fn json_row(key: &str, stored: &Stored<Json>) -> Vec<String> {
-    let key = self::key(key);
-    let value = visible(stored.value.raw());
-    vec![
-        cell(&key),
-        cell(&value),
-        stored.version.to_string(),
-        stored.mod_revision.to_string(),
-        time(stored.updated_at_ms),
-    ]
 }
 
 /// Milliseconds since 1970 as a date and time of day, UTC.

@@ -91,7 +91,7 @@ async fn a_backup_made_under_load_becomes_a_new_cluster_that_others_join() {
 
     assert_eq!(json(&["backup", "list", text(&place)]), Value::from(vec![made.clone()]));
     listed_beside_another(&place, made["name"].as_str().unwrap());
-    let tried = json(&["backup", "verify", text(&place), "--restore", "--room", text(home.path())]);
+    let tried = json(&["backup", "verify", text(&place), "--restore", "--temp-dir", text(home.path())]);
     assert_eq!((&tried["restored"], &tried["state_hash"]), (&Value::Bool(true), &made["state_hash"]), "{tried}");
     assert_eq!(fs::read_dir(home.path()).unwrap().count(), 1, "nothing is left of the trial");
 

@@ -51,7 +51,7 @@ async fn a_dash_is_a_pipe_or_is_refused() {
         ("m init -", 2, "DIR cannot be a pipe"),
         ("m manual -", 2, "DIR cannot be a pipe"),
         ("m security init - --node 1=localhost", 2, "DIR cannot be a pipe"),
-        ("m backup list -", 2, "PLACE cannot be a pipe"),
+        ("m backup list -", 2, "LOCATION cannot be a pipe"),
         ("m backup restore sealed --data -", 2, "--data cannot be a pipe"),
         ("echo dash | m state put - -; m state get - --raw", 0, "dash"),
     ] {

@@ -42,15 +42,15 @@ pub(crate) struct Extract {
     #[arg(long)]
     diff: bool,
     /// Where to restore the backup temporarily; needs as much space as a node
-    #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
-    room: PathBuf,
+    #[arg(long, alias = "room", value_name = "DIR", default_value_os_t = std::env::temp_dir())]
+    temp_dir: PathBuf,
 }
 
 impl Extract {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         let environment = Environment::real();
-        let backup = self.source.open(&environment, &self.room).await?;
-        with_private_dir(&environment, &self.room, async |directory: PathBuf| {
+        let backup = self.source.open(&environment, &self.temp_dir).await?;
+        with_private_dir(&environment, &self.temp_dir, async |directory: PathBuf| {
             let node = Loopback::restore_temporarily(backup, &directory).await?;
             let done = match Client::connect([node.endpoint()]).await {
                 Ok(client) => self.extract(session, client).await,

@@ -9,12 +9,12 @@ use crate::{
     output::{Output, table, time, visible},
 };
 
-pub(super) async fn list(out: &Output, place: &str) -> Result<(), Failure> {
-    let place = Location::open(&Environment::real().disk, place)?;
+pub(super) async fn list(out: &Output, location: &str) -> Result<(), Failure> {
+    let location = Location::open(&Environment::real().disk, location)?;
     let mut found = Vec::new();
     let mut unreadable = Vec::new();
-    for name in place.names().await? {
-        match place.describe(&name).await {
+    for name in location.names().await? {
+        match location.describe(&name).await {
             Ok(description) => found.push((name, description)),
             Err(fault) => unreadable.push(fault.to_string()),
         }

@@ -29,28 +29,28 @@ use crate::{failure::Failure, output::atomic_file::file_error, session::Session}
 /// The exit code after Ctrl-C, as in shells.
 const INTERRUPTED: i32 = 130;
 
-const PLACES: &str = "\
-PLACE is a directory, or s3://BUCKET/PREFIX?endpoint=URL&region=NAME with the credentials in AWS_ACCESS_KEY_ID, \
-AWS_SECRET_ACCESS_KEY and the other usual variables. BACKUP is a file, - for standard input, PLACE/NAME.backup, or \
-just PLACE for the newest backup in it. If several clusters have backups there, choose one with --cluster.";
+const LOCATIONS: &str = "\
+LOCATION is a directory, or s3://BUCKET/PREFIX?endpoint=URL&region=NAME with the credentials in AWS_ACCESS_KEY_ID, \
+AWS_SECRET_ACCESS_KEY and the other usual variables. BACKUP is a file, - for standard input, LOCATION/NAME.backup, or \
+just LOCATION for the newest backup in it. If several clusters have backups there, choose one with --cluster.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Back up the whole cluster, as of one revision, to a file or a place
+    /// Back up the whole cluster, as of one revision, to a file or a backup location
     #[command(
         after_help = format!("\
             Any node can make the backup, and writes go on meanwhile. With the default read mode it contains every \
             write that was acknowledged before. A file gets its name only when it is complete, checked and on disk; \
-            in a place the backup is named automatically.\n\n\
-            {PLACES}\n\n\
+            in a location the backup is named automatically.\n\n\
+            {LOCATIONS}\n\n\
             Examples:\n  \
             meshstore backup create monday.backup\n  \
             meshstore backup create monday.backup --read stale:10s \\\n    --endpoints 10.0.0.3:7401\n  \
             meshstore backup create s3://backups/mesh --recipient age1...")
     )]
     Create {
-        /// File to create, which must not exist yet; - for standard output; or a place for backups
-        #[arg(value_name = "FILE|PLACE")]
+        /// File to create, which must not exist yet; - for standard output; or a backup location
+        #[arg(value_name = "FILE|LOCATION")]
         to: String,
         /// Encrypt the backup for this public key (from `age-keygen`). May be repeated
         #[arg(long, value_name = "KEY")]
@@ -59,29 +59,29 @@ pub(crate) enum Command {
         #[arg(long, conflicts_with = "recipient")]
         unencrypted: bool,
     },
-    /// List the backups in a place, oldest first
+    /// List the backups in a location, oldest first
     #[command(after_help = format!("\
             Needs no running cluster.\n\n\
-            {PLACES}\n\n\
+            {LOCATIONS}\n\n\
             Example:\n  \
             meshstore backup list /srv/backups"))]
     List {
-        /// Place with the backups: a directory or an s3:// URL
-        place: String,
+        /// Backup location: a directory or an s3:// URL
+        location: String,
     },
     /// Read and check a whole backup, and show what it contains
     #[command(after_help = format!("\
             Needs no running cluster.\n\n\
-            {PLACES}\n\n\
+            {LOCATIONS}\n\n\
             Example:\n  \
             meshstore backup inspect monday.backup"))]
     Inspect(SourceArgs),
     /// Check a backup: all checksums and totals, and with --restore that it can be restored
     #[command(
         after_help = format!("\
-            Needs no running cluster. An encrypted backup in a place can also be checked without its key: the file \
+            Needs no running cluster. An encrypted backup in a backup location can also be checked without its key: the file \
             is then only compared with the hash of what was written.\n\n\
-            {PLACES}\n\n\
+            {LOCATIONS}\n\n\
             Example:\n  \
             meshstore backup verify /srv/backups --restore")
     )]
@@ -93,8 +93,8 @@ pub(crate) enum Command {
         restore: bool,
         /// Where to create that directory, which needs as much space as a node [default: the system's temporary
         /// directory]
-        #[arg(long, value_name = "DIR", requires = "restore")]
-        room: Option<PathBuf>,
+        #[arg(long, alias = "room", value_name = "DIR", requires = "restore")]
+        temp_dir: Option<PathBuf>,
     },
     /// Create the first node of a new cluster from a backup
     #[command(
@@ -103,7 +103,7 @@ pub(crate) enum Command {
             revision is 4,294,967,296 higher, so clients notice that the history is a different one. The output \
             says how to start the node. The options that describe the node mean the same as for `meshstore serve`, so \
             no cluster.toml is needed. If root runs the command, the files go to the owner of the data directory.\n\n\
-            {PLACES}\n\n\
+            {LOCATIONS}\n\n\
             Examples:\n  \
             meshstore backup restore monday.backup\n  \
             meshstore backup restore /srv/backups --data data/1 \\\n    --config cluster.toml --node 1")
@@ -120,24 +120,24 @@ pub(crate) enum Command {
     #[command(
         after_help = format!("\
             The backup is restored into a temporary node on this machine, from which the data is copied with \
-            ordinary writes. Older versions, leases and grants are not copied. To put the copy in the place of the \
+            ordinary writes. Older versions, leases and grants are not copied. To put the copy in place of the \
             original, use `meshstore kv namespace swap` or `meshstore broker swap`.\n\n\
-            {PLACES}\n\n\
+            {LOCATIONS}\n\n\
             Examples:\n  \
             meshstore backup extract /srv/backups --namespace billing --diff\n  \
             meshstore backup extract /srv/backups --namespace billing --to billing-before\n  \
             meshstore backup extract /srv/backups --collection shop.orders --to shop.old")
     )]
     Extract(extract::Extract),
-    /// Delete old backups from a place
+    /// Delete old backups from a location
     #[command(after_help = "\
             For each cluster these backups are kept: the newest one, all from the 24 hours before it, and the last \
             one of each of the most recent days and months that have a backup.\n\n\
             Example:\n  \
             meshstore backup prune /srv/backups --keep-daily 7 --dry-run")]
     Prune {
-        /// Place with the backups: a directory or an s3:// URL
-        place: String,
+        /// Backup location: a directory or an s3:// URL
+        location: String,
         /// Keep the last backup of each of this many days
         #[arg(long, value_name = "DAYS", default_value_t = Keep::default().daily)]
         keep_daily: usize,
@@ -154,17 +154,18 @@ impl Command {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         match self {
             Self::Create { to, recipient, unencrypted } => create::create(session, &to, &recipient, unencrypted).await,
-            Self::List { place } => list::list(&session.out, &place).await,
+            Self::List { location } => list::list(&session.out, &location).await,
             Self::Inspect(source) => inspect::inspect(&session.out, &source).await,
-            Self::Verify { source, restore, room } => {
-                verify::verify(&session.out, &source, restore.then(|| room.unwrap_or_else(std::env::temp_dir))).await
+            Self::Verify { source, restore, temp_dir } => {
+                verify::verify(&session.out, &source, restore.then(|| temp_dir.unwrap_or_else(std::env::temp_dir)))
+                    .await
             }
             Self::Restore(restore) => restore.run(&session.out).await,
             Self::Extract(extract) => extract.run(session).await,
             Self::Status => status::show(session).await,
-            Self::Prune { place, keep_daily, keep_monthly, dry_run } => {
+            Self::Prune { location, keep_daily, keep_monthly, dry_run } => {
                 let keep = Keep { daily: keep_daily, monthly: keep_monthly };
-                prune::prune(&session.out, &place, keep, dry_run).await
+                prune::prune(&session.out, &location, keep, dry_run).await
             }
         }
     }

@@ -6,13 +6,13 @@ use serde_json::json;
 
 use crate::{failure::Failure, output::Output};
 
-pub(super) async fn prune(out: &Output, place: &str, keep: Keep, dry_run: bool) -> Result<(), Failure> {
+pub(super) async fn prune(out: &Output, location: &str, keep: Keep, dry_run: bool) -> Result<(), Failure> {
     let environment = Environment::real();
-    let place = Location::open(&environment.disk, place)?;
-    let names = place.names().await?;
+    let location = Location::open(&environment.disk, location)?;
+    let names = location.names().await?;
     let expired = expendable_at(&names, keep, environment.clock.wall_ms());
     for name in expired.iter().filter(|_| !dry_run) {
-        place.delete(name).await?;
+        location.delete(name).await?;
     }
     let files: Vec<String> = expired.iter().map(|name| format!("{name}.backup")).collect();
     let kept = names.len() - expired.len();

@@ -31,9 +31,9 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct SourceArgs {
-    /// Backup to read: a file, - for standard input, PLACE/NAME.backup, or PLACE for the newest one in it
+    /// Backup to read: a file, - for standard input, LOCATION/NAME.backup, or LOCATION for the newest one in it
     backup: String,
-    /// Cluster whose newest backup to read, if the place has backups of several: its ID, as `backup list` shows it
+    /// Cluster whose newest backup to read, if the location has backups of several: its ID, as `backup list` shows it
     #[arg(long, value_name = "ID", value_parser = cluster_id)]
     cluster: Option<String>,
     /// File with a private key (from `age-keygen`) to decrypt the backup

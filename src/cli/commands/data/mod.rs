@@ -170,8 +170,8 @@ enum Command {
         #[command(flatten)]
         directory: Directory,
         /// Where to keep the copy temporarily; needs as much space as a node
-        #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
-        room: PathBuf,
+        #[arg(long, alias = "room", value_name = "DIR", default_value_os_t = std::env::temp_dir())]
+        temp_dir: PathBuf,
     },
     /// Print Rust types for all collections that have a schema
     #[command(after_help = "Example:\n  meshstore data rust > src/accounts.rs --service accounts")]
@@ -239,8 +239,8 @@ impl Group {
                 check::run(session, service, directory.existing()?, manifest.as_deref(), &tables).await
             }
             Command::Validate => check::validate(session, service).await,
-            Command::TestMigration { directory, room } => {
-                test_migration::run(session, service, directory.existing()?, &room).await
+            Command::TestMigration { directory, temp_dir } => {
+                test_migration::run(session, service, directory.existing()?, &temp_dir).await
             }
             Command::Rust(print) => print.run(session, service, Language::Rust).await,
             Command::Typescript { print, dates } => print.run(session, service, Language::TypeScript { dates }).await,

@@ -55,7 +55,7 @@ pub(crate) struct Set {
     /// Field with the date from which the age counts; '' for the insertion [default: when the document was inserted]
     #[arg(long, value_name = "FIELD")]
     field: Option<String>,
-    /// Write documents to the place for backups that cluster.toml names before they are deleted
+    /// Write documents to the backup location that cluster.toml names before they are deleted
     #[arg(long)]
     archive: bool,
     /// Stop archiving. Without either flag it stays as it is

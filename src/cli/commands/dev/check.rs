@@ -35,7 +35,7 @@ const MAX_DURATION: Duration = Duration::from_secs(30 * 60);
 #[derive(Args, Debug)]
 #[command(
     after_help = "Clients make calls while faults happen, and checkers decide whether one correct store could have given \
-    all those answers. The run is also invalid if no write commits for 10s while a majority is healthy; faults last that \
+    all those responses. The run is also invalid if no write commits for 10s while a majority is healthy; faults last that \
     long only with --outage. The exit code is 0 for valid, 5 for invalid, and 1 if a checker cannot decide. With an odd seed, leaders read \
     under their lease.\n\nExamples:\n  meshstore dev check\n  meshstore dev check --nodes 5 --duration 2m --seed 7\n  \
     meshstore dev check --outage 20s --duration 7m\n  \

@@ -100,19 +100,19 @@ pub(super) enum Command {
     },
     /// Make nodes find their disk full
     #[command(
-        after_help = "Without a majority that has room, writes are refused; reads and deletes go on. No real disk is \
+        after_help = "Without a majority that has free space, writes are refused; reads and deletes go on. No real disk is \
         filled.\n\nExample:\n  meshstore dev fill-disk"
     )]
     FillDisk(AllByDefault),
     /// Make nodes apply committed writes late
     #[command(after_help = "Example:\n  meshstore dev lag followers 2s")]
     Lag(Delayed),
-    /// Execute writes, and close the connection instead of answering
+    /// Execute writes, and close the connection instead of responding
     #[command(after_help = "Examples:\n  meshstore dev drop-answers\n  meshstore dev drop-answers leader --percent 20")]
     DropAnswers {
         #[command(flatten)]
         nodes: AllByDefault,
-        /// Share of the answers that is lost
+        /// Percentage of responses to drop
         #[arg(long, value_name = "N", default_value_t = 100)]
         percent: u8,
     },

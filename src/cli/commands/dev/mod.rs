@@ -41,7 +41,7 @@ pub(crate) struct Dev {
 enum Command {
     #[command(flatten)]
     Control(control::Command),
-    /// Test a new cluster under faults, and say whether all its answers were valid and writes went on
+    /// Test a new cluster under faults, and check its consistency and liveness
     Check(check::Check),
 }
 

@@ -59,7 +59,7 @@ pub(super) struct Start {
     /// Return when the cluster is ready, and leave it running until `meshstore dev stop`
     #[arg(long, conflicts_with_all = ["program", "until_stdin"])]
     detach: bool,
-    /// For test fixtures: print only the first answer, and kill the nodes when standard input has data or ends
+    /// For test fixtures: print only the first result, and kill the nodes when standard input has data or ends
     #[arg(long, conflicts_with = "program")]
     until_stdin: bool,
     /// This is the process that --detach leaves running

@@ -105,8 +105,8 @@ fn resume_hint(unfinished: &BatchError) -> String {
     let BatchError { done: BatchProgress { behind, .. }, until, error } = unfinished;
     let continue_after = |id: &str| match id {
         "" => "run the command again".to_owned(),
-        id if id.starts_with('-') => format!("continue with --behind={}", shell_quote(Path::new(id))),
-        id => format!("continue with --behind {}", shell_quote(Path::new(id))),
+        id if id.starts_with('-') => format!("continue with --after={}", shell_quote(Path::new(id))),
+        id => format!("continue with --after {}", shell_quote(Path::new(id))),
     };
     if error.may_have_applied() && until != behind {
         let if_applied = continue_after(until);
@@ -135,12 +135,10 @@ mod tests {
         let refused = || Error::Refused("no".into());
         let lost = || Error::Unknown("lost".into());
         assert_eq!(hint("", "b", refused()), "");
-        assert_eq!(hint("a", "b", refused()), "\ncontinue with --behind a");
-        assert_eq!(hint("-it's", "b", refused()), "\ncontinue with --behind='-it'\\''s'");
-        assert!(
-            hint("a", "b", lost()).ends_with("changed, continue with --behind b; if not, continue with --behind a")
-        );
-        assert!(hint("", "b", lost()).ends_with("changed, continue with --behind b; if not, run the command again"));
-        assert_eq!(hint("a", "a", lost()), "\ncontinue with --behind a", "only the read of the next ids has failed");
+        assert_eq!(hint("a", "b", refused()), "\ncontinue with --after a");
+        assert_eq!(hint("-it's", "b", refused()), "\ncontinue with --after='-it'\\''s'");
+        assert!(hint("a", "b", lost()).ends_with("changed, continue with --after b; if not, continue with --after a"));
+        assert!(hint("", "b", lost()).ends_with("changed, continue with --after b; if not, run the command again"));
+        assert_eq!(hint("a", "a", lost()), "\ncontinue with --after a", "only the read of the next ids has failed");
     }
 }

@@ -62,8 +62,15 @@ struct Batches {
     #[arg(long)]
     in_batches: bool,
     /// Continue after this ID, where an earlier run with --in-batches stopped
-    #[arg(long, value_name = "ID", requires = "in_batches", default_value = "", hide_default_value = true)]
-    behind: String,
+    #[arg(
+        long,
+        alias = "behind",
+        value_name = "ID",
+        requires = "in_batches",
+        default_value = "",
+        hide_default_value = true
+    )]
+    after: String,
 }
 
 #[derive(Debug, Subcommand)]
@@ -364,7 +371,7 @@ async fn update(
     batches: Batches,
 ) -> Result<(), Failure> {
     if batches.in_batches {
-        let all = documents.in_batches_text(&modification.filter)?.after(batches.behind);
+        let all = documents.in_batches_text(&modification.filter)?.after(batches.after);
         let change = |progress| all.update_text(&modification.update, progress);
         return bulk::in_batches(session, "changed", change).await;
     }
@@ -385,7 +392,7 @@ async fn delete(
     batches: Batches,
 ) -> Result<(), Failure> {
     if batches.in_batches {
-        let all = documents.in_batches_text(&filter)?.after(batches.behind);
+        let all = documents.in_batches_text(&filter)?.after(batches.after);
         return bulk::in_batches(session, "deleted", |progress| all.delete(progress)).await;
     }
     let deleted = documents.delete_json(filter, limit, if_revision).await?;

@@ -55,7 +55,7 @@ pub(crate) struct CopyArgs {
     /// Delete the keys that only the target has
     #[arg(long)]
     delete: bool,
-    /// Certificate of etcd's authority. Turns on TLS
+    /// CA certificate of etcd. Turns on TLS
     #[arg(long, value_name = "FILE")]
     etcd_ca: Option<PathBuf>,
     /// Certificate that identifies you to etcd

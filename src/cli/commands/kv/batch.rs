@@ -35,7 +35,7 @@ pub(crate) struct SetMany {
     #[command(flatten)]
     target: NamespaceArg,
     /// Write as many as possible, and report why the others were refused; exits with 5 if there are any. Nothing is
-    /// written if the namespace has no room for all of them
+    /// written if the namespace cannot hold all of them
     #[arg(long)]
     each: bool,
 }

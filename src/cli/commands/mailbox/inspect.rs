@@ -51,7 +51,7 @@ struct Changes {
     /// How long a claim lasts unless the consumer says otherwise, 100ms to 12h; at first 30s
     #[arg(long, value_name = "TIME", value_parser = duration)]
     claim: Option<Duration>,
-    /// How long a key against duplicates is remembered, 1s to 7d; at first 2m
+    /// How long a deduplication key is remembered, 1s to 7d; at first 2m
     #[arg(long, value_name = "TIME", value_parser = duration)]
     dedup_window: Option<Duration>,
 }

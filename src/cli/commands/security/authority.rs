@@ -23,7 +23,7 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Create a new authority that signs from now on; the old one stays trusted
+    /// Create a new CA that signs from now on; the old one stays trusted
     #[command(
         after_help = "This replaces ca.key, and adds a certificate to ca.crt.\n\nExample:\n  meshstore security ca add tls"
     )]
@@ -31,7 +31,7 @@ pub(crate) enum Command {
         /// Directory with ca.crt
         dir: PathBuf,
     },
-    /// Stop trusting all authorities but the one that signs
+    /// Stop trusting all CAs but the one that signs
     #[command(after_help = "Example:\n  meshstore security ca retire tls")]
     Retire {
         /// Directory with ca.crt and ca.key

@@ -18,7 +18,7 @@ use meshstore_client::{
 use serde_json::{Map, Value, json};
 
 use self::handler::HELP;
-use super::{doc, kv, mesh, message, state};
+use super::{doc, kv, mesh, message, records, state};
 use crate::{
     failure::Failure,
     input::{
@@ -345,7 +345,8 @@ pub(super) fn object(revision: u64, event: &str, change: &Watched, resynced: boo
             (now.as_ref().map(message::object), before.as_ref().map(message::object))
         }
         Watched::State(Changed { key, now, before }) => {
-            let to_json = |stored: &Option<_>| stored.as_ref().map(|stored| state::object(key, stored));
+            let to_json =
+                |stored: &Option<_>| stored.as_ref().map(|stored| records::render::object::<state::State>(key, stored));
             (to_json(now), to_json(before))
         }
         Watched::NodeState(Changed { key, now, before }) => (json("node_id", key, now), json("node_id", key, before)),

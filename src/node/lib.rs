@@ -59,6 +59,7 @@ use meshstore_raft::{
 use meshstore_store::StoreStatus;
 pub use monitor::{
     clock::CLOCK_ALARM,
+    disk_space::spill_capacity,
     health::{Leader, Vitals},
     metrics::{Counts, Measures},
     stalls::CATCH_UP_ALARM,

@@ -37,7 +37,7 @@ use meshstore_raft::{
     types::NodeId,
 };
 
-use crate::Shared;
+use crate::{Node, Shared};
 
 /// How often free space is measured. File systems send no notice when they fill up.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
@@ -266,6 +266,15 @@ fn transfer_target(
     }
     let has_room = |id: &NodeId| others.get(id).is_some_and(|room| room.level == Level::Ample);
     status.furthest_voter(|id| id != own && has_room(&id))
+}
+
+/// On the leader: how many bytes of temporary files fit on the disk of every member that accepts entries.
+pub fn spill_capacity(node: &Node) -> u64 {
+    let shared = &node.shared;
+    let space = shared.network.space();
+    let disks = space.others().into_values().filter(|usage| usage.level < Level::Full).chain(space.own());
+    let kept_free = shared.disk_layout.reserve_bytes.saturating_add(shared.machine.store().spill_space().floor_bytes);
+    disks.map(|usage| usage.free.saturating_sub(kept_free)).min().unwrap_or(u64::MAX)
 }
 
 impl Shared {

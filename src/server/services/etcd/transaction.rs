@@ -7,7 +7,7 @@ use meshstore_api::{
     model::{ReadMode, ScopeId, features},
 };
 use meshstore_core::{Commit, View, constants::DELETES};
-use meshstore_domain::{kv::raw, lease};
+use meshstore_domain::{Write, kv::raw, large_deletion, lease};
 use meshstore_etcd::{
     NAMESPACE, chunks,
     history::History,
@@ -148,7 +148,10 @@ impl Etcd {
                     let (write, found) = decided?;
                     let deleted = deleted_keys(&found);
                     let is_bounded = deleted <= DELETES || self.node.members_support(features::BOUNDED_APPLY);
-                    let deletion_bytes = if is_bounded { 0 } else { DELETED_KEY_BYTES * deleted };
+                    let deletion_bytes = match &write {
+                        Some(write) if is_bounded => self.unspillable_bytes(view, write, memory.max_bytes())?,
+                        _ => DELETED_KEY_BYTES * deleted,
+                    };
                     memory.reserve(Part::Answer, MEMORY_FACTOR * found.encoded_len() + deletion_bytes)?;
                     return Ok(Decision { write, found });
                 }
@@ -165,6 +168,31 @@ impl Etcd {
         };
         txn::finish(&mut answer, super::header(&self.node, revision));
         Ok(answer)
+    }
+
+    /// How much of a large deletion some member would have to keep in memory, because its disk cannot hold the spill.
+    ///
+    /// Errors: `Refused` if that is more than `max_bytes`.
+    fn unspillable_bytes(&self, view: &View, write: &Write, max_bytes: usize) -> Result<usize> {
+        if !write.transaction.then.contains(&large_deletion::RAISE_LIMITS) {
+            return Ok(0);
+        }
+        let capacity = usize::try_from(meshstore_node::spill_capacity(&self.node)).unwrap_or(usize::MAX);
+        if capacity / 2 >= limits::LARGE_DELETION_BYTES as usize {
+            return Ok(0);
+        }
+        let needed = blocking(|| large_deletion::spill_bytes(view, write))?;
+        let unspillable = needed.saturating_sub(capacity);
+        if unspillable > max_bytes {
+            return Err(Error::Refused(format!(
+                "the deletion needs {} MiB of temporary space, but a member has only {} MiB on its disk and {} MiB in memory, \
+                 so nothing was deleted; delete smaller ranges",
+                needed >> 20,
+                capacity >> 20,
+                max_bytes >> 20
+            )));
+        }
+        Ok(unspillable)
     }
 
     /// Makes a change. etcd never refuses one because of other writers. So one that keeps losing races waits for those under way,

@@ -2,10 +2,13 @@
 //! one limited step at a time and says when it wants the next. In production each worker has a thread, in the simulation a task.
 //! Both run [`drive`], so the same seed gives the same order of steps.
 
-use std::{sync::Arc, thread, time::Duration};
+use std::{cell::Cell, sync::Arc, thread, time::Duration};
 
 use meshstore_api::error::Fault;
-use tokio::sync::{Notify, oneshot};
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    sync::{Notify, oneshot},
+};
 
 /// When a worker wants its next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,4 +135,27 @@ impl<T: Send + 'static, W: FnOnce() -> Result<T, Fault> + Send + 'static> Worker
         }
         Ok(Step::Done)
     }
+}
+
+/// Runs long work, or what waits for apply, without holding up other tasks of the same thread.
+pub fn blocking<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::try_current().map(|handle| handle.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        _ => work(),
+    }
+}
+
+thread_local! {
+    static IS_NODE_THREAD: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Marks the calling thread as part of a runtime that the node has built itself.
+pub fn mark_node_thread() {
+    IS_NODE_THREAD.set(true);
+}
+
+/// Like [`blocking`], but only on a [marked](mark_node_thread) thread. A program that embeds a node may call it from a `LocalSet`,
+/// where tokio cannot move the other tasks away.
+pub fn blocking_on_node_thread<T>(work: impl FnOnce() -> T) -> T {
+    if IS_NODE_THREAD.get() { blocking(work) } else { work() }
 }

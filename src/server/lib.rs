@@ -139,6 +139,7 @@ pub fn run_with_settings(
         tokio::runtime::Builder::new_multi_thread()
             .worker_threads(threads)
             .thread_name(name)
+            .on_thread_start(meshstore_platform::executor::mark_node_thread)
             .thread_keep_alive(IDLE_THREAD_TIMEOUT)
             .enable_all()
             .build()

@@ -16,15 +16,16 @@ use futures_util::{StreamExt as _, future::join_all, stream};
 use meshstore::{
     Client,
     client::{Set, Value},
+    testing,
 };
 use meshstore_etcd::wire::{self, DeleteRangeRequest, PutRequest, TxnRequest, WatchCreateRequest, path};
 use meshstore_test_support::{
-    processes::{Cluster, Node, Settings, until},
+    processes::{Cluster, Node, Settings, binary, until},
     skip,
 };
 use prost::Message;
 use rand::{Rng as _, RngCore as _, SeedableRng as _, rngs::StdRng};
-use tonic::{Request, client::Grpc, transport::Channel};
+use tonic::{Request, Status, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 
 const LIMIT_MIB: u64 = 256;
@@ -76,17 +77,36 @@ fn value(seed: u64, bytes: usize) -> Vec<u8> {
     value
 }
 
-async fn grpc(node: &Node) -> Grpc<Channel> {
-    let channel = Channel::from_shared(format!("http://{}", node.client)).unwrap().connect_lazy();
+async fn grpc(endpoint: &str) -> Grpc<Channel> {
+    let channel = Channel::from_shared(format!("http://{endpoint}")).unwrap().connect_lazy();
     let mut grpc = Grpc::new(channel).max_decoding_message_size(usize::MAX);
     grpc.ready().await.unwrap();
     grpc
 }
 
-async fn call<A: Message + Default + 'static>(node: &Node, path: &str, message: impl Message + 'static) -> A {
+async fn call<A: Message + Default + 'static>(
+    endpoint: &str,
+    path: &str,
+    message: impl Message + 'static,
+) -> Result<A, Status> {
     let mut request = Request::new(message);
     request.set_timeout(Duration::from_secs(300));
-    grpc(node).await.unary(request, path.parse().unwrap(), ProstCodec::default()).await.unwrap().into_inner()
+    Ok(grpc(endpoint).await.unary(request, path.parse().unwrap(), ProstCodec::default()).await?.into_inner())
+}
+
+/// Writes the keys `k0`, `k1` and so on through etcd's API.
+async fn fill(endpoint: &str, keys: u64, value_bytes: usize) {
+    for first in (0..keys).step_by(100) {
+        let put =
+            |n| PutRequest { key: format!("k{n}").into(), value: value(n, value_bytes).into(), ..Default::default() };
+        let puts = (first..first + 100).map(|n| put(n).into()).collect();
+        call::<wire::TxnResponse>(endpoint, path::TXN, TxnRequest::always(puts)).await.unwrap();
+    }
+}
+
+async fn delete_keys_before(endpoint: &str, end: &'static str) -> Result<wire::DeleteRangeResponse, Status> {
+    call(endpoint, path::DELETE_RANGE, DeleteRangeRequest { key: "k".into(), range_end: end.into(), prev_kv: false })
+        .await
 }
 
 /// How many events a watch of all keys gets in its first message.
@@ -102,7 +122,7 @@ async fn first_events(node: &Node, start_revision: i64, prev_kv: bool) -> usize 
     let request = wire::WatchRequest { request_union: Some(wire::watch_request::RequestUnion::CreateRequest(create)) };
     let codec = ProstCodec::<_, wire::WatchResponse>::default();
     let requests = Request::new(stream::iter([request]));
-    let mut messages = grpc(node).await.streaming(requests, path::WATCH.parse().unwrap(), codec).await.unwrap();
+    let mut messages = grpc(&node.client).await.streaming(requests, path::WATCH.parse().unwrap(), codec).await.unwrap();
     assert!(messages.get_mut().next().await.unwrap().unwrap().created);
     messages.get_mut().next().await.unwrap().unwrap().events.len()
 }
@@ -117,14 +137,9 @@ async fn a_large_deletion_is_applied_replayed_and_watched_within_the_limit() {
     let mut cluster = Cluster::start(1, SETTINGS).await;
     let node = cluster.node(1);
     let peak = Peak::of(node);
-    for first in (0..KEYS).step_by(100) {
-        let put = |n| PutRequest { key: format!("k{n}").into(), value: value(n, 10_000).into(), ..Default::default() };
-        let puts = (first..first + 100).map(|n| put(n).into()).collect();
-        call::<wire::TxnResponse>(node, path::TXN, TxnRequest::always(puts)).await;
-    }
+    fill(&node.client, KEYS, 10_000).await;
     peak.check("the writes");
-    let deletion = DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: false };
-    let deleted: wire::DeleteRangeResponse = call(node, path::DELETE_RANGE, deletion).await;
+    let deleted = delete_keys_before(&node.client, "l").await.unwrap();
     // Before it is flushed, so that the next start replays it.
     node.kill();
     assert_eq!(deleted.deleted, KEYS.cast_signed());
@@ -139,8 +154,38 @@ async fn a_large_deletion_is_applied_replayed_and_watched_within_the_limit() {
         let counts = join_all((0..8).map(|number| first_events(node, revision, number < 3))).await;
         assert_eq!(counts, [KEYS as usize; 8]);
         peak.check(&format!("watches from the {source}"));
-        call::<wire::PutResponse>(node, path::PUT, PutRequest { key: "z".into(), ..Default::default() }).await;
+        let put = PutRequest { key: "z".into(), ..Default::default() };
+        call::<wire::PutResponse>(&node.client, path::PUT, put).await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
+async fn a_deletion_that_fits_neither_disk_nor_memory_is_refused() {
+    let cluster = testing::Cluster::start_binary(binary(), ["--nodes", "1", "--set", "limits.node_memory_mib=256"]);
+    let endpoint = &cluster.endpoints()[0];
+    fill(endpoint, 4_000, 10_000).await;
+    cluster.fill_disk(1);
+    let client = cluster.client();
+    until("the alarm", async || client.cluster().status(false).await.ok()?.disk.filter(|disk| disk.short)).await;
+    let refusal = delete_keys_before(endpoint, "l").await.unwrap_err();
+    assert!(refusal.message().ends_with("so nothing was deleted; delete smaller ranges"), "{refusal}");
+    assert_eq!(delete_keys_before(endpoint, "k3").await.unwrap().deleted, 2_223);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
+async fn a_leader_stays_while_it_applies_a_large_deletion() {
+    let settings = Settings { storage: "flush_after_s = 1\n", ..SETTINGS };
+    let mut cluster = Cluster::start(3, settings).await;
+    let leader = cluster.leader().await;
+    fill(&cluster.node(leader).client, 20_000, 500).await;
+    let leader = cluster.leader().await;
+    let node = cluster.node(leader);
+    let term = node.status(false).await.unwrap().term;
+    assert_eq!(delete_keys_before(&node.client, "l").await.unwrap().deleted, 20_000);
+    cluster.client().with_deadline(Duration::from_secs(60)).state().put("after", "").await.unwrap();
+    assert_eq!(cluster.node(leader).status(false).await.unwrap().term, term);
 }
 
 #[tokio::test(flavor = "multi_thread")]

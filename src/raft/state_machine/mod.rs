@@ -8,12 +8,7 @@ mod adapter;
 pub(crate) mod progress;
 pub mod snapshot;
 
-use std::{
-    collections::BTreeSet,
-    io,
-    sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
-};
+use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -22,6 +17,7 @@ use meshstore_api::{
         Key, Position, ScopeId, features,
         outcome::Outcome,
         proposal::{Action, Batch, Guards, Proposal},
+        transaction::Operation,
     },
 };
 use meshstore_core::{
@@ -30,6 +26,7 @@ use meshstore_core::{
 };
 use meshstore_platform::{
     Environment,
+    executor::blocking_on_node_thread,
     metrics::Histogram,
     sabotage::Bug,
     timeline::{StageStart, Timeline},
@@ -40,6 +37,7 @@ use openraft::{
     entry::RaftEntry,
     storage::{Snapshot as RaftSnapshot, SnapshotMeta as RaftSnapshotMeta},
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use self::progress::ProgressPublisher;
@@ -61,6 +59,8 @@ pub type SnapshotMeta = RaftSnapshotMeta<CommittedLeaderId, Membership>;
 
 /// How often it is checked whether storage takes writes again.
 const BACKED_UP_CHECK: Duration = Duration::from_millis(2);
+/// How long a task that waits for the apply lock may hold up the other tasks of its thread.
+const SHORT_WAIT: Duration = Duration::from_millis(10);
 
 /// Observes applied entries. Its methods run within apply, so they must be quick.
 pub trait Observer: Send + Sync + 'static {
@@ -263,9 +263,11 @@ impl Machine {
         core.last_frozen = Some(applied);
     }
 
-    /// Ignores poisoning: a panic while the lock is held stops the node anyway.
+    /// Takes the apply lock. A large deletion holds it for seconds, and tasks that blocked their threads meanwhile would stop
+    /// heartbeats and health checks.
     fn core(&self) -> MutexGuard<'_, Core> {
-        self.inner.core.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+        let core = &self.inner.core;
+        core.try_lock_for(SHORT_WAIT).unwrap_or_else(|| blocking_on_node_thread(|| core.lock()))
     }
 
     /// Stops applying entries. openraft's worker may go on for a while when Raft has stopped; entries that it cannot apply
@@ -276,7 +278,7 @@ impl Machine {
     }
 
     fn install_lock(&self) -> MutexGuard<'_, ()> {
-        self.inner.install_lock.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.inner.install_lock.lock()
     }
 
     /// Applies one entry, and returns the outcomes of its proposals.
@@ -318,7 +320,9 @@ impl Machine {
                 let is_watchable = |scope| observer.as_ref().is_some_and(|observer| observer.is_watchable(scope));
                 let bytes = store.entry_memory_bytes();
                 let bound = MemoryBound { bytes, space: store.spill_space(), is_watchable: &is_watchable };
-                let applied = apply(&mut core.state, &mut base, batch, &results, &bound, log_id.index);
+                let is_large = batch.proposals.iter().any(is_large_deletion);
+                let run = || apply(&mut core.state, &mut base, batch, &results, &bound, log_id.index);
+                let applied = if is_large { blocking_on_node_thread(run) } else { run() };
                 // After a fault the memtable may hold a part of this entry, so it must never be frozen.
                 let bounded = applied.inspect_err(|_| core.last_frozen = core.applied)?;
                 let applied = bounded.applied;
@@ -472,6 +476,11 @@ fn check_features(commits: &[Commit]) -> Result<(), Fault> {
         _ => None,
     });
     reached.max().map_or(Ok(()), features::check_known)
+}
+
+fn is_large_deletion(proposal: &Proposal) -> bool {
+    let Action::Transact(transaction) = &proposal.action else { return false };
+    transaction.then.iter().any(|operation| matches!(operation, Operation::RaiseLimits { .. }))
 }
 
 /// Applies a batch. The `sabotage` branches are deliberate bugs that the tests must detect.

@@ -53,8 +53,8 @@ use meshstore_domain::{
     policy::unchanged,
 };
 use meshstore_node::{Node, Request};
+pub(crate) use meshstore_platform::executor::blocking;
 use tokio::{
-    runtime::{Handle, RuntimeFlavor},
     sync::{Mutex, MutexGuard},
     time::{Instant, timeout_at},
 };
@@ -315,14 +315,6 @@ pub fn result_lost(revision: u64, error: &Error) -> Error {
     let message =
         format!("the change was made, at revision {revision} or before, but its result cannot be shown: {error}");
     if error.is_retryable() { Error::Unknown(message) } else { Error::Unexpected(message) }
-}
-
-/// Runs long work, or what waits for apply, without holding up other tasks of the same thread.
-pub(crate) fn blocking<T>(work: impl FnOnce() -> T) -> T {
-    match Handle::try_current().map(|handle| handle.runtime_flavor()) {
-        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
-        _ => work(),
-    }
 }
 
 /// What a decision depends on.

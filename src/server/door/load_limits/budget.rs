@@ -373,10 +373,13 @@ impl Reservation {
         let is_within_share = budget.is_within_share(owner, account, total_of_others, after.bytes());
         let may_overdraw =
             after.is_temporarily_large() && budget.may_overdraw(owner, account, total_of_others, after.bytes());
+        // A stream grows and reads requests while it has room for its next answer, which it will give back.
+        let fits_without_answer =
+            || budget.is_within_share(owner, account, total_of_others, after.with(Part::Answer, 0).bytes());
         let is_granted = match part {
-            // A stream grows while it has room for its next answer, which it will give back. Its state must fit without that.
-            Part::State => budget.is_within_share(owner, account, total_of_others, after.with(Part::Answer, 0).bytes()),
-            Part::Request | Part::Answer | Part::Buffer => is_within_share || may_overdraw,
+            Part::State => fits_without_answer(),
+            Part::Request | Part::Buffer => is_within_share || may_overdraw || fits_without_answer(),
+            Part::Answer => is_within_share || may_overdraw,
         };
         // A large call that has overdrawn goes on doing so, even if others have taken the room since.
         after.overdraws = !is_within_share && (may_overdraw || before.overdraws && after.is_temporarily_large());
@@ -482,6 +485,18 @@ mod tests {
         assert!(other.reserve(Part::Answer, 300 * MIB).is_err());
         stream.count(Part::Answer, 0);
         other.reserve(Part::Answer, 300 * MIB).unwrap();
+    }
+
+    #[test]
+    fn a_stream_reads_a_small_request_while_other_answers_fill_the_share() {
+        let budget = budget();
+        let stream = call(&budget, "a");
+        stream.reserve(Part::Answer, limits::ANSWER_BYTES).unwrap();
+        let others = fill(&budget, "a", limits::ANSWER_BYTES);
+        others[0].count(Part::State, limits::ANSWER_BYTES);
+        assert!(stream.reserve(Part::Answer, limits::ANSWER_BYTES + 100).is_err());
+        stream.reserve(Part::Request, 100).unwrap();
+        assert!(stream.reserve(Part::Request, 16 * MIB).is_err());
     }
 
     #[tokio::test(start_paused = true)]

@@ -6,7 +6,11 @@
 
 use std::{collections::BTreeMap, sync::PoisonError, time::Duration};
 
-use meshstore_raft::{consensus::RaftStatus, monitor::space::Level, types::NodeId};
+use meshstore_raft::{
+    consensus::RaftStatus,
+    monitor::{space::Level, stall::is_reaching_quorum},
+    types::NodeId,
+};
 
 use crate::Node;
 
@@ -79,7 +83,7 @@ impl ReplicationTimers {
         if raft.role != "leader" {
             return Stalls::default();
         }
-        let is_replicating = raft.members.iter().any(|(id, _, is_voter)| *is_voter && sample.receiving.contains(id));
+        let is_replicating = is_reaching_quorum(raft, |id| sample.receiving.contains(&id));
         let has_work = !is_replicating && (sample.has_proposals || raft.last_log_index > raft.committed_index);
         let stalled = self.commit.observe(sample.now, raft.committed_index, has_work);
         let commit = (stalled >= COMMIT_LIMIT).then(|| commit_stall(raft, stalled));

@@ -80,7 +80,7 @@ struct Positions {
     synced: u64,
     committed: u64,
     applied: u64,
-    /// Whether it is up to this node that entries are committed, and none of them is on its way.
+    /// Whether it is up to this node that entries are committed, and none of them is on its way to a quorum.
     owes_commit: bool,
 }
 
@@ -118,6 +118,14 @@ impl Waits {
     fn is_fit_to_lead(&self) -> bool {
         self.sync.max(self.apply) < SLOW_TIME && self.probation.is_zero()
     }
+}
+
+/// On the leader: whether entries are in transit, and the next one commits once they arrive.
+pub fn is_reaching_quorum(status: &RaftStatus, is_receiving: impl Fn(NodeId) -> bool) -> bool {
+    let voters = || status.members.iter().filter(|(.., is_voter)| *is_voter).map(|(node, ..)| *node);
+    let has_next = |node| status.leader_id == Some(node) || status.matched.get(&node) > Some(&status.committed_index);
+    let reached = voters().filter(|node| has_next(*node) || is_receiving(*node)).count();
+    voters().any(&is_receiving) && reached > voters().count() / 2
 }
 
 /// Watches the log of this node.
@@ -172,14 +180,12 @@ impl Watchdog {
 
     async fn observe(&self) {
         while let Ok(status) = self.consensus.status() {
-            let is_delivering =
-                || status.members.iter().any(|(node, _, is_voter)| *is_voter && self.is_delivering(*node));
             let positions = Positions {
                 appended: self.log.last().map_or(0, |last| last.index),
                 synced: *self.log.durable_index().borrow(),
                 committed: status.committed_index,
                 applied: self.progress.borrow().position.index,
-                owes_commit: status.role == "leader" && !is_delivering(),
+                owes_commit: status.role == "leader" && !is_reaching_quorum(&status, |node| self.is_delivering(node)),
             };
             self.waits().observe(positions);
             tokio::time::sleep(INTERVAL).await;
@@ -273,6 +279,17 @@ mod tests {
             assert_eq!(waits.pass(STALL_TIME / 2, positions), stage);
             assert_eq!(waits.pass(Duration::ZERO, IDLE), None);
         }
+    }
+
+    #[test]
+    fn entries_that_reach_only_a_minority_are_no_progress() {
+        let members = (1..=5).map(|node| (node, crate::types::Member::default(), true)).collect();
+        let mut status = RaftStatus { leader_id: Some(1), committed_index: 9, members, ..RaftStatus::default() };
+        assert!(!is_reaching_quorum(&status, |node| node == 2));
+        assert!(is_reaching_quorum(&status, |node| node == 2 || node == 3));
+        status.matched.insert(3, 10);
+        assert!(is_reaching_quorum(&status, |node| node == 2));
+        assert!(!is_reaching_quorum(&status, |node| node == 3));
     }
 
     #[test]

@@ -44,7 +44,7 @@ use crate::{
     identity::{self, Directory, Formed, Joining, address_check, form_cluster, join_cluster},
     jobs, members,
     monitor::{
-        clock::{ClusterClock, last_stamp_ms},
+        clock::{ClusterClock, logged_time_ms},
         disk_space, divergence, doctor,
         elections::{self, Elections},
         metrics::Measures,
@@ -150,7 +150,8 @@ async fn open_and_run(
 
     let log_clock = Arc::new(LogClock::new(config.cluster.raft.election_max));
     let measures = Measures::begin(&environment);
-    let cluster_clock = Arc::new(ClusterClock::new(Arc::clone(&environment.clock), last_stamp_ms(&log)));
+    let logged_ms = logged_time_ms(&log, environment.clock.wall_ms());
+    let cluster_clock = Arc::new(ClusterClock::new(Arc::clone(&environment.clock), logged_ms));
     let clock = Arc::<ClusterClock>::clone(&cluster_clock);
     let (proposer, packer) = Proposer::new(consensus.clone(), clock, Arc::clone(&log_clock), Arc::clone(&measures));
     let watchdog = Watchdog::new(consensus.clone(), log.clone(), machine.progress(), Arc::clone(&network));

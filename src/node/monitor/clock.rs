@@ -7,7 +7,7 @@
 //! * **In a cluster** the bounds come from the clocks of a majority of the voters. One wrong clock moves neither bound, and
 //!   clocks that agree after a month of downtime are believed at once. If too few voters answer to outvote a wrong clock, the
 //!   monotonic clock decides between them.
-//! * **A single voter** has only its monotonic clock, and the last timestamp in its log. A step away from these is believed once it
+//! * **A single voter** has only its monotonic clock, and the timestamps in its log. A step away from these is believed once it
 //!   has lasted as long as it is large, but at most [`STEP_DOUBT`], or [`START_DOUBT`] if it happened while the node was down.
 //!   The same holds among voters whose release does not report its clock.
 
@@ -30,8 +30,8 @@ const ALARM_MS: u64 = 60_000;
 const STEP_DOUBT: Duration = Duration::from_secs(86_400);
 /// The same after a start. Downtime looks like a step, so this only gives the machine time to synchronise its clock.
 const START_DOUBT: Duration = Duration::from_secs(600);
-/// How many entries at the end of the log are searched for a timestamp. Those of elections have none.
-const SEARCHED_ENTRIES: u64 = 64;
+/// How many entries at each end of the log are searched for a timestamp. Those of elections have none.
+const SEARCHED_ENTRIES: usize = 64;
 
 /// How the alarm about a wrong clock begins.
 pub const CLOCK_ALARM: &str = "the clock of node ";
@@ -118,11 +118,11 @@ pub(crate) struct ClusterClock {
 }
 
 impl ClusterClock {
-    /// `last_stamp_ms`: the last timestamp in the log.
-    pub(crate) fn new(machine: Arc<dyn Clock>, last_stamp_ms: Option<u64>) -> Self {
+    /// `logged_ms`: see [`logged_time_ms`].
+    pub(crate) fn new(machine: Arc<dyn Clock>, logged_ms: Option<u64>) -> Self {
         let now = machine.monotonic();
         let own = offset(machine.wall_ms(), now);
-        let believed = last_stamp_ms.map_or(own, |stamp_ms| offset(stamp_ms, now));
+        let believed = logged_ms.map_or(own, |stamp_ms| offset(stamp_ms, now));
         let step = Step { may_be_downtime: own > believed, ..Step::new(believed, own, now, START_DOUBT) };
         let state = State { witness: Witness::Own { believed, step: Some(step) }, is_checked: false };
         Self { machine, state: Mutex::new(state) }
@@ -259,15 +259,20 @@ fn follow(own: Offset, believed: Offset, step: Option<Step>, now: Duration) -> W
     }
 }
 
-/// The last timestamp in a log. Damage is left for Raft to report.
-pub(crate) fn last_stamp_ms(log: &Log) -> Option<u64> {
-    let last = log.last()?.index;
-    let first = log.first_index().max(last.saturating_sub(SEARCHED_ENTRIES));
-    (first..=last).rev().find_map(|index| {
+/// The time that the log shows to have come, for a node whose clock now reads `wall_ms`. Damage is left for Raft to report.
+pub(crate) fn logged_time_ms(log: &Log, wall_ms: u64) -> Option<u64> {
+    let batch_at = |index| {
         let entry = log.entries(index..index + 1, 0).ok()?.pop()?.opened().ok()?;
-        let RaftPayload::Batch(batch) = entry.payload else { return None };
-        Some(batch.wall_ms)
-    })
+        if let RaftPayload::Batch(batch) = entry.payload { Some(batch) } else { None }
+    };
+    let indexes = log.first_index()..=log.last()?.index;
+    let last = indexes.clone().rev().take(SEARCHED_ENTRIES).find_map(batch_at)?;
+    let Some(first) = indexes.take(SEARCHED_ENTRIES).find_map(batch_at).filter(|_| last.wall_ms <= wall_ms) else {
+        return Some(last.wall_ms);
+    };
+    // The last entry may have been stamped after a forward step that was still in doubt. Log time does not step.
+    let elapsed_ms = last.log_time_ms.saturating_sub(first.log_time_ms);
+    Some(last.wall_ms.min(first.wall_ms.saturating_add(elapsed_ms)))
 }
 
 impl Node {
@@ -329,8 +334,8 @@ mod tests {
     impl Voter {
         fn start(voters: usize, ahead_ms: i64, last_stamp: Option<i64>) -> Self {
             let machine = Arc::new(Machine { ahead_ms: ahead_ms.into(), ..Machine::default() });
-            let last_stamp_ms = last_stamp.map(|stamp| (START_MS + stamp).cast_unsigned());
-            Self { clock: ClusterClock::new(Arc::<Machine>::clone(&machine), last_stamp_ms), machine, voters }
+            let logged_ms = last_stamp.map(|stamp| (START_MS + stamp).cast_unsigned());
+            Self { clock: ClusterClock::new(Arc::<Machine>::clone(&machine), logged_ms), machine, voters }
         }
 
         fn set_clock(&self, ahead_ms: i64) {

@@ -127,8 +127,10 @@ async fn a_single_node_ages_data_by_its_log_while_its_clock_is_ahead() {
     cluster.skew(1, YEAR_MS);
     assert!(write_and_sweep(&client, "ahead").await > RealClock.wall_ms() + DAY_MS);
     assert!(node_status(&cluster).contains("no other clock confirms"));
+    cluster.restart(1);
+    assert!(write_and_sweep(&client, "restarted").await > RealClock.wall_ms() + DAY_MS);
     cluster.heal();
-    assert_kept(&client, &["before", "ahead"]).await;
+    assert_kept(&client, &["before", "ahead", "restarted"]).await;
     // The history does not begin in the future.
     client.history(&HistoryTarget::Config).revision_at(RealClock.wall_ms()).await.unwrap();
 }

@@ -9,8 +9,9 @@ use object_store::{
     aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey},
 };
 
-/// How long one request may take, unless the environment says otherwise. No request moves more than one part.
-const REQUEST_TIMEOUT: &str = "120 seconds";
+/// How long one request may take, unless the environment says otherwise. No request moves more than one part, and two
+/// parts at once fit into this time at 500 kbit/s.
+const REQUEST_TIMEOUT: &str = "300 seconds";
 /// If one of these is set, the credentials are known, or none are needed.
 const CREDENTIALS: &[&str] = &[
     "AWS_ACCESS_KEY_ID",

@@ -168,7 +168,7 @@ pub(crate) enum Item {
     Identity {
         /// Name of the mesh node that the storage node represents [default: only show it]
         node: Option<String>,
-        /// Id of the storage node [default: the one that responds]
+        /// Id of the storage node [default: the one that answers]
         #[arg(long, value_name = "ID", default_value_t = 0, hide_default_value = true)]
         storage_node: u64,
     },

@@ -418,7 +418,7 @@ fn imports_in_the_domain_run_one_way() {
     assert_none_broken(&upward_imports("src/domain/", DOMAIN_MODULES));
     let sources = sources();
     let found: BTreeSet<_> = sources.iter().filter_map(|source| Some(module_of(source, "src/domain/")?[0])).collect();
-    let listed = DOMAIN_MODULES.iter().copied().chain(["lib", "testing"]).collect();
+    let listed = DOMAIN_MODULES.iter().copied().chain(["lib", "testing", "tests"]).collect();
     assert_eq!(found, listed, "DOMAIN_MODULES must list every module");
 }
 

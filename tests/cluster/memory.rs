@@ -176,16 +176,17 @@ async fn a_deletion_that_fits_neither_disk_nor_memory_is_refused() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
 async fn a_leader_stays_while_it_applies_a_large_deletion() {
-    let settings = Settings { storage: "flush_after_s = 1\n", ..SETTINGS };
-    let mut cluster = Cluster::start(3, settings).await;
-    let leader = cluster.leader().await;
-    fill(&cluster.node(leader).client, 20_000, 500).await;
-    let leader = cluster.leader().await;
-    let node = cluster.node(leader);
-    let term = node.status(false).await.unwrap().term;
-    assert_eq!(delete_keys_before(&node.client, "l").await.unwrap().deleted, 20_000);
-    cluster.client().with_deadline(Duration::from_secs(60)).state().put("after", "").await.unwrap();
-    assert_eq!(cluster.node(leader).status(false).await.unwrap().term, term);
+    // A flush becomes due during the deletion, and waits for the apply lock.
+    let cluster = testing::Cluster::start_binary(binary(), ["--set", "storage.flush_after_s=1"]);
+    let endpoint = &cluster.endpoints()[cluster.leader() as usize - 1];
+    // Followers that applied the deletion at the same time might be too busy to stand for election.
+    cluster.lag("followers", Duration::from_secs(60));
+    fill(endpoint, 20_000, 500).await;
+    let client = cluster.client().with_deadline(Duration::from_secs(60)).pin(endpoint).unwrap();
+    let term = client.cluster().status(false).await.unwrap().term;
+    assert_eq!(delete_keys_before(endpoint, "l").await.unwrap().deleted, 20_000);
+    client.state().put("after", "").await.unwrap();
+    assert_eq!(client.cluster().status(false).await.unwrap().term, term);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -146,7 +146,7 @@ func (c *call) attempt(send sender) *Error {
 	}
 	if timedOut && err.status == nil {
 		err = &Error{Kind: ErrUnknownOutcome, MayHaveApplied: err.MayHaveApplied,
-			Message: fmt.Sprintf("no answer within %v", time.Since(c.began).Round(time.Millisecond))}
+			Message: fmt.Sprintf("no response within %v", time.Since(c.began).Round(time.Millisecond))}
 	}
 	if timedOut || err.Kind == context.DeadlineExceeded {
 		c.timeouts++

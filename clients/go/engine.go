@@ -212,7 +212,7 @@ func (e *Engine) Send(ctx context.Context, to string, content []byte) (Sent, err
 	return sent, e.explain(err)
 }
 
-// SendOnce is Send with a key against duplicates; see Client.SendOnce.
+// SendOnce is Send with a deduplication key; see Client.SendOnce.
 func (e *Engine) SendOnce(ctx context.Context, key, to string, content []byte) (Sent, error) {
 	sent, err := e.client.SendOnce(ctx, key, Message{From: e.name, To: to, Content: content})
 	return sent, e.explain(err)

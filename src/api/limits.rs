@@ -31,11 +31,11 @@ pub const CLAIM_MAX_MS: u64 = 43_200_000;
 pub const CLAIM_DEFAULT_MS: u64 = 30_000;
 /// Longest delay before a message is delivered again, in milliseconds of log time.
 pub const DELAY_MAX_MS: u64 = 2_592_000_000;
-/// Shortest time for which a key against duplicates is remembered, in milliseconds of log time.
+/// Shortest time for which a deduplication key is remembered, in milliseconds of log time.
 pub const DEDUP_WINDOW_MIN_MS: u64 = 1_000;
-/// Longest time for which a key against duplicates is remembered, in milliseconds of log time.
+/// Longest time for which a deduplication key is remembered, in milliseconds of log time.
 pub const DEDUP_WINDOW_MAX_MS: u64 = 604_800_000;
-/// For how long a key against duplicates is remembered unless the mailbox says otherwise, in milliseconds of log time.
+/// For how long a deduplication key is remembered unless the mailbox says otherwise, in milliseconds of log time.
 pub const DEDUP_WINDOW_DEFAULT_MS: u64 = 120_000;
 /// Longest time that one call waits for a message, in milliseconds.
 pub const RECEIVE_WAIT_MAX_MS: u64 = 20_000;

@@ -89,7 +89,7 @@ impl Run {
                 Some(Ok(Ok(()))) => continue,
                 Some(Ok(Err(error))) => error.to_string(),
                 Some(Err(panic)) => panic.to_string(),
-                None => format!("no answer within {LIMIT:?}"),
+                None => format!("no response within {LIMIT:?}"),
             };
             violations.push(format!("{}: the last reads failed: {why}", workload.name()));
         }

@@ -50,7 +50,7 @@ impl History {
     pub async fn revision_at(&self, at_ms: u64) -> Result<u64> {
         let request = v1::ShowHistoryRequest { read: None, target: self.target.clone(), at_ms: Some(at_ms) };
         let revision = self.client.read(request).await?.revision_at;
-        revision.ok_or_else(|| Error::Unexpected("the answer has no revision for the time".into()))
+        revision.ok_or_else(|| Error::Unexpected("the response has no revision for the time".into()))
     }
 
     /// One page of the changes of a key, newest first.

@@ -47,7 +47,7 @@ pub async fn ask(directory: Option<&Path>, request: Request) -> Result<Answer> {
     let is_done = response.status().is_success();
     let body = response.bytes().await.map_err(silent)?;
     let unreadable =
-        |error| Error::Failed(format!("the supervisor's answer cannot be read ({error}); is it of another version?"));
+        |error| Error::Failed(format!("the supervisor's response cannot be read ({error}); is it of another version?"));
     if !is_done {
         return Err(serde_json::from_slice(&body).map_err(unreadable)?);
     }

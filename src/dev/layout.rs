@@ -108,7 +108,7 @@ impl Layout {
         let exists = generated.exists();
         let refuse = |why: &str| Err(Error::Invalid(format!("{} {why}", directory.display())));
         if options.tls && has_entries(&directory.join("tls")) && !directory.join("tls/ca.key").exists() {
-            return refuse("has a folder tls without an authority's ca.key; move it away");
+            return refuse("has a folder tls without a ca.key; move it away");
         }
         match (&options.config, exists) {
             (Some(_), true) => return refuse("has a configuration of its own; leave out --config"),

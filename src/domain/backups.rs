@@ -138,7 +138,7 @@ impl Ledger {
         codec::decode(Kind::BackupLedger, &record.value).map(Some).map_err(corrupt)
     }
 
-    /// The task that is due now. One in `trial_every` backups is restored on trial (0: none).
+    /// The task that is due now. One in `trial_every` backups is test-restored (0: none).
     pub fn due(&self, now_ms: u64, trial_every: u64) -> Option<Due> {
         let is_backing_off = self.failed.as_ref().is_some_and(|failed| {
             let backoff_ms = INITIAL_BACKOFF_MS.saturating_mul(1 << (failed.times.clamp(1, 20) - 1));

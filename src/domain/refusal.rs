@@ -87,7 +87,7 @@ pub(crate) fn describe_key(key: &Key) -> String {
             "the content of a large message".into()
         }
         keyspace::RETENTION | keyspace::DOCUMENT_RETENTION => "a retention rule".into(),
-        keyspace::DEDUP_KEYS => "a key against duplicates".into(),
+        keyspace::DEDUP_KEYS => "a deduplication key".into(),
         keyspace::FEATURES => "the feature level of the cluster".into(),
         keyspace::LEASE_LOADS => "the number of keys of a lease".into(),
         keyspace::SECURITY => "a role, grant or quota".into(),

@@ -44,7 +44,7 @@ impl ResponseBudget {
         self.remaining = self.remaining.checked_sub(found.encoded_len() + KEY_OVERHEAD_BYTES).ok_or_else(|| {
             self.was_too_small = true;
             let max = self.max >> 20;
-            Error::Refused(format!("the answer would have more than {max} MiB; ask for fewer keys, with a limit"))
+            Error::Refused(format!("the response would have more than {max} MiB; ask for fewer keys, with a limit"))
         })?;
         Ok(())
     }

@@ -163,6 +163,6 @@ fn a_certificate_of_another_cluster_is_not_renewed() {
     fs::copy(initialised().path().join("admin.crt"), directory.path().join("stray.crt")).unwrap();
     let before = contents(directory.path());
     let (code, _, stderr) = security(directory.path(), &["renew", "DIR"]);
-    assert!(code == 1 && stderr.contains("cannot renew stray.crt: no trusted authority has signed it"), "{stderr}");
+    assert!(code == 1 && stderr.contains("cannot renew stray.crt: no trusted CA has signed it"), "{stderr}");
     assert_eq!(contents(directory.path()), before);
 }

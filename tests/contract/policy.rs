@@ -506,7 +506,7 @@ async fn quotas_bound_calls_and_what_a_service_holds() {
             break;
         }
     }
-    assert!(refused.unwrap().contains("service/billing may make at most 1 calls a second"));
+    assert!(refused.unwrap().contains("service/billing may make at most 1 requests per second"));
     assert!(bills.get("1").await.is_ok());
     admin.policy().delete_quota("service/billing").await.unwrap();
     assert_eq!(admin.policy().quotas().await.unwrap().len(), 1);

@@ -136,7 +136,7 @@ pub(crate) struct Decoded(DynamicMessage);
 impl Decoded {
     pub(crate) fn new(descriptor: MessageDescriptor, encoded: Bytes) -> Result<Self> {
         let decoded = DynamicMessage::decode(descriptor, encoded);
-        decoded.map(Self).map_err(|error| Error::Unexpected(format!("the answer cannot be read: {error}")))
+        decoded.map(Self).map_err(|error| Error::Unexpected(format!("the response cannot be read: {error}")))
     }
 
     /// Converts a value of the generated message type `name`.

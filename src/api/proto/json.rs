@@ -60,7 +60,7 @@ pub fn to_protobuf(descriptor: MessageDescriptor, json: &[u8]) -> Result<Bytes> 
 ///
 /// Errors: `Unexpected` if the bytes are not such a message.
 pub fn from_protobuf(descriptor: MessageDescriptor, message: Bytes) -> Result<Vec<u8>> {
-    let unreadable = |error: &dyn std::error::Error| Error::Unexpected(format!("the answer cannot be read: {error}"));
+    let unreadable = |error: &dyn std::error::Error| Error::Unexpected(format!("the response cannot be read: {error}"));
     let mut json = serde_json::Serializer::new(Vec::with_capacity(2 * message.len()));
     let message = DynamicMessage::decode(descriptor, message).map_err(|error| unreadable(&error))?;
     let options = SerializeOptions::new().skip_default_fields(false);

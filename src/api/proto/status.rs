@@ -177,7 +177,7 @@ pub fn is_endpoint_error(error: &Error) -> bool {
 
 /// The error for a client that connects in plain text to a node that requires TLS.
 pub fn speaks_tls() -> Error {
-    Error::invalid(ENDPOINT, "", "the node speaks TLS: give the certificate of the cluster's authority (--ca)")
+    Error::invalid(ENDPOINT, "", "the node speaks TLS: pass the cluster's CA certificate (--ca)")
 }
 
 /// The error for a client that calls a node's peer address.
@@ -341,7 +341,7 @@ fn from_lost_connection(error: &(dyn std::error::Error + 'static)) -> Option<Err
     // To h2 an answer in HTTP/1 is a frame that is too long. A damaged frame looks the same, so the outcome stays unknown.
     if text.contains("FRAME_SIZE_ERROR") {
         let advice = format!("if this is a node's HTTP address, {CALL_CLIENT_ADDRESS}");
-        return Some(Error::Unknown(format!("the answer is not HTTP/2; {advice}")));
+        return Some(Error::Unknown(format!("the response is not HTTP/2; {advice}")));
     }
     let (_, alert) = text.split_once("received fatal alert: ")?;
     let alert = alert.split(|char: char| !char.is_alphanumeric()).next()?;

@@ -145,7 +145,7 @@ fn latency_panel(svg: &mut String, slots: &[Slot], x: impl Fn(usize) -> f64) {
 
 fn count_panel(svg: &mut String, slots: &[Slot], x: impl Fn(usize) -> f64) {
     let top = TOP + PANEL + GAP;
-    frame(svg, top, "calls a second: succeeded (green), failed or unknown (red)");
+    frame(svg, top, "requests per second: succeeded (green), failed or unknown (red)");
     let most = slots.iter().map(|slot| slot.latencies_ns.len() + slot.failed).max().unwrap_or(1).max(1);
     let each_second = 1_000_000_000 / SLOT_NS;
     let _ = writeln!(

@@ -184,7 +184,7 @@ impl Documents {
         let mut flaws: Vec<String> = jobs
             .iter()
             .filter(|job| !written.contains_key(&job.revision))
-            .map(|job| format!("not written down: job {} at revision {}", job.id, job.revision))
+            .map(|job| format!("not audited: job {} at revision {}", job.id, job.revision))
             .collect();
         let writes = jobs.iter().map(|job| job.version).sum::<u64>();
         let audited = written.values().sum::<u64>();

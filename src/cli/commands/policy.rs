@@ -145,7 +145,7 @@ impl QuotaCommand {
                     let Quota { of, calls_per_second, max_documents, max_bytes } = quota;
                     vec![of.clone(), bound((*calls_per_second).into()), bound(*max_documents), bound(*max_bytes)]
                 };
-                let columns = ["of", "calls a second", "documents", "bytes"];
+                let columns = ["of", "requests per second", "documents", "bytes"];
                 out.answer(&Json::from(quotas.iter().map(object).collect::<Vec<_>>()), || match quotas.is_empty() {
                     true => "none".into(),
                     false => output::table(&columns, quotas.iter().map(row)),

@@ -62,7 +62,7 @@ fn text(WhoAmI { identity, held }: &WhoAmI) -> String {
 fn credential(Identity { method, issuer, .. }: &Identity) -> String {
     match method {
         Method::None => "nothing: the node runs without TLS".into(),
-        Method::Certificate => "a certificate of the cluster's authority".into(),
+        Method::Certificate => "a certificate from the cluster's CA".into(),
         Method::Spiffe => format!("a SPIFFE certificate of the trust domain {issuer}"),
         Method::Token => "a token in tokens.toml".into(),
         Method::Jwt => format!("a token of {issuer}"),

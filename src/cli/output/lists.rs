@@ -100,7 +100,7 @@ impl TableFormat {
     /// Prints the list in an answer, and says on standard error what it lacks.
     pub(super) fn print(self, out: &Output, answer: &Value) -> Result<(), Failure> {
         let items = answer.pointer(self.list_pointer).and_then(Value::as_array);
-        let items = items.ok_or_else(|| Failure::usage("this answer is not a list: leave out --csv and --tsv"))?;
+        let items = items.ok_or_else(|| Failure::usage("this result is not a list: leave out --csv and --tsv"))?;
         let has_bare_values = self.list_pointer == "/values";
         let writer = Writer::new(self.dialect);
         let mut printer =

@@ -143,7 +143,7 @@ impl Kv {
 
     /// Reads up to 1,000 values at one revision. Returns the values that exist, and the keys of those that do not.
     ///
-    /// Errors: `InvalidArgument` if there are too many keys, or the values are too large for one answer (3 MiB in total).
+    /// Errors: `InvalidArgument` if there are too many keys, or the values are too large for one response (3 MiB in total).
     pub async fn get_many(&self, keys: Vec<String>) -> Result<(Vec<Entry>, Vec<String>)> {
         self.storage.get_many(keys, GetManyOptions { include_metadata: true, ..self.name().into() }).await
     }

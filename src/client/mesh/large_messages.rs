@@ -111,7 +111,7 @@ impl Messages {
         let (mut frames, connection) =
             Call::new(client, "read_large_message", client.read_preference()).run(&request).await?;
         let first = next_frame(client, &connection, &mut frames, opened_at).await?;
-        let (header, mut message) = large::first_frame(first.ok_or_else(|| interrupted("the node sent no answer"))?)?;
+        let (header, mut message) = large::first_frame(first.ok_or_else(|| interrupted("the node sent no response"))?)?;
         client.shared.observe_revision(header.revision);
         let content = message.value.large.ok_or_else(|| Error::Unexpected("a stream of an unknown length".into()))?;
         if content.size <= limits::VALUE_BYTES as u64 {
@@ -235,8 +235,10 @@ async fn await_upload<T>(
         if last_progress.elapsed() >= stall_timeout || last_alive.elapsed() >= timeout {
             // With a source the status counts as an unanswered call, so another attempt finds out whether the message was
             // stored.
-            let text =
-                format!("the node took no chunk and gave no answer for {} ms", last_progress.elapsed().as_millis());
+            let text = format!(
+                "the node accepted no chunk and sent no response for {} ms",
+                last_progress.elapsed().as_millis()
+            );
             let error = Error::Unknown(text);
             let mut status = Status::from(error.clone());
             status.set_source(Arc::new(error));

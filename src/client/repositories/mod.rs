@@ -231,7 +231,9 @@ impl Registry {
     async fn fetch_one<T: DeserializeOwned>(&self, question: Question) -> Result<T> {
         let items = self.calls.ask(question).await?.items;
         parse_item(
-            items.first().ok_or_else(|| Error::Unexpected("the answer does not contain the requested item".into()))?,
+            items
+                .first()
+                .ok_or_else(|| Error::Unexpected("the response does not contain the requested item".into()))?,
         )
     }
 
@@ -266,7 +268,7 @@ impl Registry {
 
 fn parse_item<T: DeserializeOwned>(json: &str) -> Result<T> {
     serde_json::from_str(json)
-        .map_err(|error| Error::Unexpected(format!("the answer of the registry cannot be read: {error}")))
+        .map_err(|error| Error::Unexpected(format!("the response of the registry cannot be read: {error}")))
 }
 
 /// Converts `NotFound` to `None`.

@@ -1,6 +1,6 @@
 //! A full scan: reads all values of a namespace from the snapshot of one revision, in parts.
 //!
-//! It lists a page of keys, and then reads their values at the revision of the list. How many values fit into one answer is
+//! It lists a page of keys, and then reads their values at the revision of the list. How many values fit into one response is
 //! found by trying: a part that is too large is halved, and after each success the next part is twice as large.
 
 use std::collections::{BTreeMap, VecDeque};

@@ -102,7 +102,7 @@ impl PendingWrite<'_> {
 impl Drop for PendingWrite<'_> {
     fn drop(&mut self) {
         if let Some(transaction) = self.transaction.take() {
-            self.fail(transaction, "it was cancelled before its answer came");
+            self.fail(transaction, "it was cancelled before its response arrived");
         }
     }
 }

@@ -624,7 +624,7 @@ impl OpenTransaction {
     async fn read_first<R: Read>(&self, request: R) -> Result<(u64, Option<R::Response>)> {
         let client = &self.shared.client;
         let options = v1::ReadOptions { keep: true, ..client.mode.into() };
-        let no_revision = || Error::Unexpected("the answer to a read names no revision".into());
+        let no_revision = || Error::Unexpected("the response to a read names no revision".into());
         match client.read_from(Preference::Leader, options, request).await {
             Ok(response) => Ok((R::revision(&response).ok_or_else(no_revision)?, Some(response))),
             Err(Error::NotFound { .. }) => {

@@ -223,7 +223,7 @@ impl<'a> Call<'a> {
             // tonic has the same timeout, so either of the two may fire first.
             Some(Err(_)) | None => {
                 endpoint.record_failure();
-                let reason = format!("it did not answer within {} ms", started_at.elapsed().as_millis());
+                let reason = format!("it did not respond within {} ms", started_at.elapsed().as_millis());
                 (Error::Unknown(reason), FailureKind::TimedOut)
             }
         };

@@ -119,7 +119,7 @@ mod tests {
         let mut failed = FailedAttempts::default();
         assert!(failed.is_empty());
         let no_leader = Error::Unavailable { reason: "no leader is known".into(), leader: None };
-        let silent = Error::Unknown("it did not answer within 500 ms".into());
+        let silent = Error::Unknown("it did not respond within 500 ms".into());
         failed.record("a:1", &no_leader, FailureKind::Rejected);
         failed.record("b:1", &silent, FailureKind::TimedOut);
         failed.record("a:1", &silent, FailureKind::TimedOut);
@@ -127,7 +127,7 @@ mod tests {
         assert_eq!((failed.count_at("a:1"), failed.count_at("b:1"), failed.count_at("c:1")), (2, 1, 0));
         assert_eq!(
             failed.to_string(),
-            "a:1: it did not answer within 500 ms, before that: no leader is known (2 times); b:1: it did not answer \
+            "a:1: it did not respond within 500 ms, before that: no leader is known (2 times); b:1: it did not answer \
              within 500 ms"
         );
     }
@@ -137,7 +137,10 @@ mod tests {
         let mut failed = FailedAttempts::default();
         failed.record("a:1", &Error::Unknown("connection refused".into()), FailureKind::Disconnected);
         assert_eq!(failed.to_string(), "a:1: connection refused");
-        failed.record("a:1", &Error::Unknown("it did not answer within 4 ms".into()), FailureKind::TimedOut);
-        assert_eq!(failed.to_string(), "a:1: it did not answer within 4 ms, before that: connection refused (2 times)");
+        failed.record("a:1", &Error::Unknown("it did not respond within 4 ms".into()), FailureKind::TimedOut);
+        assert_eq!(
+            failed.to_string(),
+            "a:1: it did not respond within 4 ms, before that: connection refused (2 times)"
+        );
     }
 }

@@ -77,7 +77,7 @@ impl Session {
     /// Takes a sequence number for a call. Waits while too many are unanswered.
     pub(crate) async fn next_sequence(&self, client: &Client, call: &Call<'_>) -> Result<SequenceGuard> {
         let deadline = call.deadline();
-        let deadline_exceeded = |_| call.deadline_exceeded("waiting for a place in the session");
+        let deadline_exceeded = |_| call.deadline_exceeded("waiting for a slot in the session");
         loop {
             let open = lock(&self.open).clone();
             if let Some(open) = open {

@@ -76,5 +76,5 @@ pub(super) fn encode_field(number: u32, message: &impl Message) -> Vec<u8> {
 
 /// Decodes a response. Fields that `M` does not have are skipped.
 pub(super) fn decode<M: Message + Default>(response: Bytes) -> Result<M> {
-    M::decode(response).map_err(|error| Error::Unexpected(format!("the answer cannot be read: {error}")))
+    M::decode(response).map_err(|error| Error::Unexpected(format!("the response cannot be read: {error}")))
 }

@@ -108,7 +108,7 @@ async fn connect(
         }
         None => {
             endpoint.record_failure();
-            Err(Error::Unknown(format!("it did not answer within {} ms", started_at.elapsed().as_millis())))
+            Err(Error::Unknown(format!("it did not respond within {} ms", started_at.elapsed().as_millis())))
         }
     }
 }

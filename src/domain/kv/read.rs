@@ -146,7 +146,7 @@ fn as_of_revision(view: &View, namespace: &Namespace, key: &Key, revision: u64) 
     Ok(None)
 }
 
-/// The stored versions of a value, newest first, from before revision `before` if given. If they do not fit into one answer, also
+/// The stored versions of a value, newest first, from before revision `before` if given. If they do not fit into one response, also
 /// returns where to continue. Errors: `InvalidArgument`; `NotFound` if there is no version at all.
 pub fn history(
     view: &View,
@@ -224,7 +224,7 @@ pub fn get_many(
         bytes += entry.key.len() + entry.value.len() + entry.metadata.attributes.as_ref().map_or(0, String::len);
         if bytes > limits::MANY_BYTES {
             let max = limits::MANY_BYTES >> 20;
-            let rule = format!("their values are too large for one answer, which holds {max} MiB; ask for fewer");
+            let rule = format!("their values are too large for one response, which holds {max} MiB; ask for fewer");
             return Err(Error::invalid("keys", "", rule));
         }
         entries.push(entry);

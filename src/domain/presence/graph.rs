@@ -87,7 +87,7 @@ pub fn paths(view: &View, from: &str, to: &[String], options: &PathOptions) -> R
             None => return Err(item::missing(ItemKind::Node, name)),
         }
         if bytes > limits::ANSWER_BYTES {
-            let rule = "must name fewer destinations: their paths do not fit into one answer";
+            let rule = "must name fewer destinations: their paths do not fit into one response";
             return Err(Error::invalid("to", "", rule));
         }
     }

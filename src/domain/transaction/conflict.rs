@@ -116,7 +116,9 @@ impl Names {
             | Compare::Exists { key, .. }
             | Compare::Value { key, .. }
             | Compare::HasEntry { key, .. } => self.describe_key(key),
-            Compare::QueueLength { queue, .. } => format!("the room in the mailbox {}", String::from_utf8_lossy(queue)),
+            Compare::QueueLength { queue, .. } => {
+                format!("the free capacity of the mailbox {}", String::from_utf8_lossy(queue))
+            }
             Compare::Unchanged { start, end, since, .. } => match first_written_since(view, start, end, *since)? {
                 Some(key) => self.describe_key(&key),
                 None => format!("the list of {}", self.describe_scope(start.scope())),

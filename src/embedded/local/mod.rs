@@ -211,7 +211,7 @@ impl Local {
         let outcome = self.queue.push(proposal)?;
         match tokio::time::timeout_at(deadline, outcome).await {
             Ok(Ok(outcome)) => outcome,
-            Ok(Err(_)) => Err(Error::Unknown("the store stopped before it answered".into())),
+            Ok(Err(_)) => Err(Error::Unknown("the store stopped before it responded".into())),
             Err(_) => Err(Error::DeadlineExceeded {
                 deadline_ms: u64::try_from(budget.as_millis()).unwrap_or(u64::MAX),
                 waiting_for: "the write to reach the disk".into(),

@@ -384,7 +384,7 @@ impl Running {
     pub async fn hand_over(&self) {
         let shared = &self.node.shared;
         if let Some(to) = shared.consensus.voter_to_lead(|id| id != shared.node_id).await {
-            tracing::info!(to, "handing over the lead");
+            tracing::info!(to, "transferring leadership");
             shared.consensus.hand_over(to).await;
         }
     }

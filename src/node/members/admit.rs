@@ -61,7 +61,7 @@ impl Admission for Node {
                 node.check_leads()?;
                 node.admit(AdmitRequest { newcomer, request: 0, by, invite: None }).await
             });
-            let stopped = |_| Error::Unknown("the node stopped before it answered".into());
+            let stopped = |_| Error::Unknown("the node stopped before it responded".into());
             task.await.map_err(stopped)??;
             self.shared.cluster().map(Joined::Cluster).ok_or_else(no_cluster)
         })

@@ -190,7 +190,7 @@ impl Node {
                 let rule = "no other voter answers that could become leader, or it is too far behind";
                 return Err(Error::Refused(rule.into()));
             };
-            tracing::info!(to, "handing over the lead, as requested");
+            tracing::info!(to, "transferring leadership, as requested");
             node.shared.consensus.hand_over(to).await;
             // Wait for the new leader, so that the response can name it.
             node.shared.consensus.leader_known().await;
@@ -229,7 +229,7 @@ impl Node {
         });
         match tokio::time::timeout_at(deadline, done).await {
             Ok(Ok(done)) => done,
-            Ok(Err(_)) => Err(Error::Unknown("the node stopped before it answered".into())),
+            Ok(Err(_)) => Err(Error::Unknown("the node stopped before it responded".into())),
             Err(_) => Err(Error::DeadlineExceeded {
                 deadline_ms: u64::try_from(budget.as_millis()).unwrap_or(u64::MAX),
                 waiting_for: "the change of the membership to be committed".into(),
@@ -313,7 +313,7 @@ impl Node {
         let answering = self.reachable_voters(members, None).await;
         let to = self.shared.consensus.voter_to_lead(|id| id != own && answering.contains(&id)).await;
         if let Some(to) = to {
-            tracing::info!(to, "handing over the lead before being removed");
+            tracing::info!(to, "transferring leadership before being removed");
             self.shared.consensus.hand_over(to).await;
         }
         let leader = match self.leadership() {
@@ -321,7 +321,7 @@ impl Node {
             _ => to.and_then(|to| members.all.get(&to)).map(|member| member.client_address.clone()),
         };
         let reason = match to {
-            Some(_) => format!("node {own} is leader, and hands over the lead before it is removed"),
+            Some(_) => format!("node {own} is leader, and transfers leadership before it is removed"),
             None => format!("node {own} is leader, and no other voter answers that is up to date and could take over"),
         };
         Error::Unavailable { reason, leader }

@@ -60,7 +60,7 @@ impl Node {
         let node = *node;
         // In a task of its own, since whoever asked may be gone before it is done.
         let recording = tokio::spawn(async move { leader.record_move(node, moved).await });
-        recording.await.map_err(|_| Error::Unknown("the node stopped before it answered".into()))??;
+        recording.await.map_err(|_| Error::Unknown("the node stopped before it responded".into()))??;
         Ok(Some(Joined::Cluster(cluster)))
     }
 

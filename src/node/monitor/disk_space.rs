@@ -163,7 +163,7 @@ pub(crate) fn measure(shared: &Shared) {
     }
     let path = space.path().display();
     match room.level {
-        Level::Ample => tracing::info!(%path, "there is room on the disk again: {room}"),
+        Level::Ample => tracing::info!(%path, "the disk has free space again: {room}"),
         Level::Short => tracing::warn!(%path, "short of disk space: {room}"),
         Level::Full => tracing::error!(%path, "the disk is full: {room}; this node accepts no more entries"),
     }
@@ -213,7 +213,7 @@ pub(crate) async fn enforce_on_leader(shared: Arc<Shared>) {
         }
         shared.write_refusal.store(refusal.map(Arc::new));
         if let Some(to) = transfer_target(&status, own, space.level(), &others) {
-            tracing::info!(to, "short of disk space: handing over the lead");
+            tracing::info!(to, "short of disk space: transferring leadership");
             shared.consensus.hand_over(to).await;
         }
     }
@@ -224,7 +224,7 @@ fn log_level_changes(known: &mut BTreeMap<NodeId, Level>, others: &BTreeMap<Node
         let before = known.insert(*node, room.level).unwrap_or_default();
         match room.level {
             level if level == before => {}
-            Level::Ample => tracing::info!(node, "a follower has room on its disk again: {room}"),
+            Level::Ample => tracing::info!(node, "a follower has free disk space again: {room}"),
             _ => tracing::warn!(node, "a follower is short of disk space: {room}"),
         }
     }
@@ -307,7 +307,7 @@ impl Shared {
         let space = self.network.space();
         let status = self.consensus.status().unwrap_or_default();
         if transfer_target(&status, self.node_id, space.level(), &space.others()).is_some() {
-            let reason = format!("{reason}, and hands over the lead; try another node");
+            let reason = format!("{reason}, and transfers leadership; try another node");
             return Err(Error::Unavailable { reason, leader: None });
         }
         let consequence =

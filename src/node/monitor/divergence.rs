@@ -126,7 +126,7 @@ pub(crate) async fn rebuild_if_diverged(shared: Arc<Shared>, storage: PathBuf) {
     if matches!(shared.consensus.leadership(), Leadership::Me { .. }) {
         let agreeing = shared.divergence.agreeing.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some(to) = agreeing.into_iter().find(|id| *id != shared.node_id) {
-            tracing::info!(to, "handing over the lead");
+            tracing::info!(to, "transferring leadership");
             shared.consensus.hand_over(to).await;
         }
     }

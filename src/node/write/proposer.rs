@@ -196,7 +196,7 @@ impl Proposer {
                 Error::Unavailable { reason: "the node is stopping".into(), leader: None }
             }
         })?;
-        answer.await.unwrap_or_else(|_| Err(Error::Unknown("the node stopped before it answered".into())))
+        answer.await.unwrap_or_else(|_| Err(Error::Unknown("the node stopped before it responded".into())))
     }
 }
 

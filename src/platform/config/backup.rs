@@ -21,11 +21,11 @@ pub struct Backup {
     pub keep_daily: usize,
     /// The last backup of each of this many months is kept.
     pub keep_monthly: usize,
-    /// After this many backups one is restored on trial; 0: never.
+    /// After this many backups one is test-restored; 0: never.
     pub trial_every: u64,
     /// The public keys for which backups are encrypted; if there are none they are not.
     pub recipients: Vec<String>,
-    /// A file with a private key, with which encrypted backups are restored on trial.
+    /// A file with a private key, with which encrypted backups are test-restored.
     pub identity: Option<PathBuf>,
 }
 

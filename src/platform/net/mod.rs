@@ -184,7 +184,7 @@ impl Connected for Io {
 impl AsyncRead for Io {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.cut.as_mut().is_some_and(|cut| cut.poll_unpin(cx).is_ready()) {
-            let why = "the authority of the other end's certificate was removed";
+            let why = "the CA of the peer's certificate was removed";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, why)));
         }
         let before = buffer.filled().len();

@@ -1,4 +1,4 @@
-//! Detects slow consumers: connections whose other end does not read its answers.
+//! Detects slow consumers: connections whose other end does not read its responses.
 //!
 //! Such answers stay in memory. TCP does not show this: an HTTP/2 client may read the connection and answer pings, and still
 //! never open the flow control window of a call. So whoever hands out pieces of answers records here when each was handed out and

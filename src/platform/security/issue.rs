@@ -72,18 +72,18 @@ impl Authority {
 
     /// Opens the authority among those in `cert` that has this key. Errors: the files are not a certificate and key of an authority.
     pub fn open(cert: &str, key: &str) -> Result<Self, String> {
-        check_unencrypted(key.as_bytes()).map_err(|rule| format!("the authority's key {rule}"))?;
-        let key = KeyPair::from_pem(key).map_err(|error| format!("the authority's key cannot be used: {error}"))?;
+        check_unencrypted(key.as_bytes()).map_err(|rule| format!("the CA key {rule}"))?;
+        let key = KeyPair::from_pem(key).map_err(|error| format!("the CA key cannot be used: {error}"))?;
         let trusted = CertificateDer::pem_slice_iter(cert.as_bytes())
             .collect::<Result<Vec<_>, _>>()
-            .map_err(|error| format!("the authority's certificate is not PEM: {error}"))?;
+            .map_err(|error| format!("the CA certificate is not PEM: {error}"))?;
         let own = key.subject_public_key_info();
         let is_ours = |der: &&CertificateDer<'_>| {
             parse_x509_certificate(der)
                 .is_ok_and(|(_, parsed)| parsed.is_ca() && parsed.public_key().raw == own.as_slice())
         };
         let Some(der) = trusted.iter().find(is_ours).cloned() else {
-            return Err("this is not the certificate of an authority, or the key does not belong to it".into());
+            return Err("this is not a CA certificate, or the key does not belong to it".into());
         };
         let until_ms = certified(&der).until_ms;
         let issuer = Issuer::from_ca_cert_der(&der, key).map_err(|error| failed(&error))?;
@@ -124,7 +124,7 @@ impl Authority {
     pub fn renew(&self, cert: &str, now_ms: u64, lifetime: Duration) -> Result<Issued, String> {
         let der = CertificateDer::from_pem_slice(cert.as_bytes()).map_err(|_| "it is not a certificate in PEM")?;
         if !self.trusted.iter().any(|authority| is_signed_by(&der, authority)) {
-            return Err("no trusted authority has signed it".into());
+            return Err("no trusted CA has signed it".into());
         }
         match certified(&der).name.parse().map_err(|_| "it names nobody")? {
             Principal::Node(id) => self.node(id, &hosts_of(&der), now_ms, lifetime),
@@ -145,7 +145,7 @@ impl Authority {
 
     fn params(&self, principal: &Principal, now_ms: u64, lifetime: Duration) -> Result<CertificateParams, String> {
         if self.until_ms <= now_ms {
-            return Err("the authority has expired: create a new one".into());
+            return Err("the CA has expired: create a new one".into());
         }
         let mut params = params(&principal.to_string(), now_ms, lifetime, self.until_ms)?;
         let name = format!("{SCHEME}{principal}");

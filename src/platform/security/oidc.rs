@@ -146,7 +146,7 @@ impl RelyingParty {
         if let Some(error) = &answer.error {
             return Err(self.refusal(error, answer.error_description.as_deref()));
         }
-        answer.id_token.ok_or_else(|| failed(format!("its answer ({status}) has no id_token")))
+        answer.id_token.ok_or_else(|| failed(format!("its response ({status}) has no id_token")))
     }
 
     fn permit(&self) -> Result<SemaphorePermit<'_>> {

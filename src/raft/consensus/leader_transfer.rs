@@ -44,7 +44,7 @@ impl Consensus {
         };
         if self.raft().wait(Some(TRANSFER_TIMEOUT)).metrics(replaced, "leadership handed over").await.is_err() {
             // No warning: the successor may be stopping, too, as when the whole cluster is shut down.
-            tracing::info!(to, "the lead was not taken over in time");
+            tracing::info!(to, "the leadership transfer timed out");
         }
     }
 

@@ -115,7 +115,7 @@ impl Consensus {
 fn change_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Error {
     let unavailable = |reason: String| Error::Unavailable { reason, leader: None };
     match error {
-        RaftError::Fatal(Fatal::Stopped) => Error::Unknown("the node stopped before it answered".into()),
+        RaftError::Fatal(Fatal::Stopped) => Error::Unknown("the node stopped before it responded".into()),
         RaftError::Fatal(fatal) => Error::Unknown(format!("the node is stopping: {fatal}")),
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => not_leading(Some(&forward)),
         RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => {

@@ -230,7 +230,7 @@ impl Consensus {
     /// Appends an entry, if this node still leads in `term`. Returns the entry's position and the outcomes of its proposals,
     /// once it is applied here.
     pub async fn submit(&self, batch: Bytes, term: u64) -> Result<(Position, Vec<Outcome>), Error> {
-        let stopped = |_| Error::Unknown("the node stopped before it answered".into());
+        let stopped = |_| Error::Unknown("the node stopped before it responded".into());
         let (responder, answer) = OneshotResponder::new_pair();
         self.raft
             .write(Command(batch))

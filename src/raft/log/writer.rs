@@ -116,7 +116,7 @@ impl Writer {
             // Whoever closes the log waits until the queue is written, and would wait for ever on a full disk.
             Err(fault) if fault.is_full() && !self.shared.state().is_closing() => {
                 if !mem::replace(&mut self.disk_full, true) {
-                    tracing::error!(%fault, "the log accepts no entries until there is room on the disk");
+                    tracing::error!(%fault, "the log accepts no entries until the disk has free space");
                 }
                 return Ok(Step::WaitFor(DISK_FULL_RETRY));
             }

@@ -245,7 +245,7 @@ impl Watchdog {
         for to in able {
             self.consensus.give_up_lease(term);
             if self.peers.request_takeover(to, term, MIN_RPC_TIMEOUT).await {
-                return tracing::warn!(to, "handing over the lead: {reason}");
+                return tracing::warn!(to, "transferring leadership: {reason}");
             }
         }
     }

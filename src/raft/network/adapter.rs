@@ -272,7 +272,7 @@ impl<D> PeerConnection<D> {
         opened.map_err(|error| {
             self.discard_connection(lane);
             self.note_failed_append(lane);
-            unreachable(format_args!("malformed answer: {error}"))
+            unreachable(format_args!("malformed response: {error}"))
         })
     }
 

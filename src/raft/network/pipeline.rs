@@ -163,7 +163,7 @@ async fn unless_overdue<T>(
     tokio::select! {
         biased;
         () = log.until_overdue(matched.map_or(0, |matched| matched.index) + 1) => {
-            Err(unreachable("it lags by more log than this node has room for, and will get a snapshot"))
+            Err(unreachable("it lags by more log than this node has disk space for, and will get a snapshot"))
         }
         result = work => result,
     }

@@ -45,7 +45,7 @@ impl Peers {
             _ => self.note_failure(leader, Lane::Forward),
         }
         let Frame { envelope, call: answered } =
-            answer.map_err(|_| unanswered(&format_args!("no answer within {timeout:?}")))??.into_inner();
+            answer.map_err(|_| unanswered(&format_args!("no response within {timeout:?}")))??.into_inner();
         let decoded = wire::answers(call, answered).and_then(|()| wire::open_written(&envelope));
         decoded.map_err(|error| {
             self.discard_connection(leader, Lane::Forward);
@@ -103,7 +103,7 @@ impl Peers {
             Ok(Err(status)) => self.note_status(leader, Lane::Liveness, status),
             Err(_) => self.note_failure(leader, Lane::Liveness),
         }
-        let answer = answer.map_err(|_| unavailable(&format_args!("no answer within {timeout:?}")))?;
+        let answer = answer.map_err(|_| unavailable(&format_args!("no response within {timeout:?}")))?;
         let answer = answer.map_err(|status| unavailable(&status_text(&status)))?;
         wire::open_read_index(call, answer.into_inner()).map_err(|error| {
             self.discard_connection(leader, Lane::Liveness);

@@ -60,7 +60,7 @@ impl Location {
     pub fn open(disk: &Arc<dyn Disk>, text: &str) -> Result<Self, Fault> {
         // The options are left out of messages, since they may contain a secret.
         let redacted = text.split_once('?').map_or(text, |(place, _)| place);
-        let unusable = |error: &dyn fmt::Display| Fault::new(format!("{redacted} is not a place for backups: {error}"));
+        let unusable = |error: &dyn fmt::Display| Fault::new(format!("{redacted} is not a backup location: {error}"));
         match text.split_once("://") {
             None => Self::directory(disk, Path::new(text)),
             Some(("file", path)) if path.starts_with('/') => {

@@ -301,7 +301,10 @@ impl Schedule {
         if disk.free < required {
             let free = disk.free >> 20;
             let required = required >> 20;
-            let text = format!("node {} has no room to try: {free} MiB are free, {required} MiB are wanted", node.id());
+            let text = format!(
+                "node {} has no disk space for a test restore: {free} MiB are free, {required} MiB are needed",
+                node.id()
+            );
             return Err(Fault::new(text));
         }
         let environment = self.environment.clone();

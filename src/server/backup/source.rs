@@ -44,7 +44,9 @@ pub async fn find_of_cluster(disk: &Arc<dyn Disk>, text: &str, cluster: Option<&
     let is_place =
         if is_url { !path.ends_with(description::DATA_EXTENSION) } else { is_directory(disk, Path::new(text)) };
     if cluster.is_some() && !is_place {
-        return Err(Fault::new(format!("--cluster chooses among the backups of a place, but {path} is not a place")));
+        return Err(Fault::new(format!(
+            "--cluster chooses among the backups in a location, but {path} is not a location"
+        )));
     }
     let (place, name) = match path.rsplit_once('/') {
         _ if is_place => {

@@ -124,7 +124,7 @@ impl CallMetrics {
     pub(crate) fn write(&self, text: &mut Text) {
         let by_method =
             || self.by_method.iter().map(|(path, counters)| (method(path), counters)).chain([(OTHER, &self.other)]);
-        text.head("calls_total", "counter", "Calls of clients, by method and how they ended.");
+        text.head("calls_total", "counter", "Client requests, by method and status code.");
         for (method, counters) in by_method() {
             for (code, counter) in counters.codes.iter().enumerate() {
                 let count = counter.load(Relaxed);
@@ -136,19 +136,20 @@ impl CallMetrics {
         }
         let calls = self.load_limits.calls() as u64;
         let unread = self.load_limits.unread_bytes() as u64;
-        text.metric("calls_under_way", "gauge", "Calls of clients whose answers are not made or not read.", calls);
-        text.metric("unread_bytes", "gauge", "Bytes of answers that are made and not read.", unread);
+        text.metric(
+            "calls_under_way",
+            "gauge",
+            "Client requests whose responses are not yet produced or not yet read.",
+            calls,
+        );
+        text.metric("unread_bytes", "gauge", "Bytes of responses that clients have not read yet.", unread);
         let reserved = self.load_limits.reserved_bytes() as u64;
-        text.metric("reserved_bytes", "gauge", "Memory that calls have reserved from their budget.", reserved);
-        text.head("call_seconds", "histogram", "How long calls of clients took.");
+        text.metric("reserved_bytes", "gauge", "Memory reserved by requests in flight.", reserved);
+        text.head("call_seconds", "histogram", "Latency of client requests.");
         for (method, counters) in by_method().filter(|(_, counters)| counters.times.count() > 0) {
             text.histogram("call_seconds", &format!("method=\"{method}\""), &counters.times);
         }
-        text.head(
-            "access_seconds",
-            "histogram",
-            "How long reads and writes of clients took, if the cluster was available.",
-        );
+        text.head("access_seconds", "histogram", "Latency of client reads and writes while the cluster was available.");
         text.histogram("access_seconds", "access=\"read\"", &self.reads);
         text.histogram("access_seconds", "access=\"write\"", &self.writes);
     }

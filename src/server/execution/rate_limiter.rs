@@ -15,7 +15,7 @@ const MAX_CALLERS: usize = 10_000;
 pub(super) struct RateLimiter(HashMap<Principal, Instant>);
 
 impl RateLimiter {
-    /// Counts a call of a principal that may make `rate` calls a second. A whole second's calls may come at once. Errors:
+    /// Counts a call of a principal that may make `rate` requests per second. A whole second's calls may come at once. Errors:
     /// `ResourceExhausted`.
     pub(super) fn admit(&mut self, principal: &Principal, rate: u32, now: Instant) -> Result<()> {
         if self.0.len() >= MAX_CALLERS {
@@ -27,7 +27,7 @@ impl RateLimiter {
         if backlog + interval > Duration::from_secs(1) {
             let wait = backlog + interval - Duration::from_secs(1);
             return Err(Error::ResourceExhausted {
-                reason: format!("{principal} may make at most {rate} calls a second on this node"),
+                reason: format!("{principal} may make at most {rate} requests per second on this node"),
                 retry_after_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).max(1),
             });
         }

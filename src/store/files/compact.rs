@@ -286,7 +286,7 @@ impl Compactor {
             Outcome::Finished => self.stall = None,
             Outcome::OutOfRoom { free_bytes } => {
                 if self.stall.replace(Stall { revision: base.revision(), free_bytes }).is_none() {
-                    tracing::warn!(free_mib = free_bytes >> 20, "a compaction is waiting for room on the disk");
+                    tracing::warn!(free_mib = free_bytes >> 20, "a compaction is waiting for disk space");
                 }
             }
         }

@@ -132,7 +132,7 @@ impl Merger {
             self.current = self.open(&set)?;
             let was_pending = self.shared.index_pending.swap(self.current.is_some(), Ordering::AcqRel);
             if self.current.is_none() && was_pending {
-                tracing::warn!("no room for the index: reading directly from the files until there is room");
+                tracing::warn!("no disk space for the index: reading directly from the files until space is freed");
             }
             return Ok(if self.current.is_some() { Step::Again } else { Step::WaitFor(BUILD_RETRY) });
         };

@@ -111,7 +111,7 @@ impl Index {
             return;
         }
         if fault.is_full() || self.engine.as_ref().is_some_and(|engine| engine.ran_out()) {
-            tracing::warn!(%fault, "no room for the index: reading directly from the files until there is room");
+            tracing::warn!(%fault, "no disk space for the index: reading directly from the files until space is freed");
         } else {
             tracing::warn!(%fault, "the index is damaged: reading directly from the files while it is rebuilt");
         }

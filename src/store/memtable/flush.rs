@@ -150,7 +150,7 @@ impl Worker for Flusher {
             Ok(Step::Wait) if release == Progress::Unfinished => Ok(Step::WaitFor(RELEASE_POLL)),
             Err(fault) if fault.is_full() => {
                 if !std::mem::replace(&mut self.disk_full, true) {
-                    tracing::warn!(%fault, "a flush is waiting for room on the disk");
+                    tracing::warn!(%fault, "a flush is waiting for disk space");
                 }
                 Ok(Step::WaitFor(DISK_FULL_RETRY))
             }

@@ -99,7 +99,7 @@ impl SpillFile {
         let SpillSpace { disk, directory, floor_bytes } = &self.space;
         let free = disk.unreserved_bytes(directory).map_err(|error| Fault::io("measuring", directory, &error))?;
         if free < floor_bytes.saturating_add(block.len() as u64) {
-            return Err(Fault::full(format!("{} has no room for a temporary file", directory.display())));
+            return Err(Fault::full(format!("{} has no space for a temporary file", directory.display())));
         }
         let file = match &state.file {
             Some(file) => Arc::clone(file),

@@ -295,7 +295,7 @@ async fn an_object_store_is_a_place_like_any_other() {
     let (code, _, error) = run_with(&["backup", "list", &format!("{place}&region=x")], &stranger).await;
     assert!(code == 1 && error.contains("cannot list s3://backups/of/the/mesh"), "{error}");
     let (code, _, error) = allowed(&["backup", "list", &bucket.place("of/../..")]).await;
-    assert!(code == 1 && error.contains("is not a place for backups"), "{error}");
+    assert!(code == 1 && error.contains("is not a backup location"), "{error}");
     let object = bucket.object(&format!("of/the/mesh/{}", plain["name"].as_str().unwrap()));
     let bytes = fs::read(&object).unwrap();
     fs::write(&object, &bytes[..bytes.len() - 1]).unwrap();
@@ -335,7 +335,7 @@ async fn a_place_with_backups_of_several_clusters_needs_a_choice() {
     );
     assert!(!data.exists());
     let one = format!("{place}{}", empty["name"].as_str().unwrap());
-    assert!(run(&["backup", "verify", &one, "--cluster", id]).2.contains("is not a place"));
+    assert!(run(&["backup", "verify", &one, "--cluster", id]).2.contains("is not a location"));
 
     let pruned = json(&["backup", "prune", &place, "--keep-daily", "0", "--keep-monthly", "0"]);
     assert_eq!(pruned["kept"], 2);

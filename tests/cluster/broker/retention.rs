@@ -147,7 +147,7 @@ async fn archives_stand_sealed_in_an_object_store() {
     cluster.start_all().await;
     let events = cluster.client().broker("shop").collection("events");
     events.declare(Declaration::new()).await.unwrap();
-    // Documents that do not fit into one answer, even compressed.
+    // Documents that do not fit into one response, even compressed.
     let chance =
         |n: u64| (0..40_000u64).map(move |at| format!("{:x}", (at + n).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 33));
     let documents =

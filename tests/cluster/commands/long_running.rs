@@ -55,7 +55,7 @@ async fn an_import_from_an_etcd_that_hangs_ends_at_its_timeout() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let import = ["etcd", "import", &silent.local_addr().unwrap().to_string(), "--timeout", "3s"];
     let output = start(&cluster, &import).wait_with_output().await.unwrap();
-    assert!(String::from_utf8_lossy(&output.stderr).contains("no answer within 3000 ms"), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("no response within 3000 ms"), "{output:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -29,7 +29,7 @@ async fn a_dash_is_a_pipe_or_is_refused() {
     for (script, code, part) in [
         ("m message store --id m --from a --to b content >/dev/null; m message get m --output -", 0, "content"),
         ("m broker declare a.b; m doc insert a.b '{}'; m audit export -", 0, "\"operation\":"),
-        ("m backup create - | m backup verify - --restore", 0, "standard input: intact, and restored on trial"),
+        ("m backup create - | m backup verify - --restore", 0, "standard input: intact, and test-restored"),
         (
             "m backup create - --recipient $(cat public) >sealed; cat sealed | m backup inspect - --identity private",
             0,

@@ -159,12 +159,12 @@ async fn a_leader_without_room_hands_over_and_writes_go_on() {
     let node = &cluster.nodes[first as usize - 1];
     assert_eq!(node.metric("disk_alarm").await, Some(1));
     assert!(node.metric("disk_free_bytes").await < node.metric("disk_needed_bytes").await);
-    assert!(node.log().contains("short of disk space: handing over the lead"), "{}", node.log());
+    assert!(node.log().contains("short of disk space: transferring leadership"), "{}", node.log());
     is_ready(&cluster).await;
 
     mount.relieve();
     status_where(&cluster, first, "the end of the alarm", |status| !short(status)).await;
-    assert!(node.log().contains("there is room on the disk again"), "{}", node.log());
+    assert!(node.log().contains("the disk has free space again"), "{}", node.log());
     assert_eq!(node.metric("disk_alarm").await, Some(0));
     let ledger = load.finish().await;
     prove(&cluster, &ledger, BYTES).await;

@@ -28,7 +28,7 @@ async fn a_rolling_restart_loses_and_refuses_nothing() {
         assert!(!log.contains("were still"), "calls or writes were cut off: {log}");
         if id == leader {
             handed_over += 1;
-            assert!(log.contains("handing over the lead"), "{log}");
+            assert!(log.contains("transferring leadership"), "{log}");
             assert_ne!(cluster.leader().await, id);
         }
         load.more(300).await;
@@ -51,7 +51,7 @@ async fn who_is_stopped_as_soon_as_it_leads_hands_the_lead_on() {
         client.cluster().transfer_leadership(next).await.unwrap();
         assert!(cluster.node(next).terminate().await.success());
         let log = cluster.node(next).log();
-        assert!(log.contains("handing over the lead"), "{log}");
+        assert!(log.contains("transferring leadership"), "{log}");
         cluster.node(next).start();
         cluster.node(next).ready().await;
     }

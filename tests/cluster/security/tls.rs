@@ -158,7 +158,7 @@ async fn whoever_is_known_is_served_and_nobody_else() {
         assert_eq!((code, stderr.as_str()), (0, ""), "{known:?}");
     }
     for (flags, code, expected) in [
-        (&[][..], 2, "the node speaks TLS: give the certificate of the cluster's authority (--ca)"),
+        (&[][..], 2, "the node speaks TLS: pass the cluster's CA certificate (--ca)"),
         (&["--ca", &ca], 5, "neither a token nor a certificate"),
         (&["--ca", &ca, "--token-file", &wrong_token], 5, "the token is unknown here, or was revoked"),
         (&["--ca", &ca, "--cert", &cert, "--key", &wrong_key], 2, "certificate and key must belong together"),

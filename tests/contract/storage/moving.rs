@@ -90,7 +90,7 @@ pub async fn an_export_is_imported_exactly(Through(storage): &Through) {
 
 pub async fn an_export_is_of_one_revision(Through(storage): &Through) {
     let namespace = unique("moved");
-    // More keys than fit on a page, and more data than fits into one answer.
+    // More keys than fit on a page, and more data than fits into one response.
     for part in 0..3 {
         let entries = (0..500).map(|n| SetEntry::new(format!("{part}/{n:03}"), json("1"))).collect();
         storage.set_many(entries, namespace.as_str().into()).await.unwrap();

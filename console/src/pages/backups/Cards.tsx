@@ -84,7 +84,7 @@ export function ScheduleCard({ backups }: { backups: ScheduledBackups }): JSX.El
   const facts = {
     Next: running ? 'is being made' : dueMs > Date.now() ? time(dueMs) : 'is due',
     'Made so far': count(made),
-    ...(last && { Place: <code>{placeOf(last.backup)}</code> }),
+    ...(last && { Location: <code>{placeOf(last.backup)}</code> }),
   };
   return (
     <Card

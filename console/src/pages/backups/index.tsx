@@ -17,7 +17,7 @@ import { LastBackupCard, RunningCard, ScheduleCard, TrialCard, placeOf } from '.
 const EXAMPLE = `[backup]
 place = "/var/backups/mesh"  # or s3://BUCKET/PREFIX
 every_s = 86400              # one a day
-trial_every = 7              # restore each seventh on trial`;
+trial_every = 7              # test-restore every seventh backup`;
 
 /** Every node knows the results, but only the leader knows of the backup that it is making. */
 async function statusOfLeader(call: { signal: AbortSignal }): Promise<StatusResponse> {
@@ -36,7 +36,7 @@ export function BackupsPage(): JSX.Element {
         {({ backups }) => (
           <>
             {backups ? <Scheduled backups={backups} /> : <Unscheduled />}
-            <Commands place={backups?.last ? shellQuote(placeOf(backups.last.backup)) : 'PLACE'} />
+            <Commands place={backups?.last ? shellQuote(placeOf(backups.last.backup)) : 'LOCATION'} />
           </>
         )}
       </Loaded>
@@ -86,8 +86,8 @@ function Commands({ place }: { place: string }): JSX.Element {
     'Make one now': `create ${place}`,
     'List them': `list ${place}`,
     'Check that the newest can be restored': `verify ${place} --restore`,
-    'Bring back one collection, beside the live one': `extract ${place} --collection NAME --to NEW-NAME`,
-    'Begin a new cluster, if this one is lost': `restore ${place} --config cluster.toml --node 1 --data DIRECTORY`,
+    'Restore one collection under a new name': `extract ${place} --collection NAME --to NEW-NAME`,
+    'Start a new cluster, if this one is lost': `restore ${place} --config cluster.toml --node 1 --data DIRECTORY`,
   };
   return (
     <section class="card backup" aria-label="Commands">
@@ -103,7 +103,7 @@ function Commands({ place }: { place: string }): JSX.Element {
         ))}
       </dl>
       <p class="quiet">
-        A place is a directory, which is local to each node, or an object store:{' '}
+        A location is a directory, which is local to each node, or an object store:{' '}
         <code>s3://BUCKET/PREFIX?endpoint=URL</code>. Encrypted backups need <code>--identity KEY-FILE</code>.
       </p>
     </section>

@@ -211,7 +211,7 @@ impl<'t> TopLevel<'t> {
             }
         } else if self.has(&["Key", "Flags", "Value"]) {
             ForeignFormat {
-                name: "an answer of Consul's KV API",
+                name: "a response of Consul's KV API",
                 advice: "convert it for `meshstore kv import` with: jq -c '.[] | {key: .Key, bytes: (.Value // \"\")}'",
             }
         } else if self.has(&["header", "kvs"]) {

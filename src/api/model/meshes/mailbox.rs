@@ -152,7 +152,7 @@ pub struct MailboxSettings {
     pub max_deliveries: Option<u32>,
     /// How long a claim lasts unless the consumer says otherwise, in milliseconds. `None`: 30 seconds.
     pub claim_ms: Option<u64>,
-    /// How long a key against duplicates is remembered, in milliseconds. `None`: 2 minutes.
+    /// How long a deduplication key is remembered, in milliseconds. `None`: 2 minutes.
     pub dedup_window_ms: Option<u64>,
 }
 

@@ -295,6 +295,6 @@ mod state_number {
 
     pub(super) fn try_convert(_field: &str, value: i32) -> Result<RequestState> {
         RequestState::from_wire(value)
-            .ok_or_else(|| Error::Unexpected(format!("the node answered an unknown state of a request: {value}")))
+            .ok_or_else(|| Error::Unexpected(format!("the node returned an unknown state of a request: {value}")))
     }
 }

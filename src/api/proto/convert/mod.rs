@@ -144,7 +144,7 @@ pub fn stored<T>(value: T, version: Option<v1::Version>) -> Result<Stored<T>> {
 
 /// A field that every server sends. Errors: `Unexpected` if it is missing.
 pub fn expected<T>(field: &str, part: Option<T>) -> Result<T> {
-    part.ok_or_else(|| Error::Unexpected(format!("the answer has no {field}")))
+    part.ok_or_else(|| Error::Unexpected(format!("the response has no {field}")))
 }
 
 /// A required field of a request. Errors: `InvalidArgument` if it is missing.

@@ -20,7 +20,7 @@ pub fn parsed<T: FromStr<Err = String>>(field: &str, text: &str) -> Result<T> {
 
 /// Parses a rule or grant in an answer.
 fn parse_in_response<T: FromStr<Err = String>>(text: &str) -> Result<T> {
-    text.parse().map_err(|rule: String| Error::Unexpected(format!("the node answered {text:?}, which {rule}")))
+    text.parse().map_err(|rule: String| Error::Unexpected(format!("the node returned {text:?}, which {rule}")))
 }
 
 impl From<Role> for v1::Role {

@@ -204,7 +204,7 @@ impl TryFrom<v1::WatchChange> for Change {
                 Self::Attributes { key, now, before, revision }
             }
             Wire::Namespace(change) => {
-                let unknown = || Error::Unexpected(format!("the answer has a change of kind {}", change.kind));
+                let unknown = || Error::Unexpected(format!("the response has a change of kind {}", change.kind));
                 Self::Namespace(NamespaceEvent::from_wire(change.kind).ok_or_else(unknown)?)
             }
             Wire::Message(changed) => Self::Message(changed.try_into()?),

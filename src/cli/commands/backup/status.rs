@@ -39,7 +39,7 @@ fn text(backups: &ScheduledBackups) -> String {
     }
     if let Some(trial) = &backups.trial {
         let what = match (trial.problem.as_str(), trial.restored) {
-            ("", true) => "restored on trial".into(),
+            ("", true) => "test-restored".into(),
             ("", false) => "unchanged since it was written; not restored, because no node has its key".into(),
             (problem, _) if trial.hindered => format!("could not be tried: {}", visible(problem)),
             (problem, _) => format!("NOT RESTORABLE: {}", visible(problem)),

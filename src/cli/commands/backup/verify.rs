@@ -43,7 +43,7 @@ pub(super) async fn verify(out: &Output, source: &SourceArgs, restore_dir: Optio
         "state_hash": hash, "pairs": pairs,
     });
     out.answer(&json, || {
-        let what = if restored { "intact, and restored on trial" } else { "intact" };
+        let what = if restored { "intact, and test-restored" } else { "intact" };
         format!("{}: {what}; revision {}, {pairs} pairs, state hash {hash}", visible(&title), contents.revision)
     })
 }

@@ -65,7 +65,7 @@ impl Fill {
         let json = json!({ "records": self.records, "seconds": seconds, "records_per_second": rate });
         session.out.answer(&json, || {
             let stay = "they stay in the shared state; `meshstore state delete --prefix fill/` deletes them";
-            format!("{} records in {seconds:.1} s: {rate:.0} a second\n{stay}", self.records)
+            format!("{} records in {seconds:.1} s: {rate:.0} per second\n{stay}", self.records)
         })
     }
 }

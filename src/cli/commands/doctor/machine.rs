@@ -124,7 +124,7 @@ async fn check_connection(
             return rules::distance(&format!("{name}, which does not run yet"), began.elapsed(), election_min);
         }
         Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("no answer within {} s", TIMEOUT.as_secs()),
+        Err(_) => format!("no response within {} s", TIMEOUT.as_secs()),
     };
     Finding::ok("ports", format!("cannot reach {name}: {failed}"))
         .problem("start that machine and its node, and open this port between all nodes")

@@ -51,7 +51,7 @@ impl Quorum {
             let seen =
                 format!("no node is ready, although {running} of {voters} voters run: they may not form a quorum");
             return Finding::ok("members", seen)
-                .problem("mend the problems below; if there is only an election, ask again");
+                .problem("fix the problems below; during an election, run doctor again");
         }
         let more = match running - needed {
             _ if running == voters => return rules::voters(voters),

@@ -64,7 +64,7 @@ impl TlsEndpoint {
         let last_authority_ms = self.authorities().filter_map(|authority| authority.expires_at_ms).max();
         // No certificate is issued for longer than its authority lasts.
         let advice = if last_authority_ms.is_some_and(|last_ms| last_ms <= expires_at_ms) {
-            "it ends with its authority, so renewing it does not help: replace the authority first"
+            "it ends with its authority, so renewing it does not help: replace the CA first"
         } else {
             "renew it with `meshstore security cert --replace`, and copy it to where it is used; a node needs no restart"
         };
@@ -84,7 +84,7 @@ impl TlsEndpoint {
         if !report.files_problem.is_empty() {
             let seen = format!("{name} could not start again: {}", report.files_problem);
             findings.push(
-                Finding::ok("certificates", seen).problem("mend the files while it runs, and do not restart it before"),
+                Finding::ok("certificates", seen).problem("fix the files while it runs, and do not restart it before"),
             );
         }
         findings
@@ -116,7 +116,7 @@ pub(super) fn certificates(ends: &[&TlsEndpoint], now_ms: u64) -> Vec<Finding> {
         }
     }
     let authorities = users.into_iter().map(|((expires_at_ms, name, renew_by_ms), users)| {
-        let subject = format!("the authority {name}, used by {}", users.join(", "));
+        let subject = format!("the CA {name}, used by {}", users.join(", "));
         match renew_by_ms {
             Some(renew_by_ms) => automatic_renewal(&subject, expires_at_ms, renew_by_ms, now_ms),
             None => rules::certificate(&subject, expires_at_ms.saturating_sub(now_ms), REPLACE_AUTHORITY),
@@ -135,7 +135,7 @@ fn missed_authority(ends: &[&TlsEndpoint]) -> Option<Finding> {
     let missed = nodes.filter(|node| !node.authorities().any(|authority| authority.name == newest.name));
     let missed: Vec<&str> = missed.map(|node| node.name.as_str()).collect();
     (!missed.is_empty()).then(|| {
-        Finding::ok("certificates", format!("the newest authority is not trusted by {}", missed.join(", ")))
+        Finding::ok("certificates", format!("the newest CA is not trusted by {}", missed.join(", ")))
             .warning("copy ca.crt to all nodes before you renew any certificate")
     })
 }
@@ -227,7 +227,7 @@ mod tests {
             let findings = certificates(&[&end], 0);
             (findings[0].level, findings[1].advice.clone())
         };
-        assert!(matches!(advice(3), (Level::Problem, advice) if advice.contains("replace the authority first")));
+        assert!(matches!(advice(3), (Level::Problem, advice) if advice.contains("replace the CA first")));
         assert!(matches!(advice(300), (Level::Ok, advice) if advice.starts_with("renew it")));
     }
 
@@ -245,7 +245,7 @@ mod tests {
         };
         let both = node("node 1", &[100, 200]);
         let finding = missed_authority(&[&both, &node("node 2", &[100])]).unwrap();
-        assert_eq!(finding.seen, "the newest authority is not trusted by node 2");
+        assert_eq!(finding.seen, "the newest CA is not trusted by node 2");
         assert!(missed_authority(&[&both, &node("node 2", &[200]), &node(THIS_CLIENT, &[100])]).is_none());
     }
 }

@@ -133,7 +133,7 @@ impl Remote {
     {
         let Some(timeout) = self.timeout else { return self.call_with_failover(path, message, CALL_TIMEOUT).await };
         let answer = tokio::time::timeout(timeout, self.call_with_failover(path, message, timeout)).await;
-        answer.map_err(|_| Status::deadline_exceeded(format!("no answer within {} ms", timeout.as_millis())))?
+        answer.map_err(|_| Status::deadline_exceeded(format!("no response within {} ms", timeout.as_millis())))?
     }
 
     async fn call_with_failover<Q, A>(

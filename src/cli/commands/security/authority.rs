@@ -58,10 +58,7 @@ fn add(out: &Output, dir: &Path, now_ms: u64) -> Result<(), Failure> {
     let path = dir.join(CA_CERT);
     let old = text(&path)?;
     if !is_authority(&old) {
-        return Err(Failure::Failed(format!(
-            "{} is not the certificate of an authority; nothing was written",
-            path.display()
-        )));
+        return Err(Failure::Failed(format!("{} is not a CA certificate; nothing was written", path.display())));
     }
     // Some libraries find an authority by its name alone.
     let (_, new) = Authority::found(&format!("meshstore, {}", date(now_ms)), now_ms).map_err(Failure::Failed)?;
@@ -115,7 +112,7 @@ fn retire(out: &Output, dir: &Path) -> Result<(), Failure> {
     let retired = certificates_in(text(&path)?.as_bytes()).len().saturating_sub(1);
     write_all(&[File { path, content: &authority.certificate(), mode: 0o644 }], true)?;
     out.answer(&json!({ "retired": retired }), || match retired {
-        0 => "ca.crt has no old authority".into(),
+        0 => "ca.crt has no old CA".into(),
         _ => format!(
             "ca.crt now has only the new authority\n\
              Next: check with `meshstore doctor --ca {}` that every node has its new certificate. Then copy ca.crt to all nodes and clients",

@@ -277,8 +277,7 @@ fn create(dir: &Path, nodes: &[Node], validity: Validity, now_ms: u64) -> Result
     match fs::read_dir(dir).map(|mut entries| entries.next().is_none()) {
         Ok(true) => {}
         Ok(false) => {
-            let rule =
-                format!("{} is not empty; nothing was written. An authority is created only once", dir.display());
+            let rule = format!("{} is not empty; nothing was written. A CA is created only once", dir.display());
             return Err(Failure::Failed(rule));
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {

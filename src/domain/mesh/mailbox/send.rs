@@ -32,7 +32,7 @@ use crate::{
 
 const DEDUP_KEYS: ScopeId = ScopeId::new(keyspace::DEDUP_KEYS, keyspace::NO_SCOPE);
 
-/// The first use of a key against duplicates. Frozen (kind `DedupKey`, version 1).
+/// The first use of a deduplication key. Frozen (kind `DedupKey`, version 1).
 #[derive(Serialize, Deserialize)]
 struct FirstUse {
     message_id: String,

@@ -121,7 +121,7 @@ pub(in crate::security) async fn read_body(mut response: Response) -> Result<Vec
     while let Some(chunk) = response.chunk().await.map_err(|error| root_cause(&error))? {
         body.extend_from_slice(&chunk);
         if body.len() as u64 > MAX_BYTES {
-            return Err(format!("the answer is longer than {MAX_BYTES} bytes"));
+            return Err(format!("the response is longer than {MAX_BYTES} bytes"));
         }
     }
     Ok(body)

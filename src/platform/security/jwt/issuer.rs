@@ -187,7 +187,7 @@ impl Issuer {
         let issuer = &self.config.issuer;
         let began = Instant::now();
         let fetched =
-            timeout(FETCH_TIMEOUT, self.fetch_keys(copy)).await.unwrap_or_else(|_| Err("no answer in time".into()));
+            timeout(FETCH_TIMEOUT, self.fetch_keys(copy)).await.unwrap_or_else(|_| Err("no response in time".into()));
         let problem = fetched.as_ref().err().cloned();
         if let Some(why) = problem.as_ref().filter(|_| problem != self.problem()) {
             tracing::warn!(issuer, "cannot get the keys of an issuer, so the known ones stay in use: {why}");

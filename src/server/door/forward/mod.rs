@@ -227,7 +227,7 @@ impl Forward {
         }
         let error = match answer {
             Ok(Ok(mut response)) => {
-                let lost = Error::Unknown(format!("the answer of the leader, node {id}, was interrupted or damaged"));
+                let lost = Error::Unknown(format!("the response of the leader, node {id}, was interrupted or damaged"));
                 if !has_status(response.headers()) {
                     let lost = (self.status)(&lost);
                     let peers = self.peers.clone();
@@ -250,7 +250,7 @@ impl Forward {
                 response.headers_mut().remove(DETAILS);
                 let refused = Status::from_header_map(response.headers());
                 let refused = refused.as_ref().map_or("", Status::message);
-                let text = format!("the answer of the leader, node {id}, cannot be checked: {refused}");
+                let text = format!("the response of the leader, node {id}, cannot be checked: {refused}");
                 return Err(Error::Unknown(text));
             }
             Ok(Err(error)) if !is_timeout(&error) => error,

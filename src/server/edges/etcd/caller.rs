@@ -221,7 +221,7 @@ impl Caller {
     pub(super) async fn large_range(&self, request: Bytes) -> Result<(u32, Messages), Status> {
         let answer = self.download(path::RANGE_STREAM, request, Some(InChunks)).await?;
         let length = answer.headers().get(RANGE_BYTES).and_then(|length| length.to_str().ok()?.parse::<i32>().ok());
-        let too_large = "the answer would have more than the 2 GiB of a gRPC message; use a limit, or RangeStream";
+        let too_large = "the response would have more than the 2 GiB of a gRPC message; use a limit, or RangeStream";
         let length = length.ok_or_else(|| Status::resource_exhausted(too_large))?;
         Ok((length.cast_unsigned(), self.chunks_of(answer)))
     }

@@ -136,7 +136,7 @@ pub(super) fn to_json(kind: &MessageDescriptor, message: Bytes, memory: &Memory)
     let is_short = message.len() < SHORT_BYTES;
     let write = || {
         let unreadable =
-            |error: &dyn std::error::Error| Status::internal(format!("the answer cannot be read: {error}"));
+            |error: &dyn std::error::Error| Status::internal(format!("the response cannot be read: {error}"));
         let mut json = serde_json::Serializer::new(Vec::with_capacity(2 * message.len()));
         let message = DynamicMessage::decode(kind.clone(), message).map_err(|error| unreadable(&error))?;
         let options = SerializeOptions::new().use_proto_field_name(true);

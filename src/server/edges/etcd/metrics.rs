@@ -36,7 +36,7 @@ pub(super) fn text(node: &Node, handled: &Handled) -> String {
     let mut text = Text::default();
     let leads = node.vitals().leader == Leader::Me;
     text.metric("etcd_server_has_leader", "gauge", "Whether this node hears from a leader.", node.is_healthy().into());
-    text.metric("etcd_server_is_leader", "gauge", "Whether this node leads.", leads.into());
+    text.metric("etcd_server_is_leader", "gauge", "Whether this node is the leader.", leads.into());
     text.metric(
         "etcd_server_leader_changes_seen_total",
         "counter",
@@ -48,7 +48,7 @@ pub(super) fn text(node: &Node, handled: &Handled) -> String {
     let file_bytes = storage.base_bytes + storage.run_bytes;
     text.metric("etcd_mvcc_db_total_size_in_bytes", "gauge", "Bytes of the data files.", file_bytes);
     let syncs = "etcd_disk_wal_fsync_duration_seconds";
-    text.head(syncs, "histogram", "How long each fdatasync of the log took.");
+    text.head(syncs, "histogram", "Latency of fdatasync on the log.");
     text.histogram(syncs, "", node.log_syncs());
     if let Some(bytes) = resident_bytes() {
         text.metric("process_resident_memory_bytes", "gauge", "Resident memory of the process.", bytes);
@@ -59,7 +59,7 @@ pub(super) fn text(node: &Node, handled: &Handled) -> String {
 
 fn write_calls(text: &mut Text, handled: &Handled) {
     let name = "grpc_server_handled_total";
-    text.head(name, "counter", "Calls that were answered, and streams that were opened or refused.");
+    text.head(name, "counter", "Completed requests, and opened or rejected streams.");
     for (path, codes) in handled {
         let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
         let counts = (0..).map(Code::from_i32).zip(codes.0.iter().map(|counter| counter.load(Relaxed)));

@@ -49,7 +49,7 @@ fn write_node(node: &Node, status: &Status, text: &mut Text) {
         ("disk_alarm", "1 while this node is short of disk space, 2 while its disk is full.", disk.level as u64),
         (
             "writes_refused",
-            "Whether this leader refuses what grows the data.",
+            "Whether this leader rejects writes that grow the data.",
             u64::from(status.writes_refused.is_some()),
         ),
         (
@@ -57,14 +57,14 @@ fn write_node(node: &Node, status: &Status, text: &mut Text) {
             "Whether replicas differ: this node from the majority, or, on the leader, too many from each other.",
             u64::from(status.divergence.is_some()),
         ),
-        ("is_leader", "Whether this node leads.", u64::from(status.role == "leader")),
+        ("is_leader", "Whether this node is the leader.", u64::from(status.role == "leader")),
         ("leader_id", "The leader, 0 if none is known.", status.leader_id.unwrap_or(0)),
         ("term", "Raft term.", status.term),
         ("revision", "Revision of the state.", status.revision),
         ("sessions", "Open sessions.", status.sessions),
     ];
     gauges(text, rows);
-    text.seconds("data_age_seconds", "How old the data here may be.", node.age_ms());
+    text.seconds("data_age_seconds", "Maximum staleness of this node's data.", node.age_ms());
     text.seconds("clock_skew_seconds", "How far this node's clock is from the cluster's time.", node.clock_skew_ms());
     let unreachable = node.security().map_or(0, |security| security.unreachable_issuers().len());
     gauges(text, [("issuers_unreachable", "Issuers of tokens whose keys this node cannot fetch.", unreachable as u64)]);
@@ -82,9 +82,9 @@ fn write_storage(node: &Node, status: &Status, counts: &Counts, text: &mut Text)
     let storage = node.storage_status();
     let unflushed = status.applied_index.saturating_sub(status.flushed_index);
     let rows = [
-        ("flushed_index", "Log index up to which the newest run on disk reaches.", status.flushed_index),
-        ("unflushed_entries", "Entries that are applied, and in no run on disk.", unflushed),
-        ("memtable_bytes", "Bytes of the memtable that is written.", storage.memtable_bytes as u64),
+        ("flushed_index", "Last log index flushed to disk.", status.flushed_index),
+        ("unflushed_entries", "Entries applied but not yet flushed.", unflushed),
+        ("memtable_bytes", "Bytes of the active memtable.", storage.memtable_bytes as u64),
         ("frozen_tables", "Memtables that wait to be flushed.", storage.frozen_tables as u64),
         ("frozen_bytes", "Bytes of memtables that wait to be flushed.", storage.frozen_bytes as u64),
         ("runs", "Runs on disk.", storage.runs as u64),
@@ -94,15 +94,15 @@ fn write_storage(node: &Node, status: &Status, counts: &Counts, text: &mut Text)
         ("undo_bytes", "Bytes kept for open views only.", storage.undo_bytes as u64),
     ];
     gauges(text, rows);
-    let flushed = "How long ago storage last reached further on disk, or the node started.";
+    let flushed = "Time since the last flush, or since the node started.";
     text.seconds("flush_age_seconds", flushed, counts.since_flush_ms);
     if let Some(files) = node.encryption_status() {
         let rows = [
             ("old_key_bytes", "Bytes of the log and data files under an old master key.", files.old_key_bytes),
-            ("unencrypted_bytes", "Bytes of the log and data files under no key.", files.unencrypted_bytes),
+            ("unencrypted_bytes", "Bytes of unencrypted log and data files.", files.unencrypted_bytes),
             (
                 "key_missing",
-                "Whether the node could not start again with the master keys that their source has.",
+                "Whether a restart would fail with the master keys now in the key source.",
                 u64::from(node.key_alarm().is_some()),
             ),
         ];
@@ -121,7 +121,7 @@ fn write_log(node: &Node, status: &Status, counts: &Counts, text: &mut Text) {
         ("log_segments", "Segments of the log.", log.segments),
         ("log_tail_bytes", "Bytes of the log held in memory.", log.tail_bytes),
         ("apply_lag_entries", "Entries that are committed and not applied here.", unapplied),
-        ("proposals_waiting", "Proposals that wait for a place in a log entry.", counts.waiting),
+        ("proposals_waiting", "Proposals waiting to be added to a log entry.", counts.waiting),
         ("proposals_waiting_bytes", "Bytes of proposals that have no outcome yet.", counts.waiting_bytes),
     ];
     gauges(text, rows);
@@ -135,16 +135,16 @@ fn write_log(node: &Node, status: &Status, counts: &Counts, text: &mut Text) {
     counters(text, totals);
     let measures = node.measures();
     let histograms = [
-        ("log_sync_seconds", "How long each fdatasync of the log took.", node.log_syncs()),
+        ("log_sync_seconds", "Latency of fdatasync on the log.", node.log_syncs()),
         (
             "commit_seconds",
             "On the leader: from when a proposal was queued until it was on a quorum's disks and applied here.",
             &measures.commit,
         ),
-        ("apply_seconds", "How long each entry took to be applied.", node.applies()),
+        ("apply_seconds", "Latency of applying a log entry.", node.applies()),
         (
             "read_index_seconds",
-            "How long each round took that makes reads linearizable: to a quorum, on a follower to the leader.",
+            "Latency of read index rounds: to a quorum on the leader, to the leader on a follower.",
             &measures.read_index,
         ),
     ];
@@ -157,22 +157,22 @@ fn write_log(node: &Node, status: &Status, counts: &Counts, text: &mut Text) {
 fn write_backups(node: &Node, backups: &Backups, text: &mut Text) {
     let Some(ledger) = backups.ledger(node) else { return };
     let newest_ms = ledger.last.as_ref().map_or(ledger.since_ms, |last| last.at_ms);
-    let age = "How old the last backup is that the cluster made of itself.";
+    let age = "Age of the last scheduled backup.";
     text.seconds("backup_age_seconds", age, node.wall_ms().saturating_sub(newest_ms));
     let rows = [
         (
             "backup_failures",
-            "Backups that have failed since the last one.",
+            "Failed backups since the last successful one.",
             ledger.failed.map_or(0, |failed| failed.times),
         ),
         (
             "backup_trial_failed",
-            "Whether the last backup that was restored on trial could not be.",
+            "Whether the last test restore failed.",
             ledger.trial.as_ref().map_or(0, |trial| trial.has_failed().into()),
         ),
         (
             "backup_trial_hindered",
-            "Whether the last trial could not be made, which says nothing of the backup.",
+            "Whether the last test restore could not run; the backup may still be intact.",
             ledger.trial.as_ref().map_or(0, |trial| trial.was_hindered().into()),
         ),
     ];
@@ -188,14 +188,14 @@ fn write_erasure(node: &Node, status: &Status, text: &mut Text) {
 fn write_watches(node: &Node, text: &mut Text) {
     let WatchCounts { watchers, ring_bytes, oldest_revision, told: changes_sent, overtaken } = node.watch_counts();
     let rows = [
-        ("watchers", "Watches that are served.", watchers),
+        ("watchers", "Active watches.", watchers),
         ("watch_ring_bytes", "Bytes of recent changes that are kept for watchers.", ring_bytes),
-        ("watch_oldest_revision", "The oldest revision behind which all changes are kept.", oldest_revision),
+        ("watch_oldest_revision", "The oldest revision after which all changes are kept.", oldest_revision),
     ];
     gauges(text, rows);
     let totals = [
         ("watch_changes_total", "Changes that were sent to watchers.", changes_sent),
-        ("watch_overtaken_total", "Watches whose revision was not or no longer covered here.", overtaken),
+        ("watch_overtaken_total", "Watches whose revision was not available on this node.", overtaken),
     ];
     counters(text, totals);
 }
@@ -242,7 +242,7 @@ fn write_members(status: &Status, text: &mut Text) {
 
 fn write_reads(node: &Node, counts: &Counts, text: &mut Text) {
     let Counts { linearizable, at_least, stale, .. } = *counts;
-    text.head("reads_total", "counter", "Reads, by how fresh they had to be.");
+    text.head("reads_total", "counter", "Reads, by consistency mode.");
     for (mode, count) in [("linearizable", linearizable), ("at_least", at_least), ("stale", stale)] {
         text.value("reads_total", &format!("mode=\"{mode}\""), count);
     }

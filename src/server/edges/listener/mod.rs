@@ -1,6 +1,6 @@
 //! Serves HTTP/1.1 and HTTP/2 at the client address and at the HTTP address, and closes connections that only cost memory.
 //!
-//! These are: one that shows no sign of life; one whose caller does not read its answers; and, when there are too many on which
+//! These are: one that shows no sign of life; one whose caller does not read its responses; and, when there are too many on which
 //! nobody has authenticated, the oldest of those. Refusing the newest instead would let a flood lock everybody out.
 //! A client whose certificate is about to expire is asked to reconnect (GOAWAY), while its open calls go on.
 //!
@@ -161,7 +161,7 @@ async fn serve_connection(
             reason = &mut close_reason => {
                 match reason {
                     CloseReason::Silent => tracing::debug!(?remote, "closing a connection on which nothing arrives"),
-                    CloseReason::Unread => tracing::warn!(?remote, "closing a connection: the client does not read its answers"),
+                    CloseReason::Unread => tracing::warn!(?remote, "closing a connection: the client does not read its responses"),
                 }
                 return;
             }

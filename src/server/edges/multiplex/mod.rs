@@ -378,7 +378,7 @@ pub(crate) async fn read(answer: http::Response<Body>) -> Result<Bytes, Status> 
             Err(frame) => status = frame.trailers_ref().and_then(Status::from_header_map),
         }
         if has_more(&message) {
-            return Err(Status::invalid_argument("the answer of this method is a stream: call it by itself"));
+            return Err(Status::invalid_argument("the response of this method is a stream: call it by itself"));
         }
     }
     match status {
@@ -387,11 +387,11 @@ pub(crate) async fn read(answer: http::Response<Body>) -> Result<Bytes, Status> 
             message.advance(FRAME_BYTES);
             Ok(message)
         }
-        _ => Err(Status::internal("the answer was cut off")),
+        _ => Err(Status::internal("the response was truncated")),
     }
 }
 
-/// Whether the answer has more than one message.
+/// Whether the response has more than one message.
 fn has_more(answer: &[u8]) -> bool {
     let length = answer.get(1..).and_then(<[u8]>::first_chunk).map(|length| u32::from_be_bytes(*length));
     length.is_some_and(|length| answer.len() - FRAME_BYTES > usize::try_from(length).unwrap_or(usize::MAX))

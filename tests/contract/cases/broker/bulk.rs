@@ -22,7 +22,7 @@ async fn filled(documents: &Documents, many: impl Iterator<Item = Json>) {
     }
 }
 
-/// The documents do not fit into one answer, so the client must make several calls to return as many as were asked for.
+/// The documents do not fit into one response, so the client must make several calls to return as many as were asked for.
 async fn large_documents_are_all_found_and_all_taken(client: &Client) {
     let service = service();
     let data = DataClient::new(client.clone(), &service);

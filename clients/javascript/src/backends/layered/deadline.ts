@@ -53,7 +53,7 @@ export class Deadline {
   }
 
   #expire(deadlineMs: number): MeshstoreError {
-    const late = `no answer within ${deadlineMs} ms`;
+    const late = `no response within ${deadlineMs} ms`;
     this.#error = this.mayHaveApplied
       ? outcomeUnknown(this.failure?.message ?? late)
       : (this.failure ?? new DeadlineExceeded(`${late}; nothing was written`, { may_have_applied: 'false' }));

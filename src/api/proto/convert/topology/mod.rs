@@ -29,7 +29,7 @@ fn join_policy(name: &str) -> Result<JoinPolicy> {
 
 /// Turns a parser's `InvalidArgument` into `Unexpected`: a malformed response is not the caller's mistake.
 fn in_response<T>(result: Result<T>) -> Result<T> {
-    result.map_err(|error| Error::Unexpected(format!("the answer is malformed: {error}")))
+    result.map_err(|error| Error::Unexpected(format!("the response is malformed: {error}")))
 }
 
 convert_struct!(Note <=> Note { author, reason });
@@ -97,7 +97,7 @@ impl TryFrom<v1::NodeInfo> for Node {
             region_id: Some(node.region_id).filter(|id| !id.is_empty()),
             public_key: node.public_key,
             ip_address: node.ip_address,
-            port: port.map_err(|_| Error::Unexpected(format!("the answer has the port {}", node.port)))?,
+            port: port.map_err(|_| Error::Unexpected(format!("the response has the port {}", node.port)))?,
             status: in_response(status("status", &node.status))?,
         })
     }

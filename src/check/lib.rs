@@ -1,5 +1,5 @@
 //! Tests a cluster from outside, as Jepsen does: [`workloads`] make calls while faults happen, and the checkers of [`history`]
-//! decide whether one correct store could have given those answers. [`liveness`] checks that the cluster also makes progress.
+//! decide whether one correct store could have given those responses. [`liveness`] checks that the cluster also makes progress.
 //!
 //! `meshstore dev check`, the simulation and the chaos tests all use this crate. It knows nothing of faults or processes. [`run`]
 //! drives the workloads against real nodes, [`report`] makes a page of the result, and [`export`] writes histories for the

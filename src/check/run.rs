@@ -97,7 +97,7 @@ impl Run {
         Ok(self.check(violations, end_ns).await)
     }
 
-    /// Checks the histories as they are, for a cluster that has not recovered and so would not answer the last reads.
+    /// Checks the histories as they are, for a cluster that has not recovered and so would not serve the last reads.
     pub async fn abandon(mut self) -> Report {
         self.clients.shutdown().await;
         self.check(Vec::new(), now_ns()).await

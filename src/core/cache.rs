@@ -1,7 +1,7 @@
 //! An LRU cache of what readers have computed from the pairs of a scope, for as long as these pairs do not change.
 //!
 //! Nothing has to be invalidated. A result is keyed by the hash of its scope's account, so a reader of other pairs does not
-//! find it. The cache belongs to one node and has no part in apply: it changes how fast a read is, never its answer.
+//! find it. The cache belongs to one node and has no part in apply: it changes how fast a read is, never its result.
 
 use std::{
     any::Any,
@@ -13,7 +13,7 @@ use meshstore_api::model::ScopeId;
 
 use crate::scope::Account;
 
-/// Most results. They are few and large, so a list is enough to find them.
+/// Max results. They are few and large, so a list is enough to find them.
 const MAX_RESULTS: usize = 64;
 
 /// The results of one node. Clones share them.
@@ -40,7 +40,7 @@ pub struct ScopeCache {
 }
 
 impl Cache {
-    /// An empty cache that holds at most so many bytes.
+    /// An empty cache that holds at most this many bytes.
     pub fn new(max_bytes: usize) -> Self {
         Self { results: Arc::default(), max_bytes }
     }

@@ -4,13 +4,13 @@
 
 /// The newest apply version that this program knows.
 pub const APPLY_VERSION: u32 = 1;
-/// Most records that one transaction may delete, with cascades.
+/// Max records that one transaction may delete, with cascades.
 pub const DELETES: usize = 4_096;
-/// Most expired records that one expiry transaction deletes, without cascades.
+/// Max expired records that one expiry transaction deletes, without cascades.
 pub const EXPIRIES: usize = 1_024;
-/// From feature level 19 on, an expiry that exceeds [`DELETES`] or [`REPLACED_BYTES`] may delete so many records.
+/// From feature level 19 on, an expiry that exceeds [`DELETES`] or [`REPLACED_BYTES`] may delete this many records.
 pub const LARGE_EXPIRY_RECORDS: usize = 1 << 18;
-/// And so many bytes.
+/// And this many bytes.
 pub const LARGE_EXPIRY_BYTES: usize = 256 << 20;
 /// `DropChanges` drops no further change after this many bytes.
 pub const DROPPED_CHANGES_BYTES: usize = 4 << 20;
@@ -26,21 +26,21 @@ pub const UNWEIGHED_RECORDS: usize = 16;
 pub const EXPIRY_PUT_OFF_MS: u64 = 60_000;
 /// `Unchanged` checks each record in a range of up to this many. For larger ranges, the whole scope must be unchanged.
 pub const UNCHANGED_KEYS: u64 = 1_000;
-/// Most records or keys that `Range` and `Referrers` return.
+/// Max records or keys that `Range` and `Referrers` return.
 pub const RANGE_RECORDS: usize = 1_000;
 /// `Range` returns no further record after this many bytes (as counted by [`crate::scope::answer_bytes`]).
 pub const RANGE_BYTES: usize = 1 << 20;
-/// Most bytes of records and keys that one transaction returns, over all operations.
+/// Max bytes of records and keys that one transaction returns, over all operations.
 pub const ANSWER_BYTES: usize = 8 << 20;
-/// Most bytes of old records that one transaction replaces or deletes, since they are in memory together.
+/// Max bytes of old records that one transaction replaces or deletes, since they are in memory together.
 pub const REPLACED_BYTES: usize = 64 << 20;
-/// Most older versions that a scope keeps of a record.
+/// Max older versions that a scope keeps of a record.
 pub const HISTORY: u32 = 64;
 /// Bytes counted for a key in addition to its own bytes and those of its value.
 pub const KEY_OVERHEAD_BYTES: u64 = 64;
-/// Most open sessions.
+/// Max open sessions.
 pub const SESSIONS: usize = 10_000;
-/// Most outcomes that a session remembers.
+/// Max outcomes that a session remembers.
 pub const SESSION_OUTCOMES: usize = 1_024;
 /// Of an outcome with more encoded bytes than this, a session remembers only revision and branch. If the call needs the rest, it
 /// is stored as a record.

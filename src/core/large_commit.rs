@@ -1,7 +1,7 @@
 //! Commits that are too large for memory, and are read from disk change by change.
 //!
 //! Apply leaves the changes of such a revision in a temporary file, which the node keeps among its recent changes. Later they are
-//! read from the [histories](crate::history) of their scopes. A reader keeps only the key at which it goes on.
+//! read from the [histories](crate::history) of their scopes. A reader keeps only the key at which it continues.
 
 use std::sync::Arc;
 

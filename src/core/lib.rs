@@ -3,7 +3,7 @@
 //!
 //! [`State::apply`] is a pure function of (state, log entry). It uses no clock, no randomness, no iteration order of a hash map,
 //! and no limit that a release may change; it may not even import `limits`. So two replicas at the same log index hold the same
-//! logical records, and [`Meta::state_hash`] proves it. The behavior of this module is fixed for good and pinned by
+//! logical records, and [`Meta::state_hash`] proves it. The behavior of this module is frozen and pinned by
 //! its golden tests: today's log entries must replay under every later version.
 //!
 //! The path of a proposal: [`apply`] (advance log time, look up the session, check guards) → its `compare` → `operation`, on an

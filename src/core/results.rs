@@ -18,7 +18,7 @@ use crate::{View, session::Sessions};
 /// The outcomes that are too large for their sessions.
 pub const SCOPE: ScopeId = ScopeId::new(keyspace::RESULTS, keyspace::NO_SCOPE);
 
-/// Most records that one transaction of the leader deletes.
+/// Max records that one transaction of the leader deletes.
 const DELETION_RECORDS: usize = 1_024;
 /// It deletes no further record after this many bytes.
 const DELETION_BYTES: usize = 16 << 20;

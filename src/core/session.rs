@@ -8,7 +8,7 @@
 //!
 //! A call may carry a hash of its request, made by the node that serves it. If a sequence number is used again for another
 //! request, the call is refused. The hash is of the request and not of the transaction, because a layer that decides a repeated
-//! call anew may make another transaction of it.
+//! call again may produce a different transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,7 +3,7 @@
 //!
 //! Reads are kept as compares that hold while nothing has changed: for a record the revision of its last write, for a range the
 //! number of records and that none was written since, for derived data the last change of its scope. They are noted below all
-//! layers, where the bytes are read. So whatever a layer does to answer a call, if the compares hold at the commit, the
+//! layers, where the bytes are read. So whatever a layer does to serve a call, if the compares hold at the commit, the
 //! transaction would read the same then. That makes it serializable: no lost updates, no phantoms.
 //!
 //! Marks of indexes, and how far an index is built, are not noted. They only influence the query plan, on which no result
@@ -74,7 +74,7 @@ pub struct ReadLimits {
     pub bytes: usize,
 }
 
-/// Most bytes of a compare beyond its keys.
+/// Max bytes of a compare beyond its keys.
 const COMPARE_BYTES: usize = 32;
 
 impl Reads {

@@ -46,7 +46,7 @@ pub trait Source: Send + Sync {
         None
     }
 
-    /// The present state, if this source shows an earlier one.
+    /// The current state, if this source shows an earlier one.
     fn present(&self) -> Option<&View> {
         None
     }

@@ -28,7 +28,7 @@ pub struct NodeFaults {
     pub disk_bytes: Option<u64>,
     /// How long committed entries wait before they are applied.
     pub apply_delay: Duration,
-    /// The share of writes whose answer is lost.
+    /// The share of writes whose response is lost.
     pub dropped_answers_percent: u8,
 }
 
@@ -73,10 +73,10 @@ pub(crate) struct Order {
 pub(crate) struct Report {
     /// The number of the order that is in force. 0 asks for it: the node starts, or has restarted itself.
     pub(crate) order: u64,
-    /// Whether it answers calls, and has heard from a leader, or as the leader from a quorum, within the last moments.
+    /// Whether it serves calls, and has recently heard from a leader, or as the leader from a quorum.
     pub(crate) is_ready: bool,
     pub(crate) term: u64,
-    /// `None` also from a leader that no quorum answers.
+    /// `None` also from a leader that reaches no quorum.
     pub(crate) leader_id: Option<u64>,
     pub(crate) members: Vec<u64>,
     pub(crate) voters: Vec<u64>,

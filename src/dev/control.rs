@@ -51,14 +51,14 @@ pub async fn ask(directory: Option<&Path>, request: Request) -> Result<Answer> {
     if !is_done {
         return Err(serde_json::from_slice(&body).map_err(unreadable)?);
     }
-    // The supervisor answers before it cleans up. Only the release of its lock shows that it has finished.
+    // The supervisor responds before it cleans up. Only the release of its lock shows that it has finished.
     while is_stop && announcement.is_live() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     serde_json::from_slice(&body).map_err(unreadable)
 }
 
-/// Answers requests until `stop` resolves, and then those that have begun.
+/// Serves requests until `stop` resolves, and then those that have begun.
 pub(crate) async fn serve(
     listener: TcpListener,
     supervisor: Arc<Supervisor>,

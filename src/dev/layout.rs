@@ -166,7 +166,7 @@ impl Layout {
         Ok(members)
     }
 
-    /// Records a new node. Beside the user's configuration it takes the default ports of its id, if they are free.
+    /// Records a new node. With the user's configuration it takes the default ports of its id, if they are free.
     pub(crate) fn add(&self, id: u64, claims: &mut Vec<Port>) -> Result<Addresses> {
         let mut addresses = Addresses::by_default(id);
         let free: Vec<Port> = addresses.claim().filter(|port| self.is_given && port.is_free()).collect();

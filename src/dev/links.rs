@@ -133,7 +133,7 @@ impl Links {
 mod tests {
     use super::*;
 
-    /// The pairs among so many nodes that a shape leaves connected.
+    /// The pairs among this many nodes that a shape leaves connected.
     fn connected(nodes: u64, shape: fn(&mut Links, &[Party])) -> String {
         let mut links = Links::default();
         shape(&mut links, &(1..=nodes).map(Party::Node).collect::<Vec<_>>());

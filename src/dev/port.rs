@@ -1,6 +1,6 @@
 //! Free ports that stay free while their node is down.
 //!
-//! They lie below the range from which the kernel takes ports for outgoing connections. Other clusters keep off them because of a
+//! They lie below the range from which the kernel takes ports for outgoing connections. Other clusters avoid them because of a
 //! UDP socket with the same number, a claim that needs no file and ends with its process. Python's `LocalCluster` chooses and
 //! claims its ports in the same way.
 

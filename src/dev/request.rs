@@ -1,4 +1,4 @@
-//! What a supervisor is asked, and what it answers.
+//! The supervisor's requests and responses.
 //!
 //! `nodes` are named as on the command line: ids, `leader`, `follower`, `followers` or `all`, with commas between them.
 
@@ -175,7 +175,7 @@ pub struct Event {
     pub what: String,
     /// Whether no fault explains it, such as a node that has crashed.
     pub is_problem: bool,
-    /// Whether a majority of the nodes was healthy and connected after it, so that writes had to go on.
+    /// Whether a majority of the nodes was healthy and connected after it, so that writes had to continue.
     #[serde(skip)]
     pub has_healthy_majority: bool,
 }

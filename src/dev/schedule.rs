@@ -77,7 +77,7 @@ impl Schedule {
             vec![Fault::DropAnswers { nodes: all(), percent: self.rng.random_range(20..=80) }],
         ];
         if self.outage.is_some() {
-            // Log time stands still without a leader, so leases expire only if the cluster goes on without their holders.
+            // Log time stands still without a leader, so leases expire only if the cluster continues without their holders.
             self.round.push(vec![partition(&["all", "clients"], false)]);
             self.round.push(vec![Fault::Skew { nodes: leader(), ms: YEAR_MS }]);
         }

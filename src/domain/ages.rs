@@ -24,7 +24,7 @@ use meshstore_core::{
     sweep::{Step, Sweep, SweepContext},
 };
 
-/// A timestamp is in the future if it is later than the present by more than this. Writes go on while a job reads.
+/// A timestamp is in the future if it is later than the present by more than this. Writes continue while a job reads.
 const FUTURE_MS: u64 = 5_000;
 /// The most marks that are kept. Dropping one only delays deletions.
 const MAX_MARKS: usize = 64;

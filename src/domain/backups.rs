@@ -161,7 +161,7 @@ impl Ledger {
         (!is_within(now_ms, last.at_ms, self.every_ms)).then_some(Due::Backup)
     }
 
-    /// The text of an alarm for the operator; `None` if all is well.
+    /// The text of an alarm for the operator; `None` if there is none.
     pub fn alarm(&self, now_ms: u64) -> Option<String> {
         let newest_ms = self.last.as_ref().map_or(self.since_ms, |last| last.at_ms);
         let age_ms = now_ms.saturating_sub(newest_ms);

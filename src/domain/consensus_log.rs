@@ -9,7 +9,7 @@
 //! An application's entry in the Raft log is an ordinary transaction, since apply knows nothing else. It writes the record of the
 //! group with the empty name, which no real group can have. Every such entry stays in the Raft log until the log is purged; the
 //! record holds only the last one. One Raft entry may carry several transactions, so the position of such an entry also has an
-//! ordinal. Callers cannot choose term and index, since these are known only when Raft appends the entry; the answer names them.
+//! ordinal. Callers cannot choose term and index, since these are known only when Raft appends the entry; the response names them.
 
 use bytes::Bytes;
 use meshstore_api::{

@@ -41,7 +41,7 @@ pub enum Stage {
     Messages,
     /// Deletes the audit trail, if that was asked for.
     Audit,
-    /// Has sessions forget their outcomes, which may hold keys and values.
+    /// Makes sessions forget their outcomes, which may hold keys and values.
     Sessions,
     /// The state is clean, and each node rewrites its files.
     Files,

@@ -16,7 +16,7 @@ use crate::{Write, list::successor};
 
 /// How many records are read at once.
 const READ_BATCH: usize = 32;
-/// At least what apply counts for a record beside its stored bytes.
+/// At least what apply counts for a record, excluding its stored bytes.
 const RECORD_OVERHEAD_BYTES: usize = 64;
 
 /// The operation that must precede such a deletion.

@@ -78,7 +78,7 @@ pub(crate) fn recount(view: &View, lease: u64, more: usize) -> Result<CounterUpd
     check_and_set_counter(view, lease, keys(view, lease)?, more)
 }
 
-/// Checks that `more` keys fit beside `referrers`, which [`keys`] returned, and sets the counter.
+/// Checks that `more` keys fit alongside `referrers`, which [`keys`] returned, and sets the counter.
 fn check_and_set_counter(view: &View, lease: u64, referrers: Vec<Key>, more: usize) -> Result<CounterUpdate> {
     let refuse = |text: String| Err(Error::Refused(format!("{text}: take another lease")));
     if referrers.len() + more > MAX_REFERRERS {

@@ -5,14 +5,14 @@
 //! etcd the lock belongs to the lowest key of the queue. Apply would then have to search for it, past the tombstones of earlier
 //! holders, for each fenced write.) A token that was lost never becomes valid again, so no delayed attempt can be executed later.
 //!
-//! Callers who have to wait get a place in the queue: a record after the lock's, whose key contains the revision that made it, so
+//! Callers who have to wait get a slot in the queue: a record after the lock's, whose key contains the revision that made it, so
 //! the order is fair. When the lock becomes free, the first in the queue takes it, by a transaction that creates the lock's record
-//! and deletes the place. Nobody can overtake it, since everybody reads the queue first and is guarded on it. Lock and place
+//! and deletes the slot. Nobody can overtake it, since everybody reads the queue first and is guarded on it. Lock and slot
 //! reference their lease, so a client that disappears loses both.
 //!
-//! In each queue a lease has either one place or the lock, never more, because the keys attached to the lease are guarded during
-//! the decision ([`lease_keys::recount`]). So acquiring is idempotent. That is how a client continues to wait after a lost answer or a
-//! change of leader, and why acquiring needs no session.
+//! In each queue a lease has either one slot or the lock, never more, because the keys attached to the lease are guarded during
+//! the decision ([`lease_keys::recount`]). So acquiring is idempotent. That is how a client continues to wait after a lost response
+//! or a change of leader, and why acquiring needs no session.
 //!
 //! There is no separate interface for elections: campaigning, leading, resigning and observing are the same as waiting, holding,
 //! releasing and watching.
@@ -44,12 +44,12 @@ use super::{
 
 /// The scope of locks and their queues.
 pub const SCOPE: ScopeId = ScopeId::new(keyspace::LOCKS, keyspace::NO_SCOPE);
-/// Length of what follows the name in the key of a place: revision and ordinal.
+/// Length of what follows the name in the key of a slot: revision and ordinal.
 const WAITER_SUFFIX_BYTES: usize = 12;
 /// Longer queues are reported with this length.
 const MAX_COUNTED_WAITERS: usize = 1_000;
 
-/// A lock or a place in its queue. Frozen (kind `Lock`, version 1).
+/// A lock or a slot in its queue. Frozen (kind `Lock`, version 1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct StoredLock {
     lease: u64,
@@ -117,20 +117,20 @@ fn put(key: Key, stored: &StoredLock) -> Operation {
     Operation::Put { key, put: Put { references, ..Put::value(codec::encode(Kind::Lock, stored)) } }
 }
 
-/// The first place in the queue.
+/// The first slot in the queue.
 fn first_waiter(view: &View, name: &str) -> Result<Option<Key>> {
     let (start, end) = queue_range(name);
     Ok(view.records(SCOPE, &start, end.as_deref(), 1)?.pop().map(|(key, _)| key))
 }
 
-/// The place of a lease in the queue.
+/// The slot of a lease in the queue.
 fn find_waiter(view: &View, name: &str, lease: u64) -> Result<Option<Key>> {
     let prefix = lock_key(name);
     let is_waiter = |key: &Key| key.as_bytes().starts_with(prefix.as_bytes()) && *key != prefix;
     Ok(lease::keys(view, lease)?.into_iter().find(is_waiter))
 }
 
-/// Decides on a claim: takes the lock, takes a place in its queue, or finds that there is nothing to do but wait.
+/// Decides on a claim: takes the lock, takes a slot in its queue, or finds that there is nothing to do but wait.
 ///
 /// Errors: `InvalidArgument`; `NotFound` for the lease; `Refused` if too many keys are attached to the lease.
 pub fn acquire(view: &View, principal: &str, claim: &Claim) -> Result<(Option<Write>, ClaimStatus)> {
@@ -153,7 +153,7 @@ pub fn acquire(view: &View, principal: &str, claim: &Claim) -> Result<(Option<Wr
         (true, Some(first), Some(waiter)) if first == waiter => {
             let queued = view.record(&waiter)?.map(|record| decode(view, &waiter, &record)).transpose()?;
             let guards = vec![free, Compare::Exists { key: waiter.clone(), exists: true }];
-            // The lock replaces the place, so the number of keys attached to the lease stays the same.
+            // The lock replaces the slot, so the number of keys attached to the lease stays the same.
             let operations = vec![put(key, &queued.unwrap_or(stored)), Operation::Delete { key: waiter }];
             (Some(Write::guarded(guards, operations)), ClaimStatus::Takes)
         }
@@ -213,7 +213,7 @@ pub fn release(view: &View, name: &str, lease: u64, end_lease: bool) -> Result<W
         return Err(Error::NotFound { kind: kind::LOCK, name: format!("{name}, held or waited for by lease {lease}") });
     }
     if end_lease {
-        // Lock and place are deleted with the lease.
+        // Lock and slot are deleted with the lease.
         operations = vec![Operation::Delete { key: lease::reference(lease).key }];
     }
     Ok(Write::guarded(guards, operations))

@@ -19,7 +19,7 @@ impl Meaning {
     /// Translates the outcome of the transaction. `session` is the session of the call, if it was made in one.
     ///
     /// Errors: the layer's own error for compares that did not hold; `Conflict`, `Refused` or `SessionExpired` as the store
-    /// answered. After an error nothing was changed.
+    /// returned. After an error nothing was changed.
     pub fn translate(self, outcome: Outcome, session: Option<u64>) -> Result<WriteResult> {
         match outcome {
             Outcome::Applied { revision, succeeded, .. } | Outcome::AppliedEarlier { revision, succeeded } => {

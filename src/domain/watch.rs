@@ -194,7 +194,7 @@ impl Subscription {
         let mut changes = Vec::new();
         let mut bytes = 0;
         let mut rest = None;
-        // The interests are looked up anew for each range, since a change may move the target.
+        // The interests are looked up again for each range, since a change may move the target.
         while let Some((start, end)) = self.next_key_range(&from) {
             large.scan(view, &start, end.as_deref(), &mut |change| {
                 let meshstore_core::Change::Record { key, old, new } = &change else { return Ok(true) };

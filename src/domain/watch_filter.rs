@@ -15,7 +15,7 @@ use crate::list::successor;
 
 /// How many records are read at once.
 const READ_BATCH: usize = 32;
-/// Most records that are examined for one part.
+/// Max records that are examined for one part.
 const MAX_EXAMINED: usize = limits::PAGE_MAX;
 
 /// The keys that are watched.

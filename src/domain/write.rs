@@ -49,7 +49,7 @@ pub struct AffectedCollection {
 pub struct Meaning {
     /// The error if a compare did not hold. `None`: that is no error, and [`WriteResult::succeeded`] is false.
     pub(crate) failed_compare_error: Option<Error>,
-    /// The error if a scope has no room for the write.
+    /// The error if a scope has no capacity for the write.
     pub(crate) scope_full_error: Option<Error>,
     /// The unique indexes of the collections that are written.
     pub(crate) unique_indexes: Vec<UniqueIndex>,
@@ -76,7 +76,7 @@ impl Write {
         Self { transaction: Transaction::blind(operations), ..Self::default() }
     }
 
-    /// These operations if all compares hold; the answer says whether they did.
+    /// These operations if all compares hold; the result says whether they did.
     pub fn compared(compares: Vec<Compare>, operations: Vec<Operation>) -> Self {
         let transaction = Transaction { compares, then: operations, otherwise: vec![] };
         Self { transaction, ..Self::default() }
@@ -87,21 +87,21 @@ impl Write {
         Self { guards, ..Self::always(operations) }
     }
 
-    /// These operations if the key has no record; otherwise nothing happens and the answer is `present`.
+    /// These operations if the key has no record; otherwise nothing happens and the result is `present`.
     pub fn if_missing(key: Key, operations: Vec<Operation>, present: Error) -> Self {
         let compares = vec![Compare::Exists { key, exists: false }];
         let transaction = Transaction { compares, then: operations, otherwise: vec![] };
         Self { transaction, meaning: Meaning::on_failed_compare(present), ..Self::default() }
     }
 
-    /// These operations if the key has a record; otherwise nothing happens and the answer is `missing`.
+    /// These operations if the key has a record; otherwise nothing happens and the result is `missing`.
     pub fn if_exists(key: Key, operations: Vec<Operation>, missing: Error) -> Self {
         let compares = vec![Compare::Exists { key, exists: true }];
         let transaction = Transaction { compares, then: operations, otherwise: vec![] };
         Self { transaction, meaning: Meaning::on_failed_compare(missing), ..Self::default() }
     }
 
-    /// Sets the error that is returned if a scope has no room for the write.
+    /// Sets the error that is returned if a scope has no capacity for the write.
     #[must_use]
     pub fn if_full(mut self, full: Error) -> Self {
         self.meaning.scope_full_error = Some(full);

@@ -1,4 +1,4 @@
-//! Generates etcd's messages from the protos beside this file.
+//! Generates etcd's messages from the protos next to this file.
 
 use std::{env, error::Error, fs, path::PathBuf};
 

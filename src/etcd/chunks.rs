@@ -1,6 +1,6 @@
-//! Reads a range of any size in chunks, for `RangeStream` and for large answers of `Range`.
+//! Reads a range of any size in chunks, for `RangeStream` and for large responses of `Range`.
 //!
-//! Protobuf merges concatenated messages, so the encoded chunks together are the encoded answer of `Range`.
+//! Protobuf merges concatenated messages, so the encoded chunks together are the encoded response of `Range`.
 
 use meshstore_api::{Result, model::key::successor};
 use meshstore_core::View;
@@ -24,7 +24,7 @@ pub const CHUNK_BYTES: usize = 512 << 10;
 /// How many records are read at once.
 const READ_BATCH: usize = 32;
 
-/// A position in the answer to a range request.
+/// A position in the response to a range request.
 #[derive(Clone)]
 pub struct Chunks {
     request: RangeRequest,
@@ -38,14 +38,14 @@ pub struct Chunks {
     last: Option<RangeResponse>,
 }
 
-/// Whether the answer to a request can be read in chunks: it is in the order of the keys, and its revision is on disk.
+/// Whether the response to a request can be read in chunks: it is in the order of the keys, and its revision is on disk.
 pub fn serve(view: &View, request: &RangeRequest) -> Result<bool> {
     let is_in_key_order = request.sort_target() == SortTarget::Key && request.sort_order() != SortOrder::Descend;
     Ok(is_in_key_order && (request.revision <= 0 || history::on_disk(view)?.is_some()))
 }
 
 impl Chunks {
-    /// The beginning of the answer to a request that chunks [`serve`]. Errors: those of [`history::check_revision`].
+    /// The beginning of the response to a request that chunks [`serve`]. Errors: those of [`history::check_revision`].
     pub fn new(view: &View, request: RangeRequest, header: ResponseHeader, counts: Counts) -> Result<Self> {
         let revision = match request.revision {
             ..=0 => view.revision(),
@@ -70,7 +70,7 @@ impl Chunks {
         Ok(bytes)
     }
 
-    /// The whole answer. Errors: `Refused` if there is no room.
+    /// The whole response. Errors: `Refused` if it exceeds the budget.
     pub fn join(mut self, view: &View, budget: &mut ResponseBudget) -> Result<RangeResponse> {
         let mut whole = RangeResponse::default();
         while let Some(chunk) = self.read(view)? {

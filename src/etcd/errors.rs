@@ -1,6 +1,6 @@
 //! etcd's errors. Clients compare their codes and texts, so both are exactly etcd's.
 //!
-//! Inside a node such an error is an [`Error::Refused`] with its text, which survives forwarding. [`status`] makes the answer.
+//! Inside a node such an error is an [`Error::Refused`] with its text, which survives forwarding. [`status`] builds the response.
 
 use meshstore_api::{Error, model::kind};
 use meshstore_domain::policy::users::LOGIN_REQUIRED;
@@ -68,7 +68,7 @@ known! {
 }
 
 impl EtcdError {
-    /// Whether an answer is this error.
+    /// Whether a response is this error.
     pub fn is(self, status: &Status) -> bool {
         status.message() == self.text
     }
@@ -102,7 +102,7 @@ pub fn status(error: &Error) -> Status {
         // Clients end their watches and locks on "no leader", but on this they try another member.
         Error::Unavailable { reason, .. } if reason.contains("stopping") => STOPPED,
         Error::Unavailable { .. } | Error::TooStale { .. } => NO_LEADER,
-        // The only answer by which etcd says that a write may have been applied.
+        // The only response by which etcd says that a write may have been applied.
         Error::Unknown(_) | Error::DeadlineExceeded { .. } => TIMED_OUT,
         Error::PermissionDenied(why) if why == LOGIN_REQUIRED => USER_EMPTY,
         Error::PermissionDenied(_) => PERMISSION_DENIED,

@@ -105,7 +105,7 @@ fn first_start(view: &View, namespace: &Raw) -> Result<Option<Start>> {
     Ok((namespace.is_new() && view.record(&begun_key())?.is_none()).then(Start::default))
 }
 
-/// Makes a write begin the history of the keys anew, and their index if there are none yet.
+/// Makes a write restart the history of the keys, and their index if there are none yet.
 pub(crate) fn begin_in(
     write: &mut Write,
     view: &View,

@@ -24,7 +24,7 @@ use crate::{NAMESPACE, wire::KeyValue};
 
 /// How many records are in memory at once while a range is read.
 const READ_BATCH: usize = 25;
-/// Most records that are guarded one by one: as many as may be deleted at once, and some more.
+/// Max records that are guarded one by one: as many as may be deleted at once, and some more.
 const MAX_GUARDED_RECORDS: u64 = 5_000;
 /// The `range_end` that means "to the last key".
 pub(crate) const OPEN_END: &[u8] = &[0];

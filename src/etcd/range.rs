@@ -16,9 +16,9 @@ use crate::{
     },
 };
 
-/// A sorted read with a limit drops what cannot be in its answer, whenever it holds twice the limit and this many keys more.
+/// A sorted read with a limit drops what cannot be in its response, whenever it holds twice the limit and this many keys more.
 const SORT_SLACK_KEYS: usize = 64;
-/// The memory that a key of an answer takes beside its bytes.
+/// The memory that a key of a response takes, excluding its bytes.
 const KEY_OVERHEAD_BYTES: usize = 32;
 
 /// Limits the size of a response.
@@ -34,7 +34,7 @@ impl ResponseBudget {
         Self { max: bytes, remaining: bytes, was_too_small: false }
     }
 
-    /// Whether a read was refused for lack of room.
+    /// Whether a read was refused as over budget.
     pub fn was_too_small(&self) -> bool {
         self.was_too_small
     }
@@ -63,7 +63,7 @@ pub fn check(request: &RangeRequest) -> Result<()> {
     Ok(())
 }
 
-/// Executes a validated request. The response has no header yet. Errors: those of [`keys_at`]; `Refused` if there is no room.
+/// Executes a validated request. The response has no header yet. Errors: those of [`keys_at`]; `Refused` if it exceeds the budget.
 pub fn read(
     keys: &mut Keys<'_>,
     history: &dyn History,

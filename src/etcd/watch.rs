@@ -44,7 +44,7 @@ struct Watch {
     /// Events after this revision have the previous value. As in etcd, those of the compacted revision have none.
     previous_after: u64,
     wants_progress: bool,
-    /// A message is split after so many bytes.
+    /// A message is split after this many bytes.
     fragment_bytes: usize,
     /// The revision at which it was created.
     create_revision: u64,
@@ -61,7 +61,7 @@ struct Watch {
 pub struct Watches {
     by_id: BTreeMap<i64, Watch>,
     next_id: i64,
-    /// Watches that have ended as compacted. Their clients may still cancel them, and wait for the answer.
+    /// Watches that have ended as compacted. Their clients may still cancel them, and wait for the response.
     compacted_ids: BTreeSet<i64>,
     queued_bytes: usize,
     /// Messages to send. Their headers have only the revision.
@@ -88,14 +88,14 @@ pub enum MessagePart {
 /// A watch that has got a part of a large revision.
 struct Unfinished {
     id: i64,
-    /// The stored key at which its events go on.
+    /// The stored key at which its events continue.
     next_key: Bytes,
 }
 
 /// Some of the events that a watch gets for a large revision.
 struct Batch {
     events: Vec<Event>,
-    /// The stored key at which they go on; `None` if these are the last.
+    /// The stored key at which they continue; `None` if these are the last.
     next_key: Option<Bytes>,
 }
 
@@ -143,7 +143,7 @@ pub fn interest_of(request: &WatchCreateRequest, values: ScopeId) -> Interest {
 }
 
 impl Watches {
-    /// Adds a watch, or refuses it in a message. `now`: the present revision, which `view` may not have reached.
+    /// Adds a watch, or refuses it in a message. `now`: the current revision, which `view` may not have reached.
     pub fn create(&mut self, view: &View, now: u64, request: &WatchCreateRequest) -> Result<()> {
         let key = if request.key.is_empty() { vec![0].into() } else { request.key.clone() };
         let refusals = [
@@ -180,7 +180,7 @@ impl Watches {
         Ok(())
     }
 
-    /// Answers a request for a watch with a refusal. `now`: the present revision.
+    /// Rejects a watch request. `now`: the current revision.
     pub fn refuse(&mut self, reason: &str, now: u64) {
         let refused = WatchResponse { created: true, canceled: true, ..message(NO_WATCH, now) };
         self.outbox.push_back(WatchResponse { cancel_reason: reason.into(), ..refused });
@@ -203,7 +203,7 @@ impl Watches {
         self.next_id - 1
     }
 
-    /// Ends a watch, if there is one with this id. `now`: the present revision.
+    /// Ends a watch, if there is one with this id. `now`: the current revision.
     pub fn cancel(&mut self, id: i64, now: u64) {
         let was_compacted = self.compacted_ids.remove(&id);
         if self.by_id.remove(&id).is_some() || was_compacted {
@@ -381,7 +381,7 @@ impl Watches {
         Ok(())
     }
 
-    /// Answers a progress request: all watches have seen everything up to `revision`. As in etcd nothing is sent if a watch starts
+    /// Handles a progress request: all watches have seen everything up to `revision`. As in etcd nothing is sent if a watch starts
     /// later, because its client would resume it too early.
     pub fn report_progress(&mut self, revision: u64) {
         self.flush_all();

@@ -56,7 +56,7 @@ impl Histogram {
     }
 }
 
-/// The start of an operation that is under way, of which there is at most one at a time. It reveals operations that hang, since
+/// The start of an operation that is in progress, of which there is at most one at a time. It reveals operations that hang, since
 /// these cannot report it themselves.
 #[derive(Debug, Default)]
 pub struct UnderWay(AtomicU64);
@@ -64,7 +64,7 @@ pub struct UnderWay(AtomicU64);
 impl UnderWay {
     /// Records the start, given the time of the monotonic clock.
     pub fn begin(&self, now: Duration) {
-        // Zero means that nothing is under way.
+        // Zero means that nothing is in progress.
         self.0.store(u64::try_from(now.as_micros()).unwrap_or(u64::MAX).saturating_add(1), Relaxed);
     }
 
@@ -73,7 +73,7 @@ impl UnderWay {
         self.0.store(0, Relaxed);
     }
 
-    /// When it began, on the monotonic clock; `None` if nothing is under way.
+    /// When it began, on the monotonic clock; `None` if nothing is in progress.
     pub fn since(&self) -> Option<Duration> {
         self.0.load(Relaxed).checked_sub(1).map(Duration::from_micros)
     }

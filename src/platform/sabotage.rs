@@ -8,11 +8,11 @@ use std::{env, sync::LazyLock};
 /// A deliberate bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// Linearizable reads are answered from local data, however old that is.
+    /// Linearizable reads are served from local data, however old that is.
     StaleRead,
     /// The leader does not ask a quorum whether it still leads.
     NoReadIndex,
-    /// Reads under the leader's lease go on for a hundred times as long as it lasts.
+    /// Reads under the leader's lease continue for a hundred times as long as it lasts.
     LongLease,
     /// The log reports entries as durable before writing them.
     AckBeforeSync,

@@ -45,7 +45,7 @@ pub enum Kind {
     FileTrailer = 8,
     /// The state hash that a majority of the replicas agreed on.
     StateCheck = 9,
-    /// An entry of the files beside sled: a value with its key.
+    /// An entry of the files next to sled: a value with its key.
     IndexValue = 10,
     /// Log: segment header.
     LogSegment = 16,
@@ -63,7 +63,7 @@ pub enum Kind {
     LogPurge = 22,
     /// Log: everything before this marker was synced.
     LogSynced = 23,
-    /// A peer request or answer.
+    /// A peer request or response.
     Peer = 32,
     /// The desired membership state of a node: learner, voter or removed.
     MemberRecord = 40,
@@ -135,7 +135,7 @@ pub enum Kind {
     BackupClaim = 81,
     /// The map of the blocks of a run or base.
     FileMap = 82,
-    /// A key against duplicates that a sender has used.
+    /// A deduplication key that a sender has used.
     DedupKey = 83,
     /// The presence of a node of a mesh.
     Presence = 90,
@@ -185,7 +185,7 @@ pub enum DecodeError {
 }
 
 impl DecodeError {
-    /// Makes this error a fault at a place in a file: damage, unless a newer program wrote the file.
+    /// Makes this error a fault at an offset in a file: damage, unless a newer binary wrote the file.
     pub fn at(self, path: &Path, offset: u64) -> Fault {
         match self {
             Self::Newer { .. } => Fault::new(format!("{} at offset {offset}: {self}", path.display())),

@@ -24,8 +24,8 @@
 //!   and offset; damage in the index only costs a rebuild in the background.
 //! * Runs, bases and maps may be [encrypted](encryption), and then so are the values of the index.
 //! * The first sync that fails stops the worker, and with it the node: after a failed sync, a later one that succeeds proves
-//!   nothing. A full disk is no such fault. Work that finds no room and has changed nothing is tried again later; a file whose
-//!   sync found no room is deleted and written anew, never synced again.
+//!   nothing. A full disk is no such fault. Work that finds no space and has changed nothing is tried again later; a file whose
+//!   sync found no space is deleted and rewritten, never synced again.
 //!
 //! Storage knows bytes, not records: what it must know of records (the totals of each scope, dropped scopes) it asks an
 //! [`integrity::Auditor`]. sled is named in `index/sled` only, bincode in `codec.rs` only.

@@ -10,7 +10,7 @@ use crate::index::engine::Pair;
 pub(crate) enum Next {
     Pair(Pair),
     /// Nothing up to this key, including it. A source that must pass over many keys says so now and then, so that the others can
-    /// go on meanwhile.
+    /// continue meanwhile.
     Gap(Bytes),
 }
 
@@ -49,7 +49,7 @@ impl Head for Next {
 /// Merges sorted sources, in each of which a key occurs once. Deletions are passed on, since only the caller knows whether older
 /// data lies below. Ends after an error.
 ///
-/// A source is not read ahead: behind the last pair that the caller wants, a file would read a whole block in vain.
+/// A source is not read ahead: after the last pair that the caller wants, a file would read a whole block in vain.
 pub(crate) struct Merge<S, H = Pair> {
     /// Newest first.
     sources: Vec<S>,
@@ -78,7 +78,7 @@ impl<H: Head, S: Iterator<Item = Result<H, Fault>>> Merge<S, H> {
         Self { back: true, ..Self::new(sources) }
     }
 
-    /// Puts a head in its place. The search begins at the front, since the next key often comes from the same source again.
+    /// Inserts a head in order. The search begins at the front, since the next key often comes from the same source again.
     fn insert(&mut self, source: usize, head: H) {
         let comes_later = |other: &SourceHead<H>| {
             let by_key = other.head.key().cmp(head.key());

@@ -1,4 +1,4 @@
-//! Throttles background work: a steady share of a processor instead of bursts.
+//! Throttles background work: a steady share of a core instead of bursts.
 //!
 //! All nodes of a cluster flush at about the same log position, so without pauses the work that follows a flush would slow down
 //! clients on all of them at once. So a worker rests after each step, unless somebody waits for its result.
@@ -14,9 +14,9 @@ use crate::index::engine::Pair;
 
 /// Bytes of pairs that a worker handles in one step, about.
 pub(crate) const STEP_BYTES: usize = 1 << 20;
-/// How soon to check again whether there is room. Nothing signals that space was freed.
+/// How soon to check again whether there is free space. Nothing signals that space was freed.
 pub(crate) const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
-/// Rest after a step, as a multiple of the time that the step took: the worker uses a quarter of a processor.
+/// Rest after a step, as a multiple of the time that the step took: the worker uses a quarter of a core.
 const PAUSE_FACTOR: u32 = 3;
 /// The longest rest. A step that took very long was held up by a slow disk, or the machine was suspended.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
@@ -65,7 +65,7 @@ impl Throttle {
         self.0.store(signed(bytes), Ordering::Relaxed);
     }
 
-    /// Allows so many bytes, less what the writer has overdrawn.
+    /// Allows this many bytes, less what the writer has overdrawn.
     pub(crate) fn allow_more(&self, bytes: u64) {
         self.0.fetch_min(0, Ordering::Relaxed);
         self.0.fetch_add(signed(bytes), Ordering::Relaxed);

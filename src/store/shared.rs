@@ -21,7 +21,7 @@ use crate::{
     read::{open_views::OpenViews, tables::Tables},
 };
 
-/// For this long after a start nothing is verified: replaying the log needs the processors and the disk.
+/// For this long after a start nothing is verified: replaying the log needs the CPU and the disk.
 const VERIFICATION_DELAY: Duration = Duration::from_secs(2);
 
 /// State shared by the handles, views and workers of one store.
@@ -50,7 +50,7 @@ pub(crate) struct Shared {
     pub(crate) scrubbed_percent: AtomicU8,
     /// When the store was opened, on the monotonic clock.
     opened_at: Duration,
-    /// Bytes written so far by the compaction under way.
+    /// Bytes written so far by the compaction in progress.
     pub(crate) compacting_bytes: AtomicU64,
     /// The temporary space that the next compaction needs, in bytes.
     pub(crate) compaction_bytes: AtomicU64,

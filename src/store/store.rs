@@ -59,7 +59,7 @@ const WRITTEN_FACTOR: usize = 4;
 
 /// An ordinary log entry is not spilled, however small the memtable is.
 const MIN_ENTRY_MEMORY_BYTES: usize = 8 << 20;
-/// Free space that spills leave on the disk, beside its reserve.
+/// Free space that spills leave on the disk, on top of its reserve.
 const SPILL_FLOOR_BYTES: u64 = 16 << 20;
 
 /// The index gets this fraction (1/4) of the memory for caches, the blocks of the data files the rest.
@@ -70,7 +70,7 @@ const INDEX_CACHE_DIVISOR: u64 = 4;
 pub enum EngineKind {
     /// sled, on disk.
     Sled,
-    /// In memory; built anew from the files at each start.
+    /// In memory; rebuilt from the files at each start.
     Memory,
 }
 
@@ -89,7 +89,7 @@ pub struct Options {
     pub flush_bytes: usize,
     /// The memtable is frozen and flushed when its first write is this long ago.
     pub flush_after: Duration,
-    /// How much may be kept in memory for open views, in bytes, beside one memtable.
+    /// How much may be kept in memory for open views, in bytes, on top of one memtable.
     pub undo_bytes: usize,
     /// Pairs that the merger writes to the index in one step. Smaller steps delay its readers less.
     pub merge_pairs: usize,
@@ -150,7 +150,7 @@ pub struct StoreStatus {
     pub run_bytes: u64,
     /// Size of the base, in bytes.
     pub base_bytes: u64,
-    /// Bytes written so far by the compaction under way.
+    /// Bytes written so far by the compaction in progress.
     pub compacting_bytes: u64,
     /// Memory held only for open views, in bytes.
     pub undo_bytes: usize,
@@ -369,7 +369,7 @@ impl Store {
     pub fn forget_scope(&self, _prefix: [u8; PREFIX_BYTES], _dropped_at: u64) {}
 
     /// Makes a received snapshot the newest data on disk. Syncs files: do not
-    /// call this from an async task. Reads go on as before. Nothing may be written between this call and [`Store::install`].
+    /// call this from an async task. Reads continue as before. Nothing may be written between this call and [`Store::install`].
     pub fn build(&self, received: Received) -> Result<Built, Fault> {
         received.build(&self.0)
     }
@@ -399,12 +399,12 @@ impl Store {
         Ok(Incoming::begin(self.0.clone()))
     }
 
-    /// Requests a flush: [`Store::freeze_due`] answers true until the next freeze.
+    /// Requests a flush: [`Store::freeze_due`] returns true until the next freeze.
     pub fn request_flush(&self) {
         self.0.flush_requested.store(true, Ordering::Release);
     }
 
-    /// Has all that is flushed written anew in the background, and the index built anew. A restart forgets the request.
+    /// Rewrites all flushed data and rebuilds the index, in the background. A restart forgets the request.
     pub fn rewrite(&self) -> Rewrite {
         let revision = self.0.files.set().revision();
         // The merger builds from the files that readers have, which must not be older.

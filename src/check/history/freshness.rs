@@ -55,7 +55,7 @@ fn revision(answered: &Op) -> u64 {
     answered.reply().map_or(0, |reply| reply.revision)
 }
 
-/// The answered calls in the order of their ends, each with the call that had shown the highest revision until then.
+/// The successful calls in order of completion, each with the call that had shown the highest revision until then.
 struct Newest<'h>(Vec<(&'h Op, &'h Op)>);
 
 impl<'h> Newest<'h> {

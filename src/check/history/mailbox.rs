@@ -3,8 +3,8 @@
 //! * *None lost*: a packet that was sent is acknowledged at the end of its way, or still in one of the mailboxes.
 //! * *Exactly one hop*: the last mailbox gets at most one message for a packet, and then the first no longer has it.
 //! * *None held by two*: each delivery of a message has a count of its own, and only the last one can be acknowledged.
-//! * *Order*: a message's position is the revision that sent it. An answer is in that order, and no first delivery passes a message
-//!   that waits, unless another consumer was about to take that.
+//! * *Order*: a message's position is the revision that sent it. A response is in that order, and no first delivery passes a
+//!   message that waits, unless another consumer was about to take that.
 
 use std::collections::{BTreeMap, BTreeSet};
 

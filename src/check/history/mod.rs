@@ -41,7 +41,7 @@ use std::{
 
 use serde::Serialize;
 
-/// When something was recorded: its position among all records, and a time that people can read.
+/// When something was recorded: its position among all records, and a timestamp for display.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Moment {
     pub order: u64,
@@ -51,7 +51,7 @@ pub struct Moment {
 /// What became of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome<R> {
-    /// It was executed, and this was the answer.
+    /// It was executed, and this was the response.
     Ok(R),
     /// It certainly was not and will not be executed.
     Failed,
@@ -65,10 +65,10 @@ pub struct Operation<C, R> {
     pub process: u64,
     pub call: C,
     pub outcome: Outcome<R>,
-    /// The error, if there was one; only for people to read.
+    /// The error, if there was one; for display only.
     pub error: Option<String>,
     pub start: Moment,
-    /// When the client got an answer, or gave up.
+    /// When the client got a response, or gave up.
     pub end: Moment,
 }
 
@@ -135,7 +135,7 @@ impl<C, R> Recorder<C, R> {
         (operation.outcome, operation.end) = (outcome, end);
     }
 
-    /// Records why a call failed or has no answer.
+    /// Records why a call failed or has no response.
     pub fn explain(&self, number: usize, error: String) {
         self.0.lock().unwrap().operations[number].error = Some(error);
     }
@@ -252,7 +252,7 @@ impl Timing {
     }
 }
 
-/// A history, whatever its calls are.
+/// A type-erased history.
 pub trait Recorded {
     fn timings(&self) -> Vec<Timing>;
     /// See [`json_lines`].
@@ -284,7 +284,7 @@ pub(crate) struct Event<'a, C, R> {
     /// As Jepsen names it: `invoke`, `ok`, `fail` or `info`.
     pub(crate) kind: &'static str,
     pub(crate) operation: &'a Operation<C, R>,
-    /// Only at the end of an operation that was answered.
+    /// Only at the end of an operation that succeeded.
     pub(crate) reply: Option<&'a R>,
 }
 

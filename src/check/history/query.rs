@@ -1,6 +1,6 @@
-//! Compares queries that an index answers with full scans.
+//! Compares queries that an index serves with full scans.
 //!
-//! Each answer reports its revision, and for each value the revision that wrote it. So a query at revision R and a scan at
+//! Each result reports its revision, and for each value the revision that wrote it. So a query at revision R and a scan at
 //! revision S can be checked against each other: a value last written at or before both must be the same in both. Each query is
 //! compared with the nearest scans; at the same revision they must agree entirely.
 
@@ -90,7 +90,7 @@ fn check_rows(answer: &Answer<'_>, problems: &mut Problems) {
     }
 }
 
-/// Compares the answer to a query with a full scan at the revision `scanned`.
+/// Compares the result of a query with a full scan at the revision `scanned`.
 fn compare(answer: &Answer<'_>, scanned: u64, everything: &[Row], problems: &mut Problems) {
     let Answer { query, group, least, revision: at, rows } = *answer;
     for row in everything.iter().filter(|row| row.written <= at && scanned >= at) {

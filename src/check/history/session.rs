@@ -1,8 +1,8 @@
 //! Checks writes that are retried: each is attempted several times under one sequence number of a session, at several nodes, also
-//! concurrently and after a change of leader. Each must be executed once, and every attempt that is answered must get the same
-//! answer.
+//! concurrently and after a change of leader. Each must be executed once, and every attempt that succeeds must get the same
+//! response.
 //!
-//! Every write adds one to the version of its key, so the version tells how many were executed.
+//! Every write increments the version of its key, so the version tells how many were executed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -44,7 +44,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Whether so many bytes are enough to tell growth from the rise and fall of a few rounds.
+    /// Whether this many bytes are enough to tell growth from the rise and fall of a few rounds.
     pub(super) fn shows_growth(&self, written: u64) -> bool {
         let round = LARGE_VALUE_BYTES as u64 + self.overwritten_bytes + self.deleted_keys * SMALL_VALUE_BYTES as u64;
         written >= self.total_bytes.max(8 * round)

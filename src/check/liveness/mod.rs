@@ -1,10 +1,10 @@
 //! Checks that a cluster makes progress. The checkers of histories accept a cluster that does nothing.
 //!
-//! In a liveness [`Phase`], as in TigerBeetle's simulator, the caller has healed a majority and leaves the other faults on for good.
-//! Under a [`Load`] of large values and large deletions, writes must commit ([`Probe`]), memory and disk must level off (`growth`),
-//! reachable followers must catch up, and age limits must hold ([`AgeLimits`]).
+//! In a liveness [`Phase`], as in TigerBeetle's simulator, the caller has healed a majority and leaves the other faults on
+//! permanently. Under a [`Load`] of large values and large deletions, writes must commit ([`Probe`]), memory and disk must level off
+//! (`growth`), reachable followers must catch up, and age limits must hold ([`AgeLimits`]).
 //!
-//! The limits are those of the product's guarantee, plus the time that the bytes need on a thin link.
+//! The limits are those of the product's guarantee, plus the time that the bytes need on a throttled link.
 
 mod ages;
 mod growth;
@@ -27,7 +27,7 @@ use self::{growth::Sample, load::Writer, probe::KEY};
 
 /// How long writes may stop while a majority is healthy and connected.
 pub const STALL_LIMIT: Duration = Duration::from_secs(10);
-/// The load ends after this time even if it has not written everything, as on thin links.
+/// The load ends after this time even if it has not written everything, as on throttled links.
 const LOAD_TIME: Duration = Duration::from_secs(60);
 /// How long a follower may take to catch up after the load.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(30);
@@ -46,12 +46,12 @@ pub struct Phase {
     pub channel: fn(&str) -> Channel,
     /// The endpoints of the healthy majority.
     pub healthy: Vec<String>,
-    /// The endpoints of the other nodes that must catch up, such as those behind a thin link.
+    /// The endpoints of the other nodes that must catch up, such as those behind a throttled link.
     pub reachable: Vec<String>,
     /// The nodes that may be cut off from only some of the others. Raft lets one of them lead while it reaches a quorum, and the
     /// followers that it does not reach cannot catch up.
     pub partly_connected: Vec<u64>,
-    /// The bandwidth of the thinnest link, if any is limited.
+    /// The bandwidth of the slowest link, if any is limited.
     pub bits_per_second: Option<u64>,
     /// How much longer the first write may take, because the majority still recovers from earlier faults.
     pub recovery: Duration,
@@ -79,7 +79,7 @@ impl Phase {
             loop {
                 samples.push(Sample { written: written.get(), usage: measure().await });
                 sleep(SAMPLE_INTERVAL).await;
-                // By now a node whose disk was full before the phase has noticed that it has room.
+                // By now a node whose disk was full before the phase has noticed that it has free space.
                 if !self.has_small_disks
                     && began.elapsed() > self.recovery
                     && let Some(violation) = self.shortage().await
@@ -113,7 +113,7 @@ impl Phase {
         ))
     }
 
-    /// How long so many bytes take on the thinnest link.
+    /// How long this many bytes take on the slowest link.
     fn transfer_time(&self, bytes: u64) -> Duration {
         self.bits_per_second.map_or(Duration::ZERO, |rate| Duration::from_secs_f64(bytes as f64 * 8.0 / rate as f64))
     }

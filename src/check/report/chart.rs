@@ -1,5 +1,5 @@
-//! Draws answers over time as SVG. The upper panel shows their latency (median and 99th percentile, on a logarithmic scale), the
-//! lower one the number of answers and of failed calls. Faults are bands with their names.
+//! Draws responses over time as SVG. The upper panel shows their latency (median and 99th percentile, on a logarithmic scale), the
+//! lower one the number of responses and of failed calls. Faults are bands with their names.
 
 use std::fmt::Write as _;
 
@@ -124,7 +124,7 @@ fn latency_panel(svg: &mut String, slots: &[Slot], x: impl Fn(usize) -> f64) {
         );
     }
     for (colour, part) in [("#8fb8de", 0.99), ("#1f4e79", 0.5)] {
-        // The line has a gap where nothing was answered.
+        // The line has a gap where no call succeeded.
         let mut path = String::new();
         let mut pen = 'M';
         for (number, slot) in slots.iter().enumerate() {

@@ -52,7 +52,7 @@ pub struct Fault {
     pub what: String,
     pub from_ns: u64,
     pub until_ns: u64,
-    /// Whether a majority is known to have stayed healthy and connected, so that writes had to go on.
+    /// Whether a majority is known to have stayed healthy and connected, so that writes had to continue.
     pub spares_majority: bool,
 }
 
@@ -72,7 +72,7 @@ impl History {
         self.calls.iter().filter(|call| call.outcome == *outcome).count()
     }
 
-    /// The latency of answered calls at a quantile from 0 to 1.
+    /// The latency of successful calls at a quantile from 0 to 1.
     pub fn latency_ms(&self, part: f64) -> f64 {
         let mut all: Vec<u64> =
             self.calls.iter().filter(|call| call.is_ok()).map(|call| call.end_ns - call.start_ns).collect();

@@ -83,7 +83,7 @@ pub fn history<C: Clone, R: Clone>(
     recorder.history()
 }
 
-/// Chooses one of these places, if there is any.
+/// Chooses one of these positions, if there is any.
 pub fn choose<T: Copy>(places: &[T], rng: &mut StdRng) -> Option<T> {
     if places.is_empty() { None } else { Some(places[rng.random_range(0..places.len())]) }
 }
@@ -96,7 +96,7 @@ pub fn reply_mut<C, R>(operation: &mut Operation<C, R>) -> Option<&mut R> {
     }
 }
 
-/// Whether `a` was answered before `b` began.
+/// Whether `a` succeeded before `b` began.
 pub fn before<C, R>(a: &Operation<C, R>, b: &Operation<C, R>) -> bool {
     a.is_ok() && a.end.order < b.start.order
 }

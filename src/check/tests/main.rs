@@ -73,5 +73,5 @@ fn accepts_and_rejects<C: Clone, R: Clone>(
     }
 }
 
-/// Damages a history in one place. Returns `None` if the history has no suitable place.
+/// Damages a history at one position. Returns `None` if the history has no suitable one.
 type Damage<C, R> = fn(&mut Vec<Operation<C, R>>, &mut StdRng) -> Option<()>;

@@ -77,7 +77,7 @@ fn presences() {
     );
 }
 
-/// Whether a join with a greater token was answered before this operation began.
+/// Whether a join with a greater token succeeded before this operation began.
 fn was_replaced(history: &[Op], token: u64, operation: &Op) -> bool {
     let replaces = |join: &Op| matches!(join.reply(), Some(Reply::Joined { token: newer }) if *newer > token);
     history.iter().any(|join| replaces(join) && before(join, operation))

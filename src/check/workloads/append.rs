@@ -23,7 +23,7 @@ use crate::{
 
 /// Lists in use at a time.
 const LIVE: u64 = 3;
-/// Transactions on them until new lists take their place, which keeps the checker's work small.
+/// Transactions on them until new lists replace them, which keeps the checker's work small.
 const TRANSACTIONS: u64 = 150;
 
 #[derive(Default)]

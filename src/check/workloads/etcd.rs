@@ -69,7 +69,7 @@ pub(super) async fn read(channel: Channel, key: String) -> Result<Value> {
 }
 
 pub(super) async fn write(channel: Channel, key: String, value: Value) -> Result<()> {
-    // Only the header of the answers counts.
+    // Only the header of the responses counts.
     match value {
         Some(value) => send(channel, path::PUT, put(key, value)).await,
         None => send(channel, path::DELETE_RANGE, DeleteRangeRequest { key: key.into(), ..Default::default() }).await,

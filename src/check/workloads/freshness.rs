@@ -44,7 +44,7 @@ impl Freshness {
         seat.record(&self.recorder, Call::Write, write).await;
     }
 
-    /// Reads at each node, until one does not answer.
+    /// Reads at each node, until one does not respond.
     async fn read_at_each_node(&self, seat: &mut Seat) {
         for client in seat.each_node() {
             let call = match seat.rng.random_range(0..4) {

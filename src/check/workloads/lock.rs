@@ -81,7 +81,7 @@ impl Locks {
         };
         let acquired = seat.record(&self.recorder, Call::Acquire { lock }, acquire).await;
         let Some(Reply::Acquired { token }) = acquired else { return };
-        // One in three releases the lock and goes on writing, like a client that has not noticed that it lost its lock.
+        // One in three releases the lock and continues writing, like a client that has not noticed that it lost its lock.
         if seat.rng.random_range(0..3) == 0 {
             drop(held.take());
         }
@@ -95,7 +95,7 @@ impl Locks {
             }
         }
         if let Some(held) = held {
-            // If no node answers, the lease expires.
+            // If no node responds, the lease expires.
             let _ = held.release().await;
             // A late write, like that of a client that has not noticed that it lost its lock.
             self.write(seat, lock, token).await;

@@ -65,10 +65,10 @@ pub struct Stage {
     closed: AtomicBool,
 }
 
-/// Period of the rate limit. It is short, so that some calls are under way at most times, however short the clients' pauses are.
+/// Period of the rate limit. It is short, so that some calls are in flight at most times, however short the clients' pauses are.
 const TURN: Duration = Duration::from_millis(250);
 
-/// Time limit of a read that only one node may answer. It is short, since that node may be down.
+/// Time limit of a read that only one node may serve. It is short, since that node may be down.
 const AT_ONE_NODE: Duration = Duration::from_millis(500);
 
 impl Stage {
@@ -141,7 +141,7 @@ impl Seat {
         endpoints.iter().map(pinned).collect()
     }
 
-    /// Makes a call and records it. An answer of `Ok(None)` means that the call certainly changed nothing.
+    /// Makes a call and records it. A result of `Ok(None)` means that the call certainly changed nothing.
     async fn record<C, R: Clone>(
         &self,
         recorder: &Recorder<C, R>,
@@ -185,12 +185,12 @@ pub trait Workload: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// How many calls were answered.
+    /// How many calls succeeded.
     fn answered(&self) -> usize {
         self.histories().iter().flat_map(|history| history.timings()).filter(|call| call.is_ok()).count()
     }
 
-    /// Calls and answers, as lines of JSON.
+    /// Calls and responses, as lines of JSON.
     fn lines(&self) -> String {
         self.histories().iter().map(|history| history.json_lines()).collect()
     }

@@ -1,5 +1,5 @@
-//! Presence: more clients than nodes, so they keep replacing each other. Each goes on writing, reporting and renewing after it was
-//! replaced, like a process that has not noticed. They also look at the graph, by reads and in a copy that a watch keeps.
+//! Presence: more clients than nodes, so they keep replacing each other. Each continues writing, reporting and renewing after it
+//! was replaced, like a process that has not noticed. They also look at the graph, by reads and in a copy that a watch keeps.
 
 use std::{sync::Arc, time::Duration};
 

@@ -24,7 +24,7 @@ use crate::{
 
 /// Keys in use at a time.
 const LIVE: u64 = 5;
-/// Approximate number of operations on a key until another takes its place. More would be too much for the checker.
+/// Approximate number of operations on a key until another replaces it. More would be too much for the checker.
 const OPERATIONS: u64 = 200;
 
 #[derive(Default)]
@@ -97,7 +97,7 @@ impl Register {
         }
     }
 
-    /// Reads as often as there are nodes, without a pause, until one does not answer.
+    /// Reads as often as there are nodes, without a pause, until one does not respond.
     async fn read_at_each_node(&self, seat: &mut Seat, key: u64) {
         for client in seat.each_node() {
             if self.read(seat, &client, key).await.is_none() {

@@ -48,7 +48,7 @@ impl Sessions {
         seat.record(&self.recorder, Call::Attempt { session, sequence }, write).await.is_some()
     }
 
-    /// Makes the writes of one session, repeating each until at least one attempt is answered.
+    /// Makes the writes of one session, repeating each until at least one attempt succeeds.
     async fn session(&self, seat: &mut Seat, session: u64) {
         for sequence in 1..=seat.rng.random_range(1..30u64) {
             // Keeps the results of the last few writes on the server, so that late attempts find them.

@@ -21,7 +21,7 @@ use crate::history::{
 
 /// Keys of a namespace.
 const KEYS: u64 = 4;
-/// Approximate number of operations on a namespace until another takes its place. More would be too much for the checker.
+/// Approximate number of operations on a namespace until another replaces it. More would be too much for the checker.
 const OPERATIONS: u64 = 400;
 
 #[derive(Default)]

@@ -14,7 +14,7 @@ pub(super) fn request<T>(message: T) -> Request<T> {
     request
 }
 
-/// The result of one attempt. Without an answer in time, its outcome is unknown.
+/// The result of one attempt. Without a response in time, its outcome is unknown.
 pub(super) async fn opened<T>(answer: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>) -> Result<T> {
     match tokio::time::timeout(PATIENCE * 2, answer).await {
         Ok(answer) => answer.map(tonic::Response::into_inner).map_err(|status| error_from_status(&status)),

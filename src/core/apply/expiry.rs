@@ -13,7 +13,7 @@
 //! * A record whose expiry is split gets a transaction to itself.
 //!
 //! The result includes when the next record is due, and that must never be too late. A replica that lost this value in a restart
-//! computes it anew and must arrive at the same expiries.
+//! recomputes it and must arrive at the same expiries.
 
 use bytes::Bytes;
 use meshstore_api::{

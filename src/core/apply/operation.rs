@@ -83,7 +83,7 @@ impl<B: Base> Overlay<'_, B> {
         }
     }
 
-    /// Counts bytes of results. Refuses a transaction that returns more than fits in memory, or in an answer, at once.
+    /// Counts bytes of results. Refuses a transaction that returns more than fits in memory, or in a response, at once.
     fn count_result_bytes(&mut self, bytes: usize) -> Result<(), Refusal> {
         self.result_bytes += bytes;
         if self.result_bytes > ANSWER_BYTES { Err(Refusal::AnswerTooLarge) } else { Ok(()) }

@@ -24,10 +24,10 @@ use crate::{
 
 /// The most pairs that are read from the base at once, where there may be many or large ones.
 const PAGE: usize = 64;
-/// A scan begins with a page of so many pairs. Pages grow while they have fewer than [`PAGE_BYTES`], and shrink beyond that.
+/// A scan begins with a page of this many pairs. Pages grow while they have fewer than [`PAGE_BYTES`], and shrink beyond that.
 pub(crate) const FIRST_PAGE: usize = 8;
 const PAGE_BYTES: usize = 512 << 10;
-/// The memory of a [`RecordChange`] beside its key and old record, here and later among the changes that watchers read.
+/// The memory of a [`RecordChange`], excluding its key and old record, here and later among the changes that watchers read.
 const CHANGE_OVERHEAD_BYTES: usize = 640;
 
 /// Why a transaction stops early.

@@ -14,7 +14,7 @@ use meshstore_store::{Spill, SpillFile, SpillSpace};
 use super::overlay::merge_range;
 use crate::base::Base;
 
-/// The memory of a pair beside its key and value, here and later in the memtable.
+/// The memory of a pair, excluding its key and value, here and later in the memtable.
 const PAIR_OVERHEAD_BYTES: usize = 320;
 /// When a log entry has used up its memory, each further transaction may still keep this fraction (1/512) of it.
 const SMALL_TRANSACTION_DIVISOR: usize = 512;

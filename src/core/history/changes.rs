@@ -20,9 +20,9 @@ use crate::{
 
 /// The most changes that are read at once. Each may hold a record of the largest size.
 const READ_BATCH: usize = 16;
-/// [`commits_after`] begins no further revision after it has read so many bytes of one history.
+/// [`commits_after`] begins no further revision after it has read this many bytes of one history.
 pub const COMMITS_BYTES: u64 = 256 << 10;
-/// What a change takes in memory beside its key and records.
+/// What a change takes in memory, excluding its key and records.
 const CHANGE_BYTES: u64 = 512;
 
 /// A change of one record.

@@ -1,7 +1,7 @@
 //! The pairs of a history. Frozen: the state hash covers their bytes.
 //!
 //! A *change* is ordered by revision, and holds the record that it replaced. A *replacement* is a small entry of an index by key,
-//! which says from when until when that record was the present one. A creation has none.
+//! which says from when until when that record was the current one. A creation has none.
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -100,7 +100,7 @@ impl Replacement {
         Ok(Self { key: records.key(&name), written: number(value)?, replaced: number(replaced)? })
     }
 
-    /// Whether the record was the present one at a revision.
+    /// Whether the record was the current one at a revision.
     pub(crate) fn spans(&self, revision: u64) -> bool {
         (self.written..self.replaced).contains(&revision)
     }

@@ -48,7 +48,7 @@ const STOPPED: Start = Start { revision: u64::MAX, at_ms: u64::MAX };
 pub struct Start {
     /// Its revision. All changes after it are kept.
     pub revision: u64,
-    /// A time at which it was the present state, in milliseconds since 1970.
+    /// A time at which it was the current state, in milliseconds since 1970.
     pub at_ms: u64,
 }
 

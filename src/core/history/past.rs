@@ -1,4 +1,4 @@
-//! Views of earlier revisions (time travel), made from the present state.
+//! Views of earlier revisions (time travel), made from the current state.
 //!
 //! Each scope is read in one of two ways: as it is, if it has not changed since, or with the later changes undone, if its history
 //! covers the revision. Of other permanent scopes, single records can be read that are older than the revision. Everything else

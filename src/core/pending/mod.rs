@@ -7,7 +7,7 @@
 //!
 //! A proposal writes each key at most once, so only the last write of a key is kept. Records deleted by a cascade are kept as
 //! deletions of their own, because the write that caused the cascade may be replaced later. When a key is written again, all
-//! pairs are made anew from the remaining writes. So a record shows the version that the commit will give it, however often it
+//! pairs are rebuilt from the remaining writes. So a record shows the version that the commit will give it, however often it
 //! was written in between.
 //!
 //! Only writes and deletions of single keys, and new or changed scopes, can wait for a commit. A deleted range or a dropped scope
@@ -87,9 +87,9 @@ const PAIR_BYTES: usize = 64;
 /// Limits for new writes.
 #[derive(Clone, Copy)]
 pub struct WriteLimits<'a> {
-    /// Most encoded bytes of all pending writes together.
+    /// Max encoded bytes of all pending writes together.
     pub bytes: usize,
-    /// Called with the records that a cascade would delete. Returns whether the commit has room to guard them, too.
+    /// Called with the records that a cascade would delete. Returns whether the commit has capacity to guard them, too.
     pub with: &'a dyn Fn(&[Key]) -> bool,
 }
 

@@ -40,7 +40,7 @@ fn without_user_indexes(mut changes: Vec<Change>) -> Vec<Change> {
     changes
 }
 
-/// Applies a log in memory, and within so many bytes for each entry, and compares the two. Returns how many commits were large.
+/// Applies a log in memory, and within this many bytes for each entry, and compares the two. Returns how many commits were large.
 pub(crate) fn check_bounded_replay<'b>(log: impl IntoIterator<Item = &'b Batch>, bytes: usize) -> usize {
     let disk = Arc::new(meshstore_test_support::sim_disk::SimDisk::new(1));
     let space = SpillSpace { disk, directory: "/data".into(), floor_bytes: 0 };

@@ -86,7 +86,7 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Makes the certificates that these nodes lack, and with the first one the authority and the administrator's token.
+    /// Makes the certificates that these nodes lack, and with the first one the CA and the administrator's token.
     pub(super) async fn issue_certificates(&self, ids: &[u64]) -> Result<()> {
         let Some(tls) = self.layout.tls() else { return Ok(()) };
         for id in ids.iter().filter(|id| !tls.join(format!("node-{id}.crt")).exists()) {

@@ -19,7 +19,7 @@ use crate::{
 const MAX_DELAY_MS: u64 = 3_600_000;
 const MAX_SKEW_MS: u64 = 3_650 * 86_400_000;
 const MIN_BITS_PER_SECOND: u64 = 64_000;
-/// A packet of this size passes any real link, and has room for a heartbeat.
+/// A packet of this size passes any real link, and fits a heartbeat.
 const MIN_PACKET_BYTES: u64 = 256;
 /// The largest MTU in common use.
 const MAX_PACKET_BYTES: u64 = 9_000;

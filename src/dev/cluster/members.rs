@@ -57,7 +57,7 @@ impl Supervisor {
         })
     }
 
-    /// Removes a node from the cluster for good, and ends its process. Its data stays.
+    /// Removes a node from the cluster permanently, and ends its process. Its data stays.
     pub(super) async fn remove(&self, node: &str) -> Result<Done> {
         let [id] = self.select(node).await?[..] else {
             return Err(Error::Invalid("nodes are removed one at a time; name one".into()));
@@ -69,7 +69,7 @@ impl Supervisor {
         let is_gone = |state: &State| (!state.members.contains_key(&id)).then_some(());
         let removed = tokio::select! {
             removed = self.run(command.args(["member", "remove", &id.to_string()]), &[NOT_FOUND]) => removed,
-            // The answer may be dropped.
+            // The response may be dropped.
             Some(()) = self.wait_for(PATIENCE, is_gone) => Ok(()),
         };
         set_leaving(false);

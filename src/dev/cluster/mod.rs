@@ -1,4 +1,4 @@
-//! The supervisor: starts and stops a cluster, and answers requests about it.
+//! The supervisor: starts and stops a cluster, and serves requests about it.
 //!
 //! Requests run side by side, so that `heal` never waits for an `add` that a partition holds up. Each changes the [`State`] under one
 //! lock, and then waits without it until the nodes report that the change is in force.
@@ -63,7 +63,7 @@ struct Done {
 }
 
 impl Cluster {
-    /// Starts the nodes, and waits until all are ready. Requests from other processes are answered only after that.
+    /// Starts the nodes, and waits until all are ready. Requests from other processes are served only after that.
     pub async fn start(options: &Options) -> Result<Self> {
         let no_port = |error| Error::Failed(format!("cannot listen at 127.0.0.1: {error}"));
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(no_port)?;
@@ -127,7 +127,7 @@ impl Cluster {
             let ids = self.supervisor.state().ids();
             self.supervisor.terminate(&ids).await;
         }
-        // Lets the answer to the request go out.
+        // Lets the response to the request go out.
         let _ = timeout(Duration::from_secs(1), self.server.join_next()).await;
     }
 }
@@ -176,7 +176,7 @@ impl Supervisor {
         self.start_nodes(&ids)?;
         let mut starting = ids;
         while let Err(error) = self.wait_until_ready(&starting).await {
-            // A cluster with data goes on without a broken node, which can then be replaced.
+            // A cluster with data continues without a broken node, which can then be replaced.
             let healthy: Vec<u64> = starting.iter().copied().filter(|id| self.state().reaches_majority(*id)).collect();
             if is_new || healthy.is_empty() || healthy == starting {
                 return Err(error);

@@ -191,7 +191,7 @@ impl State {
         self.members.get(&id).is_some_and(Member::is_awake) && reached.count() > self.members.len() / 2
     }
 
-    /// Whether a healthy node that clients reach has sound links to enough others to commit. A thin link counts as sound.
+    /// Whether a healthy node that clients reach has sound links to enough others to commit. A throttled link counts as sound.
     fn has_healthy_majority(&self) -> bool {
         let healthy: Vec<u64> =
             self.members.iter().filter(|(_, member)| member.is_healthy()).map(|(id, _)| *id).collect();

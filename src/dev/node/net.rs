@@ -1,4 +1,4 @@
-//! A network with cut, slow and thin links, below TLS.
+//! A network with cut, slow and throttled links, below TLS.
 //!
 //! A cut link is silent, and what was sent meanwhile arrives when it is healed, as with TCP. Between two nodes the one that dials
 //! carries out both directions, since only it knows who the other is. The HTTP listener has no faults, so that the console and
@@ -30,13 +30,13 @@ use super::Orders;
 use crate::channel::{Link, NodeFaults, Order};
 
 const PACKET_BYTES: usize = 32 << 10;
-/// What may be under way in one direction of a connection.
+/// What may be in flight in one direction of a connection.
 const WINDOW_BYTES: usize = 4 << 20;
 /// The smallest window, which a link has that carries next to nothing.
 const MIN_WINDOW_BYTES: usize = 2 * PACKET_BYTES;
-/// How long bytes queue at most in front of a thin link.
+/// How long bytes queue at most in front of a throttled link.
 const QUEUE_TIME: Duration = Duration::from_millis(250);
-/// How long a connection has a thin link to itself, but at least for one [`SEGMENT_BYTES`].
+/// How long a connection has a throttled link to itself, but at least for one [`SEGMENT_BYTES`].
 const TURN: Duration = Duration::from_millis(5);
 const SEGMENT_BYTES: usize = 1_460;
 
@@ -118,7 +118,7 @@ enum Direction {
     In,
 }
 
-/// Bytes that are under way. None stand for the end of the stream.
+/// Bytes that are in flight. None stand for the end of the stream.
 struct Packet {
     bytes: Vec<u8>,
     sent_at: Instant,
@@ -135,7 +135,7 @@ struct Route {
     busy_until: Arc<Mutex<BusyUntil>>,
 }
 
-/// When each direction of a thin link has carried all that it was given.
+/// When each direction of a throttled link has carried all that it was given.
 struct BusyUntil {
     outgoing: Instant,
     incoming: Instant,
@@ -211,7 +211,7 @@ impl Route {
         }
     }
 
-    /// Waits for the connection's turn on a thin link. Returns how many of these bytes have passed in it.
+    /// Waits for the connection's turn on a throttled link. Returns how many of these bytes have passed in it.
     async fn transmit(&mut self, direction: Direction, bytes: usize) -> usize {
         let Some(bits_per_second) = self.link().bits_per_second else { return bytes };
         let bytes = bytes.min(bytes_in(TURN, bits_per_second).max(SEGMENT_BYTES));
@@ -262,7 +262,7 @@ impl Route {
     }
 }
 
-/// What may be under way on this link. TCP adapts its window, so a sender cannot queue minutes of data for a thin link.
+/// What may be in flight on this link. TCP adapts its window, so a sender cannot queue minutes of data for a throttled link.
 fn window_bytes(link: Link) -> usize {
     match (link.max_packet_bytes, link.bits_per_second) {
         (Some(_), _) => MIN_WINDOW_BYTES,

@@ -22,7 +22,7 @@ use crate::{
     list::{Cursor, fingerprint, page_limit, successor},
 };
 
-/// Most entries that are examined for one page.
+/// Max entries that are examined for one page.
 const MAX_EXAMINED: usize = 50_000;
 /// How many records are read at once.
 const READ_BATCH: usize = 100;

@@ -39,7 +39,7 @@ const MARKS: ScopeId = ScopeId::new(keyspace::AUDIT_MARKS, NO_SCOPE);
 const POSITION_BYTES: usize = 12;
 /// Longest text of an entry, in bytes. Longer ones are cut.
 const TEXT_BYTES: usize = 512;
-/// Most entries in one record.
+/// Max entries in one record.
 const ENTRIES_PER_RECORD: usize = 128;
 
 /// A record of the trail. Frozen (kind `AuditRecord`, version 1).

@@ -35,7 +35,7 @@ use crate::{
     list::successor,
 };
 
-/// Most records that a seal covers.
+/// Max records that a seal covers.
 const MAX_RECORDS: usize = 1_000;
 /// A seal covers no further records once they have this size in bytes, since they are deleted in one transaction.
 const MAX_RECORD_BYTES: usize = 4 << 20;

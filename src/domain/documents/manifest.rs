@@ -22,12 +22,12 @@
 //! ```
 //!
 //! These are the manifests of AOL's data broker, and the rules are those of its validator. Required members, ports and kinds
-//! are checked; a malformed version, a missing dependency on `aol-core`, and missing endpoints are only warned of. All
+//! are checked; a malformed version, a missing dependency on `aol-core`, and missing endpoints are only warnings. All
 //! problems are reported at once, each with its location. Unknown fields are refused in `dataRequirements` and below, which
 //! is the part that is used here; with `strict` also at the top of the manifest. The rest of `spec` belongs to other
 //! programs.
 //!
-//! A manifest is applied in one transaction: what can be done is done, and for the rest the answer says why not. A collection
+//! A manifest is applied in one transaction: what can be done is done, and for the rest the response says why not. A collection
 //! with `indexes` ends up with these and no others. What a manifest does not name stays as it is.
 
 use meshstore_api::{
@@ -62,7 +62,7 @@ const TYPES: [&str; 7] = ["string", "number", "boolean", "datetime", "object", "
 /// AOL's data broker can only be used with this dependency.
 const CORE_DEPENDENCY: &str = "aol-core";
 
-/// A manifest that was checked.
+/// A validated manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Manifest {
     service: String,
@@ -178,7 +178,7 @@ impl Manifest {
         self.collections.iter().map(|(_, declaration)| declaration)
     }
 
-    /// Reads a manifest, in YAML or JSON. Errors: `InvalidArgument` with all that is wrong.
+    /// Reads a manifest, in YAML or JSON. Errors: `InvalidArgument` listing the problems.
     pub fn parse(text: &str, strict: bool) -> Result<Self> {
         Self::parse_and_validate(text, strict).map_err(|error| FileKind::Manifest.refused("manifest", text, error))
     }
@@ -192,7 +192,7 @@ impl Manifest {
         // Schemas keep all digits of their numbers.
         let mut digits = Digits::default();
         let mut value: Value = digits.read("manifest", &json)?;
-        // YAML takes `version: 1.10` for a number.
+        // YAML parses `version: 1.10` as a number.
         if let Some(version) = value.pointer_mut("/metadata/version").filter(|version| version.is_number()) {
             *version = digits.written(version)?.into();
         }
@@ -437,7 +437,7 @@ fn check_duplicates<'n>(problems: &mut Problems, location: &str, names: impl Ite
     }
 }
 
-/// Declares the collections of a manifest and requests the access that it asks for, all that can be in one transaction.
+/// Declares the collections of a manifest and requests its access, as far as possible, in one transaction.
 /// `None`: there is nothing to change.
 ///
 /// Errors: `PermissionDenied` for the manifest of another service.

@@ -188,7 +188,7 @@ impl DocumentWatch {
         Ok(matches.then(|| decoded.into_response(record, &Projection::default())))
     }
 
-    /// A part of the present documents, beginning at a position.
+    /// A part of the current documents, beginning at a position.
     pub(crate) fn part(&self, view: &View, filter: &Filter, from: &[u8]) -> Result<Part> {
         let Some(documents) = self.documents() else { return Ok(Part::default()) };
         filter.part(view, documents, from, |key, record| {

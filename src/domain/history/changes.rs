@@ -20,10 +20,10 @@ use crate::{
     watch::Subscription,
 };
 
-/// What a change takes in an answer beside its principal and records, in bytes.
+/// What a change takes in a response, excluding its principal and records, in bytes.
 const OVERHEAD_BYTES: usize = 256;
 
-/// A page of the changes of a key. They never change, so a cursor names only the revision at which to go on. Errors: those of
+/// A page of the changes of a key. They never change, so a cursor names only the revision at which to continue. Errors: those of
 /// [`show`](super::show); `InvalidArgument` for the key or the page.
 pub fn changes(
     view: &View,

@@ -139,7 +139,7 @@ fn holds_definitions(scope: ScopeId) -> bool {
     matches!(scope.keyspace, keyspace::NAMESPACES | keyspace::COLLECTIONS)
 }
 
-/// Makes a write begin the histories of one target's scopes anew; for `start`, see [`history::begin`].
+/// Makes a write restart the histories of one target's scopes; for `start`, see [`history::begin`].
 pub fn begin_in(
     write: &mut Write,
     view: &View,
@@ -248,10 +248,10 @@ pub fn revision_at(view: &View, actor: &Actor, target: &HistoryTarget, at_ms: u6
     Ok(revision.max(kept.start.revision))
 }
 
-/// The histories from which a watch of these scopes can go on after a revision; `None` if one is missing, or too short.
+/// The histories from which a watch of these scopes can continue after a revision; `None` if one is missing, or too short.
 pub fn covering(view: &View, scopes: &[ScopeId], revision: u64) -> Result<Option<Vec<History>>> {
     let mut histories = Vec::new();
-    // Grants are watched only to notice that one ends, which is checked on the present state.
+    // Grants are watched only to notice that one ends, which is checked on the current state.
     for scope in scopes.iter().filter(|scope| scope.keyspace != keyspace::GRANTS) {
         match History::of(view, *scope)? {
             Some(history) if history.covers(view, revision)? => histories.push(history),

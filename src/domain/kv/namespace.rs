@@ -42,7 +42,7 @@ const SCOPE: ScopeId = ScopeId::new(keyspace::NAMESPACES, NO_SCOPE);
 const MAX_HISTORY: u32 = 64;
 /// How many namespaces are read at once.
 const READ_BATCH: usize = 64;
-/// Most operations of a transaction that clears all namespaces.
+/// Max operations of a transaction that clears all namespaces.
 const MAX_CLEAR_OPERATIONS: usize = limits::LAYER_OPERATIONS - 8;
 /// The prefix of a principal's own namespace.
 const PRINCIPAL_PREFIX: &str = "principal://";

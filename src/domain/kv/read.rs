@@ -196,7 +196,7 @@ pub fn has(view: &View, namespace: &str, key: &str) -> Result<bool> {
 }
 
 /// Reads several values. Also returns the keys that have none. Errors: `InvalidArgument`, also if the values are too large for
-/// one answer.
+/// one response.
 pub fn get_many(
     view: &View,
     namespace: &str,

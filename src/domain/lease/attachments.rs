@@ -2,12 +2,12 @@
 //!
 //! **Why there are limits.** Everything attached must be deleted in one transaction with the lease. The core limits how many
 //! records and bytes one transaction may delete, and lets larger ones expire in parts. A lease that expired in parts could be
-//! kept alive halfway, with some of its keys gone for good. [`limits::LEASE_KEYS`] and [`limits::LEASED_VALUE_BYTES`] keep a
+//! kept alive halfway, with some of its keys gone permanently. [`limits::LEASE_KEYS`] and [`limits::LEASED_VALUE_BYTES`] keep a
 //! lease of the native API below the core's limits, even with the largest attributes and all indexes that a namespace may have.
 //! The compiler checks that below. A lease that is also used through etcd's API can exceed them: see [`mod@super::weight`].
 //!
 //! **Counting.** A counter beside each lease holds an upper bound of how many keys are attached. A write that attaches more adds to
-//! it blindly, guarded by there being room. Detaching does not lower the counter, since a blind write does not know what it
+//! it blindly, guarded by the limit. Detaching does not lower the counter, since a blind write does not know what it
 //! overwrites. When the counter says that the lease is full, the attached keys are counted and the counter is set to the result,
 //! guarded by its not having changed. Inside an interactive transaction the keys are always counted, because a blind addition
 //! cannot wait for the commit.
@@ -25,7 +25,7 @@ use super::{Attachments, key, of_record, reference};
 use crate::{Write, query::order::INDEXED_LENGTH};
 
 const COUNTERS: ScopeId = ScopeId::new(keyspace::LEASE_LOADS, keyspace::NO_SCOPE);
-/// Most records that may refer to a lease, including those left in dropped namespaces, which stay until the lease ends. This
+/// Max records that may refer to a lease, including those left in dropped namespaces, which stay until the lease ends. This
 /// bounds the work of counting.
 pub(crate) const MAX_REFERRERS: usize = 8 * limits::LEASE_KEYS;
 

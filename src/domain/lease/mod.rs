@@ -207,7 +207,7 @@ pub fn affected_owners(view: &View, write: &Write) -> Result<BTreeMap<u64, Strin
             }
             Operation::Delete { key } => {
                 touched.extend(id_of_key(key));
-                // Deleting a lock, or a place in its queue, affects the lease that holds it.
+                // Deleting a lock, or a slot in its queue, affects the lease that holds it.
                 if key.scope().keyspace == keyspace::LOCKS
                     && let Some(record) = view.record(key)?
                 {

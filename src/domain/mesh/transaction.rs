@@ -19,11 +19,11 @@ use meshstore_core::constants::UNCHANGED_KEYS;
 use super::{config, message, node_state, route, state};
 use crate::{Write, check::check_count, consensus_log, lease::Attachments};
 
-/// Most records in all the lists that a transaction requires to be unchanged.
+/// Max records in all the lists that a transaction requires to be unchanged.
 const MAX_LISTED_RECORDS: u64 = 100_000;
 
-/// Makes all changes if all preconditions hold and all given lists are unchanged. Errors: `InvalidArgument` with the place of the
-/// mistake.
+/// Makes all changes if all preconditions hold and all given lists are unchanged. Errors: `InvalidArgument` with the location of
+/// the mistake.
 pub fn write(transaction: Transaction) -> Result<Write> {
     let Transaction { preconditions, unchanged, changes } = transaction;
     check_count("preconditions", preconditions.len() + unchanged.len(), limits::COMPARES)?;

@@ -48,13 +48,13 @@ const ROLE_PREFIX: &[u8] = b"r";
 /// Prefix of the keys of grants. The grantee follows (escaped), then what was granted.
 const GRANT_PREFIX: &[u8] = b"g";
 
-/// Most roles. They are listed in a single answer.
+/// Max roles. They are listed in a single response.
 const MAX_ROLES: usize = 250;
-/// Most bytes of a role: its description and rules.
+/// Max bytes of a role: its description and rules.
 const ROLE_BYTES: usize = 8 << 10;
-/// Most grants to one grantee. They are read together.
+/// Max grants to one grantee. They are read together.
 const MAX_GRANTS: usize = 1_000;
-/// Most grants to one grantee from the same grantor.
+/// Max grants to one grantee from the same grantor.
 const MAX_GRANTS_PER_GRANTOR: usize = 250;
 /// Longest name of a role, in bytes.
 const NAME_BYTES: usize = 128;
@@ -228,8 +228,8 @@ pub fn grant(view: &View, grant: &PolicyGrant) -> Result<Option<Write>> {
     Ok(Some(Write::always(vec![Operation::Put { key, put }])))
 }
 
-/// Checks that there is room for another grant to somebody. The limit for each granting principal keeps those with few
-/// permissions from using up the room of others. Errors: `Refused`.
+/// Checks that there is capacity for another grant to somebody. The limit for each granting principal keeps those with few
+/// permissions from using up the capacity of others. Errors: `Refused`.
 fn check_grant_count(view: &View, PolicyGrant { to, granted_by, .. }: &PolicyGrant) -> Result<()> {
     let present = grants_to(view, to)?;
     let from_grantor = present.iter().filter(|grant| grant.granted_by == *granted_by).count();

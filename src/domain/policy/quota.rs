@@ -24,7 +24,7 @@ use crate::{Write, check};
 
 /// Prefix of the keys of quotas. The name of the principal or group follows.
 const QUOTA_PREFIX: &[u8] = b"q";
-/// Most quotas. They are listed in a single answer.
+/// Max quotas. They are listed in a single response.
 const MAX_QUOTAS: usize = 1_000;
 
 /// A quota; 0 means unlimited. Frozen (kind `Quota`, version 1).
@@ -107,7 +107,7 @@ pub struct Usage {
     pub bytes: u64,
 }
 
-/// Checks that a service has room for `added` documents and bytes besides those `used`. A write that adds nothing always passes.
+/// Checks that a service has quota for `added` documents and bytes besides those `used`. A write that adds nothing always passes.
 /// Errors: `ResourceExhausted`.
 pub fn check_capacity(quota: &Quota, service: &str, used: Usage, added: Usage) -> Result<()> {
     let Quota { max_documents, max_bytes, .. } = *quota;

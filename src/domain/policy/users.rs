@@ -22,7 +22,7 @@ pub const LOGIN_REQUIRED: &str =
     "etcd's authentication is enabled, and this call could reach its keys; log in with `meshstore etcd login`";
 
 const USER_PREFIX: &[u8] = b"u";
-/// Most users. They are listed in a single answer.
+/// Max users. They are listed in a single response.
 const MAX_USERS: usize = 10_000;
 
 /// Frozen (kind `User`, version 1).

@@ -25,7 +25,7 @@ use crate::{
     watch_filter::{Filter, Part},
 };
 
-/// Room for the tags, lengths and numbers around a name in an answer, in bytes.
+/// Allowance for the tags, lengths and numbers around a name in a response, in bytes.
 const NAME_OVERHEAD_BYTES: usize = 8;
 
 /// The records of one kind of item.
@@ -65,7 +65,7 @@ pub fn read(view: &View, mesh_id: &str) -> Result<Graph> {
 
 /// The shortest paths from a node to these others; to all others of its mesh if `to` is empty.
 ///
-/// Errors: `InvalidArgument`, also if the paths do not fit into an answer; `NotFound`.
+/// Errors: `InvalidArgument`, also if the paths do not fit into a response; `NotFound`.
 pub fn paths(view: &View, from: &str, to: &[String], options: &PathOptions) -> Result<FoundPaths> {
     let origin = super::node_named(view, "from", from)?.value;
     let tree = read(view, &origin.mesh_id)?.paths(from, options)?;

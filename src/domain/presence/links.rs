@@ -32,7 +32,7 @@ use crate::{
 pub(super) const SCOPE: ScopeId = ScopeId::new(keyspace::LINK_REPORTS, keyspace::NO_SCOPE);
 /// A latency may differ by this part of the stored one without being stored.
 const LATENCY_TOLERANCE_DIVISOR: u32 = 10;
-/// It may always differ by so many microseconds, since a tenth of a very short latency is noise.
+/// It may always differ by this many microseconds, since a tenth of a very short latency is noise.
 const LATENCY_TOLERANCE_US: u32 = 100;
 /// A loss may differ by this much without being stored.
 const LOSS_TOLERANCE: f64 = 0.01;

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::json;
 
-/// Comparing with so many operands of a list costs about as much as reading a small value.
+/// Comparing with this many operands of a list costs about as much as reading a small value.
 pub(crate) const OPERANDS_PER_COST: usize = 32;
 
 /// A validated filter, ready to be evaluated on documents.

@@ -21,7 +21,7 @@ pub(crate) struct Member<'a> {
     pub(crate) value: &'a str,
 }
 
-/// Room for so many members is allocated at once.
+/// Capacity for this many members is allocated at once.
 const TYPICAL_MEMBERS: usize = 16;
 
 /// The start and end offsets of a value in the text.

@@ -51,7 +51,7 @@ impl Number {
             None => (Kind::Integer, text),
         };
         let fraction = digits.split_once('.').map_or("", |(_, fraction)| fraction);
-        // The digits before an exponent do not tell the places.
+        // The digits before an exponent do not give the scale.
         let places = if fraction.contains(['e', 'E']) { 0 } else { fraction.len() };
         Some(Self { value, kind, places })
     }

@@ -44,8 +44,8 @@ pub struct By {
     pub descending: bool,
 }
 
-/// Encodes the sort fields of a document. With `max_length`, texts are cut after so many bytes and numbers after so many digits;
-/// also returns whether any was.
+/// Encodes the sort fields of a document. With `max_length`, texts are cut after this many bytes and numbers after this many
+/// digits; also returns whether any was.
 pub fn key(document: &Document<'_>, by: &[By], max_length: Option<usize>) -> (Vec<u8>, bool) {
     let mut bytes = Vec::with_capacity(by.len() * TYPICAL_FIELD_BYTES);
     let mut truncated = false;

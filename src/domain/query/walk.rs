@@ -50,7 +50,7 @@ pub(crate) fn elements<'v>(value: &'v Value<'_>) -> Vec<Value<'v>> {
 /// Follows a path through a text, as MongoDB's filters do.
 struct FilterWalk<'a> {
     found: Vec<FoundValue<'a>>,
-    /// Visited places: the position in the text, and how much of the path was left there. A number in a path leads to the same
+    /// Visited positions: the offset in the text, and how much of the path was left there. A number in a path leads to the same
     /// element twice, so without this the work would double on every level.
     visited: HashSet<(usize, usize)>,
 }

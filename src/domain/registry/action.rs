@@ -21,7 +21,7 @@ use crate::{Write, check, registry::contract};
 
 /// Longest text in an action, in bytes.
 pub(super) const TEXT_BYTES: usize = 16 << 10;
-/// Most reviewers or approvers.
+/// Max reviewers or approvers.
 pub(super) const MAX_REVIEWERS: usize = 100;
 /// Members that only a new version can change.
 const VERSIONED_MEMBERS: [&str; 8] = ["id", "uuid", "version", "kind", "apiVersion", "status", "schema", "dataset"];

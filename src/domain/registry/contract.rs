@@ -31,7 +31,7 @@ use super::{
 };
 use crate::{Write, check};
 
-/// Most breaking changes that an error lists.
+/// Max breaking changes that an error lists.
 const MAX_LISTED: usize = 10;
 
 /// Sets a member of a contract's document.

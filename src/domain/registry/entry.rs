@@ -1,4 +1,4 @@
-//! Items that are kept beside contracts: validations, runs, issues, comments and approval requests.
+//! Items that are kept alongside contracts: validations, runs, issues, comments and approval requests.
 //!
 //! All kinds use the same functions ([`create_item`], [`apply_action`]). A kind implements [`Item`], and [`Action`] for its
 //! actions. Input is read strictly: unknown members are refused.
@@ -28,11 +28,11 @@ use super::{
 };
 use crate::{Write, check};
 
-/// Most sample errors in a validation record.
+/// Max sample errors in a validation record.
 const MAX_SAMPLE_ERRORS: usize = 100;
 /// Longest comment, in characters.
 const MAX_COMMENT_CHARS: usize = 5_000;
-/// Most different reactions to a comment, and the longest name of one, in bytes.
+/// Max different reactions to a comment, and the longest name of one, in bytes.
 const MAX_REACTIONS: usize = 50;
 const REACTION_BYTES: usize = 64;
 /// Members of an issue that callers cannot set.

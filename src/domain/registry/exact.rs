@@ -4,7 +4,7 @@
 //! would change the behaviour of every program that links this crate. So a number that would be rounded is represented as an
 //! object with a single member. That member's name is a code point that Unicode reserves for internal use, and its value is the
 //! number as it was written. All JSON of the registry is read and written by this module, so such objects never leave it. If
-//! another member's name begins with that code point, the code point is doubled meanwhile.
+//! another member's name begins with that code point, the code point is escaped by doubling.
 
 use std::borrow::Cow;
 
@@ -27,7 +27,7 @@ const RESULT: &str = "result";
 /// A depth that is never reached.
 const NEVER: usize = usize::MAX;
 
-/// Parses input from a caller. Errors: `InvalidArgument` naming `field`, with the place in it.
+/// Parses input from a caller. Errors: `InvalidArgument` naming `field`, with the location in it.
 pub fn parsed<T: DeserializeOwned>(field: &str, text: &str) -> Result<T> {
     // On an error the original text is parsed, so that the message fits it.
     json::parsed(field, &wrap_numbers(text, NEVER)).or_else(|_| json::parsed(field, text))
@@ -75,7 +75,7 @@ pub(super) fn normalize_numbers(value: &Value) -> Value {
     })
 }
 
-/// Rounds all numbers in a value to 64 bits, for code that knows no others.
+/// Rounds all numbers in a value to 64 bits, for code limited to those.
 pub(super) fn round_numbers(value: &Value) -> Value {
     map_numbers(value, &|digits| digits.parse().map_or(Value::Null, Value::Number))
 }

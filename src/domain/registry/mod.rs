@@ -11,7 +11,7 @@
 //!
 //! [`contract`] creates and updates contracts, [`action`] has the other actions on them, and [`review`] the decisions of
 //! reviewers. [`odcs`] checks contracts against the standard, [`compare`] finds breaking changes, and [`catalog`] lists schemas.
-//! [`entry`] has everything that is kept beside contracts, and [`read`] answers queries. [`exact`] reads and writes JSON without
+//! [`entry`] has everything that is kept alongside contracts, and [`read`] serves queries. [`exact`] reads and writes JSON without
 //! rounding numbers.
 
 pub mod action;

@@ -31,7 +31,7 @@ use super::{
 };
 use crate::documents::{access::Actor, read as documents};
 
-/// Most items on a page.
+/// Max items on a page.
 const MAX_LIMIT: u32 = 100;
 /// The longest period for statistics, in days.
 const MAX_DAYS: u32 = 365;

@@ -103,7 +103,7 @@ pub(crate) fn reindexed(key: &Key, record: &Record, entries: Vec<Entry>) -> Opti
 pub struct Build<T> {
     /// When there was nothing to do: the revision of the last change to any progress record.
     idle_at: Option<u64>,
-    /// Most records that the next step updates.
+    /// Max records that the next step updates.
     max_updates: usize,
     target: PhantomData<fn() -> T>,
 }

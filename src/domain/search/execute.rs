@@ -19,15 +19,15 @@ use super::{
 };
 use crate::list::{Cursor, successor};
 
-/// How many records are read at once. This limits the memory used beside the page.
+/// How many records are read at once. This limits the memory used on top of the page.
 const READ_BATCH: usize = 32;
 /// Largest batch, used while records are small: each range read costs as much as some dozen small records. Large records may
 /// follow, so this also bounds memory.
 const MAX_READ_BATCH: usize = 128;
 /// A batch grows beyond [`READ_BATCH`] only if it stays within this size, estimated from the largest record of the previous batch.
 const READ_BATCH_BYTES: usize = 1 << 20;
-/// The view is checked whenever the filter has gone through so many bytes. A check reads the clock, which costs a good part of what
-/// a small record does.
+/// The view is checked whenever the filter has gone through this many bytes. A check reads the clock, which costs a good part of
+/// what a small record does.
 pub(crate) const BYTES_PER_CHECK: usize = 8 << 10;
 /// What a record or an entry counts for that besides its bytes.
 const EXAMINE_OVERHEAD_BYTES: usize = 128;
@@ -197,7 +197,7 @@ impl<'r, S: Searchable> Executor<'r, S> {
         if self.view.is_uncommitted() { None } else { EntryFilter::new(self.source, self.view, index) }
     }
 
-    /// Accounts for evaluating the filter on so many bytes, before that is done: a large record and a long filter take time.
+    /// Accounts for evaluating the filter on this many bytes, before that is done: a large record and a long filter take time.
     fn charge(&mut self, bytes: usize) -> Result<()> {
         self.unchecked_bytes += (bytes + EXAMINE_OVERHEAD_BYTES) * self.filter_cost;
         while self.unchecked_bytes >= BYTES_PER_CHECK {

@@ -6,8 +6,8 @@
 //! to read, [`execute`] reads it and makes the page. Where an index has all fields of the filter, that is evaluated on its
 //! entries ([`entry_filter`]): then only the records of the page are read, and none for a [`mod@count`].
 //!
-//! * **Order**: by the sort fields, then by key; without sort fields by key. An index could often answer faster in its own order.
-//!   But answers must not depend on which indexes exist, nor on the backend.
+//! * **Order**: by the sort fields, then by key; without sort fields by key. An index could often be faster in its own order.
+//!   But results must not depend on which indexes exist, nor on the backend.
 //! * **Pages** all show the revision of the first one. A cursor names the last record that was returned, and nothing of the plan.
 //!   The position of that record, in an index or among sorted records, is looked up at that revision. So cursors work on all
 //!   nodes and releases. Only inside a transaction can that record change between pages. An unsorted query then continues after
@@ -47,7 +47,7 @@ use super::{
 };
 
 /// The prefix of marks. They sort before all other entries, which begin at [`FIRST_ENTRY`]. A transaction that reads marks does not
-/// depend on them at its commit: they influence the plan and never the answer. Otherwise any two writers of a collection would
+/// depend on them at its commit: they influence the plan and never the result. Otherwise any two writers of a collection would
 /// conflict.
 pub(super) const MARK_PREFIX: &[u8] = &[keyspace::INDEX_MARK];
 /// The mark of a record with a cut field. An index that contains it cannot be used for sorting.
@@ -108,9 +108,9 @@ pub(super) trait Searchable {
 /// Which page of a search is requested.
 #[derive(Clone, Debug)]
 pub(super) struct Paging {
-    /// Most records on the page.
+    /// Max records on the page.
     limit: usize,
-    /// Most bytes on the page. The first item may exceed it.
+    /// Max bytes on the page. The first item may exceed it.
     bytes: usize,
     /// How many records are skipped before the first page.
     offset: usize,

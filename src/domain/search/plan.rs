@@ -1,7 +1,7 @@
 //! The query planner. By fixed rules it chooses the access path of a search: a range of keys, or ranges of an index.
 //!
 //! A plan only narrows the search; every record found, or its entry, is checked against the whole filter. So an index may be less
-//! exact than the filter (its texts are truncated, and its bounds inclusive), and a bad choice costs time but never a wrong answer.
+//! exact than the filter (its strings are truncated, and its bounds inclusive), and a bad choice costs time but never a wrong result.
 //!
 //! An index is used by a prefix of its fields: those that must equal a value or one of a list, and after them one field with a lower and
 //! an upper bound. If a record may have several entries in the index, only one of the two bounds is used, since the entry that
@@ -80,7 +80,7 @@ impl Span {
 pub(crate) enum Plan<'a> {
     /// Records in a range of keys.
     Keys(Span),
-    /// The records with these keys, which are sorted, as far as they exist.
+    /// The records with these keys, which are sorted, if they exist.
     KeyList(Vec<Bytes>),
     /// Records found by an index, in order of their keys.
     IndexLookup(IndexPath<'a>, Vec<Bytes>),
@@ -347,7 +347,7 @@ fn encode(value: &Value<'_>) -> Vec<u8> {
     order::component(Some(value), false, Some(order::INDEXED_LENGTH)).0
 }
 
-/// The values of which a field must equal one, in the order of the index; `None` if the filter does not restrict it so.
+/// The allowed values of a field, in index order; `None` if the filter does not list any.
 fn equality_values<'t>(checks: impl Iterator<Item = &'t Check>, descending: bool) -> Option<Vec<Vec<u8>>> {
     let allowed_values = |check: &Check| match check {
         Check::Equal(value) => Some(vec![encode(value)]),
@@ -412,7 +412,7 @@ pub(super) fn narrows_keys(tests: &[&Test]) -> bool {
     !key_range(tests).is_all() || listed_keys(tests).is_some()
 }
 
-/// The keys of which a matching record has one, sorted; `None` if the filter has no such list.
+/// The keys that a matching record may have, sorted; `None` if the filter has no such list.
 fn listed_keys(tests: &[&Test]) -> Option<Vec<Bytes>> {
     let values = tests.iter().find_map(|test| match test {
         Test { field: Field::Key, check: Check::In(values) } => Some(values),

@@ -455,7 +455,7 @@ fn a_message_that_no_pass_has_seen_goes_in_time_even_if_the_clock_was_set_back()
     }
 }
 
-/// Counting so many messages takes one whole step.
+/// Counting this many messages takes one whole step.
 const ONE_STEP: i64 = 998;
 
 /// `sweep` fails if a proposal loses a race.

@@ -15,7 +15,7 @@ use super::{
 };
 
 /// Makes a mesh match its specification. `keep`: whether nodes and routes that it does not mention stay. Errors:
-/// `InvalidArgument` with the place in the specification, like `nodes[3].port`; `Refused` if a name belongs to another mesh.
+/// `InvalidArgument` with the location in the specification, like `nodes[3].port`; `Refused` if a name belongs to another mesh.
 pub fn apply(draft: &mut Draft<'_>, ids: &mut dyn Ids, spec: Spec, keep: KeepExisting) -> Result<()> {
     let Spec { mesh, mesh_change, regions, nodes, routes } = spec;
     let mesh_id = match draft.find_by_name(ItemKind::Mesh, &mesh)? {

@@ -45,7 +45,7 @@ pub fn pending(view: &View) -> Result<Option<(u64, Pending)>> {
 
 /// Like [`pending`], but prefers the change of this mesh.
 pub fn pending_for(view: &View, mesh_id: &str) -> Result<Option<(u64, Pending)>> {
-    // The oldest is the answer unless another one is of this mesh.
+    // The oldest is the result unless another one is of this mesh.
     for waiting in HeadState::read(view)?.waiting.into_iter().skip(1) {
         if Footprint::of_change(view, waiting.revision)?.meshes.contains(mesh_id) {
             return Ok(Some((waiting.revision, waiting.pending)));

@@ -34,7 +34,7 @@ pub(crate) const PRESENCES: ScopeId = ScopeId::new(keyspace::PRESENCE, keyspace:
 pub(super) const READ_BATCH: usize = 256;
 /// Deletions reserved for the identity records of storage nodes, which are deleted with their mesh nodes.
 const RESERVED_DELETES: usize = 96;
-/// Room for the note of a rollback in each history entry, and for what a transaction adds to its operations, in bytes.
+/// Allowance for the note of a rollback in each history entry, and for what a transaction adds to its operations, in bytes.
 const NOTE_BYTES: usize = 1 << 10;
 
 /// The record that every change writes. Frozen (kind `TopologyHead`, version 1).
@@ -134,7 +134,7 @@ fn put_head(waiting: &[Waiting]) -> Operation {
     Operation::Put { key: head_key(), put: Put::value(value) }
 }
 
-/// Whether a change is made while another goes on waiting for its confirmation. All members must then have the feature level
+/// Whether a change is made while another continues waiting for its confirmation. All members must then have the feature level
 /// `ENGINES`: an older program could not read the head.
 pub fn passes_pending_change(change: &Write) -> bool {
     let writes_list = |operation: &Operation| matches!(operation, Operation::Put { key, put } if *key == head_key() && is_list(&put.value));

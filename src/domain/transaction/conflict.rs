@@ -37,7 +37,7 @@ pub fn describe_conflict(
     guards: &[Compare],
     since: u64,
 ) -> Result<Option<String>> {
-    // How a key is described may depend on its namespace or collection. If that has changed, it is the better answer.
+    // How a key is described may depend on its namespace or collection. If that has changed, it is the better reason.
     let is_definition =
         |guard: &&Compare| matches!(guard.scope().keyspace, keyspace::NAMESPACES | keyspace::COLLECTIONS);
     let (definitions, others): (Vec<_>, Vec<_>) = guards.iter().partition(is_definition);

@@ -5,18 +5,18 @@
 //! here instead ([`Pending`]). Three kinds of things are checked at the commit:
 //!
 //! * what was *read*, if the transaction is serializable. Reads are recorded below all layers, so this does not depend on what a
-//!   layer does to answer a call;
+//!   layer does to serve a call;
 //! * what a *write was decided on*, at any isolation: the guards and compares that its layer gave it. Those that concern the
 //!   transaction's own writes are evaluated when the write is made; what remains is the condition on the committed records below
 //!   them;
-//! * what the *answer* to a write revealed: "deleted" says that the record existed.
+//! * what the *response* to a write revealed: "deleted" says that the record existed.
 //!
 //! The commit is one ordinary transaction of the core, guarded by all of these. So nothing is locked and nobody waits. Of two
 //! transactions that conflict the second to commit is aborted, and its client is told which record conflicted.
 //!
 //! Limits: pending writes are combined and laid over views key by key, so operations that have no single key or no known result
 //! are refused (dropping a scope, deleting a range, adding to a number). The sizes of scopes are taken from the newest state, not
-//! from the transaction's revision, so that a write without room is refused at once. What such a refusal, or the size of a
+//! from the transaction's revision, so that a write over a limit is refused at once. What such a refusal, or the size of a
 //! namespace, reveals is not checked at the commit.
 
 mod conflict;
@@ -71,7 +71,7 @@ pub struct Transaction {
 /// The outcomes of one session's writes.
 #[derive(Clone, Debug, Default)]
 struct SessionOutcomes {
-    /// The client has received the answers to all lower sequence numbers.
+    /// The client has received the responses to all lower sequence numbers.
     answered_below: u64,
     /// By sequence number.
     outcomes: BTreeMap<u64, CachedOutcome>,
@@ -194,7 +194,7 @@ impl Transaction {
         self.reads.absorb(reads);
     }
 
-    /// The outcome of a write that is repeated; `None` if it is new. An attempt that arrives after the client has seen the answer
+    /// The outcome of a write that is repeated; `None` if it is new. An attempt that arrives after the client has seen the response
     /// is not executed, as with writes outside of transactions.
     pub fn earlier_outcome(&mut self, attempt: Option<Attempt>) -> Option<Outcome> {
         let Attempt { session, sequence, answered_below, request, .. } = attempt?;
@@ -242,7 +242,7 @@ impl Transaction {
         self.guards.add(compare).map_err(|key| self.conflict_on(&key))
     }
 
-    /// Adds a write, as a layer has decided it on the transaction's view. The outcome is what the core would answer, except that
+    /// Adds a write, as a layer has decided it on the transaction's view. The outcome is what the core would return, except that
     /// the versions of written records are 0: they are known at the commit. Reading them now would count as a read, and make
     /// blind writes conflict.
     ///
@@ -390,7 +390,7 @@ impl Transaction {
         })
     }
 
-    /// Makes the commit depend on what the answers to deletions reveal: whether the record existed.
+    /// Makes the commit depend on what the responses to deletions reveal: whether the record existed.
     fn guard_deletions(
         &self,
         committed: &CommittedState<'_>,
@@ -399,7 +399,7 @@ impl Transaction {
     ) -> Result<()> {
         for operation in operations {
             let Operation::Delete { key } = operation else { continue };
-            // If a compare of this write asks whether the record exists, the answer reveals nothing more.
+            // If a compare of this write asks whether the record exists, the response reveals nothing more.
             if !self.pending.writes(key) && !new_guards.exists.contains_key(key) {
                 let exists = committed.source.get(key.as_bytes())?.is_some();
                 new_guards.add(Compare::Exists { key: key.clone(), exists }).map_err(|key| self.conflict_on(&key))?;

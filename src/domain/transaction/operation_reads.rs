@@ -1,5 +1,5 @@
-//! Reads within a write. An operation may read single records, for example to answer a changed document. Within an interactive
-//! transaction these reads are answered at once from its view, before or after the write as their position says, and the commit
+//! Reads within a write. An operation may read single records, for example to return a changed document. Within an interactive
+//! transaction these reads are served at once from its view, before or after the write as their position says, and the commit
 //! does not contain them.
 //!
 //! The guards that ask whether others have changed a scope are evaluated here, too.
@@ -44,7 +44,7 @@ impl<'a> SplitOperations<'a> {
         Self { writes, keys, first_write }
     }
 
-    /// Answers the reads that come before the first write, with their positions.
+    /// Serves the reads that come before the first write, with their positions.
     ///
     /// Errors: those of the source.
     pub(super) fn read_before_writes(
@@ -56,7 +56,7 @@ impl<'a> SplitOperations<'a> {
         before.map(|(position, key)| Ok((*position, transaction.read_record(committed, key)?))).collect()
     }
 
-    /// Inserts the answers to all reads into the outcome. Errors: those of the source.
+    /// Inserts the results of all reads into the outcome. Errors: those of the source.
     pub(super) fn insert_results(
         &self,
         transaction: &mut Transaction,

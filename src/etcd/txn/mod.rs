@@ -51,7 +51,7 @@ struct Evaluator<'a> {
     range_error: Option<Error>,
 }
 
-/// Evaluates a checked transaction. Returns its write, if it changes something, and its answer, which [`finish`] must complete.
+/// Evaluates a checked transaction. Returns its write, if it changes something, and its response, which [`finish`] must complete.
 ///
 /// Errors: etcd's; `NotFound` for a lease; `Refused` if it reads, deletes or attaches too much.
 pub fn decide(
@@ -63,7 +63,7 @@ pub fn decide(
     decide_within(view, history, principal, txn, &mut ResponseBudget::new(limits::MANY_BYTES))
 }
 
-/// Like [`decide`], with this much room for the answer.
+/// Like [`decide`], with this budget for the response.
 pub fn decide_within(
     view: &View,
     history: &dyn History,
@@ -121,7 +121,7 @@ pub fn replaced(view: &View, outcome: Option<&Outcome>) -> Result<Option<KeyValu
     found.transpose()
 }
 
-/// Completes the answer of a transaction with its revision.
+/// Completes the response of a transaction with its revision.
 pub fn finish(response: &mut TxnResponse, header: ResponseHeader) {
     finish_parts(response, header.revision);
     response.header = Some(header);

@@ -19,7 +19,7 @@ pub struct Console {
     pub on: bool,
     /// Whether they refuse its writes.
     pub read_only: bool,
-    /// Host names by which browsers may reach it, beside those in a node's addresses. In lower case.
+    /// Host names by which browsers may reach it, besides those in a node's addresses. In lower case.
     pub hosts: Vec<String>,
     /// The identity provider at which users log in; without one they paste a token.
     pub oidc: Option<Oidc>,

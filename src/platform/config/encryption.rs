@@ -100,7 +100,7 @@ impl Encryption {
         self.on && !self.unencrypted_backups
     }
 
-    /// Puts the id of a node in the place of `{node}`.
+    /// Replaces `{node}` with the id of a node.
     pub(super) fn for_node(mut self, id: u64) -> Self {
         let substitute = |text: &str| text.replace("{node}", &id.to_string());
         match &mut self.keys {

@@ -16,7 +16,7 @@ const ROLES_BYTES: usize = 4 << 10;
 pub struct TrustDomain {
     /// Its name, without `spiffe://`.
     pub name: String,
-    /// The certificates of its authorities, in PEM or as a SPIFFE bundle in JSON.
+    /// The certificates of its CAs, in PEM or as a SPIFFE bundle in JSON.
     pub bundle: PathBuf,
     /// The first rule that matches a SPIFFE ID counts.
     pub rules: Vec<Mapping>,
@@ -31,7 +31,7 @@ pub struct JwtIssuer {
     pub audiences: Vec<String>,
     /// Where its public keys are.
     pub keys: KeySource,
-    /// The authorities of its HTTPS server; `None`: those of the machine.
+    /// The CAs of its HTTPS server; `None`: the system's.
     pub ca: Option<PathBuf>,
     /// A bearer token with which to fetch its keys.
     pub token_file: Option<PathBuf>,

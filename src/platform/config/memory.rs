@@ -11,7 +11,7 @@ use crate::os::MemoryLimit;
 const MIB: usize = 1 << 20;
 /// The smallest limit for which shares are derived. A lower one gets the same.
 pub(super) const MIN_LIMIT_MIB: u64 = 128;
-/// The budget of calls has room for the largest aggregation, however low the limit is.
+/// The budget for calls fits the largest aggregation, however low the limit is.
 const MIN_CALL_BYTES: usize = 64 * MIB;
 
 /// What the file says about memory, beyond the values in the [`Config`](super::Config). By default every value counts as set.
@@ -38,7 +38,7 @@ pub struct MemoryShares {
     pub call_bytes: usize,
     /// The newest entries of the log.
     pub log_tail_bytes: usize,
-    /// What is kept for open views, beside one memtable.
+    /// What is kept for open views, on top of one memtable.
     pub view_bytes: usize,
     /// The cached matches of text searches.
     pub search_cache_bytes: usize,
@@ -47,11 +47,11 @@ pub struct MemoryShares {
 }
 
 impl MemoryShares {
-    /// The shares of a node that may use so many bytes.
+    /// The shares of a node that may use this many bytes.
     fn of(limit_bytes: u64) -> Self {
         let limit = usize::try_from(limit_bytes.max(MIN_LIMIT_MIB << 20)).unwrap_or(usize::MAX);
         let part = |divisor: usize, default: usize| (limit / divisor / MIB * MIB).min(default);
-        // The program, the maps of the data files and the buffers of background work do not shrink with the limit.
+        // The binary, the maps of the data files and the buffers of background work do not shrink with the limit.
         let for_calls = limit.saturating_sub(256 * MIB) / 5 * 3 / MIB * MIB;
         Self {
             cache_bytes: part(16, 64 * MIB),

@@ -137,7 +137,7 @@ pub struct Raft {
     pub election_min: Duration,
     /// Upper bound of that random part. For this long after hearing a leader, a node votes for no other.
     pub election_max: Duration,
-    /// Whether the leader answers linearizable reads without asking a quorum while no other node can have been elected. That
+    /// Whether the leader serves linearizable reads without asking a quorum while no other node can have been elected. That
     /// relies on clocks that run at about the same rate.
     pub lease_reads: bool,
     /// How many flushed entries stay in the log for followers that lag. One that lags further gets a snapshot.
@@ -200,7 +200,7 @@ pub struct Flags {
     pub log_filter: Option<String>,
     /// Whether to log JSON.
     pub log_json: bool,
-    /// The duration from which a call is logged as slow; without it a second.
+    /// The duration from which a call is logged as slow; one second by default.
     pub slow_call: Option<Duration>,
     /// The peer addresses of members, for a new node that asks to join.
     pub join: Vec<String>,

@@ -20,7 +20,7 @@ const NODE_PLACEHOLDER: &str = "{node}";
 /// The files of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tls {
-    /// Certificates of the authority, in PEM. A certificate that it has signed is accepted. Empty if only trust domains are trusted.
+    /// The CA's certificates, in PEM. A certificate that it has signed is accepted. Empty if only trust domains are trusted.
     pub ca: PathBuf,
     /// This node's certificate, in PEM.
     pub cert: PathBuf,

@@ -60,7 +60,7 @@ pub trait Disk: Send + Sync + 'static {
     /// Sets the disk space that a file owns, whatever its content; creates the file if necessary. Space that it gives up is free
     /// when this returns.
     ///
-    /// Errors: `Unsupported`; or there is no room, and the file is unchanged.
+    /// Errors: `Unsupported`; or there is no space, and the file is unchanged.
     fn allocate(&self, path: &Path, bytes: u64) -> io::Result<()> {
         let _ = (path, bytes);
         Err(io::ErrorKind::Unsupported.into())

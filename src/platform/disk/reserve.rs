@@ -1,9 +1,9 @@
 //! A ballast file: reserves disk space for writes that must succeed when the disk is full (`ENOSPC`).
 //!
 //! The reserve is a file that owns its blocks. It is a real file and not just a number, because other programs that write to the
-//! disk would not respect a number. When a write finds no room, the file releases some blocks and the write is repeated. So a
+//! disk would not respect a number. When a write finds no space, the file releases some blocks and the write is repeated. So a
 //! node keeps working on a disk that is full to the last byte: it accepts deletes, flushes, votes and starts. Work that can wait
-//! checks [`Disk::unreserved_bytes`] first. When there is room again, the file takes its blocks back.
+//! checks [`Disk::unreserved_bytes`] first. When there is free space again, the file takes its blocks back.
 //!
 //! On a file system that cannot allocate blocks for a file, nothing is reserved.
 
@@ -40,7 +40,7 @@ impl Reserve {
         Self(Arc::new(ReserveFile { disk, file, target_bytes, changing: Mutex::default() }))
     }
 
-    /// Takes back what is missing of the reserve, as far as there is room.
+    /// Takes back what is missing of the reserve, as far as there is space.
     pub fn refill(&self) -> io::Result<()> {
         let ReserveFile { disk, file, target_bytes, changing } = &*self.0;
         let _one_at_a_time = changing.lock().unwrap_or_else(PoisonError::into_inner);
@@ -77,7 +77,7 @@ impl ReserveFile {
         reserved > keep && self.disk.allocate(&self.file, reserved.saturating_sub(RELEASE_BYTES).max(keep)).is_ok()
     }
 
-    /// Repeats an operation that finds no room, until it succeeds or the reserve is empty.
+    /// Repeats an operation that finds no space, until it succeeds or the reserve is empty.
     fn retry_on_full<T>(&self, mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         loop {
             match attempt() {
@@ -144,7 +144,7 @@ impl Disk for Reserve {
     }
 }
 
-/// A file whose writes draw on the reserve if there is no other room.
+/// A file whose writes draw on the reserve if there is no other space.
 struct RetryingFile {
     file: Box<dyn File>,
     reserve: Arc<ReserveFile>,

@@ -344,7 +344,7 @@ pub struct ChannelOptions {
     pub connect_timeout: Duration,
     /// If nothing arrives on a connection for this long, a ping is sent.
     pub keep_alive_interval: Duration,
-    /// If the ping is not answered within this time, the connection is closed, and all its calls fail.
+    /// If the ping is not acknowledged within this time, the connection is closed, and all its calls fail.
     pub keep_alive_timeout: Duration,
     /// HTTP/2 flow control window of a call: bytes that the other end may send before we have read them.
     pub stream_window: u32,

@@ -1,4 +1,4 @@
-//! A network that connects to one node only. An SVID names no host, so without this any node could answer for another.
+//! A network that connects to one node only. An SVID names no host, so without this any node could impersonate another.
 
 use std::{io, sync::Arc};
 

@@ -1,8 +1,8 @@
 //! Detects slow consumers: connections whose other end does not read its responses.
 //!
-//! Such answers stay in memory. TCP does not show this: an HTTP/2 client may read the connection and answer pings, and still
-//! never open the flow control window of a call. So whoever hands out pieces of answers records here when each was handed out and
-//! when it was taken. A connection is stuck if a piece waits for too long.
+//! Such responses stay in memory. TCP does not show this: an HTTP/2 client may read the connection and response pings, and still
+//! never open the flow control window of a call. So whoever hands out pieces of responses records here when each was handed out
+//! and when it was taken. A connection is stuck if a piece waits for too long.
 
 use std::{
     collections::BTreeMap,
@@ -15,7 +15,7 @@ use std::{
 
 use tokio::time::Instant;
 
-/// How long a piece of an answer may wait.
+/// How long a piece of a response may wait.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// The waiting pieces of one connection.

@@ -20,13 +20,13 @@ use super::{FileSystem, MemoryLimit, cgroup};
 
 pub(super) const URL_OPENER: &str = "xdg-open";
 
-/// The program of this process, even if its file was removed or replaced.
+/// The binary of this process, even if its file was removed or replaced.
 const SELF_EXE: &str = "/proc/self/exe";
 /// What Linux appends to the path of a running program whose file was deleted.
 const DELETED_SUFFIX: &[u8] = b" (deleted)";
 
 pub(super) fn file_system(path: &Path) -> io::Result<FileSystem> {
-    // The numbers of statfs(2). Their type depends on the processor and the C library.
+    // The numbers of statfs(2). Their type depends on the CPU and the C library.
     Ok(match i128::from(statfs(path)?.f_type) {
         0x0102_1994 => FileSystem::Tmpfs,
         0x8584_58f6 => FileSystem::Ramfs,

@@ -1,4 +1,4 @@
-//! What differs between Linux and macOS. The rest of a node and of the command uses only what both have.
+//! What differs between Linux and macOS. The rest of a node and of the CLI uses only what both have.
 //!
 //! Linux is for production, macOS for development. `linux.rs` and `macos.rs` have the same items, and each function here says
 //! where macOS does less. Two differences are handled elsewhere:
@@ -134,7 +134,7 @@ pub fn running_program() -> io::Result<PathBuf> {
     system::running_program()
 }
 
-/// Like [`running_program`], but the program's own file while that is in place, so that the process keeps its name in `ps`.
+/// Like [`running_program`], but the binary's own path while it is still there, so that the process keeps its name in `ps`.
 pub fn restart_path() -> io::Result<PathBuf> {
     system::restart_path()
 }
@@ -143,7 +143,7 @@ pub fn restart_path() -> io::Result<PathBuf> {
 /// caller must check afterwards that it still has the parent that it expects.
 ///
 /// On Linux the parent is the *thread* that started this process, and the setting belongs to the calling thread: call it on the
-/// main thread. On macOS a helper process looks four times a second.
+/// main thread. On macOS a helper process looks four times per second.
 pub fn die_with_parent() -> io::Result<()> {
     system::die_with_parent()
 }

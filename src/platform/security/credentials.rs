@@ -63,9 +63,9 @@ pub(super) struct Credentials {
     /// By when it should have been replaced, if that is done automatically.
     pub(super) renew_by_ms: Option<u64>,
     is_svid: bool,
-    /// This node's certificate, and those of intermediate authorities.
+    /// This node's certificate, and those of intermediate CAs.
     chain: Vec<CertificateDer<'static>>,
-    /// The trusted authorities, and the intermediate ones of the chain.
+    /// The trusted CAs, and the intermediate ones of the chain.
     pub(super) authorities: Vec<Credential>,
 }
 
@@ -111,7 +111,7 @@ impl Credentials {
         let mut presented = certificates_in(pem.cert.as_bytes()).into_iter();
         let renew_by_ms = presented.next().and_then(|own| own.renew_by_ms);
         let mut authorities: Vec<_> = pem.ca.iter().flat_map(|ca| certificates_in(ca.as_bytes())).collect();
-        // The intermediate authorities of an SVID are renewed with it.
+        // The intermediate CAs of an SVID are renewed with it.
         authorities.extend(presented.filter(|_| !is_svid));
         authorities.extend(pem.bundles.iter().filter_map(|bundle| newest_authority(bundle.as_bytes())));
         Ok(Self {

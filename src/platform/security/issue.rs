@@ -3,7 +3,7 @@
 //! Keys are ECDSA on P-256. A certificate names one principal as a URI: `meshstore://node/1`, `meshstore://service/billing` or
 //! `meshstore://person/ada`. The kinds are separate because services own collections and persons approve requests, and neither
 //! may pass for a node. Certificates of nodes are valid for their hosts, too, and for both ends of a connection. Those of clients
-//! are valid for the client's end only, so no client can act as a node. The authority cannot sign other authorities.
+//! are valid for the client's end only, so no client can act as a node. The CA cannot sign other CAs.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -22,7 +22,7 @@ use x509_parser::{extensions::GeneralName, parse_x509_certificate};
 
 use super::credentials::{SCHEME, certified};
 
-/// Lifetime of an authority: ten years.
+/// Lifetime of a CA: ten years.
 const AUTHORITY_LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
 /// Certificates are valid from this long before they are issued, for machines whose clocks are behind.
 const BACKDATE: Duration = Duration::from_secs(60 * 60);
@@ -39,7 +39,7 @@ pub struct Issued {
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     der: CertificateDer<'static>,
-    /// All authorities of its file.
+    /// All CAs of its file.
     trusted: Vec<CertificateDer<'static>>,
     until_ms: u64,
 }
@@ -49,7 +49,7 @@ fn failed(error: &rcgen::Error) -> String {
 }
 
 impl Authority {
-    /// Creates an authority that is valid from now on. `name` is only shown to people. Also returns its certificate and its key,
+    /// Creates a CA that is valid from now on. `name` is only shown to people. Also returns its certificate and its key,
     /// which must be kept safe: it can create access to everything.
     pub fn found(name: &str, now_ms: u64) -> Result<(Self, Issued), String> {
         let mut params = params(&format!("meshstore authority of {name}"), now_ms, AUTHORITY_LIFETIME, u64::MAX)?;
@@ -70,7 +70,7 @@ impl Authority {
         ))
     }
 
-    /// Opens the authority among those in `cert` that has this key. Errors: the files are not a certificate and key of an authority.
+    /// Opens the CA among those in `cert` that has this key. Errors: the files are not a certificate and key of a CA.
     pub fn open(cert: &str, key: &str) -> Result<Self, String> {
         check_unencrypted(key.as_bytes()).map_err(|rule| format!("the CA key {rule}"))?;
         let key = KeyPair::from_pem(key).map_err(|error| format!("the CA key cannot be used: {error}"))?;
@@ -119,7 +119,7 @@ impl Authority {
         self.sign(&params)
     }
 
-    /// Issues a certificate for the principal and the hosts of an earlier one, which may have expired. Errors: no authority of the
+    /// Issues a certificate for the principal and the hosts of an earlier one, which may have expired. Errors: no CA of the
     /// file has signed that one.
     pub fn renew(&self, cert: &str, now_ms: u64, lifetime: Duration) -> Result<Issued, String> {
         let der = CertificateDer::from_pem_slice(cert.as_bytes()).map_err(|_| "it is not a certificate in PEM")?;
@@ -163,7 +163,7 @@ impl Authority {
     }
 }
 
-/// Whether a PEM file begins with the certificate of an authority.
+/// Whether a PEM file begins with a CA certificate.
 pub fn is_authority(cert: &str) -> bool {
     let der = CertificateDer::from_pem_slice(cert.as_bytes());
     der.is_ok_and(|der| parse_x509_certificate(&der).is_ok_and(|(_, parsed)| parsed.is_ca()))

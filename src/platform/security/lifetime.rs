@@ -1,7 +1,7 @@
 //! How long a connection lives on the certificate with which it was opened.
 //!
 //! TLS shows a certificate only once. So a client is asked to reconnect shortly before its certificate expires, and when its
-//! authority is removed. In the second case the connection is also cut, after a moment for calls under way. Connections between
+//! CA is removed. In the second case the connection is also cut, after a moment for calls in flight. Connections between
 //! nodes are not cut at expiry: an outage of whatever renews certificates should not end the quorum.
 
 use std::{sync::Arc, time::Duration};
@@ -38,7 +38,7 @@ impl PeerChain {
         }
     }
 
-    /// What they prove of a client, by the authorities that are trusted now.
+    /// What they prove of a client, by the CAs that are trusted now.
     pub(super) fn proof(&self) -> Proof {
         if self.chain.is_empty() {
             return Proof::Encrypted;
@@ -75,7 +75,7 @@ impl PeerChain {
         }
     }
 
-    /// Resolves when their authority is still gone after [`GRACE`]. A file may have been read while it was written.
+    /// Resolves when their CA is still gone after [`GRACE`]. A file may have been read while it was written.
     async fn distrusted_for_good(self) {
         loop {
             self.clone().distrusted().await;
@@ -86,7 +86,7 @@ impl PeerChain {
         }
     }
 
-    /// Resolves when their authority is removed.
+    /// Resolves when their CA is removed.
     async fn distrusted(self) {
         let mut reloads = self.security.generation.subscribe();
         reloads.mark_changed();

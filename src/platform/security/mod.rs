@@ -1,14 +1,14 @@
 //! Authentication of callers, and encryption of connections: mutual TLS and bearer tokens.
 //!
 //! * **Connections**: [`Security::net`] puts TLS around a network (`net.rs`). Nodes authenticate each other by certificates of
-//!   one authority, which name them (`credentials.rs`). The gate for peers requires that the certificate is for the node that the
+//!   one CA, which name them (`credentials.rs`). The gate for peers requires that the certificate is for the node that the
 //!   call names, so a stolen certificate gives access as one node only. Clients have a certificate or send a token (`tokens.rs`).
 //! * **Callers**: [`Security::identify`] determines the [`Identity`] of a call.
 //! * **Identities of other systems**: certificates of SPIFFE (`spiffe.rs`, `bundle.rs`, `trust.rs`) and tokens of other issuers
 //!   ([`jwt`]) become principals by the rules of the configuration.
 //! * **Kinds of callers**: `caller_kind.rs` refuses unknown callers, and peer calls of clients. Permissions (RBAC) are checked
 //!   in `server/execution/permissions.rs`.
-//! * **Certificates**: `issue.rs` is the authority behind `meshstore security`.
+//! * **Certificates**: `issue.rs` is the CA behind `meshstore security`.
 //! * **Rotation**: `reload.rs` reloads certificates and tokens while the node runs, and `lifetime.rs` ends outdated connections.
 //!
 //! Invariants: a node with TLS serves no unknown callers, and accepts nothing in plain text. Secrets are never logged, and never
@@ -201,7 +201,7 @@ impl Security {
         Some(Duration::from_millis(identity.expires_at_ms?.saturating_sub(self.clock.wall_ms())))
     }
 
-    /// A number that grows whenever this node's certificate or its authorities are replaced.
+    /// A number that grows whenever this node's certificate or its CAs are replaced.
     pub fn generation(&self) -> u64 {
         *self.generation.borrow()
     }

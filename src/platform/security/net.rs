@@ -127,7 +127,7 @@ struct TlsListener {
     inner: Box<dyn Listener>,
     security: Arc<Security>,
     callers: Callers,
-    /// Handshakes under way. They are cancelled with the listener. Their number is limited by the number of connections that the
+    /// Handshakes in progress. They are cancelled with the listener. Their number is limited by the number of connections that the
     /// inner listener allows.
     handshakes: JoinSet<io::Result<Io>>,
     /// When a failed handshake was last logged as a warning.
@@ -221,7 +221,7 @@ async fn handshake(mut io: Io, security: &Arc<Security>, callers: Callers) -> io
 async fn reject_plain_text(mut io: Io, callers: Callers) {
     let answer = if callers == Callers::Peers { GO_AWAY } else { BAD_REQUEST };
     if io.write_all(answer).await.is_ok() && io.shutdown().await.is_ok() {
-        // If this end closed while data still arrives, TCP would reset the connection and the caller could lose the answer. So
+        // If this end closed while data still arrives, TCP would reset the connection and the caller could lose the response. So
         // the rest is read until the caller closes.
         let mut rest = io.take(1 << 20);
         let _ = tokio::io::copy(&mut rest, &mut tokio::io::sink()).await;

@@ -25,9 +25,9 @@ use super::{
 };
 use crate::config::Oidc;
 
-/// Most requests to log in that wait for the provider. Their callers are not authenticated yet.
+/// Max requests to log in that wait for the provider. Their callers are not authenticated yet.
 const MAX_WAITING: usize = 16;
-/// Most characters of a provider's error that are passed on.
+/// Max characters of a provider's error that are passed on.
 const MAX_ERROR_CHARS: usize = 500;
 /// Largest file with a client secret, in bytes.
 const SECRET_BYTES: u64 = 64 << 10;

@@ -114,7 +114,7 @@ impl Security {
             .or_else(|_| self.use_certificates(&read_pem_with(&self.files, self.credentials().pem.bundles.clone())?))
     }
 
-    /// Reads the certificates ahead of time, since the other end of a connection may have got a new authority a moment earlier. The
+    /// Reads the certificates ahead of time, since the other end of a connection may have got a new CA a moment earlier. The
     /// next regular reload logs the result.
     pub(super) async fn reload_early(self: &Arc<Self>) {
         let security = Arc::clone(self);

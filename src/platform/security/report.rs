@@ -1,6 +1,6 @@
-//! What a node's connections depend on, for `meshstore doctor`: authorities, tokens, host names, and the files themselves.
+//! What a node's connections depend on, for `meshstore doctor`: CAs, tokens, host names, and the files themselves.
 //!
-//! The report only states facts, which the command evaluates. It contains no secrets.
+//! The report only states facts, which the CLI evaluates. It contains no secrets.
 
 use std::sync::PoisonError;
 
@@ -49,7 +49,7 @@ pub fn certificates_in(pem: &[u8]) -> Vec<Credential> {
     CertificateDer::pem_slice_iter(pem).flatten().filter_map(|der| describe(&der, false)).collect()
 }
 
-/// The authority of a SPIFFE bundle that expires last. The others are on their way out.
+/// The CA of a SPIFFE bundle that expires last. The others are on their way out.
 pub fn newest_authority(bundle: &[u8]) -> Option<Credential> {
     let all = CertificateDer::pem_slice_iter(bundle).flatten().filter_map(|der| describe(&der, true));
     all.max_by_key(|authority| authority.expires_at_ms)

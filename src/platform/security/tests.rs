@@ -43,7 +43,7 @@ impl Clock for SetClock {
     }
 }
 
-/// An authority with its directory, and the clock of all its nodes.
+/// A CA with its directory, and the clock of all its nodes.
 struct TestPki {
     directory: TempDir,
     authority: Authority,
@@ -105,7 +105,7 @@ impl TestPki {
         self.try_open(&format!("node-{node}"), node).unwrap()
     }
 
-    /// A client that trusts the nodes of this authority, with a certificate of another authority.
+    /// A client that trusts the nodes of this CA, with a certificate of another CA.
     fn client_with(&self, other: &Self, name: &str) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(self.path("ca.crt")).unwrap()).unwrap();
@@ -234,7 +234,7 @@ async fn plain_text_is_told_what_is_spoken_here() {
         assert!(String::from_utf8_lossy(&answer).contains("this address speaks TLS"));
         serve.abort();
     }
-    // A gRPC client gets the reason in the answers to its calls.
+    // A gRPC client gets the reason in the responses to its calls.
     let (mut listener, address) = listener(&one, Callers::Clients).await;
     let mut io = RealNet.connect(&address).await.unwrap();
     io.write_all(b"PRI").await.unwrap();
@@ -303,7 +303,7 @@ async fn what_changes_is_taken_over_and_what_is_broken_is_not() {
     assert_eq!(two.reload(), [Reloaded::Taken("certificates")]);
     connect_peers(&one, &two).await.unwrap();
 
-    // An authority is replaced in three steps, and the nodes trust each other during all of them.
+    // A CA is replaced in three steps, and the nodes trust each other during all of them.
     let (authority, ca) = Authority::found("next", NOW).unwrap();
     let old_ca = fs::read_to_string(pki.path("ca.crt")).unwrap();
     let reload = |security: &Arc<Security>| security.reload();

@@ -1,6 +1,6 @@
-//! Verifies the certificates of others: which authorities may vouch for which names.
+//! Verifies the certificates of others: which CAs may vouch for which names.
 //!
-//! The name in a certificate selects the authorities: the bundle of its trust domain for a SPIFFE ID, `ca` for all others. They are
+//! The name in a certificate selects the CAs: the bundle of its trust domain for a SPIFFE ID, `ca` for all others. They are
 //! never pooled, so a bundle vouches neither for another domain nor for a `meshstore://` name. An SVID need not name a host: its
 //! ID says which node it is.
 
@@ -31,7 +31,7 @@ use crate::{
     net::Certified,
 };
 
-/// The authorities that a node trusts.
+/// The CAs that a node trusts.
 #[derive(Debug)]
 pub(super) struct Trust {
     ca: Option<Anchors>,
@@ -40,12 +40,12 @@ pub(super) struct Trust {
     domains: Vec<TrustDomain>,
     /// Whether a certificate that names hosts is identified by its common name.
     common_names: bool,
-    /// The subjects of all authorities, by which some clients choose their certificate.
+    /// The subjects of all CAs, by which some clients choose their certificate.
     hints: Vec<DistinguishedName>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-/// The authorities of one file.
+/// The CAs of one file.
 #[derive(Debug)]
 struct Anchors {
     roots: Arc<RootCertStore>,
@@ -110,7 +110,7 @@ impl Trust {
         self.verify_with(leaf, &|anchors| anchors.verifier.verify_client_cert(leaf, intermediates, now).map(drop))
     }
 
-    /// Has `check` verify a certificate against the authorities that may vouch for its name.
+    /// Has `check` verify a certificate against the CAs that may vouch for its name.
     fn verify_with(
         &self,
         leaf: &CertificateDer<'_>,
@@ -142,7 +142,7 @@ impl Trust {
     }
 }
 
-/// The authorities of each trust domain. `files` has the content of their bundles, in the same order.
+/// The CAs of each trust domain. `files` has the content of their bundles, in the same order.
 fn anchors_by_domain(
     domains: &[TrustDomain],
     files: &[String],
@@ -168,7 +168,7 @@ fn anchors_by_domain(
     Ok(anchors)
 }
 
-/// Whether a text has usable certificates of authorities.
+/// Whether a text has usable CA certificates.
 pub(super) fn is_bundle(pem: &str) -> bool {
     Anchors::parse("bundle", pem).is_ok()
 }

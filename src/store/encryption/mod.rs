@@ -1,7 +1,7 @@
 //! Encrypted files. The keys are those of [`meshstore_platform::encryption`].
 //!
 //! An encrypted file begins with a *key header*: an envelope with the id of a master key, and the file's wrapped data key. Runs,
-//! bases and maps go on in [pages], below their own format. The log encrypts each entry, since it is written in pieces of any
+//! bases and maps continue in [pages], below their own format. The log encrypts each entry, since it is written in pieces of any
 //! size, each of which must be durable. A file without that header is plain, so both kinds can lie side by side.
 //!
 //! The header has a checksum that needs no key. So a key that is missing is never taken for damage, nor damage for a missing key.

@@ -88,7 +88,7 @@ pub(super) struct PageWriter {
 #[derive(Default)]
 struct OpenEnd {
     written_pages: u64,
-    /// Plain bytes behind those pages.
+    /// Plaintext after those pages.
     pending: Vec<u8>,
 }
 

@@ -69,7 +69,7 @@ pub(crate) struct Compactor {
     /// The files that `usage` describes.
     measured: Weak<FileSet>,
     room: Room,
-    /// Set while the last compaction of the base has lacked room.
+    /// Set while the last compaction of the base has lacked space.
     stall: Option<Stall>,
     /// Whether writes or free space wait for the compaction of the base.
     is_behind: bool,
@@ -205,7 +205,7 @@ impl Compactor {
         Ok(next_look)
     }
 
-    /// False if it is due, but has to wait for room.
+    /// False if it is due, but has to wait for space.
     fn begin_base_if_due(&mut self, set: &FileSet) -> Result<bool, Fault> {
         let spare_bytes = self.shared.spare_bytes()?;
         if !self.base_is_due(set, spare_bytes) {
@@ -225,7 +225,7 @@ impl Compactor {
         Ok(true)
     }
 
-    /// Begins to join the newest runs. False if the disk has no room for a copy of them.
+    /// Begins to join the newest runs. False if the disk has no space for a copy of them.
     fn begin_join(&mut self, set: &FileSet, count: usize) -> Result<bool, Fault> {
         let Shared { files, options, auditor, .. } = &*self.shared;
         let mut older = set.clone();

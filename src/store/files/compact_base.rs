@@ -5,7 +5,7 @@
 //!
 //! The runs are removed by the last commit, all together. Until then they also lie on top of parts that already hold their pairs.
 //! That changes no read, because for each key the newest run that has it says what the new part says. So a crash, or a compaction
-//! that is abandoned, leaves a valid set of files, and the next compaction goes on where this one stopped.
+//! that is abandoned, leaves a valid set of files, and the next compaction continues where this one stopped.
 //!
 //! A range that might not fit on the disk is first read once, to count its live bytes. If those do not fit either, it is skipped:
 //! other ranges may free the space that it needs. The runs then stay.
@@ -46,7 +46,7 @@ pub(super) fn is_misshapen(part: &StoredFile, part_bytes: u64) -> bool {
 
 /// What compactions learn about the disk, and pass on to the next.
 pub(super) struct Room {
-    /// Doubles whenever a range runs out of room, so that files with large blocks do not fill the disk again and again.
+    /// Doubles whenever a range runs out of space, so that files with large blocks do not fill the disk again and again.
     coarse_growth: u64,
     /// Files that were replaced, and take space for as long as a view or a snapshot reads them.
     replaced: Vec<Weak<StoredFile>>,
@@ -87,7 +87,7 @@ pub(super) enum Outcome {
     },
 }
 
-/// A compaction of the base that is under way.
+/// A compaction of the base that is in progress.
 pub(super) struct BaseCompaction {
     pub(super) generation: u64,
     /// The checkpoint of the new parts.
@@ -148,7 +148,7 @@ impl BaseCompaction {
         Ok(compaction)
     }
 
-    /// The ranges to rewrite; at least one. A part answers for all keys up to the next part, and the first also for those before it.
+    /// The ranges to rewrite; at least one. A part covers all keys up to the next part, and the first also for those before it.
     fn plan(&self, shared: &Shared, set: &FileSet) -> Result<VecDeque<KeyRange>, Fault> {
         let rewrite = *shared.rewrite();
         let mut ranges = VecDeque::<KeyRange>::new();

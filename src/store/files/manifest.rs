@@ -76,7 +76,7 @@ impl Manifest {
 
     /// Replaces the manifest durably.
     ///
-    /// Errors: if [there was no room](Fault::is_full), the old manifest is still in force; otherwise either of them may be.
+    /// Errors: if [there was no space](Fault::is_full), the old manifest is still in force; otherwise either of them may be.
     pub(crate) fn write(&self, disk: &Arc<dyn Disk>, directory: &Path) -> Result<(), Fault> {
         let path = directory.join(NAME);
         let temporary = directory.join(TEMPORARY);

@@ -193,7 +193,7 @@ impl Files {
     }
 
     /// Changes the set durably, if it is still of this generation; otherwise nothing happens. If [there was no
-    /// room](Fault::is_full), nothing was changed. After any other fault the state on disk is unknown, and the node must stop.
+    /// space](Fault::is_full), nothing was changed. After any other fault the state on disk is unknown, and the node must stop.
     pub(crate) fn commit(&self, generation: u64, change: impl FnOnce(&mut FileSet)) -> Result<(), Fault> {
         let committed = self.committed();
         if committed.set.generation != generation {

@@ -1,7 +1,7 @@
 //! Writes the base as *parts*: files of bounded size whose key ranges do not overlap, so that each can be replaced on its own.
 //!
 //! A part is an ordinary run without tombstones. Only the first file of a whole new base has the kind `Base`, since the manifest
-//! has room for one. So a release that knows nothing of parts reads them as a base with runs on top, and finds the same data.
+//! allows only one. So a release that knows nothing of parts reads them as a base with runs on top, and finds the same data.
 
 use std::{
     path::{Path, PathBuf},

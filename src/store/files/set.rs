@@ -89,7 +89,7 @@ impl FileSet {
         files
     }
 
-    /// Puts newer parts in the place of others.
+    /// Replaces parts with newer ones.
     pub(super) fn replace_parts(&mut self, old: &[Arc<StoredFile>], new: Vec<Arc<StoredFile>>) {
         // An empty part only records a checkpoint, which any new one does as well.
         let is_needless = |part: &StoredFile| part.map().raw_bytes == 0 && !new.is_empty();

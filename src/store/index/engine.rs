@@ -48,8 +48,9 @@ pub const PAGE_BYTES: usize = 1 << 20;
 /// The most disk space that one write to an engine on disk may need, in bytes.
 pub const ROOM_BYTES: u64 = 2 << 20;
 
-/// An ordered map of bytes. Readers run beside one writer. There are no snapshots ([`crate::View`] provides them): a page shows
-/// each key as it was at some moment during the read. Errors are faults of the index; the caller decides whether to rebuild it.
+/// An ordered map of bytes. Readers run concurrently with one writer. There are no snapshots ([`crate::View`] provides them): a
+/// page shows each key as it was at some moment during the read. Errors are faults of the index; the caller decides whether to
+/// rebuild it.
 pub trait Engine: Send + Sync + 'static {
     /// The value of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault>;
@@ -60,7 +61,7 @@ pub trait Engine: Send + Sync + 'static {
     fn range_back(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Page, Fault>;
     /// Writes (`Some`) or removes (`None`) pairs. Neither atomic, nor durable before `sync`.
     ///
-    /// Errors: if [there was no room](Fault::is_full), nothing was written, and the call may be repeated. The same holds for
+    /// Errors: if [there was no space](Fault::is_full), nothing was written, and the call may be repeated. The same holds for
     /// `sync`.
     fn write(&self, pairs: &[Pair]) -> Result<(), Fault>;
     /// Makes all writes so far durable, with a real fsync.
@@ -71,7 +72,7 @@ pub trait Engine: Send + Sync + 'static {
     }
     /// Makes all writes durable and closes the files.
     fn close(self: Box<Self>) -> Result<(), Fault>;
-    /// Whether a full disk has broken the engine for good, reads included, and not only made one write fail.
+    /// Whether a full disk has broken the engine permanently, reads included, and not only made one write fail.
     fn ran_out(&self) -> bool {
         false
     }

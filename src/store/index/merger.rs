@@ -1,9 +1,9 @@
-//! The merger: keeps the index up to date with the data files, in small steps beside the readers.
+//! The merger: keeps the index up to date with the data files, in small steps alongside readers.
 //!
 //! Readers get an index only after a [pass](super::pass) has compared it with the files. One that a start has found usually lacks
 //! the newest runs; what differs is written, and a second pass must then find no difference. An index is thrown away if it breaks,
 //! if a snapshot or a rewrite has replaced the files, if it is encrypted and a compaction has overtaken it, or if the disk has no space
-//! to spare. A new one is built when there is room for it.
+//! to spare. A new one is built when there is space for it.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -76,7 +76,7 @@ impl Merger {
         Self { shared, current: None, has_tried_existing: false, floor_bytes, _exit }
     }
 
-    /// Gets the index ready without a pause, unless there is no room for it.
+    /// Gets the index ready without a pause, unless there is no space for it.
     pub(crate) fn prepare(&mut self) -> Result<(), Fault> {
         while self.advance()? == Step::Again {}
         Ok(())
@@ -86,14 +86,14 @@ impl Merger {
         self.shared.options.engine == EngineKind::Sled
     }
 
-    /// Whether the index can grow by so much without taking the room that a running node needs.
+    /// Whether the index can grow by so much without taking the space that a running node needs.
     fn has_room(&self, bytes: u64) -> Result<bool, Fault> {
         let needed = bytes.saturating_add(self.floor_bytes).saturating_add(2 * ROOM_BYTES);
         Ok(!self.is_on_disk()
             || (self.shared.spare_bytes()? > bytes && self.shared.files.unreserved_bytes()? >= needed))
     }
 
-    /// Opens the index that the start has found, or else creates one. `None` if there is no room.
+    /// Opens the index that the start has found, or else creates one. `None` if there is no space.
     fn open(&mut self, set: &FileSet) -> Result<Option<Current>, Fault> {
         let files = &self.shared.files;
         let current = |stage| {
@@ -190,7 +190,7 @@ impl Current {
         }
     }
 
-    /// Begins a pass to the revision of these files if the index is behind, or goes on with the one under way.
+    /// Begins a pass to the revision of these files if the index is behind, or continues with the one in progress.
     fn advance(&mut self, shared: &Shared, set: Arc<FileSet>) -> Result<Step, Fault> {
         let Some(mut pass) = self.pass.take() else {
             let indexed_revision = match self.stage {

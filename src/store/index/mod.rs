@@ -1,7 +1,7 @@
 //! The index: a copy of the mesh's own keyspaces in sled, for reads by key.
 //!
 //! It holds nothing that the data files do not, and nobody waits for it. While it lags behind, is being verified, is damaged or has
-//! no room, readers use the files, as they do for all other keyspaces and for ranges. The [`merger`] keeps it up to date, one
+//! no space, readers use the files, as they do for all other keyspaces and for ranges. The [`merger`] keeps it up to date, one
 //! [`pass`] over the files at a time. [`engine`] is its interface, implemented by [`sled`] and [`memory`].
 
 mod encrypted;
@@ -35,7 +35,7 @@ pub(crate) fn is_resident(key: &[u8]) -> bool {
     key.first().is_some_and(|keyspace| RESIDENT_KEYSPACES.contains(keyspace))
 }
 
-/// An open engine with its directory. An engine that fails or panics is marked as broken, and from then on answers nothing.
+/// An open engine with its directory. An engine that fails or panics is marked as broken, and from then on serves nothing.
 pub(crate) struct Index {
     /// `None` once it is closed.
     engine: Option<Box<dyn Engine>>,

@@ -36,7 +36,7 @@ pub(super) fn can_merge(indexed_revision: u64, files: &FileSet) -> bool {
     files.base_revision() <= indexed_revision
 }
 
-/// A pass that is under way.
+/// A pass that is in progress.
 pub(super) struct Pass {
     pairs: Peekable<Merge<Source>>,
     pub(super) files: Arc<FileSet>,
@@ -46,7 +46,7 @@ pub(super) struct Pass {
     integrity_check: Option<Box<dyn Audit>>,
     /// The revision after which runs are merged; `None` for a comparison.
     merged_up_to: Option<u64>,
-    /// The key at which it goes on.
+    /// The key at which it continues.
     next_key: Bytes,
     /// Pairs that were read from the index.
     pub(super) scanned: u64,

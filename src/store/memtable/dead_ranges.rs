@@ -20,7 +20,7 @@ use bytes::Bytes;
 use meshstore_api::model::key::successor;
 use meshstore_platform::sabotage::Bug;
 
-/// Most ranges that a new memtable inherits. Each write looks its key up among them.
+/// Max ranges that a new memtable inherits. Each write looks its key up among them.
 const INHERITED_RANGES: usize = 4_096;
 
 /// Disjoint ranges without live keys, by their first key.

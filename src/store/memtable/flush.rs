@@ -8,7 +8,7 @@
 //! The flusher also frees the memtables and files that readers no longer use, so that no reader and no writer waits for that.
 //!
 //! On a full disk the flush waits: the table stays in memory and in the log, and its run is written from the start when there is
-//! room.
+//! free space.
 
 use std::{sync::Arc, time::Duration};
 
@@ -40,7 +40,7 @@ pub(crate) struct Flusher {
     shared: Arc<Shared>,
     durable: watch::Receiver<u64>,
     flush: Option<Flush>,
-    /// Whether the last attempt found no room.
+    /// Whether the last attempt found no space.
     disk_full: bool,
     _exit: WorkerExitGuard,
 }
@@ -105,7 +105,7 @@ impl Flusher {
 
     fn write(&mut self) -> Result<Step, Fault> {
         let Some(mut flush) = self.flush.take() else { return self.begin() };
-        // Taken anew for each step, so that a flush does not keep the files that a compaction replaces meanwhile.
+        // Taken again for each step, so that a flush does not keep the files that a compaction replaces meanwhile.
         let older = self.shared.files.set();
         match flush.write_next_pairs(&older)? {
             Progress::Unfinished => self.flush = Some(flush),

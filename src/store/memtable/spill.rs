@@ -4,7 +4,7 @@
 //! memtable, and is flushed with it. Only the first and last key of each block stay in memory.
 //!
 //! The file is unlinked as soon as it is created, and never synced: after a crash the log entry is applied again. It is encrypted
-//! like the data files. On a disk without room the blocks stay in memory instead, so that a deletion can still free space.
+//! like the data files. On a full disk the blocks stay in memory instead, so that a deletion can still free space.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -54,9 +54,9 @@ pub struct SpillFile {
 #[derive(Default)]
 struct FileState {
     file: Option<Arc<OpenFile>>,
-    /// The end of the last block, behind the key header.
+    /// The end of the last block, after the key header.
     end: u64,
-    /// Set when there was no room. Nothing is written after that, so no offset is used twice as a nonce.
+    /// Set when there was no space. Nothing is written after that, so no offset is used twice as a nonce.
     is_full: bool,
 }
 

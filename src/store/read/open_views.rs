@@ -1,4 +1,4 @@
-//! Keeps track of the open views. Views never block the flusher: a view that a flush overtakes goes on reading the memtable and
+//! Keeps track of the open views. Views never block the flusher: a view that a flush overtakes continues reading the memtable and
 //! the files from before that flush. These are *pinned* for it, up to a bound, beyond which the oldest views are ended.
 
 use std::{

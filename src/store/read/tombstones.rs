@@ -7,10 +7,10 @@ use meshstore_api::model::key::successor;
 use super::LATEST;
 use crate::memtable::Memtable;
 
-/// After so many tombstones in a row a scan looks for a dead range, and reports what it has passed since it last looked.
+/// After this many tombstones in a row a scan looks for a dead range, and reports what it has passed since it last looked.
 const STRIDE: usize = 16;
 
-/// Follows the runs of tombstones of one scan. A *boundary* is a place between keys, named by the first key behind it.
+/// Follows the runs of tombstones of one scan. A *boundary* is a position between keys, named by the first key after it.
 pub(super) struct Tombstones<'a> {
     active: &'a Memtable,
     revision: u64,
@@ -36,7 +36,7 @@ impl<'a> Tombstones<'a> {
         self.reported = None;
     }
 
-    /// The scan has met a tombstone. Returns the boundary at which it should go on, if it can jump.
+    /// The scan has met a tombstone. Returns the boundary at which it should continue, if it can jump.
     pub(super) fn pass(&mut self, key: &[u8]) -> Option<Bytes> {
         self.passed += 1;
         if self.passed < STRIDE {

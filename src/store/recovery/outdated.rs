@@ -1,4 +1,4 @@
-//! Lets a snapshot replace the files of a store on a disk that has no room for both.
+//! Lets a snapshot replace the files of a store on a disk that has no space for both.
 //!
 //! A running store cannot give up its files. It leaves a mark, an empty file whose name has the log index of the snapshot, and the
 //! node restarts. The start decides whether the files may go.
@@ -12,7 +12,7 @@ use super::replace::temporary_path;
 
 const MARK_PREFIX: &str = "outdated-by-";
 
-/// The mark in the directory of a store that a snapshot did not fit beside.
+/// The mark in the directory of a store that a snapshot did not fit alongside.
 pub struct Outdated {
     directory: PathBuf,
     /// The log index that the snapshot reaches.
@@ -22,7 +22,7 @@ pub struct Outdated {
 impl Outdated {
     pub(crate) fn mark(disk: &dyn Disk, directory: &Path, snapshot_index: u64) -> Result<(), Fault> {
         let path = Self { directory: directory.to_owned(), snapshot_index }.path();
-        // Not synced: if the mark is lost, the next snapshot finds no room either.
+        // Not synced: if the mark is lost, the next snapshot finds no space either.
         disk.open(&path, OpenMode::Create).map(drop).map_err(|error| Fault::io("creating", &path, &error))
     }
 

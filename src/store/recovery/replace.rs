@@ -1,4 +1,4 @@
-//! Makes a complete new storage directory beside one that cannot be used, and then puts it in its place.
+//! Makes a complete new storage directory next to one that cannot be used, and then swaps it in.
 //!
 //! The new base is written under `DIRECTORY.new`, synced, read back completely and named by a manifest. Then the old directory is
 //! renamed to `DIRECTORY.damaged-N`, and the new one takes its name. A crash before the renames leaves the old directory as it
@@ -44,7 +44,7 @@ pub struct Replacement {
     unpacker: Box<Unpacker>,
 }
 
-/// A storage directory that is complete, but not in its place yet.
+/// A storage directory that is complete, but not in place yet.
 pub struct Prepared {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
@@ -133,7 +133,7 @@ impl Prepared {
         self.pairs
     }
 
-    /// Moves the directory into its place. Returns the new path of the old directory, if there was one.
+    /// Moves the directory into place. Returns the new path of the old directory, if there was one.
     pub fn put_in_place(self) -> Result<Option<PathBuf>, Fault> {
         let Self { disk, directory, new, .. } = self;
         let aside = set_aside(&*disk, &directory)?;

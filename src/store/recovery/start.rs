@@ -58,7 +58,7 @@ impl ListedFile {
     }
 }
 
-/// Whether a store with so many bytes of pairs is verified before it serves.
+/// Whether a store with this many bytes of pairs is verified before it serves.
 pub(crate) fn is_small(raw_bytes: u64, options: &Options) -> bool {
     raw_bytes <= options.flush_bytes as u64 / SMALL_STORE_DIVISOR
 }
@@ -179,7 +179,7 @@ fn remove_orphans(
 }
 
 /// Scrubs the files, which takes as long as reading them, and returns their maps. Those that were not among the `saved` ones are
-/// saved, but only if all is well: a missing map is what makes the next start look for damage.
+/// saved, but only if nothing failed: a missing map is what makes the next start look for damage.
 fn scrub_and_map(
     environment: &Environment,
     options: &Options,

@@ -21,7 +21,7 @@ use crate::{
     shared::Shared,
 };
 
-/// Size of the pieces in which a reader answers.
+/// Size of the chunks that a reader returns.
 const PIECE_BYTES: usize = 256 << 10;
 
 const _: () = assert!(PIECE_BYTES <= limits::SNAPSHOT_CHUNK_BYTES);
@@ -46,7 +46,7 @@ impl Snapshot {
         &self.checkpoint
     }
 
-    /// An upper bound of the bytes that a reader will answer.
+    /// An upper bound of the bytes that a reader will return.
     pub fn bytes(&self) -> u64 {
         self.set.bytes()
     }

@@ -96,7 +96,7 @@ impl Incoming {
             self.checked_bytes = written;
         }
         self.unpacker.push(bytes)?;
-        // The log and the flusher write meanwhile, and an install that finds no room for its manifest stops the node.
+        // The log and the flusher write meanwhile, and an install that finds no space for its manifest stops the node.
         self.check_disk_space(0)?;
         self.length += bytes.len() as u64;
         Ok(())
@@ -106,7 +106,7 @@ impl Incoming {
         let free = self.shared.files.free_bytes()?;
         let directory = self.shared.files.directory.display();
         if free < self.shared.options.floor_bytes.saturating_add(bytes) {
-            // The workers may make room for the next attempt.
+            // The workers may free space for the next attempt.
             self.shared.wake_workers();
             return Err(Fault::full(format!(
                 "there is no room for a snapshot in {directory}: {} MiB are free",

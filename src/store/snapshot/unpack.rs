@@ -1,5 +1,5 @@
 //! Turns the bytes of a snapshot, which is one base file with large blocks, into [parts](crate::files::parts) while they arrive.
-//! So receiving needs room for one copy of the data, and nothing has to be rewritten afterwards.
+//! So receiving needs space for one copy of the data, and nothing has to be rewritten afterwards.
 
 use std::{path::Path, sync::Arc};
 

@@ -1,5 +1,5 @@
 //! Damages any byte of any file, or truncates the file anywhere. That must cause a fault that names the file, and never a wrong
-//! answer.
+//! result.
 
 use std::{path::Path, sync::Arc};
 

@@ -20,7 +20,7 @@ use super::{
     snapshot::bytes_of,
 };
 
-/// The real disk, which reports so many bytes as free.
+/// The real disk, which reports this many bytes as free.
 #[derive(Clone)]
 struct WithFreeBytes(Arc<AtomicU64>);
 

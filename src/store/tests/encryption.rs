@@ -225,7 +225,7 @@ fn an_index_with_readable_keys_is_replaced_by_one_without() {
     bench.flush().unwrap();
     bench.check_latest();
     assert_eq!(place.index(), built, "runs are merged into it");
-    // Only the index can answer now.
+    // Only the index can serve reads now.
     for file in place.files() {
         fs::write(file, "").unwrap();
     }

@@ -1,4 +1,4 @@
-//! The index on disk: it is always verified first, and mended or rebuilt if it differs from the files.
+//! The index on disk: it is always verified first, and repaired or rebuilt if it differs from the files.
 
 use std::{
     fs,

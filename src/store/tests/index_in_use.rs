@@ -1,4 +1,4 @@
-//! Damage in an index that is in use: nobody gets a wrong answer or an error, and a new index takes its place.
+//! Damage in an index that is in use: nobody gets a wrong result or an error, and a new index replaces it.
 
 use std::{fs, path::Path};
 
@@ -23,7 +23,7 @@ fn overwrite(path: &Path) {
     fs::write(path, vec![0xA5; length as usize]).unwrap();
 }
 
-/// Every tenth value is long enough to be kept beside sled.
+/// Every tenth value is long enough to be kept next to sled.
 fn write(bench: &mut Bench, step: usize) {
     let revision = bench.model.revision;
     let text = |number: u32| format!("{revision} {number:>0$}", if number.is_multiple_of(10) { 200 } else { 60 });

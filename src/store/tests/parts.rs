@@ -216,7 +216,7 @@ fn the_checkpoint_survives_the_part_that_recorded_it() {
     bench.drop_scope(ScopeId::new(0x11, 2_000).prefix());
     bench.freeze();
     bench.run(FLUSHER);
-    // The run is empty, so the next start takes it for a part. It is the first to be compacted, and no pair takes its place.
+    // The run is empty, so the next start takes it for a part. It is the first to be compacted, and no pair replaces it.
     let mut bench = open(&disk, bench.close().unwrap());
     assert_eq!(bench.store.status().runs, 0);
     bench.clock.advance(Duration::from_secs(10));

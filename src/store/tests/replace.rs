@@ -1,5 +1,5 @@
 //! Replaces an unusable store by a new one that is prepared next to it. A kill at any change of the disk must leave either of
-//! them, or an empty place, which its owner knows how to fill again.
+//! them, or an empty location, which its owner knows how to fill again.
 
 use std::{path::Path, sync::Arc};
 

@@ -23,7 +23,7 @@ impl<'v> Budget<'v> {
         Self { view, held_bytes: Cell::new(0), unchecked_bytes: Cell::new(0) }
     }
 
-    /// Counts work on so many bytes. Checking the view gives other searches their turn. Errors: `DeadlineExceeded`.
+    /// Counts work on this many bytes. Checking the view gives other searches their turn. Errors: `DeadlineExceeded`.
     pub(super) fn work(&self, bytes: usize) -> Result<()> {
         let bytes = self.unchecked_bytes.get() + bytes + OVERHEAD;
         self.unchecked_bytes.set(bytes % BYTES_PER_CHECK);

@@ -30,9 +30,9 @@ use crate::{
 
 const STAGES: &str = "$match, $group, $sort, $limit, $skip, $project, $unwind, $count";
 const MAX_STAGES: usize = 32;
-/// Most `$match` stages, each of which may compile as many regular expressions as a find.
+/// Max `$match` stages, each of which may compile as many regular expressions as a find.
 const MAX_FILTERS: usize = 8;
-/// Most bytes of the other stages together. A parsed expression takes much more memory than its text.
+/// Max bytes of the other stages together. A parsed expression takes much more memory than its text.
 const MAX_EXPRESSION_BYTES: usize = 16 << 10;
 const MAX_COUNT: u64 = i64::MAX.cast_unsigned();
 

@@ -23,7 +23,7 @@ use crate::{
     },
 };
 
-/// Most names on the way to a field, in all the objects that lead to it together.
+/// Max names on the way to a field, in all the objects that lead to it together.
 const MAX_DEPTH: usize = 32;
 
 pub(super) struct Project {

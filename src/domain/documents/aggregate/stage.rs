@@ -24,8 +24,8 @@ pub(super) enum Flow {
     Stop,
 }
 
-/// Takes documents, and passes documents on. After it has answered `Stop` it gets no more, and it passes on no more after that
-/// answer from the next stage.
+/// Takes documents, and passes documents on. After it has returned `Stop` it gets no more, and it passes on no more after that
+/// result from the next stage.
 pub(super) trait Stage {
     fn push(&mut self, row: &Row<'_>, next: &mut Next<'_>) -> Result<Flow>;
 

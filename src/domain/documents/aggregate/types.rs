@@ -10,7 +10,7 @@ use crate::{
     query::value::Segment,
 };
 
-/// Most bytes of the paths of typed fields. Each stage could multiply them, and they are sent with every page.
+/// Max bytes of the paths of typed fields. Each stage could multiply them, and they are sent with every page.
 const MAX_PATH_BYTES: usize = 256 << 10;
 /// What a name counts for that besides its bytes.
 const NAME_OVERHEAD: usize = 24;

@@ -235,7 +235,7 @@ impl<'v> CollectionBatch<'v> {
         Ok(changes)
     }
 
-    /// Applies the declared schema, and returns whether it differs from the present one.
+    /// Applies the declared schema, and returns whether it differs from the current one.
     fn apply_schema(
         &self,
         collection: &mut Collection,

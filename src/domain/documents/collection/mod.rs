@@ -239,7 +239,7 @@ impl Collection {
         )
     }
 
-    /// Its indexes, and those that a migration under way is adding.
+    /// Its indexes, and those that a migration in progress is adding.
     pub(super) fn all_indexes(&self) -> impl Iterator<Item = &Index> {
         self.indexes.iter().chain(self.next.iter().flat_map(|next| &next.indexes))
     }

@@ -71,7 +71,7 @@ impl CollectionBatch<'_> {
         let mut affected: BTreeSet<String> = renames.keys().cloned().collect();
         for name in renames.keys() {
             let referrers = direct_referrers(view, name)?;
-            // Its owner's manifest or tables would go on to declare the old name.
+            // Its owner's manifest or tables would continue to declare the old name.
             if let Some(foreign) = referrers.iter().find(|other| access::owner(other) != access::owner(name)) {
                 return Err(Error::Refused(format!(
                     "{name} cannot be renamed, because {foreign} of another service refers to it: remove that reference first"

@@ -1,4 +1,4 @@
-//! What is stored in the record of a collection. Each version adds what the one before has no room for, and is only written
+//! What is stored in the record of a collection. Each version adds what the previous one cannot represent, and is only written
 //! if a collection needs it, so that older versions of meshstore can still read all other collections.
 
 use bytes::Bytes;
@@ -51,7 +51,7 @@ pub(super) struct CollectionV4 {
     pub(super) next: Option<StoredPendingMigration>,
 }
 
-/// What a collection is to become by a migration under way. Frozen (in kind `Collection`, version 4).
+/// What a collection is to become by a migration in progress. Frozen (in kind `Collection`, version 4).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredPendingMigration {
     /// The version of the migration.

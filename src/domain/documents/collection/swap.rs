@@ -1,11 +1,11 @@
-//! Swaps the names of two collections at one revision, so that a restored one can take the place of the one in use.
+//! Swaps the names of two collections at one revision, so that a restored one can replace the one in use.
 //!
 //! The record of a collection says where its documents are, and has its schema, indexes and shapes. So only the two records
 //! are exchanged, and no document is written. What belongs to the name stays with it: grants, requests for access, and how
 //! long documents are kept. Watches stay with the name, too, but must start over, since its whole content changes
 //! ([`watch`](crate::documents::watch)).
 //!
-//! A collection to which others refer cannot be swapped: references name documents, not collections. They would go on to
+//! A collection to which others refer cannot be swapped: references name documents, not collections. They would continue to
 //! refer to the old documents, which have another name then, and no reference to the new ones could be written.
 
 use meshstore_api::{
@@ -28,7 +28,7 @@ use crate::{
 ///
 /// Errors: `InvalidArgument` if both are the same collection, or belong to two services; `NotFound`; `PermissionDenied`
 /// without the right to administer both; `Refused` if documents refer to those of one of them, or a migration of the service
-/// is under way.
+/// is in progress.
 pub fn swap_names(view: &View, actor: &Actor, name: &str, other: &str) -> Result<Write> {
     let (first, grant_guard) = access::open_for(view, actor, &actor.full_name(name)?, Permission::Admin)?;
     let mut guards = vec![first.guard()];

@@ -107,7 +107,7 @@ pub(super) enum ValueType {
     Object,
 }
 
-/// A regular expression takes about as long as reading its text so many times.
+/// A regular expression takes about as long as reading its text this many times.
 const REGEX_COST: usize = 8;
 /// Maximum number of digits that a double keeps.
 const DOUBLE_DIGITS: usize = 17;

@@ -1,4 +1,4 @@
-//! The values under a path as bytes: by these, indexes find documents, order them and recognise duplicates.
+//! Encodes the values under a path as index keys, for lookups, sorting and duplicate detection.
 
 use meshstore_api::model::key;
 
@@ -57,7 +57,7 @@ pub(in crate::documents) fn unique(document: &Document<'_>, path: &Path) -> Vec<
 /// The entry of a missing value or null in a unique index.
 pub(in crate::documents) const NULL: &[u8] = &[order::NULL];
 
-/// Bytes that are equal exactly if the values are equal.
+/// Bytes that are equal if and only if the values are.
 pub(in crate::documents) fn identity(value: &Value<'_>) -> Vec<u8> {
     encode(value, false)
 }

@@ -7,7 +7,7 @@
 //!
 //! *Filters* use [`Path::filter_values`]. It distinguishes an element that was selected by its number from other values, and
 //! finds nothing at all in a list without objects. *Sort orders and indexes* use [`Path::values`], which always yields
-//! something, if only a missing value, so that every document has a place in them.
+//! something, if only a missing value, so that every document has a position in them.
 //!
 //! Values are found in the JSON text itself: a document is never parsed as a whole.
 //!
@@ -286,7 +286,7 @@ pub(crate) fn paired_values<'a>(text: &'a str, left: &[Segment], right: &[Segmen
 /// Follows a path through a text, and calls `emit` with each value; `None` where an object lacks the member.
 struct ValueWalk<F> {
     emit: F,
-    /// Visited places, as in the [walk of filters](crate::query::walk).
+    /// Visited positions, as in the [walk of filters](crate::query::walk).
     visited: HashSet<(usize, usize)>,
 }
 

@@ -71,7 +71,7 @@ struct Head {
     work: Option<Work>,
 }
 
-/// A migration that is under way. Frozen as a part of [`Head`].
+/// A migration that is in progress. Frozen as a part of [`Head`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Work {
     version: u64,
@@ -257,7 +257,7 @@ pub fn text(view: &View, actor: &Actor, version: u64) -> Result<String> {
 /// Begins a migration whose updates follow these rules. Returns the write and what the migration will do; `None`: it is
 /// already in effect.
 ///
-/// Errors: `InvalidArgument`; `PermissionDenied`; `NotFound` for a collection; `Refused` if another migration is under way,
+/// Errors: `InvalidArgument`; `PermissionDenied`; `NotFound` for a collection; `Refused` if another migration is in progress,
 /// or one that must precede it is missing, or if it differs from the version that was applied, or if its changes cannot be
 /// made.
 pub fn begin(
@@ -400,7 +400,7 @@ fn execute_plan(
     batch.write().ok_or_else(|| Error::Unexpected("a migration that writes nothing".into()))
 }
 
-/// Pauses, resumes or cancels a migration that is under way. Errors: `Refused` if there is none, or if it has already taken
+/// Pauses, resumes or cancels a migration that is in progress. Errors: `Refused` if there is none, or if it has already taken
 /// effect.
 pub fn steer(view: &View, actor: &Actor, steer: Steer) -> Result<Write> {
     let service = service_of(actor)?;

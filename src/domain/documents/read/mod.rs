@@ -153,7 +153,7 @@ impl Search {
     }
 
     /// The page. Errors: `NotFound` for the collection; `PermissionDenied`; `InvalidArgument` for a cursor of another store;
-    /// `Refused` if more would have to be sorted than there is room for.
+    /// `Refused` if more would have to be sorted than the limit allows.
     pub fn read(&self, view: &View) -> Result<FoundDocuments> {
         let collection = open_readable(view, &self.actor, &self.collection)?;
         self.paging.check(view)?;

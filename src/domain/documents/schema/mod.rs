@@ -358,7 +358,7 @@ impl Schema {
     }
 }
 
-/// The error for a document that breaks a rule. `migration`: the rule is not one of the present schema, but of the one that
+/// The error for a document that breaks a rule. `migration`: the rule is not one of the current schema, but of the one that
 /// this migration introduces.
 pub(super) fn violation_error(collection: &str, Misfit { id, field, rule }: Misfit, migration: Option<u64>) -> Error {
     let location = if field.is_empty() { "document".into() } else { format!("document.{field}") };

@@ -366,7 +366,7 @@ impl Shapes {
         after
     }
 
-    /// Checks that there is room for more steps. Errors: `Refused`.
+    /// Checks that there is capacity for more steps. Errors: `Refused`.
     pub(super) fn check_capacity(&self, collection: &str, steps: &Steps) -> Result<()> {
         let stored_bytes: usize = self.steps.iter().map(|(shape, _)| shape.steps.len()).sum();
         if stored_bytes + steps.text.len() <= MAX_BYTES {

@@ -1,4 +1,4 @@
-//! Filters, sorts, projections, updates and pipelines against answers that were recorded (`data/mongodb.md`).
+//! Filters, sorts, projections, updates and pipelines against recorded results (`data/mongodb.md`).
 
 use meshstore_api::model::{
     document::{DocumentQuery, IndexSpec, Modification, NewDocument},

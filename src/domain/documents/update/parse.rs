@@ -126,7 +126,7 @@ impl Update {
 
 /// Parses the path of a field to be changed, which may contain `$` and `$[]`. Errors: `InvalidArgument`.
 fn parse_target(location: &str, name: &str) -> Result<Vec<Segment>> {
-    // The path must be valid with a number in the place of each of them.
+    // The path must be valid with a number in place of each of them.
     let numbered = |segment: &Segment| if is_positional(segment) { "0".to_owned() } else { segment.to_string() };
     let path = value::path(name).ok().filter(|path| path.iter().skip(1).any(is_positional));
     let Some(path) = path else {

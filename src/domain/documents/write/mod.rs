@@ -5,7 +5,7 @@
 //! goes through documents one by one. An upsert that inserts because nothing matched is guarded by the new document's id if
 //! the filter names it, and else by the last change of the whole collection.
 //!
-//! Deduplication: the retry of a call that was already applied is answered from what its session has kept. The filter cannot
+//! Deduplication: the retry of a call that was already applied is served from what its session has kept. The filter cannot
 //! tell, since the first attempt has changed what it matches.
 
 mod batch;
@@ -454,7 +454,7 @@ pub fn find_and_update(
         }
         None => return Ok((None, modified)),
     };
-    // The transaction itself reads the document, so the answer is what it was when the change was applied.
+    // The transaction itself reads the document, so the result is what it was when the change was applied.
     let end = successor(key.as_bytes()).into();
     let read = Operation::Range { start: key, end, limit: 1 };
     if *before {

@@ -152,7 +152,7 @@ fn conjuncts<'m>(view: &View, matcher: &'m Matcher, indexes: &[SearchIndex]) -> 
             let Some((index, by)) = found else { return Ok(true) };
             Span::beginning(&order::component(value, by.descending, None).0).has_entries(view, index)
         };
-        // To an index a field behind a list is missing, or is the element with its number.
+        // To an index a field inside a list is missing, or is the element with its number.
         if is_nested && (path.iter().any(|segment| segment.element().is_some()) || may_have(None)?) {
             continue;
         }
@@ -243,7 +243,7 @@ impl<'s> Values<'s> {
         let attributes = match self.attributes {
             true => {
                 let record = view.record(&self.namespace.attributes().key(name))?;
-                // A value without a record of attributes has the attributes `{}`, here as in every answer.
+                // A value without a record of attributes has the attributes `{}`, here as in every response.
                 Some(record.map_or(Bytes::from_static(b"{}"), |record| record.value))
             }
             false => None,

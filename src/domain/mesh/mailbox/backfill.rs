@@ -1,7 +1,7 @@
 //! Gives queue entries to the messages that were stored before the cluster used mailboxes.
 //!
 //! The core orders queue entries by the revision that stored their message, so these get the positions that they would have had.
-//! Messages of one transaction are ordered by id. Each step saves where it has ended, so any leader can go on.
+//! Messages of one transaction are ordered by id. Each step saves where it has ended, so any leader can continue.
 
 use bytes::Bytes;
 use meshstore_api::{

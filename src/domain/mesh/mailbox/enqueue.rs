@@ -74,7 +74,8 @@ fn first_ordinal(view: &View, mailbox: &str) -> Result<u32> {
     last.first().map_or(Ok(0), |last| Ok(IndexKey::of(view, last)?.ordinal + 1))
 }
 
-/// Checks that a mailbox has room for what a write adds to it, and guards the write by that. Senders race only for the last places.
+/// Checks that a mailbox has capacity for what a write adds to it, and guards the write by that. Senders race only for the last
+/// slots.
 fn check_room(view: &View, write: &mut Write, mailbox: &str, arrivals: u64, max: u64) -> Result<()> {
     let mut departures = 0;
     for operation in &write.transaction.then {

@@ -173,8 +173,8 @@ pub(super) fn whole(mailbox: &str) -> Range {
     message::mailbox(mailbox)
 }
 
-/// The first position of a mailbox's entries whose keys go on with this number or a higher one: the revision in the index of ready
-/// messages, the end of the claim or delay in the others.
+/// The first position of a mailbox's entries whose keys continue with this number or a higher one: the revision in the index of
+/// ready messages, the end of the claim or delay in the others.
 pub(super) fn position_at(mailbox: &str, number: u64) -> Vec<u8> {
     message::position_prefix(&[message::names_key(&[mailbox]).as_slice(), &number.to_be_bytes()].concat())
 }

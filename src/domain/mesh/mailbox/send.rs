@@ -1,6 +1,6 @@
-//! Sending: messages whose ids the store may choose, and keys against duplicates.
+//! Sending: messages whose ids the store may choose, and deduplication keys.
 //!
-//! A key against duplicates is a record of its own that expires, so it outlives its message. It names the call that wrote it:
+//! A deduplication key is a record of its own that expires, so it outlives its message. It names the call that wrote it:
 //! a retry of that call finds the key, and must not take its own message for a duplicate.
 
 use std::collections::BTreeMap;
@@ -55,7 +55,7 @@ struct Prepared {
     put: Vec<Operation>,
 }
 
-/// Identifies a call: by its place in its session if it has one, otherwise by a random number.
+/// Identifies a call: by its position in its session if it has one, otherwise by a random number.
 pub fn call_id(attempt: Option<Attempt>, random: u128) -> u128 {
     let Some(Attempt { session, sequence, request, .. }) = attempt else { return random };
     xxh3_128(&codec::encode_payload(&[session, sequence, request.unwrap_or_default()]))

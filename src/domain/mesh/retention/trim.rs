@@ -8,7 +8,7 @@
 //!
 //! A pass begins only if messages or rules have changed since the previous one, or if a message has become too old. After a pass
 //! there is a pause, which is longer the more entries were read. So idle stores cause no work, and large ones use a small part of
-//! one processor.
+//! one core.
 //!
 //! A message that is stored later becomes too old later. So a mailbox's records are not read again for their age until the oldest
 //! that was seen is due, and if no rule limits a count, new messages start no pass before they can be due. What is remembered for
@@ -46,9 +46,9 @@ use crate::{
 const PAUSE_MS: u64 = 1_000;
 /// The pause is a millisecond longer for each so many entries that were read.
 const ENTRIES_PER_PAUSE_MS: u64 = 20;
-/// Finding and opening a mailbox costs about as much as reading so many entries.
+/// Finding and opening a mailbox costs about as much as reading this many entries.
 const ENTRIES_PER_MAILBOX: u64 = 4;
-/// A step ends when it has read so many index entries.
+/// A step ends when it has read this many index entries.
 const ENTRIES_PER_STEP: usize = 1_000;
 /// How many index entries are read at once if their records are needed, too.
 const RECORDS_PER_READ: usize = 100;
@@ -297,7 +297,7 @@ impl Pass {
         Ok(())
     }
 
-    /// Keeps as much of a queue for the next pass as there is room for.
+    /// Keeps as much of a queue for the next pass as fits.
     fn save_queue(&mut self, mailbox: String, mut queue: Queue) {
         queue.truncate(MAX_QUEUED - self.queued);
         if !queue.is_empty() {

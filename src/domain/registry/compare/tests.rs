@@ -65,7 +65,7 @@ fn changes_are_classified_by_kind_and_direction() {
     }
 }
 
-/// The places of all changes that break backward.
+/// The locations of all changes that break backward.
 fn breaking_paths(before: Value, after: Value) -> Vec<String> {
     let document = |schema: Value| json!({ "schema": [schema] });
     let found = changes(&document(before), &document(after), Compatibility::Backward);
@@ -80,7 +80,7 @@ fn changes_that_affect_readers_are_breaking() {
         field
     };
     let cases = [
-        // (before, after, the place of the breaking change)
+        // (before, after, the location of the breaking change)
         (json!({"physicalType": "VARCHAR(20)"}), json!({"physicalType": "VARCHAR(10)"}), "t.a (physicalType)"),
         (json!({"physicalType": "DECIMAL(10,2)"}), json!({"physicalType": "DECIMAL(10,0)"}), "t.a (physicalType)"),
         (json!({"physicalType": "BIGINT"}), json!({"physicalType": "STRING"}), "t.a (physicalType)"),

@@ -22,7 +22,7 @@ use serde_json::Value;
 use super::exact;
 use crate::yaml;
 
-/// Most findings that are reported at once.
+/// Max findings that are reported at once.
 const MAX_FINDINGS: usize = 100;
 
 /// A contract that conforms to the standard.
@@ -46,7 +46,7 @@ pub(super) fn list<'v>(value: &'v Value, name: &str) -> &'v [Value] {
 
 impl Odcs {
     /// Parses a contract. Errors: `InvalidArgument` if the text is not YAML or JSON, or violates the standard; it names all
-    /// places.
+    /// locations.
     pub fn parse(text: &str) -> Result<Self> {
         let invalid = |rule: String| Error::invalid("contract", "", rule);
         if text.len() > limits::VALUE_BYTES {

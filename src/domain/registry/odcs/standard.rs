@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::{layout, text};
 use crate::registry::exact;
 
-/// Most problems that an error lists.
+/// Max problems that an error lists.
 const MAX_LISTED: usize = 10;
 /// Longest description of a problem, in characters.
 const MAX_PROBLEM_CHARS: usize = 300;
@@ -77,7 +77,7 @@ fn version(document: &Value) -> Result<&str> {
 
 /// Validates a contract against the schema of its version. Returns a finding if it is valid only by a later version.
 ///
-/// Errors: `InvalidArgument` with all places.
+/// Errors: `InvalidArgument` with all locations.
 pub(super) fn check(document: &Value) -> Result<Option<Finding>> {
     let document = &exact::round_numbers(document);
     let version = version(document)?;
@@ -107,7 +107,7 @@ pub(super) fn check(document: &Value) -> Result<Option<Finding>> {
     Err(Error::invalid("contract", layout::id(document), rule))
 }
 
-/// All problems with their places, without duplicates.
+/// All problems with their locations, without duplicates.
 fn problems(validator: &Validator, document: &Value) -> Vec<String> {
     let errors: Vec<ValidationError<'_>> = validator.iter_errors(document).collect();
     describe_all(&errors, document)
@@ -122,7 +122,7 @@ fn describe_all(errors: &[ValidationError<'_>], document: &Value) -> Vec<String>
     let path_of = |error: &ValidationError<'_>| error.instance_path().as_str().to_owned();
     let others: BTreeSet<String> =
         errors.iter().filter(|error| unknown_members(error).is_none()).map(path_of).collect();
-    // A mistake makes the validator also report the members beside it as unknown, and each part of a schema reports members that
+    // A mistake makes the validator also report the sibling members as unknown, and each part of a schema reports members that
     // only other parts know. Such errors are left out.
     let is_follow_up = |error: &&ValidationError<'_>| {
         let Some(count) = unknown_members(error) else { return false };
@@ -148,7 +148,7 @@ fn starts_at_segment(rest: &str) -> bool {
     rest.is_empty() || rest.starts_with('/')
 }
 
-/// Describes a problem and its place. If a value may have several forms, the one with the fewest problems is used.
+/// Describes a problem and its location. If a value may have several forms, the one with the fewest problems is used.
 fn describe(error: &ValidationError<'_>, document: &Value) -> Vec<String> {
     if let Kind::OneOfNotValid { context } | Kind::AnyOf { context } = error.kind() {
         let here = error.instance_path().as_str();

@@ -12,7 +12,7 @@ use crate::{
 
 /// Time limit of a request.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
-/// Largest answer or file, in bytes.
+/// Largest response or file, in bytes.
 pub(super) const MAX_BYTES: u64 = 1 << 20;
 
 /// What an issuer says about itself by OpenID Connect discovery.
@@ -51,7 +51,7 @@ pub(in crate::security) fn client(config: &JwtIssuer, url: &str) -> Result<Clien
     // The implementation of TLS is chosen once for the whole process; an error says that this was done.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut builder = Client::builder().timeout(TIMEOUT).redirect(Policy::none()).user_agent("meshstore");
-    // For plain HTTP the machine needs no authorities of its own.
+    // For plain HTTP the machine needs no CAs of its own.
     if config.ca.is_some() || url.scheme() == "http" {
         builder = builder.tls_certs_only(authorities(config)?);
     }
@@ -115,7 +115,7 @@ pub(super) async fn get(config: &JwtIssuer, url: &str) -> Result<Vec<u8>, String
     }
 }
 
-/// Reads an answer of an issuer. Errors: it is too long, or was cut off.
+/// Reads a response of an issuer. Errors: it is too long, or was cut off.
 pub(in crate::security) async fn read_body(mut response: Response) -> Result<Vec<u8>, String> {
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(|error| root_cause(&error))? {

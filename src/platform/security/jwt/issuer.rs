@@ -1,7 +1,7 @@
 //! An issuer, and the task that keeps its keys current.
 //!
 //! Only that task fetches keys: regularly, and when a token fits none. Callers wait for a fetch that began after they arrived, so
-//! a new key fails no call, and any number of forged tokens causes one fetch a second. Keys stay in use until the issuer lists
+//! a new key fails no call, and any number of forged tokens causes one fetch per second. Keys stay in use until the issuer lists
 //! others. A copy in the data directory serves after a restart.
 
 use std::{
@@ -43,7 +43,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// For the discovery document and the key set together.
 const FETCH_TIMEOUT: Duration = fetch::TIMEOUT.saturating_mul(2);
-/// Enough for a fetch that is under way, and the next one.
+/// Enough for a fetch that is in progress, and the next one.
 const WAIT_TIMEOUT: Duration = FETCH_TIMEOUT.saturating_mul(2).saturating_add(MIN_INTERVAL);
 /// The most calls that wait for a fetch. Their callers are not authenticated yet.
 const MAX_WAITING: usize = 256;

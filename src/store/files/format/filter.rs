@@ -1,10 +1,10 @@
-//! A blocked Bloom filter: all bits of a key are in one line of 64 bytes, so a lookup costs one access to memory.
+//! A blocked Bloom filter: all bits of a key are in one 64-byte cache line, so a lookup costs one memory access.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The size of a filter, and the bits that a key sets in it. About one absent key in a hundred passes.
+/// The size of a filter, and the bits that a key sets in it. The false positive rate is about 1%.
 const BITS_PER_KEY: usize = 10;
 const PROBES: u32 = 6;
 const LINE_BYTES: usize = 64;
@@ -19,10 +19,10 @@ impl KeyHash {
         Self(xxh3_64(key))
     }
 
-    /// The numbers of the key's bits in a filter of this length.
+    /// The key's bit positions in a filter of this length.
     fn bits(self, filter_bytes: usize) -> impl Iterator<Item = usize> {
         let line = (((self.0 >> 32) * (filter_bytes / LINE_BYTES) as u64) >> 32) as usize;
-        // Multiplied by an odd number, so that keys of the same line do not share the bits that have chosen the line.
+        // Multiplied by an odd number, so that keys of the same line do not share the bits that selected the line.
         let mixed = self.0.wrapping_mul(0x9E37_79B9_7F4A_7C15);
         (1..=PROBES).map(move |probe| {
             let within_line = (mixed >> (u64::BITS - probe * LINE_BITS.ilog2())) as usize % LINE_BITS;
@@ -47,7 +47,7 @@ impl Filter {
         Self(filter.into())
     }
 
-    /// False if the key is certainly none of the filter's.
+    /// False if the key is definitely not in the filter.
     pub(super) fn may_have(&self, key: KeyHash) -> bool {
         key.bits(self.0.len()).all(|bit| self.0.get(bit / 8).is_none_or(|byte| byte & (1 << (bit % 8)) != 0))
     }

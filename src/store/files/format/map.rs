@@ -132,7 +132,7 @@ impl Map {
         first..self.blocks_before(|key| end.is_none_or(|end| key < end)).max(first)
     }
 
-    /// The number of blocks whose first key is before some place.
+    /// The number of blocks whose first key is before some position.
     fn blocks_before(&self, is_before: impl Fn(&[u8]) -> bool) -> usize {
         let number = self.sections.partition_point(|section| is_before(section.first_key())).saturating_sub(1);
         let Some(section) = self.sections.get(number) else { return 0 };
@@ -196,7 +196,7 @@ impl Map {
         (fingerprint == Fingerprint::read(disk, file).ok()?).then_some(map)
     }
 
-    /// Saves the map beside its data file, unless that is small or the disk is full.
+    /// Saves the map next to its data file, unless that is small or the disk is full.
     pub(crate) fn save(&self, disk: &dyn Disk, file: &Path) -> Result<(), Fault> {
         let path = Self::path(file);
         let failed = |error| Fault::io("writing", &path, &error);

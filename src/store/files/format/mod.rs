@@ -39,13 +39,13 @@ use crate::{
     codec::{self, DecodeError, Kind},
 };
 
-/// Most bytes of pairs in a block of a run or base, unless it holds a single pair. A read decompresses a whole block.
+/// Max bytes of pairs in a block of a run or base, unless it holds a single pair. A read decompresses a whole block.
 const BLOCK_BYTES: usize = 4 << 10;
 /// The same for snapshots and backups, which are read front to back: large blocks compress better.
 pub const CHUNK_BYTES: usize = 64 << 10;
-/// Most bytes in a block with a single pair. It exceeds the largest pair that a transaction can write.
+/// Max bytes in a block with a single pair. It exceeds the largest pair that a transaction can write.
 const BLOCK_BYTES_MAX: usize = 64 << 20;
-/// Most bytes of uncompressed meta.
+/// Max bytes of uncompressed meta.
 const META_BYTES_MAX: usize = 1 << 30;
 /// The format version that this program writes, and the newest that it reads.
 const FORMAT: u8 = 1;
@@ -209,7 +209,7 @@ mod tests {
         (reader.header().clone(), pairs)
     }
 
-    /// Version 1 of the format, which must stay readable for good. Only decoding is tested, since a later zstd may compress
+    /// Version 1 of the format, which must stay readable forever. Only decoding is tested, since a later zstd may compress
     /// differently.
     const FORMAT_1: &[u8] = b"MS\x06\x01\x00\x1f\x00\x00\x00\xde?1n\x00\x07\x02\xfb,\x01\xfcp\x11\x01\x00\x01\x05\x02mm\x04\r(\xb5/\xfd \x04!\x00\x00meta\
         MS\x07\x01\x00)\x00\x00\x00yg+h\x1c\x00\x00\x00(\xb5/\xfd \x1c\xe1\x00\x00\x01\x00\x00\x00\x02\x00\x00\x00a1\x01\x00\x00\x00\x00\x00\x00\x00b\x01\x00\x00\x00\x01\x00\x00\x00c\

@@ -331,7 +331,7 @@ pub(super) fn read_exactly(
     match file.read_at(buffer, offset) {
         Ok(read) if read == buffer.len() => Ok(()),
         Ok(_) => Err(damaged(DecodeError::Short)),
-        // The file is read through another format, such as encryption, which reports damage. A disk never answers this error.
+        // The file is read through another format, such as encryption, which reports damage. A disk never returns this error.
         Err(error) if is_corruption(&error) => Err(damaged(DecodeError::Payload(error.to_string()))),
         Err(error) => Err(Fault::io("reading", path, &error)),
     }

@@ -68,7 +68,7 @@ impl SortedFile {
         self.map.block_of(key, hash)
     }
 
-    /// Like [`SortedFile::get`], with the answer of [`SortedFile::block_of`].
+    /// Like [`SortedFile::get`], with the result of [`SortedFile::block_of`].
     pub(crate) fn get_from(&self, block: usize, key: &[u8]) -> Result<Option<Option<Bytes>>, Fault> {
         Ok(self.block(block, Caching::Keep)?.get(key))
     }

@@ -2,15 +2,15 @@
 //!
 //! Measurements of sled 0.34.7 decide how it is used here:
 //!
-//! * Only plain `insert` and `remove`, never a batch or a transaction. Those take a process-wide lock, and reads beside them fall
+//! * Only plain `insert` and `remove`, never a batch or a transaction. Those take a process-wide lock, and concurrent reads fall
 //!   to a tenth of their speed.
 //! * On Linux its `flush` never calls fsync. So after it, every file of the directory is synced through our own descriptors. sled's
 //!   background thread does sync, but only logs a failure. The kernel reports a write error once to each descriptor that was open
 //!   at the time, so one descriptor is kept open here to learn of such errors, too.
-//! * A write that finds no room breaks sled for good, reads included. So before each write, sled's file is given as many blocks
+//! * A write that finds no space breaks sled permanently, reads included. So before each write, sled's file is given as many blocks
 //!   as the write can need ([`PREALLOCATE_BYTES`]). If there are none, the write fails here and never reaches sled.
 //! * A leaf holds up to 17 values whatever their size, and is copied as a whole whenever one of them changes. A page over 128 KiB
-//!   becomes a file of its own that is never synced. So values of [`EXTERNAL_VALUE_BYTES`] or more are kept in files beside sled
+//!   becomes a file of its own that is never synced. So values of [`EXTERNAL_VALUE_BYTES`] or more are kept in files next to sled
 //!   ([`values`]), and sled stores only where they are.
 //! * It may panic on damaged files, in `open` and later. Panics are caught, and the index is [rebuilt](super::merger).
 //! * To step back to the page before another, its iterators guess a key: the one before the page's first key, followed by four
@@ -46,7 +46,7 @@ use self::{
 };
 use super::engine::{Engine, Page, Pair, ROOM_BYTES};
 
-/// Values from this size on are kept beside sled. This keeps sled's pages small enough for its cache: a get of 256 bytes among
+/// Values from this size on are kept next to sled. This keeps sled's pages small enough for its cache: a get of 256 bytes among
 /// 100,000 values takes 4 µs instead of 16. For shorter values, the pointer would take more space than it saves.
 const EXTERNAL_VALUE_BYTES: usize = 128;
 /// Disk blocks that sled's file must own beyond its end before a write: more than one write takes, including pages that sled
@@ -64,7 +64,7 @@ const DATA_FILE: &str = "db";
 
 /// First byte of a stored value: the value itself follows.
 const TAG_INLINE: u8 = 0;
-/// First byte of a stored value: a pointer to it in the files beside sled follows. (1 is taken by another layout.)
+/// First byte of a stored value: a pointer to it in the files next to sled follows. (1 is taken by another layout.)
 const TAG_POINTER: u8 = 2;
 /// Key, outside of the tree of pairs, of the counts of dead bytes that [`Values::open`] needs.
 const DEAD_BYTES_KEY: &[u8] = b"dead";
@@ -78,7 +78,7 @@ pub(crate) struct Sled {
     pairs: Tree,
     values: Values,
     writing: Mutex<WriterState>,
-    /// Whether sled itself found no room for a write, which breaks it.
+    /// Whether sled itself found no space for a write, which breaks it.
     ran_out: AtomicBool,
     /// Whether sled has read something that it did not write.
     corrupt: AtomicBool,
@@ -264,7 +264,7 @@ impl Sled {
     }
 }
 
-/// The pointer in a stored entry, if its value is kept beside sled.
+/// The pointer in a stored entry, if its value is kept next to sled.
 fn pointer(stored: &[u8]) -> Option<ValuePointer> {
     stored.strip_prefix(&[TAG_POINTER]).and_then(ValuePointer::decode)
 }
@@ -346,7 +346,7 @@ impl Engine for Sled {
             }
             return Err(fault);
         }
-        // sled's threads write until the last handle is gone. Only then can everything be synced for good.
+        // sled's threads write until the last handle is gone. Only then can everything be finally synced.
         drop((pairs, db));
         data_file.sync_all().map_err(|error| sync_fault(&directory.join(DATA_FILE), &error))?;
         sync_index(&directory)

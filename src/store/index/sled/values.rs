@@ -1,8 +1,8 @@
-//! The value log (key-value separation): the values of the index on disk are in files beside sled, except for the shortest ones.
+//! The value log (key-value separation): the values of the index on disk are in files next to sled, except for the shortest ones.
 //!
 //! sled copies a whole page, with all values on it, whenever one of its pairs changes, and reads the whole page for one value. So
 //! sled stores only the [`ValuePointer`] of a value, and the value itself is appended to a file here. This more than halves the
-//! processor time of overwriting values of 4 KiB at random.
+//! CPU time of overwriting values of 4 KiB at random.
 //!
 //! ```text
 //! file: entries, each an envelope (codec) of
@@ -33,7 +33,7 @@ use crate::codec::{self, Kind};
 
 /// Files are emptied when this fraction (1/5) of all bytes is dead, so they take 1.25 times the live bytes.
 pub(super) const DEAD_DIVISOR: u64 = 5;
-/// The values are spread over about this many files, since emptying one needs room for a copy of it.
+/// The values are spread over about this many files, since emptying one needs space for a copy of it.
 const FILES: u64 = 32;
 /// A new file is begun after this many bytes at the latest.
 const MAX_FILE_BYTES: u64 = 256 << 20;
@@ -41,9 +41,9 @@ const MAX_FILE_BYTES: u64 = 256 << 20;
 const MIN_FILE_BYTES: u64 = 16 << 20;
 /// Bytes that are written at once, or read at once while a file is emptied; more if an entry is longer.
 const PIECE_BYTES: usize = 1 << 20;
-/// Most bytes that are read at once when entries are read in sequence.
+/// Max bytes that are read at once when entries are read in sequence.
 const READ_AHEAD_BYTES: u32 = 64 << 10;
-/// Values from this size on are answered as a slice of the bytes read; shorter ones are copied.
+/// Values from this size on are returned as a slice of the bytes read; shorter ones are copied.
 const ZERO_COPY_BYTES: usize = 4 << 10;
 /// The only version of an entry. An index with another version is rebuilt.
 const FORMAT: u8 = 1;
@@ -100,7 +100,7 @@ pub(super) struct ReadAhead {
 }
 
 impl ReadAhead {
-    /// For a reader of up to so many entries.
+    /// For a reader of up to this many entries.
     pub(super) fn for_entries(entries: usize) -> Self {
         Self { remaining: length(entries), ..Self::default() }
     }
@@ -113,7 +113,7 @@ impl ReadAhead {
     }
 }
 
-/// The value files of one index. Readers run beside one writer.
+/// The value files of one index. Readers run concurrently with one writer.
 pub(super) struct Values {
     directory: PathBuf,
     files: RwLock<Files>,

@@ -45,9 +45,9 @@ enum Action {
         skip_duplicates: bool,
     },
     Pull(ElementMatcher),
-    /// Takes the value if it is less than the present one.
+    /// Takes the value if it is less than the current one.
     Min(String),
-    /// Takes the value if it is greater than the present one.
+    /// Takes the value if it is greater than the current one.
     Max(String),
 }
 

@@ -126,7 +126,7 @@ fn holds(found: &Json, operator: Operator, operand: &Json) -> bool {
     }
 }
 
-/// The expected answer to a query: all matching keys, in order.
+/// The expected result of a query: all matching keys, in order.
 pub(super) fn naive(documents: &[(String, Option<Json>)], tree: &Tree, sort: &[SortField]) -> Vec<String> {
     let mut matching: Vec<(Json, Option<&Json>)> = documents
         .iter()

@@ -1,4 +1,4 @@
-//! Counts what is read for an answer.
+//! Counts what is read for a result.
 
 use std::sync::{
     Arc,

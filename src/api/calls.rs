@@ -8,7 +8,7 @@
 //! * `released_handlers.rs`, for `src/server/compat.rs`: the exported form of those traits, with default methods.
 //! * `requests.rs`, for `src/client/transport/rpc.rs`: how a client makes each call.
 //! * `paths.rs`, for `src/client/transport/by_path.rs`: the same as a table, for calls with encoded messages.
-//! * `storage_calls.rs`, for `proto/storage_service.rs`: the calls of the storage contract, which embedded stores answer, too.
+//! * `storage_calls.rs`, for `proto/storage_service.rs`: the calls of the storage contract, which embedded stores also serve.
 //!
 //! So a call is declared once, and a call without its option does not compile. To add one, write its `rpc` and messages, its
 //! handler, and its function in a layer.
@@ -256,7 +256,7 @@ fn write_client_call(call: &Call, code: &mut String, paths: &mut String) -> Resu
     Ok(())
 }
 
-/// Checks that an answer has these fields under the numbers from 1 on. A client reads them without knowing its type.
+/// Checks that a response has these fields under the numbers from 1 on. A client reads them without knowing its type.
 fn check_first_fields(response: &MessageDescriptor, names: &[&str]) -> Result<(), Box<dyn Error>> {
     for (number, name) in (1..).zip(names) {
         if response.get_field(number).is_none_or(|field| field.name() != *name) {

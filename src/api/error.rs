@@ -1,7 +1,7 @@
 //! The two kinds of failure.
 //!
-//! An [`Error`] is an *answer* to a caller. Its few variants are chosen by what the caller should do next. A [`Fault`] means a
-//! *broken node* (I/O, a checksum, an impossible state). It stops the node with its reason and never becomes an answer: nothing
+//! An [`Error`] is a *response* to a caller. Its few variants are chosen by what the caller should do next. A [`Fault`] means a
+//! *broken node* (I/O, a checksum, an impossible state). It stops the node with its reason and never becomes a response: nothing
 //! converts a `Fault` into an `Error`.
 
 use std::{fmt, io, path::Path, sync::Arc};
@@ -46,7 +46,7 @@ pub enum Error {
     /// Data that this call relied on was changed concurrently. Nothing changed; try again.
     #[error("{0} was changed by others meanwhile; try again")]
     Conflict(String),
-    /// A condition set by the caller is false. Nothing changed; read again and decide anew.
+    /// A condition set by the caller is false. Nothing changed; reread and decide again.
     #[error("the condition does not hold: {0}")]
     ConditionFailed(String),
     /// The write had the fencing token of a lock that is not, or no longer, held with it. Nothing changed. The previous holder of
@@ -134,7 +134,7 @@ pub enum Error {
     /// leader. None of its writes took effect; begin a new one.
     #[error("the transaction was aborted: {0}")]
     TransactionAborted(String),
-    /// The server gave an answer that this client does not understand.
+    /// The server sent a response that this client does not understand.
     #[error("unexpected answer: {0}")]
     Unexpected(String),
 }
@@ -218,7 +218,7 @@ pub fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// A failure that stops the node, with its reason. Cheap to clone, so that everybody who waits can be told.
+/// A failure that stops the node, with its reason. Cheap to clone, so that every waiter can be notified.
 #[derive(Clone, Debug)]
 pub struct Fault {
     reason: Arc<str>,
@@ -228,11 +228,11 @@ pub struct Fault {
 /// What must happen before the node is started again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FaultKind {
-    /// Somebody must look at it.
+    /// It needs an operator.
     Broken,
     /// The files are damaged and must be replaced by copies of other nodes.
     Damage,
-    /// Like `Damage`, but the process repairs this itself, at once.
+    /// Like `Damage`, but the process repairs this itself, immediately.
     Rebuild,
     /// Nothing: a component was used after it was closed, because the node stops.
     Closed,
@@ -311,7 +311,7 @@ impl Fault {
         if is_disk_full(error) { Self::full(reason) } else { Self::new(reason) }
     }
 
-    /// Damage at a place in a file.
+    /// Damage at an offset in a file.
     pub fn damaged(path: &Path, offset: u64, what: impl fmt::Display) -> Self {
         Self::damage(format!("{} is damaged at offset {offset}: {what}", path.display()))
     }

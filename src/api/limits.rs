@@ -116,7 +116,7 @@ pub const TRANSACTION_TIMEOUT_MAX_MS: u64 = 300_000;
 pub const PEER_DECODE_BYTES: usize = 16 << 20;
 /// Largest message accepted from a client, in bytes.
 pub const CLIENT_DECODE_BYTES: usize = TRANSACTION_BYTES + (64 << 10);
-/// Largest message of the Connect protocol, in bytes. JSON needs more room than protobuf for the same message.
+/// Largest message of the Connect protocol, in bytes. JSON needs more space than protobuf for the same message.
 pub const HTTP_MESSAGE_BYTES: usize = 12 << 20;
 /// Largest piece of a snapshot on the wire, in bytes.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
@@ -138,11 +138,11 @@ pub const WATCH_PROGRESS_MAX_MS: u64 = 60_000;
 pub const WATCH_PROGRESS_DEFAULT_MS: u64 = 5_000;
 /// The default limit for the in-flight calls of one principal on a node.
 pub const CALLS_PER_PRINCIPAL: usize = 10_000;
-/// Size of the pieces in which answers are passed to a connection, in bytes.
+/// Size of the chunks in which responses are passed to a connection, in bytes.
 pub const PIECE_BYTES: usize = 32 << 10;
 /// The default memory budget of all calls on a node, in bytes.
 pub const MEMORY_BYTES: usize = 1 << 30;
-/// The part of [`MEMORY_BYTES`] that the large calls of one principal can fill, for example with answers that it does not read.
+/// The part of [`MEMORY_BYTES`] that the large calls of one principal can fill, for example with unread responses.
 pub const UNREAD_BYTES: usize = MEMORY_BYTES / 4;
 /// Most bytes of memory that the unauthenticated calls of one connection can reserve.
 pub const STRANGER_BYTES: usize = 128 << 10;
@@ -164,9 +164,9 @@ pub const PAGE_DEFAULT: usize = 100;
 pub const PAGE_MAX: usize = 1_000;
 /// Bytes of values after which a unit of work is closed, such as a message of a watch or a step of a sweep.
 pub const PAGE_BYTES: usize = 1 << 20;
-/// Largest answer that gRPC clients accept by default, in bytes.
+/// Largest response that gRPC clients accept by default, in bytes.
 pub const ANSWER_BYTES: usize = 4 << 20;
-/// Most bytes of items on a page. The rest of an answer is left for what surrounds the items.
+/// Most bytes of items on a page. The rest of a response is left for the envelope.
 pub const LIST_BYTES: usize = ANSWER_BYTES - (512 << 10);
 /// Most bytes of the values that one call reads by their keys.
 pub const MANY_BYTES: usize = 3 << 20;
@@ -210,7 +210,7 @@ pub const ETCD_REQUEST_BYTES: usize = 1_536 << 10;
 pub const ETCD_REQUEST_MAX_BYTES: usize = 3 << 20;
 /// Most operations or compares of an etcd transaction, as in etcd.
 pub const ETCD_OPERATIONS: usize = 128;
-/// Most bytes of the keys and values in an answer of etcd's API that is built whole: of a transaction, or a sorted range.
+/// Most bytes of the keys and values in a response of etcd's API that is built whole: of a transaction, or a sorted range.
 pub const ETCD_RANGE_BYTES: usize = 128 << 20;
 /// Most keys that etcd's API attaches to one lease.
 pub const ETCD_LEASE_KEYS: usize = 60_000;

@@ -1,8 +1,8 @@
 //! OpenTelemetry: what client, node and command share to record the spans of a call.
 //!
-//! Only OpenTelemetry's interface is used here. The program installs the exporter, as the command does. A span is recorded only
+//! Only OpenTelemetry's interface is used here. The application installs the exporter, as the CLI does. A span is recorded only
 //! within a trace: [`current`] is `None` unless the client's caller has opened a span, or the node has opened one for the call,
-//! which it does once [`turn_on`] was called. So without traces a call pays for one look at a thread-local variable.
+//! which it does once [`turn_on`] was called. So without traces a call pays for one read of a thread-local variable.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 

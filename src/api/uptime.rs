@@ -46,7 +46,7 @@ mod tests {
         let before = kernel_uptime();
         let now = uptime().as_secs_f64();
         let after = kernel_uptime();
-        // The kernel's value has a precision of a hundredth of a second.
+        // The kernel's value has a precision of 10 ms.
         assert!(before - 0.01 <= now && now <= after + 0.01, "{before} {now} {after}");
     }
 }

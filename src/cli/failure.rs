@@ -29,11 +29,11 @@ pub(super) enum Failure {
     Usage(String),
     /// Any other failure; exit code 1.
     Failed(String),
-    /// Fewer nodes answered than were needed.
+    /// Fewer nodes responded than were needed.
     Unavailable(String),
     /// A condition did not hold, or a part could not be done.
     Unmet(String),
-    /// Exit with this code and no message: the answer is printed already, or the code is that of a signal or a child process.
+    /// Exit with this code and no message: the result is printed already, or the code is that of a signal or a child process.
     Exit(u8),
     /// Standard output was closed.
     OutputClosed,

@@ -5,7 +5,7 @@
 //! [`Client`](meshstore_client::Client), `failure.rs` has messages, hints and exit codes, and `traces/` exports spans.
 //! `csv/` reads and writes tables.
 //!
-//! Invariants: standard output carries answers only, standard error everything else; a closed standard
+//! Invariants: standard output carries results only, standard error everything else; a closed standard
 //! output ends the command quietly; the exit code says what kind of failure it was.
 
 mod commands;
@@ -85,11 +85,11 @@ enum Command {
     Init(init::Init),
     /// Show the nodes: roles, log positions, members and record counts
     Status(status::Status),
-    /// Check clocks, disks, ports, limits, versions and distances, and say what to change
+    /// Check clocks, disks, ports, limits, versions and latency, and suggest fixes
     Doctor(doctor::Doctor),
     /// Open the console of the cluster in a browser
     Studio(studio::Studio),
-    /// Add, remove, promote and move nodes, or transfer the leadership
+    /// Add, remove, promote and move nodes, or transfer leadership
     #[command(subcommand)]
     Member(member::Command),
     /// Manage the mesh topology: meshes, nodes, routes, regions, history

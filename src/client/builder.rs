@@ -175,10 +175,10 @@ impl Builder {
         self
     }
 
-    /// Creates the client, and returns it once a node has answered.
+    /// Creates the client, and returns it once a node has responded.
     ///
     /// Errors: `InvalidArgument` if a setting is wrong; `Unauthenticated` if the nodes do not accept the client's token or
-    /// certificate; `Unavailable` if no endpoint answers within the deadline.
+    /// certificate; `Unavailable` if no endpoint responds within the deadline.
     pub async fn connect(self) -> Result<Client> {
         let client = self.connect_lazy()?;
         let deadline = Instant::now() + client.deadline;
@@ -249,7 +249,7 @@ impl Builder {
     }
 }
 
-/// Asks all endpoints for their status, until one knows the leader or all have answered. Errors: if none answered;
+/// Asks all endpoints for their status, until one knows the leader or all have responded. Errors: if none responded;
 /// `Unavailable` if a later attempt may succeed.
 pub(crate) async fn discover_members(client: &Client) -> Result<()> {
     let mut requests = JoinSet::new();
@@ -279,13 +279,13 @@ pub(crate) async fn discover_members(client: &Client) -> Result<()> {
             }
             Ok((endpoint, Err(error))) => {
                 reasons.push(format!("{}: {error}", endpoint.address));
-                // A retryable error wins over a permanent one, since that endpoint may still answer later.
+                // A retryable error wins over a permanent one, since that endpoint may still respond later.
                 last_error = last_error.filter(Error::is_retryable).or(Some(error));
             }
             Err(error) => reasons.push(error.to_string()),
         }
     }
-    // The slower ones go on, so that their round trips are measured, too.
+    // The slower ones continue, so that their round trips are measured, too.
     requests.detach_all();
     reasons.sort();
     match last_error {

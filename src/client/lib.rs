@@ -220,16 +220,16 @@ pub struct Transacted {
 }
 
 impl Client {
-    /// Connects to the cluster that these endpoints (`host:port`) belong to, and returns once one of them has answered.
+    /// Connects to the cluster that these endpoints (`host:port`) belong to, and returns once one of them has responded.
     ///
-    /// Errors: `InvalidArgument` if an endpoint is malformed; `Unavailable` if none answers within 10 seconds.
+    /// Errors: `InvalidArgument` if an endpoint is malformed; `Unavailable` if none responds within 10 seconds.
     pub async fn connect(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Result<Self> {
         Self::builder().endpoints(endpoints).connect().await
     }
 
-    /// Connects with the settings of a [connection string](Builder::parse), and returns once a node has answered.
+    /// Connects with the settings of a [connection string](Builder::parse), and returns once a node has responded.
     ///
-    /// Errors: `InvalidArgument` if the string is invalid; `Unavailable` if no endpoint answers within its deadline.
+    /// Errors: `InvalidArgument` if the string is invalid; `Unavailable` if no endpoint responds within its deadline.
     pub async fn connect_to(connection: &str) -> Result<Self> {
         Builder::parse(connection)?.connect().await
     }
@@ -460,7 +460,7 @@ impl Client {
 
     /// Closes the session now, instead of letting it expire. The client can still be used: its next write opens a new session.
     ///
-    /// Errors: as for [any call](crate::Client#errors); the session then expires by itself.
+    /// Errors: as for [any call](crate::Client#errors); the session then expires on its own.
     pub async fn close_session(&self) -> Result<()> {
         match self.shared.session.take() {
             None => Ok(()),

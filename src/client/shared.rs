@@ -76,7 +76,7 @@ impl Shared {
         let shared = self.clone();
         tokio::spawn(async move {
             if let Ok(_guard) = shared.refresh_lock.try_lock() {
-                // A node that does not answer now is asked again at the next refresh.
+                // A node that does not respond now is asked again at the next refresh.
                 let _ = builder::discover_members(&Client::new(shared.clone())).await;
             }
         });

@@ -51,7 +51,7 @@ struct OneNode {
 }
 
 impl Cluster {
-    /// Starts so many nodes, and waits until they are ready.
+    /// Starts this many nodes, and waits until they are ready.
     #[track_caller]
     pub fn start(nodes: u8) -> Self {
         Self::start_with(["--nodes", &nodes.to_string()])
@@ -66,7 +66,7 @@ impl Cluster {
         )
     }
 
-    /// Like [`start_with`](Self::start_with), with the command at this path.
+    /// Like [`start_with`](Self::start_with), with the binary at this path.
     #[track_caller]
     pub fn start_binary(binary: impl Into<OsString>, options: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Self {
         let binary = binary.into();
@@ -147,7 +147,7 @@ impl Cluster {
         self.run(["pause", &nodes.to_string()]);
     }
 
-    /// Lets paused nodes go on.
+    /// Resumes paused nodes.
     #[track_caller]
     pub fn resume(&self, nodes: impl Display) {
         self.run(["resume", &nodes.to_string()]);
@@ -189,7 +189,7 @@ impl Cluster {
         self.run(["lag", &nodes.to_string(), &time(by)]);
     }
 
-    /// Makes nodes execute writes, and lose this share of the answers.
+    /// Makes nodes execute writes, and drop this percentage of responses.
     #[track_caller]
     pub fn drop_answers(&self, nodes: impl Display, percent: u8) {
         self.run(["drop-answers", &nodes.to_string(), "--percent", &percent.to_string()]);
@@ -202,7 +202,7 @@ impl Cluster {
         id
     }
 
-    /// Removes a node for good.
+    /// Removes a node permanently.
     #[track_caller]
     pub fn remove(&self, node: impl Display) {
         self.run(["remove", &node.to_string()]);

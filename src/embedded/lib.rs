@@ -11,7 +11,7 @@
 //! proposer of a node. So metadata, older versions, conditions, limits and expiry are computed by the same functions from the
 //! same inputs. Only where the key-value pairs are stored differs. Nothing in this module decides what a call means.
 //!
-//! Open transactions are kept in memory beside the store, as the leader of a cluster keeps them. They end when the store is
+//! Open transactions are kept in memory alongside the store, as the leader of a cluster keeps them. They end when the store is
 //! closed.
 
 #[cfg(feature = "sqlite")]

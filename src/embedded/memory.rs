@@ -87,7 +87,7 @@ impl Memory {
         Self::open(&Environment::real())
     }
 
-    /// Creates an empty store for at most so many values, in all namespaces together. A write beyond that fails with
+    /// Creates an empty store for at most this many values, in all namespaces together. A write beyond that fails with
     /// `ResourceExhausted`. Errors: as for [`new`](Self::new).
     pub fn with_capacity(values: u64) -> Result<Self, Fault> {
         Self::new().inspect(|store| store.core().limit_values(values))

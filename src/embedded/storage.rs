@@ -1,6 +1,6 @@
 //! A store in this process as a [`Transport`], which makes it a [`Storage`](meshstore_client::storage::Storage).
 //!
-//! Requests go to the server's [`Handler`], the same that answers a node's callers, as values and without being encoded. This
+//! Requests go to the server's [`Handler`], the one that serves a node's callers, as values and without being encoded. This
 //! file adds only what the client and a node's background tasks do in a cluster: it remembers failed writes, finishes a commit
 //! whose caller has gone, and ends transactions that have timed out.
 
@@ -49,7 +49,7 @@ impl Stamps for Node {
 pub trait Backend: Clone + Send + Sync + 'static {
     /// The node or local store that executes calls.
     type Core: Home + Stamps;
-    /// An owned handle on the core, for tasks that go on after their caller has gone.
+    /// An owned handle on the core, for tasks that continue after their caller has gone.
     type Handle: Deref<Target = Self::Core> + Send + Sync + 'static;
 
     /// Borrows the core.

@@ -3,7 +3,7 @@
 //! A program holds an `Arc<dyn `[`Storage`]`>`, which may be a store in memory, a SQLite file, a node inside the process, or a
 //! cluster. [`Remote`] is a cluster, accessed through the client. The other backends need the feature `server`, and are in
 //! `meshstore::backends`. Every call has the same effect on all of them, because they run the same code: [`transport`]
-//! turns it into a request, which the server's handlers answer, in a cluster or in this process.
+//! turns it into a request, which the server's handlers serve, in a cluster or in this process.
 //!
 //! Two things are built on the trait, and so work with every backend: [`Typed`] for values of a Rust type, with
 //! read-modify-write, and [`transfer`], which exports a namespace to a file of JSON lines, imports such a file, or copies a
@@ -57,8 +57,8 @@ pub mod transfer {
     //! repeated: values that were already written are written again with the same result, or skipped. Files that are written by
     //! hand may omit the header and trailer lines of an export.
     //!
-    //! **What is included**: values, their attributes, and as `ttl_ms` the time that an expiring one still had. Times, version
-    //! numbers and older versions are managed by the store, and start anew.
+    //! **What is included**: values, their attributes, and as `ttl_ms` the remaining time to live. Times, version
+    //! numbers and older versions are managed by the store, and start over.
 
     pub use meshstore_client::storage::transfer::{
         Difference, Exported, Failure, IfExists, Imported, Keys, OnProgress, Progress, compare_namespaces,

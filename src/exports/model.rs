@@ -90,7 +90,7 @@ pub mod history {
     pub use meshstore_api::model::history::{HistoryLimits, HistoryStatus, HistoryTarget, PastChange};
 }
 
-/// How a caller was authenticated, and what it may do: the answer of `meshstore whoami`.
+/// How a caller was authenticated, and what it may do: the output of `meshstore whoami`.
 pub mod identity {
     pub use meshstore_api::model::identity::{Identity, Method, Roles, WhoAmI};
 }
@@ -318,7 +318,7 @@ pub mod query {
     pub use meshstore_api::model::query::{Access, Explanation, Found, Index, Query, SortField};
 }
 
-/// Read consistency levels (linearizable, at least a revision, bounded staleness), and the freshness of an answer.
+/// Read consistency levels (linearizable, at least a revision, bounded staleness), and the freshness of a response.
 pub mod read {
     pub use meshstore_api::model::read::{ReadMode, ReadStamp};
 }

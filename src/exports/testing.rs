@@ -1,7 +1,7 @@
 //! A cluster of real nodes for your tests, with faults: a fixture around `meshstore dev`.
 //!
-//! It runs the command that `MESHSTORE_BINARY` names, or else `meshstore` from the `PATH`. Its methods block until a fault is in
-//! force, and panic if they fail. If tasks must go on meanwhile, use a runtime with several threads.
+//! It runs the binary that `MESHSTORE_BINARY` names, or else `meshstore` from the `PATH`. Its methods block until a fault is in
+//! effect, and panic if they fail. If tasks must run meanwhile, use a multi-threaded runtime.
 //!
 //! ```no_run
 //! use meshstore::testing::Cluster;

@@ -19,7 +19,7 @@ use crate::{
 
 /// The `ErrorInfo` domain of all statuses that nodes make.
 pub const DOMAIN: &str = "meshstore";
-/// The field of the `InvalidArgument` for a node whose certificate is not signed by the given authority. Other nodes may be fine,
+/// The field of the `InvalidArgument` for a node whose certificate is not signed by the given CA. Other nodes may be fine,
 /// while certificates are being replaced.
 pub const CA: &str = "ca";
 /// The field of the `InvalidArgument` for an address that cannot be called the given way. Another address may work.
@@ -328,17 +328,17 @@ fn host_mismatch(presented: &[String]) -> Error {
 /// The reason why a node closed a connection before it read a call. The h2 crate exposes it only as error text.
 ///
 /// In TLS 1.3 the client completes its part of the handshake before the node has checked its certificate, so the connection seems
-/// to be established. Plain text is answered by closing the connection, too.
+/// to be established. A node also closes the connection on plain text.
 fn from_lost_connection(error: &(dyn std::error::Error + 'static)) -> Option<Error> {
     if error.source().is_some() {
         return None;
     }
     let text = format!("{error:?}");
-    // Older nodes answer plain text this way, and all nodes do at the address for peers.
+    // Older nodes reject plain text this way, and all nodes do at the peer address.
     if text.contains("INADEQUATE_SECURITY") {
         return Some(speaks_tls());
     }
-    // To h2 an answer in HTTP/1 is a frame that is too long. A damaged frame looks the same, so the outcome stays unknown.
+    // To h2 an HTTP/1 response is a frame that is too long. A damaged frame looks the same, so the outcome stays unknown.
     if text.contains("FRAME_SIZE_ERROR") {
         let advice = format!("if this is a node's HTTP address, {CALL_CLIENT_ADDRESS}");
         return Some(Error::Unknown(format!("the response is not HTTP/2; {advice}")));

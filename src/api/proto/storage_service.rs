@@ -36,7 +36,7 @@ macro_rules! is_write {
 
 macro_rules! define_service {
     ($($kind:ident $name:ident($request:ident) -> $response:ident, $path:literal;)*) => {
-        /// Answers one call of the service `Storage`. The calls are documented in `storage.proto`. Those that an
+        /// Handles one call of the service `Storage`. The calls are documented in `storage.proto`. Those that an
         /// implementation does not have are refused.
         pub trait StorageService: Send + Sized {$(
             #[doc = concat!("`", $path, "`.")]

@@ -15,7 +15,7 @@ use crate::{
     session::Session,
 };
 
-/// How often progress is asked for. Nodes offer no stream of it.
+/// How often progress is polled. Nodes do not stream it.
 const POLL: Duration = Duration::from_millis(300);
 
 #[derive(Args, Debug)]
@@ -35,7 +35,7 @@ pub(crate) struct Erase {
     /// Show the last erasure instead. Exits with 5 if it is not complete
     #[arg(long, conflicts_with_all = ["keep", "audit", "no_wait"])]
     status: bool,
-    /// Leave the past of this target, with what was deleted from it: namespace:NAME, collection:SERVICE.NAME, state, node-state,
+    /// Keep the history of this target, including its deleted data: namespace:NAME, collection:SERVICE.NAME, state, node-state,
     /// route, config, messages or topology. May be repeated
     #[arg(long, value_name = "TARGET")]
     keep: Vec<String>,

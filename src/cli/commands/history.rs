@@ -51,7 +51,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         paging: Paging,
     },
-    /// Give up the past before a revision or a time, and free its space
+    /// Discard history before a revision or a time, and free its space
     #[command(after_help = "Example:\n  meshstore history compact config 7d")]
     Compact {
         #[command(flatten)]
@@ -60,7 +60,7 @@ pub(crate) enum Command {
         #[arg(value_name = "REVISION|TIME", value_parser = moment)]
         oldest: Moment,
     },
-    /// Stop keeping changes, and give up all that are kept
+    /// Stop keeping changes, and discard the history
     #[command(after_help = "Example:\n  meshstore history drop config")]
     Drop(TargetArg),
 }

@@ -24,7 +24,7 @@ use crate::{
 };
 
 const LOOPBACK: &str = "127.0.0.1";
-/// The directory of the certificates, beside the file.
+/// The directory of the certificates, next to the file.
 const TLS: &str = "tls";
 const MAX_NODES: u8 = 9;
 
@@ -48,7 +48,7 @@ pub(crate) struct Init {
     /// Create certificates, and require them or a token [default: if other machines can reach the nodes]
     #[arg(long)]
     tls: bool,
-    /// Use plain text: whoever reaches a node may do everything
+    /// Use plain text: anyone who can reach a node has full access
     #[arg(long, conflicts_with = "tls")]
     no_tls: bool,
 }

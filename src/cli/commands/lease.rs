@@ -39,13 +39,13 @@ pub(crate) enum Command {
         #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
         id: Option<u64>,
     },
-    /// Renew leases for their full time; exits with 3 if one has expired
+    /// Renew leases for their full TTL; exits with 3 if one has expired
     #[command(after_help = "Examples:\n  meshstore lease keep-alive 7 8\n  meshstore lease keep-alive 7 --forever &")]
     KeepAlive {
         /// IDs of the leases, up to 1,000
         #[arg(required = true)]
         ids: Vec<u64>,
-        /// Renew them again and again until interrupted, also through an outage of the cluster. They then expire by themselves
+        /// Keep renewing them until interrupted, even through a cluster outage. They then expire on their own
         #[arg(long)]
         forever: bool,
         /// Renew them once, and exit; this is the default

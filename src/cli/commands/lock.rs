@@ -36,10 +36,10 @@ is that of COMMAND, to which signals are forwarded.";
 /// How to take a lock, and what to run while holding it.
 #[derive(Args, Debug)]
 pub(crate) struct LockArgs {
-    /// How long the lock stays taken if this process dies; 1s to 30d
+    /// How long the lock stays held if this process dies; 1s to 30d
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
     pub(super) ttl: Duration,
-    /// How long to wait for the lock; 0s does not wait, and exits with 5 if it is taken
+    /// How long to wait for the lock; 0s does not wait, and exits with 5 if it is held
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
     wait: Duration,
     /// How long COMMAND may take to stop if the lock is lost, before it is killed

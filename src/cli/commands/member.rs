@@ -16,7 +16,7 @@ pub(crate) enum Command {
     /// List the members with their roles, addresses and lag, and the removed members
     #[command(after_help = "Examples:\n  meshstore member list\n  meshstore member list --json")]
     List,
-    /// Add an empty node that is running and waits to be added
+    /// Add an empty node that is running and waiting to be added
     #[command(
         after_help = "Start the node first, with an empty data directory and an id that the cluster has never had. It becomes a voter \
                       by itself once it has caught up. A node that was started with `serve --join` adds itself.\n\n\
@@ -31,7 +31,7 @@ pub(crate) enum Command {
         #[arg(long)]
         learner: bool,
     },
-    /// Remove a member for good; its id can never be used again
+    /// Remove a member permanently; its id can never be used again
     #[command(
         after_help = "A leader transfers leadership first. The removed node stops by itself. You cannot remove the last \
                       voter, nor a member without which the reachable voters would not form a quorum.\n\nExample:\n  meshstore member remove 2"
@@ -67,7 +67,7 @@ pub(crate) enum Command {
         /// Id of the new leader [default: the voter with the most complete log]
         id: Option<u64>,
     },
-    /// Turn on all features of the new program after an upgrade; the old one cannot run the cluster after that
+    /// Enable all features of the new binary after an upgrade; the old one cannot run the cluster after that
     #[command(after_help = "Example:\n  meshstore member finish-upgrade")]
     FinishUpgrade,
 }

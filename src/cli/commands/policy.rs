@@ -63,7 +63,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         paging: Paging,
     },
-    /// Tell whether a service or person may do something, and list all its permissions
+    /// Check whether a service or person may do something, and list all its permissions
     #[command(
         after_help = "If you ask about yourself, the roles of the groups in your token count. Only the tokens of others have their groups, so the command lists the groups that would allow it.\n\nExamples:\n  meshstore policy why-denied service/billing write namespace:orders"
     )]

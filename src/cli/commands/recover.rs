@@ -50,7 +50,7 @@ pub(crate) enum Command {
         /// The cluster.toml with which you will start the node; it says where the node listens
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
-        /// Id of the old cluster, which you give up; `recover plan` shows it
+        /// Id of the old cluster, which you abandon; `recover plan` shows it
         #[arg(long, value_name = "CLUSTER")]
         confirm: String,
     },

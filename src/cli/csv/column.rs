@@ -127,7 +127,7 @@ impl Column {
         }
     }
 
-    /// Looks at a cell. All are seen before any is converted.
+    /// Inspects a cell. All are seen before any is converted.
     pub(super) fn observe(&mut self, line: u64, cell: &str) {
         let text = cell.trim();
         if matches!(text, "" | "null") || cell.starts_with('\'') {

@@ -39,7 +39,7 @@ pub(super) fn unmark_inside(cell: &str) -> Cow<'_, str> {
     pattern!(r#"([;\r\n])'('*[ \t"]*[-=+@－＝＋＠])"#).replace_all(cell, "$1$2")
 }
 
-/// Whether a name may stand beside a dot of a path. So the dots in `No.` and `excl. VAT` make no path.
+/// Whether a name may be next to a dot in a path. So the dots in `No.` and `excl. VAT` make no path.
 pub(super) fn is_path_part(name: &str) -> bool {
     !name.is_empty() && name.trim_matches(' ') == name
 }

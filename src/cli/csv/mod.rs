@@ -5,7 +5,7 @@
 //! a note; what cannot be decided is refused with the option that decides it. `write` is the way out, and `escape` has the
 //! marks by which the documents that it writes are read back with the same values.
 //!
-//! The console has the same modules, and `tests/notations/tables.json` holds both to the same answers.
+//! The console has the same modules, and `tests/notations/tables.json` holds both to the same results.
 
 mod column;
 mod dates;

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-/// A place in a text.
+/// A position in a text.
 #[derive(Clone, Copy)]
 pub(super) struct Position {
     byte: usize,

@@ -1,4 +1,4 @@
-//! `--at`: reads of the past.
+//! `--at`: historical reads.
 
 use clap::Args;
 use meshstore_client::{Client, HistoryTarget};
@@ -6,10 +6,10 @@ use meshstore_client::{Client, HistoryTarget};
 use super::options::point_in_time;
 use crate::{failure::Failure, session::Session};
 
-/// The option of commands that can read the past.
+/// The option of commands that support historical reads.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct At {
-    /// Read the past: a revision, a time such as 2026-12-18T12:00:00Z, or how long ago, such as 1h; see `meshstore history`
+    /// Read as of a revision, a time such as 2026-12-18T12:00:00Z, or how long ago, such as 1h; see `meshstore history`
     #[arg(long, value_name = "REVISION|TIME", value_parser = moment)]
     at: Option<Moment>,
 }

@@ -36,7 +36,7 @@ pub(crate) fn parse(text: &str) -> Result<Filter, String> {
     {
         return build_filter(text, field, operator, words.next().unwrap_or_default());
     }
-    // The first sign in the text; if two begin at the same place, the longer one.
+    // The first sign in the text; if two begin at the same position, the longer one.
     let found = SIGNS.iter().filter_map(|(sign, operator)| text.find(sign).map(|at| (at, *sign, *operator)));
     let found = found.min_by_key(|(at, sign, _)| (*at, std::cmp::Reverse(sign.len())));
     let word = text.split_whitespace().nth(1).unwrap_or_default();

@@ -62,8 +62,8 @@ impl<'a> DocumentInput<'a> {
         Ok(Self { path, reader: Box::new(Cursor::new(head).chain(rest)), bytes, is_table })
     }
 
-    /// All documents of an input that is no table: one, several in sequence, or an array of them. With `each`, malformed ones
-    /// are returned as they are, so that they are refused one by one.
+    /// All documents of an input that is not a table: one, several in sequence, or an array of them. With `each`, malformed
+    /// ones are returned as they are, so that they are refused one by one.
     pub(crate) fn read_all(self, each: bool) -> Result<Vec<String>, Failure> {
         let path = self.path.unwrap_or("the argument");
         let text = text_file::text(read(path, self.reader, limits::VALUE_BYTES)?);
@@ -137,7 +137,7 @@ impl Source {
     /// The next document, and the line in which it begins; `None` after the last.
     pub(crate) fn next_document(&mut self) -> Result<Option<(u64, String)>, Failure> {
         match self {
-            // The node refuses a malformed document like any other, so `--each` goes on after it.
+            // The node refuses a malformed document like any other, so `--each` continues after it.
             Self::Json(values) => Ok(values
                 .next_value()?
                 .map(|(line, text)| (line, mongosh::to_json(text).unwrap_or_else(|_| text.into())))),

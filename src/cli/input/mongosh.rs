@@ -1,7 +1,7 @@
 //! Translates what people type in mongosh into Extended JSON: bare names, single quotes, `/patterns/`, `ISODate(…)`.
 //!
 //! Only literals are read; nothing is evaluated. JSON passes byte for byte, and numbers keep their digits. The console has the
-//! same reader, and `tests/notations/mongosh.json` holds both to the same answers.
+//! same reader, and `tests/notations/mongosh.json` holds both to the same results.
 
 use meshstore_api::model::lookalike;
 use meshstore_platform::{Clock, clock::RealClock};
@@ -288,7 +288,7 @@ mod tests {
     use super::*;
     use crate::input::{projection, sort_order};
 
-    /// The examples of one kind: what is typed, and the answer.
+    /// The examples of one kind: what is typed, and the result.
     fn examples(kind: &str) -> Vec<(String, String)> {
         let all = include_str!("../../../tests/notations/mongosh.json");
         serde_json::from_str::<BTreeMap<String, _>>(all).unwrap().remove(kind).unwrap()

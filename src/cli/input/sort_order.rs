@@ -13,8 +13,8 @@ const ORDERS: [(&str, bool); 6] =
 /// field name.
 const REJECTED_ORDERS: [&str; 7] = ["down", "up", "reverse", "reversed", "dsc", "decreasing", "increasing"];
 
-/// Parses fields that are separated by commas. A minus in front, or `desc` behind, means descending order. Errors: the
-/// text is no order.
+/// Parses fields that are separated by commas. A leading minus or a trailing `desc` means descending order. Errors: the
+/// text is malformed.
 pub(crate) fn parse_fields(text: &str) -> Result<Vec<SortField>, Failure> {
     if text.trim_start().starts_with(['{', '[']) {
         return mongosh::to_json(text).ok().and_then(|json| parse_json(&json)).ok_or_else(|| invalid_order(text));

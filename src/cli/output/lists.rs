@@ -1,4 +1,4 @@
-//! `--csv` and `--tsv`: which commands have them, and how the list in their JSON answer becomes a table.
+//! `--csv` and `--tsv`: which commands have them, and how the list in their JSON result becomes a table.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -18,7 +18,7 @@ const OTHER_FORMATS: [&str; 4] = ["raw", "explain", "keys", "null"];
 /// Members that identify an item. They are the first columns.
 const FIRST_COLUMNS: [&str; 7] = ["key", "id", "node_id", "name", "mailbox", "index", "value"];
 
-/// Where the JSON answer of a command has its list, as a JSON Pointer; `None` if it prints no list.
+/// Where the JSON result of a command has its list, as a JSON Pointer; `None` if it prints no list.
 fn list_pointer(command: &str) -> Option<&'static str> {
     Some(match command.strip_prefix("meshstore ")? {
         "backup list" | "data archive read" | "policy quota list" | "policy role list" | "registry search" => "",
@@ -97,7 +97,7 @@ impl TableFormat {
         (csv || tsv).then_some(Self { dialect: Dialect { separator, decimal }, list_pointer })
     }
 
-    /// Prints the list in an answer, and says on standard error what it lacks.
+    /// Prints the list in a result, and says on standard error what it lacks.
     pub(super) fn print(self, out: &Output, answer: &Value) -> Result<(), Failure> {
         let items = answer.pointer(self.list_pointer).and_then(Value::as_array);
         let items = items.ok_or_else(|| Failure::usage("this result is not a list: leave out --csv and --tsv"))?;

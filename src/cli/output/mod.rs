@@ -1,4 +1,4 @@
-//! Prints every answer as text for people, or as one JSON value for programs; lists also as CSV or TSV.
+//! Prints every result as text for people, or as one JSON value for programs; lists also as CSV or TSV.
 
 pub(crate) mod atomic_file;
 pub(crate) mod digits;
@@ -49,9 +49,9 @@ impl Output {
         Ok(stdout.flush()?)
     }
 
-    /// Writes a note about the answer to standard error.
+    /// Writes a note about the result to standard error.
     pub(crate) fn note(&self, text: &str) {
-        // The answer is complete without the note.
+        // The result is complete without the note.
         let _ = writeln!(io::stderr().lock(), "{text}");
     }
 

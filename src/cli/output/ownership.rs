@@ -59,8 +59,8 @@ impl Owner {
         if let Some(created) = &self.first_missing_dir {
             return self.chown_tree(created);
         }
-        // A failed command leaves its lock file. It may also have refused a directory that is no node's, whose files must stay
-        // as they are.
+        // A failed command leaves its lock file. It may also have refused a directory that is not a node's, whose files must
+        // stay as they are.
         let is_ours = |path: &&PathBuf| {
             if has_succeeded { !path.ends_with("lost+found") } else { !self.entries_before.contains(*path) }
         };

@@ -17,7 +17,7 @@ struct Collector {
     url: String,
     headers: HeaderMap,
     timeout: Duration,
-    /// The authority to trust instead of the system's, as PEM.
+    /// The CA to trust instead of the system's, as PEM.
     authority: Option<Vec<u8>>,
     identity: Option<ClientIdentity>,
 }

@@ -23,7 +23,7 @@ const SAMPLERS: [&str; 6] = [
     "parentbased_always_off",
     "parentbased_traceidratio",
 ];
-/// The longest queue of spans. Its memory is allocated at once.
+/// The longest queue of spans. Its memory is allocated up front.
 const QUEUE_MAX: usize = 1 << 20;
 
 pub(super) fn build(variables: &mut Variables, exporter: SpanExporter, resource: Resource) -> SdkTracerProvider {
@@ -38,7 +38,7 @@ pub(super) fn build(variables: &mut Variables, exporter: SpanExporter, resource:
     provider.with_span_processor(processor).with_resource(resource).build()
 }
 
-/// The program's own attributes, replaced by those of `OTEL_RESOURCE_ATTRIBUTES`, and those by `OTEL_SERVICE_NAME`.
+/// The binary's own attributes, replaced by those of `OTEL_RESOURCE_ATTRIBUTES`, and those by `OTEL_SERVICE_NAME`.
 pub(super) fn resource(variables: &mut Variables, service: &'static str, attributes: Vec<KeyValue>) -> Resource {
     let given: Option<Vec<_>> = variables.pairs("OTEL_RESOURCE_ATTRIBUTES").into_iter().collect();
     if given.is_none() {

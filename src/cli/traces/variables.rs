@@ -1,4 +1,4 @@
-//! Reads environment variables by the rules of OpenTelemetry's specification: an empty value is no value, choices are not
+//! Reads environment variables by the rules of OpenTelemetry's specification: an empty value means unset, choices are not
 //! case-sensitive, and a value that cannot be used is ignored with a warning.
 
 use std::{collections::BTreeMap, env, fmt::Display, ops::RangeInclusive, str::FromStr};

@@ -36,7 +36,7 @@ impl Cluster {
         Self { client }
     }
 
-    /// The status of the leader and the members, or that of another node if the leader does not answer. With `with_hash` it
+    /// The status of the leader and the members, or that of another node if the leader does not respond. With `with_hash` it
     /// includes the hash of the node's state.
     ///
     /// Errors: as for [any call](crate::Client#errors).
@@ -45,7 +45,7 @@ impl Cluster {
     }
 
     /// The status of each endpoint, in order of their addresses. It asks the endpoints that the user named, and those of all
-    /// members. A node that does not answer in time is listed with the error.
+    /// members. A node that does not respond in time is listed with the error.
     pub async fn status_of_all(&self, with_hash: bool) -> Vec<(String, Result<Status>)> {
         let responses = latest_status_of_all(self, with_hash).await;
         responses.into_iter().map(|(address, status)| (address, status.map(Status::from))).collect()
@@ -156,7 +156,7 @@ impl Cluster {
         self.client.call(Preference::Leader, v1::RotateKeyRequest {}).await
     }
 
-    /// Begins to erase all that was deleted or overwritten so far. This gives up all histories and older versions, except those
+    /// Begins to erase all that was deleted or overwritten so far. This discards all histories and older versions, except those
     /// of the targets in `keep`; with `audit`, the audit trail, too. [`erasure`](Self::erasure) tells when it is complete.
     ///
     /// Errors: `InvalidArgument` or `NotFound` for a target.
@@ -169,7 +169,7 @@ impl Cluster {
         self.client.call(Preference::Leader, v1::ShowErasureRequest { with_backups: false }).await
     }
 
-    /// The same from each node that answers, by its id, and if wanted with the earlier backups that it sees.
+    /// The same from each node that responds, by its id, and optionally with the earlier backups that it sees.
     pub async fn erasure_of_all(&self, with_backups: bool) -> BTreeMap<u64, v1::ShowErasureResponse> {
         let answers = self.broadcast(v1::ShowErasureRequest { with_backups }).await;
         answers.into_iter().filter_map(|(_, answer)| answer.ok()).map(|answer| (answer.node_id, answer)).collect()
@@ -298,16 +298,16 @@ async fn next_part(parts: &mut Streaming<v1::BackupPart>) -> Result<Option<Part>
 pub struct ClusterWide<T> {
     /// The combined result.
     pub found: T,
-    /// How many nodes answered.
+    /// How many nodes responded.
     pub nodes: usize,
-    /// The addresses of the nodes that did not answer, and their errors.
+    /// The addresses of the nodes that did not respond, and their errors.
     pub silent: Vec<(String, Error)>,
 }
 
 /// The response of each node.
 type PerNode<T> = Vec<(Arc<Endpoint>, T)>;
 
-/// Separates responses from errors. Errors: that of the first node, if none has answered.
+/// Separates responses from errors. Errors: that of the first node, if none has responded.
 pub(crate) fn partition_responses<T>(responses: PerNode<Result<T>>) -> Result<ClusterWide<PerNode<T>>> {
     let mut found = Vec::new();
     let mut silent = Vec::new();

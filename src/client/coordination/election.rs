@@ -47,12 +47,12 @@ impl Election {
         self.candidate(value).acquire(timeout).await
     }
 
-    /// The lock of a candidate who publishes this value. Whoever acquires it is the leader.
+    /// The lock of a candidate who publishes this value. Its holder is the leader.
     pub fn candidate(&self, value: impl Into<Bytes>) -> Lock {
         self.lock.clone().with_value(value.into())
     }
 
-    /// Ends the lease of a leader or candidate, who thereby loses the lead or the candidacy.
+    /// Ends the lease of a leader or candidate, who thereby loses leadership or candidacy.
     ///
     /// Errors: as for [`Lock::release_of`].
     pub async fn resign(&self, lease: u64) -> Result<Written> {

@@ -1,7 +1,7 @@
 //! Leases, and the tasks that keep them alive.
 //!
 //! A client treats a lease as lost as soon as it may have expired. It counts by its own clock, from *before* it sent the last
-//! request that was answered, and includes time in which the machine was suspended. The store counts from when that request
+//! acknowledged request, and includes time in which the machine was suspended. The store counts from when that request
 //! reached the leader, so it never ends the lease earlier than the client thinks. The client therefore stops relying on the
 //! lease while it still exists.
 
@@ -131,7 +131,7 @@ async fn keep_alive(client: &Client, id: u64, deadline: Instant) -> Result<Durat
 }
 
 /// A lease that is kept alive until this handle is dropped: it is renewed whenever a third of its time to live is over. After
-/// the drop it expires by itself. To end it at once, call [`revoke`](Self::revoke).
+/// the drop it expires on its own. To end it at once, call [`revoke`](Self::revoke).
 #[derive(Debug)]
 pub struct LeaseHandle {
     client: Client,
@@ -191,7 +191,7 @@ impl LeaseHandle {
 
     /// Ends the lease now, and deletes all keys that are attached to it. It is not an error if the lease has already expired.
     ///
-    /// Errors: as for [any call](crate::Client#errors); the lease then expires by itself.
+    /// Errors: as for [any call](crate::Client#errors); the lease then expires on its own.
     pub async fn revoke(self) -> Result<()> {
         revoke(&self.client, self.id).await
     }

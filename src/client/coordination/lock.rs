@@ -21,8 +21,8 @@ use tokio::time::{Instant, timeout_at};
 use super::lease::{self, LeaseHandle};
 use crate::{Client, ReadMode, Written, transport::endpoints::Preference};
 
-/// How many calls of a client may wait at the leader at once. They take seconds, and must leave room on the connection for the
-/// calls that keep leases alive.
+/// How many calls of a client may wait at the leader at once. They take seconds, and must leave capacity on the connection for
+/// the calls that keep leases alive.
 pub(crate) const MAX_CONCURRENT_WAITS: usize = 50;
 const _: () = assert!(MAX_CONCURRENT_WAITS < limits::STREAMS_PER_CONNECTION as usize);
 /// Upper limit for waiting, so that adding it to the current time cannot overflow.
@@ -61,7 +61,7 @@ impl Lock {
         Self { client, name, ttl: DEFAULT_TTL, value: Bytes::new() }
     }
 
-    /// Returns this lock with another time to live for its leases, from a second to 30 days. If the holder vanishes, the lock
+    /// Returns this lock with another time to live for its leases, from 1 second to 30 days. If the holder vanishes, the lock
     /// stays taken for up to this time. Default: 10 seconds.
     #[must_use]
     pub fn with_ttl(self, ttl: Duration) -> Self {
@@ -76,8 +76,8 @@ impl Lock {
     /// Waits for the lock and takes it. Waiters are served first come, first served.
     ///
     /// Errors: `DeadlineExceeded` if the lock could not be taken within `timeout`, which may be longer than the client's
-    /// deadline for a call; `InvalidArgument` if the name is empty or longer than 255 bytes. The place in the queue is given up
-    /// in these cases.
+    /// deadline for a call; `InvalidArgument` if the name is empty or longer than 255 bytes. The position in the queue is given
+    /// up in these cases.
     pub async fn acquire(&self, timeout: Duration) -> Result<LockGuard> {
         match self.acquire_unless(timeout, std::future::pending()).await? {
             Some(guard) => Ok(guard),
@@ -85,7 +85,7 @@ impl Lock {
         }
     }
 
-    /// Like [`acquire`](Self::acquire), but returns `None` as soon as `cancelled` completes. The place in the queue is then
+    /// Like [`acquire`](Self::acquire), but returns `None` as soon as `cancelled` completes. The position in the queue is then
     /// given up.
     ///
     /// Errors: as for [`acquire`](Self::acquire).
@@ -98,7 +98,7 @@ impl Lock {
         let mut lock_lease = None;
         let outcome = tokio::select! {
             outcome = self.wait_for_token(&mut lock_lease, timeout, give_up_at) => outcome.map(Some),
-            // If a lease is still being granted, it expires by itself.
+            // If a lease is still being granted, it expires on its own.
             () = cancelled => Ok(None),
         };
         match (outcome, lock_lease) {
@@ -130,12 +130,12 @@ impl Lock {
                     return Ok(token);
                 }
                 Ok(_) => None,
-                // The lease has expired, and with it the place in the queue.
+                // The lease has expired, and with it the position in the queue.
                 Err(Error::NotFound { kind: kind::LEASE, .. }) => {
                     *lock_lease = None;
                     None
                 }
-                // The store may be unreachable for a while. The place in the queue is kept for as long as the lease lives.
+                // The store may be unreachable for a while. The position in the queue is kept for as long as the lease lives.
                 Err(error) if is_transient(&error) => Some(error),
                 Err(error) => return Err(error),
             };
@@ -201,10 +201,10 @@ impl Lock {
         Ok(self.client.read(v1::ShowLockRequest { read: None, name: self.name.clone() }).await?.into())
     }
 
-    /// Ends a lease that holds the lock or waits for it, and so takes the lock or the place in the queue away. A former holder
-    /// learns of this when it next renews its lease, at the latest after a third of the lease's time to live. Its fenced writes
-    /// are refused at once. The lease is ended, and not only released from the lock, so that a waiting candidate cannot come
-    /// back through a call that it has in progress.
+    /// Ends a lease that holds the lock or waits for it, and so takes the lock or the position in the queue away. A former
+    /// holder learns of this when it next renews its lease, at the latest after a third of the lease's time to live. Its fenced
+    /// writes are refused at once. The lease is ended, and not only released from the lock, so that a waiting candidate cannot
+    /// come back through a call that it has in progress.
     ///
     /// Errors: `NotFound` if the lease neither holds the lock nor waits for it.
     pub async fn release_of(&self, lease: u64) -> Result<Written> {
@@ -234,7 +234,7 @@ impl LockLease {
         Ok(Self { client: lock.client.without_fence(), id: lease.id(), lease: Some(lease) })
     }
 
-    /// Asks for the lock, and waits for a few seconds at the leader. Returns the token if the lock is held. The place in the
+    /// Asks for the lock, and waits for a few seconds at the leader. Returns the token if the lock is held. The position in the
     /// queue is kept between calls.
     async fn request_lock(&self, lock: &Lock, give_up_at: Instant, only_if_free: bool) -> Result<Option<u64>> {
         let name = lock.name.clone();
@@ -286,7 +286,7 @@ impl Drop for LockLease {
         }
         let client = self.client.clone();
         let id = self.id;
-        // Without a runtime the lease expires by itself.
+        // Without a runtime the lease expires on its own.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
                 if let Err(error) = lease::revoke(&client, id).await {

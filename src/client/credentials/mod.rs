@@ -1,11 +1,11 @@
 //! The certificates and the token of a client, and their rotation while it runs.
 //!
 //! Files are read again in the background, and at once after a refusal. A call that succeeds reads none. Content that cannot be
-//! used, such as a new certificate beside the old key, leaves the previous one in use. After a change, calls go over new
+//! used, such as a new certificate next to the old key, leaves the previous one in use. After a change, calls go over new
 //! connections (`transport/pool.rs`).
 //!
 //! A node checks credentials before it executes anything, so a refused attempt can always be repeated. That is done only around a
-//! change of the files; at all other times the caller gets the refusal at once.
+//! change of the files; at all other times the caller gets the refusal immediately.
 
 mod server_id;
 mod source;
@@ -28,7 +28,7 @@ use crate::transport::endpoints::lock;
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// For how long after a change refusals are retried. A token may be half written, and nodes need time to reload their own files.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
-/// How often a new client reads unusable files again, and the pause before. It may have started in the middle of a rotation.
+/// How many times a new client reads unusable files again, and the pause before. It may have started in the middle of a rotation.
 const START_REREADS: u32 = 4;
 const START_PAUSE: Duration = Duration::from_millis(50);
 

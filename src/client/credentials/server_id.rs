@@ -18,7 +18,7 @@ use rustls::{
 const KEY_CERT_SIGN: u8 = 0x04;
 const CRL_SIGN: u8 = 0x02;
 
-/// Accepts a certificate that a trusted authority has signed, and whose only URI matches a pattern.
+/// Accepts a certificate that a trusted CA has signed, and whose only URI matches a pattern.
 #[derive(Debug)]
 pub(super) struct ServerIdVerifier {
     pattern: String,
@@ -27,8 +27,8 @@ pub(super) struct ServerIdVerifier {
 }
 
 impl ServerIdVerifier {
-    /// `bundle` has the authorities, in PEM. Errors: `InvalidArgument` if the pattern is malformed, or the bundle has
-    /// no authority for it.
+    /// `bundle` has the CAs, in PEM. Errors: `InvalidArgument` if the pattern is malformed, or the bundle has
+    /// no CA for it.
     pub(super) fn new(pattern: &str, bundle: &[u8]) -> Result<Self> {
         if !is_pattern(pattern) {
             let rule = "must be a SPIFFE ID with at most one * in its path, like spiffe://prod/meshstore/node/*";
@@ -97,8 +97,8 @@ fn trust_domain(id: &str) -> Option<&str> {
     id.strip_prefix("spiffe://")?.split('/').next()
 }
 
-/// The authorities that may sign for a trust domain. If the bundle also has those of other domains, as helpers write it for a
-/// federation, only the ones count that name this domain. Errors: `InvalidArgument` if there are none.
+/// The CAs that may sign for a trust domain. If the bundle also has those of other domains, as helpers write it for a
+/// federation, only those that name this domain count. Errors: `InvalidArgument` if there are none.
 fn authorities_of(domain: &str, bundle: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
     let domain_of = |authority: &CertificateDer<'_>| {
         webpki::EndEntityCert::try_from(authority).ok()?.valid_uri_names().find_map(trust_domain).map(str::to_owned)

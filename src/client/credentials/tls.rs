@@ -34,7 +34,7 @@ struct ClientIdentity {
 }
 
 impl Tls {
-    /// Trusts nodes whose certificates are signed by one of these authorities, in PEM (`ca.crt`).
+    /// Trusts nodes whose certificates are signed by one of these CAs, in PEM (`ca.crt`).
     pub fn new(ca: impl Into<Vec<u8>>) -> Self {
         Self::from_file(CredentialSource::preloaded(ca, None))
     }

@@ -98,7 +98,7 @@ impl<T> Shared<T> {
 impl<T: DeserializeOwned + Send + Sync + 'static> Cached<T> {
     pub(crate) async fn start(builder: WatchBuilder) -> Result<Self> {
         // The copy holds all keys anyway. So the watch may remember all of them, too, and can always report deletions instead
-        // of starting anew.
+        // of starting over.
         let builder = builder.current().without_previous().remember(usize::MAX).progress(PROGRESS_INTERVAL);
         let mut watch = builder.start().await?;
         let (documents, initial_revision) = read_initial(&mut watch).await?;

@@ -1,7 +1,7 @@
 //! A compatibility layer for services that were written for `AOLDataClient`, the client of AOL's data broker: it has the same
 //! names and behavior.
 //!
-//! It is a thin layer over [`Broker`], with other names (`request_collection`, `filters`, `update_data`), documents and answers
+//! It is a thin layer over [`Broker`], with other names (`request_collection`, `filters`, `update_data`), documents and results
 //! as JSON values, three kinds of errors, and the same timeouts. It needs no database connection, no prefixes for
 //! collection names, and no retries of its own: the client's session makes retried writes safe.
 

@@ -10,7 +10,7 @@ use meshstore_api::{
 
 use crate::{Client, Written};
 
-/// How often [`Migrations::wait`] asks for the progress.
+/// How often [`Migrations::wait`] polls for progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The migrations of a service; see [`Client::migrations`].

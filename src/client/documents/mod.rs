@@ -35,7 +35,7 @@ use serde::Serialize;
 use self::broker::Broker;
 use crate::{Client, ReadMode, Target, WatchBuilder, Written, json};
 
-/// How often [`Documents::until_built`] asks for the progress.
+/// How often [`Documents::until_built`] polls for progress.
 const INDEX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The documents of a collection; see [`Broker::collection`]. Filters, updates and documents can be of any type that serializes
@@ -291,7 +291,7 @@ impl Documents {
     /// Errors: `InvalidArgument`; `NotFound` if the collection does not exist; `PermissionDenied`.
     pub async fn count(&self, filter: &(impl Serialize + ?Sized)) -> Result<u64> {
         let filter = json::text("filter", filter)?;
-        // Without a filter the server answers from its statistics, without reading documents.
+        // Without a filter the server uses its statistics, without reading documents.
         self.count_text(if filter == "{}" { String::new() } else { filter }).await
     }
 

@@ -77,7 +77,7 @@ impl Documents {
     /// The archives of this collection on all nodes, the oldest first. If `cluster` is not empty, those of another cluster,
     /// given by the first eight digits of its id.
     ///
-    /// Errors: `PermissionDenied`; `Refused` if no archive location is configured; `Unavailable` if no node answers.
+    /// Errors: `PermissionDenied`; `Refused` if no archive location is configured; `Unavailable` if no node responds.
     pub async fn archives(&self, cluster: &str) -> Result<ClusterWide<Vec<ArchiveLocation>>> {
         let request = |after_name: &str| {
             let CollectionName { service, collection } = self.name();

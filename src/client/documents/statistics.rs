@@ -12,7 +12,7 @@ impl Broker {
     /// Statistics of the queries that all nodes have served since they started, for the collections that the service
     /// administers. If `owner` is not empty, only for the collections that `owner` owns.
     ///
-    /// Errors: `PermissionDenied`; `Unavailable` if no node answers.
+    /// Errors: `PermissionDenied`; `Unavailable` if no node responds.
     pub async fn queries(&self, owner: &str) -> Result<ClusterWide<Queries>> {
         let request = v1::ShowQueriesRequest { service: self.service().into(), owner: owner.into() };
         let ClusterWide { found, nodes, silent } =

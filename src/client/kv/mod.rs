@@ -280,7 +280,7 @@ impl Kv {
         self.storage.restore(key, as_of_revision, RestoreOptions { condition, ..self.name().into() }).await
     }
 
-    /// Deletes all values of the namespace and their older versions at one revision. It is no error if the namespace does not
+    /// Deletes all values of the namespace and their older versions at one revision. It is not an error if the namespace does not
     /// exist.
     pub async fn clear(&self) -> Result<Written> {
         self.client().write(v1::StorageClearRequest { attempt: None, namespace: Some(self.namespace.clone()) }).await

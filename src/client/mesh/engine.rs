@@ -1,7 +1,7 @@
 //! A mesh engine: the [`Presence`] of a node, and the [`Mailbox`] with the node's name, tied together.
 //!
 //! The mailbox writes with the presence's fence and claims with its lease. So a process that was replaced can neither send nor
-//! acknowledge, and the messages that a dead one had claimed go to its successor at once.
+//! acknowledge, and the messages that a dead one had claimed go to its successor immediately.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ impl EngineBuilder {
         Self { presence, claim_time: None }
     }
 
-    /// How long the node stays present after its process has died, from a second to 30 days. Default: 10 seconds.
+    /// How long the node stays present after its process has died, from 1 second to 30 days. Default: 10 seconds.
     pub fn ttl(self, ttl: Duration) -> Self {
         Self { presence: self.presence.ttl(ttl), ..self }
     }
@@ -105,7 +105,7 @@ impl Engine {
         self.presence.report_link(peer, link).await
     }
 
-    /// The paths from this node, which are answered locally and follow every change; see [`Presence::paths`].
+    /// The paths from this node, which are served locally and follow every change; see [`Presence::paths`].
     pub async fn paths(&self) -> Result<Paths> {
         self.presence.paths().await
     }
@@ -131,7 +131,7 @@ impl Engine {
             match received {
                 Ok(delivery) => return Ok(Some(delivery)),
                 Err(Error::Fenced { .. } | Error::NotFound { kind: kind::LEASE, .. }) => break,
-                // The presence is lost if this goes on for too long.
+                // The presence is lost if this continues for too long.
                 Err(Error::DeadlineExceeded { .. }) => {}
                 Err(error) => return Err(error),
             }

@@ -41,7 +41,7 @@ const CHUNK_BYTES: usize = 512 << 10;
 /// Additional time per MiB of content.
 const TIME_PER_MIB: Duration = Duration::from_secs(1);
 /// An attempt fails if the connection takes no chunk, and no response comes, for half of the call's remaining time, but at least
-/// this long. Buffers hold several MiB, which take long to reach a quorum over thin links.
+/// this long. Buffers hold several MiB, which take long to reach a quorum over slow links.
 const MIN_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often an upload is checked for progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -191,7 +191,7 @@ impl Retryable for Upload {
     }
 }
 
-/// This client computes the chunks and their checksums. So if one is refused, it was damaged on its way, nothing was stored,
+/// This client computes the chunks and their checksums. So if one is refused, it was damaged in transit, nothing was stored,
 /// and the call can be retried.
 pub(crate) fn retryable_if_damaged(error: Error) -> Error {
     match error {
@@ -233,7 +233,7 @@ async fn await_upload<T>(
             }
         }
         if last_progress.elapsed() >= stall_timeout || last_alive.elapsed() >= timeout {
-            // With a source the status counts as an unanswered call, so another attempt finds out whether the message was
+            // With a source the status counts as a lost response, so another attempt finds out whether the message was
             // stored.
             let text = format!(
                 "the node accepted no chunk and sent no response for {} ms",
@@ -253,7 +253,7 @@ struct Frames {
     content: Bytes,
     next_chunk: u32,
     bytes_sent: u64,
-    /// How many frames the connection has taken. `await_upload` uses it to see that the upload goes on.
+    /// How many frames the connection has taken. `await_upload` uses it to see that the upload continues.
     frames_sent: Arc<AtomicU64>,
     progress: Progress,
 }

@@ -114,7 +114,7 @@ impl Mailbox {
         &self.name
     }
 
-    /// Returns this handle with claims that last so long, instead of as long as the mailbox's settings say.
+    /// Returns this handle with claims that last this long, instead of as long as the mailbox's settings say.
     #[must_use]
     pub fn with_claim_time(self, claim_time: Duration) -> Self {
         Self { claim_time: Some(claim_time), ..self }
@@ -153,7 +153,7 @@ impl Mailbox {
     /// Claims up to `max_messages` (1 to 1,000) of the next messages. Returns as soon as there is one, or with none after `wait`. If
     /// the future is dropped, what it may have claimed is delivered again when the claims run out.
     ///
-    /// Errors: `InvalidArgument`; `NotFound` if the [lease](Self::with_lease) has ended; `DeadlineExceeded` if no leader answers.
+    /// Errors: `InvalidArgument`; `NotFound` if the [lease](Self::with_lease) has ended; `DeadlineExceeded` if no leader responds.
     pub async fn receive(&self, max_messages: u32, wait: Duration) -> Result<Vec<Delivery>> {
         if max_messages == 0 {
             return Err(Error::invalid("max_messages", "0", "must be at least 1"));
@@ -256,7 +256,7 @@ impl Mailbox {
     ///
     /// Errors: those of a write.
     pub async fn redrive_all(&self) -> Result<u64> {
-        // Consumers may make dead letters of them again at once, so this cannot go on until none is left.
+        // Consumers may make dead letters of them again at once, so this cannot continue until none is left.
         let dead_letters =
             self.client.clone().with_read(Default::default()).mailbox(&self.name).status().await?.dead_letters;
         let mut total = 0;
@@ -344,7 +344,7 @@ impl Delivery {
         Ok(stored.value.content)
     }
 
-    /// How often the message was delivered, with this time: 1 at first.
+    /// How many times the message was delivered, including this one: 1 at first.
     pub fn delivery_count(&self) -> u32 {
         self.claimed.delivery_count
     }

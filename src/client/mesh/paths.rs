@@ -1,4 +1,4 @@
-//! Paths that are answered locally: a task keeps a copy of the mesh's graph current through one watch.
+//! Paths that are served locally: a task keeps a copy of the mesh's graph current through one watch.
 //!
 //! The copy always shows one revision: a transaction is applied as a whole, and a resync is prepared aside. Paths are computed when
 //! they are first asked for after a change, so a burst of changes costs one computation, and none if nobody asks.
@@ -21,7 +21,7 @@ use crate::{Client, Event, Watch};
 /// The shortest paths from one node of a mesh, which follow every change; see [`Presence::paths`](crate::Presence::paths) and
 /// [`Topology::follow_paths`](crate::Topology::follow_paths). They go by cost, unless [`by`](Self::by) says otherwise.
 ///
-/// No method but [`changed`](Self::changed) waits. While no node of the cluster can be reached, the answers are those of the last
+/// No method but [`changed`](Self::changed) waits. While no node of the cluster can be reached, the results are those of the last
 /// known revision. Clones share the watch, which ends with the last of them.
 #[derive(Clone, Debug)]
 pub struct Paths {
@@ -76,7 +76,7 @@ impl Paths {
                 () = sender.closed() => return,
                 ended = follow(&mut events, &sender) => ended,
             };
-            // This is no change of the graph. Those who wait are woken when the sender is dropped.
+            // The graph has not changed. Waiters are woken when the sender is dropped.
             sender.send_if_modified(|copy| {
                 copy.error = ended.err();
                 false
@@ -109,7 +109,7 @@ impl Paths {
         self.tree().path(to)
     }
 
-    /// The paths to all nodes, as they are now. It does not follow later changes, so its answers fit together.
+    /// The paths to all nodes, as they are now. It does not follow later changes, so its results are consistent.
     pub fn tree(&self) -> Arc<PathTree> {
         let copy = self.copy.borrow();
         let cached = match self.metric {

@@ -40,7 +40,7 @@ impl PresenceBuilder {
         Self { client, mesh, node, ttl: Duration::from_millis(limits::PRESENCE_TTL_DEFAULT_MS), state_json: None }
     }
 
-    /// How long the node stays present after its process has died, from a second to 30 days. Default: 10 seconds.
+    /// How long the node stays present after its process has died, from 1 second to 30 days. Default: 10 seconds.
     pub fn ttl(self, ttl: Duration) -> Self {
         Self { ttl, ..self }
     }
@@ -76,7 +76,7 @@ impl PresenceBuilder {
     }
 }
 
-/// A node of a mesh that is present for as long as this handle lives. After the drop the presence expires by itself; to end it at
+/// A node of a mesh that is present for as long as this handle lives. After the drop the presence expires on its own; to end it at
 /// once, call [`leave`](Self::leave).
 ///
 /// ```no_run
@@ -250,7 +250,7 @@ impl Presence {
     /// Ends the presence now, with the node's state and link reports. The node stays in the topology. It is not an error if the
     /// presence has already ended, and a process that has replaced this one stays.
     ///
-    /// Errors: as for [any call](crate::Client#errors); the presence then expires by itself.
+    /// Errors: as for [any call](crate::Client#errors); the presence then expires on its own.
     pub async fn leave(self) -> Result<()> {
         self.lease.revoke().await
     }

@@ -251,7 +251,7 @@ impl Topology {
     }
 
     /// Like [`apply`](Self::apply), but the change is rolled back unless it is confirmed in time. Other changes of its mesh are
-    /// refused until then. `confirm_within` is a second to a day, in log time, which does not advance while there is no leader.
+    /// refused until then. `confirm_within` is 1 second to 1 day, in log time, which does not advance while there is no leader.
     ///
     /// Errors: as for [`apply`](Self::apply).
     pub async fn apply_to_confirm(
@@ -466,7 +466,7 @@ impl Topology {
     }
 
     /// The mesh node to which a storage node belongs. Returns the storage node's id, and the mesh node's id or `None` if it
-    /// belongs to none, which is a valid state. 0 means the storage node that answers.
+    /// belongs to none, which is a valid state. 0 means the storage node that responds.
     ///
     /// Errors: as for [any read](crate::Client#errors).
     pub async fn local_identity(&self, storage_node_id: u64) -> Result<(u64, Option<String>)> {
@@ -537,7 +537,7 @@ impl Topology {
         self.client.read(v1::PathsRequest::new(from.into(), to, options)).await?.try_into()
     }
 
-    /// The paths from the node with this name, which are kept current by a watch and answered locally.
+    /// The paths from the node with this name, which are kept current by a watch and served locally.
     ///
     /// Errors: `NotFound`; those of [`WatchBuilder::start`](crate::WatchBuilder::start).
     pub async fn follow_paths(&self, from: &str) -> Result<Paths> {
@@ -561,7 +561,7 @@ impl Topology {
         let deadline = Instant::now() + timeout.min(MAX_WAIT);
         let mut revision = revision;
         loop {
-            // The server answers after a while even if the nodes have not applied the revision; then ask again.
+            // The server responds after a while even if the nodes have not applied the revision; then ask again.
             let remaining = deadline.saturating_duration_since(Instant::now());
             let timeout_ms = millis(remaining).max(1);
             let request = v1::WaitUntilAppliedRequest { nodes: Some(nodes.clone().into()), revision, timeout_ms };

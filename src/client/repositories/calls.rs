@@ -54,7 +54,7 @@ impl Client {
         Ok(self.execute(request).await?.item_json)
     }
 
-    /// Answers a question about the contents of the registry.
+    /// Queries the contents of the registry.
     ///
     /// Errors: those of the repository concerned.
     pub async fn ask_registry(&self, question: Question) -> Result<Items> {

@@ -28,7 +28,7 @@ use crate::{Client, storage::async_trait};
 pub trait Calls: Send + Sync + 'static {
     /// Executes a command in the name of `by`, or of the caller if that is empty. Returns the response as JSON.
     async fn execute(&self, by: &str, command: Command) -> Result<String>;
-    /// Answers a question with items as JSON.
+    /// Runs a query, and returns items as JSON.
     async fn ask(&self, question: Question) -> Result<Items>;
 }
 

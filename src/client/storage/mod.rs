@@ -48,7 +48,7 @@ pub use self::{
 /// * **Every read** sees a single revision, which includes all writes that were acknowledged before the read began. (For a
 ///   [`Remote`], its client's read mode decides this.)
 /// * **Overwriting** replaces the value, and merges the given metadata into the existing metadata. Deleting a key that does not
-///   exist is no error; reading it is.
+///   exist is not an error; reading it is.
 /// * **Errors** are of the type [`Error`], and the same for the same mistake on every backend: `InvalidArgument`, `NotFound`,
 ///   `AlreadyExists`, `ConditionFailed`, `Refused`. In addition, each call may fail with `Unavailable` (the backend has stopped
 ///   or cannot be reached), and a remote one with the errors of a network call.
@@ -224,7 +224,7 @@ pub trait Storage: Send + Sync + 'static {
     async fn restore(&self, key: &str, as_of_revision: u64, options: RestoreOptions) -> Result<Saved>;
 
     /// Deletes all values of one namespace or of all, including older versions, and returns the revision of the change. The
-    /// namespaces remain. It is no error if the namespace does not exist.
+    /// namespaces remain. It is not an error if the namespace does not exist.
     ///
     /// Errors: `Refused` if there are too many namespaces for one transaction.
     async fn clear(&self, options: ClearOptions) -> Result<u64>;
@@ -242,7 +242,7 @@ pub trait Storage: Send + Sync + 'static {
     }
 
     /// Commits all writes of a transaction atomically, and returns their revision. If one of the writes has failed, rolls the
-    /// transaction back instead. `AlreadyExists`, `ConditionFailed` and `NotFound` do not count as failures: they are answers
+    /// transaction back instead. `AlreadyExists`, `ConditionFailed` and `NotFound` do not count as failures: they are results
     /// on which the caller may have acted.
     ///
     /// Errors: `TransactionAborted` if nothing was written because others changed what the transaction relies on, because of
@@ -257,7 +257,7 @@ pub trait Storage: Send + Sync + 'static {
         self.commit(transaction).await
     }
 
-    /// Ends a transaction without writing anything. It is no error if it has already been rolled back.
+    /// Ends a transaction without writing anything. It is not an error if it has already been rolled back.
     ///
     /// Errors: `InvalidArgument` if the id is unknown or the transaction has been committed; `TransactionAborted`; `Refused`.
     async fn rollback(&self, _transaction: &str) -> Result<()> {

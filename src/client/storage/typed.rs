@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{pages::MAX_LIST_ATTEMPTS, transport::backoff::Jitter};
 
-/// How often a read-modify-write is tried before it gives up because of conflicts.
+/// How many times a read-modify-write is tried before it gives up because of conflicts.
 const MAX_ATTEMPTS: u32 = 32;
 
 impl dyn Storage {
@@ -93,7 +93,7 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
     /// Reads a value.
     ///
     /// Errors: `NotFound` if the value does not exist; `Unexpected` if the value does not have the shape of a
-    /// `T`, with the place of the mistake.
+    /// `T`, with the path of the mismatch.
     pub async fn get(&self, key: &str) -> Result<TypedEntry<T>> {
         let entry = self.storage.get(key, GetOptions::from(self.namespace.as_str())).await?;
         self.parse(entry)
@@ -101,7 +101,7 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
 
     /// Reads a value; `None` if it does not exist.
     ///
-    /// Errors: `Unexpected` if the value does not have the shape of a `T`, with the place of the mistake.
+    /// Errors: `Unexpected` if the value does not have the shape of a `T`, with the path of the mismatch.
     pub async fn find(&self, key: &str) -> Result<Option<TypedEntry<T>>> {
         match self.get(key).await {
             Ok(entry) => Ok(Some(entry)),
@@ -112,7 +112,7 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
 
     /// Creates or overwrites a value.
     ///
-    /// Errors: `InvalidArgument` if the value cannot be serialized as JSON, with the place of the problem; others as for
+    /// Errors: `InvalidArgument` if the value cannot be serialized as JSON, with the path of the problem; others as for
     /// [`set`](Storage::set).
     pub async fn set(&self, key: &str, value: &T) -> Result<Saved> {
         self.write(key, value, SetOptions::from(self.namespace.as_str())).await
@@ -141,7 +141,7 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
     /// All values whose keys match a pattern, in the order of their keys, at one revision. They must fit into memory.
     ///
     /// Errors: `Unexpected` if a value does not have the shape of a `T`, with the
-    /// place of the mistake.
+    /// path of the mismatch.
     pub async fn list(&self, pattern: &str) -> Result<Vec<TypedEntry<T>>> {
         let mut attempts = 1;
         loop {
@@ -165,8 +165,8 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
 
     /// All values that match a filter, sorted by these fields, at one revision. They must fit into memory.
     ///
-    /// Errors: as for [`query`](Storage::query); `Unexpected` if a value does not have the shape of a `T`, with the place of
-    /// the mistake.
+    /// Errors: as for [`query`](Storage::query); `Unexpected` if a value does not have the shape of a `T`, with the path of
+    /// the mismatch.
     pub async fn query(&self, filter: Filter, sort: Vec<SortField>) -> Result<Vec<TypedEntry<T>>> {
         let mut all = Vec::new();
         let mut cursor = String::new();
@@ -269,7 +269,7 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
     }
 }
 
-/// A prefix for an error message that names the place within the value; empty if the error concerns the whole value.
+/// A prefix for an error message that names the path within the value; empty if the error concerns the whole value.
 fn path_prefix(path: &serde_path_to_error::Path) -> String {
     match path.to_string() {
         whole if whole == "." => String::new(),

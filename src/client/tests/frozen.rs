@@ -1,4 +1,4 @@
-//! Nodes that accept connections but answer nothing, compared with nodes that are busy for a long time.
+//! Nodes that accept connections but never respond, compared with nodes that are busy for a long time.
 
 use std::time::Duration;
 

@@ -65,7 +65,7 @@ async fn a_failed_try_acquire_revokes_its_lease() {
     assert_eq!(received(&network), ["grant", "acquire", "revoke"]);
 }
 
-/// While a machine is suspended its timers stand still, but leases go on expiring.
+/// While a machine is suspended its timers stop, but leases keep expiring.
 #[tokio::test(start_paused = true)]
 async fn a_lease_is_lost_that_expired_while_the_machine_slept() {
     let network = Network::with(1, 1);
@@ -121,7 +121,7 @@ impl Lock for Node {
         request: Request<v1::AcquireLockRequest>,
     ) -> Result<Response<v1::AcquireLockResponse>, Status> {
         let revision = self.act("acquire", request.metadata(), None).await?;
-        // A real node waits for a while before it answers this.
+        // A real node waits for a while before it responds.
         tokio::time::sleep(Duration::from_millis(20)).await;
         Ok(Response::new(v1::AcquireLockResponse { revision, node_id: 1, token: 0 }))
     }

@@ -57,7 +57,7 @@ async fn stale_reads_go_to_the_nearest_node_while_it_is_fresh_enough() {
     let round_trips = [(1, 150), (2, 80), (3, 1)].map(|(node, ms)| (node, Duration::from_millis(ms)));
     network.0.lock().unwrap().round_trips.extend(round_trips);
     let client = network.client(&[1, 2, 3]).connect().await.unwrap();
-    // The answers of the far nodes come after the client has connected.
+    // The distant nodes respond after the client has connected.
     tokio::time::sleep(Duration::from_millis(200)).await;
     let state = client.state().with_read(ReadMode::Stale(Duration::from_secs(1)));
     for _ in 0..3 {
@@ -106,7 +106,7 @@ async fn a_large_message_is_sent_again_wholly_with_the_same_sequence() {
     let client = network.client(&[1, 2]).connect().await.unwrap();
     network.script(1, [unavailable(None), Action::Disconnect, Action::Hang]);
     network.script(2, [unavailable(None), Action::Hang, Action::Disconnect]);
-    // The scripted nodes answer with the number of chunks.
+    // The scripted nodes return the number of chunks.
     let message = super::Message { content: vec![7; 3 << 20].into(), ..Default::default() };
     let client = client.with_deadline(Duration::from_secs(60));
     client.messages().store_large(message).await.unwrap();
@@ -391,7 +391,7 @@ async fn an_idle_session_is_kept_until_the_last_clone_goes() {
     assert_eq!(kept(), count);
 }
 
-/// A write that changes nothing is answered without a log entry, and does not renew the session.
+/// A write that changes nothing completes without a log entry, and does not renew the session.
 #[tokio::test(start_paused = true)]
 async fn a_session_is_renewed_also_while_writes_are_answered() {
     let network = Network::with(1, 1);

@@ -38,15 +38,15 @@ use crate::{Builder, Client};
 /// What a node does with the next write or read.
 #[derive(Debug)]
 pub(super) enum Action {
-    /// Answers, with the revision.
+    /// Responds, with the revision.
     Answer(u64),
-    /// Answers with an error.
+    /// Responds with an error.
     Fail(Error),
     /// Breaks the connection, so that the outcome is unknown.
     Disconnect,
-    /// Never answers.
+    /// Never responds.
     Hang,
-    /// Answers after this time.
+    /// Responds after this time.
     Delay(Duration),
 }
 
@@ -66,9 +66,9 @@ pub(super) struct World {
     pub(super) sessions_opened: u64,
     pub(super) leader: u64,
     pub(super) expired: Vec<u64>,
-    /// Nodes that accept connections but answer nothing.
+    /// Nodes that accept connections but never respond.
     pub(super) frozen: Vec<u64>,
-    /// How long nodes take to answer with their status.
+    /// How long nodes take to return their status.
     pub(super) round_trips: HashMap<u64, Duration>,
     /// Notified when a node is asked for its status.
     pub(super) status: Arc<Notify>,
@@ -180,7 +180,7 @@ impl Network {
 }
 
 impl Node {
-    /// Waits for ever if the node is frozen.
+    /// Waits forever if the node is frozen.
     pub(super) async fn hang_if_frozen(&self) {
         let frozen = self.network.0.lock().unwrap().frozen.contains(&self.id);
         if frozen {

@@ -3,7 +3,7 @@
 //! The caller's side has to remember them. The store never receives a value that could not be serialized, and does not know
 //! whether a caller gave up on a call that timed out.
 //!
-//! An *unmet condition* (`AlreadyExists`, `ConditionFailed`, `NotFound`) is no such failure. It answers a question about the
+//! An *unmet condition* (`AlreadyExists`, `ConditionFailed`, `NotFound`) does not count. It answers a question about the
 //! data, and programs act on it within the transaction, as in "insert, or else update".
 
 use std::{
@@ -30,7 +30,7 @@ struct Record {
     has_unmet_condition: bool,
 }
 
-/// A write under way. If it is dropped without [`finish`](Self::finish), it counts as failed.
+/// A write in flight. If it is dropped without [`finish`](Self::finish), it counts as failed.
 #[derive(Debug)]
 pub struct PendingWrite<'a> {
     failed_writes: &'a FailedWrites,
@@ -52,7 +52,7 @@ impl FailedWrites {
         failure.map_or(Ok(()), |failure| Err(not_committed(&failure)))
     }
 
-    /// Whether a write of the transaction was answered with an unmet condition.
+    /// Whether a write of the transaction returned an unmet condition.
     pub(crate) fn has_unmet_condition(&self, transaction: &str) -> bool {
         self.records().get(transaction).is_some_and(|record| record.has_unmet_condition)
     }

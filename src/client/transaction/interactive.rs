@@ -74,7 +74,7 @@ impl Client {
         self.transaction_handle(self.send_begin(isolation, 0).await?)
     }
 
-    /// Like [`begin_interactive`](Self::begin_interactive), with another timeout of at most 5 minutes.
+    /// Like [`begin_interactive`](Self::begin_interactive), with a custom timeout of at most 5 minutes.
     ///
     /// Errors: as for [`begin_interactive`](Self::begin_interactive); `InvalidArgument` if the timeout is longer.
     pub async fn begin_interactive_for(
@@ -133,7 +133,7 @@ impl Client {
         self.send_commit(transaction, false).await
     }
 
-    /// Commits a transaction, or rolls it back if one of its writes has failed. An unmet condition is no failure.
+    /// Commits a transaction, or rolls it back if one of its writes has failed. An unmet condition is not a failure.
     pub(crate) async fn commit_unless_failed(&self, transaction: &str) -> Result<Written> {
         let failed_writes = &self.shared.failed_writes;
         if let Err(refusal) = failed_writes.check(transaction) {
@@ -174,7 +174,7 @@ impl Client {
     /// until this client's deadline. So `body` may run several times, and should have no effects other than through the
     /// transaction.
     ///
-    /// Errors: those of `body`; `Refused` if a write failed and `body` went on, unless the write's error was `AlreadyExists`,
+    /// Errors: those of `body`; `Refused` if a write failed and `body` continued, unless the write's error was `AlreadyExists`,
     /// `ConditionFailed` or `NotFound`; `TransactionAborted` if every attempt was aborted until the deadline. Nothing was changed
     /// in these cases.
     pub async fn transact_interactive<T, F>(
@@ -292,7 +292,7 @@ impl InteractiveTransaction {
     }
 
     /// Commits all writes at one revision. If the transaction wrote nothing, the result has the revision that it read. Calls
-    /// that were refused are not included: their callers got an error and decided to go on.
+    /// that were refused are not included: their callers got an error and decided to continue.
     ///
     /// Errors: `TransactionAborted` if nothing was written because another client changed what the transaction relies on (which
     /// the error names), because of its timeout, or because its leader was lost. `Refused` if the state forbids the changes,
@@ -304,8 +304,8 @@ impl InteractiveTransaction {
         self.client().commit_interactive(self.id()).await
     }
 
-    /// Like [`commit`](Self::commit), but refused if any write was refused, also that of another client which shares the
-    /// transaction, or if one of this client failed in another way. After a refusal the transaction stays open until the last
+    /// Like [`commit`](Self::commit), but refused if any write was refused, even from another client in the
+    /// transaction, or if a write of this client failed in another way. After a refusal the transaction stays open until the last
     /// handle is dropped.
     ///
     /// Errors: as for [`commit`](Self::commit); `Refused`, which names the call.
@@ -317,7 +317,7 @@ impl InteractiveTransaction {
         self.try_commit(self.client().commit_unless_failed(self.id())).await
     }
 
-    /// Makes a commit that may be refused and leave the transaction open. Then dropping the last handle rolls it back.
+    /// Sends a commit that may be refused and leave the transaction open. Then dropping the last handle rolls it back.
     async fn try_commit(&self, commit: impl Future<Output = Result<Written>>) -> Result<Written> {
         self.inner.ended.store(true, Ordering::Relaxed);
         let result = commit.await;
@@ -328,7 +328,7 @@ impl InteractiveTransaction {
 
     /// Rolls the transaction back. It is not an error if it has already ended without a commit.
     ///
-    /// Errors: `InvalidArgument` if it has been committed.
+    /// Errors: `InvalidArgument` if it was committed.
     pub async fn rollback(self) -> Result<()> {
         self.inner.ended.store(true, Ordering::Relaxed);
         match self.client().rollback_interactive(self.id()).await {

@@ -1,6 +1,6 @@
 //! Transactions with optimistic concurrency control (OCC): reads from an MVCC snapshot, buffered writes, validation at commit.
 //!
-//! An [`OpenTransaction`] lives in the client. All its reads see one revision, that of the first read; the node that answered
+//! An [`OpenTransaction`] lives in the client. All its reads see one revision, that of the first read; the serving node
 //! keeps it readable for ten seconds after each. Its writes are buffered in the client, and later reads of the transaction
 //! include them. `commit` sends everything as one compare-and-write transaction: the writes are applied if no record that was
 //! read has changed since, and every list would still have the same content. Otherwise nothing is changed, and the error is

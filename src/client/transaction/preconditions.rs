@@ -23,7 +23,7 @@ pub struct UnmetPrecondition {
 }
 
 impl Client {
-    /// Finds the first precondition that did not hold, after [`commit`](Self::commit) answered that one of them did not.
+    /// Finds the first precondition that did not hold, after [`commit`](Self::commit) reported that one of them did not.
     /// `revision` is the revision in that response. Returns `None` if all of them held: then a list had changed.
     ///
     /// Errors: `ViewTooOld` if that revision can no longer be read; others as for any read.

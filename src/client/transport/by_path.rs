@@ -23,7 +23,7 @@ static METHODS: &[Method] = include!(concat!(env!("GENERATED"), "/paths.rs"));
 static BY_PATH: LazyLock<HashMap<&str, &Method>> =
     LazyLock::new(|| METHODS.iter().map(|method| (method.path, method)).collect());
 
-/// The first field of the response to each read. The build checks that, and that answers to writes begin like a `WriteResponse`.
+/// The first field of the response to each read. The build checks that, and that write responses begin like a `WriteResponse`.
 #[derive(Message)]
 struct ReadResponse {
     #[prost(message, optional, tag = "1")]

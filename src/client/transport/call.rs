@@ -2,10 +2,10 @@
 //!
 //! A call has one deadline and as many attempts as fit into it. Each attempt goes to the endpoint that seems best at that
 //! moment, and has a timeout of its own, a part of the deadline, so that a node that is frozen or cut off does not use up the
-//! whole call. A read goes on beyond its timeout as long as its node shows that it is alive (`liveness.rs`): started again
-//! elsewhere, a long query would never end. Two kinds of writes go on, too, as long as their node leads with a quorum: a write by
-//! filter, which runs a query first, and a large write, which may have to cross thin links. Other writes take long only if
-//! something is wrong, and are sent again. The client waits between attempts, longer each time, with jitter.
+//! whole call. A read continues beyond its timeout as long as its node shows that it is alive (`liveness.rs`): restarted
+//! elsewhere, a long query would never end. Two kinds of writes also continue as long as their node leads with a quorum: a write
+//! by filter, which runs a query first, and a large write, which may have to cross slow links. Other writes take long only if
+//! something is wrong, and are retried. The client waits between attempts, longer each time, with jitter.
 //!
 //! What matters about a failed attempt of a write is whether it may have been executed. *Certainly not* (no connection, or a
 //! node refused it): it can always be repeated. *Perhaps* (the connection broke, or a timeout): this is remembered in
@@ -64,7 +64,7 @@ pub(crate) trait Retryable: Sync {
     ) -> impl Future<Output = Result<Self::Response>> + Send;
 }
 
-/// A call under way.
+/// A call in flight.
 pub(crate) struct Call<'a> {
     client: &'a Client,
     name: &'static str,
@@ -164,7 +164,7 @@ impl<'a> Call<'a> {
         let may_take_long = self.may_take_long;
         let send = |request, connection: Connection| async move {
             match may_take_long {
-                // In the shared stream, no other call would be answered meanwhile.
+                // In the shared stream, no other call would complete meanwhile.
                 true => connection.call_unmultiplexed(path, request).await,
                 false => connection.call(path, request).await,
             }
@@ -324,7 +324,7 @@ impl<'a> Call<'a> {
                 // whole call.
                 Error::InvalidArgument { ref field, .. } if field == "documents" => error,
                 // This refusal says nothing about an earlier attempt, which may have been executed. An invalid request may also
-                // have been damaged on its way.
+                // have been damaged in transit.
                 Error::PermissionDenied(_) | Error::Unauthenticated(_) | Error::InvalidArgument { .. }
                     if self.may_have_applied =>
                 {
@@ -366,7 +366,7 @@ impl<'a> Call<'a> {
         Err(self.deadline_exceeded(&error.to_string()))
     }
 
-    /// Retries a request until it succeeds, fails for good, or the deadline passes. Writes of a session use `Client::retry_write`.
+    /// Retries a request until it succeeds, fails permanently, or the deadline passes. Session writes use `Client::retry_write`.
     pub(crate) async fn run<R: Retryable>(&mut self, request: &R) -> Result<R::Response> {
         loop {
             match request.attempt(self, None).await {

@@ -231,7 +231,7 @@ impl Table {
 }
 
 impl Endpoint {
-    /// Records how long the endpoint took to answer. A long time may be due to load or to connecting, a short one cannot be an
+    /// Records how long the endpoint took to respond. A long time may be due to load or to connecting, a short one cannot be an
     /// accident. So the estimate falls at once and rises slowly.
     pub(crate) fn record_round_trip(&self, sample: Duration) {
         let mut estimate = lock(&self.round_trip);

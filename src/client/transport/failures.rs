@@ -18,7 +18,7 @@ pub(crate) struct FailedAttempts {
 /// How a failed attempt ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FailureKind {
-    /// A node answered with an error.
+    /// A node responded with an error.
     Rejected,
     /// There was no connection, or it broke.
     Disconnected,
@@ -32,7 +32,7 @@ struct AddressFailures {
     address: String,
     count: usize,
     last: Error,
-    /// The last error that a node answered. Kept beside `last`, since a timeout gives no reason.
+    /// The last error that a node returned. Kept alongside `last`, since a timeout gives no reason.
     rejection: Option<Error>,
     /// The last error of the connection. The deadline may leave the last attempt too little time to fail in the same way.
     disconnection: Option<Error>,
@@ -61,7 +61,7 @@ impl FailedAttempts {
         }
     }
 
-    /// How often attempts at this address failed.
+    /// How many times attempts at this address failed.
     pub(crate) fn count_at(&self, address: &str) -> usize {
         self.addresses.iter().find(|failures| failures.address == address).map_or(0, |failures| failures.count)
     }

@@ -1,4 +1,4 @@
-//! Counts the HTTP/2 frames of responses. gRPC delivers only whole messages, so without the count a large response on a thin link
+//! Counts the HTTP/2 frames of responses. gRPC delivers only whole messages, so without the count a large response on a slow link
 //! would look like a silent node.
 
 use std::{

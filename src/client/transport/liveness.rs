@@ -1,7 +1,7 @@
 //! Liveness probes, which distinguish a slow node from a dead one.
 //!
-//! A query may take longer than the timeout of an attempt. Started again at another node it would take as long again, and never
-//! finish. So the client keeps waiting as long as the node answers requests for its status over the same connection. The status
+//! A query may take longer than the timeout of an attempt. Restarted on another node it would take as long again, and never
+//! finish. So the client keeps waiting as long as the node responds to status requests over the same connection. The status
 //! must also show that the node is able to finish the work ([`Work`]): otherwise another node may be.
 
 use std::{error::Error as _, time::Duration};
@@ -39,7 +39,7 @@ pub(crate) struct LivenessProbe<'a> {
 }
 
 impl LivenessProbe<'_> {
-    /// Whether the node answers within `timeout` that it can finish its work.
+    /// Whether the node reports within `timeout` that it can finish its work.
     pub(crate) async fn is_alive(&self, timeout: Duration) -> bool {
         let frames_before = self.connection.received.frames();
         match (tokio::time::timeout(timeout, self.request_status(timeout)).await, self.work) {
@@ -48,7 +48,7 @@ impl LivenessProbe<'_> {
             }
             // A node that refuses the request is alive. A status without a source was sent by the node.
             (Ok(Err(status)), Work::Read { .. } | Work::Upload) if status.source().is_none() => true,
-            // On a thin link, the status queues behind a large response.
+            // On a slow link, the status queues behind a large response.
             (_, Work::Read { .. }) => self.connection.received.frames() > frames_before,
             (_, Work::Lead | Work::Upload) => false,
         }

@@ -5,7 +5,7 @@
 //! stream; after it broke, the next call opens another. A node that does not know this service (an older one) is called by
 //! ordinary gRPC calls.
 //!
-//! A node that is about to stop announces this in the stream. It still answers the calls that it has received, and the next
+//! A node that is about to stop announces this in the stream. It still completes the calls that it has received, and the next
 //! call opens another stream.
 //!
 //! If the stream breaks, calls that were still waiting to be sent have certainly not been executed, and go into the next
@@ -57,7 +57,7 @@ pub(crate) const AUTHORIZATION: &str = "authorization";
 #[derive(Clone)]
 pub(crate) struct Connection {
     pub(crate) channel: Channel,
-    /// A second connection, for large requests. On a thin link, small calls and liveness probes would queue behind them.
+    /// A second connection, for large requests. On a slow link, small calls and liveness probes would queue behind them.
     pub(crate) bulk_channel: Arc<Channel>,
     pub(super) received: FrameCounter,
     /// `None` if every call is made as an ordinary call.
@@ -78,7 +78,7 @@ struct StreamSlot {
     fallback_until: Option<Instant>,
 }
 
-/// The open stream. When this is dropped, the stream takes no more calls, and ends once all of them are answered.
+/// The open stream. When this is dropped, the stream takes no more calls, and ends once all have completed.
 struct OpenStream(Arc<Calls>);
 
 impl Drop for OpenStream {
@@ -122,7 +122,7 @@ impl Connection {
         method: &'static str,
         request: Request<Bytes>,
     ) -> Result<Response<Bytes>, Status> {
-        // Boxed, since the future of every call would otherwise have room for it, and be copied with that room several times.
+        // Boxed, since every call's future would otherwise reserve space for it, and be copied with that space several times.
         Box::pin(async move {
             let is_large = request.get_ref().len() > limits::MULTIPLEXED_BYTES;
             let channel = if is_large { Arc::unwrap_or_clone(self.bulk_channel) } else { self.channel };
@@ -338,7 +338,7 @@ struct PendingCall {
 
 impl PendingCall {
     async fn outcome(mut self) -> Outcome {
-        // Whoever ends the stream answers all its calls, except when the runtime is shut down.
+        // Whoever ends the stream completes all its calls, except when the runtime is shut down.
         (&mut self.outcome).await.unwrap_or_else(|_| Outcome::Failed(stream_closed()))
     }
 }

@@ -22,7 +22,7 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 const BULK_KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(limits::SILENCE_MS);
 /// How many watches share a connection.
 const WATCHES_PER_CHANNEL: usize = 32;
-/// Flow-control window of a watch: how many bytes can be under way to a reader that does not read them.
+/// Flow-control window of a watch: how many bytes can be in flight to a reader that does not read them.
 const WATCH_WINDOW_BYTES: u32 = 256 << 10;
 const _: () = assert!(WATCHES_PER_CHANNEL <= limits::WATCHES_PER_CONNECTION);
 
@@ -101,8 +101,8 @@ impl Pool {
         Ok(channel)
     }
 
-    /// Notes the error of an attempt that began at `started_at`. A node verifies a certificate once for each connection, so it
-    /// would go on refusing these even after it has learned of their authority.
+    /// Records the error of an attempt that began at `started_at`. A node verifies a certificate once for each connection, so
+    /// it would keep refusing these even after it has learned of their CA.
     pub(crate) fn reconnect_if_refused(&self, error: &Error, started_at: Instant) {
         if matches!(error, Error::Unauthenticated(_)) {
             let mut connections = lock(&self.connections);

@@ -79,7 +79,7 @@ impl Client {
         R::decode(request.encode().send(call).await?)
     }
 
-    /// Like [`call`](Self::call), for a request that the leader may hold for `wait` before it answers.
+    /// Like [`call`](Self::call), for a request that the leader may hold for `wait` before it responds.
     pub(crate) async fn long_poll<R: Rpc>(&self, wait: Duration, request: R) -> Result<R::Response> {
         let call = Call::new(self, R::METHOD.name, Preference::Leader).with_wait(wait);
         R::decode(request.encode().send(call).await?)
@@ -95,7 +95,7 @@ impl Client {
         self.read_from(self.read_preference(), self.read_options(), request).await
     }
 
-    /// Like [`read`](Self::read), and the node that answers keeps the snapshot of that revision for the next request.
+    /// Like [`read`](Self::read), and the serving node keeps the snapshot of that revision for the next request.
     pub(crate) async fn read_and_keep_snapshot<R: Read>(&self, request: R) -> Result<R::Response> {
         self.read_from(self.read_preference(), v1::ReadOptions { keep: true, ..self.read_options() }, request).await
     }
@@ -115,7 +115,7 @@ impl Client {
         }
     }
 
-    /// Reads at a revision that an earlier response has shown. The node that answers keeps it readable for the next request.
+    /// Reads at a revision that an earlier response has shown. The serving node keeps it readable for the next request.
     pub(crate) async fn read_at<R: Read>(&self, revision: u64, request: R) -> Result<R::Response> {
         let options = v1::ReadOptions { revision: Some(revision), keep: true, ..ReadMode::AtLeast(revision).into() };
         self.read_from(Preference::Leader, options, request).await
@@ -151,7 +151,7 @@ impl Client {
         Ok(response)
     }
 
-    /// Repeats the attempts of a write until one is answered. Without a session it gives up after the first unknown outcome.
+    /// Retries a write until it gets a response. Without a session it gives up after the first unknown outcome.
     pub(crate) async fn retry_write<A: Retryable>(&self, mut call: Call<'_>, write: &A) -> Result<A::Response> {
         if !self.shared.exactly_once {
             call.is_idempotent = false;
@@ -185,7 +185,7 @@ impl Client {
     }
 }
 
-/// The revision that a node must have applied to answer this read.
+/// The revision that a node must have applied to serve this read.
 pub(crate) fn min_revision(options: &v1::ReadOptions) -> u64 {
     let from_mode = match options.mode {
         Some(Mode::AtLeastRevision(revision)) => revision,

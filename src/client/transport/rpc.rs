@@ -2,7 +2,7 @@
 //!
 //! One function makes all calls (`call.rs`), so deadlines, retries and the choice of an endpoint exist once. What it must know
 //! about each call is declared in `proto/` (`options.proto`), from which the build generates the implementations of the traits
-//! below; only calls that answer with a stream are written here by hand. `call.rs` sends and receives bytes, and the types
+//! below; only calls that return a stream are written here by hand. `call.rs` sends and receives bytes, and the types
 //! exist only here, which keeps the compile time per method low.
 
 use bytes::Bytes;
@@ -61,7 +61,7 @@ pub(crate) struct Kind {
     pub(crate) is_write: bool,
     /// Whether the call is refused if the client's fence is no longer valid.
     pub(crate) is_fenced: bool,
-    /// Whether any node serves the call from its own data. Then an attempt may go on for as long as that node is alive.
+    /// Whether any node serves the call from its own data. Then an attempt may continue for as long as that node is alive.
     pub(crate) is_read: bool,
 }
 

@@ -1,12 +1,12 @@
 //! The client's session, which makes retried writes exactly-once: the store deduplicates them by sequence number.
 //!
 //! The first write opens the session. Each write takes the next *sequence* number and keeps it for all its attempts. The store
-//! remembers the outcomes from the lowest unanswered sequence up, and answers a repeated sequence from them. It remembers a
-//! limited number of outcomes, so at most [`WINDOW`] sequences may lie between the lowest unanswered one and the next; further
+//! remembers the outcomes from the lowest pending sequence up, and serves a repeated sequence from them. It remembers a
+//! limited number of outcomes, so at most [`WINDOW`] sequences may lie between the lowest pending one and the next; further
 //! writes wait.
 //!
 //! A sequence is released when its caller has the response or has given up. No further attempt is made with it, and one that is
-//! still on its way is refused when it arrives late, because later calls say that everything below their `answered_below` is
+//! still in flight is refused when it arrives late, because later calls say that everything below their `answered_below` is
 //! finished.
 
 use std::{
@@ -32,7 +32,7 @@ use super::{
 };
 use crate::{Client, Shared};
 
-/// The maximum distance between the lowest unanswered sequence and the next. It must stay below the 1,024 outcomes that the
+/// The maximum distance between the lowest pending sequence and the next. It must stay below the 1,024 outcomes that the
 /// store keeps.
 const WINDOW: u64 = 1_000;
 
@@ -48,7 +48,7 @@ pub(crate) struct Session {
 struct OpenSession {
     id: u64,
     window: Mutex<SequenceWindow>,
-    /// Wakes a write that waits for room in the window.
+    /// Wakes a write that waits for a slot in the window.
     room_available: Notify,
     _keep_alive: KeepAlive,
 }
@@ -74,7 +74,7 @@ impl Session {
         Self { ttl, open: Mutex::default(), opening: tokio::sync::Mutex::default() }
     }
 
-    /// Takes a sequence number for a call. Waits while too many are unanswered.
+    /// Takes a sequence number for a call. Waits while too many are pending.
     pub(crate) async fn next_sequence(&self, client: &Client, call: &Call<'_>) -> Result<SequenceGuard> {
         let deadline = call.deadline();
         let deadline_exceeded = |_| call.deadline_exceeded("waiting for a slot in the session");
@@ -148,7 +148,7 @@ impl OpenSession {
         window.next += 1;
         window.unanswered.insert(sequence);
         if window.has_room() {
-            // A release wakes only one waiting call but may make room for several, so each one that finds more room wakes the
+            // A release wakes only one waiting call but may free several slots, so each one that finds a spare slot wakes the
             // next.
             self.room_available.notify_one();
         }
@@ -206,7 +206,7 @@ impl Drop for KeepAlive {
 }
 
 /// Renews the session every `interval`, until it expires or the client is dropped. Writes cannot be relied on for that: one that
-/// changes nothing, such as a link report that differs little, is answered without a log entry.
+/// changes nothing, such as a link report that differs little, completes without a log entry.
 async fn keep_alive(open: Weak<OpenSession>, interval: Duration, client: Weak<Shared>) {
     loop {
         tokio::time::sleep(interval).await;

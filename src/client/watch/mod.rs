@@ -4,8 +4,8 @@
 //! node, from the last revision that it has delivered completely. So its events are in order, none is missing, and none comes
 //! twice.
 //!
-//! A node keeps changes only for a while. If one answers that it no longer has those after the revision, the others are asked,
-//! and nodes that do not answer are waited for as long as a call may take. If none has them, a watch that was already running
+//! A node keeps changes only for a while. If one reports that it no longer has those after the revision, the others are asked,
+//! and nodes that do not respond are waited for as long as a call may take. If none has them, a watch that was already running
 //! reports [`Event::Reset`], reads the current content, and reports how that differs from what it had delivered, marked as
 //! `resynced`. To be able to do so it remembers the keys that it has delivered ([`WatchBuilder::remember`]).
 
@@ -96,10 +96,10 @@ impl WatchBuilder {
         Self { remember: bytes, ..self }
     }
 
-    /// Starts the watch, and returns once a node has answered.
+    /// Starts the watch, and returns once a node has responded.
     ///
-    /// Errors: `InvalidArgument`, also if the revision does not exist yet; `NoLongerCovered` if no node that answers still has
-    /// all changes after the revision; `Unavailable` or `DeadlineExceeded` if no node answers within the client's deadline.
+    /// Errors: `InvalidArgument`, also if the revision does not exist yet; `NoLongerCovered` if no node that responds still has
+    /// all changes after the revision; `Unavailable` or `DeadlineExceeded` if no node responds within the client's deadline.
     pub async fn start(self) -> Result<Watch> {
         let Self { client, target, start, progress, previous, remember } = self;
         let progress_ms = millis(progress);

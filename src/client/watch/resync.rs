@@ -40,7 +40,7 @@ impl Merge {
         Self { since, last: None }
     }
 
-    /// Restarts the comparison, since the content is read anew. Returns whether a part of it had already been compared.
+    /// Restarts the comparison, since the content is reread. Returns whether a part of it had already been compared.
     pub(super) fn restart(&mut self) -> bool {
         self.last.take().is_some()
     }

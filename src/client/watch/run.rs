@@ -52,7 +52,7 @@ enum Phase {
 struct Failover {
     /// Failed attempts and restarts, for the backoff.
     failures: u32,
-    /// How often reading the current content was restarted.
+    /// How many times reading the current content was restarted.
     restarts: u32,
     /// The failed attempts, by address.
     failed_attempts: FailedAttempts,
@@ -126,7 +126,7 @@ impl Watch {
         }
     }
 
-    /// Starts a watch, and returns once a node has answered. `max_key_bytes` bounds the delivered keys that it remembers.
+    /// Starts a watch, and returns once a node has responded. `max_key_bytes` bounds the delivered keys that it remembers.
     pub(super) async fn start(client: Client, request: WatchRequest, max_key_bytes: usize) -> Result<Self> {
         let mut watch = Self::new(client, request, max_key_bytes);
         let budget = watch.client.deadline;
@@ -233,7 +233,7 @@ impl Watch {
         self.client.pin.clone().map_or_else(|| self.client.shared.endpoints.all(), |only| vec![only])
     }
 
-    /// The endpoint to try next. `None` if no node has the changes, or those that did not answer have been waited for long
+    /// The endpoint to try next. `None` if no node has the changes, or those that did not respond have been waited for long
     /// enough.
     fn next_endpoint(&self) -> Option<Arc<Endpoint>> {
         let Failover { failed_attempts, compacted_addresses, first_compacted, .. } = &self.failover;
@@ -479,7 +479,7 @@ mod tests {
         watch.on_message(WatchMessage::Started { node_id: 1, revision: 4 });
         watch.on_message(changes(5, &["a", "b"], false));
         events(&mut watch);
-        // A node that does not answer is tried again.
+        // A node that does not respond is tried again.
         let down = fail_next(&mut watch, broken()).unwrap();
         let mut addresses = Vec::new();
         while addresses.len() < 2 {

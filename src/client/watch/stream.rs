@@ -40,7 +40,7 @@ pub(super) struct OpenError {
     pub(super) error: Error,
 }
 
-/// A stream that is being opened. It is kept in the watch, so it goes on even if the future that waited for it was dropped.
+/// A stream being opened. It is kept in the watch, so it continues even if the future that waited for it was dropped.
 pub(super) type Opening = Pin<Box<dyn Future<Output = Result<Stream, OpenError>> + Send>>;
 
 /// Opens a stream after `failures` failed attempts, of which `timeouts` ran out of time. Gives up if the node fails its

@@ -5,7 +5,7 @@
 //!
 //! **One thread writes** ([`writer`]). Like the proposer of a node, it takes the queued proposals as one batch and stamps it
 //! with log time and wall time. The core applies the batch, the [`Keeper`] commits the pairs and the core's metadata
-//! atomically, and only then the callers get their answers. So the writes of many callers share one fsync (group commit), and
+//! atomically, and only then do callers get their responses. So the writes of many callers share one fsync (group commit), and
 //! in a file every acknowledged write is durable.
 //!
 //! **Readers** open an MVCC snapshot ([`Pairs`]) of one revision through a [`Reader`], and do not wait for the writer. The
@@ -369,7 +369,7 @@ impl Core for Local {
         self.check_running().is_ok()
     }
 
-    /// Feature levels concern the members of a cluster. Here only this program reads the data, and a file that a newer version
+    /// Feature levels concern the members of a cluster. Here only this binary reads the data, and a file that a newer version
     /// wrote is refused when it is opened.
     async fn require(&self, _level: u32, _deadline: Instant) -> Result<()> {
         Ok(())

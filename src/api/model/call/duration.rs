@@ -1,4 +1,4 @@
-//! Durations as they stand in requests and errors.
+//! Durations as they appear in requests and errors.
 
 use std::time::Duration;
 

@@ -78,7 +78,7 @@ pub const ISSUE: &str = "issue";
 pub const COMMENT: &str = "comment";
 /// A request to approve a contract.
 pub const APPROVAL_REQUEST: &str = "approval request";
-/// Any kind that this program does not know.
+/// Any kind that this binary does not know.
 pub const ITEM: &str = "item";
 
 /// Interns a kind that arrived in a gRPC status: returns the constant above that equals `name`, since errors hold a `&'static str`.

@@ -1,4 +1,4 @@
-//! Read consistency levels (linearizable, at least a revision, bounded staleness), and the freshness of an answer.
+//! Read consistency levels (linearizable, at least a revision, bounded staleness), and the freshness of a response.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub enum ReadMode {
     Stale(Duration),
 }
 
-/// The freshness of an answer.
+/// The freshness of a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReadStamp {
     /// The revision that was read.

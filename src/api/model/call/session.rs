@@ -7,7 +7,7 @@ pub struct Attempt {
     pub session: u64,
     /// The sequence number of the call, which is the same for all its attempts.
     pub sequence: u64,
-    /// All calls with lower sequence numbers have been answered.
+    /// All calls with lower sequence numbers have completed.
     pub answered_below: u64,
     /// The number of the attempt, from 1.
     pub attempt: u32,

@@ -73,7 +73,7 @@ impl FromStr for HistoryTarget {
     }
 }
 
-/// When old changes are dropped: as soon as one limit is exceeded. 0 is no limit. Frozen.
+/// When old changes are dropped: as soon as one limit is exceeded. 0 means no limit. Frozen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryLimits {
     /// The age of a change, in milliseconds.

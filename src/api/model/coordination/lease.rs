@@ -14,7 +14,7 @@ pub struct Lease {
     /// The time to live, counted from the last renewal, in milliseconds of log time.
     pub ttl_ms: u64,
     /// The remaining time, in milliseconds. The leader uses its clock; another node uses the time of the last entry that it has
-    /// applied, so its answer may be too high, but never too low.
+    /// applied, so its value may be too high, but never too low.
     pub remaining_ms: u64,
     /// The principal who created it.
     pub principal: String,

@@ -37,7 +37,7 @@ pub struct ShapeUse {
     pub wanted: Vec<SortField>,
 }
 
-/// How often an index was used.
+/// How many times an index was used.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IndexUse {
     /// `service.collection`.
@@ -223,7 +223,7 @@ pub struct DocumentRetention {
     /// The field with the date from which the time counts: a text such as `2026-12-20` or `2026-12-20T17:25:20Z`, or a number
     /// of seconds or milliseconds since 1970. If empty, the time counts from the insertion of the document.
     pub field: String,
-    /// Whether documents are archived at the cluster's place for backups before they are deleted.
+    /// Whether documents are archived at the cluster's backup location before they are deleted.
     pub archive: bool,
 }
 

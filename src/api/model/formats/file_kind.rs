@@ -156,7 +156,7 @@ impl<'t> TopLevel<'t> {
         match syntax {
             Syntax::Json => {
                 let object = text.trim_start().trim_start_matches('[');
-                // The text may be malformed or cut off. The members before that place are enough.
+                // The text may be malformed or cut off. The members before that point are enough.
                 let _ = serde_json::Deserializer::from_str(object).deserialize_map(&mut top);
             }
             Syntax::Toml => {

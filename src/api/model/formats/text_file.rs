@@ -35,7 +35,7 @@ pub fn text(bytes: Vec<u8>) -> Result<String, String> {
 /// The beginning of a file as text, as far as it can be read. It is enough to [recognise](super::file_kind) the file.
 pub fn beginning(from: impl Read) -> String {
     let mut bytes = Vec::new();
-    // Whoever reads the whole file reports what is wrong with it.
+    // The reader of the whole file reports any errors.
     let _ = Utf8::new(from).take(BEGINNING_BYTES).read_to_end(&mut bytes);
     String::from_utf8_lossy(&bytes).into_owned()
 }

@@ -27,7 +27,7 @@ impl OutgoingMessage {
         self
     }
 
-    /// Sets the key against duplicates.
+    /// Sets the deduplication key.
     #[must_use]
     pub fn with_dedup_key(mut self, key: impl Into<String>) -> Self {
         self.dedup_key = key.into();
@@ -46,7 +46,7 @@ impl From<Message> for OutgoingMessage {
 pub struct SentMessage {
     /// The id of the message; of a duplicate, the id of the first.
     pub id: String,
-    /// Whether it was dropped, because its key against duplicates was used before.
+    /// Whether it was dropped, because its deduplication key was used before.
     pub duplicate: bool,
 }
 
@@ -74,7 +74,7 @@ pub struct ClaimedMessage {
     pub stored: Stored<Message>,
     /// The token of the claim.
     pub token: u64,
-    /// How often it was delivered, with this time.
+    /// How many times it was delivered, including this one.
     pub delivery_count: u32,
     /// How long the claim lasts, in milliseconds.
     pub claim_ms: u64,
@@ -110,9 +110,9 @@ pub struct Ack {
 /// How claimed messages are given back.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Nack {
-    /// They are not delivered for so long, in milliseconds.
+    /// They are not delivered for this long, in milliseconds.
     pub delay_ms: u64,
-    /// Whether they become dead letters at once.
+    /// Whether they become dead letters immediately.
     pub dead_letter: bool,
     /// Why. It is shown with those that become dead letters.
     pub reason: String,
@@ -123,7 +123,7 @@ pub struct Nack {
 pub struct DeadLetter {
     /// The message.
     pub stored: Stored<Message>,
-    /// How often it was delivered.
+    /// How many times it was delivered.
     pub delivery_count: u32,
     /// Why it was given up.
     pub reason: String,
@@ -132,7 +132,7 @@ pub struct DeadLetter {
 /// What a full mailbox does with another message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WhenFull {
-    /// It takes the message, and deletes the one that arrived first about a second later.
+    /// It accepts the message, and deletes the earliest arrival about a second later.
     #[default]
     DropOldest,
     /// It refuses the sender.
@@ -142,13 +142,13 @@ pub enum WhenFull {
 /// The settings of a mailbox.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MailboxSettings {
-    /// The mailbox is full with so many messages, dead letters included. `None`: never.
+    /// The mailbox is full at this many messages, dead letters included. `None`: never.
     pub max_messages: Option<u64>,
     /// What it does then.
     pub when_full: WhenFull,
-    /// Messages are deleted so long after their arrival, in milliseconds. `None`: never.
+    /// Messages are deleted this long after their arrival, in milliseconds. `None`: never.
     pub max_age_ms: Option<u64>,
-    /// A message becomes a dead letter after so many deliveries. `None`: never.
+    /// A message becomes a dead letter after this many deliveries. `None`: never.
     pub max_deliveries: Option<u32>,
     /// How long a claim lasts unless the consumer says otherwise, in milliseconds. `None`: 30 seconds.
     pub claim_ms: Option<u64>,

@@ -8,14 +8,14 @@ use crate::model::{
     topology::{Node, Route, Status},
 };
 
-/// The status of a node that carries no transit, and of a route that carries nothing.
+/// The status of a node that carries no transit traffic, or a route that carries none.
 pub const DRAINED: Status = Status::Stopping;
-/// What precedes the id of a node in the key of its presence in a graph.
+/// The prefix of the node id in the key of its presence in a graph.
 pub const PRESENCE_KEY_PREFIX: &str = "presence/";
-/// What precedes the id of a node in the key of its link reports in a graph.
+/// The prefix of the node id in the key of its link reports in a graph.
 pub const LINKS_KEY_PREFIX: &str = "links/";
 
-/// What precedes the id of a node in the fence of its presence.
+/// The prefix of the node id in the fence of its presence.
 const FENCE_PREFIX: &str = "presence:";
 /// The length of `node_` and a ULID.
 const NODE_ID_BYTES: usize = 31;
@@ -64,7 +64,7 @@ pub struct Link {
     pub up: bool,
     /// The latency in microseconds; `None` if it was not measured.
     pub latency_us: Option<u32>,
-    /// The share of packets that are lost, from 0 to 1.
+    /// The packet loss rate, from 0 to 1.
     pub loss: f64,
 }
 
@@ -79,13 +79,13 @@ impl Link {
         Self { up: false, ..Self::up() }
     }
 
-    /// Sets the measured latency. More than 71 minutes count as 71 minutes.
+    /// Sets the measured latency. It is capped at 71 minutes.
     #[must_use]
     pub fn latency(self, latency: Duration) -> Self {
         Self { latency_us: Some(u32::try_from(latency.as_micros()).unwrap_or(u32::MAX)), ..self }
     }
 
-    /// Sets the share of packets that are lost, from 0 to 1.
+    /// Sets the packet loss rate, from 0 to 1.
     #[must_use]
     pub fn loss(self, loss: f64) -> Self {
         Self { loss, ..self }
@@ -113,7 +113,7 @@ pub struct ApplyFailure {
     pub node_name: String,
     /// The revision.
     pub revision: u64,
-    /// Why it could not be applied, in the node's words.
+    /// Why it could not be applied, as the node reported.
     pub reason: String,
     /// When the node reported that, in milliseconds since 1970.
     pub reported_at_ms: u64,
@@ -191,7 +191,7 @@ pub struct Graph {
 
 impl Graph {
     /// Applies a change from a watch. Returns whether it concerned this graph: a watch also reports the routes of other meshes.
-    /// A route must come after its ends, as it does in a watch.
+    /// A route must come after its two nodes, as it does in a watch.
     pub fn apply(&mut self, GraphChange { key, item, .. }: GraphChange) -> bool {
         match item {
             Some(GraphItem::Node(node)) => drop(self.nodes.insert(key, node)),

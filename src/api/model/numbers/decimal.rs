@@ -80,7 +80,7 @@ impl Decimal {
             (_, true) => return Some(self.clone()),
             _ => (self.lowest_place().min(other.lowest_place()), self.exponent.max(other.exponent)),
         };
-        // The lowest place comes first. One more place takes the carry.
+        // Least significant digit first. An extra digit holds the carry.
         let places = usize::try_from(high - low).ok().filter(|places| *places <= MAX_DIGITS)? + 1;
         let mut sum = vec![0i8; places];
         for number in [self, other] {
@@ -115,7 +115,7 @@ impl Decimal {
         if places > MAX_DIGITS {
             return None;
         }
-        // The lowest place comes first.
+        // Least significant digit first.
         let mut product = vec![0u32; places];
         for (at, digit) in self.digits.iter().rev().enumerate() {
             for (place, other) in product.iter_mut().skip(at).zip(other.digits.iter().rev()) {
@@ -135,7 +135,7 @@ impl Decimal {
         (exponent.abs() < MAX_EXPONENT).then_some(Self { negative: self.negative != other.negative, exponent, digits })
     }
 
-    /// The quotient, rounded half away from zero to at most so many digits; `None` if the divisor is 0.
+    /// The quotient, rounded half away from zero to at most this many digits; `None` if the divisor is 0.
     pub fn divided_by(&self, divisor: u64, precision: usize) -> Option<Self> {
         let mut remainder = 0u128;
         let mut digits = Vec::new();

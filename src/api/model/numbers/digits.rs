@@ -72,7 +72,7 @@ pub fn is_changed(number: &str) -> bool {
     matches!(parse_lossless(number), Ok(None))
 }
 
-/// Parses a number; `None` if it would be written with another value or notation. Errors: it is no number, or out of range.
+/// Parses a number; `None` if it would be written with another value or notation. Errors: not a number, or out of range.
 pub fn parse_lossless(number: &str) -> serde_json::Result<Option<Number>> {
     let value: Number = number.parse()?;
     Ok((value.to_string() == number).then_some(value))

@@ -209,7 +209,7 @@ pub struct Pushed {
 pub struct Finding {
     /// The rule that found it, such as `no-owner`.
     pub rule: String,
-    /// The place, such as `schema.orders.total`.
+    /// The path, such as `schema.orders.total`.
     pub place: String,
     /// The problem, and how to solve it.
     pub message: String,
@@ -243,8 +243,8 @@ pub struct ContractVersion {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum ContractAction {
-    /// Changes the status, which must be one of the [next](ContractStatus::next) ones. Whoever submitted a contract for review
-    /// can also make it a draft again.
+    /// Changes the status, which must be one of the [next](ContractStatus::next) ones. The submitter of a contract under
+    /// review can also make it a draft again.
     SetStatus(ContractStatus),
     /// Submits a draft for review.
     Submit {

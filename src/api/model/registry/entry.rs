@@ -203,7 +203,7 @@ pub struct Issue {
     pub resolved_by: String,
     pub tags: Vec<String>,
     pub metadata: Map<String, Value>,
-    /// Set by whoever found the issue; by default the time of its creation.
+    /// Set by the issue's reporter; by default the time of its creation.
     pub detected_at_ms: u64,
     pub in_progress_at_ms: Option<u64>,
     pub resolved_at_ms: Option<u64>,

@@ -196,7 +196,7 @@ pub struct AuditFilter {
     pub outcome: Option<Outcome>,
 }
 
-/// A place where the trail is damaged or was changed.
+/// A position where the trail is damaged or was changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flaw {
     /// The record, such as `42.0`: the revision that wrote it, and its number among those of that revision.
@@ -214,7 +214,7 @@ pub struct AuditVerification {
     pub operations: u64,
     /// How many sealed operations have been deleted by retention.
     pub dropped: u64,
-    /// The places where the trail is damaged or was changed.
+    /// The positions where the trail is damaged or was changed.
     pub flaws: Vec<Flaw>,
     /// How many operations at the end of the trail are not sealed yet.
     pub unsealed: u64,
@@ -231,9 +231,9 @@ pub struct AuditVerification {
 /// Whether and when reads are recorded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reads {
-    /// Before they are answered.
+    /// Before the response is sent.
     Sync,
-    /// In batches, a moment later, by the node that answered them.
+    /// In batches, a moment later, by the node that served them.
     #[default]
     Batched,
     /// Not at all.

@@ -1,4 +1,4 @@
-//! How a caller was authenticated, and what it may do: the answer of `meshstore whoami`.
+//! How a caller was authenticated, and what it may do: the output of `meshstore whoami`.
 
 use std::collections::BTreeSet;
 
@@ -59,7 +59,7 @@ impl Identity {
 pub enum Method {
     /// The caller is anonymous.
     None,
-    /// A certificate of the cluster's authority.
+    /// A certificate of the cluster's CA.
     Certificate,
     /// An X.509-SVID.
     Spiffe,

@@ -24,9 +24,9 @@ const WILDCARD: &str = "*";
 /// The prefix that distinguishes a role from a rule in the text of a grant.
 const ROLE_PREFIX: &str = "role ";
 
-/// The namespace that holds etcd's keys. In the text of a rule it stands before a range of them.
+/// The namespace that holds etcd's keys. In the text of a rule it precedes a range of them.
 pub const ETCD_NAMESPACE: &str = "etcd";
-/// What stands before a range that may be changed, but not read.
+/// What precedes a range that may be changed, but not read.
 const ETCD_WRITE_ONLY: &str = "etcd-write-only";
 
 /// A resource type: a part of the store for which there are separate rules.

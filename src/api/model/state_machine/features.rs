@@ -44,7 +44,7 @@ pub const STORAGE: u32 = 3;
 pub const VALUE_INDEXES: u32 = 4;
 /// Leases, and locks on them.
 pub const LEASES: u32 = 5;
-/// Calls that are part of a transaction. An older program would ignore the transaction, and execute them directly.
+/// Calls that are part of a transaction. An older binary would ignore the transaction, and execute them directly.
 pub const TRANSACTIONS: u32 = 6;
 /// Collections of documents, their indexes and grants.
 pub const DOCUMENTS: u32 = 7;
@@ -84,7 +84,7 @@ pub const RESULTS: u32 = 22;
 pub const NULL_RENAMES: u32 = RESULTS;
 /// Deletions of any size without a reservation of memory for their keys, since every member spills them to disk.
 pub const BOUNDED_APPLY: u32 = 23;
-/// The highest level that this program supports.
+/// The highest level that this binary supports.
 pub const LEVEL: u32 = BOUNDED_APPLY;
 
 /// A short description of what a level introduced.
@@ -108,7 +108,7 @@ pub fn level_at(key: &Key) -> Option<u32> {
     bytes.as_ref().try_into().ok().map(u32::from_be_bytes)
 }
 
-/// Checks that this program supports a level that the cluster has reached. Errors: the program is too old.
+/// Checks that this binary supports a level that the cluster has reached. Errors: the binary is too old.
 pub fn check_known(reached: u32) -> Result<(), Fault> {
     if reached <= LEVEL {
         return Ok(());

@@ -36,9 +36,9 @@ pub const MESSAGE_CHUNKS: Keyspace = 0x1B;
 /// Retention rules and other settings of mailboxes, by receiver. The empty key holds those for receivers without their own.
 pub const RETENTION: Keyspace = 0x1C;
 
-/// The keys against duplicates that senders have used: `escaped receiver | escaped sender | key`. They expire.
+/// The deduplication keys that senders have used: `escaped receiver | escaped sender | key`. They expire.
 pub const DEDUP_KEYS: Keyspace = 0x1D;
-/// How far the messages that were stored without a queue entry have got one. `next`: the id at which to go on; `done` (empty).
+/// Progress of the backfill for messages stored without a queue entry. `next`: the id at which to resume; `done` (empty).
 pub const QUEUE_BACKFILL: Keyspace = 0x1E;
 
 /// Access control: `r` and a role's name; `g`, the grantee (escaped) and what was granted; `q` and the principal of a quota.
@@ -49,7 +49,7 @@ pub const SECURITY: Keyspace = 0x20;
 /// the marks by which timestamps from the future are aged. Key: `ages`.
 pub const STATE_CHECKS: Keyspace = 0x21;
 
-/// The highest scope number that was used. Key: `last`. Whoever creates a scope writes this record, so concurrent creations
+/// The highest scope number that was used. Key: `last`. Creating a scope writes this record, so concurrent creations
 /// conflict.
 pub const SCOPE_NUMBERS: Keyspace = 0x22;
 /// How far back the history of a scope reaches, and its limits, by the scope's prefix.
@@ -208,12 +208,12 @@ pub const UNIQUE_NODE_NAME: u32 = 3;
 /// Unique: routes by source and target: `escaped source id | target id`.
 pub const UNIQUE_ROUTE_ENDS: u32 = 4;
 
-/// A readable label for a keyspace: its name, or its number if this program does not know it.
+/// A readable label for a keyspace: its name, or its number if this binary does not know it.
 pub fn label(keyspace: Keyspace) -> String {
     name(keyspace).map_or_else(|| format!("{keyspace:#04x}"), str::to_owned)
 }
 
-/// The readable name of a keyspace that holds records; `None` if this program does not know it.
+/// The readable name of a keyspace that holds records; `None` if this binary does not know it.
 pub fn name(keyspace: Keyspace) -> Option<&'static str> {
     match keyspace {
         MESSAGES => Some("mesh_messages"),

@@ -52,7 +52,7 @@ pub struct Call {
     pub session: u64,
     /// The sequence number of the call, which is the same for all its attempts.
     pub sequence: u64,
-    /// All calls with lower sequence numbers have been answered, so their outcomes can be discarded.
+    /// All calls with lower sequence numbers have completed, so their outcomes can be discarded.
     pub answered_below: u64,
     /// A checksum of the request, by which a reused sequence number is detected; `None` if it is unknown. It is not part of
     /// this frozen struct's encoding, but stored after the proposals of the batch (`core/batch.rs`).
@@ -87,9 +87,9 @@ pub enum Action {
         /// Its id.
         session: u64,
     },
-    /// Records a layer's refusal as the outcome of a call, so that later attempts get the same answer.
+    /// Records a layer's refusal as the outcome of a call, so that later attempts get the same response.
     Refuse {
-        /// What the layer answered.
+        /// The layer's response.
         reason: String,
     },
     /// A no-op that advances log time, so that due records expire.

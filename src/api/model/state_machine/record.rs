@@ -76,7 +76,7 @@ impl Entry {
         Some(queue)
     }
 
-    /// The place of a queue entry among those that one transaction has written; `None` for an entry of another kind of index.
+    /// The position of a queue entry among those written by one transaction; `None` for an entry of another kind of index.
     pub fn ordinal(&self) -> Option<u32> {
         self.key.last_chunk().filter(|_| self.is_queued()).copied().map(u32::from_be_bytes)
     }

@@ -97,7 +97,7 @@ pub enum Compare {
         /// The entry.
         entry: Entry,
     },
-    /// Whether a queue has at most so many entries, in all [queue indexes](keyspace::QUEUE_INDEXES) together.
+    /// Whether a queue has at most this many entries, in all [queue indexes](keyspace::QUEUE_INDEXES) together.
     QueueLength {
         /// The name of the queue.
         queue: Bytes,
@@ -217,7 +217,7 @@ pub enum Operation {
         /// The maximum result.
         max: i64,
     },
-    /// Deletes a record, and the records that cascade from it. It is no error if it does not exist.
+    /// Deletes a record, and the records that cascade from it. It is not an error if it does not exist.
     Delete {
         /// The key.
         key: Key,
@@ -314,7 +314,7 @@ pub enum Operation {
         scope: ScopeId,
     },
     /// Like `Put`, for a record that expires at a given time, whenever the operation is applied. Layers use it only to rewrite
-    /// or move a record that exists and has no lease, so what counts new records or leases need not look at it.
+    /// or move a record that exists and has no lease, so code that counts new records or leases can skip it.
     PutUntil {
         /// The key.
         key: Key,
@@ -337,7 +337,7 @@ pub enum Operation {
     },
 }
 
-/// When a record was created and written, and how often.
+/// When a record was created and written, and how many times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     /// The revision that created it.
@@ -374,9 +374,9 @@ impl Operation {
 
     fn grows(&self) -> bool {
         match self {
-            // Consumers must be able to claim messages, or they could not make room.
+            // Consumers must be able to claim messages, or they could not free space.
             Self::Reindex { key, .. } if key.scope().keyspace == keyspace::MESSAGES => false,
-            // Compacting a history, or erasing, is a way to make room.
+            // Compacting a history, or erasing, frees space.
             Self::Put { key, .. }
                 if matches!(key.scope().keyspace, keyspace::HISTORIES | keyspace::ETCD | keyspace::ERASURE) =>
             {

@@ -1,7 +1,7 @@
 //! Decodes byte strings without copying them.
 //!
 //! Byte strings that are decoded [`within`] a shared buffer are slices of it. They keep the whole buffer in memory as long as
-//! they exist. So whoever keeps small parts for a long time must copy them.
+//! they exist. So code that keeps small parts for a long time must copy them.
 
 use std::{cell::RefCell, fmt};
 

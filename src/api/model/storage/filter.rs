@@ -42,18 +42,18 @@ pub struct Comparison {
     pub operand: String,
 }
 
-/// Marks the field of a condition that compares like MongoDB. A backend that does not know it refuses it, as any other `$` name.
+/// Marks the field of a condition that compares like MongoDB. A backend that does not know it refuses it, like any other `$` name.
 const LIKE_MONGODB: &str = "$mongodb.";
 
 impl Comparison {
-    /// The condition as MongoDB means it: a missing field equals null, `Ne` and `Nin` negate `Eq` and `In`, paths lead through lists,
+    /// The condition with MongoDB semantics: a missing field equals null, `Ne` and `Nin` negate `Eq` and `In`, paths traverse lists,
     /// and a list matches if one of its elements does. Its field begins with `$mongodb.`.
     #[must_use]
     pub fn like_mongodb(self) -> Self {
         Self { field: format!("{LIKE_MONGODB}{}", self.field), ..self }
     }
 
-    /// The field without its mark, if the condition compares [like MongoDB](Self::like_mongodb).
+    /// The field without its prefix, if the condition compares [like MongoDB](Self::like_mongodb).
     pub fn mongodb_field(&self) -> Option<&str> {
         self.field.strip_prefix(LIKE_MONGODB)
     }
@@ -189,7 +189,7 @@ impl Filter {
         matches!(self, Self::All(all) if all.is_empty())
     }
 
-    /// Checks the limits for nesting and for the number of conditions. Errors: `InvalidArgument`, which names the place.
+    /// Checks the limits for nesting and for the number of conditions. Errors: `InvalidArgument`, which names the path.
     pub fn check(&self) -> Result<()> {
         self.count(1).map(drop)
     }
@@ -216,8 +216,7 @@ impl Filter {
         }
     }
 
-    /// Parses the JSON form. An empty text is a filter that matches every value. Errors: `InvalidArgument`, which names the
-    /// place.
+    /// Parses the JSON form. An empty text is a filter that matches every value. Errors: `InvalidArgument`, which names the path.
     pub fn parse(text: &str) -> Result<Self> {
         if text.len() > limits::FILTER_BYTES {
             let rule = format!("must be at most {} bytes long, is {}", limits::FILTER_BYTES, text.len());

@@ -111,7 +111,7 @@ pub struct Set {
 pub struct Expiring<W> {
     /// The write.
     pub write: W,
-    /// The value is deleted so long after the write, at most ten years. `None`: it stays.
+    /// The value is deleted this long after the write, at most ten years. `None`: it stays.
     pub ttl: Option<Duration>,
 }
 
@@ -127,7 +127,7 @@ impl<W> Expiring<W> {
 pub struct Saved {
     /// The revision of the write.
     pub revision: u64,
-    /// The new version of the value; 0 if the write was repeated, and the answer of the first attempt is no longer known.
+    /// The new version of the value; 0 if the write was retried, and the result of the first attempt is no longer known.
     pub version: u64,
 }
 
@@ -230,7 +230,7 @@ pub struct Namespace {
 /// The status of the storage contract.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StorageStatus {
-    /// Whether the node that answers knows a leader.
+    /// Whether the serving node knows a leader.
     pub healthy: bool,
     /// The number of values in all namespaces.
     pub entries: u64,

@@ -51,7 +51,7 @@ impl From<Chunk> for v1::ReadLargeMessageResponse {
     }
 }
 
-/// The first frame of an answer, which holds the message. Errors: `Unexpected` for any other frame.
+/// The first frame of a response, which holds the message. Errors: `Unexpected` for any other frame.
 pub fn first_frame(frame: v1::ReadLargeMessageResponse) -> Result<(v1::ReadHeader, Stored<Message>)> {
     match frame.frame {
         Some(v1::read_large_message_response::Frame::Message(response)) => {
@@ -61,7 +61,7 @@ pub fn first_frame(frame: v1::ReadLargeMessageResponse) -> Result<(v1::ReadHeade
     }
 }
 
-/// A later frame of an answer, which holds a chunk. Errors: `Unexpected` for any other frame.
+/// A later frame of a response, which holds a chunk. Errors: `Unexpected` for any other frame.
 pub fn next_chunk(frame: v1::ReadLargeMessageResponse) -> Result<Chunk> {
     match frame.frame {
         Some(v1::read_large_message_response::Frame::Chunk(chunk)) => Ok(chunk.into()),

@@ -107,7 +107,7 @@ impl From<Option<v1::ReadOptions>> for ReadMode {
     }
 }
 
-/// The header of an answer to a read.
+/// The header of a response to a read.
 pub fn read_header(stamp: ReadStamp, node_id: u64) -> v1::ReadHeader {
     v1::ReadHeader { revision: stamp.revision, age_ms: stamp.age_ms, node_id, ended_early: false }
 }

@@ -18,7 +18,7 @@ pub fn parsed<T: FromStr<Err = String>>(field: &str, text: &str) -> Result<T> {
     text.parse().map_err(|rule: String| Error::invalid(field, text, rule))
 }
 
-/// Parses a rule or grant in an answer.
+/// Parses a rule or grant in a response.
 fn parse_in_response<T: FromStr<Err = String>>(text: &str) -> Result<T> {
     text.parse().map_err(|rule: String| Error::Unexpected(format!("the node returned {text:?}, which {rule}")))
 }

@@ -33,7 +33,7 @@ impl From<Filter> for v1::Filter {
     }
 }
 
-/// Converts a filter from a request; without one, everything matches. Errors: `InvalidArgument`, which names the place. The
+/// Converts a filter from a request; without one, everything matches. Errors: `InvalidArgument`, which names the path. The
 /// decoder has limited the depth of nesting already.
 pub fn filter(wire: Option<v1::Filter>) -> Result<Filter> {
     wire.map_or_else(|| Ok(Filter::default()), |wire| decode_filter(wire, "filter"))

@@ -32,7 +32,7 @@ pub(super) async fn create(
 ) -> Result<(), Failure> {
     let environment = Environment::real();
     let recipients = Recipients::parse(recipients)?;
-    // It is sent only once the destination is known to be usable.
+    // Sent only once the destination is known to be usable.
     let request = async {
         let cluster = session.reader()?.cluster();
         let has_chosen = unencrypted || !recipients.names().is_empty();

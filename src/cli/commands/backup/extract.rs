@@ -148,7 +148,7 @@ impl Extract {
     }
 }
 
-/// The `ownerField` of collections whose documents belong to whoever inserted them.
+/// The `ownerField` of collections whose documents belong to their creator.
 const OWNER: &str = "_owner";
 /// The prefix of the names of persons.
 const PERSON: &str = "person/";

@@ -55,7 +55,7 @@ pub(crate) enum Command {
         /// Encrypt the backup for this public key (from `age-keygen`). May be repeated
         #[arg(long, value_name = "KEY")]
         recipient: Vec<String>,
-        /// Make the backup in plain text, although the node encrypts its data
+        /// Write an unencrypted backup even if the node encrypts its data
         #[arg(long, conflicts_with = "recipient")]
         unencrypted: bool,
     },

@@ -1,4 +1,4 @@
-//! The backup that a command reads: in a file, in a place, or from a pipe.
+//! The backup that a command reads: from a file, a backup location or a pipe.
 
 use std::{
     fs::{

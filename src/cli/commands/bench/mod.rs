@@ -1,8 +1,8 @@
 //! `meshstore bench`: a closed-loop benchmark of the throughput and latency of a running cluster.
 //!
-//! Each of N clients has one call in flight at any time and begins the next when it has the answer. What is
-//! reported is what a caller sees: retries count into the latency of their call, failed calls are counted
-//! apart. A warm-up before each measurement is thrown away.
+//! Each of N clients has one call in flight at any time and begins the next when it has the response. What is
+//! reported is what a caller sees: retries count toward the latency of their call, failed calls are counted
+//! separately. A warm-up before each measurement is discarded.
 
 mod fill;
 
@@ -91,7 +91,7 @@ struct Run {
     /// Connections to each node, shared by the clients
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=64))]
     connections: u32,
-    /// Seed of the random numbers
+    /// Random seed
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
     /// Leave the keys in the shared state, so that the next run need not write them again
@@ -167,8 +167,8 @@ impl Run {
     }
 
     async fn clean_up(&self, session: &Session, clients: &[Client]) -> Result<(), Failure> {
-        // The sessions end first: writes that were interrupted and are still on their way are then refused, instead of landing
-        // after the deletion. A session that cannot be closed expires by itself.
+        // The sessions end first: writes that were interrupted and are still in flight are then refused, instead of landing
+        // after the deletion. A session that cannot be closed expires on its own.
         join_all(clients.iter().map(Client::close_session)).await;
         if self.keep {
             return Ok(());

@@ -41,7 +41,7 @@ pub(super) struct Declare {
     /// JSON object that describes the fields for human readers; it is not enforced
     #[arg(long, value_name = "JSON", default_value = "", hide_default_value = true)]
     schema_hint: String,
-    /// Schema that documents written from now on must fit, in YAML or JSON, or @FILE; {} removes it
+    /// Schema that documents written from now on must match, in YAML or JSON, or @FILE; {} removes it
     #[arg(long, value_name = "SCHEMA")]
     schema: Option<String>,
     /// Index to create, see below. May be repeated

@@ -56,7 +56,7 @@ enum Command {
         #[command(flatten)]
         paging: Paging,
     },
-    /// Find documents that do not fit the collection's schema
+    /// Find documents that do not match the collection's schema
     #[command(after_help = "\
             A new schema applies only to later writes, so older documents may not fit it. Exits with 5 if some do \
             not.\n\n\

@@ -50,7 +50,7 @@ impl Check {
             setup.node_args.node.map_or_else(|| cluster.nodes.iter().map(|node| node.id).collect(), |id| vec![id]);
         for id in &ids {
             let mut flags = Flags { node: Some(*id), ..setup.flags() };
-            // A missing data directory is no error here: `serve --data` may supply it.
+            // A missing data directory is not an error here: `serve --data` may supply it.
             flags.data_dir.get_or_insert_with(|| "data".into());
             let settings = setup.load_settings(flags)?;
             let config = &settings.config;

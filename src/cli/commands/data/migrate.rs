@@ -158,7 +158,7 @@ pub(super) async fn down(session: &Session, service: &str, to: Option<u64>, dry_
         }
         let risks = match serde_json::from_str(&text) {
             Ok(MigrationFile { down: Down::Changes(changes), .. }) => forecast.risks(&changes, None),
-            // The cluster refuses an irreversible migration, and may know changes that this program does not.
+            // The cluster refuses an irreversible migration, and may know changes that this binary does not.
             _ => vec![],
         };
         let losses = losses::report(session, &broker, &format!("undoing migration {version}"), risks).await;

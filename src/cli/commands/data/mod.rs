@@ -81,7 +81,7 @@ enum Command {
         /// Manifest of the service; the migration changes the collections to match it
         #[arg(long, value_name = "FILE", group = "source")]
         manifest: Option<PathBuf>,
-        /// TypeScript file or directory that exports the tables to match; is run with Node.js. May be repeated
+        /// TypeScript file or directory that exports the tables to match; run with Node.js. May be repeated
         #[arg(long, value_name = "PATH", group = "source")]
         tables: Vec<PathBuf>,
         /// Field that is renamed, with its new name; COLLECTION=NAME renames a collection. May be repeated
@@ -138,7 +138,7 @@ enum Command {
     Resume,
     /// Cancel the running migration; all documents stay as they were
     Cancel,
-    /// Check that all migrations are applied, all indexes are built, and all documents fit their schemas
+    /// Check that all migrations are applied, all indexes are built, and all documents match their schemas
     #[command(after_help = "\
             Exits with 5 if a check fails.\n\n\
             Examples:\n  \
@@ -154,7 +154,7 @@ enum Command {
         #[arg(long, value_name = "PATH")]
         tables: Vec<PathBuf>,
     },
-    /// Find documents that do not fit the schemas of their collections
+    /// Find documents that do not match the schemas of their collections
     #[command(after_help = "\
             Exits with 5 if there are any.\n\n\
             Example:\n  \

@@ -58,7 +58,7 @@ pub(crate) struct Set {
     /// Write documents to the backup location that cluster.toml names before they are deleted
     #[arg(long)]
     archive: bool,
-    /// Stop archiving. Without either flag it stays as it is
+    /// Stop archiving. Without either flag the setting stays
     #[arg(long, conflicts_with = "archive")]
     no_archive: bool,
 }

@@ -48,7 +48,7 @@ pub(super) struct Check {
         value_parser = PossibleValuesParser::new(workloads::all().iter().map(|workload| workload.name()))
     )]
     workload: Vec<String>,
-    /// How long faults happen, from 1s to 30m
+    /// How long to inject faults, from 1s to 30m
     #[arg(long, value_name = "TIME", default_value = "35s", value_parser = duration)]
     duration: Duration,
     #[command(flatten)]

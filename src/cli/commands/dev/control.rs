@@ -15,7 +15,7 @@ pub(super) enum Command {
     /// Show the nodes, their faults, and the address of the console
     #[command(after_help = "Example:\n  meshstore dev status --json")]
     Status,
-    /// Print the variables by which programs find the cluster
+    /// Print the variables that point clients at the cluster
     #[command(after_help = "Example:\n  eval \"$(meshstore dev env)\"")]
     Env,
     /// Wait for a leader that has a majority, and print its id
@@ -29,7 +29,7 @@ pub(super) enum Command {
         meshstore dev partition clients leader\n  meshstore dev partition ring"
     )]
     Partition {
-        /// Ids, leader, follower, followers, all or clients, with commas between them. Or one shape: halves, bridge or ring
+        /// Ids, leader, follower, followers, all or clients, separated by commas. Or one shape: halves, bridge or ring
         #[arg(value_name = "GROUP", required = true)]
         groups: Vec<String>,
         /// Cut only what the first group sends
@@ -42,13 +42,13 @@ pub(super) enum Command {
     /// Freeze nodes with SIGSTOP; their connections stay open
     #[command(after_help = "Example:\n  meshstore dev pause 1,2")]
     Pause(Nodes),
-    /// Let paused nodes go on
+    /// Resume paused nodes
     #[command(after_help = "Example:\n  meshstore dev resume 1")]
     Resume(AllByDefault),
-    /// Start nodes again, one by one; those that run get SIGTERM first
+    /// Restart nodes one by one; running nodes get SIGTERM first
     #[command(after_help = "Example:\n  meshstore dev restart all")]
     Restart(Nodes),
-    /// Delay all that nodes send and receive
+    /// Delay all traffic to and from nodes
     #[command(
         after_help = "A delay near the election timeout (300ms) works like a partition.\n\nExample:\n  meshstore dev delay all 50ms"
     )]
@@ -58,11 +58,11 @@ pub(super) enum Command {
     Throttle {
         #[command(flatten)]
         parties: Parties,
-        /// Of each link in each direction, such as 500kbit or 4mbit; 0 ends this fault
+        /// Rate per link and direction, such as 500kbit or 4mbit; 0 ends this fault
         #[arg(value_name = "RATE", value_parser = bits_per_second)]
         bits_per_second: u64,
     },
-    /// Lose large packets between nodes and their peers, or of the clients
+    /// Drop large packets between nodes and their peers, or of the clients
     #[command(
         after_help = "As in an MTU black hole, heartbeats pass, and a connection stalls at its first large packet.\n\n\
         Example:\n  meshstore dev drop-packets leader --larger-than 1200"
@@ -79,11 +79,11 @@ pub(super) enum Command {
     Skew {
         #[command(flatten)]
         nodes: Nodes,
-        /// How far, such as 1h or -30s
+        /// Offset, such as 1h or -30s
         #[arg(value_name = "TIME", value_parser = offset_ms, allow_hyphen_values = true)]
         ms: i64,
     },
-    /// Make each sync of nodes take longer
+    /// Slow down every fsync on nodes
     #[command(after_help = "Example:\n  meshstore dev slow-disk followers 300ms")]
     SlowDisk(Delayed),
     /// Make every write and sync of nodes block
@@ -94,11 +94,11 @@ pub(super) enum Command {
     ShrinkDisk {
         #[command(flatten)]
         nodes: Nodes,
-        /// Space that is free now, besides the reserve
+        /// Initial free space, excluding the reserve
         #[arg(long, value_name = "N", default_value_t = 64)]
         free_mib: u64,
     },
-    /// Make nodes find their disk full
+    /// Simulate a full disk on nodes
     #[command(
         after_help = "Without a majority that has free space, writes are refused; reads and deletes go on. No real disk is \
         filled.\n\nExample:\n  meshstore dev fill-disk"
@@ -116,10 +116,10 @@ pub(super) enum Command {
         #[arg(long, value_name = "N", default_value_t = 100)]
         percent: u8,
     },
-    /// Inject and heal faults by a schedule, until `heal`
+    /// Inject and heal faults on a schedule, until `heal`
     #[command(after_help = "Example:\n  meshstore dev chaos --seed 7 --faults kill,partition")]
     Chaos(ScheduleArgs),
-    /// End all faults, start what is down, and wait until all is ready
+    /// End all faults, start stopped nodes, and wait until all are ready
     #[command(after_help = "Example:\n  meshstore dev heal")]
     Heal,
     /// Start one more node, and wait until it is a voter
@@ -128,7 +128,7 @@ pub(super) enum Command {
         /// Its id, up to 99 [default: the next one]
         id: Option<u64>,
     },
-    /// Remove a node from the cluster for good
+    /// Remove a node from the cluster permanently
     #[command(after_help = "Example:\n  meshstore dev remove leader")]
     Remove {
         /// An id, leader or follower
@@ -137,35 +137,35 @@ pub(super) enum Command {
     /// Show the faults and elections so far
     #[command(after_help = "Example:\n  meshstore dev timeline")]
     Timeline,
-    /// Stop the cluster, and wait for its end
+    /// Stop the cluster, and wait until it exits
     #[command(after_help = "Example:\n  meshstore dev stop")]
     Stop,
 }
 
 #[derive(Args, Debug)]
 pub(super) struct Nodes {
-    /// Ids, leader, follower, followers or all, with commas between them
+    /// Ids, leader, follower, followers or all, separated by commas
     nodes: String,
 }
 
 #[derive(Args, Debug)]
 pub(super) struct Parties {
-    /// Ids, leader, follower, followers, all or clients, with commas between them
+    /// Ids, leader, follower, followers, all or clients, separated by commas
     nodes: String,
 }
 
 #[derive(Args, Debug)]
 pub(super) struct AllByDefault {
-    /// Ids, leader, follower, followers or all, with commas between them
+    /// Ids, leader, follower, followers or all, separated by commas
     #[arg(default_value = "all")]
     nodes: String,
 }
 
 #[derive(Args, Debug)]
 pub(super) struct Delayed {
-    /// Ids, leader, follower, followers or all, with commas between them
+    /// Ids, leader, follower, followers or all, separated by commas
     nodes: String,
-    /// By how much, up to 1h; 0 ends this fault
+    /// Delay, up to 1h; 0 ends this fault
     #[arg(value_name = "TIME", default_value = "100ms", value_parser = |text: &str| duration(text).map(millis))]
     ms: u64,
 }

@@ -30,7 +30,7 @@ use crate::{
 pub(crate) struct Dev {
     #[command(flatten)]
     start: start::Start,
-    /// Directory of the running cluster that a command is for [default: MESHSTORE_DEV_CLUSTER, or the only one that runs]
+    /// Directory of the running cluster to control [default: MESHSTORE_DEV_CLUSTER, or the only one that runs]
     #[arg(long, global = true, value_name = "DIR")]
     cluster: Option<PathBuf>,
     #[command(subcommand)]
@@ -48,13 +48,13 @@ enum Command {
 /// The choice of a schedule of faults.
 #[derive(Args, Debug, Default, PartialEq)]
 struct ScheduleArgs {
-    /// Seed of the schedule of faults; the same one gives the same schedule [default: random]
+    /// Seed of the fault schedule; the same seed gives the same schedule [default: random]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Faults of the schedule. Without --outage, the last four come up only if you name them [default: all]
+    /// Faults to schedule. Without --outage, the last four occur only if you name them [default: all]
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = Fault::NAMES)]
     faults: Vec<String>,
-    /// Let each fault last this long, from 1s to 1h, to outlast leases and sessions. Without it, each lasts 1s to 2s
+    /// Duration of each fault, from 1s to 1h, to outlast leases and sessions. Without it, each lasts 1s to 2s
     #[arg(long, value_name = "TIME", value_parser = duration)]
     outage: Option<Duration>,
 }
@@ -77,10 +77,10 @@ struct NodesArgs {
     /// Number of nodes, up to 9 [default: 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=i64::from(meshstore_dev::MAX_NODES)))]
     nodes: Option<u8>,
-    /// A setting of cluster.toml, such as raft.lease_reads=true; repeat it for more
+    /// A setting of cluster.toml, such as raft.lease_reads=true; may be repeated
     #[arg(long, value_name = "NAME=VALUE")]
     set: Vec<String>,
-    /// The meshstore command that the nodes run [default: this one]
+    /// The meshstore binary that the nodes run [default: this one]
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
 }

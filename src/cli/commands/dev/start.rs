@@ -30,7 +30,7 @@ use crate::{
     signals::{self, Signals},
 };
 
-/// A larger file is no mesh and no manifest.
+/// A larger file is not a mesh or manifest.
 const MAX_TEXT_BYTES: usize = 64 << 20;
 /// How long a program has to end after `meshstore dev stop`.
 const GRACE: Duration = Duration::from_secs(10);
@@ -45,13 +45,13 @@ pub(super) struct Start {
     /// Create certificates and an administrator's token, and require them
     #[arg(long)]
     tls: bool,
-    /// Apply a mesh file or a manifest, or start from a backup; repeat it for more
+    /// Apply a mesh file or a manifest, or start from a backup; may be repeated
     #[arg(long, value_name = "PATH")]
     load: Vec<PathBuf>,
     /// Run the nodes of this cluster.toml, with its addresses and settings, but not its data directories
     #[arg(long, value_name = "PATH", conflicts_with_all = ["nodes", "set", "tls"])]
     config: Option<PathBuf>,
-    /// Inject and heal faults by a schedule
+    /// Inject and heal faults on a schedule
     #[arg(long)]
     chaos: bool,
     #[command(flatten)]
@@ -144,7 +144,7 @@ fn add_load(options: &mut Options, path: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Runs this command line again in the background, and waits for its first answer.
+/// Runs this command line again in the background, and waits for its first result.
 fn detach(out: &Output) -> Result<(), Failure> {
     let mut command = Command::new(env::current_exe()?);
     command.args(env::args_os().skip(1).filter(|argument| argument != "--")).arg("--detached");
@@ -168,7 +168,7 @@ pub(super) async fn print_events(out: &Output, cluster: &Cluster) {
     }
 }
 
-/// Standard output is the program's alone.
+/// Standard output is left to the child.
 async fn run_program(
     out: &Output,
     cluster: &Cluster,

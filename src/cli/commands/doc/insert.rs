@@ -30,7 +30,7 @@ pub(super) struct Insert {
     /// Objects, or @FILE with JSON, CSV or TSV. Each may have its ID as `_id`; otherwise one is generated
     #[arg(required = true, value_name = "DOCUMENT")]
     documents: Vec<String>,
-    /// Insert any number of documents, in parts; for files with one document per line
+    /// Insert any number of documents, in batches; for files with one document per line
     #[arg(long)]
     lines: bool,
     /// Insert as many as possible, and report why the others were refused; exits with 5 if there are any

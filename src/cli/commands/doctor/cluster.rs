@@ -1,4 +1,4 @@
-//! Examines a running cluster: asks each member, and compares the answers.
+//! Examines a running cluster: asks each member, and compares the responses.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,7 +32,7 @@ use crate::{
     session::Session,
 };
 
-/// A node that has answered.
+/// A node that has responded.
 struct NodeReport {
     status: Status,
     answer: ExamineResponse,
@@ -60,7 +60,7 @@ impl NodeReport {
 /// The status of each address that was asked, or why it gave none.
 type Answers = [(String, meshstore_api::Result<Status>)];
 
-/// Errors: `Unavailable` if no node answers; the caller is not known or not allowed.
+/// Errors: `Unavailable` if no node responds; the caller is unknown or unauthorized.
 pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> {
     let client = &session.reader()?;
     let answers = latest_status_of_all(&client.cluster(), false).await;
@@ -128,7 +128,7 @@ async fn examine_node(client: &Client, address: &str, status: &Status) -> meshst
     Ok(NodeReport { status: status.clone(), answer, sent_ms, received_ms: RealClock.wall_ms() })
 }
 
-/// An erasure goes on by itself, so nobody may notice that something holds it up.
+/// An erasure runs in the background, so nobody may notice that it is stalled.
 async fn unfinished_erasure(client: &Client) -> Option<Finding> {
     let seen = match client.cluster().erasure().await {
         Ok(erasure) if erasure.stage.is_empty() => return None,
@@ -289,7 +289,7 @@ fn reconnections(nodes: &[NodeReport]) -> Vec<Finding> {
     failing.collect()
 }
 
-/// The certificates, authorities and tokens of the nodes, and of the doctor as their client.
+/// The certificates, CAs and tokens of the nodes, and of the doctor as their client.
 fn credentials(nodes: &[NodeReport], client: Option<TlsEndpoint>) -> Vec<Finding> {
     let end = |node: &NodeReport| TlsEndpoint {
         name: node.name(),

@@ -1,4 +1,4 @@
-//! Judges encryption at rest: whether all files are under the current key, and whether a node would get its keys at a start.
+//! Checks encryption at rest: whether all files are under the current key, and whether a node would get its keys at a start.
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 

@@ -1,6 +1,6 @@
 //! `meshstore doctor`: diagnoses a running cluster, or a machine before its node starts (preflight checks), and says what to change.
 //!
-//! `cluster.rs` and `machine.rs` measure. `rules.rs` has the thresholds that both use, `tls.rs` judges certificates and tokens, and
+//! `cluster.rs` and `machine.rs` measure. `rules.rs` has the thresholds that both use, `tls.rs` checks certificates and tokens, and
 //! `quorum.rs` the members that are down. The worst finding comes first, and advice is given only if it can work now. Nothing is
 //! changed.
 
@@ -34,7 +34,7 @@ pub(crate) struct Doctor {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Check this machine before its node starts: ports, disk, limits, certificates, and the way to the other nodes
+    /// Check this machine before its node starts: ports, disk, limits, certificates, and connectivity to other nodes
     #[command(
         after_help = "The options mean the same as for `meshstore serve`. The command writes a temporary file of 200 KiB, to time the disk.\n\nExamples:\n  meshstore doctor machine\n  meshstore doctor machine --config cluster.toml --node 2 --data /var/lib/meshstore"
     )]
@@ -67,7 +67,7 @@ struct Finding {
     topic: &'static str,
     level: Level,
     seen: String,
-    /// Empty if all is well.
+    /// Empty if healthy.
     advice: String,
     /// Whether the advice restarts nodes or asks all members. While a voter is down, that fails or costs the quorum.
     needs_all_voters: bool,

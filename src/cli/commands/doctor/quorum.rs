@@ -10,7 +10,7 @@ use super::{Finding, Level, rules};
 /// Which members run, as far as the doctor can tell.
 pub(super) struct Quorum {
     pub(super) voters: BTreeSet<u64>,
-    /// The members that answer the doctor, or another node.
+    /// The members that respond to the doctor or another node.
     pub(super) running: BTreeSet<u64>,
     /// Whether a node is ready, which it is only with a leader that a majority follows.
     pub(super) has_ready_node: bool,
@@ -62,7 +62,7 @@ impl Quorum {
             .problem(format!("bring back node {down} before you stop another"))
     }
 
-    /// The finding for a member that does not answer the doctor, with the error of that call.
+    /// The finding for a member that does not respond to the doctor, with the error of that call.
     pub(super) fn unreachable_member(&self, member: &Member, error: Option<&Error>) -> Finding {
         let Member { node_id, client_address, .. } = member;
         let why = error.map(|error| format!(": {}", reason(error))).unwrap_or_default();

@@ -8,7 +8,7 @@ use super::{Finding, Level};
 const DAY_MS: u64 = 86_400_000;
 /// Each write waits for an fsync on a quorum, so a median above this makes every write slow.
 const SYNC_SLOW: Duration = Duration::from_millis(10);
-/// A sync above this delays answers to the leader by a heartbeat.
+/// A sync above this delays responses to the leader by a heartbeat.
 const SYNC_STALLS: Duration = Duration::from_millis(100);
 /// With fewer open files, a listener accepts fewer than 4,096 connections.
 const MIN_OPEN_FILES: u64 = 16_384;
@@ -72,7 +72,7 @@ pub(super) fn open_files(subject: &str, limit: Option<u64>) -> Finding {
     }
 }
 
-/// Judges two clocks that differ by at least this much.
+/// Checks two clocks that differ by at least this much.
 pub(super) fn clocks(finding: String, skew: Duration) -> Finding {
     let advice = "run NTP (chrony, systemd-timesyncd) on every machine: times of records, retention, tokens and certificates use the clock";
     match skew {

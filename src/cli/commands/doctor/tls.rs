@@ -1,4 +1,4 @@
-//! Judges what a connection with TLS depends on: the certificates of both ends, their authorities, host names, tokens and
+//! Checks what a TLS connection depends on: the certificates of both ends, their CAs, host names, tokens and
 //! their issuers.
 
 use std::{
@@ -62,7 +62,7 @@ impl TlsEndpoint {
             return Some(automatic_renewal(&self.name, expires_at_ms, renew_by_ms, now_ms));
         }
         let last_authority_ms = self.authorities().filter_map(|authority| authority.expires_at_ms).max();
-        // No certificate is issued for longer than its authority lasts.
+        // No certificate is issued for longer than its CA lasts.
         let advice = if last_authority_ms.is_some_and(|last_ms| last_ms <= expires_at_ms) {
             "it ends with its authority, so renewing it does not help: replace the CA first"
         } else {
@@ -96,7 +96,7 @@ fn read_pem(flag: &str, path: &Path) -> Result<Vec<u8>, Failure> {
     Ok(text.into_bytes())
 }
 
-/// Judges a certificate that an agent renews, and that may live for only an hour.
+/// Checks a certificate that an agent renews, and that may live for only an hour.
 fn automatic_renewal(subject: &str, expires_at_ms: u64, renew_by_ms: u64, now_ms: u64) -> Finding {
     let finding =
         Finding::ok("certificates", format!("{subject}: {}", rules::expiry(expires_at_ms.saturating_sub(now_ms))));
@@ -106,7 +106,7 @@ fn automatic_renewal(subject: &str, expires_at_ms: u64, renew_by_ms: u64, now_ms
     }
 }
 
-/// The findings about the certificates of these ends, and about their authorities.
+/// The findings about the certificates of these ends, and about their CAs.
 pub(super) fn certificates(ends: &[&TlsEndpoint], now_ms: u64) -> Vec<Finding> {
     let mut users = BTreeMap::<_, Vec<&str>>::new();
     for end in ends {

@@ -17,12 +17,12 @@ use crate::{
     session::Session,
 };
 
-/// How often progress is asked for. Nodes offer no stream of it.
+/// How often progress is polled. Nodes do not stream it.
 const POLL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Create a master key, and put it before the others in a key file
+    /// Create a master key, and put it first in a key file
     #[command(
         after_help = "Keep a copy of the file elsewhere: without its keys, nobody can read the data.\n\nExamples:\n  \
                             meshstore encryption new-key /etc/meshstore/keys\n  \
@@ -32,7 +32,7 @@ pub(crate) enum Command {
         /// Key file, which is created if it does not exist; - for standard output
         file: PathBuf,
     },
-    /// Have each node read its keys again, and rewrite what is under an old key or under none
+    /// Make each node reload its keys, and rewrite data that is unencrypted or uses an old key
     #[command(after_help = "The nodes do this one after the other, and serve meanwhile. If \
                             the command is interrupted, run it again. Once it has succeeded, these nodes need only the key that it \
                             names. It exits with 5 if the new key has not reached a node.\n\nExamples:\n  \
@@ -41,8 +41,8 @@ pub(crate) enum Command {
         /// Only this node [default: all members]
         #[arg(long, value_name = "ID")]
         node: Option<u64>,
-        /// Id of the new key, as `new-key` has printed it: fail if a node has another first key. Repeat it if the nodes have
-        /// keys of their own
+        /// Id of the new key, as printed by `new-key`: fail if a node has a different first key. Repeat it if the nodes have
+        /// their own keys
         #[arg(long, value_name = "ID", value_parser = key_id)]
         key_id: Vec<String>,
     },
@@ -99,7 +99,7 @@ async fn rotate(session: &Session, only: Option<u64>, new_keys: &[String]) -> Re
     let answers = client.cluster().status_of_all(false).await;
     let mut rotated = Vec::new();
     for member in members {
-        // The address at which it has answered may be the only one that leads there from here.
+        // The address at which it responded may be the only one reachable from here.
         let answered =
             answers.iter().find(|(_, status)| status.as_ref().is_ok_and(|status| status.node_id == member.node_id));
         let node = client.clone().pin(answered.map_or(&member.client_address, |(address, _)| address))?;
@@ -140,7 +140,7 @@ fn refused(reason: String) -> Failure {
     Error::Refused(reason).into()
 }
 
-/// Asks a node to rotate until it answers that nothing is left, since it may restart meanwhile.
+/// Asks a node to rotate until it reports that nothing is left, since it may restart meanwhile.
 async fn rotate_node(
     session: &Session,
     node: &Client,

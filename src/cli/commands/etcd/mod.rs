@@ -49,7 +49,7 @@ pub(crate) struct CopyArgs {
     /// Addresses of the etcd cluster
     #[arg(value_name = "ETCD", required = true, value_delimiter = ',')]
     etcd: Vec<String>,
-    /// Only keys that begin so
+    /// Only keys with this prefix
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,
     /// Delete the keys that only the target has
@@ -64,7 +64,7 @@ pub(crate) struct CopyArgs {
     /// Private key of that certificate
     #[arg(long, value_name = "FILE", requires = "etcd_cert")]
     etcd_key: Option<PathBuf>,
-    /// User at etcd; set ETCDCTL_PASSWORD to the password
+    /// etcd user name; set ETCDCTL_PASSWORD to the password
     #[arg(long, value_name = "NAME")]
     etcd_user: Option<String>,
 }

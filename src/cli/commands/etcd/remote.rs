@@ -19,7 +19,7 @@ use tonic_prost::ProstCodec;
 
 use crate::{failure::Failure, input::options::file};
 
-/// How often a call is tried at each address, and the pause after a failure. Together they outlast an election.
+/// How many times a call is tried at each address, and the pause after a failure. Together they outlast an election.
 const ROUNDS: usize = 5;
 const PAUSE: Duration = Duration::from_millis(300);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -25,7 +25,7 @@ use crate::{
     session::Session,
 };
 
-/// How often an export is started at most: it starts again if its revision expires before the end (`ViewTooOld`).
+/// The maximum number of export attempts: it restarts if its revision expires before the end (`ViewTooOld`).
 const MAX_ATTEMPTS: u32 = 3;
 
 #[derive(Args, Debug)]

@@ -25,7 +25,7 @@ pub(crate) enum Command {
     Create {
         /// Name of the index
         name: String,
-        /// Up to 4 fields, separated by commas; a minus stands before descending ones
+        /// Up to 4 fields, separated by commas; a minus marks descending ones
         #[arg(allow_hyphen_values = true)]
         fields: String,
         #[command(flatten)]

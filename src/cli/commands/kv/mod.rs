@@ -138,11 +138,11 @@ pub(crate) enum Command {
         by: Number,
         #[command(flatten)]
         target: NamespaceArg,
-        /// If this creates the value, delete it after this time; an existing one expires when it would have
+        /// If this creates the value, delete it after this time; an existing one keeps its expiry
         #[arg(long, value_name = "TIME", value_parser = time_to_live)]
         ttl: Option<Duration>,
     },
-    /// Show how long a value still lives
+    /// Show a value's remaining time to live
     #[command(after_help = "Example:\n  meshstore kv ttl session:1 -n sessions")]
     Ttl {
         /// Key of the value
@@ -451,7 +451,7 @@ fn time_to_live(text: &str) -> Result<Duration, String> {
 async fn print_time_to_live(out: &Output, kv: &Kv, key: &str) -> Result<(), Failure> {
     let remaining_ms = kv.time_to_live(key).await?.map(millis);
     if remaining_ms.is_none() {
-        // Fails if the value is missing, which the first answer does not tell.
+        // Fails if the value is missing, which the first result does not tell.
         kv.metadata(key).await?;
     }
     out.answer(&json!({ "remaining_ms": remaining_ms }), || match remaining_ms {

@@ -88,7 +88,7 @@ pub(crate) enum Command {
     /// List namespaces, sorted by name
     #[command(after_help = "Examples:\n  meshstore kv namespace list --all\n  meshstore kv namespace list 'billing*'")]
     List {
-        /// Only those whose names match; * stands for any characters
+        /// Only matching names; * matches any characters
         pattern: Option<String>,
         #[command(flatten)]
         paging: Paging,
@@ -96,7 +96,7 @@ pub(crate) enum Command {
     /// Count namespaces
     #[command(after_help = "Example:\n  meshstore kv namespace count 'billing*'")]
     Count {
-        /// Only those whose names match; * stands for any characters
+        /// Only matching names; * matches any characters
         pattern: Option<String>,
     },
 }

@@ -22,7 +22,7 @@ pub(crate) struct Receive {
     /// Maximum number of messages, up to 1000
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     max: u32,
-    /// Wait so long for a message, such as 10s [default: do not wait]
+    /// Wait this long for a message, such as 10s [default: do not wait]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     wait: Option<Duration>,
     /// How long the claims last, 100ms to 12h [default: as the mailbox says]
@@ -40,7 +40,7 @@ pub(crate) struct Receive {
 pub(crate) struct Claims {
     /// Name of the receiver
     mailbox: String,
-    /// The claims, as `receive` has printed them
+    /// The claims, as printed by `receive`
     #[arg(value_name = "ID:TOKEN", required = true, value_parser = parse_claim)]
     claims: Vec<Claim>,
 }
@@ -49,13 +49,13 @@ pub(crate) struct Claims {
 pub(crate) struct Nack {
     #[command(flatten)]
     claims: Claims,
-    /// Do not deliver the messages for so long, such as 30s
+    /// Do not deliver the messages for this long, such as 30s
     #[arg(long, value_name = "TIME", value_parser = duration)]
     delay: Option<Duration>,
-    /// Make them dead letters at once
+    /// Dead-letter them immediately
     #[arg(long, conflicts_with = "delay")]
     dead_letter: bool,
-    /// Why; it is shown with those that become dead letters
+    /// Reason, shown with those that become dead letters
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
 }

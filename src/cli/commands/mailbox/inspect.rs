@@ -36,7 +36,7 @@ pub(crate) struct Configure {
 #[derive(Args, Debug)]
 #[group(required = true, multiple = true)]
 struct Changes {
-    /// The mailbox is full with so many messages, dead letters included; 0 lifts the limit
+    /// The mailbox is full at this many messages, dead letters included; 0 lifts the limit
     #[arg(long, value_name = "N")]
     max_messages: Option<u64>,
     /// What a full mailbox does with another message
@@ -45,22 +45,22 @@ struct Changes {
     /// Delete messages that are older than this, such as 7d; at least 1s, or 0 to lift the limit
     #[arg(long, value_name = "TIME", value_parser = duration)]
     max_age: Option<Duration>,
-    /// Make a message a dead letter after so many deliveries; 0 lifts the limit
+    /// Make a message a dead letter after this many deliveries; 0 lifts the limit
     #[arg(long, value_name = "N")]
     max_deliveries: Option<u32>,
-    /// How long a claim lasts unless the consumer says otherwise, 100ms to 12h; at first 30s
+    /// How long a claim lasts unless the consumer says otherwise, 100ms to 12h; initially 30s
     #[arg(long, value_name = "TIME", value_parser = duration)]
     claim: Option<Duration>,
-    /// How long a deduplication key is remembered, 1s to 7d; at first 2m
+    /// How long a deduplication key is remembered, 1s to 7d; initially 2m
     #[arg(long, value_name = "TIME", value_parser = duration)]
     dedup_window: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum FullAction {
-    /// Take it, and delete the message that arrived first
+    /// Accept it, and delete the earliest arrival
     DropOldest,
-    /// Refuse the sender
+    /// Reject the message
     Refuse,
 }
 

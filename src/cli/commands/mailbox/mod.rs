@@ -30,12 +30,12 @@ pub(crate) enum Command {
     /// Acknowledge claimed messages, which deletes them
     #[command(after_help = "Example:\n  meshstore mailbox ack node-2 m-7:5629499534213")]
     Ack(consume::Claims),
-    /// Give claimed messages back, or make them dead letters
+    /// Release claimed messages, or dead-letter them
     #[command(
         after_help = "Examples:\n  meshstore mailbox nack node-2 m-7:5629499534213 --delay 30s\n  meshstore mailbox nack node-2 m-7:5629499534213 --dead-letter --reason 'no such order'"
     )]
     Nack(consume::Nack),
-    /// Let claims last longer
+    /// Extend claims
     #[command(after_help = "Example:\n  meshstore mailbox extend node-2 m-7:5629499534213 --claim 5m")]
     Extend(consume::Extend),
     /// List the mailboxes that have messages, with their depths
@@ -53,7 +53,7 @@ pub(crate) enum Command {
         /// Name of the receiver
         mailbox: String,
     },
-    /// Change the settings of a mailbox; those that are not given stay
+    /// Change only the given settings of a mailbox
     #[command(
         after_help = "A mailbox without settings of its own starts from those of all others. `message retention delete` deletes its own.\n\nExamples:\n  meshstore mailbox configure node-2 --max-messages 10000 --when-full refuse\n  meshstore mailbox configure --all-others --max-deliveries 5 --claim 1m"
     )]
@@ -66,7 +66,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         paging: Paging,
     },
-    /// Put dead letters back into the queue
+    /// Requeue dead letters
     #[command(
         after_help = "Examples:\n  meshstore mailbox redrive node-2 m-7\n  meshstore mailbox redrive node-2 --all"
     )]
@@ -76,7 +76,7 @@ pub(crate) enum Command {
         /// Ids of the dead letters
         #[arg(value_name = "ID", required_unless_present = "all")]
         ids: Vec<String>,
-        /// Put all dead letters back
+        /// Requeue all dead letters
         #[arg(long, conflicts_with = "ids")]
         all: bool,
     },
@@ -93,7 +93,7 @@ pub(crate) struct Send {
     /// Id of the message; one with the same id is overwritten [default: a new one, which is printed]
     #[arg(long)]
     id: Option<String>,
-    /// Drop the message if this sender has used the key for this receiver a short time ago
+    /// Drop the message if this sender recently used the key for this receiver
     #[arg(long, value_name = "KEY")]
     dedup_key: Option<String>,
     /// Content of the message, at most 1 MiB [default: standard input]

@@ -159,7 +159,7 @@ pub(crate) enum Change {
         #[command(flatten)]
         attribution: Attribution,
     },
-    /// Undo a change that waits to be confirmed, now; other changes stay
+    /// Undo a change that awaits confirmation, now; other changes stay
     #[command(
         after_help = "Examples:\n  meshstore mesh reject --reason 'paris cannot apply it'\n  meshstore mesh reject 1042"
     )]

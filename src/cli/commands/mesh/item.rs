@@ -35,7 +35,7 @@ pub(crate) struct NodeArgs {
     /// Platform, such as linux-arm64
     #[arg(long)]
     platform: Option<String>,
-    /// Version of the program that the node runs
+    /// Version of the software that the node runs
     #[arg(long, value_name = "VERSION")]
     node_version: Option<String>,
     /// Public key of the node

@@ -25,7 +25,7 @@ pub(crate) struct Attribution {
     reason: String,
 }
 
-/// Parses a number. Whether it is a port is checked by the node, which can also name the place in a file.
+/// Parses a number. Whether it is a port is checked by the node, which can also name the position in a file.
 fn port(text: &str) -> Result<u32, &'static str> {
     text.parse().map_err(|_| "must be a port from 1 to 65535")
 }

@@ -1,6 +1,6 @@
 //! `meshstore mesh path`: the shortest paths from a node, and what a failure would do to them.
 //!
-//! The command reads the graph once and computes the paths itself. So the answers with and without a failure are of one revision.
+//! The command reads the graph once and computes the paths itself. So results with and without a failure are from one revision.
 
 use clap::{Args, ValueEnum};
 use meshstore_api::{Error, model::kind};
@@ -36,14 +36,14 @@ pub(crate) struct PathArgs {
     from: String,
     /// Name of the destination [default: all other nodes of the mesh]
     to: Option<String>,
-    /// What makes a path short
+    /// Metric to minimize
     #[arg(long, value_enum, default_value = "cost")]
     by: By,
-    /// Answer as if this had failed, and list the nodes that it would cut off: a node by its name, or the routes between two nodes
+    /// Simulate this failure, and list the nodes that it would cut off: a node by its name, or the routes between two nodes
     /// as A,B or by the ID of one. Can be repeated
     #[arg(long, value_name = "NODE|ROUTE")]
     without: Vec<String>,
-    /// Ignore presence and link reports, and answer for the mesh as it is configured
+    /// Ignore presence and link reports, and use the mesh as configured
     #[arg(long)]
     assume_up: bool,
 }

@@ -19,7 +19,7 @@ use crate::{
     signals::Signals,
 };
 
-/// How long `up` asks the cluster why its presence has ended. The reason may be that no node answers.
+/// How long `up` asks the cluster why its presence has ended. The reason may be that no node responds.
 const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -54,7 +54,7 @@ pub(crate) enum Presence {
         after_help = "Prints a line once the node is present. A process that is present under the same name is replaced. Writes with the printed --fence are refused once this presence has ended.\n\nExample:\n  meshstore mesh up geant de1.de --all-links &"
     )]
     Up(UpArgs),
-    /// Report whether the link from a node that is present to another works
+    /// Report whether the link from a present node to another works
     #[command(
         after_help = "The report replaces the node's earlier one about this peer, and ends with its presence.\n\nExamples:\n  meshstore mesh link de1.de nl1.nl up --latency 7.2\n  meshstore mesh link de1.de nl1.nl down"
     )]
@@ -69,7 +69,7 @@ pub(crate) enum Presence {
         /// Measured latency in milliseconds
         #[arg(long, value_name = "MS", value_parser = latency, allow_negative_numbers = true)]
         latency: Option<Duration>,
-        /// Share of packets that are lost, 0 to 1
+        /// Packet loss rate, 0 to 1
         #[arg(long, default_value_t = 0.0, allow_negative_numbers = true)]
         loss: f64,
     },
@@ -79,7 +79,7 @@ pub(crate) enum Presence {
         /// Name of the mesh
         mesh: String,
     },
-    /// Take the transit off a node, which still sends and receives; this sets its status to stopping
+    /// Move transit traffic off a node, which still sends and receives; this sets its status to stopping
     #[command(after_help = "Example:\n  meshstore mesh drain de1.de --reason 'new line cards'")]
     Drain {
         /// Name of the node

@@ -19,7 +19,7 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Set how long messages to a receiver are kept, and how many; a limit that is not given stays
+    /// Set how long messages to a receiver are kept, and how many; omitted limits are unchanged
     #[command(
         after_help = "Give --max-age, --max-count, or both. The age of a message counts from when it was stored, by the leader's clock. If there are too many messages, those that were stored first are deleted, whatever their timestamps.\n\nExamples:\n  meshstore message retention set node-2 --max-count 10000\n  meshstore message retention set --all-others --max-age 168h"
     )]

@@ -8,7 +8,7 @@ use meshstore_client::{
 
 use crate::output::digits;
 
-/// A registry whose answers hold their numbers as [`digits`] does, so that they are shown as they were written.
+/// A registry whose responses hold their numbers as [`digits`] does, so that they are shown as they were written.
 pub(super) struct Exact<C>(pub(super) C);
 
 /// Replaces the numbers that parsing would change by marked strings. Typed fields are not affected: the registry serializes them

@@ -58,7 +58,7 @@ pub(crate) enum Command {
         /// Action as JSON; @FILE reads a file, - standard input
         action: String,
     },
-    /// Delete a comment for good
+    /// Delete a comment permanently
     Delete {
         /// Kind of item; only comments can be deleted
         repository: Repository,

@@ -26,7 +26,7 @@ use crate::{
 #[derive(Args, Debug)]
 #[command(subcommand_value_name = "COMMAND")]
 pub(crate) struct Group {
-    /// Make changes in this name, such as ada or service/billing; with TLS another name than yours needs `admin
+    /// Make changes under this name, such as ada or service/billing; with TLS any name but yours needs `admin
     /// registry` [default: your own name]
     #[arg(long, global = true, default_value = "", hide_default_value = true, value_name = "WHO")]
     by: String,
@@ -62,7 +62,7 @@ enum Command {
         /// Id of the contract
         id: String,
     },
-    /// List contracts, the last changed first
+    /// List contracts, last changed first
     #[command(
         after_help = "Examples:\n  meshstore registry list --status active --owner sales\n  meshstore registry list --schema orders --pii true"
     )]
@@ -72,7 +72,7 @@ enum Command {
         #[command(flatten)]
         paging: OffsetPaging,
     },
-    /// Find contracts that contain any of some words, best matches first
+    /// Find contracts that contain any of the words, best matches first
     #[command(
         after_help = "Examples:\n  meshstore registry search customer orders\n  meshstore registry search '\"vacation hours\" -archive' --status active"
     )]

@@ -1,4 +1,4 @@
-//! Shows the answers of the registry, as text or JSON.
+//! Shows the responses of the registry, as text or JSON.
 
 use meshstore_client::repositories::{
     Change, Contract, ContractHit, ContractStatus, ContractVersion, Defaults, Detail, Difference, Finding, Pushed,

@@ -1,6 +1,6 @@
 //! Replaces the certificate authority of a running cluster in three steps: `ca add`, `renew`, `ca retire`.
 //!
-//! `ca.crt` has all authorities that are trusted; the one whose key is `ca.key` signs. Each step can be repeated after a crash.
+//! `ca.crt` has all trusted CAs; the one whose key is `ca.key` signs. Each step can be repeated after a crash.
 
 use std::{
     fs,
@@ -48,7 +48,7 @@ impl Command {
     }
 }
 
-/// The authority that signs.
+/// The CA that signs.
 pub(super) fn open(dir: &Path) -> Result<Authority, Failure> {
     let authority = Authority::open(&text(&dir.join(CA_CERT))?, &text(&dir.join(CA_KEY))?);
     authority.map_err(|rule| Failure::Failed(format!("{}: {rule}", dir.display())))
@@ -60,7 +60,7 @@ fn add(out: &Output, dir: &Path, now_ms: u64) -> Result<(), Failure> {
     if !is_authority(&old) {
         return Err(Failure::Failed(format!("{} is not a CA certificate; nothing was written", path.display())));
     }
-    // Some libraries find an authority by its name alone.
+    // Some libraries find a CA by its name alone.
     let (_, new) = Authority::found(&format!("meshstore, {}", date(now_ms)), now_ms).map_err(Failure::Failed)?;
     let both = new.cert + &old;
     let files =

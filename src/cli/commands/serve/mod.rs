@@ -57,11 +57,11 @@ pub(crate) struct Serve {
     /// With --join: remain a learner, which has all data but no vote
     #[arg(long)]
     learner: bool,
-    /// Use the addresses in the file, although the members have recorded others. Start every node once with --moved if
+    /// Use the addresses in the file, even if the members have recorded others. Start every node once with --moved if
     /// so many have moved that none can lead, and no node is left at its old address
     #[arg(long)]
     moved: bool,
-    /// Take faults from `meshstore dev`, whose channel is standard input
+    /// Accept faults from `meshstore dev` on standard input
     #[arg(long, hide = true)]
     supervised: bool,
 }

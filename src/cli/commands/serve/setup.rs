@@ -26,7 +26,7 @@ use crate::{
 
 /// The configuration file, unless another is named.
 pub(crate) const FILE: &str = "cluster.toml";
-/// Node N listens at these ports plus N, unless it is told otherwise: for clients, for peers, for HTTP.
+/// Node N listens at these ports plus N, unless overridden: for clients, for peers, for HTTP.
 pub(crate) const PORTS: [(&str, u64); 3] = [("client", 7400), ("peer", 7500), ("http", 7600)];
 /// The highest node id whose default ports do not collide with those of another kind.
 pub(crate) const LAST_ID: u64 = 99;
@@ -58,15 +58,15 @@ pub(crate) struct NodeArgs {
 pub(crate) struct Setup {
     #[command(flatten)]
     pub(crate) node_args: NodeArgs,
-    /// Allow plain text on addresses that other machines can reach. Without [tls] in the file, whoever reaches them may
-    /// do everything
+    /// Allow plain text on addresses that other machines can reach. Without [tls] in the file, anyone who connects has full
+    /// access
     #[arg(long, env = "MESHSTORE_INSECURE", value_parser = BoolishValueParser::new())]
     insecure: bool,
-    /// Listen at this IP address, such as 0.0.0.0 in a container. The ports stay, and so do the addresses that others are told
+    /// Listen on this IP address, such as 0.0.0.0 in a container. The ports and the advertised addresses do not change
     /// [default: the hosts of the node's addresses]
     #[arg(long, env = "MESHSTORE_LISTEN", value_name = "IP")]
     listen: Option<IpAddr>,
-    /// Join the cluster of these members, given by their addresses for other nodes. Ignored once this node has joined
+    /// Join the cluster of these members, given by their peer addresses. Ignored once this node has joined
     #[arg(long, env = "MESHSTORE_JOIN", value_name = "HOST:PORT,...", value_delimiter = ',')]
     join: Vec<String>,
 }
@@ -160,7 +160,7 @@ pub(crate) fn load_cluster(file: &Path) -> Result<Cluster, Failure> {
     Ok(Cluster::load(file)?)
 }
 
-/// The data directory of a node that runs without a file, unless it is told otherwise.
+/// The data directory of a node that runs without a file, unless overridden.
 pub(crate) fn built_in_data_dir(id: u64) -> PathBuf {
     if id == 1 { "meshstore-data".into() } else { format!("meshstore-data-{id}").into() }
 }

@@ -1,4 +1,4 @@
-//! Compares the answers of all nodes: whether replicas have diverged (by their state hashes), and whether a leader has a quorum.
+//! Compares all nodes' responses: whether replicas have diverged (by their state hashes), and whether a leader has a quorum.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,10 +9,10 @@ use meshstore_client::{Client, latest_status_of_all};
 
 use super::{NodeStatus, Responses, alive, most_current};
 
-/// How often nodes are asked for hashes of equal revisions, while writes go on.
+/// How many times nodes are asked for hashes of equal revisions, while writes continue.
 const HASH_ROUNDS: u32 = 10;
 
-/// Explains why the cluster accepts no writes: no node that answers leads with a quorum. `None` if one does.
+/// Explains why the cluster accepts no writes: no reachable node leads with a quorum. `None` if one does.
 pub(super) fn without_quorum(responses: &Responses) -> Option<String> {
     let formed = || alive(responses).filter(|status| !status.members.is_empty());
     if formed().next().is_none() || formed().any(|status| status.role == "leader" && !status.without_quorum) {

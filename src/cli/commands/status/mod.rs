@@ -24,7 +24,7 @@ use crate::{
     after_help = "The command asks all endpoints, and all members that they name. It also lists unreachable nodes. It exits with 4 if no node leads with a quorum.\n\nExamples:\n  meshstore status\n  meshstore status --hash\n  meshstore status --watch\n  meshstore status --watch=500ms --json\n  meshstore status --endpoints 10.0.0.1:7401 --json"
 )]
 pub(crate) struct Status {
-    /// Compare the data of the nodes by a hash. Exits with 1 if two nodes differ at the same position of the log, and
+    /// Compare the data of the nodes by a hash. Exits with 1 if two nodes differ at the same log position, and
     /// with 4 if fewer than two could be compared, unless the cluster has only one
     #[arg(long)]
     hash: bool,

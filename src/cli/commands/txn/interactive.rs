@@ -9,7 +9,7 @@ use super::{
 };
 use crate::failure::Failure;
 
-/// How often a transaction is retried after a conflict has aborted it.
+/// How many times a transaction is retried after a conflict has aborted it.
 const MAX_RETRIES: u32 = 16;
 
 /// Executes the plan atomically, retrying on conflicts.

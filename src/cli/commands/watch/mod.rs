@@ -70,7 +70,7 @@ pub(crate) struct WatchArgs {
     /// End after this many changes, but show the last transaction completely. Values shown by --current count, too
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
-    /// Print at this interval up to which revision all changes have been shown, such as 5s; 50ms to 60s
+    /// Interval for printing the revision up to which all changes were shown, such as 5s; 50ms to 60s
     #[arg(long, value_name = "TIME", value_parser = duration)]
     progress: Option<Duration>,
     /// Command to run for each change, with its arguments. Name KEY or --prefix before it; --prefix '' means all keys

@@ -77,7 +77,7 @@ try_convert_struct!(RegionChange <=> RegionFields {
     longitude, global = global_region, status via optional_status,
 });
 
-/// Converts the specification of a mesh. Also returns the join key. Errors: `InvalidArgument`, which names the place in the
+/// Converts the specification of a mesh. Also returns the join key. Errors: `InvalidArgument`, which names the path in the
 /// specification.
 pub fn spec(spec: v1::TopologySpec) -> Result<(Spec, Option<String>)> {
     let v1::TopologySpec { mesh, regions, nodes, routes } = spec;

@@ -141,7 +141,7 @@ impl TryFrom<v1::TopologyItem> for Item {
 
 try_convert_struct!(Edit <=> Edit { before via optional, after via optional });
 
-/// Converts the edits in an answer.
+/// Converts the edits in a response.
 pub fn edits(edits: Vec<v1::Edit>) -> Result<Vec<Edit>> {
     edits.into_iter().map(TryInto::try_into).collect()
 }
@@ -161,7 +161,7 @@ macro_rules! stored_item {
                 }
             }
 
-            /// Converts an item in an answer, with its timestamps, revisions and version.
+            /// Converts an item in a response, with its timestamps, revisions and version.
             pub fn $one(mut info: v1::$info) -> Result<Stored<$kind>> {
                 let version = info.version.take();
                 stored(info.try_into()?, version)
@@ -251,7 +251,7 @@ impl TryFrom<v1::ShowTopologyResponse> for MeshTopology {
     }
 }
 
-/// Makes a page of the items in an answer.
+/// Makes a page of the items in a response.
 pub fn page<T>(items: Vec<T>, next_cursor: String, header: Option<v1::ReadHeader>) -> Result<Page<T>> {
     Ok(Page { items, next_cursor, revision: expected("header", header)?.revision })
 }

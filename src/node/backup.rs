@@ -57,7 +57,7 @@ pub struct Outgoing {
     pub contents: Contents,
     /// An upper bound of its size, in bytes.
     pub bytes: u64,
-    /// The file, in pieces. It is complete only if the last of them is no error.
+    /// The file, in pieces. It is complete only if the last of them is not an error.
     pub pieces: BoxStream<'static, std::result::Result<Bytes, String>>,
 }
 
@@ -72,14 +72,14 @@ pub struct BackupFile {
 impl Contents {
     /// The contents of the backup that begins with these bytes; `None` if more are needed.
     ///
-    /// Errors: no backup begins like this, or a newer program made it.
+    /// Errors: no backup begins like this, or a newer binary made it.
     pub fn front(bytes: &[u8]) -> std::result::Result<Option<Self>, Fault> {
         let front = meshstore_store::Backup::front(bytes);
         let front = front.map_err(|error| Fault::new(format!("the received data is not a backup: {error}")))?;
         front.map(|(cluster, checkpoint)| Self::from_checkpoint(cluster, &checkpoint)).transpose()
     }
 
-    /// The contents of a state. Errors: a newer program wrote it, or it is damaged.
+    /// The contents of a state. Errors: a newer binary wrote it, or it is damaged.
     pub(crate) fn from_checkpoint(cluster: u128, checkpoint: &Checkpoint) -> std::result::Result<Self, Fault> {
         let meta = Meta::decode(&checkpoint.meta)?;
         if meta.state_hash() != checkpoint.state_hash {

@@ -4,7 +4,7 @@
 //! Raft → the state machine applies it → the outcome comes back. The path of a read: freshness (a read index, a revision to
 //! wait for, or an age), then a view of one revision.
 //!
-//! The first fault stops the node, and so does a worker that ends unexpectedly (fail-stop). A broken node answers nobody,
+//! The first fault stops the node, and so does a worker that ends unexpectedly (fail-stop). A broken node serves nobody,
 //! and does not transfer leadership.
 
 pub mod backup;
@@ -292,10 +292,10 @@ impl Node {
         self.shared.log.statistics()
     }
 
-    /// Proposes a transaction; only a leader can. Answers once a quorum has it on disk and it is applied here.
+    /// Proposes a transaction; only a leader can. Returns once a quorum has it on disk and it is applied here.
     ///
     /// Errors: `Unavailable` (certainly not applied; with the leader, if one is known), `ResourceExhausted`
-    /// (too much is queued, or there is no room on the disks), `Unknown`, `DeadlineExceeded`, `InvalidArgument` if it
+    /// (too much is queued, or disk space is low), `Unknown`, `DeadlineExceeded`, `InvalidArgument` if it
     /// is too large.
     pub async fn propose(&self, request: Request, deadline: Instant) -> Result<Outcome> {
         self.propose_in(None, request, deadline).await

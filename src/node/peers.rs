@@ -155,7 +155,7 @@ impl NodeInfo for RunningNodeInfo {
     }
 }
 
-/// The leader's answer to ReadIndex calls of followers: they share its rounds with its own reads.
+/// The leader's response to ReadIndex calls of followers: they share its rounds with its own reads.
 struct LeaderReads {
     consensus: Consensus,
     read_index: ReadIndex,

@@ -57,7 +57,7 @@ impl fmt::Display for Command {
     }
 }
 
-/// What apply answers to an entry: one outcome for each proposal of its batch.
+/// The result of applying an entry: one outcome for each proposal of its batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Applied {
     /// One for each proposal, in order.

@@ -1,7 +1,7 @@
 //! Messages between the nodes of a cluster: their frozen forms, and the conversion from and to openraft's types.
 //!
 //! Every message is one variant of [`Message`] in an envelope of [`Kind::Peer`]. So it has a checksum, and cannot be taken
-//! for the message of another call. Entries are not part of it: they travel beside the head of an append, as the very bytes
+//! for the message of another call. Entries are not part of it: they travel alongside the head of an append, as the same bytes
 //! that are in the log.
 
 use bytes::Bytes;
@@ -41,7 +41,7 @@ pub type Transferred = TransferLeaderResponse<TypeConfig>;
 pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, Membership>;
 /// openraft's snapshot, around ours.
 pub type Snapshot<D> = openraft::Snapshot<CommittedLeaderId, Membership, D>;
-/// openraft's answer to a snapshot.
+/// openraft's response to a snapshot.
 pub type Installed = SnapshotResponse<TypeConfig>;
 
 /// A message between peers. Frozen: grows at the end only, a changed form is a new variant.
@@ -87,25 +87,25 @@ pub struct SnapshotHead {
     pub meta: SnapshotMeta,
 }
 
-/// Checks that an answer belongs to this call, and not to another on the same connection. Older programs do not number their
-/// answers.
+/// Checks that a response belongs to this call, and not to another on the same connection. Older binaries do not number their
+/// responses.
 ///
 /// Errors: it belongs to another call.
 pub fn answers(call: u64, answered: u64) -> Result<(), DecodeError> {
     if answered == 0 || answered == call { Ok(()) } else { Err(mismatch("the answer to this call")) }
 }
 
-/// Checksum of a read index and the call that it answers.
+/// Checksum of a read index and the call that it belongs to.
 pub fn read_index_sum(index: u64, call: u64) -> u32 {
     sum(&[], [index, call].into_iter())
 }
 
-/// The read index in the answer to this call.
+/// The read index in the response to this call.
 ///
 /// Errors: it belongs to another call, or its checksum is wrong.
 pub fn open_read_index(call: u64, answer: v1::ReadIndexResponse) -> Result<u64, DecodeError> {
     let v1::ReadIndexResponse { index, call: answered, crc32c } = answer;
-    // Older programs send neither.
+    // Older binaries send neither.
     if (answered, crc32c) != (0, 0) && (answered, crc32c) != (call, read_index_sum(index, call)) {
         return Err(mismatch("the answer to this call"));
     }
@@ -120,7 +120,7 @@ pub fn follows_sum(request: &v1::FollowsRequest, follows: bool) -> u32 {
 
 /// Decodes whether a node confirms the leadership that `request` names.
 ///
-/// Errors: it answers another question, or its checksum is wrong.
+/// Errors: it belongs to another request, or its checksum is wrong.
 pub fn open_follows(request: &v1::FollowsRequest, answer: &v1::FollowsResponse) -> Result<bool, DecodeError> {
     if answer.crc32c == follows_sum(request, answer.follows) {
         Ok(answer.follows)
@@ -134,7 +134,7 @@ pub fn state_hash_sum(index: u64, hash: &str) -> u32 {
     sum(hash.as_bytes(), [index].into_iter())
 }
 
-/// The hash in an answer about this index; `None` if there is none, or the checksum is wrong.
+/// The hash in a response about this index; `None` if there is none, or the checksum is wrong.
 pub fn open_state_hash(index: u64, answer: &v1::StateHashResponse) -> Option<u128> {
     let v1::StateHashResponse { hash, crc32c } = answer;
     let is_intact = *crc32c == 0 || *crc32c == state_hash_sum(index, hash);
@@ -162,13 +162,13 @@ pub fn set_lead(request: &mut v1::AppendRequest, lead: Option<Lead>) {
     request.applied_index = lead.map(|lead| lead.applied_index);
 }
 
-/// What an append's sender knew to be the newest state; `None` if it did not know. Older programs do not say it.
+/// What an append's sender knew to be the newest state; `None` if it did not know. Older binaries do not say it.
 pub fn lead(request: &v1::AppendRequest) -> Option<Lead> {
     let applied_index = request.applied_index.filter(|_| request.quorum_age_ms != u64::MAX)?;
     Some(Lead { quorum_age_ms: request.quorum_age_ms, applied_index })
 }
 
-/// Checksum of an append's head and the fields beside it. Entries have checksums of their own; their lengths are part of this
+/// Checksum of an append's head and the fields sent with it. Entries have checksums of their own; their lengths are part of this
 /// one, which shows if an entry is missing.
 pub fn append_sum(request: &v1::AppendRequest) -> u32 {
     let v1::AppendRequest { head, entries, quorum_age_ms, echo, call, sum: _, applied_index } = request;
@@ -177,7 +177,7 @@ pub fn append_sum(request: &v1::AppendRequest) -> u32 {
     sum(head, numbers.into_iter().chain(lengths).chain(pulse_numbers(echo.as_ref())).chain(*applied_index))
 }
 
-/// Checksum of the answer to an append and the fields beside it.
+/// Checksum of the response to an append and the fields sent with it.
 pub fn appended_sum(answer: &v1::AppendResponse) -> u32 {
     let v1::AppendResponse { envelope, pulse, disk, call, sum: _ } = answer;
     let disk = disk
@@ -194,7 +194,7 @@ fn sum(bytes: &[u8], numbers: impl Iterator<Item = u64>) -> u32 {
     numbers.fold(crc32c::crc32c(bytes), |sum, number| crc32c::crc32c_append(sum, &number.to_le_bytes()))
 }
 
-/// Checks a message's checksum. Older programs send neither call number nor checksum.
+/// Checks a message's checksum. Older binaries send neither call number nor checksum.
 fn verify_checksum(call: u64, sum: u32, expected: impl FnOnce() -> u32) -> Result<(), DecodeError> {
     if (call, sum) == (0, 0) || sum == expected() { Ok(()) } else { Err(mismatch("what was sent")) }
 }
@@ -218,7 +218,7 @@ pub fn open_append(request: v1::AppendRequest) -> Result<Append, DecodeError> {
     }
 }
 
-/// Encodes the answer to an append.
+/// Encodes the response to an append.
 pub fn appended(answer: &Appended) -> Bytes {
     seal(&Message::Appended(match answer {
         Appended::Success => AppendAnswer::Success,
@@ -228,7 +228,7 @@ pub fn appended(answer: &Appended) -> Bytes {
     }))
 }
 
-/// Decodes the answer to an append, with the fields beside it.
+/// Decodes the response to an append, with the fields sent with it.
 ///
 /// Errors: those of [`open_appended`]; a wrong checksum.
 pub fn open_append_answer(answer: &v1::AppendResponse) -> Result<Appended, DecodeError> {
@@ -236,7 +236,7 @@ pub fn open_append_answer(answer: &v1::AppendResponse) -> Result<Appended, Decod
     open_appended(&answer.envelope)
 }
 
-/// Decodes the answer to an append.
+/// Decodes the response to an append.
 ///
 /// Errors: the bytes are damaged, or another message. So with all functions whose names begin with `open`.
 pub fn open_appended(bytes: &[u8]) -> Result<Appended, DecodeError> {
@@ -264,7 +264,7 @@ pub fn open_vote(bytes: &[u8]) -> Result<VoteRequest, DecodeError> {
     Ok(VoteRequest { vote: vote.into(), last_log_id: last.map(log_id_of), leadership_transfer })
 }
 
-/// Encodes the answer to a request for a vote.
+/// Encodes the response to a request for a vote.
 pub fn voted(answer: &VoteResponse) -> Bytes {
     seal(&Message::Voted {
         vote: answer.vote.into(),
@@ -273,7 +273,7 @@ pub fn voted(answer: &VoteResponse) -> Bytes {
     })
 }
 
-/// Decodes the answer to a request for a vote.
+/// Decodes the response to a request for a vote.
 pub fn open_voted(bytes: &[u8]) -> Result<VoteResponse, DecodeError> {
     let Message::Voted { vote, granted, last } = open(bytes)? else { return Err(mismatch("the answer to a vote")) };
     Ok(VoteResponse { vote: vote.into(), vote_granted: granted, last_log_id: last.map(log_id_of) })
@@ -294,7 +294,7 @@ pub fn open_transfer(bytes: &[u8]) -> Result<Transfer, DecodeError> {
     Ok(Transfer::new(from.into(), to, last.map(log_id_of)))
 }
 
-/// Encodes the answer to a request for a leadership transfer.
+/// Encodes the response to a request for a leadership transfer.
 pub fn transferred(answer: &Transferred) -> Bytes {
     seal(&Message::Transferred(match answer {
         Ok(()) => TransferAnswer::Accepted,
@@ -307,7 +307,7 @@ pub fn transferred(answer: &Transferred) -> Bytes {
     }))
 }
 
-/// Decodes the answer to a request for a leadership transfer.
+/// Decodes the response to a request for a leadership transfer.
 pub fn open_transferred(bytes: &[u8]) -> Result<Transferred, DecodeError> {
     let Message::Transferred(answer) = open(bytes)? else { return Err(mismatch("the answer to a transfer")) };
     Ok(match answer {
@@ -369,12 +369,12 @@ pub fn open_fetched(bytes: &[u8]) -> Result<SnapshotHead, DecodeError> {
     open_head(bytes, |_, _| Ok(()))
 }
 
-/// Encodes the answer to a snapshot.
+/// Encodes the response to a snapshot.
 pub fn installed(answer: &Installed) -> Bytes {
     seal(&Message::Installed { vote: answer.vote.into() })
 }
 
-/// Decodes the answer to a snapshot.
+/// Decodes the response to a snapshot.
 pub fn open_installed(bytes: &[u8]) -> Result<Installed, DecodeError> {
     let Message::Installed { vote } = open(bytes)? else { return Err(mismatch("the answer to a snapshot")) };
     Ok(Installed { vote: vote.into() })
@@ -391,12 +391,12 @@ pub fn open_write(bytes: &[u8]) -> Result<Transaction, DecodeError> {
     Ok(transaction)
 }
 
-/// Encodes the answer that a forwarded transaction was applied.
+/// Encodes the response that a forwarded transaction was applied.
 pub fn written() -> Bytes {
     seal(&Message::Written)
 }
 
-/// Decodes the answer that a forwarded transaction was applied.
+/// Decodes the response that a forwarded transaction was applied.
 pub fn open_written(bytes: &[u8]) -> Result<(), DecodeError> {
     let Message::Written = open(bytes)? else { return Err(mismatch("that something was written")) };
     Ok(())
@@ -617,7 +617,7 @@ mod tests {
 
         #[test]
         fn no_bytes_make_a_decoder_panic(bytes in collection::vec(any::<u8>(), 0..200)) {
-            // Behind a right header, else nothing would ever reach the payload's decoder.
+            // After a valid header, else nothing would ever reach the payload's decoder.
             for bytes in [codec::seal(Kind::Peer, 1, 0, &bytes), bytes.into()] {
                 let _ = open_append(v1::AppendRequest { head: bytes.clone(), entries: vec![bytes.clone()], ..Default::default() });
                 let _ = open_snapshot(&bytes);
@@ -694,7 +694,7 @@ mod tests {
         assert_eq!(open_state_hash(4_096, &older), Some(77));
     }
 
-    /// Also of an older program, which sends no sum.
+    /// Also of an older binary, which sends no sum.
     #[test]
     fn entries_follow_each_other() {
         let request = |entries: &[u64]| after_two(entries.iter().map(|index| plain(*index)).collect());

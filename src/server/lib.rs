@@ -109,7 +109,7 @@ pub fn run_in(environment: Environment, config: Config, when_ready: WhenReady) -
 pub struct Hooks {
     /// Sees what is applied, and may hold it up.
     pub observer: Option<Arc<dyn Observer>>,
-    /// Is asked after each write of a client whether its answer is lost.
+    /// Is asked after each write of a client whether its response is lost.
     pub drops_answer: Option<DropsAnswer>,
     /// The URL of the supervisor, which the console's buttons for faults call.
     pub supervisor_url: Option<String>,
@@ -302,7 +302,7 @@ async fn serve_until(
     };
     http.set_stopping();
     if let Some(fault) = fault.filter(|fault| !fault.asks_for_rebuild()) {
-        // A broken node stops without answering, writing or handing over leadership. The others elect a new leader.
+        // A broken node stops without responding, writing or handing over leadership. The others elect a new leader.
         return Err(fault);
     }
     shut_down(running, trail, raft, drain, clients).await

@@ -171,7 +171,7 @@ impl Node {
             keys.rotation_requested.notify_one();
         }
         let status = self.encryption_status().ok_or_else(unconfigured)?;
-        // On this answer the operator destroys old keys, so a power cut must not bring back a file that it does not count.
+        // Given this result the operator destroys old keys, so a power cut must not bring back a file that it does not count.
         let shared = Arc::clone(&self.shared);
         let sync = move || inventory::sync_removals(&*shared.environment.disk, shared.directory.path());
         self.run_blocking("sync-removals", sync).await?.map_err(|fault| self.stop_for(fault))?;

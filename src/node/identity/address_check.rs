@@ -5,9 +5,9 @@
 //! otherwise the node could vote twice in a term. So a node that is started at another address than the recorded one does
 //! not stand for election, and nobody dials it, until this is settled:
 //!
-//! 1. It asks at the recorded address. If another process answers with the same data directory, this one is the copy, and
-//!    stops. If its own process answers, the address is translated (NAT), and all is well.
-//! 2. If nobody answers there for a while the node has moved, and asks a member to record its new address (`members::moved`).
+//! 1. It asks at the recorded address. If another process responds with the same data directory, this one is the copy, and
+//!    stops. If its own process responds, the address is translated (NAT), and it continues.
+//! 2. If nobody responds there for a while the node has moved, and asks a member to record its new address (`members::moved`).
 //!    If the original comes back later, at its old address, then that one is the copy.
 //! 3. A node that is the only voter needs nobody's consent. With an even number of voters this node may stand for election,
 //!    too: a majority that includes it has at least half of the voters besides it, so the rest, even with a copy of this
@@ -47,8 +47,8 @@ use crate::{
     members::{self, SILENCE_MS},
 };
 
-/// If nobody answers at the recorded address for this long, the node has moved. An original that is started at the same time
-/// as its copy needs a while before it answers.
+/// If nobody responds at the recorded address for this long, the node has moved. An original that is started at the same time
+/// as its copy needs a while before it responds.
 const MOVED_AFTER: Duration = Duration::from_secs(3);
 /// How often a node at its recorded address checks whether it hears a leader. Polled, because silence causes no event.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -71,7 +71,7 @@ enum JoinReply {
     Reached,
     /// Another process runs at this address with the same data directory.
     CopyOf(String),
-    /// No member gave a decisive answer; holds the reasons.
+    /// No member gave a decisive response; holds the reasons.
     Retry(String),
 }
 
@@ -186,7 +186,7 @@ impl AddressCheck {
         }
     }
 
-    /// Uses this node's new address from now on. If it comes to lead, it has the address recorded.
+    /// Uses this node's new address from now on. If it becomes leader, it has the address recorded.
     fn use_new_address(&self, node: &Node, recorded: &Member) {
         let moved = Moved { from: recorded.peer_address.clone(), to: member_at(&self.own, recorded) };
         node.shared.network.set_moved(BTreeMap::from([(node.shared.node_id, moved)]));
@@ -201,7 +201,7 @@ impl AddressCheck {
         moved.collect()
     }
 
-    /// Tells the members where this node is, and follows their answers to the leader.
+    /// Tells the members where this node is, and follows their responses to the leader.
     async fn ask_members(&self, node: &Node, members: &Members) -> JoinReply {
         let own = node.shared.node_id;
         let recorded = members.all.iter().map(|(id, member)| (*id, member.peer_address.clone()));

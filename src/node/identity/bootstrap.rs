@@ -4,12 +4,12 @@
 //! service, without a Raft behind it, and the nodes agree on an id.
 //!
 //! The node with the lowest id in `cluster.toml` founds the cluster, the others wait to be adopted. The founder goes on only
-//! when *every* node answers that it is empty. One that is not may belong to a cluster that has already committed entries,
+//! when *every* node reports that it is empty. One that is not may belong to a cluster that has already committed entries,
 //! without this node or with an earlier directory of it. The founder
 //!
-//! 1. asks all nodes who they are, until all answer in one round, and all are empty;
+//! 1. asks all nodes who they are, until all respond in one round, and all are empty;
 //! 2. writes a new cluster id into its own identity;
-//! 3. has every node write it into its own (`Adopt`), addressed to the very directory that answered;
+//! 3. has every node write it into its own (`Adopt`), addressed to the same directory that responded;
 //! 4. returns the members, with which its caller initialises Raft.
 //!
 //! A crash at any point leaves either nothing, or a cluster id and empty logs; then the founder repeats these steps with the
@@ -68,7 +68,7 @@ pub enum Formed {
     },
 }
 
-/// The pause before peers are polled again, while a node waits for them to start or to answer as expected.
+/// The pause before peers are polled again, while a node waits for them to start or to respond as expected.
 pub const PAUSE: Duration = Duration::from_millis(500);
 /// What a node says between its id and what it needs before it can start.
 pub const WAITING: &str = " is waiting for ";
@@ -146,7 +146,7 @@ struct Bootstrap<'a> {
     waiting: WaitLogger,
 }
 
-/// A node's answer to `Identify`.
+/// A node's response to `Identify`.
 struct PeerIdentity {
     directory: u128,
     cluster: Option<u128>,
@@ -229,7 +229,7 @@ impl Bootstrap<'_> {
         }
     }
 
-    /// Asks all other nodes who they are. Returns their answers, and what is wrong with the rest.
+    /// Asks all other nodes who they are. Returns their responses, and what is wrong with the rest.
     async fn round(&mut self) -> Result<(BTreeMap<NodeId, PeerIdentity>, Vec<String>), Fault> {
         let mut answers = BTreeMap::new();
         let mut unreachable = Vec::new();
@@ -250,7 +250,7 @@ impl Bootstrap<'_> {
         Ok((answers, unreachable))
     }
 
-    /// Checks that an answer comes from the right node. `None`: it comes from this node itself.
+    /// Checks that a response comes from the right node. `None`: it comes from this node itself.
     fn parse_response(&self, node: NodeId, answer: IdentifyResponse) -> Result<Option<PeerIdentity>, Fault> {
         let peer_name = self.describe(node);
         if answer.node_id != node {
@@ -301,7 +301,7 @@ impl Bootstrap<'_> {
         }
     }
 
-    /// Checks that this node may found a cluster with a node of this answer.
+    /// Checks that this node may found a cluster with a node that sent this response.
     fn check_can_found(&self, node: NodeId, answer: &PeerIdentity) -> Result<(), Fault> {
         self.check_not_listed(node, answer)?;
         let peer_name = self.describe(node);
@@ -354,7 +354,7 @@ impl Bootstrap<'_> {
     }
 }
 
-/// Asks all nodes who they are. Returns what each answers, or what is wrong with it.
+/// Asks all nodes who they are. Returns each one's response, or what is wrong with it.
 pub(super) async fn identify_all(
     clients: &BTreeMap<NodeId, Channel>,
 ) -> Vec<(NodeId, Result<IdentifyResponse, String>)> {
@@ -362,12 +362,12 @@ pub(super) async fn identify_all(
     join_all(questions).await
 }
 
-/// Asks a node who it is. Returns its answer, or what is wrong with it.
+/// Asks a node who it is. Returns its response, or what is wrong with it.
 pub async fn identify(channel: Channel) -> Result<IdentifyResponse, String> {
     identify_with_report(channel).await.map(|(answer, _)| answer)
 }
 
-/// As [`identify`], with the report that comes with the answer.
+/// As [`identify`], with the report that comes with the response.
 pub(crate) async fn identify_with_report(channel: Channel) -> Result<(IdentifyResponse, Report), String> {
     match tokio::time::timeout(RPC_TIMEOUT, PeerClient::new(channel).identify(IdentifyRequest {})).await {
         Ok(Ok(answer)) => {
@@ -387,7 +387,7 @@ fn describe_failure(status: &Status) -> String {
         error if error == speaks_tls() => {
             "speaks TLS, but this node does not: give it a [tls] section, and name only peer addresses".into()
         }
-        // Every release answers this call at its peer address.
+        // Every release serves this call at its peer address.
         _ if status.code() == Code::Unimplemented => {
             format!("is a node's client address, or no meshstore node: {advice}")
         }
@@ -406,7 +406,7 @@ pub(super) fn clients(
     nodes.iter().map(channel).collect()
 }
 
-/// Checks that this node may go on with its directory, by the answer of a member.
+/// Checks that this node may go on with its directory, given a member's response.
 ///
 /// Errors: the cluster knows another directory under this id.
 pub fn check_membership(directory: &Directory, answer: &IdentifyResponse) -> Result<(), Fault> {
@@ -603,7 +603,7 @@ mod tests {
     async fn nothing_is_formed_before_every_node_has_answered() {
         let mut sites = Sites::new([1, 2, 3]).await;
         let mut hosts = vec![sites.start(1), sites.start(2)];
-        // Node 3's machine is up, its process is not: it is seen to be asked twice, and does not answer.
+        // Node 3's machine is up, its process is not: it is seen to be asked twice, and does not respond.
         let mut unreachable = sites.listeners.remove(&3).unwrap();
         {
             let first = hosts[0].form();

@@ -2,7 +2,7 @@
 //!
 //! It asks any member, is sent to the leader, and asks the leader until that says yes or no. A yes names the cluster, which
 //! is then written into the identity. Until then nothing here has changed. So after a crash at any point the node asks again
-//! with the same directory, and gets the same answer. Its `Peer` service must be served meanwhile: the leader checks that it
+//! with the same directory, and gets the same response. Its `Peer` service must be served meanwhile: the leader checks that it
 //! is reached at the address that it gives.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -27,7 +27,7 @@ use super::{
     bootstrap::{Address, Formed, PAUSE, WaitLogger, check_membership, identify, lost_log},
 };
 
-/// Time limit of a join request. The leader calls this node back and commits two entries before it answers.
+/// Time limit of a join request. The leader calls this node back and commits two entries before it responds.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What a node needs to join.
@@ -44,7 +44,7 @@ pub struct Joining<'a> {
     pub learner: bool,
 }
 
-/// Joins the cluster of these members, or goes on with one that was joined before. Waits as long as nobody answers. May be
+/// Joins the cluster of these members, or continues with one that was joined before. Waits as long as nobody responds. May be
 /// dropped at any moment, and called again.
 ///
 /// Errors: the cluster refuses this node; the members belong to another cluster than the directory.
@@ -153,7 +153,7 @@ impl Joining<'_> {
         Ok((identify(channel.clone()).await?, channel))
     }
 
-    /// If the directory belongs to a cluster: checks that those members that answer belong to the same one.
+    /// If the directory belongs to a cluster: checks that those members that respond belong to the same one.
     ///
     /// Errors: one belongs to another.
     pub async fn check_same_cluster(&self) -> Result<(), Fault> {
@@ -188,7 +188,7 @@ fn parse_response(answer: JoinResponse) -> JoinReply {
 
 #[cfg(test)]
 mod tests {
-    //! A new node and members that answer as the test says, on real sockets.
+    //! A new node and members that respond as the test says, on real sockets.
 
     use meshstore_platform::{Environment, net::RealNet};
     use meshstore_raft::peer::{
@@ -310,7 +310,7 @@ mod tests {
         assert!(message.contains("given by --join, to cluster 0000000000000000000000000000000c"), "{message}");
         let right = member(2, Some(0xE), vec![]).await;
         assert_eq!(new.join(&[&right]).await.unwrap(), Formed::Adopted { cluster: 0xE });
-        // Nobody answers: nothing changes.
+        // Nobody responds: nothing changes.
         assert_eq!(new.join(&[]).await.unwrap(), Formed::Adopted { cluster: 0xE });
         new.directory.set_started().unwrap();
         let message = new.join(&[&right]).await.unwrap_err().to_string();

@@ -1,7 +1,7 @@
-//! The feature level that each other node supported when it last answered, and the file that keeps this across restarts.
+//! The feature level that each other node supported when it last responded, and the file that keeps this across restarts.
 //!
 //! It lets a cluster raise its level while a member is down ([`crate::members`]). The file is only a cache: without it, the first
-//! use of a feature waits for that member. So damage in it is no fault, and it is written in place.
+//! use of a feature waits for that member. So damage in it is not a fault, and it is written in place.
 
 use std::{
     io,
@@ -44,14 +44,14 @@ impl MemberLevels {
         self.state().levels.get(&directory).copied()
     }
 
-    /// Records a node's own answer.
+    /// Records a node's own response.
     pub(crate) fn record(&self, directory: u128, level: u32) {
         let mut state = self.state();
         let before = state.levels.insert(directory, level);
         state.is_unsaved |= before != Some(level);
     }
 
-    /// Records what another member knows of a node that does not answer. Either report may be the newer one, so the lower counts.
+    /// Records what another member knows of a node that does not respond. Either report may be newer, so the lower counts.
     pub(crate) fn record_indirect(&self, directory: u128, level: u32) {
         let mut state = self.state();
         if state.levels.get(&directory).is_none_or(|known| level < *known) {

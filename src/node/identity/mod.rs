@@ -44,7 +44,7 @@ use crate::RESERVE_FILE;
 #[doc(hidden)] // Released name.
 pub use self::LockedDirectory as Held;
 
-/// The layout of data directories that this program writes, and the newest that it reads.
+/// The layout of data directories that this binary writes, and the newest that it reads.
 pub const FORMAT: u32 = 1;
 const IDENTITY_FILE: &str = "IDENTITY";
 const IDENTITY_TMP_FILE: &str = "IDENTITY.tmp";
@@ -90,7 +90,7 @@ impl Directory {
     /// Opens a node's data directory; an empty or missing one becomes this node's.
     ///
     /// Errors: another process has it open, it belongs to another node, it holds something else, it was
-    /// written by a newer program, its identity is damaged, or it cannot be written.
+    /// written by a newer binary, its identity is damaged, or it cannot be written.
     pub fn open(environment: &Environment, path: &Path, node: NodeId) -> Result<Self, Fault> {
         let disk = environment.disk.as_ref();
         create_dir_durably(disk, path).map_err(|error| Fault::io("cannot create the data directory", path, &error))?;

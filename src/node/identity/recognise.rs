@@ -38,7 +38,7 @@ pub async fn recognise(
             let Ok(answer) = answer else { continue };
             match from_hex(&answer.cluster) {
                 Some(cluster) if cluster == own => return Ok(()),
-                // Another node answers at this address, so nothing is known of the one that is meant.
+                // Another node responds at this address, so nothing is known of the one that is meant.
                 _ if answer.node_id != node => {}
                 Some(cluster) => drop(foreign.insert(node, cluster)),
                 None => {}

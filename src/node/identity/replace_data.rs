@@ -1,9 +1,9 @@
-//! Replaces the content of a data directory atomically: the new one is prepared beside the old, and switched to by one
+//! Replaces the content of a data directory atomically: the new one is prepared next to the old, and switched to by one
 //! rename.
 //!
 //! The new content is made in `new-epoch.tmp`. When it is complete and synced this is renamed to `new-epoch`, which is the
-//! commit point: whoever opens the directory next moves the old parts to `old-epoch-N`, and the new ones to their
-//! places. A crash may interrupt that at any point; the next to open the directory goes on. All of this is inside the data
+//! commit point: whoever opens the directory next moves the old parts to `old-epoch-N`, and the new ones into
+//! place. A crash may interrupt that at any point; the next to open the directory resumes it. All of this is inside the data
 //! directory, since that may be the root of a file system, which cannot be renamed.
 
 use std::path::{Path, PathBuf};

@@ -33,7 +33,7 @@ pub type Decide = Arc<dyn Fn(&View) -> Result<Option<(Vec<Compare>, Transaction)
 impl Node {
     /// Proposes the transactions that `decide` returns, as long as this node runs and whenever it leads. Nothing is kept in
     /// memory, since the state says what is left to do. So if a proposal is lost (the leader changed, somebody else was
-    /// faster) it is decided anew.
+    /// faster) it is decided again.
     pub fn spawn_leader_job(&self, name: &'static str, decide: Decide) {
         let node = self.clone();
         let task = tokio::spawn(async move { node.run_leader_job(name, decide).await });
@@ -89,7 +89,7 @@ impl Node {
         None
     }
 
-    /// Runs a sweep, as long as this node runs and whenever it leads. The sweep begins anew when the node comes to lead, and
+    /// Runs a sweep, as long as this node runs and whenever it leads. The sweep restarts when the node becomes leader, and
     /// when one of its proposals was not applied.
     pub fn spawn_sweep(&self, name: &'static str, sweep: impl Sweep + 'static) {
         let node = self.clone();

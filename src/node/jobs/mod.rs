@@ -50,7 +50,7 @@ pub(crate) async fn freeze_memtable(shared: Arc<Shared>) {
 }
 
 /// After every flush: allows the log to be purged up to there, and tells Raft that it has a newer snapshot. Raft is told only
-/// when each member that answers has the entries that would then be purged. Otherwise a member that installs a snapshot, which
+/// when each member that responds has the entries that would then be purged. Otherwise a member that installs a snapshot, which
 /// takes long for large data, would find the entries after it purged, need another snapshot, and so on.
 ///
 /// No member holds up the purge of more log than the disk can spare: one that never catches up would fill it.
@@ -110,7 +110,7 @@ pub(crate) async fn advance_snapshot(shared: Arc<Shared>) {
 }
 
 /// Starts the log clock when this node has become the leader and has applied its first own entry. Keeps it running while a
-/// quorum answers.
+/// quorum responds.
 pub(crate) async fn run_log_clock(shared: Arc<Shared>) {
     let progress = shared.machine.progress();
     let mut wakeups = Wakeups::new(&shared);
@@ -154,7 +154,7 @@ pub(crate) async fn expire_records(shared: Arc<Shared>) {
                 } else if shared.propose_own(Action::Tick).await.is_ok() {
                     continue;
                 } else {
-                    // A node that has lost the lead may be refused before it knows that.
+                    // A node that has lost leadership may be refused before it knows that.
                     EXPIRY_RETRY
                 }
             }

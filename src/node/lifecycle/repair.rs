@@ -14,7 +14,7 @@
 //! repair is repeated. The damaged files stay in place until the snapshot is received wholly and verified; then they are
 //! renamed. Nothing is deleted.
 //!
-//! Only storage that is outdated is deleted first: a snapshot from the leader has not fitted on the disk beside it. That snapshot
+//! Only storage that is outdated is deleted first: a snapshot from the leader did not fit on the disk alongside it. That snapshot
 //! reaches beyond this node's log, so a quorum without this node has committed all of it, and no data depends on this copy.
 //!
 //! Damage in the log, the vote or the identity is never repaired: the node might vote twice.
@@ -101,8 +101,8 @@ pub(crate) fn lost_state_fault(log: &Log, storage: &Path) -> Fault {
     Fault::damage(format!("the state in {} is lost: it ends before {purged}, where the log begins", storage.display()))
 }
 
-/// The mark of a storage that has to make room for a snapshot. It is dismissed if the log here reaches as far as that snapshot,
-/// since this node may then be part of the quorum that holds the data.
+/// The mark of a storage that has to free up space for a snapshot. It is dismissed if the log here reaches as far as that
+/// snapshot, since this node may then be part of the quorum that holds the data.
 pub(crate) fn outdated_storage(disk: &dyn Disk, log: &Log, storage: &Path) -> Result<Option<Outdated>, Fault> {
     let last_index = log.last().max(log.purged()).map_or(0, |last| last.index);
     match Outdated::find(disk, storage)? {
@@ -122,7 +122,7 @@ impl Repair<'_> {
         self.fetch_from_any_peer(fault).await
     }
 
-    /// Fetches a snapshot that reaches up to the log, and replaces the storage with it. Waits for peers that do not answer.
+    /// Fetches a snapshot that reaches up to the log, and replaces the storage with it. Waits for peers that do not respond.
     ///
     /// Errors: `fault`, with advice, if no peer can help; a failure of this disk.
     pub(crate) async fn run(self, fault: Fault) -> Result<(), Fault> {

@@ -63,7 +63,7 @@ use crate::{
 /// How long a node that stops waits for what is in flight.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a node is started with, beside its configuration.
+/// What a node is started with, besides its configuration.
 pub struct Parts {
     /// Disk, clock, randomness, threads and network.
     pub environment: Environment,

@@ -2,7 +2,7 @@
 //!
 //! The order makes a crash at any point harmless. First the node's record is written; then the node adopts the cluster's id
 //! for good; and only then it gets entries. After a crash whoever leads adds the node, and the node asks again with the same
-//! directory until it is answered.
+//! directory until it gets a response.
 
 use futures_util::future::BoxFuture;
 use meshstore_api::{
@@ -39,7 +39,7 @@ pub(super) struct AdmitRequest {
     pub(super) request: u128,
     /// The principal of the request.
     pub(super) by: String,
-    /// The connection on which the node is told that it is added. `None` if it has asked itself, and is told by the answer.
+    /// The connection on which the node is told that it is added. `None` if it has asked itself, and is told by the response.
     pub(super) invite: Option<Channel>,
 }
 
@@ -100,7 +100,7 @@ impl Node {
 
     /// Checks that the address that a node gives for itself leads to that very node, and that it knows all features in use.
     ///
-    /// Errors: `Refused` if not; `Unavailable` if nobody answers there now: the node is let in once somebody does.
+    /// Errors: `Refused` if not; `Unavailable` if nobody responds there now: the node is let in once somebody does.
     async fn check_reachable(&self, node: u64, member: &Member) -> Result<()> {
         let address = &member.peer_address;
         let describe_unreachable = |problem: String| {

@@ -1,7 +1,7 @@
 //! Members that are added before their node starts, as is usual with etcd.
 //!
 //! Such a member is only a record with an id and a peer address. It counts for no quorum. The reconciler admits the node when it
-//! answers there.
+//! responds there.
 
 use futures_util::future::join_all;
 use meshstore_api::{error::Result, model::features};
@@ -49,7 +49,7 @@ impl Node {
         Ok(pending.collect())
     }
 
-    /// The announced members at whose address somebody answers. A silent host takes seconds, so do not hold the membership's lock.
+    /// The announced members whose address responds. A silent host takes seconds, so do not hold the membership's lock.
     pub(super) async fn started_members(&self) -> Result<Vec<NodeId>> {
         let mut announced = self.records()?;
         announced.retain(|_, found| found.record.is_announced() && found.record.target != Target::Removed);

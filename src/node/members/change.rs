@@ -78,7 +78,7 @@ impl Node {
         .await
     }
 
-    /// The id of the node at an address. Errors: `InvalidArgument`; `Refused` if none answers there.
+    /// The id of the node at an address. Errors: `InvalidArgument`; `Refused` if none responds there.
     pub async fn id_at(&self, peer_address: &str) -> Result<NodeId> {
         let peer_address = address("peer_address", peer_address)?;
         let advice = "start the new node first, with `meshstore serve --node ID --peer ADDRESS ...`";
@@ -86,7 +86,7 @@ impl Node {
         Ok(self.identify_at(&peer_address).await.map_err(silent)?.0.node_id)
     }
 
-    /// Removes a member for good.
+    /// Removes a member permanently.
     pub async fn remove_member(&self, context: ChangeContext, id: NodeId) -> Result<()> {
         self.change(context, move |node, context| async move {
             if let Some(done) = node.replayed_result(id, &context, |target| target == Target::Removed)? {
@@ -165,7 +165,7 @@ impl Node {
         .await
     }
 
-    /// Transfers leadership to another voter; 0: the one with the most complete log, of those that answer. Does nothing if that
+    /// Transfers leadership to another voter; 0: the one with the most complete log, of those that respond. Does nothing if that
     /// node leads already.
     pub async fn transfer_leadership(&self, context: ChangeContext, id: NodeId) -> Result<()> {
         self.change(context, move |node, _| async move {
@@ -185,7 +185,7 @@ impl Node {
             let own = node.id();
             let eligible = |voter| voter != own && answering.contains(&voter) && (id == 0 || voter == id);
             let Some(to) = node.shared.consensus.voter_to_lead(eligible).await else {
-                // It may have lost the lead in the meantime.
+                // It may have lost leadership in the meantime.
                 node.check_leads()?;
                 let rule = "no other voter answers that could become leader, or it is too far behind";
                 return Err(Error::Refused(rule.into()));
@@ -219,7 +219,7 @@ impl Node {
         let deadline = context.deadline;
         self.check_leads()?;
         let guard = self.lock_membership(deadline).await?;
-        // In the meantime it may have lost the lead, and the caller the permission.
+        // In the meantime it may have lost leadership, and the caller the permission.
         self.check_leads()?;
         context.permit.as_ref().map_or(Ok(()), |permit| permit.check().map(drop))?;
         let budget = deadline.saturating_duration_since(Instant::now());
@@ -238,7 +238,7 @@ impl Node {
         }
     }
 
-    /// Deduplicates retries: the earlier answer if the same request was made before and is complete; otherwise `None`.
+    /// Deduplicates retries: the earlier result if the same request was made before and is complete; otherwise `None`.
     fn replayed_result(
         &self,
         id: NodeId,
@@ -283,7 +283,7 @@ impl Node {
         self.write_record(id, found, record).await.map(drop)
     }
 
-    /// Checks that those voters that answer now are a quorum after a step. Errors: `Refused`.
+    /// Checks that those voters that respond now are a quorum after a step. Errors: `Refused`.
     pub(super) async fn check_quorum(&self, members: &Members, step: &Step) -> Result<()> {
         let (change, node) = match step {
             Step::Remove(node) if members.voters.contains(node) => (format!("removing node {node}"), *node),

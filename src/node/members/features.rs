@@ -1,15 +1,15 @@
 //! The cluster's *feature level*, for rolling upgrades: which kinds of records all members can read.
 //!
-//! Log entries hold records that a layer has made. A program takes a kind of record that it does not know for damage. So
+//! Log entries hold records that a layer has made. A binary treats an unknown kind of record as damage. So
 //! while nodes are upgraded one after the other, nobody may write what only the new ones can read. Each level has a record in
 //! the state, which the leader writes when every member has said that it knows that level. Before anything is proposed that
 //! needs a level, this record must exist ([`Node::require`]). A level never decreases, so one check is enough, and transactions
-//! need no guard for it. A program that knows less can neither join nor start on such data, and one that lags behind stops
+//! need no guard for it. A binary that knows less can neither join nor start on such data, and one that lags behind stops
 //! when its log or a snapshot tells it of the level.
 //!
-//! While a member is down, its last answer counts, so that the first use of a feature needs only a majority, as any write. Nodes
-//! learn these answers when the cluster is formed and by [polling](super::poll), pass them on, and keep them on disk. If that
-//! member comes back with an older program, it stops at the record of the level, which precedes every entry that needs it.
+//! While a member is down, its last response counts, so that the first use of a feature needs only a majority, as any write.
+//! Nodes learn these responses when the cluster is formed and by [polling](super::poll), pass them on, and keep them on disk. If
+//! that member comes back with an older binary, it stops at the record of the level, which precedes every entry that needs it.
 //!
 //! *Why a level is raised only when it is first needed*, not as soon as possible: a cluster that uses nothing new can be
 //! downgraded. The levels that ordinary writes in sessions would raise wait for the operator, unless the cluster is new
@@ -48,7 +48,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "Reached")]
 struct LevelRecord {
-    /// The version of the program of the leader that wrote this.
+    /// The version of the binary of the leader that wrote this.
     by_version: String,
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn supported_level(answer: &IdentifyResponse) -> u32 {
     answer.feature_level.max(1)
 }
 
-/// Which members keep a level from being reached, by their answers; `None`: nobody does. Errors: some did not answer.
+/// Which members keep a level from being reached, by their responses; `None`: nobody does. Errors: some did not respond.
 fn outdated_members<'a>(
     level: u32,
     answers: impl Iterator<Item = (&'a NodeId, &'a Result<IdentifyResponse, String>)>,
@@ -92,7 +92,7 @@ fn outdated_members<'a>(
     }
 }
 
-/// Checks that this program can read everything that a state may hold.
+/// Checks that this binary can read everything that a state may hold.
 pub(crate) fn check_known_features(view: &View) -> Result<(), Fault> {
     features::check_known(level_of(view).map_err(unreadable)?)
 }
@@ -118,7 +118,7 @@ impl Node {
         level_of(&self.view(None, None)?)
     }
 
-    /// Checks that this program can read everything that the data here may hold.
+    /// Checks that this binary can read everything that the data here may hold.
     pub(crate) fn check_known_features(&self) -> Result<(), Fault> {
         let view = self.view(None, None).map_err(unreadable)?;
         check_known_features(&view)

@@ -1,6 +1,6 @@
 //! Cluster membership and its changes (reconfiguration): voters, learners, joint consensus.
 //!
-//! The Raft membership says who votes and where everybody is. Beside it the state has a record of each node's target state
+//! The Raft membership says who votes and where everybody is. In addition, the state has a record of each node's target state
 //! ([`record`]). It is written first. So an id is never used twice, and whoever leads can finish what another leader has
 //! begun ([`reconcile`]). [`rules`] says what may be changed, as pure functions; [`change`] does what operators ask, [`admit`]
 //! lets new nodes in, [`moved`] records where nodes are that were started elsewhere, [`list`] lists the members, [`features`]
@@ -81,7 +81,7 @@ pub(crate) struct Membership {
     removed: ArcSwap<BTreeMap<NodeId, u128>>,
     /// A feature level that is known to be reached; there may be a higher one. Levels never decrease.
     level: AtomicU32,
-    /// When each other member last answered a poll, by the monotonic clock.
+    /// When each other member last responded to a poll, by the monotonic clock.
     answered_at: std::sync::Mutex<BTreeMap<NodeId, Duration>>,
 }
 
@@ -162,7 +162,7 @@ impl Node {
         }
     }
 
-    /// Asks members who they are. For each: its answer if it is the right node, or what is wrong.
+    /// Asks members who they are. For each: its response if it is the right node, or what is wrong.
     async fn identify_members(
         &self,
         members: &BTreeMap<NodeId, Member>,
@@ -204,7 +204,7 @@ impl Node {
         Ok((identity::identify(channel.clone()).await?, channel))
     }
 
-    /// The voters that answer now, and this node. `also` is asked even if it does not vote.
+    /// The voters that respond now, and this node. `also` is asked even if it does not vote.
     async fn reachable_voters(&self, members: &Members, also: Option<NodeId>) -> BTreeSet<NodeId> {
         let own = self.id();
         let should_ask = |id: &NodeId| *id != own && (members.voters.contains(id) || also == Some(*id));
@@ -215,7 +215,7 @@ impl Node {
     }
 }
 
-/// Checks that an answer comes from this very node. Errors: who answers instead.
+/// Checks that a response comes from this very node. Errors: who responds instead.
 fn check_answer(answer: &IdentifyResponse, id: NodeId, directory: u128) -> Result<(), String> {
     match from_hex(&answer.directory) {
         Some(found) if answer.node_id == id && found == directory => Ok(()),

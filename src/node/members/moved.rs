@@ -1,7 +1,7 @@
 //! Members that have moved to another address than the log has.
 //!
 //! A node that was started at another address tells a member, in the same way as if it wanted to join. If another process
-//! with the same data directory answers at the recorded address, the caller is a copy, and is told so. If nobody answers
+//! with the same data directory responds at the recorded address, the caller is a copy, and is told so. If nobody responds
 //! there, the leader records the new address.
 //!
 //! *The original may come back*, and vote for a candidate that has not heard of the change. So enough voters have to know of
@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use super::{INTERNAL_TIMEOUT, Node, change::address, check_answer, rules};
 
 impl Node {
-    /// Answers a join request of an existing member, which may have moved. `None` if it is no member, or sends no process id.
+    /// Handles a join request of an existing member, which may have moved. `None` if it is not a member, or sends no process id.
     ///
     /// Errors: its address cannot be recorded, now or ever.
     pub(super) async fn answer_known_member(&self, newcomer: &Newcomer) -> Result<Option<Joined>> {

@@ -1,4 +1,4 @@
-//! Every node polls the other members, for what causes no event: their clocks, and the feature levels of their programs.
+//! Every node polls the other members, for what causes no event: their clocks, and the feature levels of their binaries.
 
 use std::{
     sync::{Arc, PoisonError},
@@ -25,7 +25,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval otherwise.
 const MAX_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What a member has answered.
+/// A member's response.
 struct Answer {
     node_id: NodeId,
     clock: Option<Offset>,
@@ -61,7 +61,7 @@ pub(crate) async fn poll_members(node: Node) {
 }
 
 impl Node {
-    /// The members that have answered a poll lately.
+    /// The members that have responded to a poll recently.
     pub(crate) fn members_heard_within(&self, time: Duration) -> Vec<NodeId> {
         let now = self.shared.environment.clock.monotonic();
         let answered_at = self.shared.membership.answered_at.lock().unwrap_or_else(PoisonError::into_inner);

@@ -18,10 +18,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a node hears of no leader, or as the leader of no quorum, before it asks, in milliseconds.
 pub(crate) const SILENCE_MS: u64 = 2_000;
 
-/// Stops this node if it was removed. `addresses`: more addresses at which nodes may be found, beside those of the members.
+/// Stops this node if it was removed. `addresses`: more addresses at which nodes may be found, besides those of the members.
 pub(crate) async fn notice_removal(node: Node, addresses: Vec<String>) {
     loop {
-        // This includes leaders: if one was cut off while it was removed, nobody answers it, so nobody deposes it either.
+        // This includes leaders: if one was cut off while it was removed, nobody responds to it, so nobody deposes it either.
         if node.age_ms() > SILENCE_MS
             && let Some(by) = find_removal_witness(&node.shared, &addresses).await
         {

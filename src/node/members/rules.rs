@@ -19,7 +19,7 @@ use super::record::{Record, Records, Target};
 /// committed.
 pub(super) const MAX_PROMOTION_LAG: u64 = 1_000;
 
-/// Checks that those voters that answer now are a quorum after a change. Errors: `Refused`.
+/// Checks that those voters that respond now are a quorum after a change. Errors: `Refused`.
 pub(super) fn check_quorum(change: &str, after: &BTreeSet<NodeId>, answering: &BTreeSet<NodeId>) -> Result<()> {
     let alive = after.intersection(answering).count();
     let needed = after.len() / 2 + 1;

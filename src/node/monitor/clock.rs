@@ -5,7 +5,7 @@
 //! deletes by the earliest, so that doubt can only delay a deletion. While all clocks agree, both are the node's own clock.
 //!
 //! * **In a cluster** the bounds come from the clocks of a majority of the voters. One wrong clock moves neither bound, and
-//!   clocks that agree after a month of downtime are believed at once. If too few voters answer to outvote a wrong clock, the
+//!   clocks that agree after a month of downtime are believed at once. If too few voters respond to outvote a wrong clock, the
 //!   monotonic clock decides between them.
 //! * **A single voter** has only its monotonic clock, and the timestamps in its log. A step away from these is believed once it
 //!   has lasted as long as it is large, but at most [`STEP_DOUBT`], or [`START_DOUBT`] if it happened while the node was down.
@@ -89,7 +89,7 @@ impl Step {
 #[derive(Clone, Copy, Debug)]
 struct State {
     witness: Witness,
-    /// Whether a majority of the voters has answered since the start.
+    /// Whether a majority of the voters has responded since the start.
     is_checked: bool,
 }
 
@@ -100,7 +100,7 @@ pub(crate) struct Poll {
     pub(crate) voters: usize,
     /// Whether this node is one of them.
     pub(crate) is_voter: bool,
-    /// One for each other voter that has answered; `None` if its release does not report its clock.
+    /// One for each other voter that has responded; `None` if its release does not report its clock.
     pub(crate) answers: Vec<Option<Offset>>,
 }
 
@@ -158,7 +158,7 @@ impl ClusterClock {
         };
     }
 
-    /// Whether a majority has answered, and this node's clock agrees with both bounds.
+    /// Whether a majority has responded, and this node's clock agrees with both bounds.
     pub(crate) fn is_settled(&self) -> bool {
         let now = self.machine.monotonic();
         let Bounds { earliest, latest } = self.bounds(offset(self.machine.wall_ms(), now));
@@ -184,7 +184,7 @@ impl ClusterClock {
         u64::try_from(signed(now.as_millis()).saturating_add(bound(bounds))).unwrap_or(0)
     }
 
-    /// A time that has certainly come; 0 until a majority has answered.
+    /// A time that has certainly come; 0 until a majority has responded.
     pub(crate) fn earliest_ms(&self) -> u64 {
         let is_checked = self.state().is_checked;
         if is_checked { self.read(|bounds| bounds.earliest) } else { 0 }
@@ -240,7 +240,7 @@ impl Clock for ClusterClock {
 fn narrow(found: Bounds, before: Witness) -> Bounds {
     let Witness::Majority(before) = before else { return found };
     if !agree(found.earliest, found.latest) && agree(before.earliest, before.latest) {
-        // The voters that answer disagree, so the time on which they agreed before is carried on.
+        // The voters that respond disagree, so the time on which they agreed before is carried on.
         let carried = before.earliest.max(found.earliest).min(found.latest);
         return Bounds { earliest: carried, latest: carried };
     }
@@ -277,7 +277,7 @@ pub(crate) fn logged_time_ms(log: &Log, wall_ms: u64) -> Option<u64> {
 
 impl Node {
     /// The time by which data may be deleted for its age, in milliseconds since 1970. Unlike [`Node::wall_ms`], it is never ahead
-    /// because one clock is. It is 0 until a majority of the voters has answered this node.
+    /// because one clock is. It is 0 until a majority of the voters has responded to this node.
     pub fn earliest_wall_ms(&self) -> u64 {
         self.shared.cluster_clock.earliest_ms()
     }

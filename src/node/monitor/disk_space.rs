@@ -1,8 +1,8 @@
 //! The alarm for disk space: it is measured here and reported to the leader, which decides what writes are accepted.
 //!
 //! A node is *short* of space while less is free than it needs for the next compaction, two segments of the log,
-//! and the reserve. A leader that is short refuses writes that grow the data, and transfers leadership to a voter with room. A
-//! follower that is short is reported, and the cluster goes on as long as a quorum of the voters has room: one small disk of
+//! and the reserve. A leader that is short refuses writes that grow the data, and transfers leadership to a voter that is not. A
+//! follower that is short is reported, and the cluster goes on as long as a quorum of the voters has space: one small disk of
 //! three stops nobody's writes, just as one dead node does not. Without such a quorum writes that grow the data are refused,
 //! even if a majority is alive, since each entry would have to go to a disk that is about to fill. Deletes, reads, and
 //! keeping sessions and leases alive go on. While a node is short, deletions are compacted soon, so that they free space.
@@ -11,8 +11,8 @@
 //! the index, and log that is kept for other members. Each shrinks with it, so that none of them makes the node short.
 //!
 //! The reserve is [held](meshstore_platform::disk::reserve), so if something else fills the disk to the last byte the node still
-//! has it, and deletes get their room from it. It counts as free. A node is *full* when half of the reserve is gone. Then it
-//! takes no entries from a leader, and as the leader no deletes: it lags, but runs, and goes on when there is room. Both
+//! has it, and deletes get their space from it. It counts as free. A node is *full* when half of the reserve is gone. Then it
+//! takes no entries from a leader, and as the leader no deletes: it lags, but runs, and goes on when there is space. Both
 //! alarms clear by themselves, with hysteresis.
 
 use std::{
@@ -59,7 +59,7 @@ const LAGGING_MEMBER_BYTES: u64 = 1 << 30;
 pub(crate) struct LogRetention {
     /// For members that are down for a while.
     pub(crate) keep_bytes: u64,
-    /// For members that answer, but lag.
+    /// For members that respond, but lag.
     pub(crate) max_bytes: u64,
 }
 
@@ -187,7 +187,7 @@ fn spare_bytes(usage: DiskUsage) -> u64 {
     usage.free.saturating_sub(usage.needed)
 }
 
-/// On the leader: decides whether there is room for writes, and transfers leadership to a voter with room if this node has none.
+/// On the leader: decides whether there is space for writes, and transfers leadership to a voter with space if this one has none.
 pub(crate) async fn enforce_on_leader(shared: Arc<Shared>) {
     let mut ticks = tokio::time::interval(ENFORCE_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -230,7 +230,7 @@ fn log_level_changes(known: &mut BTreeMap<NodeId, Level>, others: &BTreeMap<Node
     }
 }
 
-/// Why writes that grow the data are refused because of the other nodes: the voters that are known to have room are no
+/// Why writes that grow the data are refused because of the other nodes: the voters that are known to have space are no
 /// quorum, and at least one is short of space (not just down).
 fn quorum_refusal(
     status: &RaftStatus,
@@ -253,7 +253,7 @@ fn quorum_refusal(
     ))
 }
 
-/// The target of a leadership transfer if the leader is short of space: of the voters with room the one with the most
+/// The target of a leadership transfer if the leader is short of space: of the voters with space the one with the most
 /// complete log.
 fn transfer_target(
     status: &RaftStatus,
@@ -293,8 +293,8 @@ impl Shared {
         }
     }
 
-    /// Whether there is room for a proposal. Errors: `ResourceExhausted`, with who is short of what; `Unavailable` if a node
-    /// with room is about to lead.
+    /// Whether there is space for a proposal. Errors: `ResourceExhausted`, with who is short of what; `Unavailable` if a node
+    /// with space is about to lead.
     pub(crate) fn check_disk_space(&self, proposal: &Proposal) -> Result<()> {
         let full = self.network.space().level() == Level::Full;
         let needs_space = match &proposal.action {

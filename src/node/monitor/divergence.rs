@@ -190,7 +190,7 @@ impl Shared {
         }
     }
 
-    /// Errors: `Unavailable` if the state here is known to be wrong. Nothing is answered from it.
+    /// Errors: `Unavailable` if the state here is known to be wrong. Nothing is served from it.
     pub(crate) fn check_state(&self) -> Result<()> {
         match &*self.machine.checks().diverged().borrow() {
             None => Ok(()),

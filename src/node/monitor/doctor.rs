@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::Node;
 
-/// How many times each member is probed. The quickest answer counts, since the first may wait for a connection.
+/// How many times each member is probed. The quickest response counts, since the first may wait for a connection.
 const ROUNDS: usize = 3;
 
 /// The parts of the configuration that `meshstore doctor` checks.

@@ -23,8 +23,8 @@ impl Elections {
         self.max + self.min
     }
 
-    /// Why elections are late or fail if a quorum takes this long to answer, and what to write into `cluster.toml`; `None` if
-    /// all is well.
+    /// Why elections are late or fail if a quorum takes this long to respond, and what to write into `cluster.toml`; `None` if
+    /// the timeouts suffice.
     pub(crate) fn too_short_for(self, distance: Duration) -> Option<String> {
         if distance <= self.min {
             return None;
@@ -55,7 +55,7 @@ pub(crate) async fn watch_distance(shared: Arc<Shared>) {
     loop {
         ticks.tick().await;
         let too_far = shared.distance_warning();
-        // Only if seen twice, since the first answers wait for a connection to be opened.
+        // Only if seen twice, since the first responses wait for a connection to be opened.
         if let Some(reason) = too_far.as_ref().filter(|_| was_too_far && !warned) {
             tracing::warn!("elections may fail: {reason}");
             warned = true;

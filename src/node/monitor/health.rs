@@ -1,6 +1,6 @@
 //! Readiness: whether a node makes progress, and if not, what has stalled. For `/readyz` and gRPC's health service.
 //!
-//! That a process answers proves little. So a node is judged by signs of progress: whether it hears its leader,
+//! That a process responds proves little. So a node is judged by signs of progress: whether it hears its leader,
 //! or as the leader its quorum; the index that it applies; the syncs of its log. [`Vitals::check`] is the rule, a pure
 //! function of what was measured. A leader must also commit ([`super::stalls`]). Each reason says what to look for.
 
@@ -58,7 +58,7 @@ pub enum Leader {
 }
 
 impl Vitals {
-    /// Whether calls will be answered. Errors: why not.
+    /// Whether calls will be served. Errors: why not.
     pub fn check(&self, elections: Elections) -> Result<(), String> {
         let with_distance = |reason: String| match &self.too_far {
             Some(too_far) => format!("{reason}; {too_far}"),
@@ -139,7 +139,7 @@ impl ApplyTracker {
 }
 
 impl Node {
-    /// Whether calls to this node will be answered now. Errors: why not.
+    /// Whether calls to this node will be served now. Errors: why not.
     pub fn check_ready(&self) -> Result<Vitals, String> {
         let vitals = self.vitals();
         // Sampled before either check can return, so that its timers miss nothing.

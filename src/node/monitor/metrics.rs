@@ -46,9 +46,9 @@ pub struct Counts {
     pub at_least: u64,
     /// Reads in the mode `stale`.
     pub stale: u64,
-    /// Proposals that wait for a place in an entry.
+    /// Proposals that wait to be added to an entry.
     pub waiting: u64,
-    /// Bytes of the proposals that wait or are under way.
+    /// Bytes of the proposals that wait or are in flight.
     pub waiting_bytes: u64,
     /// How long ago storage finished its last flush (or the node started), in milliseconds.
     pub since_flush_ms: u64,

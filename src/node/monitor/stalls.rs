@@ -18,7 +18,7 @@ use crate::Node;
 const COMMIT_LIMIT: Duration = Duration::from_secs(10);
 /// How long a member that lacks entries may acknowledge none.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(15);
-/// A member that has answered no poll for this long is down, which is reported as such.
+/// A member that has responded to no poll for this long is down, which is reported as such.
 const SILENCE_LIMIT: Duration = Duration::from_secs(8);
 
 /// What the alarm about a member says after the member's id.

@@ -39,11 +39,11 @@ pub struct Status {
     pub state_hash: Option<u128>,
     /// The members.
     pub members: Vec<MemberStatus>,
-    /// The room on this node's disk.
+    /// The space on this node's disk.
     pub disk: Option<DiskUsage>,
     /// On the leader: why writes that grow the data are refused.
     pub writes_refused: Option<String>,
-    /// Whether this node leads, and no quorum has answered it for so long that another may have been elected.
+    /// Whether this node leads, and no quorum has responded to it for so long that another may have been elected.
     pub without_quorum: bool,
     /// What is wrong with the state here, or, on the leader, with that of the replicas.
     pub divergence: Option<String>,
@@ -70,7 +70,7 @@ pub struct MemberStatus {
     pub leader: bool,
     /// On the leader: the last log index known to be on its disk.
     pub matched_index: Option<u64>,
-    /// On the leader: the space on its disk, if it was reported lately.
+    /// On the leader: the space on its disk, if it was reported recently.
     pub disk: Option<DiskUsage>,
 }
 

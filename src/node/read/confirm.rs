@@ -4,7 +4,7 @@
 //! whose stored vote is still for this leader has elected no other, and every quorum contains one of those that say so.
 //!
 //! openraft would send a heartbeat to all followers instead, which passes through several threads on each node and costs several
-//! times as much. It is the fallback when a follower does not answer, and before this leader has applied an entry of its own
+//! times as much. It is the fallback when a follower does not respond, and before this leader has applied an entry of its own
 //! term.
 
 use std::{
@@ -21,7 +21,7 @@ use meshstore_raft::{
 };
 use tokio::{sync::watch, time::Instant};
 
-/// How long followers may take beyond twice the time in which they usually answer.
+/// How long followers may take beyond twice the time in which they usually respond.
 const TIMEOUT_MARGIN: Duration = Duration::from_millis(50);
 /// How long reads fall back to openraft's heartbeat round after a follower has failed to confirm.
 const BACKOFF: Duration = Duration::from_secs(1);

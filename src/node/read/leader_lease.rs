@@ -1,4 +1,4 @@
-//! Lease reads: while its leader lease lasts, the leader answers linearizable reads without asking a quorum. The setting
+//! Lease reads: while its leader lease lasts, the leader serves linearizable reads without asking a quorum. The setting
 //! `lease_reads` turns them on, and [`Consensus::leased_index`] says why they are safe.
 //!
 //! The leases that clients attach to keys and locks are something else: see `domain/lease`.
@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use crate::Node;
 
-/// Whether reads may be answered under the lease.
+/// Whether reads may be served under the lease.
 pub(crate) struct LeaseReads {
     allowed: AtomicBool,
     progress: watch::Receiver<Progress>,

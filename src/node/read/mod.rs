@@ -222,7 +222,7 @@ impl Node {
         NodeView { view, faults: self.shared.faults.clone(), node: Arc::downgrade(&self.shared), until, present: None }
     }
 
-    /// A view of the newest state here, which may be behind. For decisions that are guarded when they are proposed.
+    /// A view of the newest state here, which may be stale. For decisions that are guarded when they are proposed.
     ///
     /// Errors: `Unavailable` if the node is stopping, or its state is known to be wrong.
     pub fn local_view(&self) -> Result<View> {

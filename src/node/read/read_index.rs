@@ -1,4 +1,4 @@
-//! Raft's ReadIndex, batched: the log index that must be applied before a linearizable read is answered.
+//! Raft's ReadIndex, batched: the log index that must be applied before a linearizable read is served.
 //!
 //! A linearizable read must see all that was read or written by calls that ended before it began, on any node. So it needs the
 //! leader's commit index; what the leader has applied may be less than a follower has shown.
@@ -35,7 +35,7 @@ const MAX_BATCH_DELAY: Duration = Duration::from_millis(1);
 
 /// How a follower asks the leader for a read index.
 pub(crate) trait ReadIndexClient: Send + Sync + 'static {
-    /// The leader's answer to a ReadIndex call.
+    /// The leader's response to a ReadIndex call.
     fn read_index(&self, leader: NodeId, member: Member) -> BoxFuture<'static, Result<u64>>;
 }
 
@@ -54,7 +54,7 @@ struct Queue {
     reads: Vec<oneshot::Sender<Result<u64>>>,
     /// When so many reads wait, the next round begins at once.
     batch_target: usize,
-    /// Whether a round is under way.
+    /// Whether a round is in flight.
     under_way: bool,
     /// Whether the node has stopped, so that there are no more rounds.
     closed: bool,
@@ -71,7 +71,7 @@ pub(crate) struct Rounds {
     pub(crate) measures: Arc<Measures>,
 }
 
-/// A round that is under way, until this is dropped.
+/// A round that is in flight, until this is dropped.
 struct RoundGuard<'r>(&'r ReadIndex);
 
 impl Drop for RoundGuard<'_> {
@@ -111,7 +111,7 @@ impl ReadIndex {
         answer.await.unwrap_or_else(|_| Err(unavailable("the node is stopping")))
     }
 
-    /// Begins a round for a single read, if nobody else waits or is expected, and no round is under way.
+    /// Begins a round for a single read, if nobody else waits or is expected, and no round is in flight.
     fn begin_alone(&self) -> Option<RoundGuard<'_>> {
         let mut waiting = self.waiting();
         if waiting.closed || waiting.under_way || !waiting.reads.is_empty() || waiting.batch_target > 1 {
@@ -132,7 +132,7 @@ impl ReadIndex {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for reads, and until no round is under way. Returns the reads that the next round serves, and begins it. If the last
+    /// Waits for reads, and until no round is in flight. Returns the reads that the next round serves, and begins it. If the last
     /// round served several reads (`last_size`), this waits a moment until three of four expected ones are there. Expected are as
     /// many as that round served, and those that have come since.
     async fn gather(&self, last_size: usize) -> (Vec<oneshot::Sender<Result<u64>>>, RoundGuard<'_>) {

@@ -1,4 +1,4 @@
-//! Disaster recovery, offline: when a quorum is lost for good, when all nodes are, or when a node has to come back as a new
+//! Disaster recovery, offline: when a quorum is lost permanently, when all nodes are, or when a node has to come back as a new
 //! one.
 //!
 //! [`survey()`] compares what survived, and changes nothing. [`apply`] makes the first node of a new cluster from a survivor,

@@ -1,4 +1,4 @@
-//! A trial restore: makes a store from a backup, and reads all of it as a node would, through the map of its base.
+//! A test restore: makes a store from a backup, and reads all of it as a node would, through the map of its base.
 
 use std::path::Path;
 

@@ -2,13 +2,13 @@
 //!
 //! The old state gets a log position in a term of its own, after every earlier one; a revision above all earlier
 //! ones ([`meshstore_core::epoch`]); no sessions, so that no retry is deduplicated against a history that may have
-//! been lost; and this node as the only voter. All files are written anew, in the name of a new cluster. So no member
+//! been lost; and this node as the only voter. All files are rewritten, in the name of a new cluster. So no member
 //! of the old one can ever join: every file, and every call between peers, names the cluster.
 //!
 //! The data comes from a survivor ([`apply`]), whose whole log is applied, whether it was known to be committed or not, since
 //! nobody is left to ask. Or it comes from a backup ([`restore`]), which has no log.
 //!
-//! The new files are made beside the existing ones, which stay as they are, and one rename switches to them
+//! The new files are created next to the existing ones, which stay as they are, and one rename switches to them
 //! ([`LockedDirectory`]).
 
 use std::{
@@ -100,7 +100,7 @@ pub async fn apply(environment: &Environment, config: &Config, confirm: u128) ->
 /// Makes the first node of a new cluster from a backup, in the data directory of `config`. With `set_aside`, files that are
 /// there may be set aside.
 ///
-/// Errors: the backup is damaged, or a newer program made it; the directory is in use, or not empty and may not be set aside.
+/// Errors: the backup is damaged, or a newer binary made it; the directory is in use, or not empty and may not be set aside.
 /// Then nothing is changed, as with [`apply`].
 pub fn restore<'a>(
     environment: &'a Environment,
@@ -146,7 +146,7 @@ fn check_survivor(survivor: &Survivor, config: &Config, confirm: u128) -> Result
     Ok((cluster, last))
 }
 
-/// The first node of a new cluster, while it is made beside the existing files.
+/// The first node of a new cluster, while it is built next to the existing files.
 struct EpochBuilder<'a> {
     environment: &'a Environment,
     config: &'a Config,
@@ -285,7 +285,7 @@ async fn replay(log: &Log, store: &Store, machine: &Machine) -> Result<(), Fault
     }
 }
 
-/// Checks that this program can read everything that the state may hold: otherwise the new node would not start.
+/// Checks that this binary can read everything that the state may hold: otherwise the new node would not start.
 fn check_feature_level(machine: &Machine, faults: &Faults) -> Result<(), Fault> {
     let revision = machine.progress().borrow().revision;
     let view = machine.store().view(revision).map_err(|error| Fault::new(error.to_string()))?;

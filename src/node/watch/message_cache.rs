@@ -14,7 +14,7 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 
-/// Most bytes of messages that are kept.
+/// Maximum bytes of messages that are kept.
 const MAX_BYTES: usize = 4 << 20;
 /// The memory that a message takes besides its bytes.
 const MESSAGE_OVERHEAD_BYTES: usize = 128;

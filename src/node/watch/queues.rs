@@ -36,7 +36,7 @@ pub struct Queue {
 /// What the leader remembers of the consumers of a queue.
 #[derive(Default)]
 pub struct Consumers {
-    /// The records whose state a proposal under way will change.
+    /// The records whose state a proposal in flight will change.
     pub reserved: HashSet<Key>,
     /// The calls that may have claims: those that the last survey found, and those that have come since.
     pub request_ids: HashSet<u64>,

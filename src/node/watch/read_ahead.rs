@@ -1,6 +1,6 @@
 //! Bounds what all watchers together have read from histories and not sent yet.
 //!
-//! A watcher that finds no room does not wait, since the others may be slow for ever. It reads a few changes at a time instead.
+//! A watcher over this limit does not wait, since the others may be slow forever. It reads a few changes at a time instead.
 
 use std::sync::{
     Arc,
@@ -11,7 +11,7 @@ use meshstore_core::history::COMMITS_BYTES;
 
 /// The bound for even the smallest ring.
 const MIN_TOTAL_BYTES: usize = 4 << 20;
-/// What a watcher reads from a history at once if there is no room.
+/// What a watcher reads from a history at once if the limit is reached.
 const MIN_READ_BYTES: u64 = 2 << 10;
 
 /// The memory that is left for reading ahead.
@@ -30,7 +30,7 @@ impl ReadAhead {
         Self(Arc::new(AtomicUsize::new((ring_bytes / 2).max(MIN_TOTAL_BYTES))))
     }
 
-    /// Reserves for one read of so many histories, or reserves nothing.
+    /// Reserves for one read of this many histories, or reserves nothing.
     pub(super) fn reserve(&self, histories: usize) -> Reservation {
         let wanted = histories * 2 * COMMITS_BYTES as usize;
         let is_granted = self.0.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(wanted)).is_ok();

@@ -242,7 +242,7 @@ impl Ring {
         }
     }
 
-    /// Begins anew: the state is at `revision`, and the changes that led there were not seen. `changed` is the last change of
+    /// Starts over: the state is at `revision`, and the changes that led there were not seen. `changed` is the last change of
     /// each scope.
     pub(super) fn reset(&mut self, revision: u64, changed: impl Iterator<Item = (ScopeId, u64)>) {
         let changed: BTreeMap<ScopeId, u64> = changed.collect();

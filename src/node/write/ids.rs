@@ -3,7 +3,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
-/// The random bits of an id: as many as it has room for, without the highest, so that counting up never overflows.
+/// The random bits of an id: as many as fit, without the highest, so that counting up never overflows.
 const RANDOM_MASK: u128 = (1 << 79) - 1;
 
 /// The time and the number of the last id.

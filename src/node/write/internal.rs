@@ -1,7 +1,7 @@
 //! A node's own writes, such as its audit records. Only a leader can propose, so a follower sends it the finished transaction.
 //! (Calls of clients do not come this way: `server/door/forward` forwards them undecoded.)
 //!
-//! Peers trust each other with the log, since each of them may come to lead. So the leader checks only that such a
+//! Peers trust each other with the log, since each of them may become leader. So the leader checks only that such a
 //! transaction can be applied.
 
 use futures_util::future::BoxFuture;

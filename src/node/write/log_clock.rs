@@ -1,10 +1,10 @@
 //! Log time at the leader: the time by which records and sessions expire.
 //!
-//! It starts at the state's log time when this leader has applied its first own entry, and passes while a quorum answers.
+//! It starts at the state's log time when this leader has applied its first own entry, and passes while a quorum responds.
 //! Without a leader, or while the leader reaches no quorum, no time passes: what cannot be kept alive in the meantime keeps
 //! its remaining time. A leader cannot count the same time twice, since the clock is bound to its term.
 //!
-//! Between two answers of a quorum at most the longest election timeout counts. If more time has passed, the nodes were cut
+//! Between two responses from a quorum at most the longest election timeout counts. If more time has passed, the nodes were cut
 //! off from each other, or this process did not run. Log time may run slow, which only delays expiry, but never fast.
 
 use std::{sync::Mutex, time::Duration};
@@ -14,14 +14,14 @@ use meshstore_raft::state_machine::Progress;
 /// The log clock of this node, while it leads.
 pub(crate) struct LogClock {
     reading: Mutex<Option<Reading>>,
-    /// Log time advances by at most this much between two answers of a quorum.
+    /// Log time advances by at most this much between two responses from a quorum.
     max_step: Duration,
 }
 
 #[derive(Clone, Copy)]
 struct Reading {
     term: u64,
-    /// Log time when a quorum answered last.
+    /// Log time when a quorum last responded.
     log_time: Duration,
     acked_at: Duration,
 }
@@ -49,7 +49,7 @@ impl LogClock {
         }
     }
 
-    /// A quorum has answered the leader of `term` at this monotonic time.
+    /// A quorum has responded to the leader of `term` at this monotonic time.
     pub(crate) fn record_quorum_ack(&self, term: u64, acked_at: Duration) {
         if let Some(reading) =
             self.reading().as_mut().filter(|reading| reading.term == term && reading.acked_at < acked_at)

@@ -2,7 +2,7 @@
 //!
 //! A proposal is encoded once, in its caller's task. If nothing is in flight it leaves at once, from that task: a single caller
 //! waits for no other thread. Otherwise it queues, and an entry is the concatenation of what has queued while earlier entries
-//! were under way. An entry costs each node as much as some dozen small proposals in it. So with many callers the next entry
+//! were in flight. An entry costs each node as much as some dozen small proposals in it. So with many callers the next entry
 //! waits a moment for those in flight, which makes fewer and larger ones.
 //!
 //! Backpressure: the queue is bounded in proposals and bytes, and refuses more with `ResourceExhausted`.
@@ -37,7 +37,7 @@ use tokio::{
 use super::log_clock::LogClock;
 use crate::monitor::metrics::Measures;
 
-/// The most entries in flight.
+/// Maximum entries in flight.
 const MAX_IN_FLIGHT: usize = 4;
 /// The time between two entries that are in flight together, for each caller in the last entry and in the queue.
 const SPACING_PER_CALLER: Duration = Duration::from_micros(100);
@@ -45,7 +45,7 @@ const SPACING_PER_CALLER: Duration = Duration::from_micros(100);
 const UNSPACED_CALLERS: usize = 8;
 /// Upper bound of the spacing between entries. It is small compared with a round trip between distant nodes.
 const SPACING_MAX: Duration = Duration::from_millis(5);
-/// When a caller that found the queue full should come again, in milliseconds.
+/// When a caller that found the queue full should retry, in milliseconds.
 const RETRY_AFTER_MS: u64 = 50;
 
 /// A queue of proposals. Cheap to clone.
@@ -57,7 +57,7 @@ pub(crate) struct Proposer {
     appender: Arc<Appender>,
 }
 
-/// The outcome of a proposal, and its place in the log.
+/// The outcome of a proposal, and its position in the log.
 #[derive(Clone, Debug)]
 pub(crate) struct Receipt {
     pub(crate) outcome: Outcome,
@@ -125,7 +125,7 @@ impl Proposer {
         )
     }
 
-    /// How many proposals wait for a place in an entry, and the bytes of all that have no outcome yet.
+    /// How many proposals wait to be added to an entry, and the bytes of all that have no outcome yet.
     pub(crate) fn backlog(&self) -> (usize, usize) {
         let waiting = self.queue.max_capacity().saturating_sub(self.queue.capacity());
         (waiting, limits::QUEUED_BYTES.saturating_sub(self.byte_budget.available_permits()))
@@ -174,7 +174,7 @@ impl Proposer {
         answer
     }
 
-    /// Encodes a proposal, and reserves room for its bytes.
+    /// Encodes a proposal, and reserves capacity for its bytes.
     fn encode(&self, proposal: &Proposal, result: Option<&CallResult>, term: Option<u64>) -> Result<EncodedProposal> {
         let bytes = codec::encode_payload(proposal);
         check_encoded(bytes.len())?;
@@ -242,7 +242,7 @@ impl Packer {
         self.appender.wait_until_idle().await;
     }
 
-    /// How long after an entry of so many callers the next one leaves, unless nothing is in flight before; `None`: at once.
+    /// How long after an entry of this many callers the next one leaves, unless nothing is in flight before; `None`: at once.
     fn spacing(&self, last_callers: usize) -> Option<Duration> {
         let queued = self.queue.len();
         let can_grow = last_callers + queued > UNSPACED_CALLERS && queued < limits::ENTRY_PROPOSALS;

@@ -62,7 +62,7 @@ impl Node {
         }
     }
 
-    /// Ends a session. One that is gone already is no error.
+    /// Ends a session. One that is gone already is not an error.
     pub async fn close_session(&self, principal: String, session: u64, deadline: Instant) -> Result<()> {
         self.propose_session(principal, Action::CloseSession { session }, deadline).await?;
         Ok(())

@@ -33,7 +33,7 @@ impl Consensus {
         tokio::time::timeout(TRANSFER_TIMEOUT, found).await.ok().flatten()
     }
 
-    /// Asks a member to take the lead, and waits a while until this node's term as the leader is over.
+    /// Asks a member to become leader, and waits a while until this node's term as the leader is over.
     pub async fn hand_over(&self, to: NodeId) {
         let Leadership::Me { term } = self.leadership() else { return };
         self.give_up_lease(term);
@@ -48,7 +48,7 @@ impl Consensus {
         }
     }
 
-    /// Ends lease reads for this term. Must be called before another node is asked to take the lead.
+    /// Ends lease reads for this term. Must be called before another node is asked to become leader.
     pub(crate) fn give_up_lease(&self, term: u64) {
         self.transfer_term.fetch_max(term, Ordering::AcqRel);
     }

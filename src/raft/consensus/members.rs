@@ -67,7 +67,7 @@ impl Consensus {
     ///
     /// Errors: Raft has stopped.
     pub async fn recovered_members(&self) -> Result<Members, Fault> {
-        // It answers only after it has published what it recovered.
+        // It responds only after it has published what it recovered.
         let recovered = self.raft().with_raft_state(|_| ()).await;
         recovered.map_err(|fatal| Fault::new(format!("Raft has stopped: {fatal}")))?;
         Ok(self.members())
@@ -76,7 +76,7 @@ impl Consensus {
     /// Adds a learner, a node that gets the log and does not vote.
     ///
     /// Errors, here and of the methods below: `Unavailable` if this node does not lead, or another change is under way;
-    /// `Unknown` if it lost the lead meanwhile.
+    /// `Unknown` if it lost leadership meanwhile.
     pub async fn add_learner(&self, node: NodeId, member: Member) -> Result<()> {
         self.change(ChangeMembers::AddNodes(BTreeMap::from([(node, member)])), true).await
     }

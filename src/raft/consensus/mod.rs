@@ -46,12 +46,12 @@ use crate::{
 /// openraft with our types.
 pub type Raft = openraft::Raft<TypeConfig, Machine>;
 
-/// Timing of elections, and how much of the log stays; equal on all nodes.
+/// Election timing and log retention; equal on all nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// Between two heartbeats of a leader, in milliseconds.
+    /// The leader's heartbeat interval, in milliseconds.
     pub heartbeat_ms: u64,
-    /// Least time without a leader before a follower asks for votes, in milliseconds.
+    /// Minimum time without a leader before a follower asks for votes, in milliseconds.
     pub election_min_ms: u64,
     /// Upper bound of the election timeout, in milliseconds.
     pub election_max_ms: u64,
@@ -66,7 +66,7 @@ pub struct Consensus {
     node_id: NodeId,
     followers: Arc<Followers>,
     hold: VoteHold,
-    /// The last term in which this node has asked another to take the lead.
+    /// The last term in which this node has asked another to become leader.
     transfer_term: Arc<AtomicU64>,
     /// The last term in which this node is known to be deposed, whatever openraft says.
     deposed_term: watch::Sender<u64>,
@@ -112,12 +112,12 @@ pub struct RaftStatus {
     pub matched: BTreeMap<NodeId, u64>,
 }
 
-/// A voter that lacks at most this many entries may be given the lead: it catches up in a moment.
+/// A voter that lacks at most this many entries may be made leader: it catches up in a moment.
 const MAX_TRANSFER_LAG: u64 = 1_000;
 
 impl RaftStatus {
     /// On the leader: the eligible voter with the most complete log; `None` if all of them are far behind. From the moment
-    /// the lead is handed over until the new leader has the whole log nobody takes writes.
+    /// leadership is transferred until the new leader has the whole log, no node accepts writes.
     pub fn furthest_voter(&self, eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let voters = self.members.iter().filter(|(id, _, voter)| *voter && eligible(*id));
         let known = voters.filter_map(|(id, ..)| Some((*self.matched.get(id)?, *id)));
@@ -187,7 +187,7 @@ impl Consensus {
         })
     }
 
-    /// Whether this node may stand for election. It votes for others, and takes their entries, in either case.
+    /// Whether this node may stand for election. It votes for others, and accepts their entries, in either case.
     pub fn set_stands_for_election(&self, stands: bool) {
         self.raft.runtime_config().elect(stands);
     }
@@ -202,7 +202,7 @@ impl Consensus {
         &self.raft
     }
 
-    /// Begins a cluster of these voters. Done once, on one node.
+    /// Bootstraps a cluster of these voters. Done once, on one node.
     pub async fn initialise(&self, members: BTreeMap<NodeId, Member>) -> Result<(), Fault> {
         match self.raft.initialize(members).await {
             // Already initialised, before a crash.
@@ -253,11 +253,11 @@ impl Consensus {
         }
     }
 
-    /// The ReadIndex: an index that covers all that any node had applied before the call. Only a leader can tell it, after a
+    /// The ReadIndex: an index that covers all that any node had applied before the call. Only a leader can provide it, after a
     /// round to a quorum.
     pub async fn read_index(&self) -> Result<u64, Error> {
         let unavailable = |reason: String| Error::Unavailable { reason, leader: None };
-        // The previous heartbeat may still be under way, and the next is sent only after its answer.
+        // The previous heartbeat may still be in flight, and the next is sent only after its response.
         let margin = self.quorum_distance().map_or(MIN_RPC_TIMEOUT, |distance| distance * 2);
         let lease = Duration::from_millis(self.raft.config().election_timeout_max);
         let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(lease + margin);
@@ -278,7 +278,7 @@ impl Consensus {
     ///
     /// A node that has heard of a leader votes for no other for the longest election timeout, and after a restart for the
     /// shortest ([`self::vote_hold`]). So within the shortest, counted from when a quorum last followed this node, nobody else
-    /// can have been elected and have committed anything. A tenth is left for clocks that run at different rates.
+    /// can have been elected and have committed anything. A tenth is kept as a margin for clock drift.
     pub fn leased_index(&self, applied: impl FnOnce() -> Position) -> Option<u64> {
         let lease = Duration::from_millis(self.raft.config().election_timeout_min) * 9 / 10;
         let lease = if Bug::LongLease.is_on() { lease * 100 } else { lease };
@@ -291,7 +291,7 @@ impl Consensus {
         let is_only_voter = metrics.membership_config.voter_ids().all(|voter| voter == self.node_id);
         let has_recent_quorum =
             is_only_voter || metrics.last_quorum_acked.is_some_and(|acked| acked.into_inner().elapsed() < lease);
-        // A node that was asked to take the lead may be elected at any time.
+        // A node that was asked to become leader may be elected at any time.
         let is_transferring = self.transfer_term.load(Ordering::Acquire) == metrics.current_term;
         let leads = metrics.state == ServerState::Leader && Duration::from_millis(lead.quorum_age_ms) < lease;
         (leads && has_recent_quorum && !is_transferring).then_some(lead.applied_index)
@@ -304,12 +304,12 @@ impl Consensus {
     }
 
     /// On the leader: whether some member lacks entries that would be purged if there was a snapshot up to `index`, so that
-    /// it would need that snapshot. Only members that have answered within the last `within` count.
+    /// it would need that snapshot. Only members that have responded within the last `within` count.
     pub fn holds_up(&self, index: u64, within: Duration) -> bool {
         self.live_member_lacks(index.saturating_sub(self.raft.config().max_in_snapshot_log_to_keep), within)
     }
 
-    /// Purges the log up to `index`, as far as a snapshot covers it, unless a member that has answered within the last `within`
+    /// Purges the log up to `index`, as far as a snapshot covers it, unless a member that has responded within the last `within`
     /// lacks that entry.
     pub async fn purge(&self, index: u64, within: Duration) {
         if !self.live_member_lacks(index, within) {
@@ -428,12 +428,12 @@ impl Consensus {
         self.query_followers(Followers::quorum_age).map(whole_ms)
     }
 
-    /// The round-trip time to a quorum, if it was measured lately.
+    /// The round-trip time to a quorum, if it was measured recently.
     pub fn quorum_distance(&self) -> Option<Duration> {
         self.query_followers(Followers::quorum_distance)
     }
 
-    /// The nearest nodes that are a quorum together with this one, if enough have followed it lately.
+    /// The nearest nodes that are a quorum together with this one, if enough have followed it recently.
     pub fn nearest_quorum(&self) -> Option<BTreeSet<NodeId>> {
         self.query_followers(Followers::nearest_quorum)
     }

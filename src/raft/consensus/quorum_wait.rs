@@ -1,6 +1,6 @@
 //! Lets a write wait while the leader's quorum is silent for a moment.
 //!
-//! openraft refuses writes once no quorum has answered for the longest election timeout. A few lost packets are enough for
+//! openraft refuses writes once no quorum has responded for the longest election timeout. A few lost packets are enough for
 //! that, and a caller who does not retry would get an error from a healthy cluster. A leader that is cut off must still refuse
 //! soon, so that callers look for the next one.
 
@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use super::Consensus;
 use crate::types::TypeConfig;
 
-/// The reason given for a write that openraft refuses because no quorum answers. Such a write is certainly not in the log.
+/// The reason given for a write that openraft refuses because no quorum responds. Such a write is certainly not in the log.
 pub(crate) const NO_QUORUM: &str = "this node is leader, but no quorum answers it in time";
 /// Writes wait until the quorum has been silent for this many of the longest election timeouts.
 const MAX_SILENT_TIMEOUTS: u32 = 4;
@@ -27,12 +27,12 @@ pub fn is_no_quorum(error: &Error) -> bool {
 }
 
 impl Consensus {
-    /// Waits until a quorum answers or this node no longer leads. Returns false if it gave up: at `until`, or because the quorum
+    /// Waits until a quorum responds or this node no longer leads. Returns false if it gave up: at `until`, or because the quorum
     /// has been silent for too long.
     pub async fn wait_for_quorum(&self, until: Instant) -> bool {
         let timeout = Duration::from_millis(self.raft().config().election_timeout_max);
         let mut metrics = self.raft().metrics();
-        // A leader that was just elected has had no answer yet.
+        // A leader that was just elected has had no response yet.
         let left = silence(&metrics.borrow_watched())
             .map_or(timeout, |since| (timeout * MAX_SILENT_TIMEOUTS).saturating_sub(since));
         let lacks_quorum = |metrics: &RaftMetrics<TypeConfig>| {
@@ -50,7 +50,7 @@ impl Consensus {
     }
 }
 
-/// How long ago the newest append was sent that a quorum has answered.
+/// How long ago the newest append was sent that a quorum has acknowledged.
 fn silence(metrics: &RaftMetrics<TypeConfig>) -> Option<Duration> {
     metrics.last_quorum_acked.map(|acked| acked.into_inner().elapsed())
 }

@@ -31,7 +31,7 @@ pub(super) struct Batch {
     pub(super) log: u128,
     /// Where this header or marker stands.
     pub(super) at: Location,
-    /// Bytes of the records behind it; 0 for a marker.
+    /// Bytes of the records after it; 0 for a marker.
     pub(super) bytes: u64,
     /// Everything before this was synced when this was written.
     pub(super) synced: Location,
@@ -100,7 +100,7 @@ pub(super) struct SegmentHeader {
     pub(super) checkpoint: Checkpoint,
 }
 
-/// Summary of the log up to some place in it: everything but the entries themselves.
+/// Summary of the log up to some point in it: everything but the entries themselves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
     /// The vote.
@@ -109,7 +109,7 @@ pub(super) struct Checkpoint {
     pub(super) committed: Option<Position>,
     /// Up to where entries are purged.
     pub(super) purged: Option<Position>,
-    /// The last entry; the purged position if there is none behind it.
+    /// The last entry; the purged position if there is none after it.
     pub(super) last: Option<Position>,
 }
 
@@ -174,7 +174,7 @@ pub(super) fn parse_segment_name(name: &str) -> Option<u64> {
     sequence.parse().ok()
 }
 
-/// The first place at or behind `offset` where a batch header fits: it must not cross a sector.
+/// The first offset at or after `offset` where a batch header fits: it must not cross a sector.
 pub(super) fn next_header_offset(offset: u64) -> u64 {
     let left = SECTOR - offset % SECTOR;
     if left < BATCH_BYTES { offset + left } else { offset }

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::types::LogEntry;
 
-/// The newest version of the log's records that this program knows.
+/// The newest version of the log's records that this binary knows.
 const MAX_VERSION: u8 = 1;
 /// Zeros are looked for in blocks of this size, in bytes.
 const BLOCK_BYTES: usize = 4096;
@@ -41,7 +41,7 @@ pub(super) enum HeaderSlot {
     Unreadable(String),
 }
 
-/// Refuses records that a newer program wrote.
+/// Refuses records that a newer binary wrote.
 pub(super) fn check_version(path: &Path, offset: u64, envelope: &Envelope<&[u8]>) -> Result<(), Fault> {
     let known = [
         Kind::LogSegment,
@@ -126,7 +126,7 @@ impl SegmentReader {
         batch.log == self.log && batch.at.segment == self.sequence && batch.at.offset == offset
     }
 
-    /// Checks the records of a batch without replaying them. The inner error is the place of the first unreadable record, and
+    /// Checks the records of a batch without replaying them. The inner error is the offset of the first unreadable record, and
     /// the reason.
     pub(super) fn check(&self, records: &Range<u64>) -> Result<Result<(), (u64, String)>, Fault> {
         let mut at = records.start;
@@ -164,7 +164,7 @@ impl SegmentReader {
         if torn { Ok(()) } else { Err(self.damaged(bad_offset, what)) }
     }
 
-    /// The place of a later batch header or marker which says that the bytes at `bad_offset` were synced.
+    /// The offset of a later batch header or marker which says that the bytes at `bad_offset` were synced.
     fn find_sync_proof(&self, bad_offset: u64) -> Option<u64> {
         let mut at = bad_offset + 1;
         while let Some(rest) = Some(self.bytes_from(at)).filter(|rest| !rest.is_empty()) {
@@ -193,7 +193,7 @@ impl SegmentReader {
     }
 
     /// Prepares the segment for being written from `end` on: writes again what is not known to be synced, fills what lies
-    /// behind with zeros, and syncs both.
+    /// after it with zeros, and syncs both.
     pub(super) fn repair_end(&self, file: &dyn File, end: u64) -> Result<(), Fault> {
         let failed = |error: std::io::Error| Fault::io("cannot repair the end of", &self.path, &error);
         let mut changed = self.synced < end;

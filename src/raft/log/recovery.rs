@@ -10,7 +10,7 @@
 //!   either written or zero.
 //!
 //! Everything else is a torn end, and is cut: it is overwritten with zeros, so that nothing of it can come back. The last
-//! batch is also written again and synced. If the program (not the machine) was killed, its bytes may be in the system's
+//! batch is also written again and synced. If the process (not the machine) was killed, its bytes may be in the system's
 //! cache only, and after a failed sync even the next sync would not write them.
 
 use std::{

@@ -57,7 +57,7 @@ pub(super) struct State {
     queue: VecDeque<Operation>,
     /// How many operations the writer has taken in all.
     operations_taken: u64,
-    /// For each truncation that is not written yet: the last index that it keeps. Entries behind that which are written in
+    /// For each truncation that is not written yet: the last index that it keeps. Entries after that which are written in
     /// the meantime do not count.
     pending_truncations: VecDeque<Option<u64>>,
     /// Set if the committed position is newer than the one in the log on disk: how many operations had been queued in all
@@ -266,7 +266,7 @@ impl State {
         self.idle
     }
 
-    /// Publishes that a batch is durable: the places of what was `written`, and the summary of the log's end. Returns the
+    /// Publishes that a batch is durable: the locations of what was `written`, and the summary of the log's end. Returns the
     /// durable index.
     pub(super) fn publish(
         &mut self,

@@ -24,9 +24,9 @@ impl Tail {
         self.bytes
     }
 
-    /// Adds an entry behind the last; `sealed` is the length of its envelope.
+    /// Adds an entry after the last; `sealed` is the length of its envelope.
     pub(super) fn push(&mut self, entry: LogEntry, sealed: usize) {
-        // An entry holds its envelope and, beside it, the decoded payload.
+        // An entry holds its envelope as well as the decoded payload.
         let bytes = 2 * sealed + size_of::<LogEntry>();
         self.bytes += bytes;
         self.entries.push_back((entry, bytes));

@@ -2,7 +2,7 @@
 //! (`fdatasync`) once, and notifies those who wait.
 //!
 //! A failed write or fsync is never retried: after a failed fsync the state on disk is unknown, and the next one may succeed
-//! without having written anything. The log stops for good, and every waiter gets the fault.
+//! without having written anything. The log stops permanently, and every waiter gets the fault.
 //!
 //! A full disk is no failure. Before the writer takes anything from the queue it makes sure that it has the blocks that it
 //! may need, if necessary in a smaller segment than usual. If there are none, the queue waits.
@@ -34,11 +34,11 @@ const MARKER_DELAY: Duration = Duration::from_millis(20);
 
 /// How often a full disk is polled for free space.
 const DISK_FULL_RETRY: Duration = Duration::from_millis(200);
-/// The smallest segment, if there is no room for a whole one. In bytes.
+/// The smallest segment, if there is no space for a whole one. In bytes.
 const MIN_SEGMENT_BYTES: u64 = 1 << 20;
-/// What headers, a committed position and a marker take beside the operations of a batch. In bytes.
+/// What headers, a committed position and a marker take besides the operations of a batch. In bytes.
 const BATCH_OVERHEAD_BYTES: u64 = 512;
-/// Room for the segment header, in front of the first batch. In bytes.
+/// Space for the segment header, in front of the first batch. In bytes.
 const HEADER_BYTES: u64 = 512;
 
 /// The writer of a log, as recovery left it.
@@ -54,7 +54,7 @@ pub(super) struct Writer {
     pub(super) checkpoint: Checkpoint,
     /// The next segment, which may be prepared only in part.
     pub(super) spare: Option<Spare>,
-    /// Whether the queue waits for room on the disk.
+    /// Whether the queue waits for disk space.
     pub(super) disk_full: bool,
     /// Whether no marker follows the last batch yet.
     pub(super) unmarked: bool,
@@ -84,7 +84,7 @@ impl ActiveSegment {
     }
 }
 
-/// An entry, and the place in the buffer that is kept for it. It is put there once its segment, and so its key, is known.
+/// An entry, and the slot in the buffer that is reserved for it. It is put there once its segment, and so its key, is known.
 pub(super) struct PlacedEntry {
     sealed: Bytes,
     place: Range<usize>,
@@ -103,7 +103,7 @@ impl Worker for Writer {
 }
 
 impl Drop for Writer {
-    /// Fails all pending callbacks, so that no caller waits for ever.
+    /// Fails all pending callbacks, so that no caller waits forever.
     fn drop(&mut self) {
         self.shared.end(&Fault::new("the log's writer is gone"), mem::take(&mut self.callbacks));
     }
@@ -113,7 +113,7 @@ impl Writer {
     fn try_step(&mut self) -> Result<Step, Fault> {
         let must_roll = self.must_roll();
         match self.ensure_space(must_roll) {
-            // Whoever closes the log waits until the queue is written, and would wait for ever on a full disk.
+            // Whoever closes the log waits until the queue is written, and would wait forever on a full disk.
             Err(fault) if fault.is_full() && !self.shared.state().is_closing() => {
                 if !mem::replace(&mut self.disk_full, true) {
                     tracing::error!(%fault, "the log accepts no entries until the disk has free space");
@@ -164,7 +164,7 @@ impl Writer {
 
     /// Prepares the next segment, if the current one must end, or what is queued may not fit into it.
     ///
-    /// Errors: if [there is no room](Fault::is_full) nothing was written and nothing taken from the queue.
+    /// Errors: if [the disk is full](Fault::is_full) nothing was written and nothing taken from the queue.
     fn ensure_space(&mut self, must_roll: bool) -> Result<(), Fault> {
         let queued = self.shared.state().next_bytes(self.shared.options.batch_bytes);
         let needed = queued.saturating_add(BATCH_OVERHEAD_BYTES);
@@ -219,10 +219,10 @@ impl Writer {
         Ok(())
     }
 
-    /// Leaves room for the batch's header, which is known when the batch is whole.
+    /// Leaves space for the batch's header, which is known when the batch is whole.
     fn begin_batch(&mut self) {
         self.buffer.clear();
-        // One huge entry must not keep its memory for ever.
+        // One huge entry must not keep its memory forever.
         self.buffer.shrink_to(2 * self.shared.options.batch_bytes);
         self.buffer.resize(BATCH_BYTES as usize, 0);
     }
@@ -268,7 +268,7 @@ impl Writer {
     fn allocate(&mut self, before: &Checkpoint) -> Result<u64, Fault> {
         let bytes = self.buffer.len() as u64;
         let start = next_header_offset(self.current.end);
-        // The room for a marker behind it is kept free.
+        // Space is reserved for a marker after it.
         let room = |start: u64| start.saturating_add(bytes).saturating_add(2 * BATCH_BYTES);
         if room(start) <= self.current.bytes {
             return Ok(start);
@@ -371,7 +371,7 @@ impl Writer {
     }
 
     /// Prepares more of the next segment, so that it is ready when three quarters of the current one are used. Does nothing
-    /// if there is no room: this can wait.
+    /// if the disk is full: this can wait.
     fn prefill_spare(&mut self) -> Result<(), Fault> {
         let bytes = self.shared.options.segment_bytes;
         let upto = (self.current.end.saturating_mul(4) / 3).saturating_mul(bytes) / self.current.bytes.max(1);

@@ -3,9 +3,9 @@
 //! Each replica notes the hash of its state at the same log indexes. The leader asks the voters for theirs, and writes the
 //! hash that a majority has into the log. A replica that noted another hash at that index has diverged.
 //!
-//! * The result goes through the log so that every replica learns it at the same index, before it answers from anything
+//! * The result goes through the log so that every replica learns it at the same index, before it serves anything
 //!   later. No call to a peer decides, so none can be missed, or forged to make a node rebuild its data.
-//! * The majority is one of *all* voters, not of those that answer: two of five that agree on a wrong state must not outvote
+//! * The majority is one of *all* voters, not of those that respond: two of five that agree on a wrong state must not outvote
 //!   one. Without a majority nothing is written, and no replica is taken for the wrong one.
 //! * The hash covers all stored pairs, index entries included. It does not see a bit that flips in a record at rest, until
 //!   that record is written again; checksums find that when the record is read.
@@ -129,13 +129,13 @@ impl Checks {
 pub enum Verdict {
     /// More than half of all have this hash.
     Agreed(u128),
-    /// Too few have answered.
+    /// Too few have responded.
     Open,
     /// No hash can get a majority any more.
     Split,
 }
 
-/// Compares the hashes of those voters that have answered.
+/// Compares the hashes of those voters that have responded.
 pub fn judge(voters: usize, answers: impl IntoIterator<Item = u128>) -> Verdict {
     let mut counts: BTreeMap<u128, usize> = BTreeMap::new();
     let mut answered = 0;

@@ -1,4 +1,4 @@
-//! What this node knows of the others: when each of them last followed it, how long answers take, and how far they may have
+//! What this node knows of the others: when each of them last followed it, how long responses take, and how far they may have
 //! applied the log.
 //!
 //! A node that accepts an append follows this leader at that moment, which is later than the moment at which the append was
@@ -35,16 +35,16 @@ struct State {
     failing: BTreeSet<NodeId>,
 }
 
-/// How long a node takes to answer.
+/// How long a node takes to respond.
 struct RoundTrip {
-    /// The shortest time measured lately; `None` after the first answer only, which may have waited for the connection to
+    /// The shortest time measured recently; `None` after the first response only, which may have waited for the connection to
     /// open.
     estimate: Option<Duration>,
-    /// When the last answer came.
+    /// When the last response came.
     answered_at: Duration,
 }
 
-/// A node that has followed within this time will probably answer.
+/// A node that has followed within this time will probably respond.
 const ACTIVE_WITHIN: Duration = Duration::from_secs(1);
 /// Older measurements are ignored. Only leaders and candidates ask, so a node that was neither has none that is newer.
 const MAX_SAMPLE_AGE: Duration = Duration::from_secs(10);
@@ -97,11 +97,11 @@ impl Followers {
         self.state().failing.contains(&node)
     }
 
-    /// Records a round-trip sample: a node has just answered a small request that was sent at `sent`.
+    /// Records a round-trip sample: a node has just responded to a small request that was sent at `sent`.
     pub fn answered(&self, node: NodeId, sent: Duration) {
         let now = self.now();
         let took = now.saturating_sub(sent);
-        // One late answer (a busy node, a lost packet) changes little; if all are late, the value follows.
+        // One late response (a busy node, a lost packet) changes little; if all are late, the value follows.
         let next = |before: Option<Duration>| {
             before.map_or(took, |before| took.min(before + before / 8 + Duration::from_millis(1)))
         };
@@ -122,7 +122,7 @@ impl Followers {
     }
 
     /// The nearest nodes that are a quorum of each of these sets of voters together with `own`; `None` if too few have followed
-    /// lately.
+    /// recently.
     pub fn nearest_quorum(&self, own: NodeId, voters: &[BTreeSet<NodeId>]) -> Option<BTreeSet<NodeId>> {
         let now = self.now();
         let state = self.state();
@@ -141,7 +141,7 @@ impl Followers {
         Some(nearest)
     }
 
-    /// How long a quorum of each of these sets of voters takes to answer `own`, if that was measured lately.
+    /// How long a quorum of each of these sets of voters takes to respond to `own`, if that was measured recently.
     pub fn quorum_distance(&self, own: NodeId, voters: &[BTreeSet<NodeId>]) -> Option<Duration> {
         let now = self.now();
         let state = self.state();

@@ -1,14 +1,14 @@
 //! The age of this node's data, for reads with bounded staleness.
 //!
 //! The age is the time since a moment for which it is *known* that everything is applied here that any node had applied by then.
-//! The arrival of a heartbeat is no such moment: a delayed heartbeat would make old data look fresh. So each answer to an
+//! The arrival of a heartbeat is no such moment: a delayed heartbeat would make old data look fresh. So each response to an
 //! append carries a *pulse* (process, monotonic time), and the next append on that connection echoes it: that append was sent
 //! later than the pulse. It also says what the leader's commit index was when it was sent, and how long ago the leader had heard
-//! from a quorum. (Otherwise a leader that is cut off together with one follower would look fresh for ever.) Once that index is
+//! from a quorum. (Otherwise a leader that is cut off together with one follower would look fresh forever.) Once that index is
 //! applied here, the pulse minus the quorum's age is such a moment.
 //!
 //! Raft's commit index in the same message cannot be used: openraft may build a message, and then wait for the previous
-//! answer. The index would then be older than the pulse that is sent with it.
+//! response. The index would then be older than the pulse that is sent with it.
 //!
 //! A leader may apply later than its followers. Then its age is measured in the same way, by the moments of its own appends.
 
@@ -70,7 +70,7 @@ impl Freshness {
         self.process
     }
 
-    /// The pulse of this moment, for an answer to a leader.
+    /// The pulse of this moment, for a response to a leader.
     pub fn pulse(&self) -> Pulse {
         let at_ms = u64::try_from(self.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
         Pulse { life: self.process, at_ms }
@@ -90,7 +90,7 @@ impl Freshness {
         Some(lead)
     }
 
-    /// Notes an append of a leader. It was sent after this node's answer with the pulse `echo`, when the leader knew
+    /// Notes an append of a leader. It was sent after this node's response with the pulse `echo`, when the leader knew
     /// what `lead` says.
     pub fn heard(&self, echo: Option<Pulse>, lead: Option<Lead>) {
         // A pulse from the future was never sent by this node.

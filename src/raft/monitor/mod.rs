@@ -1,4 +1,4 @@
-//! What nodes learn about each other from Raft's messages: which [`followers`] answer, the [`freshness`] of the local data, free
+//! What nodes learn about each other from Raft's messages: which [`followers`] respond, the [`freshness`] of the local data, free
 //! disk [`space`], and [`divergence`] of state hashes. And what a node does when it finds its own log in a [`stall`].
 
 pub mod divergence;

@@ -1,7 +1,7 @@
 //! Disk space of the nodes: what this node measured of its own disk, and what the others reported.
 //!
-//! A node reports its space in every answer to an append, so a leader's knowledge of its followers is a few heartbeats old at
-//! most. A node that has not reported lately counts neither as short of space nor as having room.
+//! A node reports its space in every response to an append, so a leader's knowledge of its followers is a few heartbeats old at
+//! most. A node that has not reported recently counts neither as short of space nor as having space.
 
 use std::{
     collections::BTreeMap,
@@ -25,7 +25,7 @@ const MAX_REPORT_AGE: Duration = Duration::from_secs(3);
 /// How full a disk is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// There is room.
+    /// There is enough space.
     #[default]
     Ample,
     /// Less is free than a compaction and the log may need: writes that grow the data are refused.

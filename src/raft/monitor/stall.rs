@@ -5,7 +5,7 @@
 //! slow but advances is no stall, and neither is an entry that is still crossing a thin link.
 //!
 //! A stalled leader cannot bring a successor up to date. It asks the follower with the most complete log to stand for election at
-//! once; the voters compare logs as always. Two rules keep the lead from going round in circles: the other voters must be a quorum
+//! once; the voters compare logs as always. Two rules keep leadership from going round in circles: the other voters must be a quorum
 //! without this node, and a follower that is slow itself refuses.
 //!
 //! Writes that are lost on their way to the leader leave no entry waiting. So a follower whose forwarded call has failed tells the
@@ -153,7 +153,7 @@ impl Watchdog {
         self.waits().stall()
     }
 
-    /// Whether this node syncs and applies promptly, and has done so lately.
+    /// Whether this node syncs and applies promptly, and has done so recently.
     pub fn is_fit_to_lead(&self) -> bool {
         self.waits().is_fit_to_lead()
     }
@@ -202,7 +202,7 @@ impl Watchdog {
         }
     }
 
-    /// The lead moves only if the follower's links carry large packets, and the leader's do not.
+    /// Leadership moves only if the follower's links carry large packets, and the leader's do not.
     async fn replace_leader_in_black_hole(&self) {
         loop {
             self.peers.forward_failed.notified().await;

@@ -76,7 +76,7 @@ impl<D> PeerNetwork<D> {
         Self { log: Some(log), ..self }
     }
 
-    /// What is known of the other nodes by their answers.
+    /// What is known of the other nodes from their responses.
     pub(crate) fn followers(&self) -> &Arc<Followers> {
         self.peers.followers()
     }
@@ -126,9 +126,9 @@ pub struct PeerConnection<D> {
     /// The number of the last snapshot transfer.
     transfer: u64,
     pub(super) append_state: Arc<AppendState>,
-    /// Until this moment appends are sent one at a time, since the node's program does not know streams of appends.
+    /// Until this moment appends are sent one at a time, since the node's binary does not know streams of appends.
     pub(super) unary_until: Option<Instant>,
-    /// Set when a snapshot was sent, until entries follow it. While it exists the log behind the snapshot is kept.
+    /// Set when a snapshot was sent, until entries follow it. While it exists the log after the snapshot is kept.
     pub(super) install: Option<InstallGuard>,
     data: PhantomData<fn() -> D>,
 }
@@ -149,7 +149,7 @@ pub(super) struct SentAppend {
 /// What is kept between appends to a node.
 #[derive(Default)]
 pub(super) struct AppendState {
-    /// The pulse of the last answer, which the next append echoes.
+    /// The pulse of the last response, which the next append echoes.
     pulse: Mutex<Option<Pulse>>,
     /// Until this moment the node is sent no entries.
     paused_until: Mutex<Option<Instant>>,
@@ -171,7 +171,7 @@ impl AppendState {
         }
     }
 
-    /// Encodes an append; none is sent without passing here. Returns what its answer will be matched with, too.
+    /// Encodes an append; none is sent without passing here. Returns what its response will be matched with, too.
     pub(super) fn request(&self, peers: &Peers, append: Append) -> (AppendRequest, SentAppend) {
         let call = peers.next_call();
         let created_at = peers.followers().now();
@@ -218,7 +218,7 @@ impl<D> PeerConnection<D> {
         Timeout { action, id: self.peers.identity().node(), target: self.node, timeout }
     }
 
-    /// Waits for an answer, until the call has made no progress for `limit`.
+    /// Waits for a response, until the call has made no progress for `limit`.
     pub(super) async fn await_response<T>(
         &mut self,
         lane: Lane,
@@ -234,7 +234,7 @@ impl<D> PeerConnection<D> {
         }
     }
 
-    /// Handles a call that was not answered within `limit`.
+    /// Handles a call that got no response within `limit`.
     pub(super) fn on_timeout(&mut self, lane: Lane, action: RPCTypes, limit: Duration) -> RPCError<TypeConfig> {
         self.peers.note_failure(self.node, lane);
         self.note_failed_append(lane);
@@ -258,7 +258,7 @@ impl<D> PeerConnection<D> {
         }
     }
 
-    /// Decodes the answer to a call. If it belongs to another call, or cannot be decoded, the connection is given up.
+    /// Decodes the response to a call. If it belongs to another call, or cannot be decoded, the connection is dropped.
     fn decode<A: ?Sized, T>(
         &mut self,
         lane: Lane,
@@ -289,7 +289,7 @@ impl<D> PeerConnection<D> {
         *lock(&self.append_state.paused_until) = pause.map(|pause| Instant::now() + pause);
     }
 
-    /// Decodes the answer to an append, and notes what it says of the node.
+    /// Decodes the response to an append, and notes what it says of the node.
     pub(super) fn on_append_response(
         &mut self,
         sent: &SentAppend,
@@ -419,7 +419,7 @@ impl<D: SnapshotSource> RaftNetworkV2<TypeConfig> for PeerConnection<D> {
     }
 }
 
-/// How long an append with this many bytes of entries may make no progress, once the earlier ones are answered.
+/// How long an append with this many bytes of entries may make no progress, once the earlier ones are acknowledged.
 pub(super) fn append_limit(soft_ttl: Duration, bytes: u64) -> Duration {
     soft_ttl.max(if bytes == 0 { MIN_RPC_TIMEOUT } else { ENTRIES_TIMEOUT })
 }

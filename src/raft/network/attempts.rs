@@ -1,6 +1,6 @@
 //! Limits log messages about snapshot transfers that are retried.
 //!
-//! A snapshot is sent again, twice a second, until its receiver takes it. A node that has just joined refuses the first
+//! A snapshot is sent again, twice per second, until its receiver accepts it. A node that has just joined refuses the first
 //! attempts. So there is one warning, and only if the attempts fail for a while.
 
 use std::{

@@ -1,7 +1,7 @@
 //! Leadership confirmation for ReadIndex: asks members whether they still follow this leader, in streams that stay open.
 //!
-//! Each linearizable read of a single caller waits for one such question. In a stream it costs no headers and no new tasks. Each
-//! runtime that asks has connections of its own, so that question and answer pass no other thread.
+//! Each linearizable read of a single caller waits for one such request. In a stream it costs no headers and no new tasks. Each
+//! runtime that asks has connections of its own, so that request and response pass no other thread.
 
 use std::{
     collections::BTreeMap,
@@ -25,7 +25,7 @@ use crate::{
     wire,
 };
 
-/// The shortest time between two attempts to open a stream to a member. Its program may be too old for one.
+/// The shortest time between two attempts to open a stream to a member. Its binary may be too old for one.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A pool of open streams over which a leader has its leadership confirmed.
@@ -36,7 +36,7 @@ pub struct ConfirmStreams {
 
 #[derive(Default)]
 struct Pool {
-    /// Streams without a question under way. One whose answer did not come, or was not waited for, never returns here.
+    /// Streams without a request in flight. One whose response did not come, or was not waited for, never returns here.
     idle: Vec<MemberStream>,
     /// When a stream to each member was last attempted.
     last_open_attempt: BTreeMap<NodeId, Instant>,
@@ -107,7 +107,7 @@ impl ConfirmStreams {
 }
 
 impl MemberStream {
-    /// `None` if the stream has ended, or its answer is not for this question.
+    /// `None` if the stream has ended, or its response is not for this request.
     async fn ask(&mut self, request: FollowsRequest) -> Option<bool> {
         self.requests.try_send(request).ok()?;
         wire::open_follows(&request, &self.responses.message().await.ok()??).ok()

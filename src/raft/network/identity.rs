@@ -16,7 +16,7 @@ pub const CLUSTER: HeaderName = HeaderName::from_static("x-meshstore-cluster");
 pub const FROM: HeaderName = HeaderName::from_static("x-meshstore-from");
 /// The caller's data directory, in hex.
 pub const FROM_DIRECTORY: HeaderName = HeaderName::from_static("x-meshstore-from-directory");
-/// The number of the caller's process. It differs for two processes with copies of one data directory. Older programs do not
+/// The number of the caller's process. It differs for two processes with copies of one data directory. Older binaries do not
 /// send it.
 pub const FROM_PROCESS: HeaderName = HeaderName::from_static("x-meshstore-from-process");
 /// The node id that the caller means.

@@ -4,8 +4,8 @@
 //! would wait behind it, so followers would elect another leader, and connections would be closed. A [`Link`] hands the bodies of
 //! requests to HTTP/2 piece by piece, no faster than they arrive.
 //!
-//! It learns what has arrived by *probes*: small requests between the pieces, which every release answers without its disk. Their
-//! answers size the [window](super::window), and show that a large request makes progress. So no timeout needs to assume a rate.
+//! It learns what has arrived by *probes*: small requests between the pieces, which every release serves without its disk. Their
+//! responses size the [window](super::window), and show that a large request makes progress. So no timeout must assume a rate.
 
 use std::{
     io,
@@ -59,7 +59,7 @@ struct Flow {
 #[derive(Default)]
 struct FlowState {
     window: Window,
-    /// When a probe was last answered.
+    /// When a probe was last acknowledged.
     delivered_at: Option<Instant>,
     /// Probes that HTTP/2 does not have yet. Data waits for them, or it would overtake them.
     unsent_probes: usize,

@@ -1,11 +1,11 @@
 //! Which address, and which process, is a member.
 //!
 //! A data directory can be copied, and then two processes claim to be the same node. Nothing on disk could tell them apart,
-//! since it would be copied, too. So the member's recorded address decides: the node is the process that answers there. Each
+//! since it would be copied, too. So the member's recorded address decides: the node is the process that responds there. Each
 //! process has a random number, which it sends with every call. When a process calls for the first time, the member's address
 //! is asked for the number of the process there; a caller with another number is refused.
 //!
-//! If nobody answers there the caller is let in: it may be starting, or only some members may reach it. That is safe, since a
+//! If nobody responds there the caller is let in: it may be starting, or only some members may reach it. That is safe, since a
 //! candidate is judged by its log, and a leader was elected.
 //!
 //! Some members have moved to an address that is not in the log yet ([`Moved`]). Whoever dials uses the new one.
@@ -31,7 +31,7 @@ use crate::{
 
 /// How long the process at an address may take to say who it is.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
-/// If nobody answered at a node's address, the calling process is let in for this long before the address is asked again.
+/// If nobody responded at a node's address, the calling process is let in for this long before the address is asked again.
 const UNVERIFIED_TTL: Duration = Duration::from_secs(10);
 
 /// A member whose address is not the one in the log.
@@ -43,7 +43,7 @@ pub struct Moved {
     pub to: Member,
 }
 
-/// Addresses and processes of members, beside what the log says.
+/// Addresses and processes of members, beyond what the log says.
 #[derive(Default)]
 pub(super) struct AddressBook {
     moved: Mutex<BTreeMap<NodeId, Moved>>,
@@ -112,7 +112,7 @@ impl Peers {
     pub async fn find_process(self: &Arc<Self>, node: NodeId, directory: u128, process: u64) -> Result<(), String> {
         let peers = Arc::clone(self);
         // In a task of its own, which goes on if the caller gives up. Otherwise a caller that gives up early would never get
-        // an answer.
+        // a response.
         let found = tokio::spawn(async move {
             let probe_lock = Arc::clone(lock(&peers.address_book.probe_locks).entry(node).or_default());
             let _guard = probe_lock.lock().await;
@@ -158,8 +158,8 @@ impl Peers {
     }
 }
 
-/// The number of the process that runs at an address with this node's data directory; 0 if its program is older and has none.
-/// `None` if nobody answers there, or another node does.
+/// The number of the process that runs at an address with this node's data directory; 0 if its binary is older and has none.
+/// `None` if nobody responds there, or another node does.
 pub async fn process_at(net: &Arc<dyn Net>, address: &str, node: NodeId, directory: u128) -> Option<u64> {
     let channel = net::channel(net, address, &ChannelOptions::default()).ok()?;
     let answer = tokio::time::timeout(IDENTIFY_TIMEOUT, PeerClient::new(channel).identify(IdentifyRequest {})).await;
@@ -203,7 +203,7 @@ mod tests {
         assert!(message.starts_with(&format!("node 2 runs at {}", node.address)), "{message}");
         peers.find_process(2, 0xD2, 7).await.unwrap();
         assert!(peers.is_process_of(2, 0xD2, 7) && !peers.is_process_of(2, 0xD2, 8));
-        // An older program does not say which process it is.
+        // An older binary does not say which process it is.
         assert!(peers.find_process(2, 0xD2, 0).await.is_err());
         assert!(peers.is_process_of(3, 0xD3, 9), "nothing is known of others than members");
         // At another address another process may be the node.

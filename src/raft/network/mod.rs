@@ -3,9 +3,9 @@
 //!
 //! [`identity`] is who this node is and how every call says so. [`peers`] keeps the connections, [`link`] keeps bulk data from
 //! filling the network, and [`member_addresses`] knows which process is a member. [`adapter`] is what openraft calls, and `rpc` has
-//! the other calls. `pipeline` keeps several appends under way, and [`snapshot`] streams a snapshot.
+//! the other calls. `pipeline` keeps several appends in flight, and [`snapshot`] streams a snapshot.
 //!
-//! Nothing here retries, since openraft does: every failure is reported as one after which it tries again.
+//! Nothing here retries, since openraft does: every failure is reported as retryable.
 
 pub mod adapter;
 pub(crate) mod attempts;

@@ -4,8 +4,8 @@
 //! *burst* two things wait, for [`MAX_DELAY`] at most:
 //!
 //! * News of a commit waits for the next entry, and travels with it.
-//! * Entries wait for more if the follower's last answer came after its entries were committed. A quorum is quicker without that
-//!   follower, and it syncs once for all of them. As soon as one of its answers is needed, it gets each entry at once again.
+//! * Entries wait for more if the follower's last response came after its entries were committed. A quorum is quicker without
+//!   that follower, and it syncs once for all of them. Once one of its responses is needed, it gets each entry at once again.
 //!
 //! A wait that has saved no append ends the burst. So a caller who writes and then reads from a follower is rarely held up.
 
@@ -27,7 +27,7 @@ const BURST_ENTRIES: u32 = 8;
 pub(super) struct Pacing {
     /// The last index of the leader's log.
     appended: watch::Receiver<u64>,
-    /// Whether the follower's last answer has helped to commit its entries.
+    /// Whether the follower's last response has helped to commit its entries.
     is_needed: watch::Receiver<bool>,
     /// The last index that was sent, and when.
     sent: u64,
@@ -60,7 +60,7 @@ impl Pacing {
         let until = self.sent_at + MAX_DELAY;
         // Entries that are there already never wait, so a follower catches up at full speed.
         let is_behind = *self.appended.borrow() > sent;
-        // The answer to the last append comes during this wait. If that were missed, all followers could be waiting at once.
+        // The response to the last append comes during this wait. If that were missed, all followers could be waiting at once.
         let has_saved = if is_behind || timeout_at(until, self.is_needed.wait_for(|needed| *needed)).await.is_ok() {
             timeout_at(until, self.appended.wait_for(|last| *last > sent)).await.is_ok()
         } else {
@@ -72,7 +72,7 @@ impl Pacing {
     }
 }
 
-/// Whether a follower's answer for the entries up to `index` helps to commit them.
+/// Whether a follower's response for the entries up to `index` helps to commit them.
 pub(super) fn is_needed(log: &Log, index: u64) -> bool {
     log.committed().is_none_or(|committed| committed.index < index)
 }
@@ -103,7 +103,7 @@ mod tests {
             Self { pacing, log, is_needed }
         }
 
-        /// How much simulated time passes until the next append is due, if an answer and so many entries come while it waits.
+        /// How much simulated time passes until the next append is due, if a response and so many entries come while it waits.
         async fn wait(&mut self, entries: u64, is_needed: bool) -> Duration {
             let began = Instant::now();
             self.is_needed.send_replace(false);

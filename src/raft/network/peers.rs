@@ -95,13 +95,13 @@ struct Connection {
     address: String,
     /// That of this node's certificates then.
     generation: Option<u64>,
-    /// A connection with newer certificates. It takes over only once it works, and calls under way end on the old one.
+    /// A connection with newer certificates. It takes over only once it works, and calls in flight end on the old one.
     successor: Option<oneshot::Receiver<Channel>>,
     link: Link,
     failures: Option<Failures>,
 }
 
-/// The calls that have failed on a connection since it last brought an answer.
+/// The calls that have failed on a connection since it last brought a response.
 struct Failures {
     count: u32,
     since: Instant,
@@ -151,7 +151,7 @@ impl Peers {
         self.snapshot_installs.load(Ordering::SeqCst) > 0
     }
 
-    /// A number for a call, which its answer has to repeat. Unique within this process; the first is 1.
+    /// A number for a call, which its response has to repeat. Unique within this process; the first is 1.
     pub fn next_call(&self) -> u64 {
         self.calls.fetch_add(1, Ordering::Relaxed) + 1
     }
@@ -199,7 +199,7 @@ impl Peers {
         &self.freshness
     }
 
-    /// What is known of the other nodes by their answers.
+    /// What is known of the other nodes from their responses.
     pub fn followers(&self) -> &Arc<Followers> {
         &self.followers
     }
@@ -253,7 +253,7 @@ impl Peers {
 
     /// Notes that a call has timed out or failed, and gives up the connection if all calls have failed for some time.
     ///
-    /// Keep-alives do not find every useless connection: one whose flow control was damaged answers pings, and carries no data.
+    /// Keep-alives do not find every useless connection: one whose flow control was damaged acks pings, but carries no data.
     pub fn note_failure(&self, node: NodeId, lane: Lane) {
         if lane == Lane::Forward {
             self.forward_failed.notify_one();
@@ -268,14 +268,14 @@ impl Peers {
         }
     }
 
-    /// Notes that a call was answered, so that earlier failures no longer count against its connection.
+    /// Notes that a call got a response, so that earlier failures no longer count against its connection.
     pub fn note_answer(&self, node: NodeId, lane: Lane) {
         if let Some(connection) = self.connections().get_mut(&(node, lane)) {
             connection.failures = None;
         }
     }
 
-    /// Notes a call that has ended with an error status. If the status suggests damage, the connection is given up at once.
+    /// Notes a call that has ended with an error status. If the status suggests damage, the connection is dropped at once.
     pub(super) fn note_status(&self, node: NodeId, lane: Lane, status: &Status) {
         match status.code() {
             Code::Unavailable | Code::ResourceExhausted | Code::DeadlineExceeded | Code::Cancelled => {
@@ -285,7 +285,7 @@ impl Peers {
         }
     }
 
-    /// Gives up a connection that brought an answer which a healthy one does not bring: the next call opens another.
+    /// Drops a connection that delivered a response which a healthy one would not: the next call opens another.
     ///
     /// Both ends of an HTTP/2 connection keep a table of headers. If a damaged packet gets past TCP's checksum the tables may
     /// differ from then on, and all later calls on that connection would arrive with wrong headers, and be refused.
@@ -344,12 +344,12 @@ impl Peers {
 /// The pause between attempts to connect with new certificates.
 const SUCCESSOR_RETRY: Duration = Duration::from_secs(2);
 
-/// Hands a channel back after a node has answered on it.
+/// Hands a channel back after a node has responded on it.
 fn once_it_answers(channel: Channel) -> oneshot::Receiver<Channel> {
     let (sender, receiver) = oneshot::channel();
     tokio::spawn(async move {
         let mut client = PeerClient::new(channel.clone());
-        // The other node may get a new authority later than this one.
+        // The other node may get a new CA later than this one.
         while !sender.is_closed() && client.identify(IdentifyRequest {}).await.is_err() {
             tokio::time::sleep(SUCCESSOR_RETRY).await;
         }

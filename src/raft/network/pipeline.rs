@@ -1,6 +1,6 @@
 //! Pipelined replication: keeps several appends to one follower in flight, in a stream that preserves their order.
 //!
-//! With one at a time, a batch of entries would wait until the previous batch is on the follower's disk. Answers come in the
+//! With one at a time, a batch of entries would wait until the previous batch is on the follower's disk. Responses come in the
 //! order of the requests, and repeat the number of the call.
 //!
 //! An append is split if it is larger than what the link carries in a round trip. So on a thin link entries are committed steadily,
@@ -36,19 +36,19 @@ use crate::{
     wire::Append,
 };
 
-/// The most appends under way.
+/// Maximum appends in flight.
 const MAX_IN_FLIGHT: u32 = 4;
 /// Smaller appends are never split.
 const MIN_SPLIT_BYTES: usize = 64 << 10;
 /// How long a node that does not know the stream is sent one append at a time. It may be upgraded in the meantime.
 const UNARY_FALLBACK: Duration = Duration::from_secs(60);
 
-/// An answer for openraft.
+/// A response for openraft.
 type Answer = Result<AppendResult<TypeConfig>>;
-/// The answers for openraft, one by one.
+/// The responses for openraft, one by one.
 pub(super) type Answers<'s> = BoxStream<'s, Answer>;
 
-/// The appends of one stream that have no answer yet, oldest first.
+/// The appends of one stream that have no response yet, oldest first.
 #[derive(Clone, Default)]
 struct InFlight(Arc<Mutex<VecDeque<Unanswered>>>);
 
@@ -74,13 +74,13 @@ struct Outgoing {
     /// What was taken from `input`, and is not sent yet.
     unsent: Option<Append>,
     pacing: Option<Pacing>,
-    /// One for each append that may be under way.
+    /// One for each append that may be in flight.
     permits: Arc<Semaphore>,
     in_flight: InFlight,
 }
 
 impl Outgoing {
-    /// The next append, once another may be under way.
+    /// The next append, once another may be in flight.
     async fn next(&mut self) -> Option<AppendRequest> {
         if let Some(pacing) = &mut self.pacing {
             pacing.due().await;
@@ -119,7 +119,7 @@ fn split_off(append: &mut Append, max_bytes: usize) -> Option<Append> {
     Some(Append { vote: append.vote, prev_log_id: append.last_log_id(), entries, leader_commit: append.leader_commit })
 }
 
-/// Sends the appends of `input`, and returns their answers. The stream is opened only when there is an append to send.
+/// Sends the appends of `input`, and returns their responses. The stream is opened only when there is an append to send.
 pub(super) fn answers<'s, D: 'static>(
     connection: &'s mut PeerConnection<D>,
     input: impl Stream<Item = Append> + Send + Unpin + 'static,
@@ -153,7 +153,7 @@ fn replicated_log<D>(connection: &PeerConnection<D>) -> Option<Log> {
     connection.log.clone().filter(|_| connection.append_lane == Lane::Log)
 }
 
-/// Gives up as soon as the entry after `matched` must be purged. The disk may be full before an unanswered append times out.
+/// Gives up as soon as the entry after `matched` must be purged. The disk may be full before an unacknowledged append times out.
 async fn unless_overdue<T>(
     log: Option<Log>,
     matched: Option<LogId>,
@@ -176,7 +176,7 @@ enum Stage<'s, D> {
 
 /// Opens the stream.
 ///
-/// Errors: the node is not reached, or its program is too old for streams, which the connection remembers.
+/// Errors: the node is not reached, or its binary is too old for streams, which the connection remembers.
 async fn open<'s, D>(
     connection: &'s mut PeerConnection<D>,
     first: Append,
@@ -228,14 +228,14 @@ async fn open<'s, D>(
     })
 }
 
-/// The answers of one stream.
+/// The responses of one stream.
 struct Incoming<'s, D> {
     connection: &'s mut PeerConnection<D>,
     link: Link,
     /// The entry before the oldest that the follower has not acknowledged.
     matched: Option<LogId>,
     in_flight: InFlight,
-    /// Whether the follower's last answer has helped to commit its entries.
+    /// Whether the follower's last response has helped to commit its entries.
     is_needed: watch::Sender<bool>,
     answers: Streaming<AppendResponse>,
     last_response_at: Instant,
@@ -245,7 +245,7 @@ struct Incoming<'s, D> {
 }
 
 impl<D> Incoming<'_, D> {
-    /// The next answer; `None` after the last.
+    /// The next response; `None` after the last.
     async fn next_answer(&mut self) -> Option<Answer> {
         loop {
             let lane = self.connection.append_lane;
@@ -253,22 +253,22 @@ impl<D> Incoming<'_, D> {
             let has_sent_all = self.open.is_closed();
             let oldest = self.in_flight.lock().front().map(|oldest| oldest.sent);
             let limit = append_limit(self.ttl, oldest.map_or(0, |sent| sent.bytes));
-            // The time for an append starts when the previous one is answered.
+            // The time for an append starts when the previous one is acknowledged.
             let begun = oldest.map_or_else(Instant::now, |sent| sent.at.max(self.last_response_at));
             return match self.link.timeout(begun, limit, self.answers.message()).await {
                 Some(Ok(Some(answer))) => Some(self.on_response(&answer)),
                 Some(Ok(None)) => oldest.map(|_| Err(unreachable("the stream of appends ended before its answers"))),
                 Some(Err(status)) => Some(Err(self.connection.on_error_status(lane, &status))),
                 None if oldest.is_some() => Some(Err(self.connection.on_timeout(lane, RPCTypes::AppendEntries, limit))),
-                // The end of the request or of the answers was lost. Keep-alives do not notice that.
+                // The end of the request or of the responses was lost. Keep-alives do not notice that.
                 None if has_sent_all => None,
-                // No append was waiting for an answer.
+                // No append was waiting for a response.
                 None => continue,
             };
         }
     }
 
-    /// Matches an answer with the oldest append that has none.
+    /// Matches a response with the oldest append that has none.
     fn on_response(&mut self, answer: &AppendResponse) -> Answer {
         let oldest = self.in_flight.lock().pop_front().ok_or_else(|| unreachable("an answer without a request"))?;
         self.last_response_at = Instant::now();

@@ -17,7 +17,7 @@ use crate::{
 };
 
 impl Peers {
-    /// Asks a node for the hash of its state at a log index; `None` if it has not applied that index yet, or does not answer.
+    /// Asks a node for the hash of its state at a log index; `None` if it has not applied that index yet, or does not respond.
     pub async fn state_hash(&self, node: NodeId, member: &Member, index: u64, timeout: Duration) -> Option<u128> {
         let mut client = self.client(node, member, Lane::Liveness).ok()?;
         let answer = tokio::time::timeout(timeout, client.state_hash(StateHashRequest { index })).await;
@@ -26,7 +26,7 @@ impl Peers {
 
     /// Forwards a write: asks the leader to propose a transaction for this node, and waits until it is applied there.
     ///
-    /// Errors: those of the leader; `Unknown` if there is no answer, or none that can be read.
+    /// Errors: those of the leader; `Unknown` if there is no response, or none that can be read.
     pub async fn write(
         &self,
         leader: NodeId,
@@ -53,7 +53,7 @@ impl Peers {
         })
     }
 
-    /// Asks a member whether it still follows this node as the leader of a term. `None` if it does not answer in time.
+    /// Asks a member whether it still follows this node as the leader of a term. `None` if it does not respond in time.
     pub async fn confirm_leadership(&self, node: NodeId, term: u64, timeout: Duration) -> Option<bool> {
         let members = self.members();
         let mut client = self.client(node, members.all.get(&node)?, Lane::Liveness).ok()?;
@@ -85,7 +85,7 @@ impl Peers {
 
     /// ReadIndex: asks the leader for an index that covers all that any node had applied before this call.
     ///
-    /// Errors: `Unavailable`, if it does not answer in time or is not the leader.
+    /// Errors: `Unavailable`, if it does not respond in time or is not the leader.
     pub async fn read_index(&self, leader: NodeId, member: &Member, timeout: Duration) -> Result<u64> {
         let unavailable = |error: &dyn fmt::Display| Error::Unavailable {
             reason: format!(

@@ -1,6 +1,6 @@
 //! Sends a snapshot: first its head, then its bytes in chunks. Then waits until it is installed.
 //!
-//! A worker reads a few chunks ahead; HTTP/2 takes one when the receiver has room. There is no deadline for the whole
+//! A worker reads a few chunks ahead; HTTP/2 takes one when the receiver has capacity. There is no deadline for the whole
 //! transfer, only for the time without progress. If the transfer ends early for whatever reason, the call is dropped. The
 //! receiver sees that as a reset stream, never as a complete one.
 
@@ -40,7 +40,7 @@ pub trait SnapshotSource: Send + 'static {
 
 /// The bytes of a snapshot, in order.
 pub trait SnapshotReader: Send {
-    /// The next bytes, as many as is convenient; `None` behind the last. May block on files.
+    /// The next bytes, as many as is convenient; `None` after the last. May block on files.
     fn next_chunk(&mut self) -> Result<Option<Bytes>, Fault>;
 
     /// Called while the receiver takes no bytes. Errors: the reader must be dropped, because its files take space that is needed.
@@ -53,9 +53,9 @@ pub trait SnapshotReader: Send {
 const READ_AHEAD_CHUNKS: usize = 4;
 /// How often a reader that waits for its receiver checks whether it may keep its files. The store sends no signal for that.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The most bytes in a message to a peer. Progress is seen by the message, so one must cross a thin link within [`STALL_TIMEOUT`].
+/// Maximum bytes in a message to a peer. Progress is seen by the message, so one must cross a thin link within [`STALL_TIMEOUT`].
 const MESSAGE_BYTES: usize = 128 << 10;
-/// A receiver that takes nothing for so long is given up.
+/// A receiver that takes nothing for this long times out.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// After the last byte the receiver verifies, syncs and installs the snapshot. For this it has the time of one
 /// chunk, and as long as the snapshot takes at this speed, in bytes per millisecond: that of small, compressed records on a
@@ -146,7 +146,7 @@ async fn await_outcome(
             }
             closed = &mut cancel => return Err(StreamingError::Closed(closed)),
             Some(error) = failure.recv() => return Err(error),
-            // The sender is dropped with the stream when everything is sent; from then on only the answer is awaited.
+            // The sender is dropped with the stream when everything is sent; from then on only the response is awaited.
             Ok(()) = progressed.changed() => {}
             () = tokio::time::sleep(limit) => return Err(Timeout { timeout: limit, ..timeout.clone() }.into()),
         }
@@ -176,7 +176,7 @@ impl ChunkReceiver {
         let piece = self.pieces.recv().await;
         self.signal.raise();
         let piece = piece.ok_or_else(|| unreachable("the worker that reads the snapshot is gone"))?;
-        // A transfer that had to make room on this node's disk is tried again later.
+        // A transfer that had to free up space on this node's disk is tried again later.
         piece.map_err(|fault| if fault.is_full() { unreachable(fault).into() } else { storage_error(&fault) })
     }
 }

@@ -4,14 +4,14 @@
 //! the queue before its bottleneck short.
 //!
 //! The base round-trip time is the shortest of the last two periods, so it follows a change of the route. It must not include our
-//! own queue, or the window would grow for ever. So at the start of each period the window is too small to keep the link busy, which
+//! own queue, or the window would grow forever. So at the start of each period the window is too small to keep the link busy, which
 //! drains the queue. All links of a node do that at the same time, since they may share the bottleneck.
 
 use std::time::Duration;
 
 /// How long bulk data may delay other packets. It is well below any election timeout.
 const QUEUE_DELAY: Duration = Duration::from_millis(100);
-/// How often the base round-trip time is measured anew.
+/// How often the base round-trip time is remeasured.
 const PERIOD: Duration = Duration::from_secs(5);
 const INITIAL_BYTES: usize = 16 << 10;
 const MIN_BYTES: usize = 8 << 10;
@@ -35,7 +35,7 @@ pub(super) struct Window {
     late_probes: u32,
 }
 
-/// A request that follows some data. Its answer says that the data has arrived.
+/// A request that follows some data. Its response says that the data has arrived.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Probe {
     /// The data that was on its way when the probe was sent.
@@ -101,7 +101,7 @@ impl Window {
     /// How many bytes may be sent now, at most up to the next probe; 0 if the window is full.
     pub(super) fn room(&self, now: Duration) -> usize {
         let until_probe = self.probe_interval(now).saturating_sub(between(self.probed, self.sent)).max(1);
-        // Without a probe under way, nothing would ever open the window.
+        // Without a probe in flight, nothing would ever open the window.
         let may_send = self.in_flight() + until_probe <= self.bytes(now) || self.probed <= self.settled;
         if may_send { until_probe } else { 0 }
     }
@@ -119,7 +119,7 @@ impl Window {
         Some(Probe { from: self.settled, to: self.sent, since: self.settled_at, sent_at: now })
     }
 
-    /// Notes the answer to a probe, and adapts the size.
+    /// Notes the response to a probe, and adapts the size.
     pub(super) fn on_answer(&mut self, now: Duration, probe: Probe) {
         let round_trip = now.saturating_sub(probe.sent_at);
         self.base.note(now, round_trip);

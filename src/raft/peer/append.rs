@@ -22,7 +22,7 @@ use crate::{
     wire::{self, Append, Appended},
 };
 
-/// What the answer to an append needs of the request.
+/// What the response to an append needs of the request.
 pub(super) struct AppendMeta {
     echo: Option<Pulse>,
     lead: Option<Lead>,
@@ -30,7 +30,7 @@ pub(super) struct AppendMeta {
 }
 
 impl<C: Consensus> PeerParts<C> {
-    /// Decodes an append, and checks that there is room for its entries.
+    /// Decodes an append, and checks that there is space for its entries.
     pub(super) fn decode_append(&self, request: AppendRequest) -> Result<(Append, AppendMeta), Status> {
         let meta = AppendMeta { echo: request.echo, lead: wire::lead(&request), call: request.call };
         let request = wire::open_append(request).map_err(malformed)?;
@@ -38,7 +38,7 @@ impl<C: Consensus> PeerParts<C> {
         Ok((request, meta))
     }
 
-    /// A node whose disk is almost full takes no entries. It lags, and catches up when there is room, instead of being
+    /// A node whose disk is almost full takes no entries. It lags, and catches up when there is space, instead of being
     /// stopped by a write that fails. It still takes heartbeats, and serves stale reads with the age that its data has.
     fn check_disk_space(&self, request: &Append) -> Result<(), Status> {
         let Self { space, identity, .. } = self;
@@ -52,7 +52,7 @@ impl<C: Consensus> PeerParts<C> {
         Err(Status::unavailable(format!("the disk of node {node} is full ({path}: {room}): it accepts no entries")))
     }
 
-    /// Encodes the answer to an append.
+    /// Encodes the response to an append.
     pub(super) fn append_response(
         &self,
         answer: &Appended,
@@ -99,12 +99,12 @@ impl<C: Consensus> PeerParts<C> {
         request.into_inner().take_until(end.boxed()).map(admit).boxed()
     }
 
-    /// The answers to a stream of appends, in order, up to the first that is not accepted.
+    /// The responses to a stream of appends, in order, up to the first that is not accepted.
     pub(super) fn append_responses(
         self: &Arc<Self>,
         requests: Request<Streaming<AppendRequest>>,
     ) -> BoxStream<'static, Result<AppendResponse, Status>> {
-        // Carries the `AppendMeta` of each append to its answer, and at the end the reason why there are no more.
+        // Carries the `AppendMeta` of each append to its response, and at the end the reason why there are no more.
         let (meta_sender, meta_receiver) = mpsc::unbounded_channel();
         let appends = self.checked_messages(requests).scan(
             (meta_sender, Arc::clone(self)),
@@ -114,7 +114,7 @@ impl<C: Consensus> PeerParts<C> {
                     Ok((append, meta)) => (Some(append), Ok(meta)),
                     Err(status) => (None, Err(status)),
                 };
-                // Fails if the answers are not wanted any more.
+                // Fails if the responses are not wanted any more.
                 let _ = meta_sender.send(meta);
                 ready(append)
             },

@@ -1,12 +1,12 @@
 //! The gate of the peer listener: checks who calls, and whether the caller means this node.
 //!
-//! It is in front of all services of that listener. So no handler is reached by a stranger, by a node that dialled a wrong
+//! It is in front of all services of that listener. So no handler is reached by an outsider, by a node that dialled a wrong
 //! address, or by one whose data directory is not the one that the cluster knows. There are exceptions for nodes that belong
-//! to no cluster yet: `Identify` is answered to everybody, `Adopt` does not have to name the cluster of this node, and
-//! neither has `Join` if the caller belongs to none.
+//! to no cluster yet: `Identify` is open to everybody, `Adopt` does not have to name the cluster of this node, and
+//! nor does `Join` if the caller belongs to none.
 //!
 //! A process with a copy of a data directory makes the same claims as the original. So each process has a number, and of two
-//! processes the one gets in that the members reach at the node's address. They ask there once for each process.
+//! processes the members admit the one that they reach at the node's address. They check once per process.
 
 use std::{
     fmt,
@@ -27,7 +27,7 @@ use crate::{
     types::NodeId,
 };
 
-/// The peer that calls, verified. An extension of every request that got through.
+/// The verified calling peer. An extension of every request that got through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
     /// Its node id.
@@ -36,11 +36,11 @@ pub struct Caller {
     pub directory: u128,
 }
 
-/// The random number of the calling process; 0 if its program is older and does not send one. An extension beside [`Caller`].
+/// The random number of the calling process; 0 if its binary is older and does not send one. An extension alongside [`Caller`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Process(pub u64);
 
-/// Calls that are answered to any process with a node's data directory, even to a copy: with these a process finds out whether
+/// Calls that are open to any process with a node's data directory, even to a copy: with these a process finds out whether
 /// it is the member, or a node that has lost its state gets it back.
 const FOR_EVERY_PROCESS: [&str; 5] = [
     "/meshstore.v1.Peer/Identify",
@@ -97,14 +97,14 @@ impl IdentityLayer {
             Some(directory) => directory == own_directory,
             None => false,
         };
-        // The handler of `Adopt` judges the cluster, which is in the request. A node that joins takes the cluster that it
+        // The handler of `Adopt` checks the cluster, which is in the request. A node that joins takes the cluster that it
         // finds.
         let right_cluster = any_cluster || (own_cluster.is_some() && claim.cluster == own_cluster);
         if claim.to == own_node && right_directory && right_cluster {
             return Ok(());
         }
         if claim.to == own_node && right_directory && own_cluster.is_none() {
-            // A node that joins learns that it is a member a moment later than the others. That is no mistake in the
+            // A node that joins learns that it is a member a moment later than the others. That is not a mistake in the
             // configuration.
             return Err(Status::unavailable(format!("this is node {}, which has not joined a cluster yet", own_node)));
         }
@@ -144,7 +144,7 @@ pub(super) fn check_member(node_info: &dyn NodeInfo, Caller { node, directory }:
         None if node_info.is_removed(node, directory) => Err(Status::failed_precondition(format!(
             "node {node} was removed from this cluster, and its id is retired"
         ))),
-        // A member that this node has not heard of yet is let in, too.
+        // A member that this node has not heard of yet is admitted, too.
         _ => Ok(()),
     }
 }
@@ -449,7 +449,7 @@ mod tests {
             let status = call(Some(CLUSTER_ID), path, removed.clone()).await.unwrap_err();
             assert!(status.message().contains("node 7 was removed from this cluster"), "{status}");
         }
-        // A node of no cluster may ask to join, and nothing else; one of another may not even that.
+        // A node of no cluster may ask to join, and nothing else; one of another may not even ask.
         let new = claim_headers(9, 0xD9, None, 2, Some(0xD2));
         assert!(call(Some(CLUSTER_ID), "/meshstore.v1.Peer/Join", new.clone()).await.is_ok());
         assert!(call(Some(CLUSTER_ID), "/meshstore.v1.Peer/Append", new).await.is_err());
@@ -479,7 +479,7 @@ mod tests {
         assert_eq!(call(None, "/meshstore.v1.Peer/Identify", HeaderMap::new()).await.unwrap(), None);
         let founder = claim_headers(1, 0xD1, None, 2, Some(0xD2));
         assert!(call(None, "/meshstore.v1.Peer/Adopt", founder.clone()).await.is_ok());
-        // An adoption is meant for the very directory that was identified.
+        // An adoption is meant for the exact directory that was identified.
         let other = claim_headers(1, 0xD1, None, 2, Some(0xD3));
         assert!(call(None, "/meshstore.v1.Peer/Adopt", other).await.is_err());
         for headers in [founder, right()] {

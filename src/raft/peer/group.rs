@@ -76,12 +76,12 @@ where
     }
 
     /// openraft gets the snapshot between two empty appends, such as its sender might have sent. Both say that the snapshot's last
-    /// entry is committed, and each is answered when all that came before it is on disk.
+    /// entry is committed, and each completes when all that came before it is on disk.
     ///
     /// * The first makes openraft skip the snapshot if the log has that entry, instead of installing it over newer entries.
     /// * It also empties openraft's queue. If the snapshot waited there, apply could overtake it and look for entries that openraft
     ///   already counts as purged.
-    /// * The second waits for the disk if the snapshot was skipped. openraft would answer before the entries are synced.
+    /// * The second waits for the disk if the snapshot was skipped. openraft would respond before the entries are synced.
     async fn install(
         &self,
         vote: Vote,
@@ -104,7 +104,7 @@ impl<SM, R> Group<SM, R>
 where
     SM: RaftStateMachine<TypeConfig>,
 {
-    /// The answer to a candidate that gets no vote.
+    /// The response to a candidate that gets no vote.
     async fn vote_refusal(&self) -> Result<VoteResponse, Fatal<TypeConfig>> {
         let answer =
             |state: &RaftState<TypeConfig>| VoteResponse::new(state.vote_ref(), state.log_ids.last().copied(), false);

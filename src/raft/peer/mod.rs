@@ -1,7 +1,7 @@
 //! The gRPC service that the other nodes of the cluster call. The calling side is [`crate::network`].
 //!
 //! Every call has passed the gate ([`check`]) when it gets here. A handler decodes the request, hands it to openraft, and
-//! encodes the answer. A node whose Raft has stopped answers `UNAVAILABLE`, after which the caller tries again.
+//! encodes the response. A node whose Raft has stopped returns `UNAVAILABLE`, after which the caller retries.
 
 mod append;
 pub mod check;
@@ -75,7 +75,7 @@ pub trait Consensus: Send + Sync + 'static {
 
     /// Appends entries, or takes note of a heartbeat.
     fn append(&self, request: Append) -> impl Future<Output = Result<Appended, Fatal<TypeConfig>>> + Send;
-    /// Appends a stream of requests in order, several at a time. The answers end after the first request that is not
+    /// Appends a stream of requests in order, several at a time. The responses end after the first request that is not
     /// accepted.
     fn append_all(
         &self,

@@ -35,11 +35,11 @@ pub trait NodeInfo: Send + Sync + 'static {
     }
     /// Notes that a follower has failed to forward a call to it.
     fn note_forward_failure(&self) {}
-    /// The highest feature level that its program knows.
+    /// The highest feature level that its binary knows.
     fn feature_level(&self) -> u32 {
         features::LEVEL
     }
-    /// The feature level that each other member supported when it last answered, by its data directory.
+    /// The feature level that each other member supported when it last responded, by its data directory.
     fn member_levels(&self) -> BTreeMap<u128, u32> {
         BTreeMap::new()
     }
@@ -94,7 +94,7 @@ pub struct Newcomer {
     pub process: u64,
 }
 
-/// The answer to a node that wants to join.
+/// The response to a node that wants to join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Joined {
     /// The node belongs to this cluster.
@@ -109,7 +109,7 @@ pub enum Joined {
 pub trait Admission: Send + Sync + 'static {
     /// Makes a node a member, or notes a member's new address. May be repeated.
     ///
-    /// Errors: they are answered to the node, which asks again if they are retryable.
+    /// Errors: they are returned to the node, which asks again if they are retryable.
     fn join(&self, newcomer: Newcomer) -> BoxFuture<'_, Result<Joined, Error>>;
 }
 

@@ -53,7 +53,7 @@ pub trait SnapshotSink: Send + 'static {
 const QUEUED_CHUNKS: usize = 4;
 /// The key under which attempts are counted. It is the same for all senders, since the snapshot comes from whoever leads.
 const ANY_SENDER: NodeId = 0;
-/// A sender that sends nothing for so long is given up.
+/// A sender that sends nothing for this long times out.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Receives one snapshot. `permit` is released when the snapshot is complete, or when everything of it is removed.
@@ -133,7 +133,7 @@ where
             break;
         }
     }
-    // If the worker has already failed this is not delivered, and the worker's answer says why.
+    // If the worker has already failed this is not delivered, and the worker's response says why.
     chunks.push(Piece::End).await;
     match answer.await {
         Ok(data) => data.map_err(not_stored),
@@ -168,7 +168,7 @@ struct ChunkSender {
 }
 
 impl ChunkSender {
-    /// Hands a piece to the worker, as soon as it has room; false if it has given up.
+    /// Hands a piece to the worker, as soon as it has capacity; false if it has given up.
     async fn push(&self, piece: Piece) -> bool {
         let Some(pieces) = &self.pieces else { return false };
         let taken = pieces.send(piece).await.is_ok();
@@ -230,7 +230,7 @@ where
                 Err(fault) => {
                     drop(sink);
                     self.pieces.close();
-                    // Fails if nobody waits for the answer, as below.
+                    // Fails if nobody waits for the response, as below.
                     let _ = answer.send(Err(fault));
                 }
             },

@@ -1,6 +1,6 @@
-//! What a node tells in the metadata of its answer to `Identify`: its wall clock, and the feature levels of the members.
+//! What a node reports in the metadata of its response to `Identify`: its wall clock, and the feature levels of the members.
 //!
-//! It is metadata because the messages of `Peer` cannot grow, and because it describes the moment of the answer rather than the
+//! It is metadata because the messages of `Peer` cannot grow, and because it describes the moment of the response rather than the
 //! node's identity. Older releases neither send nor read it.
 
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use crate::network::identity::{from_hex, hex};
 const WALL_CLOCK: &str = "x-meshstore-wall-ms";
 const MEMBER_LEVELS: &str = "x-meshstore-member-levels";
 
-/// The highest feature level that each node supported when it last answered, by its data directory.
+/// The highest feature level that each node supported when it last responded, by its data directory.
 pub type Levels = BTreeMap<u128, u32>;
 
 /// A node's report.

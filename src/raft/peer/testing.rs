@@ -33,7 +33,7 @@ pub struct Fake {
     pub stopped: Arc<AtomicBool>,
     pub installed: Arc<Mutex<Vec<FakeSnapshot>>>,
     pub receiver: FakeReceiver,
-    /// How many appends of streams were taken, and up to which of them answers are released.
+    /// How many appends of streams were taken, and up to which of them responses are released.
     pub taken: watch::Sender<usize>,
     pub released: watch::Sender<usize>,
     /// Whether the listener is closed.
@@ -193,7 +193,7 @@ pub struct FakeStanding {
     /// The read index; 0: not the leader.
     pub index: AtomicU64,
     pub removed: Mutex<BTreeMap<NodeId, u128>>,
-    /// The answers to nodes that want to join, the last one first. When there are none left, `Unavailable`.
+    /// The responses to nodes that want to join, the last one first. When there are none left, `Unavailable`.
     pub joins: Mutex<Vec<Result<Joined, Error>>>,
     /// The nodes that wanted to join.
     pub newcomers: Mutex<Vec<Newcomer>>,

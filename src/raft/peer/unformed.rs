@@ -1,5 +1,5 @@
 //! The peer service of a node that belongs to no cluster yet. There is no Raft behind it: the node says who it is, and can be
-//! adopted by a cluster. All other calls are answered with an error after which the caller tries again.
+//! adopted by a cluster. All other calls fail with a retryable error.
 
 use std::future::ready;
 

@@ -1,8 +1,8 @@
 //! The state machine behind openraft: committed entries are applied to the core, and snapshots are lists of files.
 //!
 //! [`Machine`] is the only place where replicated state changes. It owns the core's [`State`] behind a lock (the *apply
-//! lock*), which everybody else may hold for a moment only. After each entry, and before anybody is answered, it publishes in
-//! [`Progress`] how far the state is. So a client that has its answer finds the revision of its write readable.
+//! lock*), which everybody else may hold for a moment only. After each entry, and before any response is sent, it publishes in
+//! [`Progress`] how far the state is. So a client that has its response finds the revision of its write readable.
 
 mod adapter;
 pub(crate) mod progress;
@@ -467,7 +467,7 @@ impl Machine {
     }
 }
 
-/// Checks that this program can read what may follow these commits: that it knows each feature level which they record.
+/// Checks that this binary can read what may follow these commits: that it knows each feature level which they record.
 ///
 /// Errors: it is too old.
 fn check_features(commits: &[Commit]) -> Result<(), Fault> {

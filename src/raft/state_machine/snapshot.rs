@@ -88,7 +88,7 @@ impl SnapshotSink for Sink {
     fn finish(self, head: &SnapshotHead) -> Result<SnapshotData, Fault> {
         let received = self.incoming.finish().map_err(|error| match error {
             meshstore_store::ReceiveError::Refused(_) => Fault::new(error.to_string()),
-            // The disk is full: there may be room when the leader sends the snapshot again.
+            // The disk is full: there may be space when the leader sends the snapshot again.
             meshstore_store::ReceiveError::Fault(fault) if fault.is_full() => fault,
             // Stops the node, or else the leader would send the snapshot again and again to a disk that has failed.
             meshstore_store::ReceiveError::Fault(fault) => {

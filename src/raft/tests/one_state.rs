@@ -93,7 +93,7 @@ proptest! {
     }
 }
 
-/// A member may have lagged behind while the others were upgraded, and restart with an older program. It must stop, whether it
+/// A member may have lagged behind while the others were upgraded, and restart with an older binary. It must stop, whether it
 /// would receive unreadable data through the log or in a snapshot.
 #[test]
 fn a_program_that_is_too_old_for_the_log_stops() {

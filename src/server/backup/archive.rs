@@ -26,13 +26,13 @@ use super::{
     remote::{ReadOnly, ReadOnlyFile, fill},
 };
 
-/// The directory of the archives, in the place.
+/// The directory of the archives, in the backup location.
 const DIRECTORY: &str = "archive";
 /// The ending of their files.
 const EXTENSION: &str = ".jsonl.zst";
 /// The compression level, as for backups: they are written once and seldom read.
 const LEVEL: i32 = 3;
-/// The most bytes of documents that are read from one file. No file has more.
+/// Maximum bytes of documents that are read from one file. No file has more.
 const DOCUMENTS_BYTES: u64 = 1 << 30;
 /// The most archives in one list.
 const MAX_LISTED: usize = 1_000;
@@ -69,14 +69,14 @@ fn parse(name: &str) -> Option<Archive> {
 }
 
 impl Archives {
-    /// The archives in the configured place for backups; `None` if there is no such place. Errors: a public key is invalid.
+    /// The archives in the configured backup location; `None` if there is none. Errors: a public key is invalid.
     pub fn new(environment: &Environment, config: &Config) -> Result<Option<Self>, Fault> {
         let Some(backup) = &config.cluster.backup else { return Ok(None) };
         let recipients = Recipients::parse(&backup.recipients)?;
         Ok(Some(Self { disk: Arc::clone(&environment.disk), place: backup.place.clone(), recipients }))
     }
 
-    /// The place that they share with the backups.
+    /// The location that they share with the backups.
     pub(crate) fn open(&self) -> Result<Location, Fault> {
         Location::make(&self.disk, &self.place)
     }
@@ -115,7 +115,7 @@ impl Archives {
 
     /// The archives of a collection after this name, in order, a thousand at most.
     ///
-    /// Errors: `Unavailable` if the place cannot be read. The node itself is all right.
+    /// Errors: `Unavailable` if the location cannot be read. The node itself is healthy.
     pub async fn list(&self, series: Series<'_>, after: &str) -> Result<Vec<Archive>, Error> {
         let [directory, cluster, collection, _] = series.path("");
         let files = async { self.open()?.list_below(&[directory, cluster, collection]).await };
@@ -158,7 +158,7 @@ impl Archives {
     }
 }
 
-/// The error if the place cannot be read.
+/// The error if the location cannot be read.
 fn unavailable(fault: &Fault) -> Error {
     Error::Unavailable { reason: format!("the archives cannot be read: {fault}"), leader: None }
 }

@@ -1,7 +1,7 @@
-//! Chooses the backup that is meant if a user names only a place.
+//! Chooses the backup that is meant if a user names only a location.
 //!
 //! Among several clusters it never guesses. A node that is started without its data forms a new cluster and backs it up at once,
-//! so after a disaster the latest backup in a place may well be an empty one.
+//! so after a disaster the latest backup in a location may well be an empty one.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::Name;
 
 /// The backup with the highest revision, whatever the clocks said. `cluster` is an id, or at least its first eight digits.
 ///
-/// Errors: there is none, or no `cluster` chooses among several. The text completes a sentence that begins with the place.
+/// Errors: there is none, or no `cluster` chooses among several. The text completes a sentence that begins with the location.
 pub(super) fn newest(names: &[Name], cluster: Option<&str>) -> Result<Name, String> {
     let mut ascending: Vec<&Name> = names.iter().collect();
     ascending.sort_by_key(|name| (name.revision(), *name));

@@ -1,4 +1,4 @@
-//! The names of backups, and the descriptions (manifests) that are stored beside them.
+//! The names of backups, and the descriptions (manifests) that are stored next to them.
 
 use std::{fmt, str::FromStr};
 
@@ -11,12 +11,12 @@ use time::{OffsetDateTime, format_description::BorrowedFormatItem, macros::forma
 pub(super) const DATA_EXTENSION: &str = ".backup";
 /// The ending of its description.
 pub(super) const DESCRIPTION_EXTENSION: &str = ".json";
-/// The format that this program writes, and the newest that it reads.
+/// The format that this binary writes, and the newest that it reads.
 const FORMAT: u32 = 1;
 const TIME: &[BorrowedFormatItem<'_>] =
     format_description!("[year][month][day]T[hour][minute][second].[subsecond digits:3]Z");
 
-/// The name of a backup in its place, like `20261220T015745.120Z-r42-35596e1d`: the time when it was made, its revision, and
+/// The name of a backup in its location, like `20261220T015745.120Z-r42-35596e1d`: the time when it was made, its revision, and
 /// the beginning of its cluster's id. Names sort by time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Name {
@@ -83,7 +83,7 @@ impl fmt::Display for Name {
     }
 }
 
-/// The description of a backup, stored beside it as JSON. Frozen: format 1; later ones may only add fields.
+/// The description of a backup, stored next to it as JSON. Frozen: format 1; later ones may only add fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Description {
     format: u32,
@@ -103,7 +103,7 @@ pub struct Description {
     pub file_hash: String,
     /// The public keys for which it is encrypted; if there are none it is not encrypted.
     pub recipients: Vec<String>,
-    /// The program that made it.
+    /// The binary that made it.
     pub made_by: String,
 }
 
@@ -128,7 +128,7 @@ impl Description {
             .map_err(|error| Fault::bug(format!("the description is not valid JSON: {error}")))
     }
 
-    /// Errors: it is no description, or a newer program wrote it.
+    /// Errors: it is not a description, or a newer binary wrote it.
     pub(super) fn decode(text: &[u8], of: &str) -> Result<Self, Fault> {
         #[derive(Deserialize)]
         struct Format {

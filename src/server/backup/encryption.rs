@@ -129,7 +129,7 @@ fn encryption_fault(error: &io::Error) -> Fault {
 /// Private keys, which open what was encrypted for any of them.
 pub struct Key(Vec<Box<dyn age::Identity + Send + Sync>>);
 
-/// The most bytes of a file with private keys.
+/// Maximum bytes of a file with private keys.
 const KEYS_BYTES: usize = 1 << 20;
 
 impl Key {

@@ -32,7 +32,7 @@ const MAX_PARTS: u64 = 9_000;
 /// How many parts are uploaded at once.
 const PARTS_AT_ONCE: usize = 2;
 
-/// The place where backups are kept: a directory, or a prefix in an S3 bucket. Cheap to clone.
+/// The location where backups are kept: a directory, or a prefix in an S3 bucket. Cheap to clone.
 #[derive(Clone)]
 pub struct Location {
     store: Arc<dyn ObjectStore>,
@@ -53,10 +53,10 @@ impl fmt::Display for Location {
 }
 
 impl Location {
-    /// Opens a place: a directory that exists, `file:///DIRECTORY`, or `s3://BUCKET/PREFIX?endpoint=URL&region=NAME`. The
+    /// Opens a location: a directory that exists, `file:///DIRECTORY`, or `s3://BUCKET/PREFIX?endpoint=URL&region=NAME`. The
     /// credentials for S3 are in the usual environment variables (`AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, ...).
     ///
-    /// Errors: it is none of these, or its path leaves the place; there is no such directory.
+    /// Errors: it is none of these, or its path leaves the location; there is no such directory.
     pub fn open(disk: &Arc<dyn Disk>, text: &str) -> Result<Self, Fault> {
         // The options are left out of messages, since they may contain a secret.
         let redacted = text.split_once('?').map_or(text, |(place, _)| place);
@@ -168,7 +168,7 @@ impl Location {
 
     /// The description of a backup.
     ///
-    /// Errors: there is no such backup; a newer program made it.
+    /// Errors: there is no such backup; a newer binary made it.
     pub async fn describe(&self, name: &Name) -> Result<Description, Fault> {
         let title = format!("{self}/{name}");
         let failed = |error: object_store::Error| match error {
@@ -235,13 +235,13 @@ impl Location {
         path.iter().fold(self.prefix.clone(), |key, part| key.join(*part))
     }
 
-    /// Writes a file somewhere below the place. The write is atomic, and durable when this returns.
+    /// Writes a file somewhere below the location. The write is atomic, and durable when this returns.
     pub(super) async fn put_below(&self, path: &[&str], bytes: Bytes) -> Result<(), Fault> {
         let put = self.store.put(&self.key_below(path), bytes.into()).await;
         put.map(drop).map_err(|error| self.fault("cannot write to", &error))
     }
 
-    /// The files of a directory below the place, with their lengths.
+    /// The files of a directory below the location, with their lengths.
     pub(super) async fn list_below(&self, path: &[&str]) -> Result<Vec<(String, u64)>, Fault> {
         let found = self.store.list_with_delimiter(Some(&self.key_below(path))).await;
         let found = found.map_err(|error| self.fault("cannot list", &error))?;
@@ -249,7 +249,7 @@ impl Location {
         Ok(found.objects.iter().filter_map(file).collect())
     }
 
-    /// A part of a file below the place, and the file's length; `None` if there is no such file.
+    /// A part of a file below the location, and the file's length; `None` if there is no such file.
     pub(super) async fn read_below(&self, path: &[&str], offset: u64, max: u64) -> Result<Option<(Bytes, u64)>, Fault> {
         let key = self.key_below(path);
         let length = match self.store.head(&key).await {
@@ -265,7 +265,7 @@ impl Location {
         part.map(|bytes| Some((bytes, length))).map_err(|error| self.fault("cannot read", &error))
     }
 
-    /// Deletes a file below the place.
+    /// Deletes a file below the location.
     pub(super) async fn remove_below(&self, path: &[&str]) -> Result<(), Fault> {
         self.remove(&self.key_below(path)).await
     }

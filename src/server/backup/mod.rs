@@ -2,14 +2,14 @@
 //! schedule by which a cluster makes them.
 //!
 //! A node makes a backup as one file ([`node::backup`](meshstore_node::backup)), and [`node::recover`](meshstore_node::recover)
-//! makes a cluster from it. This module is in between. A [`Location`], or *place*, is a directory or a prefix in an S3 bucket. In
-//! it a backup is `NAME.backup`, with its [`Description`] in `NAME.json`, which is written last. So a backup is listed only if it
-//! is complete, and listing backups reads little. A backup is read once from front to end, wherever it is: restoring needs no
-//! room beside the new data.
+//! makes a cluster from it. This module is in between. A [`Location`] (*place* in the code) is a directory or a prefix in an S3
+//! bucket. In it a backup is `NAME.backup`, with its [`Description`] in `NAME.json`, which is written last. So a backup is listed
+//! only if it is complete, and listing backups reads little. A backup is read once from front to end, wherever it is: restoring
+//! needs space only for the new data.
 //!
 //! Documents with a limited retention are archived there, too, before they are deleted ([`archive`], [`DocumentExpiry`]).
 //!
-//! The name of a backup has its time, its revision and its cluster. Nothing that is read *in* a place says where something
+//! The name of a backup has its time, its revision and its cluster. Nothing that is read *in* a location says where something
 //! else is. So somebody who can write there cannot make others read or delete anything elsewhere.
 
 pub mod archive;

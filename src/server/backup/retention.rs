@@ -6,8 +6,8 @@ use time::OffsetDateTime;
 
 use super::Name;
 
-/// How many backups of each cluster are kept: all of the last 24 hours before the newest, the last one of so many days, and
-/// the last one of so many months.
+/// How many backups of each cluster are kept: all of the last 24 hours before the newest, the last one of this many days, and
+/// the last one of this many months.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keep {
     /// The last backup of each of this many days is kept.

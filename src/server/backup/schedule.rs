@@ -1,9 +1,9 @@
 //! The backups that a cluster makes of itself: the leader makes one when it is due, deletes those that need not be kept, and
-//! verifies one by a trial restore from time to time.
+//! verifies one by a test restore from time to time.
 //!
 //! The state says what is due, and which node is working on it ([`meshstore_domain::backups`]). The leader does
 //! it, since only a leader can propose, and so knows whether its *claim*, a lease on this work, still holds. A leader that loses
-//! its claim, or its leadership, drops what it was writing. The claim expires, and the next leader begins anew.
+//! its claim, or its leadership, drops what it was writing. The claim expires, and the next leader starts over.
 
 use std::{
     path::PathBuf,
@@ -50,9 +50,9 @@ const RENEW_INTERVAL: Duration = Duration::from_millis(CLAIM_MS / 6);
 const CLAIM_VALIDITY: Duration = Duration::from_millis(CLAIM_MS / 2);
 /// A backup that is not complete after this time never will be.
 const UNFINISHED_MS: u64 = 86_400_000;
-/// Prefix of the directories in the data directory that trials are made in.
+/// Prefix of the directories in the data directory used for test restores.
 const TRIAL_PREFIX: &str = "backup-trial-";
-/// A trial needs at most this many times the size of the records.
+/// A test restore needs at most this many times the size of the records.
 const TRIAL_SPACE_FACTOR: u64 = 3;
 
 /// What is known of the backups that were made. Before every member can read these records, the state has none; then the
@@ -64,7 +64,7 @@ pub struct Backups {
     running: Arc<Mutex<Weak<Progress>>>,
 }
 
-/// How far a backup has come.
+/// A backup's progress.
 struct Progress {
     every_ms: u64,
     at_ms: u64,
@@ -122,7 +122,7 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// The schedule in the configuration; `None` if it has none. `status` is told how the backups go.
+    /// The schedule in the configuration; `None` if it has none. `status` receives the backups' progress.
     ///
     /// Errors: a key is invalid, or cannot be read.
     pub fn new(environment: &Environment, config: &Config, status: Backups) -> Result<Option<Self>, Fault> {
@@ -162,7 +162,7 @@ impl Schedule {
         Ledger { every_ms: self.every_ms(), since_ms: node.wall_ms(), ..Ledger::default() }
     }
 
-    /// Removes what interrupted trials have left.
+    /// Removes what interrupted test restores left.
     fn remove_trial_directories(&self) {
         let disk = &self.environment.disk;
         let left = disk.list(&self.data_dir).unwrap_or_default();
@@ -260,7 +260,7 @@ impl Schedule {
         Ok(())
     }
 
-    /// Restores the last backup on trial, and returns the new ledger.
+    /// Test-restores the last backup, and returns the new ledger.
     async fn trial_restore(&self, node: &Node, mut ledger: Ledger) -> Ledger {
         let backup = ledger.last.as_ref().map(|last| last.backup.clone()).unwrap_or_default();
         let restorable = self.recipients.names().is_empty() || self.key.is_some();
@@ -269,7 +269,7 @@ impl Schedule {
             Ok(source) => self.compare(source).await,
             Err(fault) => Err(fault),
         };
-        // Only damage says that the backup is bad. Any other error concerns this node or the place.
+        // Only damage means that the backup is bad. Any other error concerns this node or the location.
         let (restored, problem) = match result {
             Ok(()) => (restorable, String::new()),
             Err(fault) => (fault.is_damage(), fault.to_string()),
@@ -285,7 +285,7 @@ impl Schedule {
         ledger
     }
 
-    /// The backup with this name, in the place that is configured now.
+    /// The backup with this name, in the location that is configured now.
     async fn find(&self, backup: &str) -> Result<BackupSource, Fault> {
         let place = Location::open(&self.environment.disk, &self.config.place)?;
         let name: Name = backup.rsplit_once('/').map_or(backup, |(_, name)| name).parse()?;
@@ -329,7 +329,7 @@ async fn spawn_trial(work: impl FnOnce() -> Result<(), Fault> + Send + 'static) 
     result.map_err(|error| Fault::new(format!("the trial panicked: {error}")))?
 }
 
-/// Proposes a change, and returns its revision; `None` if somebody else was faster.
+/// Proposes a change, and returns its revision; `None` if it lost a race.
 async fn propose(node: &Node, write: Write) -> Result<Option<u64>> {
     match node.propose(Request::own(write.guards, write.transaction), Instant::now() + PROPOSAL_TIMEOUT).await? {
         Outcome::Applied { revision, .. } => Ok(Some(revision)),

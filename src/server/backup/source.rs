@@ -22,20 +22,20 @@ const READ_BYTES: usize = 1 << 20;
 pub enum BackupSource {
     /// A file of its own.
     File(PathBuf),
-    /// One in a place.
+    /// One in a backup location.
     Stored(Location, Name, Box<Description>),
 }
 
-/// Finds the backup that a user means: a local file, whose description is not read; the URL `PLACE/NAME.backup`; or a place,
+/// Finds the backup that a user means: a local file, whose description is not read; the URL `PLACE/NAME.backup`; or a location,
 /// for its newest backup.
 ///
-/// Errors: there is none; the place has backups of several clusters, or cannot be read; the path leaves it.
+/// Errors: there is none; the location has backups of several clusters, or cannot be read; the path leaves it.
 pub async fn find(disk: &Arc<dyn Disk>, text: &str) -> Result<BackupSource, Fault> {
     find_of_cluster(disk, text, None).await
 }
 
-/// Finds a backup as [`find`] does, but among the backups of one cluster in a place. `cluster` is its id, or at least the first
-/// eight digits of that.
+/// Finds a backup as [`find`] does, but among the backups of one cluster in a location. `cluster` is its id, or at least the
+/// first eight digits of that.
 ///
 /// Errors: also if there is a `cluster`, and `text` names a single backup.
 pub async fn find_of_cluster(disk: &Arc<dyn Disk>, text: &str, cluster: Option<&str>) -> Result<BackupSource, Fault> {

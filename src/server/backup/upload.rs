@@ -1,4 +1,4 @@
-//! Writes a backup into a place while the node is still making it.
+//! Writes a backup into a location while the node is still making it.
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt};
@@ -9,9 +9,9 @@ use xxhash_rust::xxh3::Xxh3;
 use super::{Description, Location, Name, Recipients, Sealing, location::Upload};
 
 /// Writes a backup that comes in pieces, of about `about_bytes` in all, encrypted for `recipients`. When this returns the
-/// backup is in the place. If this fails, or is dropped, it is not.
+/// backup is in the location. If this fails, or is dropped, it is not.
 ///
-/// Errors: the pieces are no complete backup; the place cannot be written to.
+/// Errors: the pieces are no complete backup; the location cannot be written to.
 pub async fn upload<E: std::fmt::Display>(
     place: &Location,
     recipients: &Recipients,

@@ -96,7 +96,7 @@ impl Auditor {
         Ok(entry.map(|entry| PendingAudit { entry, deadline }))
     }
 
-    /// Records how a call ended, unless the change has done so. Errors: that of the answer; `Unavailable` if the call must be
+    /// Records how a call ended, unless the change has done so. Errors: that of the response; `Unavailable` if the call must be
     /// recorded and cannot be.
     pub(crate) async fn end<A>(
         &self,

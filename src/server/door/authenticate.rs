@@ -35,7 +35,7 @@ use crate::protocol::methods::HEALTH_PREFIX;
 
 /// How often a long call's credentials are checked at least, since passwords change and clocks jump.
 const EXPIRY_CHECK: Duration = Duration::from_secs(10);
-/// A unary call that has taken this long is authenticated again before it is answered.
+/// A unary call that has taken this long is authenticated again before it returns.
 const RECHECK_AFTER: Duration = Duration::from_millis(100);
 
 /// Authenticates the caller and adds the principal to the call's extensions. For the client listener.
@@ -113,7 +113,7 @@ impl Gate for Authenticate {
             return Ok(());
         }
         let connection = request.extensions().get::<Connection>().cloned().unwrap_or_default();
-        // Nothing else is answered in plain text.
+        // Nothing else is served in plain text.
         self.check_transport(&connection.proof)?;
         if request.uri().path().starts_with(HEALTH_PREFIX) {
             return Ok(());

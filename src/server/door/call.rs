@@ -50,11 +50,11 @@ use crate::{
     protocol::timeout::time_allowed,
 };
 
-/// A node answers this long before the caller's deadline, or a tenth of the time if that is less. Its own answer says what was
+/// A node responds this long before the caller's deadline, or a tenth of the time if that is less. Its own response says what was
 /// being waited for; a timeout in the transport would not.
 const MARGIN: Duration = Duration::from_millis(20);
 
-/// When the handler must answer: the caller's deadline less a margin, or the default; never later than the longest time that a
+/// When the handler must respond: the caller's deadline less a margin, or the default; never later than the longest time that a
 /// node waits. Errors: `InvalidArgument` if the header is malformed.
 pub fn deadline<T>(request: &Request<T>) -> Result<Instant> {
     deadline_of(request.metadata())
@@ -142,7 +142,7 @@ impl Call {
         })
     }
 
-    /// A call of the program that embeds a store, in the transaction with the given id if there is one. It has all permissions.
+    /// A call from the application that embeds a store, in the transaction with the given id if there is one. It has all permissions.
     pub(crate) fn in_process(
         principal: &Principal,
         transactions: &Transactions,
@@ -190,7 +190,7 @@ impl Call {
         Ok(target)
     }
 
-    /// Checks the caller's permissions again before answering. They may have been revoked while a read waited.
+    /// Checks the caller's permissions again before responding. They may have been revoked while a read waited.
     pub(crate) fn check_permit(&self) -> Result<()> {
         self.permit.as_ref().map_or(Ok(()), |permit| meshstore_node::Permit::check(permit).map(drop))
     }
@@ -218,13 +218,13 @@ impl Call {
         })
     }
 
-    /// Waits until there is memory for an answer of so many bytes. Call it right before building the answer, so that the call
+    /// Waits until there is memory for a response of this many bytes. Call it right before building the response, so that the call
     /// does not hold the memory while it waits for something else. Errors: `ResourceExhausted`.
     pub(crate) async fn reserve_answer(&self, bytes: usize) -> Result<()> {
         self.memory.reserve_by(Part::Answer, bytes, self.deadline).await
     }
 
-    /// Makes a change. Answers with the revision that contains it.
+    /// Makes a change. Returns the revision that contains it.
     pub(crate) async fn write(
         self,
         node: &Node,
@@ -280,7 +280,7 @@ impl Call {
         Ok((meshstore_node::Request { principal: self.principal, attempt, guards, transaction, permit }, meaning))
     }
 
-    /// Reads, and answers with a header. `revision` is that of the previous pages, if any. The first page has shown that it was
+    /// Reads, and responds with a header. `revision` is that of the previous pages, if any. The first page has shown that it was
     /// applied, so the read mode demands nothing more.
     pub(crate) async fn read<T, A: ReadResponse<Body = T>>(
         self,
@@ -295,7 +295,7 @@ impl Call {
         Ok(Response::new(A::with_header(read_header(stamp, node.id()), answer)))
     }
 
-    /// Like [`Self::view`], and reserves memory for the answer. A view that is held while the call waits for memory keeps memtables
+    /// Like [`Self::view`], and reserves memory for the response. A view that is held while the call waits for memory keeps memtables
     /// alive, and may be ended for that. So a call that is free to read a later revision opens another one afterwards.
     async fn view_with_room(
         &self,
@@ -419,7 +419,7 @@ impl Call {
         self.search_within(limits::SORT_BYTES, executor, searches, view, search).await
     }
 
-    /// Like [`search`](Self::search), for one that keeps up to `working_bytes` besides its answer.
+    /// Like [`search`](Self::search), for one that keeps up to `working_bytes` besides its response.
     pub(crate) async fn search_within<T: Send + 'static>(
         &self,
         working_bytes: usize,
@@ -448,7 +448,7 @@ pub(crate) fn page_header(header: v1::ReadHeader, items: usize, limit: u32, next
     v1::ReadHeader { ended_early: !next_cursor.is_empty() && items < page_size, ..header }
 }
 
-/// The answer to a write, with the revision that contains it.
+/// The response to a write, with the revision that contains it.
 pub(crate) fn write_response(node: &Node, revision: u64) -> Response<v1::WriteResponse> {
     Response::new(v1::WriteResponse { revision, leader_id: node.id() })
 }

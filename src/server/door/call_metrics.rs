@@ -193,7 +193,7 @@ impl<S> Layer<S> for MetricsLayer {
     }
 }
 
-/// A call under way, measured when dropped. If the caller gives up, it counts as cancelled.
+/// A call in flight, measured when dropped. If the caller gives up, it counts as cancelled.
 struct CallTimer {
     calls: Arc<CallMetrics>,
     path: String,

@@ -1,4 +1,4 @@
-//! The fault `drop-answers` of `meshstore dev`: a write is executed, and its connection is closed instead of an answer.
+//! The fault `drop-answers` of `meshstore dev`: a write is executed, and the node disconnects instead of responding.
 //!
 //! Closing, rather than staying silent, ends the call also for a client without a timeout. Other nodes pay one branch for this layer.
 
@@ -20,10 +20,10 @@ use tower::{Layer, Service};
 
 use crate::protocol::methods;
 
-/// Decides whether the answer to a write is lost.
+/// Decides whether the response to a write is lost.
 pub(crate) type DropsAnswer = Arc<dyn Fn() -> bool + Send + Sync>;
 
-/// Closes a connection. An extension of its requests, where answers can be dropped.
+/// Closes a connection. An extension of its requests, where responses can be dropped.
 #[derive(Clone, Default)]
 pub(crate) struct HangUp(Arc<Notify>);
 

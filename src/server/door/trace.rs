@@ -4,8 +4,8 @@
 //! example which log entry a proposal became. So a call can be followed from the client through the node that it called to the
 //! leader. Followers replicate entries, which contain many calls, so they only log the entry.
 //!
-//! If [traces are on](telemetry), the call also gets an OpenTelemetry span, which ends when its answer begins. Its header then names
-//! that span as the parent, for the leader to which it may be forwarded.
+//! If [traces are on](telemetry), the call also gets an OpenTelemetry span, which ends when its response begins. Its header then
+//! names that span as the parent, for the leader to which it may be forwarded.
 
 use std::task::{Context, Poll};
 
@@ -106,7 +106,7 @@ fn start_otel_span<B>(request: &mut Request<B>) -> Option<opentelemetry::Context
     let span = if header.has_span() {
         telemetry::start(span, &telemetry::context_with_state(header, &state(request.headers())))
     } else {
-        // The trace begins here, under the id that the logs show. The command's generator of ids looks for it.
+        // The trace begins here, under the id that the logs show. The CLI's id generator looks for it.
         let root = opentelemetry::Context::new().with_value(trace::TraceId::from(header.trace_id().number()));
         let _attached = root.clone().attach();
         telemetry::start(span, &root)
@@ -121,7 +121,7 @@ fn state(headers: &HeaderMap) -> String {
     fields.unwrap_or_default().join(",")
 }
 
-/// Records how a call has ended. A caller's mistake is no error of the node, as OpenTelemetry's conventions have it.
+/// Records how a call has ended. A caller's mistake is not an error of the node, as OpenTelemetry's conventions have it.
 fn end_otel_span(call: &opentelemetry::Context, code: Code) {
     let span = call.span();
     span.set_attribute(KeyValue::new("rpc.grpc.status_code", code as i64));

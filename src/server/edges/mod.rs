@@ -1,4 +1,4 @@
-//! The edges: each turns one protocol into gRPC calls, and sends them through the [door](crate::door).
+//! The edges: each turns one protocol into gRPC calls, and sends them through the [middleware](crate::door).
 //!
 //! [`listener`] accepts connections. At the client address [`etcd`] takes the calls of etcd's clients, [`web`] translates Connect
 //! and gRPC-Web, [`multiplex`] unpacks many calls from one stream, and [`grpc`] adds gRPC's standard services. At the HTTP

@@ -1,13 +1,13 @@
 //! The audit trail (audit log): gathers what this node has to record about calls, and gets it into the log.
 //!
 //! Each audited call carries a [`PendingEntry`]. If the call changes something, its entry is written by the same transaction
-//! (`super::change`). Everything else (reads, calls without effect, refusals) is gathered here by the node that answered the
+//! (`super::change`). Everything else (reads, calls without effect, refusals) is gathered here by the node that served the
 //! call, and proposed to the leader in batches. Auditing a read this way costs a small part of a write. A batch has a number for
 //! deduplication: its transaction does nothing if a batch with that number was applied already. So it can be proposed again until
-//! an answer arrives.
+//! a response arrives.
 //!
 //! **Reads do not wait for the trail**, unless `reads = "sync"` demands it. Otherwise a follower without a leader would have to
-//! stop answering stale reads. Entries wait in a bounded queue; if it is full, the others are only counted, and the trail shows
+//! stop serving stale reads. Entries wait in a bounded queue; if it is full, the others are only counted, and the trail shows
 //! their number. A node that is killed loses what it has gathered, about a second of reads.
 //!
 //! **Refusals** cost the caller nothing, so anybody could flood the trail with them. A few of each caller are recorded one by
@@ -59,7 +59,7 @@ const LEVEL_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The operation name of entries that stand for several operations.
 const LEFT_OUT: &str = "left-out";
 
-/// The audit entry of a call under way. Clones share the same state.
+/// The audit entry of a call in flight. Clones share the same state.
 #[derive(Clone)]
 pub struct PendingEntry(Arc<EntryState>);
 
@@ -87,7 +87,7 @@ impl PendingEntry {
         self.0.written.store(true, Relaxed);
     }
 
-    /// Gathers the entry as failed, because the transaction that was to write it was given up.
+    /// Gathers the entry as failed, because the transaction that was to write it was abandoned.
     pub(crate) fn audit_as_failed(&self) {
         let EntryState { entry, trail, .. } = self.0.as_ref();
         trail.enqueue(Entry { outcome: Outcome::Failed, allowed_by: String::new(), ..entry.clone() });
@@ -268,7 +268,7 @@ impl Trail {
         }
     }
 
-    /// Completes the audit entry of a call. If the answer may only be sent once the entry is written, waits for that.
+    /// Completes the audit entry of a call. If the response may only be sent once the entry is written, waits for that.
     ///
     /// Errors: `Unavailable` if the entry had to be written first, and could not be in time.
     pub async fn end_entry(
@@ -436,7 +436,7 @@ impl Trail {
     /// A revision greater than any that this node used to number batches before its last start.
     async fn numbering_epoch(node: &Node, deadline: Instant) -> Result<u64> {
         let revision = async || Ok::<_, Error>(node.read(ReadMode::Linearizable, None, deadline).await?.0.revision());
-        // A batch from before the start may still be on its way, numbered with the very revision that is read now. Proposing an
+        // A batch from before the start may still be on its way, numbered with the same revision that is read now. Proposing an
         // empty batch raises the revision, whichever of the two is applied first.
         let empty = audit::record_batch(node.id(), u128::from(revision().await?) << 64, &[]);
         node.propose_at_leader(empty, deadline).await?;

@@ -150,7 +150,7 @@ impl Drop for Turn {
     }
 }
 
-/// A place in a queue. Dropping it leaves the queue.
+/// A position in a queue. Dropping it leaves the queue.
 struct QueueGuard<'a> {
     shared: &'a Shared,
     number: u64,
@@ -211,7 +211,7 @@ mod tests {
             all.push(wait(&turns, who, &served).await);
         }
         assert!(turns.has_waiters() && served.lock().unwrap().is_empty());
-        // A request that is given up leaves its queue.
+        // A request that is cancelled leaves its queue.
         all.remove(1).abort();
         tokio::task::yield_now().await;
         drop(first);

@@ -2,7 +2,7 @@
 //!
 //! [`change`] is optimistic concurrency control: it lets the layer decide on a view, proposes the result guarded by what it
 //! relied on, and decides again if another write was faster. The first decision is made on the local state, without asking a
-//! quorum, which saves every write a ReadIndex round. That state may be behind, but then the guards fail and no harm is done.
+//! quorum, which saves every write a ReadIndex round. That state may be stale, but then the guards fail and no harm is done.
 //! Only a refusal, or the finding that there is nothing to change, is checked on the newest state before it is returned.
 //!
 //! Guards cannot protect against phantoms: a decision that depends on what a view *lacks* ("change all documents that match"). It
@@ -12,7 +12,7 @@
 //! * Any leader first applies what it has told its followers is committed, and proposes the change only in that same term. Writes
 //!   that depend only on their guards skip this ([`DependsOn`]).
 //!
-//! All writes that create or drop scopes are guarded by one record, so of those that are under way together only one can succeed.
+//! All writes that create or drop scopes are guarded by one record, so of those that are in flight together only one can succeed.
 //! They take turns instead ([`Core::scope_turn`]), and each is proposed once.
 //!
 //! This module knows neither gRPC nor Raft: it uses a store through [`Core`], which a node implements, and so does each backend
@@ -65,7 +65,7 @@ use self::{audit::PendingEntry, permissions::Permit};
 pub trait Core: Send + Sync {
     /// A view of the local state: the newest that this node has applied, without a ReadIndex round. Errors: `Unavailable`.
     fn at_hand(&self) -> Result<View>;
-    /// Like [`at_hand`](Self::at_hand), for a call whose answer is useless after the deadline. Errors: `Unavailable`.
+    /// Like [`at_hand`](Self::at_hand), for a call whose response is useless after the deadline. Errors: `Unavailable`.
     fn at_hand_until(&self, _deadline: Instant) -> Result<View> {
         self.at_hand()
     }
@@ -127,7 +127,7 @@ pub trait Core: Send + Sync {
     fn accounts_are_shown(&self) -> bool {
         true
     }
-    /// Whether reads and writes are answered.
+    /// Whether reads and writes are served.
     fn is_healthy(&self) -> bool;
     /// Makes sure that all nodes know a feature level. Errors: `Refused`, `Unavailable`.
     fn require(&self, level: u32, deadline: Instant) -> impl Future<Output = Result<()>> + Send;
@@ -285,7 +285,7 @@ impl Caller {
 pub struct Decision<T> {
     /// The change to propose; `None` if there is nothing to change.
     pub write: Option<Write>,
-    /// What the layer found on the way, for the answer.
+    /// What the layer found on the way, for the response.
     pub found: T,
 }
 
@@ -471,7 +471,7 @@ impl<'c, C: Core> Change<'c, C> {
             _ if !self.needs_newest => Ok(self.retry_on_newest()),
             // Such an error decides nothing: the next attempt uses the same sequence number, and may succeed.
             Err(error) if error.is_retryable() && !error.is_full() => Err(error),
-            // The decision may be due to what an earlier attempt did. If one was executed, its outcome is the answer.
+            // The decision may be due to what an earlier attempt did. If one was executed, its outcome is the result.
             decision => match attempt.filter(|_| self.caller.is_retry()) {
                 Some(attempt) => Box::pin(self.close_call(attempt, decision.err(), result)).await,
                 None => decision.map(|_| Conclusion::Unchanged),

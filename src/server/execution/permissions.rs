@@ -1,16 +1,16 @@
 //! Role-based access control (RBAC): whether the roles and grants of a caller allow what a call needs.
 //!
-//! The answer is a pure function of the caller's rules ([`meshstore_api::model::policy`]). A call carries what it relies on as
+//! The decision is a pure function of the caller's rules ([`meshstore_api::model::policy`]). A call carries what it relies on as
 //! a [`Permit`], which is checked again before the call proposes or returns something. The proposal is stamped with the
 //! revision of the permissions on which the check was made, and apply refuses it if they have changed since. So revoking a
-//! grant takes effect on calls under way, without anybody searching for them.
+//! grant takes effect on in-flight calls, without anybody searching for them.
 //!
 //! The rules of each caller are cached for one revision of the permissions, since reading them for every call would cost more
 //! than the call. Before a caller is refused, the rules are read again from the newest state, so that a new grant also works on a
 //! follower at once.
 //!
 //! Without TLS everybody may do everything, until etcd's `auth enable`. From then on users have their grants, and anonymous callers
-//! may do all that cannot reach etcd's keys.
+//! may do anything that cannot reach etcd's keys.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -42,7 +42,7 @@ use super::rate_limiter::RateLimiter;
 
 /// How many callers' rules are cached.
 const MAX_CALLERS: usize = 10_000;
-/// Pause between two changes of the rules. After each of them all calls under way have to check their permissions again.
+/// Pause between two changes of the rules. After each of them all in-flight calls have to check their permissions again.
 const RULE_CHANGE_PAUSE: Duration = Duration::from_millis(50);
 /// The retry delay for a caller that gets no turn to change the rules, in milliseconds.
 const RETRY_AFTER_MS: u64 = 100;
@@ -112,7 +112,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Authority {
-    /// Makes the authority of a node.
+    /// Creates the authoriser of a node.
     pub fn new(node: Node) -> Self {
         Self {
             node,
@@ -125,7 +125,7 @@ impl Authority {
         }
     }
 
-    /// Makes the authority of a node that serves anonymous callers.
+    /// Creates the authoriser of a node that serves anonymous callers.
     pub(crate) fn without_tls(node: Node) -> Self {
         Self { has_tls: false, ..Self::new(node) }
     }
@@ -143,7 +143,7 @@ impl Authority {
         Ok(!needed.is_empty() && self.node.security_revision() > 0 && self.rules_of(grantee)?.1.lacks_login)
     }
 
-    /// The rules of a caller, and the revision of the permissions from which they are.
+    /// The rules of a caller, and the revision of the permissions they were read at.
     fn rules_of(&self, grantee: &Grantee) -> Result<(u64, Arc<CallerRules>)> {
         let Grantee { principal, roles } = grantee;
         let revision = self.node.security_revision();
@@ -196,7 +196,7 @@ impl Authority {
 
     /// Checks that a principal may do all that a call needs. `is_rate_limited`: whether the call counts towards its rate limit.
     ///
-    /// Errors: `PermissionDenied`, after a look at the newest state; `ResourceExhausted` if the rate limit is exceeded.
+    /// Errors: `PermissionDenied`, after checking the newest state; `ResourceExhausted` if the rate limit is exceeded.
     pub async fn authorise(
         self: &Arc<Self>,
         principal: Principal,
@@ -227,7 +227,7 @@ impl Authority {
     }
 }
 
-/// What a call needs to be allowed, to be checked again while it is executed.
+/// The permissions that a call needs, rechecked while it is executed.
 #[derive(Clone)]
 pub struct Permit {
     authority: Arc<Authority>,
@@ -307,7 +307,7 @@ impl Permit {
         self.authority.allows_grantee(&self.grantee, needed)
     }
 
-    /// The roles that the caller has by its groups.
+    /// The roles that the caller gets from its groups.
     pub(crate) fn roles(&self) -> &Roles {
         &self.grantee.roles
     }
@@ -354,7 +354,7 @@ impl Permit {
         )))
     }
 
-    /// Adds what a call needs that names a message only by its id: the permission for all messages, unless the caller has it for
+    /// Adds the rule for a call that names a message only by its id: the permission for all messages, unless the caller has it for
     /// single mailboxes only. Then the call must check the message that it finds ([`check_message`](Self::check_message)). Errors:
     /// `PermissionDenied`.
     pub(crate) async fn and_some_message(mut self, permission: Permission, deadline: Instant) -> Result<Self> {
@@ -399,7 +399,7 @@ impl Permit {
         self.grantee.principal.to_string() == principal
     }
 
-    /// Waits for the turn to change the rules, which lasts until the result is dropped. One change of each caller at a time,
+    /// Waits for the turn to change the rules, which lasts until the result is dropped. One change per caller at a time,
     /// with a pause after each. Otherwise somebody who may administer only a little could delay all writes, by making them check
     /// their permissions again and again. Errors: `ResourceExhausted`.
     pub async fn turn(&self, deadline: Instant) -> Result<Turn<'_>> {

@@ -1,15 +1,15 @@
 //! The query scheduler: admission control and time slicing for searches, so that they do not hold up other calls.
 //!
 //! A search may go through millions of records, and a caller may start many at once. Calls by key, heartbeats and health checks
-//! must not wait for that. So all searches together use every processor but one, in time slices of some milliseconds, and
-//! principals take turns ([`FairQueue`]). Without slices, on a machine with two processors a long search would hold up all short
+//! must not wait for that. So all searches together use every CPU but one, in time slices of some milliseconds, and
+//! principals take turns ([`FairQueue`]). Without slices, on a machine with two CPUs a long search would hold up all short
 //! ones. A principal with many searches waits behind its own.
 //!
 //! A started search occupies a thread and keeps its view open. So the number of started searches is limited, and the others wait
-//! without a thread. Changes that search for what they change are counted separately, because they hold their place until the
+//! without a thread. Changes that search for what they change are counted separately, because they hold their slot until the
 //! change is acknowledged; so they and reads do not wait for each other.
 //!
-//! A search reads through a view that gives up the processor when its slice is over and others wait. So the layers know nothing
+//! A search reads through a view that yields its CPU when its slice is over and others wait. So the layers know nothing
 //! of this.
 //!
 //! A thread of its own costs more than a short search, but a long search blocks other calls on its thread. So each search begins
@@ -45,7 +45,7 @@ use super::{
     intercept::Interceptor,
 };
 
-/// A search that takes no longer than this runs without waiting for a processor: starting a thread for it would cost more.
+/// A search that takes no longer than this runs without waiting for a CPU: starting a thread for it would cost more.
 pub const SHORT: Duration = Duration::from_millis(2);
 /// Length of a time slice.
 const SLICE: Duration = Duration::from_millis(10);
@@ -75,7 +75,7 @@ impl Default for Searches {
 }
 
 impl Searches {
-    /// Sized for a machine with `processors` processors.
+    /// Sized for a machine with `processors` CPUs.
     fn with_processors(processors: usize) -> Self {
         let admission_queue = || FairQueue::new(limits::QUERIES, limits::QUERIES_PER_PRINCIPAL);
         let all_but_one = processors.saturating_sub(1).max(1);
@@ -107,7 +107,7 @@ fn queue_timeout(started_at: Instant, deadline: Instant) -> Error {
     }
 }
 
-/// A started search. Dropping it makes room for another.
+/// A started search. Dropping it frees a slot for another.
 pub struct Search {
     _turn: Turn,
     processors: FairQueue,
@@ -118,7 +118,7 @@ pub struct Search {
 }
 
 impl Search {
-    /// Wraps a view so that it is read in time slices. It must be dropped when the search is over, as it may hold a processor.
+    /// Wraps a view so that it is read in time slices. It must be dropped when the search is over, as it may hold a CPU.
     pub fn view(&self, view: View) -> View {
         let processors = self.processors.clone();
         let principal = Arc::clone(&self.principal);
@@ -132,7 +132,7 @@ impl Search {
         )
     }
 
-    /// A handle for whoever waits for the result. When it is dropped, the search is given up.
+    /// A handle for whoever waits for the result. When it is dropped, the search is cancelled.
     pub fn cancel_on_drop(&self) -> CancelOnDrop {
         CancelOnDrop(Arc::clone(&self.is_awaited))
     }
@@ -153,7 +153,7 @@ impl Drop for CancelOnDrop {
     }
 }
 
-/// A view that can be read only while its search holds a processor, except during the first [`SHORT`] moment.
+/// A view that can be read only while its search holds a CPU, except during the first [`SHORT`] moment.
 struct TimeSlicedView {
     view: View,
     processors: FairQueue,
@@ -165,13 +165,13 @@ struct TimeSlicedView {
 }
 
 struct Slice {
-    /// The processor that the search holds; `None` during the first moment.
+    /// The CPU that the search holds; `None` during the first moment.
     turn: Option<Turn>,
     since: Instant,
 }
 
 impl TimeSlicedView {
-    /// Waits for a processor if the slice is over. Errors: `DeadlineExceeded`, also if nobody waits for the result any more.
+    /// Waits for a CPU if the slice is over. Errors: `DeadlineExceeded`, also if nobody waits for the result any more.
     fn yield_if_due(&self) -> Result<()> {
         if !self.is_awaited.load(Relaxed) {
             return Err(queue_timeout(self.started_at, self.deadline));
@@ -182,7 +182,7 @@ impl TimeSlicedView {
             Some(_) => slice.since.elapsed() >= SLICE && self.processors.has_waiters(),
         };
         if is_over {
-            // The processor is given back first, so that others who have waited longer get it.
+            // The CPU is released first, so that others who have waited longer get it.
             slice.turn = None;
             let next = blocking(|| self.processors.turn_blocking(&self.principal, self.deadline));
             slice.turn = Some(next.ok_or_else(|| queue_timeout(self.started_at, self.deadline))?);
@@ -238,7 +238,7 @@ impl Source for TimeSlicedView {
 /// and entry that is read counts, and each check of the view, which a search makes in proportion to the work of its filter.
 const ALLOWANCE: usize = 512;
 /// A search that takes this long within its allowance is waiting for a slow disk, and leaves the thread of its call too. It is much
-/// longer than a thread of a busy machine waits for a processor, since starting again would only add to the load.
+/// longer than a thread of a busy machine waits for a CPU, since starting again would only add to the load.
 const STALLED: Duration = Duration::from_millis(100);
 /// The most memory that a search takes within its allowance.
 pub(crate) const INLINE_SEARCH_BYTES: usize = ALLOWANCE << 10;
@@ -280,7 +280,7 @@ impl Search {
     ) -> Result<T> {
         let started_at = self.started_at;
         let deadline = self.deadline;
-        // The search is given up when this is dropped, so also at the deadline.
+        // The search is cancelled when this is dropped, so also at the deadline.
         let _guard = self.cancel_on_drop();
         let searching = run_blocking(executor, "query", move || Ok(search(&self.view(view))));
         match timeout_at(deadline, searching).await {
@@ -425,7 +425,7 @@ mod tests {
                 std::thread::sleep(SHORT);
             }
             threads.spawn(|| read(&of_bob, stop, bob).unwrap());
-            // These are more reads than the first moment allows: bob has had a processor, and then ada again.
+            // These are more reads than the first moment allows: bob has had a CPU, and then ada again.
             let mut before = (0, 0);
             for _ in 0..5 {
                 while bob.load(Relaxed) <= before.0 || ada.load(Relaxed) <= before.1 {

@@ -1,8 +1,8 @@
-//! The answer of a streaming call whose handler has encoded the messages.
+//! The response of a streaming call whose handler has encoded the messages.
 //!
-//! Watchers share encoded messages, while tonic encodes each message for each stream. So the handler answers with an empty stream
-//! and with a body of its own ([`Encoded`]), which the answer is then sent with ([`with_encoded_body`]). tonic also keeps a
-//! buffer of a stream's largest message for as long as the stream lasts, so other lasting streams go this way, too
+//! Watchers share encoded messages, while tonic encodes each message for each stream. So the handler responds with an empty
+//! stream and with a body of its own ([`Encoded`]), which then becomes the response body ([`with_encoded_body`]). tonic also
+//! keeps a buffer of a stream's largest message for as long as the stream lasts, so other lasting streams go this way, too
 //! ([`encode_separately`]).
 
 use std::{
@@ -46,7 +46,7 @@ fn framed_up_to(message: &impl Message, following_bytes: usize, max: usize) -> R
     Ok(framed.freeze())
 }
 
-/// The body of an answer, as an extension of the answer. Extensions can be cloned, but a body cannot.
+/// The body of a response, as an extension of it. Extensions can be cloned, but a body cannot.
 #[derive(Clone)]
 pub(crate) struct Encoded(Arc<Mutex<Option<Body>>>);
 
@@ -70,7 +70,7 @@ pub(crate) fn encode_separately<A: Message + 'static>(
     answer
 }
 
-/// Gives an answer the body that its handler has made, if it has made one.
+/// Gives a response the body that its handler has made, if it has made one.
 pub(crate) fn with_encoded_body(mut answer: http::Response<Body>) -> http::Response<Body> {
     let encoded = answer.extensions_mut().remove::<Encoded>();
     if let Some(body) = encoded.and_then(|Encoded(body)| body.lock().unwrap_or_else(PoisonError::into_inner).take()) {

@@ -1,4 +1,4 @@
-//! What the door, the services and the edges all know about gRPC: the table of [`methods`], their signatures, the
+//! What the middleware, the services and the edges all know about gRPC: the table of [`methods`], their signatures, the
 //! timeout header, and how messages are framed. Nothing here has state or decides about a call.
 
 pub(crate) mod encoded;
@@ -24,10 +24,10 @@ pub(crate) fn frame_head(bytes: u32) -> [u8; FRAME_BYTES] {
 #[derive(Clone)]
 pub(crate) struct DirectRequest(pub(crate) Bytes);
 
-/// The answer to a direct call, as an extension of the response, whose body is empty.
+/// The response to a direct call, as an extension of the response, whose body is empty.
 #[derive(Clone)]
 pub(crate) struct DirectResponse(pub(crate) Bytes);
 
-/// Lifts the limit on the answer of a direct call, which then does not share a message with others. An extension of the request.
+/// Lifts the response limit of a direct call, which then does not share a message with others. An extension of the request.
 #[derive(Clone)]
 pub(crate) struct UnlimitedResponse;

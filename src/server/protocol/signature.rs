@@ -24,7 +24,7 @@ pub(crate) struct Signature {
     pub(crate) check_request_size: SizeCheck,
     pub(crate) is_client_streaming: bool,
     pub(crate) is_server_streaming: bool,
-    /// Whether it answers with one page of a list.
+    /// Whether it returns one page of a list.
     pub(crate) is_paged: bool,
 }
 
@@ -72,7 +72,7 @@ fn check_request_size(bytes: usize) -> Result<(), Status> {
     check_message_size("request", bytes)
 }
 
-/// Refuses a request or an answer that exceeds the size limit of gRPC messages.
+/// Refuses a request or a response that exceeds the size limit of gRPC messages.
 pub(crate) fn check_message_size(what: &str, bytes: usize) -> Result<(), Status> {
     let max = limits::CLIENT_DECODE_BYTES;
     if bytes <= max {

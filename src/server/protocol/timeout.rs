@@ -1,7 +1,7 @@
 //! Deadlines of calls: gRPC's timeout header, into which the edges translate their own.
 //!
-//! It counts from the head of the request. Whoever waits for the body takes that time off the header, so the layers behind still
-//! answer before the caller gives up. The listener has no timer of its own: it could not answer in the caller's protocol.
+//! It counts from the head of the request. Whoever waits for the body takes that time off the header, so the inner layers still
+//! respond before the caller gives up. The listener has no timer of its own: it could not respond in the caller's protocol.
 
 use std::{str::FromStr, time::Duration};
 
@@ -66,8 +66,8 @@ impl Timeout {
         Self { began: Instant::now(), allowed: headers.get(TIMEOUT).and_then(|value| parse(value.to_str().ok()?)) }
     }
 
-    /// When the answer must have begun; without a timeout, after the longest deadline. The handlers' shorter default begins only
-    /// when the request has arrived.
+    /// When the response must have begun; without a timeout, after the longest deadline. The handlers' shorter default begins
+    /// only when the request has arrived.
     pub(crate) fn deadline(self) -> Instant {
         self.began + self.allowed.map_or(MAX_TIMEOUT, |allowed| allowed.min(MAX_TIMEOUT))
     }

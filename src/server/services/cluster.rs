@@ -49,7 +49,7 @@ impl Cluster {
         Self { node, backups, console_url, status_turn: Mutex::default() }
     }
 
-    /// The answer to a change of the membership.
+    /// The response to a change of the membership.
     fn member_response(&self) -> Response<MemberResponse> {
         let status = self.node.status(false);
         let leader_id = status.leader_id.unwrap_or_default();
@@ -182,7 +182,7 @@ impl handlers::Cluster for Cluster {
             self.node.check_unencrypted_backups()?;
         }
         let outgoing = self.node.backup(read.into(), call.deadline).await?;
-        // A backup begins with a flush, which may take longer than the caller waits for the first answer.
+        // A backup begins with a flush, which may take longer than the caller waits for the first response.
         let messages = async move {
             let outgoing = outgoing.await?;
             call.check_permit()?;

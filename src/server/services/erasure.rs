@@ -1,4 +1,4 @@
-//! The `Erasure` service, and what each node does for an [erasure](meshstore_domain::erasure) beside the leader's sweep.
+//! The `Erasure` service, and what each node does for an [erasure](meshstore_domain::erasure) besides the leader's sweep.
 
 use std::{sync::Arc, time::Duration};
 
@@ -34,7 +34,7 @@ pub(super) struct Erasure {
     pub(super) node: Arc<Node>,
     pub(super) auditor: Auditor,
     pub(super) transactions: Transactions,
-    /// In the place for backups, if the node has one.
+    /// In the backup location, if the node has one.
     pub(super) archives: Option<Archives>,
 }
 

@@ -4,7 +4,7 @@
 //! multiplexed calls ([`direct`](crate::edges::multiplex::direct)) take the same way. Streaming calls go through tonic as usual.
 //!
 //! Handlers take `Arc<Self>` and do not use `async_trait`. If their futures borrowed the service, the compiler would have to
-//! prove for each service anew that they are `Send`, which takes long.
+//! prove again for each service that they are `Send`, which takes long.
 
 use std::{
     collections::HashMap,
@@ -36,7 +36,7 @@ use crate::{
     protocol::encoded::{self, with_encoded_body},
 };
 
-/// The answer of a handler.
+/// The response of a handler.
 pub(crate) type Answer<T> = Result<Response<T>, Status>;
 
 /// Makes a unary call whose message is complete.
@@ -53,13 +53,13 @@ enum Handler {
 #[derive(Clone, Default)]
 pub struct Handlers(Arc<HashMap<&'static str, Handler>>);
 
-/// An answer that is not encoded yet.
+/// A response that is not encoded yet.
 pub(crate) trait Reply: Send {
     /// Its encoded length.
     fn bytes(&self) -> usize;
-    /// Appends the encoded answer.
+    /// Appends the encoded response.
     fn write(&self, into: &mut EncodeBuf<'_>) -> Result<(), Status>;
-    /// Encodes the answer.
+    /// Encodes the response.
     fn to_bytes(&self) -> Bytes;
 }
 
@@ -146,7 +146,7 @@ impl Handlers {
         self.register(path, Handler::Stream(Box::new(stream)));
     }
 
-    /// Registers a call that streams both ways. Its handler limits the size of its answers.
+    /// Registers a call that streams both ways. Its handler limits the size of its responses.
     pub(crate) fn exchange<S, Q, A, F>(
         &mut self,
         path: &'static str,
@@ -211,7 +211,7 @@ impl Service<http::Request<axum::body::Body>> for Handlers {
         match self.0.get(path) {
             Some(Handler::Unary(_)) => {
                 let handler = UnaryCall { handlers: self.clone(), path: path.to_owned() };
-                // The handlers of etcd's API limit their answers themselves.
+                // The handlers of etcd's API limit their responses themselves.
                 let max_bytes =
                     if meshstore_etcd::wire::is_etcd(path) { usize::MAX } else { limits::CLIENT_DECODE_BYTES };
                 async move { Ok(grpc(BytesCodec).max_encoding_message_size(max_bytes).unary(handler, request).await) }
@@ -235,7 +235,7 @@ impl UnaryService<Bytes> for UnaryCall {
 
     fn call(&mut self, request: Request<Bytes>) -> Self::Future {
         let memory: Memory = request.extensions().get().cloned().unwrap_or_default();
-        // The answer is encoded when the connection has room for it, which the caller may put off.
+        // The response is encoded when the connection has capacity for it, which the caller may put off.
         let count = move |answer: &Response<Box<dyn Reply>>| memory.count(Part::Answer, answer.get_ref().bytes());
         self.handlers.call(&self.path, request).inspect_ok(count).boxed()
     }
@@ -286,7 +286,7 @@ where
 /// Passes messages as bytes, since the handlers decode and encode them.
 struct BytesCodec;
 
-/// tonic would allocate 8 KiB for each request and each answer. Most are far smaller, and the others grow once.
+/// tonic would allocate 8 KiB for each request and each response. Most are far smaller, and the others grow once.
 fn small_buffer() -> BufferSettings {
     BufferSettings::new(512, limits::PIECE_BYTES)
 }

@@ -146,7 +146,7 @@ impl handlers::History for History {
 }
 
 impl History {
-    /// Authorises a call, runs it, and records it.
+    /// Authorises a call, runs it, and audits it.
     async fn serve<Q: RequiredPermissions + Send + Sync, A, F: Future<Output = Answer<A>>>(
         &self,
         mut request: Request<Q>,
@@ -155,7 +155,7 @@ impl History {
     ) -> Answer<A> {
         let Intent { operation, permission, target } = match intent {
             Ok(intent) => intent,
-            // As in every service, a refusal comes before a complaint.
+            // As in every service, authorisation precedes validation.
             Err(malformed) => return Err(Call::open(request).await.err().unwrap_or(malformed).into()),
         };
         let subject = match &target {
@@ -185,7 +185,7 @@ async fn open<Q: RequiredPermissions>(
     Ok(Opened { call, actor, target, request })
 }
 
-/// A history is read in the present, where today's grants apply.
+/// A history is read from the current state, so current grants apply.
 async fn present(node: &Node, call: &Call, options: Option<v1::ReadOptions>) -> Result<(View, v1::ReadHeader)> {
     if let Some(revision) = options.and_then(|options| options.revision) {
         return Err(Error::invalid("read.revision", revision.to_string(), "must be absent for a history itself"));

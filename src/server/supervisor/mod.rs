@@ -1,7 +1,7 @@
 //! Tells systemd how the node is: when it is ready, why it is not, and that it does not hang (watchdog).
 //!
-//! *Ready* is what `/readyz` says. *Hanging* is narrower, because systemd answers it with a restart, and that must not hit nodes
-//! which only lack a quorum or disk space: a node hangs if one of its runtimes runs no task, or if its log or apply is stalled.
+//! *Ready* is what `/readyz` says. *Hanging* is narrower, because systemd reacts to it with a restart, and that must not hit
+//! nodes which only lack a quorum or disk space: a node hangs if one of its runtimes runs no task, or its log or apply stalls.
 //!
 //! Without `NOTIFY_SOCKET` in the environment nothing is sent.
 

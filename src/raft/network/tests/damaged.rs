@@ -19,7 +19,7 @@ const INITIAL_WINDOW_SIZE: u8 = 4;
 /// How many calls may fail before one has to succeed: the damaged one, and one that meets the end of its connection.
 const MAX_FAILED_CALLS: usize = 2;
 
-/// How many calls of a second each may time out before one has to succeed.
+/// How many one-second calls may time out before one has to succeed.
 const MAX_TIMEOUTS: usize = 30;
 
 /// What happens to a connection.
@@ -180,7 +180,7 @@ async fn reads_leave_a_connection_that_answers_pings_and_carries_no_data() {
     assert_recovers(async || peers.read_index(2, &proxy.member, Duration::from_secs(1)).await == Ok(42)).await;
 }
 
-/// openraft sends the follower nothing more until the answers end.
+/// openraft sends the follower nothing more until the responses end.
 #[tokio::test]
 async fn the_answers_to_appends_end_although_the_end_of_the_request_is_lost() {
     let node = FakeNode::second().await;

@@ -294,7 +294,7 @@ async fn nothing_left(node: &FakeNode) {
     assert!(node.raft.installed.lock().unwrap().is_empty());
 }
 
-/// Tries until the permit is free: the worker releases it a moment after its answer.
+/// Tries until the permit is free: the worker releases it a moment after its response.
 async fn send_whole(node: &FakeNode) {
     loop {
         match send(node, vec![chunk("whole "), chunk("END")], option()).await {

@@ -1,4 +1,4 @@
-//! Several appends under way, in a stream.
+//! Several appends in flight, in a stream.
 
 use futures_util::{FutureExt, StreamExt, stream};
 use openraft::raft::AppendError;
@@ -15,7 +15,7 @@ fn append_at(index: u64) -> Append {
     Append { prev_log_id: at(index - 1), ..append_of(vec![entry(index)]) }
 }
 
-/// Waits until the node has taken this many appends, and has answered none.
+/// Waits until the node has received this many appends, and has acknowledged none.
 async fn all_taken(node: &FakeNode, answers: &mut (impl stream::Stream<Item: std::fmt::Debug> + Unpin), count: usize) {
     let mut taken = node.raft.taken.subscribe();
     tokio::select! {
@@ -60,7 +60,7 @@ async fn nothing_follows_what_was_not_taken() {
     assert_unreachable(answers[0].as_ref().unwrap_err(), "differs where there is none");
     assert_eq!(answers.len(), 1);
 
-    // What was taken before the node stopped is answered, and then that it has stopped.
+    // The node responds to what it received before it stopped, then reports the stop.
     node.raft.stopped.store(true, Ordering::SeqCst);
     let answers: Vec<_> = peer.stream_append(appends(3..5), option()).await.unwrap().collect().await;
     assert_unreachable(answers[0].as_ref().unwrap_err(), "node 2 has stopped");
@@ -170,7 +170,7 @@ async fn what_is_sent_ends_with_the_answers() {
     assert!(dropped.await.is_err(), "nobody asks for more");
 }
 
-/// Opens a stream and completes one append. Returns the sender for further appends, and the answers.
+/// Opens a stream and completes one append. Returns the sender for further appends, and the responses.
 async fn begun(
     peer: &mut PeerConnection<Scripted>,
 ) -> (mpsc::UnboundedSender<Append>, crate::network::pipeline::Answers<'_>) {

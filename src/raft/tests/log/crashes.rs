@@ -178,7 +178,7 @@ fn bytes_that_a_failed_sync_left_in_the_cache_are_written_again() {
     assert!(log.finish(handle.save_vote(vote)).is_err());
     assert!(log.finish(handle.close()).is_err());
     drop(log);
-    // The restarted program reads unsynced bytes from the page cache, so it must sync them before it relies on them.
+    // The restarted process reads unsynced bytes from the page cache, so it must sync them before it relies on them.
     let log = Stepped::open(&disk, super::SMALL).unwrap();
     let found = log.indexes();
     drop(log);

@@ -122,7 +122,7 @@ fn what_was_cut_never_comes_back() {
         let mut log = Stepped::open(&disk, SMALL).unwrap();
         log.append(entries(1, 0..2, 300)).unwrap();
         log.settle().unwrap();
-        // This write is torn. Later the same bytes may be written at the same place.
+        // This write is torn. Later the same bytes may be written at the same offset.
         disk.fail_at(2);
         log.append(entries(1, 2..5, 300)).unwrap();
         log.settle().unwrap_err();
@@ -159,7 +159,7 @@ fn bytes_of_a_log_inside_an_entry_are_only_bytes() {
     log.settle().unwrap();
     drop(log);
     let path = &segments(&disk)[0];
-    // The front of the last batch is lost. Its rest is full of valid records, but they belong to another log and another place.
+    // The front of the last batch is lost. Its rest is full of valid records, but they belong to another log and another offset.
     disk.edit(path, |bytes| bytes[before..before.next_multiple_of(PAGE) + PAGE].fill(0));
     assert_eq!(open(&disk).unwrap(), [0]);
 }
@@ -208,7 +208,7 @@ fn a_segment_of_another_log_or_place_is_refused() {
 fn a_newer_format_is_refused_by_name() {
     let (disk, _) = closed();
     let path = &segments(&disk)[1];
-    // Records as a newer program would write them: a segment header, a batch and a marker.
+    // Records as a newer binary would write them: a segment header, a batch and a marker.
     let bytes = disk.bytes(path);
     let end = written(&bytes).next_multiple_of(PAGE);
     for (offset, kind, version) in [(0, Kind::LogSegment, 2), (end, Kind::LogBatch, 2), (end, Kind::LogSynced, 9)] {
@@ -227,7 +227,7 @@ fn a_newer_format_is_refused_by_name() {
             );
         }
     }
-    // The place of the next batch.
+    // The offset of the next batch.
     let place = {
         let end = written(&bytes) as u64;
         // The marker ends with zeros, so its end follows from its start (found by its magic) and its size of 69 bytes.

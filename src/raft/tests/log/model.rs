@@ -46,9 +46,9 @@ pub enum Action {
     Retire,
     /// Closes and reopens the log.
     Reopen,
-    /// Kills the program, with or without a power cut, and reopens the log.
+    /// Kills the process, with or without a power cut, and reopens the log.
     Crash(Loss),
-    /// Kills the program at this change of the disk from now, and again at that change during recovery.
+    /// Kills the process at this change of the disk from now, and again at that change during recovery.
     Kill(u64, u64, Loss),
 }
 
@@ -243,7 +243,7 @@ impl Run {
         Ok(())
     }
 
-    /// Actions on the writer and the program.
+    /// Actions on the writer and the process.
     fn pass(&mut self, action: &Action) -> Result<(), Fault> {
         let log = self.log.as_mut().unwrap();
         match action {
@@ -298,7 +298,7 @@ impl Run {
         self.told.iter().filter(|(_, told)| told.is_durable()).map(|(changes, _)| *changes).max().unwrap_or(0)
     }
 
-    /// Kills the program, with data loss as `loss` says. If `again` is not 0, kills it once more during recovery.
+    /// Kills the process, with data loss as `loss` says. If `again` is not 0, kills it once more during recovery.
     pub fn crash(&mut self, loss: Loss, again: u64) {
         let durable = *self.log.as_ref().unwrap().log.durable_index().borrow();
         self.log = None;

@@ -11,7 +11,7 @@
 //! *Why this is no sweep*: a sweep must not wait for a disk or an object store. *Why there is no index by age*: every write
 //! would pay for it. Instead the leader remembers which [`stretches`] of a collection have nothing due for a while, and skips
 //! them. It also remembers when the next pass is due: after a hundredth of the retention, a day at most, and later if a pass
-//! takes long, so that this uses only a small part of a processor.
+//! takes long, so that this uses only a small part of a CPU.
 
 mod stretches;
 
@@ -69,7 +69,7 @@ const MAX_RACES: u32 = 50;
 
 /// The leader's job that archives and deletes expired documents.
 pub struct DocumentExpiry {
-    /// `None` if no place for archives is configured.
+    /// `None` if no archive location is configured.
     pub archives: Option<Archives>,
     /// Whether these deletions are written to the audit trail.
     pub audited: Rules,
@@ -284,7 +284,7 @@ impl Pass<'_> {
         };
         let before = self.findings.deleted;
         let deleted = self.delete(&due).await;
-        // A proposal without an answer may have been applied.
+        // A proposal without a response may have been applied.
         let deleted_nothing = self.findings.deleted == before && !matches!(deleted, Err(PassError::Transient(_)));
         if let Some((archives, written)) = archived
             && deleted_nothing

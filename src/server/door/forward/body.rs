@@ -1,4 +1,4 @@
-//! The bodies of a forwarded call: the message, with a size limit and a record of what was sent, and the answer.
+//! The bodies of a forwarded call: the message, with a size limit and a record of what was sent, and the response.
 
 use std::{
     collections::VecDeque,
@@ -17,7 +17,7 @@ use tonic::{Status, body::Body};
 
 use super::{BoxError, checksum::Checksum};
 
-/// What was sent of a message. Shared with whoever waits for the answer.
+/// What was sent of a message. Shared with whoever waits for the response.
 #[derive(Clone, Default)]
 pub(super) struct SendProgress(Arc<Flags>);
 
@@ -90,14 +90,14 @@ where
     }
 }
 
-/// The answer on its way back, held until it is verified. If it breaks off or is damaged, it is replaced by a status that says
+/// The response on its way back, held until it is verified. If it breaks off or is damaged, it is replaced by a status that says
 /// that the outcome is unknown, which the transport's own error would not say. Damaged bytes are never passed on, because they
 /// could look like a refusal.
 pub(super) struct ResponseBody {
     inner: Body,
     sum: Checksum,
     call: HeaderValue,
-    /// What to do and to answer if the answer is lost; `None` once it has ended.
+    /// What to do and to return if the response is lost; `None` once it has ended.
     on_loss: Option<OnLoss>,
     buffer: VecDeque<Frame<Bytes>>,
 }
@@ -150,7 +150,7 @@ impl HttpBody for ResponseBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        // Not the inner body's hint, because the answer may break off.
+        // Not the inner body's hint, because the response may break off.
         SizeHint::default()
     }
 }

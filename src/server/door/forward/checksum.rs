@@ -1,11 +1,11 @@
 //! Checksums of calls that nodes forward. TCP's checksum has only 16 bits, and may be computed over bytes that are damaged
-//! already. The leader must execute exactly what the caller sent, and the caller must get exactly what the leader answered.
+//! already. The leader must execute exactly what the caller sent, and the caller must get exactly what the leader returned.
 //!
 //! * The checksum (crc32c) of a call covers path, principal and message, and is sent in the trailers.
 //! * Decisions that are made before the trailers arrive need a checksum in the headers. It covers the path, the principal and the
 //!   caller's own headers. For example, a write that lost its fence would be executed unconditionally.
-//! * The checksum of an answer covers its message, its status and the number of the call, and is sent with the status. The number
-//!   is included because an intact answer may reach the wrong call, if the bytes that say which stream it belongs to are damaged.
+//! * The checksum of a response covers its message, its status and the number of the call, and is sent with the status. The number
+//!   is included because an intact response may reach the wrong call, if the bytes that say which stream it belongs to are damaged.
 
 use std::{
     pin::Pin,
@@ -22,13 +22,13 @@ use super::{BoxError, FORWARDED, too_large};
 
 /// The checksum, in decimal.
 const CHECKSUM: HeaderName = HeaderName::from_static("x-meshstore-checksum");
-/// The number that the forwarding node gives a call. The answer repeats it.
+/// The number that the forwarding node gives a call. The response repeats it.
 pub(super) const CALL: HeaderName = HeaderName::from_static("x-meshstore-call");
 /// The checksum of a call's headers, in decimal.
 const HEADERS: HeaderName = HeaderName::from_static("x-meshstore-headers-checksum");
 /// Prefix of the headers that belong to the caller.
 const CALLER_PREFIX: &str = "meshstore-";
-/// On an answer: the call arrived damaged.
+/// On a response: the call arrived damaged.
 const DAMAGED: &str = "x-meshstore-damaged";
 /// The headers of a status.
 const STATUS: [&str; 3] = ["grpc-status", "grpc-message", DETAILS];
@@ -70,7 +70,7 @@ impl Checksum {
     }
 
     /// Removes the checksum from these headers or trailers. Returns whether it is correct, including the status there, and
-    /// whether they answer this call. `None` if there is no checksum.
+    /// whether they belong to this call. `None` if there is no checksum.
     pub(super) fn take(self, headers: &mut HeaderMap, call: Option<&HeaderValue>) -> Option<bool> {
         let expected = headers.remove(CHECKSUM)?;
         let is_intact = expected.to_str().ok().and_then(|sum| sum.parse().ok()) == Some(self.with_status(headers).0);
@@ -110,7 +110,7 @@ pub(super) fn has_status(headers: &HeaderMap) -> bool {
 }
 
 /// The message of a forwarded call; reading it fails if it was damaged. It is held until it is verified, unless it is a large
-/// one. Otherwise a decoder of damaged bytes might answer that the caller sent an invalid request.
+/// one. Otherwise a decoder of damaged bytes might report that the caller sent an invalid request.
 pub struct VerifiedBody<B> {
     inner: B,
     /// `None` for a message that is not verified.
@@ -120,7 +120,7 @@ pub struct VerifiedBody<B> {
 
 struct Check {
     sum: Checksum,
-    /// The most bytes that the message may have.
+    /// The message's size limit, in bytes.
     max_bytes: usize,
     received_bytes: usize,
     /// The message so far. `None` if its parts are passed on as they come, because all of it may be too much for memory. Then
@@ -155,7 +155,7 @@ where
         while !this.ended {
             let frame = ready!(Pin::new(&mut this.inner).poll_frame(cx)).transpose().map_err(Into::into);
             let Some(check) = &mut this.check else { return Poll::Ready(frame.transpose()) };
-            // A message that breaks off is not valid, even if only because its caller has gone.
+            // A truncated message is not valid, even if only because its caller has gone.
             match frame.ok().flatten().map(Frame::into_data) {
                 Some(Ok(data)) => {
                     check.sum.add(&data);
@@ -189,7 +189,7 @@ where
     }
 }
 
-/// The answer to a call that arrived damaged.
+/// The response to a call that arrived damaged.
 pub(super) fn damaged() -> Status {
     let reason = "the call was damaged in transit between two nodes, and was not executed".into();
     let mut status = Status::from(Error::Unavailable { reason, leader: None });
@@ -197,13 +197,13 @@ pub(super) fn damaged() -> Status {
     status
 }
 
-/// Removes the mark of a damaged call from an answer's headers, and returns whether it was there. Only the forwarding node needs
+/// Removes the mark of a damaged call from a response's headers, and returns whether it was there. Only the forwarding node needs
 /// it.
 pub(super) fn was_damaged(headers: &mut HeaderMap) -> bool {
     headers.remove(DAMAGED).is_some()
 }
 
-/// An answer with a checksum in its trailers.
+/// A response with a checksum in its trailers.
 pub struct ChecksummedBody<B> {
     inner: B,
     sum: Option<Checksum>,
@@ -211,12 +211,12 @@ pub struct ChecksummedBody<B> {
 }
 
 impl<B> ChecksummedBody<B> {
-    /// An answer without a checksum.
+    /// A response without a checksum.
     pub(super) fn plain(inner: B) -> Self {
         Self { inner, sum: None, call: None }
     }
 
-    /// An answer with a checksum, to the call with this number.
+    /// A response with a checksum, to the call with this number.
     pub(super) fn new(inner: B, call: Option<HeaderValue>) -> Self {
         Self { inner, sum: Some(Checksum::default()), call }
     }

@@ -5,11 +5,11 @@
 //! forwarded again: a node that is no longer the leader says so and names the leader that it knows.
 //!
 //! Nothing is retried here, since only the client knows whether its call may be repeated. But the error says what is certain: if
-//! no byte of the message was handed to the connection, the call was not applied. If some was and there is no answer, the outcome
-//! is unknown.
+//! no byte of the message was handed to the connection, the call was not applied. If some was and there is no response, the
+//! outcome is unknown.
 //!
-//! Nothing of a forwarded call or its answer is decoded before its [checksum] is verified. Otherwise a decoder's
-//! complaint about damaged bytes would be taken for the answer. A large message is the exception: it is read as it comes, and
+//! Nothing of a forwarded call or its response is decoded before its [checksum] is verified. Otherwise a decoder's
+//! complaint about damaged bytes would be taken for the response. A large message is the exception: it is read as it comes, and
 //! takes effect only once all of it was verified.
 
 mod body;
@@ -68,10 +68,10 @@ const FORWARDED: HeaderName = HeaderName::from_static("x-meshstore-forwarded");
 
 /// The only streaming call that is forwarded. Its data is passed on as it arrives.
 const LARGE_MESSAGE_PATH: &str = "/meshstore.v1.Mesh/StoreLargeMessage";
-/// The most bytes in a call of [`LARGE_MESSAGE_PATH`]: the content, and for each chunk its number, checksum and lengths.
+/// Maximum bytes in a call of [`LARGE_MESSAGE_PATH`]: the content, and for each chunk its number, checksum and lengths.
 const LARGE_BYTES: usize = limits::LARGE_MESSAGE_BYTES + limits::MESSAGE_CHUNKS * 64 + limits::CLIENT_DECODE_BYTES;
 
-/// The most bytes in a call with this path.
+/// Maximum bytes in a call with this path.
 fn max_bytes(path: &str) -> usize {
     if path == LARGE_MESSAGE_PATH { LARGE_BYTES } else { limits::CLIENT_DECODE_BYTES + FRAME_BYTES }
 }
@@ -188,7 +188,7 @@ where
 }
 
 impl Forward {
-    /// Forwards a call and its answer. An `Err` is this node's own answer.
+    /// Forwards a call and its response. An `Err` is this node's own response.
     async fn send<B>(&self, id: NodeId, member: &Member, request: Request<B>) -> Result<Response<Body>, Error>
     where
         B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
@@ -246,7 +246,7 @@ impl Forward {
                     return Err(lost);
                 }
                 // There is no checksum. Either the leader refused the call before its forwarding layer saw it, or the checksum
-                // was lost, perhaps from an answer to another call.
+                // was lost, perhaps from a response to another call.
                 response.headers_mut().remove(DETAILS);
                 let refused = Status::from_header_map(response.headers());
                 let refused = refused.as_ref().map_or("", Status::message);
@@ -362,7 +362,7 @@ where
     }
 }
 
-/// Adds a checksum to the answer of a forwarded call with this number.
+/// Adds a checksum to the response of a forwarded call with this number.
 fn with_checksum<R>(response: Response<R>, number: Option<HeaderValue>) -> Response<ChecksummedBody<R>> {
     let (mut parts, body) = response.into_parts();
     if has_status(&parts.headers) {

@@ -77,7 +77,7 @@ fn is_too_old(headers: &HeaderMap) -> bool {
 }
 
 impl Forward {
-    /// The first answer that is no error. A silent node must leave time to tell the caller that there is none.
+    /// The first successful response. A silent node must leave time to tell the caller that there is none.
     async fn ask_others(&self, request: Request<Full<Bytes>>) -> Option<Response<Body>> {
         let time = time_allowed(request.headers()).ok()? / 2;
         let others = self.leadership.others();

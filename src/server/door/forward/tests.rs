@@ -46,7 +46,7 @@ type ReceivedCall = (Option<Forwarded>, MetadataMap);
 struct Service {
     name: u64,
     received: Arc<Mutex<Vec<ReceivedCall>>>,
-    /// Notified when a call has arrived that will never be answered.
+    /// Notified when a call has arrived that will never get a response.
     stuck: Arc<Notify>,
 }
 
@@ -335,7 +335,7 @@ async fn only_peers_pass_calls_on() {
     assert!(service.received.lock().unwrap().is_empty());
 }
 
-/// Sends a call to the peer listener as node 1. Returns the status of the answer.
+/// Sends a call to the peer listener as node 1. Returns the status of the response.
 async fn passed_on(service: &Service, message: &'static [u8], trailers: HeaderMap) -> Status {
     let frames = [Ok::<_, BoxError>(Frame::data(Bytes::from_static(message))), Ok(Frame::trailers(trailers))];
     let mut request = Request::post("/meshstore.v1.Session/OpenSession").header("content-type", "application/grpc");
@@ -415,7 +415,7 @@ fn a_call_whose_headers_were_damaged_is_not_executed() {
     }
 }
 
-/// tonic cannot tell a request that its caller has given up from one that has ended.
+/// tonic cannot tell a request that its caller has cancelled from one that has ended.
 #[tokio::test]
 async fn a_large_message_that_breaks_off_has_not_ended() {
     let frames = [Ok(Frame::data(Bytes::from_static(b"\0\0\0\0\0"))), Err(Status::cancelled("reset"))];
@@ -449,7 +449,7 @@ async fn an_answer_that_is_not_what_was_sent_says_that_the_outcome_is_unknown() 
         (vec![data(), Ok(Frame::trailers(unsummed))], &lost),
         (vec![data(), Ok(Frame::trailers(damaged))], &lost),
         (vec![data(), data(), Ok(Frame::trailers(trailers.clone()))], &lost),
-        // An intact answer that reaches the wrong call, because a bit in the number of its stream was flipped.
+        // An intact response that reaches the wrong call, because a bit in the number of its stream was flipped.
         (vec![data(), Ok(Frame::trailers(of_another))], &lost),
         (vec![data(), Ok(Frame::trailers(unnumbered))], &lost),
         (vec![data(), Ok(Frame::trailers(trailers))], &(Code::Ok, String::new())),

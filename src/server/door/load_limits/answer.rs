@@ -1,9 +1,9 @@
-//! Backpressure for answers: hands each to its connection in pieces.
+//! Backpressure for responses: hands each to its connection in pieces.
 //!
-//! The HTTP libraries take a whole answer as soon as they have room for one byte of it. So each piece is passed on only when
-//! there is room for the next one. What a slow reader has not read then stays here, where it is counted. If it stays too long,
-//! the whole connection is closed, since a single call cannot be ended from here ([`Unread`]). At most one piece for each open
-//! call of a connection is in the connection's own buffers.
+//! The HTTP libraries take a whole response as soon as they have buffer space for one byte of it. So each piece is passed on only
+//! when there is space for the next one. What a slow reader has not read then stays here, where it is counted. If it stays too
+//! long, the whole connection is closed, since a single call cannot be ended from here ([`Unread`]). At most one piece for each
+//! open call of a connection is in the connection's own buffers.
 
 use std::{
     pin::Pin,
@@ -23,7 +23,7 @@ use super::{LoadLimits, Memory, Part};
 
 type Polled = Poll<Option<Result<Frame<Bytes>, Status>>>;
 
-/// An answer that is handed out in pieces.
+/// A response that is handed out in pieces.
 pub(super) struct ChunkedBody {
     inner: Body,
     load_limits: Arc<LoadLimits>,
@@ -100,7 +100,7 @@ impl HttpBody for ChunkedBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        // The length of a gRPC answer is not known in advance.
+        // The length of a gRPC response is not known in advance.
         SizeHint::default()
     }
 }

@@ -28,11 +28,11 @@ use tokio::{
 
 /// When a refused caller should retry, in milliseconds.
 pub(super) const RETRY_AFTER_MS: u64 = 100;
-/// What every call is assumed to hold: its task, its headers, a short request and a short answer.
+/// What every call is assumed to hold: its task, its headers, a short request and a short response.
 pub(super) const CALL_BYTES: usize = 8 << 10;
 /// A call up to this size may fill its principal's whole share.
 const SMALL_BYTES: usize = 1 << 20;
-/// A call up to this size has room for any answer but a range of etcd.
+/// A call up to this size has space for any response but a range of etcd.
 const MEDIUM_BYTES: usize = 2 * limits::ANSWER_BYTES;
 /// How often a call that is not first in the queue tries to reserve anyway.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -59,7 +59,7 @@ impl fmt::Display for Owner {
 pub(crate) enum Part {
     /// The request that is being read, converted or executed.
     Request,
-    /// The answer that is being built or sent.
+    /// The response that is being built or sent.
     Answer,
     /// What a stream keeps between its messages.
     State,
@@ -72,7 +72,7 @@ pub(crate) enum Part {
 pub(super) enum Stage {
     /// In an edge, which makes another call of it.
     Edge,
-    /// In front of the handlers. Only here does it count as a call under way.
+    /// In front of the handlers. Only here does it count as a call in flight.
     Handler,
 }
 
@@ -124,7 +124,7 @@ impl Usage {
         (self.request + self.answer + self.state + self.buffer).max(CALL_BYTES)
     }
 
-    /// Whether the call is large without what a stream keeps, which may last for ever.
+    /// Whether the call is large without what a stream keeps, which may last forever.
     fn is_temporarily_large(self) -> bool {
         self.request + self.answer > SMALL_BYTES
     }
@@ -161,7 +161,7 @@ impl Budget {
         lock(&self.ledger).reserved
     }
 
-    /// The number of calls under way.
+    /// The number of calls in flight.
     pub(super) fn calls(&self) -> usize {
         lock(&self.ledger).accounts.values().map(|account| account.calls).sum()
     }
@@ -207,7 +207,7 @@ impl Budget {
         (account.reserved + bytes) * factor <= self.bytes.saturating_sub(total + bytes)
     }
 
-    /// Whether a call may exceed its principal's share. It must leave room for the small calls of its principal, and for other
+    /// Whether a call may exceed its principal's share. It must leave capacity for the small calls of its principal, and for other
     /// principals.
     fn may_overdraw(&self, owner: &Owner, account: &Account, total: usize, bytes: usize) -> bool {
         !account.is_overdrawn
@@ -266,7 +266,7 @@ pub(crate) struct Memory(Option<Arc<Reservation>>);
 struct Reservation {
     budget: Arc<Budget>,
     owner: Owner,
-    /// Whether it counts as a call under way.
+    /// Whether it counts as a call in flight.
     is_counted: AtomicBool,
     reserved: Mutex<Usage>,
 }
@@ -297,7 +297,7 @@ impl Memory {
         }
     }
 
-    /// Like [`Memory::reserve`], but waits for room. The request must have been read: unread bytes would hold up the other
+    /// Like [`Memory::reserve`], but waits for capacity. The request must have been read: unread bytes would hold up the other
     /// calls of an HTTP/2 connection, which may be the ones that are waited for.
     ///
     /// Errors: `ResourceExhausted` at the deadline; `Refused` if no call can have so much.
@@ -334,7 +334,7 @@ impl Memory {
         }
     }
 
-    /// Keeps the memory, but no longer counts the call as under way.
+    /// Keeps the memory, but no longer counts the call as in flight.
     pub(super) fn stop_counting_call(&self) {
         if let Some(reservation) = &self.0
             && reservation.is_counted.swap(false, Relaxed)
@@ -373,7 +373,7 @@ impl Reservation {
         let is_within_share = budget.is_within_share(owner, account, total_of_others, after.bytes());
         let may_overdraw =
             after.is_temporarily_large() && budget.may_overdraw(owner, account, total_of_others, after.bytes());
-        // A stream grows and reads requests while it has room for its next answer, which it will give back.
+        // A stream grows and reads requests while it has memory for its next response, which it will give back.
         let fits_without_answer =
             || budget.is_within_share(owner, account, total_of_others, after.with(Part::Answer, 0).bytes());
         let is_granted = match part {
@@ -381,7 +381,7 @@ impl Reservation {
             Part::Request | Part::Buffer => is_within_share || may_overdraw || fits_without_answer(),
             Part::Answer => is_within_share || may_overdraw,
         };
-        // A large call that has overdrawn goes on doing so, even if others have taken the room since.
+        // A large call that has overdrawn goes on doing so, even if others have taken the capacity since.
         after.overdraws = !is_within_share && (may_overdraw || before.overdraws && after.is_temporarily_large());
         if may_be_refused && !is_granted {
             account.add(before);

@@ -33,7 +33,7 @@ pub(crate) fn to_json_bytes(kind: &MessageDescriptor, message: &[u8]) -> usize {
     COPIES * message.len() + part_bytes(kind, message, MAP_BYTES, 0)
 }
 
-/// What the parts of a message take beside their content, if each nested message takes `message_bytes`.
+/// What the parts of a message take besides their content, if each nested message takes `message_bytes`.
 fn part_bytes(kind: &MessageDescriptor, message: &[u8], message_bytes: usize, depth: usize) -> usize {
     let mut bytes = 0;
     for field in fields(message) {
@@ -81,7 +81,7 @@ impl JsonParts {
         parts
     }
 
-    /// What they take when parsed, beside the content of strings.
+    /// What they take when parsed, besides the content of strings.
     pub(crate) fn bytes(self) -> usize {
         (self.values + self.lists) * VALUE_BYTES + self.objects * MAP_BYTES
     }

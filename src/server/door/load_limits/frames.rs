@@ -73,7 +73,7 @@ impl Frames {
         Self { body, buffer: BytesMut::new(), check_request_size: Box::new(check_size), memory }
     }
 
-    /// For an answer of this node's handlers.
+    /// For a response from this node's handlers.
     pub(crate) fn of_answer(body: Body) -> Self {
         Self::of_request(body, |_| Ok(()), Memory::default())
     }

@@ -1,8 +1,8 @@
-//! What a listener knows of a connection, and the limit on answers that it keeps for a caller who has not authenticated (a
+//! What a listener knows of a connection, and the limit on responses that it keeps for a caller who has not authenticated (a
 //! *stranger*).
 //!
-//! Such answers (refusals, health, metrics, the console's files) pass no layer that limits calls. So they are counted here, until
-//! the HTTP library has dropped their bytes.
+//! Such responses (refusals, health, metrics, the console's files) pass no layer that limits calls. So they are counted here,
+//! until the HTTP library has dropped their bytes.
 
 use std::sync::{
     Arc,
@@ -31,7 +31,7 @@ struct Shared {
     number: u64,
     is_authenticated: AtomicBool,
     unread: Arc<Unread>,
-    /// Bytes of answers to a stranger that were not sent yet.
+    /// Bytes of responses to a stranger that were not sent yet.
     unsent_bytes: AtomicUsize,
 }
 
@@ -59,7 +59,7 @@ impl Link {
         self.0.is_authenticated.load(Relaxed)
     }
 
-    /// The answer to send: this one, or an empty refusal if a stranger has left too much unread.
+    /// The response to send: this one, or an empty refusal if a stranger has left too much unread.
     pub(crate) fn limit(self, mut answer: Response<Body>) -> Response<Body> {
         if self.is_authenticated() || answer.body().is_end_stream() {
             return answer;

@@ -57,7 +57,7 @@ use crate::protocol::{
 /// The limits on the calls of a node, and what those in progress use of them.
 pub struct LoadLimits {
     budget: Arc<Budget>,
-    /// Bytes of answers that were not read yet.
+    /// Bytes of responses that were not read yet.
     unread: AtomicUsize,
 }
 
@@ -72,7 +72,7 @@ impl LoadLimits {
         Self { budget: Arc::new(Budget::new(memory_bytes, calls_per_principal)), unread: AtomicUsize::new(0) }
     }
 
-    /// The number of calls under way.
+    /// The number of calls in flight.
     pub(crate) fn calls(&self) -> usize {
         self.budget.calls()
     }
@@ -82,7 +82,7 @@ impl LoadLimits {
         self.budget.reserved()
     }
 
-    /// Bytes of answers that were not read yet.
+    /// Bytes of responses that were not read yet.
     pub(crate) fn unread_bytes(&self) -> usize {
         self.unread.load(Relaxed)
     }
@@ -94,7 +94,7 @@ impl LoadLimits {
         self.budget.admit(owner(principal, extensions), Stage::Edge)
     }
 
-    /// Hands out an answer in pieces, and counts what is not read of it.
+    /// Hands out a response in pieces, and counts what is not read of it.
     pub(crate) fn in_pieces(self: &Arc<Self>, answer: Body, memory: Memory, unread: Arc<Unread>) -> Body {
         Body::new(ChunkedBody::new(answer, Arc::clone(self), memory, unread))
     }
@@ -183,8 +183,8 @@ struct AdmittedCall {
     /// Whether it lasts for as long as the caller wants.
     is_endless: bool,
     unread: Arc<Unread>,
-    /// Resolves with the status that ends its stream of answers early; `None` if this layer neither ends nor holds back its
-    /// answers.
+    /// Resolves with the status that ends its stream of responses early; `None` if this layer neither ends nor holds back its
+    /// responses.
     early_end: Option<BoxFuture<'static, Status>>,
 }
 
@@ -192,7 +192,7 @@ impl AdmittedCall {
     fn new(load_limits: &Arc<LoadLimits>, request: &mut Request<Body>) -> Result<Self, Status> {
         let path = request.uri().path();
         let extensions = request.extensions();
-        // Health is not authenticated, and must be answered whatever the principals hold.
+        // Health is not authenticated, and must be served whatever the principals hold.
         let principal = (!path.starts_with(HEALTH_PREFIX)).then(|| principal_of(extensions));
         let memory = load_limits.budget.admit(owner(principal, extensions), Stage::Handler)?;
         let signature = Signature::of(path);
@@ -202,7 +202,7 @@ impl AdmittedCall {
         // The connection from another node is shared by its callers, so one slow reader must not get it closed.
         let connection = extensions.get::<Connection>().filter(|_| extensions.get::<Forwarded>().is_none());
         let unread = connection.map(|connection| Arc::clone(&connection.unread)).unwrap_or_default();
-        // The calls in a multiplexed stream have limits of their own, and must be answered before it ends.
+        // The calls in a multiplexed stream have limits of their own, and must complete before it ends.
         let early_end = (signature.is_server_streaming && path != MULTIPLEX_PATH).then(|| end_of_stream(request));
         let is_endless = is_endless(path);
         request.extensions_mut().insert(memory.clone());
@@ -228,7 +228,7 @@ impl AdmittedCall {
         };
         timeout.put_remaining(&mut head.headers);
         let writes = methods::method(head.uri.path()).is_some_and(|method| method.is_leaders);
-        // Handlers answer by the deadline themselves, with a more specific error. This timeout is for one that hangs.
+        // Handlers respond by the deadline themselves, with a more specific error. This timeout is for one that hangs.
         Ok(match timeout_at(timeout.deadline(), inner.call(Request::from_parts(head, body))).await {
             Ok(answer) => self.answer(answer?.map(Body::new)),
             Err(_) => Status::from(timeout.exceeded("the answer", writes)).into_http(),
@@ -238,7 +238,7 @@ impl AdmittedCall {
     fn answer(self, answer: Response<Body>) -> Response<Body> {
         let Self { load_limits, memory, signature, is_endless, unread, early_end } = self;
         if answer.extensions().get::<DirectResponse>().is_some() {
-            // It becomes part of another answer, which is counted itself.
+            // It becomes part of another response, which is counted itself.
             return answer;
         }
         if is_endless {
@@ -250,7 +250,7 @@ impl AdmittedCall {
         }
         answer.map(|body| {
             let body = match early_end {
-                // An answer without a body has its status in the headers.
+                // A response without a body has its status in the headers.
                 Some(early_end) if !http_body::Body::is_end_stream(&body) => {
                     Body::new(MeteredStream::new(body, memory.clone(), early_end))
                 }

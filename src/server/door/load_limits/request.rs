@@ -1,6 +1,6 @@
 //! Reads the messages of a request within the call's memory.
 //!
-//! Room for a message is reserved when its length is known, and room for its decoded form once it is complete. Only then does
+//! Memory for a message is reserved when its length is known, and for its decoded form once it is complete. Only then does
 //! a decoder see it. A request never waits for memory ([`Memory::reserve_by`] says why).
 
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! The files of the page, which are part of the program.
+//! The files of the page, which are part of the binary.
 //!
 //! `npm run build` in `console/` generates the script, the styles and the licences. They are committed, so that `cargo build`
 //! needs no Node.js; `console/check` fails if they do not match their sources.
@@ -35,7 +35,7 @@ const fn file(path: &'static str, content_type: &'static str, content: &'static 
     File { path, content_type, content, compressed: OnceLock::new() }
 }
 
-/// The answer to a `GET` with these headers.
+/// The response to a `GET` with these headers.
 pub(super) fn answer(path: &str, request: &HeaderMap) -> Response {
     let Some(file) = FILES.iter().find(|file| file.path == path) else {
         let known = "not found; this address serves the console at /, and /livez, /readyz and /metrics\n";

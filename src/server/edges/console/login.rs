@@ -90,7 +90,7 @@ impl Login {
         Ok(set_cookies(self.accept(&token, &request.scope).await?))
     }
 
-    /// Answers with the URL at which the user logs in. Errors: `InvalidArgument`; `Unauthenticated`; `Unavailable`.
+    /// Returns the URL at which the user logs in. Errors: `InvalidArgument`; `Unauthenticated`; `Unavailable`.
     pub(super) async fn start_at_provider(&self, request: Request) -> Result<Response> {
         let relying_party = self.relying_party()?;
         let request = self.read(request).await?;
@@ -143,7 +143,7 @@ impl Login {
         self.security.authenticate(&Proof::Encrypted, &headers).map(Some)
     }
 
-    /// Checks a token as the door will, and returns the cookies that keep it.
+    /// Checks a token as the middleware will, and returns the cookies that keep it.
     async fn accept(&self, token: &str, scope: &Scope) -> Result<Vec<String>> {
         let authorization = bearer(token)
             .ok_or_else(|| Error::Unauthenticated("a token consists of letters, digits, dots, _ and -".into()))?;

@@ -1,6 +1,6 @@
 //! The console: the web page at a node's HTTP address, and the way from that page to the API.
 //!
-//! The page is built from `console/` at the root of the repository, and is part of the program ([`files`]). It calls the API by
+//! The page is built from `console/` at the root of the repository, and is part of the binary ([`files`]). It calls the API by
 //! the Connect protocol. Its calls pass the same checks as those of all clients, as the principal whose token is in the browser's
 //! cookie ([`login`]); so it can do nothing that its user may not. This module adds what a browser needs on top ([`sites`]): other
 //! sites can neither frame the page, nor call through it, nor reach it under a name of theirs.
@@ -43,7 +43,7 @@ use crate::protocol::methods;
 
 /// The header in which the page sends the CSRF token.
 const REQUEST_TOKEN: &str = "x-request-token";
-/// How often the list of consoles is compared with the members. This also asks a new member again if it has not answered.
+/// How often the list of consoles is compared with the members. This also asks a new member again if it has not responded.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The console of a node.
@@ -98,12 +98,12 @@ impl Console {
         }
     }
 
-    /// Adds the CORS headers that let a page of this origin read an answer, if it is the console of a member.
+    /// Adds the CORS headers that let a page of this origin read a response, if it is the console of a member.
     pub(crate) fn share(&self, origin: HeaderValue, answer: &mut HeaderMap) {
         self.sites.share(origin, answer);
     }
 
-    /// Answers a request that came over `connection`.
+    /// Handles a request that came over `connection`.
     pub(crate) async fn answer(&self, request: Request, connection: Connection) -> Response {
         if let Some(why) = self.disabled_reason {
             return (StatusCode::NOT_FOUND, format!("this node serves no console: {why}\n")).into_response();

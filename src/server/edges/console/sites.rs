@@ -70,7 +70,7 @@ impl Sites {
         Ok(self.consoles().into_iter().filter_map(|(id, url)| Some((id, for_this_host(url?)))).collect())
     }
 
-    /// Lets a page of this origin read an answer, if it is the console of a member.
+    /// Lets a page of this origin read a response, if it is the console of a member.
     pub(super) fn share(&self, origin: HeaderValue, answer: &mut HeaderMap) {
         answer.append(VARY, ORIGIN.into());
         if self.is_member_origin(&origin) {

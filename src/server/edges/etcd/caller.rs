@@ -56,11 +56,11 @@ use crate::{
     services::etcd::{InChunks, RANGE_BYTES, catch_up_to, header},
 };
 
-/// The pause before a call is repeated. It is short beside an election, so that the call reaches a new leader soon.
+/// The pause before a call is repeated. It is short compared with an election, so that the call reaches a new leader soon.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
 /// The time for one attempt to keep a lease alive, so that a frozen leader does not make the lease expire.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How many keep-alives of a stream are under way at once, and so can share a log entry.
+/// How many keep-alives of a stream are in flight at once, and so can share a log entry.
 const CONCURRENT_KEEP_ALIVES: usize = 256;
 /// A client that requires a leader is told that there is none only after this time, which outlasts an election.
 const LEADERLESS_MS: u64 = 3_000;
@@ -69,7 +69,7 @@ const START_GRACE: Duration = Duration::from_secs(10);
 /// How often a stream checks that.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The answer to a call.
+/// The response to a call.
 pub(super) enum Answer {
     One(Bytes),
     /// A stream, or one message that may take longer than a call may.
@@ -211,13 +211,13 @@ impl Caller {
         self.open_stream(request).await.map_err(to_etcd_status)
     }
 
-    /// The answer to a range; `None` if it must be read by [`Self::large_range`] or [`Self::range_chunks`].
+    /// The response to a range; `None` if it must be read by [`Self::large_range`] or [`Self::range_chunks`].
     pub(super) async fn small_range(&self, request: Bytes) -> Result<Option<Bytes>, Status> {
         let answer = self.unary(path::RANGE, request, self.time_allowed, Some(InChunks)).await?;
         Ok(Some(answer).filter(|answer| !answer.is_empty()))
     }
 
-    /// The length of the encoded answer to a range, and its parts.
+    /// The length of the encoded response to a range, and its parts.
     pub(super) async fn large_range(&self, request: Bytes) -> Result<(u32, Messages), Status> {
         let answer = self.download(path::RANGE_STREAM, request, Some(InChunks)).await?;
         let length = answer.headers().get(RANGE_BYTES).and_then(|length| length.to_str().ok()?.parse::<i32>().ok());
@@ -237,7 +237,7 @@ impl Caller {
         self.with_stream_end(chunks.boxed())
     }
 
-    /// Makes a call that is answered with a stream.
+    /// Makes a server-streaming call.
     async fn download(
         &self,
         path: &'static str,
@@ -258,7 +258,7 @@ impl Caller {
     }
 
     async fn open_stream(&self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
-        // Whether the client reads too slowly is decided where the edge hands the answer on.
+        // Whether the client reads too slowly is decided where the edge hands the response on.
         request.extensions_mut().insert(Connection { unread: Arc::default(), ..self.connection.clone() });
         let Ok(answer) = self.shared.api.clone().oneshot(request).await;
         Status::from_header_map(answer.headers()).map_or(Ok(answer), Err)
@@ -308,7 +308,7 @@ impl Caller {
         NO_LEADER.into()
     }
 
-    /// Counts the unread parts of an answer against the node's limit.
+    /// Counts the unread parts of a response against the node's limit.
     pub(super) fn in_pieces(&self, answer: Body) -> Body {
         self.shared.load_limits.in_pieces(answer, self.memory.clone(), Arc::clone(&self.connection.unread))
     }
@@ -353,7 +353,7 @@ impl Caller {
             }
         };
         let answer = self.repeat(path, time, attempt).await?;
-        // The stream of keep-alives counts its answers itself.
+        // The stream of keep-alives counts its responses itself.
         if path != path::KEEP_ALIVE {
             self.memory.count(Part::Answer, answer.len());
         }
@@ -365,7 +365,7 @@ impl Caller {
         Ok(answer)
     }
 
-    /// Makes attempts, each with the time that is left, until one is answered or none may follow.
+    /// Makes attempts, each with the time that is left, until one gets a response or none may follow.
     async fn repeat<A, F: Future<Output = Result<A, Status>>>(
         &self,
         path: &str,
@@ -397,7 +397,7 @@ impl Caller {
         }
     }
 
-    /// Notes the revision of an answer that may have come from the leader.
+    /// Notes the revision of a response that may have come from the leader.
     fn record_revision(&self, path: &str, answer: Bytes) -> Bytes {
         if path != path::RANGE
             && let Ok(wire::Done { header: Some(header) }) = wire::Done::decode(answer.clone())
@@ -420,7 +420,7 @@ impl Caller {
         request
     }
 
-    /// Answers `Authenticate`. A principal with a JWT or a token of `tokens.toml` gives that as its password.
+    /// Handles `Authenticate`. A principal with a JWT or a token of `tokens.toml` gives that as its password.
     async fn log_in(&self, request: wire::AuthenticateRequest) -> Result<Bytes, Status> {
         let Shared { node, state, .. } = &*self.shared;
         let headers = bearer(request.password.as_bytes()).map(|token| (AUTHORIZATION, token)).into_iter().collect();

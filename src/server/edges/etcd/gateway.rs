@@ -1,7 +1,7 @@
 //! etcd's JSON gateway: `POST /v3/kv/put` and so on, and `/version`.
 //!
 //! Its JSON has the field names of the protos, leaves out what is 0 or empty, and ignores unknown fields. In a stream the requests
-//! follow each other in the body, and each answer is a line `{"result": ...}`.
+//! follow each other in the body, and each response is a line `{"result": ...}`.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ use crate::{
     protocol::{etcd::descriptors, timeout::Timeout},
 };
 
-/// A longer answer to a range is converted key by key, while it is sent.
+/// A longer response to a range is converted key by key, while it is sent.
 const WHOLE_RANGE_BYTES: usize = 256 << 10;
 
 fn strip_version(path: &str) -> Option<&str> {
@@ -120,7 +120,7 @@ async fn call(shared: Arc<Shared>, path: &'static str, request: Request<Body>) -
     Ok(caller.in_pieces(Body::new(StreamBody::new(lines))))
 }
 
-/// The answer to a range. A large one is read while it is sent, and an error then breaks off its JSON.
+/// The response to a range. A large one is read while it is sent, and an error then breaks off its JSON.
 async fn range(caller: &Caller, kind: MessageDescriptor, request: Bytes) -> Result<Body, Status> {
     let chunks = match caller.small_range(request.clone()).await? {
         Some(message) if message.len() <= WHOLE_RANGE_BYTES => return whole(caller, &kind, message),
@@ -146,7 +146,7 @@ fn watch(caller: &Caller, kind: MessageDescriptor, pieces: Pieces) -> Result<Bod
     Ok(caller.in_pieces(Body::new(StreamBody::new(parts))))
 }
 
-/// An answer that is converted at once.
+/// A response that is converted at once.
 fn whole(caller: &Caller, kind: &MessageDescriptor, message: Bytes) -> Result<Body, Status> {
     let json = to_json(kind, message, &caller.memory)?;
     let is_short = json.len() < limits::PIECE_BYTES;
@@ -154,7 +154,7 @@ fn whole(caller: &Caller, kind: &MessageDescriptor, message: Bytes) -> Result<Bo
     Ok(if is_short { body } else { caller.in_pieces(body) })
 }
 
-/// An answer in a stream, or the error that ends it.
+/// A response in a stream, or the error that ends it.
 fn line(answer: Result<Vec<u8>, Status>) -> Bytes {
     let error_line = |status: Status| {
         let http = http_status(status.code());

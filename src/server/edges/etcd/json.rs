@@ -1,4 +1,4 @@
-//! Converts the gateway's requests from JSON, and its answers to JSON, within the call's memory.
+//! Converts the gateway's requests from JSON, and its responses to JSON, within the call's memory.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -27,7 +27,7 @@ use crate::{
 
 /// Most values in the JSON of a request, counted by its commas.
 const JSON_VALUES: usize = 50_000;
-/// The conversion of a longer answer would hold up other calls.
+/// The conversion of a longer response would hold up other calls.
 pub(super) const SHORT_BYTES: usize = 64 << 10;
 
 /// The requests in a body, encoded.
@@ -130,7 +130,7 @@ fn drop_unknown_fields(kind: &MessageDescriptor, json: &mut Value) {
     }
 }
 
-/// An answer as JSON. It is not refused for lack of memory, since a write that it answers was made.
+/// A response as JSON. It is not refused for lack of memory, since it may acknowledge a write.
 pub(super) fn to_json(kind: &MessageDescriptor, message: Bytes, memory: &Memory) -> Result<Vec<u8>, Status> {
     memory.count(Part::Answer, to_json_bytes(kind, &message));
     let is_short = message.len() < SHORT_BYTES;
@@ -148,8 +148,8 @@ pub(super) fn to_json(kind: &MessageDescriptor, message: Bytes, memory: &Memory)
     Ok(json)
 }
 
-/// The answer to a range as JSON, in parts that are made when they are asked for. Converted at once, many short keys would take
-/// twenty times their size. Each of the `chunks` is an encoded answer with some of the fields.
+/// The response to a range as JSON, in parts that are made when they are asked for. Converted at once, many short keys would take
+/// twenty times their size. Each of the `chunks` is an encoded response with some of the fields.
 pub(super) fn range_in_parts(kind: MessageDescriptor, chunks: Messages, memory: Memory) -> Result<Messages, Status> {
     let keys = kind.get_field_by_name("kvs").map(|field| (field.number(), field.kind()));
     let Some((keys_number, Kind::Message(key_kind))) = keys else {
@@ -192,7 +192,7 @@ impl RangeParts {
             if !keys.is_empty() {
                 return Ok(Some(keys));
             }
-            // The next chunk may wait for memory, so this one is given up first. Even an empty rest would keep it alive.
+            // The next chunk may wait for memory, so this one is dropped first. Even an empty rest would keep it alive.
             self.rest = Bytes::new();
             self.memory.count(Part::State, 0);
             let Some(chunks) = &mut self.chunks else { return Ok(None) };

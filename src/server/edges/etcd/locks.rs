@@ -132,7 +132,7 @@ impl Drop for ResignOnDrop {
     }
 }
 
-/// Joins the queue, or keeps the lease's place in it, and waits until all before it have gone.
+/// Joins the queue, or keeps the lease's position in it, and waits until all before it have gone.
 async fn campaign(
     caller: Caller,
     request: wire::CampaignRequest,

@@ -13,7 +13,7 @@ use tonic::Code;
 /// gRPC's codes are 0 to 16.
 const CODES: usize = 17;
 
-/// How often a method has answered with each code.
+/// How often a method has responded with each code.
 #[derive(Default)]
 pub(super) struct Codes([AtomicU64; CODES]);
 
@@ -25,7 +25,7 @@ impl Codes {
     }
 }
 
-/// The answers that clients of etcd have got, by gRPC path. The door counts our own errors, and each attempt of the edge.
+/// The responses that clients of etcd have got, by gRPC path. The middleware counts our own errors, and each attempt of the edge.
 pub(super) type Handled = BTreeMap<&'static str, Codes>;
 
 pub(super) fn no_calls() -> Handled {

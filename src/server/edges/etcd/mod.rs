@@ -191,7 +191,7 @@ async fn grpc_call(shared: Arc<Shared>, request: Request<Body>) -> Result<Respon
     Ok(answer)
 }
 
-/// The answer to a range. A large one is a single message, too, but is read while it is sent.
+/// The response to a range. A large one is a single message, too, but is read while it is sent.
 async fn range(caller: &Caller, request: Bytes) -> Result<Body, Status> {
     if let Some(message) = caller.small_range(request.clone()).await? {
         return Ok(whole(caller, message));

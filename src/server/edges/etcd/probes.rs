@@ -72,7 +72,7 @@ struct Check {
     failure: Option<String>,
 }
 
-/// Answers in the form of Kubernetes' own probes, for all checks or `only` one.
+/// Responds in the form of Kubernetes' own probes, for all checks or `only` one.
 fn report(mut checks: Vec<Check>, only: &str, query: &Query<'_>) -> Response<Body> {
     checks.retain(|check| only.is_empty() || check.name == only);
     if checks.is_empty() {

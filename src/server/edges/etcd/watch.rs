@@ -44,7 +44,7 @@ impl Piece {
     }
 }
 
-/// The messages in the body of the handler's answer.
+/// The messages in the body of the handler's response.
 pub(super) fn pieces(body: Body) -> Pieces {
     let reader = Reader { body, buffer: BytesMut::new(), left: 0 };
     let next = |mut reader: Reader| async move { Ok(reader.next().await?.map(|piece| (piece, reader))) };

@@ -1,5 +1,5 @@
 //! gRPC's own health service (`grpc.health.v1.Health`), for load balancers and probes that speak gRPC instead of HTTP. For the
-//! whole node (the empty name) and for each of its services, it answers what `/readyz` answers. Everybody may call it.
+//! whole node (the empty name) and for each of its services, it reports the same as `/readyz`. Everybody may call it.
 
 use std::time::Duration;
 

@@ -200,7 +200,7 @@ fn write_watches(node: &Node, text: &mut Text) {
     counters(text, totals);
 }
 
-/// Totals only: the names of mailboxes are data of users, and their number has no bound.
+/// Totals only: the names of mailboxes are user data, and their cardinality is unbounded.
 fn write_mailboxes(node: &Node, text: &mut Text) {
     let totals = blocking(|| mailbox::status::totals(&node.local_view()?, services::mailbox::now(node)));
     let totals = totals.ok().flatten().unwrap_or_default();

@@ -1,7 +1,7 @@
 //! The HTTP listener: `/livez`, `/readyz` (liveness and readiness probes) and `/metrics` for monitoring. All other paths belong
 //! to the [console](super::console).
 //!
-//! `/livez` says that the process serves; `/readyz` whether calls will be answered, and if not, why; `/metrics` uses Prometheus'
+//! `/livez` says that the process serves; `/readyz` whether calls will be served, and if not, why; `/metrics` uses Prometheus'
 //! text format. All of them are in plain text unless configured otherwise: they expose no data, and monitoring seldom has
 //! certificates.
 //!
@@ -67,7 +67,7 @@ pub struct Http {
 pub(crate) struct Readiness(watch::Receiver<Phase>);
 
 impl Readiness {
-    /// Whether calls will be answered. Errors: why not.
+    /// Whether calls will be served. Errors: why not.
     pub(crate) fn check(&self) -> Result<Vitals, String> {
         let phase = self.0.borrow().clone();
         match phase {
@@ -105,7 +105,7 @@ impl Http {
         Readiness(self.phase.subscribe())
     }
 
-    /// Listens on `address`. Until told otherwise, it answers that the node is starting.
+    /// Listens on `address`. Until told otherwise, it reports that the node is starting.
     ///
     /// Errors: cannot listen on the address.
     pub async fn start(environment: &Environment, address: &str) -> Result<Self, Fault> {
@@ -156,7 +156,7 @@ async fn serve_metrics(State(phase): State<watch::Receiver<Phase>>) -> (StatusCo
     let phase = phase.borrow().clone();
     let unavailable = |reason: &str| (StatusCode::SERVICE_UNAVAILABLE, format!("# {reason}\n"));
     let Phase::Serving { node, sources, scrapes, .. } = phase else { return unavailable("the node does not serve") };
-    // Metrics wait for the log entry that is being applied. If that hangs, the threads that answer `/livez` and `/readyz` must
+    // Metrics wait for the log entry that is being applied. If that hangs, the threads that serve `/livez` and `/readyz` must
     // not hang, too, and the number of threads that do must be limited.
     let Ok(permit) = scrapes.try_acquire_owned() else { return unavailable("earlier requests have not finished") };
     let scraped_node = node.clone();

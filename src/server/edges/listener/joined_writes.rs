@@ -1,7 +1,7 @@
-//! Write coalescing: sends the small answers of a connection together.
+//! Write coalescing: sends the small responses of a connection together.
 //!
-//! On a connection with vectored writes, the HTTP/2 library makes a system call for each answer of 256 bytes or more: the most
-//! expensive part of a get. On other connections it collects answers of up to 1 KiB, but writes a larger one in two parts. So
+//! On a connection with vectored writes, the HTTP/2 library makes a system call for each response of 256 bytes or more: the most
+//! expensive part of a get. On other connections it collects responses of up to 1 KiB, but writes a larger one in two parts. So
 //! this connection says that it has no vectored writes, and keeps a short write until the next one or the flush.
 
 use std::{

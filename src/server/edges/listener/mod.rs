@@ -4,7 +4,7 @@
 //! nobody has authenticated, the oldest of those. Refusing the newest instead would let a flood lock everybody out.
 //! A client whose certificate is about to expire is asked to reconnect (GOAWAY), while its open calls go on.
 //!
-//! tonic's own server is not used, because its timer answers in gRPC whichever protocol the caller speaks.
+//! tonic's own server is not used, because its timer responds in gRPC whichever protocol the caller speaks.
 
 pub mod authority_header;
 mod joined_writes;
@@ -46,7 +46,7 @@ use self::joined_writes::JoinedWrites;
 use super::Api;
 use crate::door::{drop_answers::HangUp, load_limits::link::Link};
 
-/// An idle HTTP/2 connection is pinged after this time, and closed if the answer takes longer than [`PING_TIMEOUT`].
+/// An idle HTTP/2 connection is pinged after this time, and closed if the response takes longer than [`PING_TIMEOUT`].
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Where there are no pings, a connection is closed if the head of a request has not arrived after the same time.

@@ -28,7 +28,7 @@ impl Listener for SingleConnection {
     }
 }
 
-/// A minimal HTTP/2 client. It reads everything and answers pings, but never opens its window for an answer.
+/// A minimal HTTP/2 client. It reads everything and acknowledges pings, but never opens its window for a response.
 struct StalledClient(DuplexStream);
 
 impl StalledClient {
@@ -52,7 +52,7 @@ impl StalledClient {
         self.send(1, 0x4 | 0x1, 1, &headers).await;
     }
 
-    /// Reads until the connection is closed. Returns the bytes of the answer, and the number of pings.
+    /// Reads until the connection is closed. Returns the bytes of the response, and the number of pings.
     async fn until_the_end(&mut self) -> (usize, usize) {
         let mut bytes = 0;
         let mut pings = 0;

@@ -1,7 +1,7 @@
 //! Calls the handlers of multiplexed calls directly, without gRPC around them.
 //!
-//! A multiplexed call has its whole message, and needs its whole answer, in one piece. So tonic's routing, bodies and frames can
-//! be left out. The layers before the handlers (authentication, limits, forwarding) are the same for all calls.
+//! A multiplexed call has its whole message, and needs its whole response, in one piece. So tonic's routing, bodies and frames
+//! can be left out. The layers before the handlers (authentication, limits, forwarding) are the same for all calls.
 
 use std::{
     convert::Infallible,

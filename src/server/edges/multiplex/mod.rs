@@ -5,8 +5,8 @@
 //! as a separate one. A message type for each operation would have been an alternative, but then every new call would have to be
 //! added twice.
 //!
-//! The calls of a stream are processed concurrently in the task of the stream, and all answers that are ready are sent in one
-//! message. If nobody reads the answers, no calls are processed and no more are accepted.
+//! The calls of a stream are processed concurrently in the task of the stream, and all responses that are ready are sent in one
+//! message. If nobody reads the responses, no calls are processed and no more are accepted.
 //!
 //! The caller is authenticated when the stream is opened, and again after a second or new tokens. A node that stops says so in
 //! the stream and finishes the calls that still arrive until the client ends it. The client makes its next calls on another
@@ -57,11 +57,11 @@ use crate::{
     services::handlers,
 };
 
-/// Answers are sent when they have this many bytes together, or when no more are ready.
+/// Responses are sent when they have this many bytes together, or when no more are ready.
 const BATCH_BYTES: usize = 64 << 10;
-/// Most bytes of a call's method and headers, counted as HTTP/2 counts them for a separate call.
+/// Maximum bytes of a call's method and headers, counted as HTTP/2 counts them for a separate call.
 const HEAD_BYTES: usize = 16 << 10;
-/// What HTTP/2 counts for each header beside its name and value.
+/// What HTTP/2 counts for each header besides its name and value.
 const HEADER_BYTES: usize = 32;
 /// How long an authentication is valid.
 const AUTHENTICATION_TTL: Duration = Duration::from_secs(1);
@@ -131,7 +131,7 @@ impl Caller {
         }
     }
 
-    /// Authenticates the caller again if the answer may have changed. Errors: `Unauthenticated`.
+    /// Authenticates the caller again if the result may have changed. Errors: `Unauthenticated`.
     fn check(&mut self) -> Result<(), Error> {
         if let Some(credentials) = &mut self.credentials
             && (credentials.take_token_change() || self.authenticated_at.elapsed() >= AUTHENTICATION_TTL)
@@ -199,27 +199,27 @@ impl Caller {
     }
 }
 
-/// One stream: reads calls and makes answers when polled.
+/// One stream: reads calls and yields responses when polled.
 pub struct Exchange {
     caller: Caller,
     handlers: Handlers,
     /// The incoming messages; `None` once they have ended.
     calls: Option<Streaming<MultiplexRequest>>,
-    /// Calls of the last message that wait for room.
+    /// Calls of the last message that wait for capacity.
     queued: vec::IntoIter<MultiplexedCall>,
     /// The number of the last call.
     last_number: u64,
     in_flight: FuturesUnordered<BoxFuture<'static, MultiplexedAnswer>>,
-    /// By the number of each call under way: dropping the sender cancels the call.
+    /// By the number of each call in flight: dropping the sender cancels the call.
     cancel_handles: BTreeMap<u64, oneshot::Sender<Infallible>>,
     /// Completes when the node stops; `None` once the client was told that the stream closes.
     stopping: Option<BoxFuture<'static, ()>>,
-    /// The status with which the stream ends once all calls are answered.
+    /// The status with which the stream ends once all calls have completed.
     failure: Option<Status>,
 }
 
 impl Exchange {
-    /// Accepts calls while there are some and there is room.
+    /// Accepts calls while there are some and there is capacity.
     fn accept_calls(&mut self, cx: &mut Context<'_>) {
         while self.in_flight.len() < limits::MULTIPLEXED_CALLS {
             let result = match (self.queued.next(), &mut self.calls) {
@@ -285,7 +285,7 @@ impl Exchange {
             && let Poll::Ready(Some(answer)) = self.in_flight.poll_next_unpin(cx)
         {
             bytes += answer.response.len();
-            // Calls that were given up are not answered.
+            // Cancelled calls get no response.
             if self.cancel_handles.remove(&answer.number).is_some() {
                 answers.push(answer);
             }
@@ -303,7 +303,7 @@ impl Stream for Exchange {
             this.accept_calls(cx);
             let in_flight_before = this.in_flight.len();
             let answers = this.drain_ready_answers(cx);
-            // A failure is reported only after the last answer. Until then the client must not send further calls here.
+            // A failure is reported only after the last response. Until then the client must not send further calls here.
             let fails_later = this.failure.is_some() && !this.in_flight.is_empty();
             let closing =
                 this.stopping.as_mut().is_some_and(|stopping| fails_later || stopping.poll_unpin(cx).is_ready());
@@ -316,7 +316,7 @@ impl Stream for Exchange {
             if this.calls.is_none() && this.in_flight.is_empty() {
                 return Poll::Ready(this.failure.take().map(Err));
             }
-            // Calls that were given up have made room, and no other event would wake this task to use it.
+            // Cancelled calls have freed capacity, and no other event would wake this task to use it.
             if this.in_flight.len() == in_flight_before {
                 return Poll::Pending;
             }
@@ -324,7 +324,7 @@ impl Stream for Exchange {
     }
 }
 
-/// Waits for the answer of a call, or until it is given up.
+/// Waits for the response to a call, or until it is cancelled.
 async fn await_answer(
     number: u64,
     answer: impl Future<Output = Result<http::Response<Body>, Infallible>> + Send,
@@ -354,7 +354,7 @@ fn call_status(status: &Status) -> CallStatus {
     }
 }
 
-/// Reads the single message of an answer. Errors: its status.
+/// Reads the single message of a response. Errors: its status.
 pub(crate) async fn read(answer: http::Response<Body>) -> Result<Bytes, Status> {
     let (mut head, mut body) = answer.into_parts();
     if let Some(DirectResponse(message)) = head.extensions.remove() {

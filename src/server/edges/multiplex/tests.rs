@@ -22,7 +22,7 @@ use tower::service_fn;
 use super::*;
 use crate::protocol::methods::MULTIPLEX_PATH;
 
-/// Counts a call as under way until it is dropped.
+/// Counts a call as in flight until it is dropped.
 struct UnderWay(Arc<AtomicUsize>);
 
 impl Drop for UnderWay {
@@ -31,7 +31,7 @@ impl Drop for UnderWay {
     }
 }
 
-/// A stream to handlers that answer with path and headers; twice for the method `Stream`, and never for `Hang`.
+/// A stream to handlers that respond with path and headers; twice for the method `Stream`, and never for `Hang`.
 struct Bench {
     calls: mpsc::Sender<MultiplexRequest>,
     answers: Streaming<MultiplexResponse>,
@@ -89,7 +89,7 @@ impl Bench {
         self.calls.send(MultiplexRequest { calls, given_up: Vec::new() }).await.unwrap();
     }
 
-    /// Waits for `count` answers. Returns the text or the code of each, by number.
+    /// Waits for `count` responses. Returns the text or the code of each, by number.
     async fn answers(&mut self, count: usize) -> BTreeMap<u64, Result<String, (Code, String)>> {
         let mut found = BTreeMap::new();
         while found.len() < count {
@@ -148,7 +148,7 @@ async fn what_is_no_call_is_refused_and_disturbs_no_other() {
         assert_eq!(answers[&number].as_ref().unwrap_err().0, Code::InvalidArgument, "{answers:?}");
     }
     assert!(answers[&5].is_ok());
-    // With a repeated number, two calls would have the same answer.
+    // With a repeated number, two calls would have the same response.
     bench.send([call(5, "/Method")]).await;
     let ended = bench.answers.message().await.unwrap_err();
     assert_eq!(ended.code(), Code::InvalidArgument, "{ended}");

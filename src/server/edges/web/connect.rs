@@ -1,8 +1,8 @@
 //! Translates the [Connect protocol](https://connectrpc.com/docs/protocol) to gRPC and back.
 //!
-//! A unary call is a POST whose body is the message, as JSON or protobuf. Its answer is the same, or an error in JSON. A stream
+//! A unary call is a POST whose body is the message, as JSON or protobuf. Its response is the same, or an error in JSON. A stream
 //! carries its messages in [frames](crate::door::load_limits::frames), and ends with one that holds the error, if there is one.
-//! Requests may be compressed with gzip, which some clients do by default; answers are not.
+//! Requests may be compressed with gzip, which some clients do by default; responses are not.
 
 use std::time::Duration;
 
@@ -38,14 +38,14 @@ use crate::{
     },
 };
 
-/// Most values in the JSON of a message.
+/// Limit on JSON values per message.
 const JSON_VALUES: usize = 200_000;
 const TIMEOUT: &str = "connect-timeout-ms";
-/// The flag of a compressed message, and that of the frame that ends an answer.
+/// The flag of a compressed message, and that of the frame that ends a response.
 const COMPRESSED: u8 = 1;
 const END: u8 = 2;
 
-/// How messages are written.
+/// How messages are encoded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Codec {
     Json,
@@ -57,7 +57,7 @@ const UNARY: [(&str, Codec); 2] = [("application/json", Codec::Json), ("applicat
 const STREAM: [(&str, Codec); 2] =
     [("application/connect+json", Codec::Json), ("application/connect+proto", Codec::Protobuf)];
 
-/// A call by the Connect protocol.
+/// A Connect protocol call.
 #[derive(Clone)]
 pub(super) struct Connect {
     method: MethodDescriptor,
@@ -66,7 +66,7 @@ pub(super) struct Connect {
 }
 
 impl Connect {
-    /// Finds out what a request calls, and how. Errors: the answer for an unknown call or content type.
+    /// Finds out what a request calls, and how. Errors: the response for an unknown call or content type.
     pub(super) fn of(request: &Request<Body>) -> Result<Self, Box<Response<Body>>> {
         let path = request.uri().path();
         let is_served = |method: &MethodDescriptor| !(method.is_client_streaming() && method.is_server_streaming());
@@ -163,7 +163,7 @@ impl Connect {
         Body::new(StreamBody::new(frames.map(move |frame| convert(frame?))))
     }
 
-    /// Translates a gRPC answer.
+    /// Translates a gRPC response.
     pub(super) async fn answer(self, answer: Response<Body>, memory: Memory) -> Response<Body> {
         let refused = Status::from_header_map(answer.headers()).filter(|status| status.code() != Code::Ok);
         let frames = refused.map_or_else(|| Ok(Frames::of_answer(answer.into_body())), Err);
@@ -182,11 +182,11 @@ impl Connect {
         answer
     }
 
-    /// The next message of the answer, as the caller wants it.
+    /// The next message of the response, in the caller's codec.
     async fn next_message(&self, frames: &mut Frames, memory: &Memory) -> Result<Option<Bytes>, Status> {
         let Some(Frame { mut message, .. }) = frames.next().await? else { return Ok(None) };
         if self.codec == Codec::Json {
-            // Not refused, since a write that it answers was made. While it is counted, the caller's next answers wait.
+            // Not refused, since it may acknowledge a write. While it is counted, the caller's next responses wait.
             memory.count(Part::Answer, to_json_bytes(&self.method.output(), &message));
             message = run_by_size(message.len(), || json::from_protobuf(self.method.output(), message))?.into();
         }
@@ -223,7 +223,7 @@ impl Connect {
     }
 }
 
-/// A stream of answers that has not ended.
+/// A stream of responses that has not ended.
 struct AnswerStream {
     call: Connect,
     frames: Result<Frames, Status>,
@@ -260,7 +260,7 @@ fn check_request_size(bytes: usize) -> Result<(), Status> {
     Err(Error::invalid("request", "", format!("must be at most {} MiB long", limits::HTTP_MESSAGE_BYTES >> 20)).into())
 }
 
-/// Converts a message of so many bytes. A large one does not hold up the other calls of this thread.
+/// Converts a message of this size. A large one does not block the other calls of this thread.
 fn run_by_size<T>(bytes: usize, convert: impl FnOnce() -> T) -> T {
     if bytes > limits::PIECE_BYTES { blocking(convert) } else { convert() }
 }

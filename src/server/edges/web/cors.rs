@@ -16,7 +16,7 @@ use tonic::body::Body;
 
 /// For how long a browser may remember that a page may call, in seconds.
 const PREFLIGHT_MAX_AGE_S: u32 = 600;
-/// The headers of an answer that a page may read. gRPC-Web sends errors in them.
+/// The headers of a response that a page may read. gRPC-Web sends errors in them.
 const EXPOSED: &str = "grpc-status, grpc-message, grpc-status-details-bin, retry-after";
 
 /// The origins whose pages may call.
@@ -52,7 +52,7 @@ impl Page {
         answer
     }
 
-    /// Lets the page read an answer with these headers.
+    /// Lets the page read a response with these headers.
     pub(super) fn allow(self, headers: &mut HeaderMap) {
         headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, self.0);
         headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(EXPOSED));

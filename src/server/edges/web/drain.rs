@@ -1,7 +1,7 @@
 //! Discards the rest of a request that was refused before it was read.
 //!
-//! Otherwise HTTP/2 resets its stream right after the answer. That is allowed, but curl then reports an error of the stream, and
-//! not the refusal, if it was still sending. HTTP/1.1 closes the connection, and most clients then never read the answer.
+//! Otherwise HTTP/2 resets its stream right after the response. That is allowed, but curl then reports an error of the stream,
+//! and not the refusal, if it was still sending. HTTP/1.1 closes the connection, and most clients then never read the response.
 
 use std::{
     pin::Pin,

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tonic::{Code, Status, body::Body};
 use tonic_types::pb;
 
-/// The answer to a unary call that has failed. Without `http`, the HTTP status follows from the code.
+/// The response to a unary call that has failed. Without `http`, the HTTP status follows from the code.
 pub(crate) fn refusal(http: Option<StatusCode>, status: &Status) -> Response<Body> {
     let mut answer = Response::new(Body::new(Full::<bytes::Bytes>::from(
         serde_json::to_vec(&error_json(status)).unwrap_or_default(),

@@ -1,11 +1,11 @@
 //! The edge for callers without gRPC: browsers, `curl`, and clients that were generated for Connect or gRPC-Web.
 //!
-//! This is the outermost layer of the client listener. It turns such a request into a gRPC request, and the answer back. So
-//! these calls pass the same checks and reach the same handlers as all others, and nothing behind this layer knows of them.
+//! This is the outermost layer of the client listener. It turns such a request into a gRPC request, and the response back. So
+//! these calls pass the same checks and reach the same handlers as all others, and nothing below this layer knows of them.
 //! The content type chooses the protocol: [`connect`] translates Connect, `tonic-web` translates gRPC-Web, and gRPC passes as it
 //! is. [`cors`] decides which web pages may call at all.
 //!
-//! The crate `connectrpc` is not used: it generates services and messages of its own, which would be a second door.
+//! The crate `connectrpc` is not used: it generates services and messages of its own, which would bypass the middleware.
 
 mod connect;
 mod cors;
@@ -59,7 +59,7 @@ struct Edge {
 }
 
 impl Web {
-    /// `authenticate` and `load_limits` must be those of the layers behind this one.
+    /// `authenticate` and `load_limits` must be those of the layers below this one.
     pub fn new(origins: Origins, authenticate: Authenticate, load_limits: Arc<LoadLimits>) -> Self {
         Self(Arc::new(Edge { origins, authenticate, load_limits }))
     }
@@ -149,7 +149,7 @@ impl Edge {
             Err(refused) => return Ok(*refused),
         };
         let connection = request.extensions().get::<Connection>().cloned().unwrap_or_default();
-        // Nothing of an unknown caller is read or parsed. The layers behind this one refuse and count the call.
+        // Nothing of an unknown caller is read or parsed. The layers below this one refuse and count the call.
         let is_known = self.authenticate.check(&mut request).is_ok();
         let principal = is_known.then(|| principal_of(request.extensions()));
         let memory = match self.load_limits.admit_to_edge(principal, request.extensions()) {

@@ -20,7 +20,7 @@ use crate::execution::{Caller, permissions::proposal_permit};
 /// How often a commit is proposed again if it raced although no guard fails. Then the permissions have changed.
 const MAX_PROPOSALS: usize = 4;
 
-/// The answer to a commit that no further attempt can change.
+/// The result of a commit that no further attempt can change.
 type FinalAnswer = Result<u64>;
 
 impl Transactions {
@@ -146,7 +146,7 @@ impl Transactions {
     }
 
     /// Ends a transaction that lost a race. If an earlier attempt may have been executed, the call is closed in the log first. If
-    /// that attempt was executed, its outcome is the answer.
+    /// that attempt was executed, its outcome is the result.
     async fn abort_after_race<H: Home>(
         &self,
         store: &H,
@@ -187,7 +187,7 @@ impl Transactions {
         Ok(transaction::describe_conflict(&base, &view, &slot.principal, guards, since)?.map(|why| aborted(&why)))
     }
 
-    /// Answers a commit of a transaction that is not open. If an earlier attempt may have committed it, only the log can tell.
+    /// Handles a commit of a transaction that is not open. If an earlier attempt may have committed it, only the log can tell.
     async fn answer_repeated_commit<H: Home>(
         &self,
         store: &H,
@@ -211,7 +211,7 @@ impl Transactions {
         }
     }
 
-    /// Ends a transaction without writing anything. Rolling back twice is no error.
+    /// Ends a transaction without writing anything. Rolling back twice is not an error.
     ///
     /// Errors: those of [`begin_call`](Self::begin_call); also `InvalidArgument` if its commit was sent.
     pub async fn rollback<H: Home>(&self, store: &H, caller: Caller, id: &str) -> Result<()> {
@@ -247,7 +247,7 @@ fn aborted(why: &str) -> Error {
     Error::TransactionAborted(format!("{why}; nothing of it was written"))
 }
 
-/// Closes the call in the log, and returns `error` as its answer; or that of an earlier attempt, if one was executed.
+/// Closes the call in the log, and returns `error` as its result; or that of an earlier attempt, if one was executed.
 ///
 /// Errors: those of a write. Then the outcome of the commit is still not known.
 async fn close_call<H: Home>(store: &H, caller: &Caller, error: Error) -> Result<FinalAnswer> {

@@ -65,7 +65,7 @@ impl Transactions {
         }
     }
 
-    /// Ends expired transactions and drops those of earlier terms. A transaction with a call under way, such as its commit, is
+    /// Ends expired transactions and drops those of earlier terms. A transaction with a call in flight, such as its commit, is
     /// left for the next sweep.
     pub(super) fn sweep(&self, term: Option<u64>) {
         let now = Instant::now();

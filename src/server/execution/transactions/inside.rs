@@ -120,7 +120,7 @@ impl<'a, H: Home> Inside<'a, H> {
         })
     }
 
-    /// Ends the transaction if the answer says that it cannot go on.
+    /// Ends the transaction if the result says that it cannot go on.
     fn abort_on_error<T>(&self, answer: Result<T>) -> Result<T> {
         match answer {
             Err(Error::TransactionAborted(why)) => Err(self.abort(why)),
@@ -161,7 +161,7 @@ impl<'a, H: Home> Inside<'a, H> {
         }
         self.slot.set_memory_bytes(transaction.memory_bytes());
         // A write's own guards cover what it was decided on, and other reads of its layer do not matter. But a refused or
-        // empty write leaves no guards, and its answer reveals something, so the reads behind it are kept.
+        // empty write leaves no guards, and its result reveals something, so the reads behind it are kept.
         if !matches!(outcome, Outcome::Refused { .. }) && !requested.then.is_empty() {
             lock(&self.reads).clear();
         }

@@ -1,4 +1,4 @@
-//! Lets calls that read and write one key take turns. Their guards keep them right without that, but of a hundred that are under way
+//! Lets calls that read and write one key take turns. Their guards keep them right without that, but of a hundred that are in flight
 //! together only one could succeed, and the others would fill the log with their attempts.
 
 use meshstore_api::Result;

@@ -10,7 +10,7 @@
 //! leader recognises ids that are not its own and reports the transaction as lost. The random part makes the id impossible to
 //! guess.
 //!
-//! **The answer to a commit is not lost.** Only a commit writes, and it is a call of the client's session, whose outcome every
+//! **The result of a commit is not lost.** Only a commit writes, and it is a call of the client's session, whose outcome every
 //! leader finds in the state. If a commit is repeated and the first attempt did nothing, the call is closed in the log, so that
 //! it never will ([`commit`]). Only a client without a session can be left with an unknown outcome.
 //!
@@ -18,7 +18,7 @@
 //! later one would not see what the earlier one wrote.
 //!
 //! **Limits** apply to the number of open transactions, in total and for each principal, to the memory they use, and to the time
-//! that each may stay open. How a transaction ended is remembered for a while, so that a late call gets a useful answer.
+//! that each may stay open. How a transaction ended is remembered for a while, so that a late call gets a useful response.
 
 mod commit;
 mod expiry;
@@ -85,7 +85,7 @@ pub trait Home: Core {
     fn capacity(&self) -> Option<u64> {
         None
     }
-    /// The most bytes of uncommitted writes in all open transactions.
+    /// Maximum bytes of uncommitted writes in all open transactions.
     fn max_pending_bytes(&self) -> usize {
         limits::OPEN_TRANSACTIONS_BYTES
     }
@@ -159,7 +159,7 @@ enum Ending {
     RolledBack,
     /// It was aborted for this reason, and nothing of it was written.
     Aborted(String),
-    /// Its commit failed for good, and nothing of it was written. A retry of `call` gets the same error.
+    /// Its commit failed permanently, and nothing of it was written. A retry of `call` gets the same error.
     CommitFailed { call: Option<CallId>, error: Error },
     /// The commit was proposed, as this call of a session, and the transaction expired before anybody asked for the outcome.
     Unknown(Option<CallId>),

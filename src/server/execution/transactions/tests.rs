@@ -1,4 +1,4 @@
-//! Commits whose answers are lost, leaders that change, and timeouts, tested on the real core in memory.
+//! Commits whose responses are lost, leaders that change, and timeouts, tested on the real core in memory.
 
 use std::{collections::BTreeMap, ops::Bound};
 
@@ -59,9 +59,9 @@ impl Source for Pairs {
 /// What happens to the next proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
-    /// It is applied and answered.
+    /// It is applied and acknowledged.
     Answered,
-    /// It is applied, but the answer is lost.
+    /// It is applied, but the response is lost.
     Unanswered,
     /// It is still on its way when the caller gives up.
     Delayed,

@@ -1,7 +1,7 @@
 //! The consensus log: application entries in the Raft log itself, and separate logs of groups.
 //!
 //! `AppendToRaft` takes no term and index, because they are known only when Raft appends the entry, which may hold other
-//! proposals, too. The answer says where the entry is.
+//! proposals, too. The response says where the entry is.
 
 mod operations;
 

@@ -44,7 +44,7 @@ use crate::{
 /// The memory that a change by a filter takes while it is decided: the documents that match, and the transaction.
 const DECISION_BYTES: usize = write::CHANGED_BYTES + limits::TRANSACTION_BYTES;
 
-/// Answers one call on a store of the type `H`.
+/// Handles one call on a store of the type `H`.
 pub(super) struct Handler<'a, H> {
     pub(super) call: Call,
     pub(super) actor: Actor,
@@ -378,7 +378,7 @@ impl<'a, H: Home> Handler<'a, H> {
     }
 }
 
-/// Holds only the transaction while that is replicated, and [`DECISION_BYTES`] again if the change is decided anew.
+/// Holds only the transaction while that is replicated, and [`DECISION_BYTES`] again if the decision is repeated.
 struct DecisionMemory(Memory);
 
 impl Interceptor for DecisionMemory {

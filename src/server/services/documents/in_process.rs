@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-/// One call of the program that embeds a store.
+/// One call from the application that embeds a store.
 pub struct InProcess<'a, H> {
     /// The store.
     pub store: &'a H,

@@ -1,4 +1,4 @@
-//! The data broker: documents in collections. [`handler`] has the calls that embedded stores answer, too, and this file the others.
+//! The data broker: documents in collections. [`handler`] has the calls that embedded stores serve, too, and this file the others.
 
 pub(super) mod actor;
 mod audited;

@@ -73,7 +73,7 @@ fn needs_datetime_indexes<C: Core>(core: &C, name: &str, declaration: &Declarati
 }
 
 /// Tries to raise the cluster to the feature level of datetime indexes, and returns whether all members know it. If that takes
-/// long, indexes are made in the older form, and made anew when their collection is declared again. So no declaration is refused
+/// long, indexes are made in the older form, and rebuilt when their collection is declared again. So no declaration is refused
 /// or held up because a member is old or down.
 pub(crate) async fn enable_datetime_indexes<C: Core>(core: &C, caller: &Caller) -> bool {
     try_level(core, caller, features::MOMENTS).await
@@ -161,7 +161,7 @@ fn check_result<T>(executed: Executed<T>) -> Result<Done<T>> {
 }
 
 /// Checks the quota of the service that owns the collection, by what its collections hold in the newest local state. Returns
-/// the write if there is room. Errors: `ResourceExhausted`.
+/// the write if it fits. Errors: `ResourceExhausted`.
 fn within_quota<C: Core>(
     core: &C,
     view: &View,
@@ -212,7 +212,7 @@ pub async fn insert<C: Core>(
     })
     .await
     .map_err(|error| match error {
-        // This is the outcome of the call for good: repeating it with the same sequence number would return the same error.
+        // This is the call's final outcome: repeating it with the same sequence number would return the same error.
         Error::AlreadyExists { .. } if each => Error::Refused(format!(
             "others have just written the same unique values to {name}, so nothing was inserted: insert the documents again"
         )),

@@ -1,4 +1,4 @@
-//! Statistics of document queries that this node has answered since it started, and the slow query log.
+//! Statistics of document queries that this node has served since it started, and the slow query log.
 //!
 //! Queries are grouped by their shape, without any values. The number of shapes is limited; a new one replaces the one that was
 //! used least. A query costs an additional look at its filter, and a lock for a moment.
@@ -157,7 +157,7 @@ struct Query {
     sort: Vec<SortField>,
 }
 
-/// Measures a call that searches. The statistics are updated when it is dropped, even if the call was given up.
+/// Measures a call that searches. The statistics are updated when it is dropped, even if the call was cancelled.
 pub(super) struct QueryRecorder {
     stats: QueryStats,
     operation: &'static str,

@@ -1,4 +1,4 @@
-//! etcd's service `Auth`, but for `Authenticate`, which the edge answers. Like all changes of the policy, these are audited.
+//! etcd's service `Auth`, except `Authenticate`, which the edge handles. Like all changes of the policy, these are audited.
 
 use std::sync::Arc;
 

@@ -117,7 +117,7 @@ impl Etcd {
         Ok(Response::new(wire::Done::default()))
     }
 
-    /// Alarms end with their cause. So there is none to disarm, and the answer to that lists none.
+    /// Alarms end with their cause. So there is none to disarm, and the response to that lists none.
     pub(super) async fn alarm(self: Arc<Self>, request: Request<wire::AlarmRequest>) -> Answer<wire::AlarmResponse> {
         let status = blocking(|| self.node.status(false));
         let of_member = |(kind, _): (AlarmType, _)| AlarmMember { member_id: status.node_id, alarm: kind.into() };

@@ -1,7 +1,7 @@
 //! Serves etcd's v3 API at the client address. What its calls mean for the data is in the crate `meshstore_etcd`.
 //!
 //! There are two parts. The handlers here ([`kv`], [`lease`], [`cluster`], [`watch`]) stand behind the same checks as all others,
-//! and answer with our own errors. The [edge](crate::edges::etcd) stands in front of these checks, and behaves as clients of etcd
+//! and return our own errors. The [edge](crate::edges::etcd) stands in front of these checks, and behaves as clients of etcd
 //! expect: it gives errors their codes and texts, waits for a leader, speaks JSON, and builds locks and elections from the other
 //! calls.
 //!
@@ -53,7 +53,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct EtcdState {
     /// Writes take it shared. One that keeps losing races takes it exclusively.
     write_lock: Arc<RwLock<()>>,
-    /// The highest revision that the edge has given to a client. The answer to a forwarded write may come before this node has
+    /// The highest revision that the edge has given to a client. The response to a forwarded write may come before this node has
     /// applied it, but a member of etcd never shows less than it has acknowledged.
     acknowledged: Arc<AtomicU64>,
     counts: Counts,
@@ -78,7 +78,7 @@ impl EtcdState {
         self.acknowledged.fetch_max(revision, SeqCst);
     }
 
-    /// Waits until the node has applied what it has acknowledged, but only a moment: a node that is cut off answers anyway.
+    /// Waits until the node has applied what it has acknowledged, but only a moment: a node that is cut off responds anyway.
     pub(crate) async fn catch_up(&self, node: &Node) {
         catch_up_to(node, self.acknowledged()).await;
     }
@@ -131,7 +131,7 @@ pub(super) fn register(handlers: &mut Handlers, node: Arc<Node>, auditor: Audito
     handlers.unary(path::ALARM, etcd, Etcd::alarm);
     handlers.unary(path::STATUS, etcd, Etcd::status);
     handlers.unary(path::DEFRAGMENT, etcd, Etcd::defragment);
-    // `Hash` is `HashKV` without a revision in its request and its answer.
+    // `Hash` is `HashKV` without a revision in its request and its response.
     handlers.unary(path::HASH, etcd, Etcd::hash);
     handlers.unary(path::HASH_KV, etcd, Etcd::hash);
     handlers.unary(path::AUTH_STATUS, etcd, Etcd::auth_status);
@@ -152,7 +152,7 @@ pub(super) fn register(handlers: &mut Handlers, node: Arc<Node>, auditor: Audito
     handlers.unary(path::ROLE_REVOKE_PERMISSION, etcd, Etcd::role_revoke_permission);
 }
 
-/// The header of an answer that shows a revision.
+/// The header of a response that shows a revision.
 pub(crate) fn header(node: &Node, revision: u64) -> ResponseHeader {
     let cluster = node.network().identity().cluster().unwrap_or_default();
     ResponseHeader {

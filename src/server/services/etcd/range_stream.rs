@@ -1,6 +1,6 @@
 //! `RangeStream`: a range of any size, read chunk by chunk as the client takes them.
 //!
-//! The edge answers a large `Range` from it, too ([`InChunks`]). A gRPC message begins with its length, so that range is read twice.
+//! The edge serves a large `Range` from it, too ([`InChunks`]). A gRPC message begins with its length, so that range is read twice.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ use crate::{
     services::handlers::Answer,
 };
 
-/// An extension of a request: the edge can put a large answer together from chunks. `Range` then answers with an empty message
+/// An extension of a request: the edge can put a large response together from chunks. `Range` then returns an empty message
 /// instead, and `RangeStream` sends [`RANGE_BYTES`].
 #[derive(Clone, Copy)]
 pub(crate) struct InChunks;
@@ -67,7 +67,7 @@ impl Etcd {
         }
         let chunks = self.chunks(&view, request)?;
         let length = needs_length.then(|| blocking(|| chunks.encoded_len(&view))).transpose()?;
-        // From here on the stream is polled only while there is room for a chunk.
+        // From here on the stream is polled only while there is memory for a chunk.
         call.memory.count(Part::Answer, 0);
         // The first view ends at the call's deadline.
         let reader = Reader { view: self.node.view_of(view.revision())?, node: Arc::clone(&self.node), call, chunks };

@@ -33,9 +33,9 @@ use crate::{
 /// How often a write is decided concurrently with others before it takes the write lock exclusively.
 const SHARED_DECISIONS: usize = 2;
 
-/// The size of a range is not known before it is read. It is read with room for each of these sizes in turn.
+/// The size of a range is not known before it is read. It is read with memory for each of these sizes in turn.
 const RANGE_BUDGETS: [usize; 3] = [2 << 20, WHOLE_RANGE_BYTES, limits::ETCD_RANGE_BYTES];
-/// A larger answer is sent in chunks if it can be. These are read twice, and an error among them has no status.
+/// A larger response is sent in chunks if it can be. These are read twice, and an error among them has no status.
 const WHOLE_RANGE_BYTES: usize = 16 << 20;
 
 /// Bytes of memory for each encoded byte of a response that is being built: short keys are mostly struct.
@@ -139,7 +139,7 @@ impl Etcd {
         let max = max_answer_bytes(&call);
         let decide = |view: &View| {
             let mut bytes = limits::MANY_BYTES;
-            // Nothing is proposed yet, so a transaction for whose answer there is no memory can still be refused.
+            // Nothing is proposed yet, so a transaction for whose response there is no memory can still be refused.
             loop {
                 let mut budget = ResponseBudget::new(bytes);
                 let evaluate = || txn::decide_within(view, &WatchHistory(&self.node), &principal, txn, &mut budget);
@@ -195,7 +195,7 @@ impl Etcd {
         Ok(unspillable)
     }
 
-    /// Makes a change. etcd never refuses one because of other writers. So one that keeps losing races waits for those under way,
+    /// Makes a change. etcd never refuses one because of other writers. So one that keeps losing races waits for those in flight,
     /// and holds back the next ones.
     pub(super) async fn change<T>(
         &self,
@@ -222,7 +222,7 @@ impl Etcd {
         Box::pin(change_depending(node, caller, depends_on, &decide)).await
     }
 
-    /// A cluster that has served etcd's API under an older program can still go back to it. So it gets a history only when the
+    /// A cluster that has served etcd's API under an older binary can still go back to it. So it gets a history only when the
     /// operator finishes the upgrade.
     async fn raise_feature_level(&self, deadline: Instant) -> Result<()> {
         let node = &self.node;
@@ -234,13 +234,13 @@ impl Etcd {
         Ok(())
     }
 
-    /// Waits for the writes that are under way, and holds back the next ones.
+    /// Waits for the writes that are in flight, and holds back the next ones.
     pub(super) async fn write_alone(&self, deadline: Instant) -> Result<RwLockWriteGuard<'_, ()>> {
         tokio::time::timeout_at(deadline, self.state.write_lock.write()).await.map_err(|_| conflict())
     }
 }
 
-/// The size of the largest answer that is built whole.
+/// The size of the largest response that is built whole.
 fn max_answer_bytes(call: &Call) -> usize {
     limits::ETCD_RANGE_BYTES.min(call.memory.max_bytes() / (MEMORY_FACTOR + 1))
 }

@@ -161,7 +161,7 @@ impl WatchStream {
 
     fn next_part(&mut self) -> Option<MessagePart> {
         let Some(message) = self.watches.outbox.pop_front() else { return self.watches.part.take() };
-        // From here on it counts as an answer. Streams that wait for room must not hold it with what they have sent already.
+        // From here on it counts as a response. Streams that wait for memory must not hold it with what they have sent already.
         self.reserved_bytes = self.reserved_bytes.saturating_sub(bytes_of_events(&message));
         self.memory.count(Part::State, self.reserved_bytes);
         Some(MessagePart::First { message, following_bytes: 0 })
@@ -247,7 +247,7 @@ impl WatchStream {
         }
     }
 
-    /// Makes a step, and counts what the stream holds after it. The stream is polled only while there is room for that. Returns
+    /// Makes a step, and counts what the stream holds after it. The stream is polled only while there is memory for that. Returns
     /// whether there may be more.
     fn measured_step(&mut self) -> Result<bool> {
         let may_be_more = self.step()?;

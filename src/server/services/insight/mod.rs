@@ -45,7 +45,7 @@ use crate::{
     execution::searches::Searches,
 };
 
-/// Bytes of an archive in one answer.
+/// Bytes of an archive in one response.
 const PART_BYTES: u64 = 1 << 20;
 
 /// What the service needs besides the node.
@@ -53,7 +53,7 @@ const PART_BYTES: u64 = 1 << 20;
 pub struct InsightState {
     /// Statistics of queries.
     pub queries: QueryStats,
-    /// The archives; `None` if the cluster has no place for them.
+    /// The archives; `None` if the cluster has no location for them.
     pub archives: Option<Archives>,
 }
 
@@ -94,7 +94,7 @@ impl Insight {
         Ok((header, page))
     }
 
-    /// The archives. Errors: `Refused` if there is no place for them.
+    /// The archives. Errors: `Refused` if there is no location for them.
     fn archives(&self) -> Result<&Archives> {
         self.state.archives.as_ref().ok_or_else(|| {
             let why = "archives are kept where the cluster keeps its backups, but no such place is configured: add \
@@ -103,7 +103,7 @@ impl Insight {
         })
     }
 
-    /// The local state, and the header of an answer about archives that is based on it.
+    /// The local state, and the header of a response about archives that is based on it.
     fn local_view(&self) -> Result<(View, Option<v1::ReadHeader>)> {
         // The age is taken first, so that the view is no older.
         let age_ms = self.node.age_ms();

@@ -1,8 +1,8 @@
 //! The handlers of the storage contract: the one place where a request becomes a read or a change of the domain.
 //!
-//! They are generic over the store. A node reaches them after the checks of the [door](crate::door), an embedded store through
-//! [`Handler::in_process`]. They take and return messages as values, and fail with an `Error` instead of a gRPC status, so a call
-//! within a process encodes nothing.
+//! They are generic over the store. A node reaches them after the checks of the [middleware](crate::door), an embedded store
+//! through [`Handler::in_process`]. They take and return messages as values, and fail with an `Error` instead of a gRPC status,
+//! so a call within a process encodes nothing.
 
 use std::mem;
 
@@ -41,7 +41,7 @@ use crate::{
     },
 };
 
-/// Answers one call of the storage contract on a store of the type `H`.
+/// Handles one call of the storage contract on a store of the type `H`.
 pub struct Handler<'a, H> {
     call: Call,
     store: &'a H,
@@ -62,8 +62,8 @@ impl<'a> Handler<'a, Node> {
 }
 
 impl<'a, H: Home> Handler<'a, H> {
-    /// For a call of the program that embeds the store, in the interactive transaction with the given id if there is one. Such
-    /// a call has all permissions, is not audited, and reserves no memory.
+    /// For a call from the application that embeds the store, in the interactive transaction with the given id if there is one.
+    /// Such a call has all permissions, is not audited, and reserves no memory.
     pub fn in_process(
         store: &'a H,
         transactions: &'a Transactions,

@@ -1,6 +1,6 @@
 //! The `Storage` service: the storage contract, with its transactions.
 //!
-//! [`Handler`] answers each call, for nodes and embedded stores alike, and [`operations`] has what takes more than one read. This
+//! [`Handler`] serves each call, for nodes and embedded stores alike, and [`operations`] has what takes more than one read. This
 //! file connects a node's gRPC calls to the handler. [`audited`] records those on the namespace `etcd`.
 
 mod audited;

@@ -34,7 +34,7 @@ fn write_only(write: Write) -> Decision<()> {
     Decision { write: Some(write), found: () }
 }
 
-/// What a session keeps of a write of so many keys. The outcome for a single key is small, and says everything.
+/// What a session keeps of a write of this many keys. The outcome for a single key is small, and says everything.
 fn keep_for(keys: usize) -> Keep {
     if keys > 1 { Keep::FoundAndOperations } else { Keep::Nothing }
 }
@@ -174,7 +174,7 @@ pub async fn delete_namespace<C: Core>(core: &C, caller: Caller, name: &str, rec
 
 /// Swaps the names of two namespaces. Returns the revision. Errors: those of [`swap::swap`] and of a write.
 pub async fn swap_namespaces<C: Core>(core: &C, caller: Caller, name: &str, other: &str) -> Result<u64> {
-    // Older programs would tell watchers that both namespaces are empty.
+    // Older binaries would tell watchers that both namespaces are empty.
     core.require(features::BACKUPS, caller.deadline).await?;
     let decide = |view: &View| swap::swap(view, name, other).map(write_only);
     Ok(change(core, caller, decide).await?.revision)

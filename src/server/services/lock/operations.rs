@@ -1,7 +1,7 @@
 //! Locks: taking them, waiting for them, and watching who holds them.
 //!
 //! Waiting is a long poll: calls are woken when any lock changes, and then read one record: most find that the lock is still
-//! taken. A call waits for a few seconds at most, so that it does not delay a node that stops. The place in the queue belongs to
+//! taken. A call waits for a few seconds at most, so that it does not delay a node that stops. The position in the queue belongs to
 //! the caller's lease and outlives the call, so the client simply calls again.
 
 use std::time::Duration;
@@ -22,7 +22,7 @@ use tokio::{
 
 use crate::execution::{Caller, Decision, change};
 
-/// How much time before its deadline a waiting call returns. If the answer is late, the caller reports a timeout, and not that
+/// How much time before its deadline a waiting call returns. If the response is late, the caller reports a timeout, and not that
 /// the lock is held.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(250);
 /// The longest time that a call waits.
@@ -98,7 +98,7 @@ pub async fn observe(
     let until = wait_deadline(deadline);
     let mut locks = node.locks();
     locks.borrow_and_update();
-    // This reads the holder only. The queue is counted once, for the answer.
+    // This reads the holder only. The queue is counted once, for the response.
     let is_known = |view: &View| {
         let token = lock::holder(view, name)?.map_or(0, |holder| holder.token);
         Ok::<_, Error>(known_token == Some(token))

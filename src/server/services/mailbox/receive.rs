@@ -1,7 +1,7 @@
 //! Receiving: a long poll on the leader.
 //!
 //! A call looks at the local state, and proposes what it finds. If there is nothing, it waits until a message arrives, or a claim or
-//! delay runs out. A new message wakes one call; whoever takes something, or leaves, wakes the next. Before a call answers that
+//! delay runs out. A new message wakes one call; whoever takes something, or leaves, wakes the next. Before a call reports that
 //! there is nothing, it looks at the newest state.
 //!
 //! Calls reserve what they are about to propose, so many of them can be in the log at once without racing.
@@ -98,9 +98,9 @@ struct Consumer<'a> {
 enum Step<'a> {
     /// Puts messages back whose claim or delay is over.
     Requeue { _reservation: Reservation<'a> },
-    /// Answers with these messages. Those that an earlier attempt has claimed need no reservation.
+    /// Returns these messages. Those that an earlier attempt has claimed need no reservation.
     Deliver { claimed: Vec<ClaimedMessage>, _reservation: Option<Reservation<'a>> },
-    /// An earlier attempt of this call is about to claim messages. This one must answer with those, not with later ones.
+    /// An earlier attempt of this call is about to claim messages. This one must return those, not with later ones.
     AwaitEarlierAttempt,
     /// There is nothing to do.
     Wait,

@@ -7,7 +7,7 @@
 //!
 //! The transactions of chunks are not calls of the client's session. Only the last one is, which makes the message visible. So a
 //! client that retries after the leader failed sends everything again. If the first attempt did store the message, the retry gets
-//! its answer.
+//! its response.
 
 use std::{sync::Arc, time::Duration};
 

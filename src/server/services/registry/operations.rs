@@ -24,10 +24,10 @@ use crate::execution::{
     results::{Executed, Keep, change_with_result, earlier_result},
 };
 
-/// The decision on a change: what to write, and the answer as JSON.
+/// The decision on a change: what to write, and the result as JSON.
 type Decided = Result<(Option<Write>, String)>;
 
-/// Executes a command. Returns the revision and the answer as JSON.
+/// Executes a command. Returns the revision and the result as JSON.
 ///
 /// Errors: those of the layer and of a write.
 pub async fn execute<C: Core>(core: &C, caller: Caller, stamp: &Stamp, command: &Command) -> Result<(u64, String)> {
@@ -113,7 +113,7 @@ async fn once<C: Core>(
     Ok((done.revision, done.found.unwrap_or(item)))
 }
 
-/// The answer to a repeated command whose first attempt was executed, but whose result was not kept: the item as it is now.
+/// The response to a repeated command whose first attempt was executed, but whose result was not kept: the item as it is now.
 fn replayed_result(
     view: &View,
     command: &Command,
@@ -150,7 +150,7 @@ fn replayed_result(
     }
 }
 
-/// Creates or updates the registry's collections, unless they are as this program expects them.
+/// Creates or updates the registry's collections, unless they are as this binary expects them.
 async fn prepare<C: Core>(core: &C, caller: &Caller) -> Result<()> {
     if registry::prepare(&core.at_hand()?)?.is_none() {
         return Ok(());
@@ -208,7 +208,7 @@ async fn set_defaults<C: Core>(core: &C, caller: &Caller, defaults: Defaults) ->
     Ok((last_revision.max(revision), written(&defaults)?))
 }
 
-/// Answers a question with items as JSON. Errors: those of the layer.
+/// Runs a query, and returns items as JSON. Errors: those of the layer.
 pub fn answer(view: &View, now_ms: u64, question: &Question) -> Result<Items> {
     let one = |item: String| Items { items: vec![item], total: 1 };
     match question {

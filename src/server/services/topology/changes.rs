@@ -40,7 +40,7 @@ use crate::{
 
 /// Pause between two checks of who has applied a revision. Reports arrive often, and each check reads all of them.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long before its deadline a waiting call answers.
+/// How long before its deadline a waiting call returns.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(100);
 
 /// A requested change.
@@ -182,7 +182,7 @@ impl Topology {
         write_response(&self.node, done.revision)
     }
 
-    /// The answer to a change that may affect many items.
+    /// The response to a change that may affect many items.
     pub(super) async fn applied_response(&self, change: &Change<'_>, done: &Done) -> Answer<v1::ApplyResponse> {
         let edits = if done.changed { self.edits(change, done).await? } else { vec![] };
         let edits = edits.into_iter().map(Into::into).collect();

@@ -99,7 +99,7 @@ impl handlers::Topology for Topology {
         let (call, v1::JoinMeshRequest { attempt, note, mesh_id, node, join_key: key }) = Call::open(request).await?;
         let change = self.begin_change(call, attempt, note).await?;
         let node = NewNode::try_from(required("node", node)?)?;
-        // An error is not returned yet: if an earlier attempt has succeeded, its outcome is the answer, whatever has happened to
+        // An error is not returned yet: if an earlier attempt has succeeded, its outcome is the result, whatever has happened to
         // the mesh since.
         let verified_hash = self.check_join_key(&change, &mesh_id, key).await;
         let join = |draft: &mut Draft<'_>, ids: &mut NewIds<'_>| {

@@ -446,7 +446,7 @@ fn changes_after(node: &Node, watcher: &Watcher, subscription: &Subscription, af
 
 /// A view of this revision or a later one. If this node has not applied the revision yet, it reads linearizably. Errors:
 /// `InvalidArgument` if the revision does not exist yet. Such a revision is from another cluster or mistyped, and the watch would
-/// wait for ever.
+/// wait forever.
 async fn view_at_least(node: &Node, revision: u64, deadline: Instant) -> Result<View> {
     if node.revision() >= revision {
         return node.local_view();

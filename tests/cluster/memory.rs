@@ -18,6 +18,7 @@ use meshstore::{
     client::{Set, Value},
     testing,
 };
+use meshstore_api::limits;
 use meshstore_etcd::wire::{self, DeleteRangeRequest, PutRequest, TxnRequest, WatchCreateRequest, path};
 use meshstore_test_support::{
     processes::{Cluster, Node, Settings, binary, until},
@@ -96,9 +97,17 @@ async fn call<A: Message + Default + 'static>(
 
 /// Writes the keys `k0`, `k1` and so on through etcd's API.
 async fn fill(endpoint: &str, keys: u64, value_bytes: usize) {
+    fill_lease(endpoint, 0, keys, value_bytes).await;
+}
+
+async fn fill_lease(endpoint: &str, lease: i64, keys: u64, value_bytes: usize) {
     for first in (0..keys).step_by(100) {
-        let put =
-            |n| PutRequest { key: format!("k{n}").into(), value: value(n, value_bytes).into(), ..Default::default() };
+        let put = |n| PutRequest {
+            key: format!("k{n}").into(),
+            value: value(n, value_bytes).into(),
+            lease,
+            ..Default::default()
+        };
         let puts = (first..first + 100).map(|n| put(n).into()).collect();
         call::<wire::TxnResponse>(endpoint, path::TXN, TxnRequest::always(puts)).await.unwrap();
     }
@@ -187,6 +196,41 @@ async fn a_leader_stays_while_it_applies_a_large_deletion() {
     assert_eq!(delete_keys_before(endpoint, "l").await.unwrap().deleted, 20_000);
     client.state().put("after", "").await.unwrap();
     assert_eq!(client.cluster().status(false).await.unwrap().term, term);
+}
+
+/// Attaches as many keys to a lease as it may have, and waits until they have expired.
+async fn expire_the_largest_lease(endpoint: &str, value_bytes: usize) {
+    let grant = wire::LeaseGrantRequest { ttl: 10, id: 0 };
+    let id = call::<wire::LeaseGrantResponse>(endpoint, path::GRANT, grant).await.unwrap().id;
+    let keep_alive = async {
+        loop {
+            let request = wire::LeaseKeepAliveRequest { id };
+            call::<wire::LeaseKeepAliveResponse>(endpoint, path::KEEP_ALIVE, request).await.unwrap();
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    };
+    tokio::select! {
+        () = fill_lease(endpoint, id, limits::ETCD_LEASE_KEYS as u64, value_bytes) => {}
+        () = keep_alive => {}
+    }
+    until("the lease to expire", async || {
+        let get = wire::RangeRequest { key: "k0".into(), ..Default::default() };
+        call::<wire::RangeResponse>(endpoint, path::RANGE, get).await.ok().filter(|found| found.count == 0)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
+async fn the_largest_lease_expires_within_the_limit() {
+    if !can_measure() {
+        return;
+    }
+    let mut cluster = Cluster::start(1, SETTINGS).await;
+    let node = cluster.node(1);
+    let peak = Peak::of(node);
+    expire_the_largest_lease(&node.client, 2_000).await;
+    peak.check("the expiry");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshstore::{
     Client,
-    client::{Declaration, DocumentRetention, Documents},
+    client::{AuditFilter, Declaration, DocumentRetention, Documents},
     environment::{Clock, clock::RealClock},
     model::{
         history::{HistoryLimits, HistoryTarget},
@@ -48,6 +48,12 @@ async fn documents(client: &Client, name: &str) -> usize {
     collection(client, name).find(&json!({})).unwrap().all().await.unwrap().len()
 }
 
+/// The number of inserts into `week` that the audit trail has. It keeps them for 90 days.
+async fn audited_inserts(client: &Client) -> usize {
+    let trail = client.audit().list_all(&AuditFilter::default()).await.unwrap();
+    trail.iter().filter(|audited| audited.entry.operation == "insert" && audited.entry.collection == "week").count()
+}
+
 /// Writes under both limits, and waits until the sweeps have deleted what may stay for a moment. Returns the timestamp.
 async fn write_and_sweep(client: &Client, id: &str) -> u64 {
     client.state().put(id, "value").await.unwrap();
@@ -68,6 +74,7 @@ async fn write_and_sweep(client: &Client, id: &str) -> u64 {
 
 async fn assert_kept(client: &Client, ids: &[&str]) {
     assert_eq!(documents(client, "week").await, ids.len());
+    assert_eq!(audited_inserts(client).await, ids.len());
     for id in ids {
         client.messages().get(&format!("week-{id}")).await.unwrap();
     }
@@ -113,7 +120,8 @@ async fn only_a_majority_of_clocks_makes_data_old() {
     cluster.skew("all", YEAR_MS);
     until("the long limits to take effect", async || {
         let changes = client.history(&HistoryTarget::State).show().await.ok()?.changes;
-        (changes == 0 && client.messages().get("week-after").await.is_err()).then_some(())
+        let has_message = client.messages().get("week-after").await.is_ok();
+        (changes == 0 && !has_message && audited_inserts(&client).await < 4).then_some(())
     })
     .await;
 }

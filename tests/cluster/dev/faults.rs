@@ -159,6 +159,17 @@ async fn an_idle_leader_that_large_writes_do_not_reach_is_replaced() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
+async fn a_leader_that_commits_but_does_not_apply_is_replaced() {
+    let cluster = start(&[]);
+    let state = patient(&cluster).state();
+    let leader = state.put("before", "value").await.unwrap().leader_id;
+    cluster.lag(leader, HOUR);
+    assert_ne!(state.put("key", "value").await.unwrap().leader_id, leader);
+    assert_eq!(state.get("key").await.unwrap().version, 1, "the retry was applied a second time");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn an_idle_leader_stays_if_all_nodes_lose_large_packets() {
     let cluster = start(&[]);
     let client = through_a_follower(&cluster).await.with_deadline(Duration::from_secs(15));

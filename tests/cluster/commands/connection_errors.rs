@@ -1,4 +1,4 @@
-//! Mistakes in connecting: the wrong one of a node's three ports, and a key with a passphrase. Each must be named.
+//! Mistakes in connecting: the wrong one of a node's three ports, missing credentials, and a key with a passphrase. Each must be named.
 
 use std::{fs, io::Write};
 
@@ -43,6 +43,13 @@ async fn the_wrong_port_of_a_node_is_named() {
         assert_says(&["--endpoints", &client, "member", "add", "2", address], part);
         assert_join_says(&mut cluster, address, part).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_tells_missing_credentials_from_an_outage() {
+    let secured = Secured::start(1).await;
+    let endpoint = &secured.cluster.nodes[0].client;
+    assert_says(&["status", "--endpoints", endpoint, "--ca", &secured.ca()], "check your credentials");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -46,10 +46,23 @@ pub(super) fn waiting_reason(error: &Error) -> Option<&str> {
     reason.contains(WAITING).then_some(reason.as_str())
 }
 
+/// Explains why no node has returned its status.
+fn why_no_status(responses: &Responses) -> String {
+    let errors = || responses.iter().filter_map(|(_, response)| response.as_ref().err());
+    let is_rejection = |error: &&Error| matches!(error, Error::Unauthenticated(_) | Error::PermissionDenied(_));
+    if let Some(reason) = errors().find_map(waiting_reason) {
+        format!("no node serves yet: {}", output::visible(reason))
+    } else if let Some(error) = errors().find(is_rejection) {
+        format!("the cluster rejected the request; check your credentials: {}", output::visible(&error.to_string()))
+    } else {
+        "no node answers".into()
+    }
+}
+
 impl Status {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         if session.options.read.is_some() {
-            return Err(Failure::usage("--read does not apply: a node always answers with its current state"));
+            return Err(Failure::usage("--read does not apply: a node always reports its current state"));
         }
         let client = session.reader()?;
         let Some(pause) = self.watch else { return self.show(session, &client).await };
@@ -83,11 +96,7 @@ impl Status {
                 + &mailboxes.as_ref().map(mailboxes_text).unwrap_or_default()
         })?;
         if !responses.iter().any(|(_, answer)| answer.is_ok()) {
-            let waiting = responses.iter().find_map(|(_, answer)| waiting_reason(answer.as_ref().err()?));
-            return Err(Failure::Unavailable(match waiting {
-                Some(reason) => format!("no node serves yet: {}", output::visible(reason)),
-                None => "no node answers".into(),
-            }));
+            return Err(Failure::Unavailable(why_no_status(&responses)));
         }
         let without_quorum = without_quorum(&responses);
         match comparison {

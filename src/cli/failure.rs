@@ -114,7 +114,7 @@ impl Failure {
                 Some("`meshstore status` shows which nodes answer; --endpoints names the nodes to contact")
             }
             Self::Api(Error::Unauthenticated(_)) => Some(
-                "identify yourself with --token-file, or with --cert and --key; --ca names the certificate of the cluster's authority",
+                "identify yourself with --token-file, or with --cert and --key; --ca names the cluster's CA certificate",
             ),
             Self::Api(Error::Fenced { lock, .. }) if meshstore_api::model::presence::fenced_node(lock).is_some() => {
                 Some("stop the work of this node: another process may be present as it now")

@@ -1,6 +1,6 @@
 //! The supervisor's requests and responses.
 //!
-//! `nodes` are named as on the command line: ids, `leader`, `follower`, `followers` or `all`, with commas between them.
+//! `nodes` are named as on the command line: ids, `leader`, `follower`, `followers` or `all`, separated by commas.
 
 #![allow(missing_docs, reason = "`meshstore dev --help` explains the requests")]
 

@@ -1,7 +1,7 @@
 //! Scheduled backups of the cluster: when the next one is due, and which node is making it.
 //!
 //! The leader makes them, since only a leader can propose, and so knows whether its claim still holds. It reads the *ledger*, a
-//! record of the last backup, the last failure and the last trial restore, to see what is due. Before it starts, it takes the
+//! record of the last backup, the last failure and the last test restore, to see what is due. Before it starts, it takes the
 //! *claim*, a record that expires in log time unless it is renewed. So two nodes never work at the same time, and after a change
 //! of leader the new one continues from the ledger, at the latest when the old claim has expired.
 
@@ -25,7 +25,7 @@ const CLAIM: &[u8] = b"claim";
 
 /// Time to live of a claim that is not renewed, in milliseconds of log time.
 pub const CLAIM_MS: u64 = 30_000;
-/// After the start of a backup, a trial restore has priority over the next backup for two intervals, but at least for this
+/// After the start of a backup, a test restore has priority over the next backup for two intervals, but at least for this
 /// many milliseconds.
 const MIN_TRIAL_WINDOW_MS: u64 = 600_000;
 /// If the very first backup fails, the alarm is raised at the latest this many milliseconds after backups were configured.
@@ -47,7 +47,7 @@ pub struct Ledger {
     pub last: Option<Backup>,
     /// Failures since the last backup.
     pub failed: Option<Failures>,
-    /// The last trial restore.
+    /// The last test restore.
     pub trial: Option<Trial>,
 }
 
@@ -81,7 +81,7 @@ pub struct Failures {
     pub why: String,
 }
 
-/// A trial restore of a backup. Frozen as a part of [`Ledger`].
+/// A test restore of a backup. Frozen as a part of [`Ledger`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trial {
     /// Location and name of the backup.
@@ -126,7 +126,7 @@ struct Claim {
 pub enum Due {
     /// A backup.
     Backup,
-    /// A trial restore of the last backup.
+    /// A test restore of the last backup.
     Trial,
 }
 

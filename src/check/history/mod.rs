@@ -205,7 +205,7 @@ impl fmt::Display for Verdict {
 }
 
 /// How many problems a verdict describes; it only counts the rest.
-const TOLD: usize = 8;
+const MAX_REPORTED: usize = 8;
 
 /// Collects problems, and describes the first few.
 #[derive(Default)]
@@ -217,7 +217,7 @@ pub struct Problems {
 impl Problems {
     pub fn add(&mut self, problem: impl FnOnce() -> String) {
         self.count += 1;
-        if self.told.len() < TOLD {
+        if self.told.len() < MAX_REPORTED {
             self.told.push(problem());
         }
     }

@@ -21,7 +21,7 @@ const POLL: Duration = Duration::from_millis(300);
 #[derive(Args, Debug)]
 #[command(
     group = ArgGroup::new("action").args(["confirm", "status"]),
-    after_help = "Delete the data first. The command then gives up all histories and older versions up to now, and has every node \
+    after_help = "Delete the data first. The command then discards all histories and older versions up to now, and has every node \
                   rewrite its log and its files. The cluster serves meanwhile, and goes on if the command is interrupted. It \
                   deletes no backups, but names those that still have the data.\n\nExamples:\n  \
                   meshstore erase --confirm\n  \

@@ -96,7 +96,7 @@ impl Init {
             (Some(listed), _) => hosts(listed).map_err(|why| Failure::usage(format!("--hosts: {why}")))?,
             (None, Some(count)) => vec![LOOPBACK.into(); count.into()],
             (None, None) => prompt(
-                "Hosts of the nodes, with commas between them, or a number of nodes on this machine",
+                "Hosts of the nodes, separated by commas, or a number of nodes on this machine",
                 "3",
                 |answer| match answer.parse::<u8>() {
                     Ok(count @ 1..=MAX_NODES) => Ok(vec![LOOPBACK.into(); count.into()]),

@@ -75,7 +75,7 @@ pub(crate) enum Command {
 impl Command {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         if matches!(self, Self::List) && session.options.read.is_some() {
-            return Err(Failure::usage("--read does not apply: the leader always answers with its current state"));
+            return Err(Failure::usage("--read does not apply: the leader always reports its current state"));
         }
         let cluster = session.writer()?.cluster();
         let written = match self {

@@ -65,7 +65,7 @@ pub(crate) enum Command {
     },
     /// Check whether a service or person may do something, and list all its permissions
     #[command(
-        after_help = "If you ask about yourself, the roles of the groups in your token count. Only the tokens of others have their groups, so the command lists the groups that would allow it.\n\nExamples:\n  meshstore policy why-denied service/billing write namespace:orders"
+        after_help = "If you ask about yourself, the roles of the groups in your token count. The groups of another principal are not known without its token, so the command lists the groups that would allow it.\n\nExamples:\n  meshstore policy why-denied service/billing write namespace:orders"
     )]
     WhyDenied {
         /// Who wants to do it: service/NAME or person/NAME

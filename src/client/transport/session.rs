@@ -165,12 +165,12 @@ impl OpenSession {
 }
 
 impl SequenceWindow {
-    fn lowest_unanswered(&self) -> u64 {
+    fn lowest_pending(&self) -> u64 {
         self.unanswered.first().copied().unwrap_or(self.next)
     }
 
     fn has_room(&self) -> bool {
-        self.next - self.lowest_unanswered() < WINDOW
+        self.next - self.lowest_pending() < WINDOW
     }
 }
 
@@ -182,7 +182,7 @@ impl SequenceGuard {
     /// The session fields of the next attempt.
     pub(crate) fn next_attempt(&mut self) -> Attempt {
         self.attempts = self.attempts.saturating_add(1);
-        let answered_below = lock(&self.open.window).lowest_unanswered();
+        let answered_below = lock(&self.open.window).lowest_pending();
         Attempt {
             session: self.open.id,
             sequence: self.sequence,

@@ -168,7 +168,7 @@ impl Schedule {
         let left = disk.list(&self.data_dir).unwrap_or_default();
         for name in left.iter().filter(|name| name.starts_with(TRIAL_PREFIX)) {
             if let Err(error) = disk.remove_dir_all(&self.data_dir.join(name)) {
-                tracing::warn!(name, %error, "cannot remove the files of a trial restore");
+                tracing::warn!(name, %error, "cannot remove the files of a test restore");
             }
         }
     }
@@ -277,9 +277,9 @@ impl Schedule {
         let trial = Trial { backup, made: ledger.made, at_ms: node.wall_ms(), restored, problem };
         let Trial { backup, problem, .. } = &trial;
         match (trial.has_failed(), trial.was_hindered()) {
-            (true, _) => tracing::error!(backup, problem, "a trial restore failed: the backup cannot be restored"),
-            (_, true) => tracing::warn!(backup, problem, "a trial restore could not be made"),
-            _ => tracing::info!(backup, restored, "a trial restore succeeded"),
+            (true, _) => tracing::error!(backup, problem, "a test restore failed: the backup cannot be restored"),
+            (_, true) => tracing::warn!(backup, problem, "a test restore could not be made"),
+            _ => tracing::info!(backup, restored, "a test restore succeeded"),
         }
         ledger.trial = Some(trial);
         ledger

@@ -41,15 +41,15 @@ pub async fn find(disk: &Arc<dyn Disk>, text: &str) -> Result<BackupSource, Faul
 pub async fn find_of_cluster(disk: &Arc<dyn Disk>, text: &str, cluster: Option<&str>) -> Result<BackupSource, Fault> {
     let (path, options) = text.split_once('?').unwrap_or((text, ""));
     let is_url = text.contains("://");
-    let is_place =
+    let is_location =
         if is_url { !path.ends_with(description::DATA_EXTENSION) } else { is_directory(disk, Path::new(text)) };
-    if cluster.is_some() && !is_place {
+    if cluster.is_some() && !is_location {
         return Err(Fault::new(format!(
             "--cluster chooses among the backups in a location, but {path} is not a location"
         )));
     }
     let (place, name) = match path.rsplit_once('/') {
-        _ if is_place => {
+        _ if is_location => {
             let place = Location::open(disk, text)?;
             let name = choice::newest(&place.names().await?, cluster);
             let name = name.map_err(|why| Fault::new(format!("{place} {why}")))?;

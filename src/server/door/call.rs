@@ -290,14 +290,14 @@ impl Call {
         read: impl FnOnce(&View) -> Result<T>,
     ) -> Result<Response<A>, Status> {
         let target = self.enter(node).await?;
-        let (view, stamp) = self.view_with_room(&target, options, revision).await?;
+        let (view, stamp) = self.view_with_reservation(&target, options, revision).await?;
         let answer = read(&view)?;
         Ok(Response::new(A::with_header(read_header(stamp, node.id()), answer)))
     }
 
     /// Like [`Self::view`], and reserves memory for the response. A view that is held while the call waits for memory keeps memtables
     /// alive, and may be ended for that. So a call that is free to read a later revision opens another one afterwards.
-    async fn view_with_room(
+    async fn view_with_reservation(
         &self,
         target: &impl Core,
         options: Option<v1::ReadOptions>,
@@ -353,7 +353,7 @@ impl Call {
         read: impl FnOnce(&View) -> Result<Page<T>>,
     ) -> Result<Response<A>, Status> {
         let target = self.enter(node).await?;
-        let (view, stamp) = self.view_with_room(&target, options, revision).await?;
+        let (view, stamp) = self.view_with_reservation(&target, options, revision).await?;
         let page = read(&view)?;
         if !page.next_cursor.is_empty() {
             node.keep_for_pages(&view);

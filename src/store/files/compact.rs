@@ -381,7 +381,7 @@ impl Join {
 
     /// Whether a tombstone must stay: an older file may have the key, or the index, which learns of deletions from the runs.
     fn needs_tombstone(&self, key: &[u8]) -> bool {
-        is_resident(key) || self.older.may_have(key)
+        is_resident(key) || self.older.may_contain(key)
     }
 
     fn copy_next_pairs(&mut self) -> Result<Progress, Fault> {

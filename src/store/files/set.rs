@@ -137,7 +137,7 @@ impl FileSet {
     }
 
     /// False if no file has a value or a tombstone of the key. Reads nothing.
-    pub(crate) fn may_have(&self, key: &[u8]) -> bool {
+    pub(crate) fn may_contain(&self, key: &[u8]) -> bool {
         let hash = KeyHash::of(key);
         self.files_for(key).any(|file| file.sorted.block_of(key, hash).is_some())
     }

@@ -126,7 +126,7 @@ impl Flush {
             let pair = pair?;
             bytes += pair_bytes(&pair);
             let (key, value) = pair;
-            if value.is_some() || older.may_have(&key) {
+            if value.is_some() || older.may_contain(&key) {
                 self.writer.push(&key, value.as_deref())?;
             }
             if bytes >= STEP_BYTES {

@@ -35,15 +35,15 @@ pub(super) async fn create(
     // Sent only once the destination is known to be usable.
     let request = async {
         let cluster = session.reader()?.cluster();
-        let has_chosen = unencrypted || !recipients.names().is_empty();
-        Ok(if has_chosen { cluster.unencrypted_backup().await? } else { cluster.backup().await? })
+        let encryption_is_explicit = unencrypted || !recipients.names().is_empty();
+        Ok(if encryption_is_explicit { cluster.unencrypted_backup().await? } else { cluster.backup().await? })
     };
     if pipe::is_dash(to) {
         return into_pipe(session, request, &recipients).await;
     }
-    let is_place = to.contains("://") || to.ends_with('/') || backup::is_directory(&environment.disk, Path::new(to));
-    if is_place {
-        return into_place(session, request, &environment, to, &recipients).await;
+    let is_location = to.contains("://") || to.ends_with('/') || backup::is_directory(&environment.disk, Path::new(to));
+    if is_location {
+        return write_to_location(session, request, &environment, to, &recipients).await;
     }
     let mut out = AtomicFile::create(Path::new(to), "a backup")?;
     let revision = fetch(request.await?, &mut out, &recipients).await?;
@@ -114,7 +114,7 @@ pub(crate) async fn fetch_to_file(
     Ok(out.finish()?)
 }
 
-async fn into_place(
+async fn write_to_location(
     session: &Session,
     request: impl Future<Output = Result<Backup, Failure>>,
     environment: &Environment,

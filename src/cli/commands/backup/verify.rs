@@ -1,4 +1,4 @@
-//! `meshstore backup verify`: checks a backup, optionally by a trial restore.
+//! `meshstore backup verify`: checks a backup, optionally by a test restore.
 
 use std::path::PathBuf;
 

@@ -74,7 +74,7 @@ enum Command {
     },
     /// Swap the names of two collections of a service, at one revision
     #[command(after_help = "\
-            Documents, schema and indexes change places; grants and retention stay with the names. Refused if \
+            Documents, schema and indexes are swapped; grants and retention stay with the names. Refused if \
             documents of another collection refer to those of one of the two, or while a migration of the service \
             is running.\n\n\
             Example:\n  \

@@ -22,7 +22,7 @@ pub(crate) enum Command {
     #[command(after_help = "\
             The leader deletes expired documents, with a delay of up to a hundredth of the age, at most a day. \
             Documents to which others refer with `onDelete: restrict` stay.\n\n\
-            With --field, documents without a valid date in that field stay, too. Valid are strings such as \
+            With --field, documents without a valid date in that field stay, too. Valid dates are strings such as \
             2026-12-20 and 2026-12-20T17:25:20Z, and seconds or milliseconds since 1970. A year alone (2026) is no \
             date, and neither is 0.\n\n\
             If the collection has a limit already, the settings that are not given stay as they are.\n\n\

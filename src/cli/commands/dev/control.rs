@@ -23,7 +23,7 @@ pub(super) enum Command {
     Leader,
     /// Cut nodes off from each other, or from the clients
     #[command(
-        after_help = "One group is cut off from all other nodes. Several are cut off from each other, and whoever is in none \
+        after_help = "One group is cut off from all other nodes. Several are cut off from each other, and a node in no group \
         reaches them all. A cut link is silent; what was sent arrives when it is healed.\n\nExamples:\n  \
         meshstore dev partition leader\n  meshstore dev partition 1,2 3,4,5\n  meshstore dev partition followers leader --one-way\n  \
         meshstore dev partition clients leader\n  meshstore dev partition ring"

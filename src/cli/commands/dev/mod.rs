@@ -23,7 +23,7 @@ use crate::{
     subcommand_value_name = "COMMAND",
     after_help = "Without a command it starts real nodes on free ports, and prints their addresses. They end with it, and so does \
         their data, unless you pass --data. It needs no root.\n\n\
-        Faults add up, and last until `heal`. NODES are ids, leader, follower, followers or all, with commas between them.\n\n\
+        Faults add up, and last until `heal`. NODES are ids, leader, follower, followers or all, separated by commas.\n\n\
         Examples:\n  meshstore dev --nodes 3\n  meshstore dev partition leader\n  meshstore dev heal\n  \
         meshstore dev --chaos --seed 7 -- pytest\n  meshstore dev check"
 )]

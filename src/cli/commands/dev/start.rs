@@ -121,11 +121,11 @@ impl Start {
 fn add_load(options: &mut Options, path: &Path) -> Result<(), Failure> {
     let name = path.to_string_lossy();
     let refuse = |why: &str| Err(Failure::usage(format!("--load {name}: {why}")));
-    let is_place = path.is_dir() || name.starts_with("s3://");
-    if !is_place && !path.is_file() {
+    let is_location = path.is_dir() || name.starts_with("s3://");
+    if !is_location && !path.is_file() {
         return refuse(if path.exists() || name == "-" { "a pipe cannot be loaded" } else { "there is no such file" });
     }
-    let may_be_text = !is_place && !name.ends_with(".backup");
+    let may_be_text = !is_location && !name.ends_with(".backup");
     match may_be_text.then(|| input::file_text(&name, MAX_TEXT_BYTES)) {
         Some(Ok(text)) => {
             match input::deserialize::<Value>(FileKind::Mesh, &text).map_err(|failure| failure.in_file(&name))? {

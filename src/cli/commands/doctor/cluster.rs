@@ -71,7 +71,7 @@ pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> 
     let statuses: BTreeMap<_, _> = answered.map(|(address, status)| (status.node_id, (address, status))).collect();
     let Some((_, newest)) = statuses.values().max_by_key(|(_, status)| (status.term, status.last_log_index)) else {
         let waiting = waiting_nodes(&answers);
-        return if waiting.is_empty() { Err(no_answer_failure(&answers)) } else { Ok(waiting) };
+        return if waiting.is_empty() { Err(unreachable_failure(&answers)) } else { Ok(waiting) };
     };
     let mut nodes = Vec::new();
     let mut unexamined = Vec::new();
@@ -154,7 +154,7 @@ fn alarm_finding(alarm: &str) -> Option<Finding> {
     alarm.contains(CATCH_UP_ALARM).then(|| Finding::ok("members", alarm).problem(advice))
 }
 
-fn no_answer_failure(answers: &Answers) -> Failure {
+fn unreachable_failure(answers: &Answers) -> Failure {
     let errors = || answers.iter().filter_map(|(address, answer)| Some((address, answer.as_ref().err()?)));
     if let Some((_, refusal)) = errors().find(|(_, error)| matches!(error, Error::Unauthenticated(_))) {
         return refusal.clone().into();

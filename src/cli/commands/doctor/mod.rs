@@ -94,7 +94,7 @@ impl Finding {
 impl Doctor {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         if session.options.read.is_some() {
-            return Err(Failure::usage("--read does not apply: a node always answers with its current state"));
+            return Err(Failure::usage("--read does not apply: a node always reports its current state"));
         }
         let mut findings = match self.command {
             Some(Command::Machine(setup)) => machine::examine(&setup).await?,

@@ -26,7 +26,7 @@ const PASSWORD: &str = "ETCDCTL_PASSWORD";
 pub(crate) enum Command {
     /// Copy the keys of an etcd cluster, with their leases, to the namespace etcd
     #[command(
-        after_help = "The command writes only what differs, so repeat it after an interruption, or to catch up. In the end it compares both sides, and exits with 5 if they differ. Keys keep their revisions and versions, and the revision of this cluster rises to at least etcd's. Leases keep their IDs, and begin their time anew. Without --timeout, each attempt of a call may take a minute.\n\nExamples:\n  meshstore etcd import 10.0.0.1:2379,10.0.0.2:2379\n  meshstore etcd import https://etcd:2379 --etcd-ca ca.crt --prefix /service/ --delete"
+        after_help = "The command writes only what differs, so repeat it after an interruption, or to catch up. In the end it compares both sides, and exits with 5 if they differ. Keys keep their revisions and versions, and the revision of this cluster rises to at least etcd's. Leases keep their IDs, and their TTLs restart. Without --timeout, each attempt of a call may take a minute.\n\nExamples:\n  meshstore etcd import 10.0.0.1:2379,10.0.0.2:2379\n  meshstore etcd import https://etcd:2379 --etcd-ca ca.crt --prefix /service/ --delete"
     )]
     Import(CopyArgs),
     /// Copy the namespace etcd, with its leases, to an etcd cluster

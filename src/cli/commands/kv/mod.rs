@@ -152,7 +152,7 @@ pub(crate) enum Command {
     },
     /// Delete a value, or all that match a prefix or pattern
     #[command(after_help = "\
-            It is no error if the value does not exist.\n\n\
+            It is not an error if the value does not exist.\n\n\
             Examples:\n  \
             meshstore kv delete user:1 -n users\n  \
             meshstore kv delete --prefix test/ -n users\n  \
@@ -325,7 +325,7 @@ pub(crate) enum Command {
     Begin(transaction::Begin),
     /// Commit a transaction: all its changes at one revision, or none
     #[command(after_help = "\
-            Nothing is written if others have changed data that the transaction read, or if its time is over. Nor \
+            Nothing is written if others have changed data that the transaction read, or if it has timed out. Nor \
             if one of its commands was refused when it tried to change something: then commit with \
             --despite-refusals, or roll back.\n\n\
             Example:\n  \

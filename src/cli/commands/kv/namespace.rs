@@ -19,7 +19,7 @@ use crate::{
 pub(crate) enum Command {
     /// Create a namespace
     #[command(after_help = "\
-            A name must not contain *, and / or : only after principal://.\n\n\
+            A name must not contain *. It may contain / and : only if it starts with principal://.\n\n\
             Examples:\n  \
             meshstore kv namespace create users --history 5\n  \
             meshstore kv namespace create cache --max-entries 10000 \\\n    \

@@ -261,7 +261,7 @@ fn init(
     let duplicate = ids.iter().zip(ids.iter().skip(1)).find(|(one, next)| one == next);
     if let Some((id, _)) = duplicate {
         return Err(Failure::usage(format!(
-            "node {id} is given twice: list all its hosts in one --node, with commas between them"
+            "node {id} is given twice: list all its hosts in one --node, separated by commas"
         )));
     }
     let names = create(dir, &nodes, validity, now_ms)?;

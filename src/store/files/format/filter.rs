@@ -48,7 +48,7 @@ impl Filter {
     }
 
     /// False if the key is definitely not in the filter.
-    pub(super) fn may_have(&self, key: KeyHash) -> bool {
+    pub(super) fn may_contain(&self, key: KeyHash) -> bool {
         key.bits(self.0.len()).all(|bit| self.0.get(bit / 8).is_none_or(|byte| byte & (1 << (bit % 8)) != 0))
     }
 }
@@ -64,7 +64,7 @@ mod tests {
     #[test]
     fn a_filter_passes_its_keys_and_few_others() {
         let filter = Filter::of(&hashes(0..2_000));
-        let passed = |keys| hashes(keys).into_iter().filter(|key| filter.may_have(*key)).count();
+        let passed = |keys| hashes(keys).into_iter().filter(|key| filter.may_contain(*key)).count();
         assert_eq!(passed(0..2_000), 2_000);
         assert!(passed(2_000..102_000) < 1_500);
     }

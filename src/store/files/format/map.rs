@@ -114,7 +114,7 @@ impl Map {
             return None;
         }
         let number = self.sections.partition_point(|section| section.first_key() <= key).checked_sub(1)?;
-        let section = self.sections.get(number).filter(|section| section.filter.may_have(hash))?;
+        let section = self.sections.get(number).filter(|section| section.filter.may_contain(hash))?;
         let within = section.blocks.partition_point(|block| section.first_key_of(block) <= key).checked_sub(1)?;
         let block = section.blocks.get(within)?;
         (!block.is_single || section.first_key_of(block) == key).then_some(number * SECTION_BLOCKS + within)

@@ -96,6 +96,9 @@ pub async fn check(plan: Plan, liveness: Liveness, disks: Vec<SimDisk>, stage: R
         let mut usage = Vec::new();
         for (node, disk) in (1..).zip(&disks) {
             disk.discard_removed_files();
+            if std::env::var_os("SIMULATION_VERBOSE").is_some() {
+                eprintln!("files of node {node} at {} ms: {:?}", clients::now_ns() / 1_000_000, disk.file_sizes());
+            }
             // A disk that has a size cannot grow for ever. If it fills up, its node runs short of space.
             usage.extend((!liveness.scenario.limits_disks()).then(|| Usage {
                 node,
@@ -250,7 +253,7 @@ fn a_seed_with_a_liveness_phase_gives_the_same_trace() {
 #[test]
 #[ignore = "second tier"]
 fn no_disk_fills_for_seeds_that_once_failed() {
-    for seed in [15, 31, 82, 119, 162] {
+    for seed in [15, 31, 49, 82, 119, 162] {
         super::run_with_script(seed, super::LENGTH, world::script_with_liveness(seed, None));
     }
 }

@@ -174,6 +174,25 @@ impl SimDisk {
         self.inner().used()
     }
 
+    /// The size of each file, by its path.
+    pub fn file_sizes(&self) -> BTreeMap<PathBuf, usize> {
+        let inner = self.inner();
+        let mut sizes = BTreeMap::new();
+        let mut open = vec![(PathBuf::from("/"), ROOT)];
+        while let Some((path, ino)) = open.pop() {
+            match inner.nodes.get(&ino) {
+                Some(Node::Directory(directory)) => {
+                    open.extend(directory.live.iter().map(|(name, ino)| (path.join(name), *ino)));
+                }
+                Some(Node::File(contents)) => {
+                    sizes.insert(path, contents.live.len());
+                }
+                None => {}
+            }
+        }
+        sizes
+    }
+
     /// Bytes that are reserved but not written.
     pub fn reserved(&self) -> u64 {
         self.inner().allocated.values().sum()

@@ -40,6 +40,9 @@ const READERS_POLL: Duration = Duration::from_millis(50);
 const THROTTLED_STEP_BYTES: u64 = STEP_BYTES as u64 / 8;
 /// The same on a disk that has no space for that rate. Less would hold up a large write for seconds.
 const ALMOST_SHORT_STEP_BYTES: u64 = THROTTLED_STEP_BYTES / 2;
+/// Readers may hold up this many times the spare bytes. Writes are not throttled while a compaction waits for readers, so a margin
+/// of a few memtables may be gone before the readers have ended.
+const READERS_SHARE: u64 = 3;
 
 /// How many of the newest runs to join, given the sizes of all (oldest first).
 fn runs_to_join(runs: &[u64], max_runs: usize) -> usize {
@@ -297,7 +300,9 @@ impl Compactor {
     /// to be short and that would prevent it.
     fn reclaim_pinned_space(&self, base: &BaseCompaction) -> Result<(), Fault> {
         let missing = self.shared.min_free_bytes().saturating_sub(self.shared.files.free_bytes()?);
-        if self.is_almost_short(base)? && missing <= self.room.pinned_bytes() + self.usage.garbage_bytes() {
+        let reclaimable = self.room.pinned_bytes() + self.usage.garbage_bytes();
+        let is_needed = self.is_almost_short(base)? || self.shared.spare_bytes()? < reclaimable / READERS_SHARE;
+        if is_needed && missing <= reclaimable {
             self.shared.end_views_of_replaced_files();
             self.shared.release_unused();
             self.shared.needs_pinned_space.store(true, Ordering::Release);

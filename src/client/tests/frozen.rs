@@ -77,7 +77,7 @@ async fn the_error_names_the_failure_of_each_node() {
     for error in [client.state().get("key").await.map(drop).unwrap_err(), watch(client).await.unwrap_err()] {
         let text = error.to_string();
         for part in
-            ["node1:7401: it did not answer", "node2:7401: no leader is known", "node3:7401: no leader is known"]
+            ["node1:7401: it did not respond", "node2:7401: no leader is known", "node3:7401: no leader is known"]
         {
             assert!(text.contains(part), "{text}");
         }

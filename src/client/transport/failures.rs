@@ -127,7 +127,7 @@ mod tests {
         assert_eq!((failed.count_at("a:1"), failed.count_at("b:1"), failed.count_at("c:1")), (2, 1, 0));
         assert_eq!(
             failed.to_string(),
-            "a:1: it did not respond within 500 ms, before that: no leader is known (2 times); b:1: it did not answer \
+            "a:1: it did not respond within 500 ms, before that: no leader is known (2 times); b:1: it did not respond \
              within 500 ms"
         );
     }

@@ -320,9 +320,11 @@ impl Machine {
                 let is_watchable = |scope| observer.as_ref().is_some_and(|observer| observer.is_watchable(scope));
                 let bytes = store.entry_memory_bytes();
                 let bound = MemoryBound { bytes, space: store.spill_space(), is_watchable: &is_watchable };
-                let is_large = batch.proposals.iter().any(is_large_deletion);
+                // The entry does not say how much expires, and a lease may hold as many keys as a large deletion removes.
+                let is_expiry_due = core.state.next_expiry_ms(&base)?.is_some_and(|at_ms| at_ms <= batch.log_time_ms);
+                let may_take_long = is_expiry_due || batch.proposals.iter().any(is_large_deletion);
                 let run = || apply(&mut core.state, &mut base, batch, &results, &bound, log_id.index);
-                let applied = if is_large { blocking_on_node_thread(run) } else { run() };
+                let applied = if may_take_long { blocking_on_node_thread(run) } else { run() };
                 // After a fault the memtable may hold a part of this entry, so it must never be frozen.
                 let bounded = applied.inspect_err(|_| core.last_frozen = core.applied)?;
                 let applied = bounded.applied;

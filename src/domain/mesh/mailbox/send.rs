@@ -140,10 +140,7 @@ impl Prepared {
 
 fn first_use(view: &View, key: &Key) -> Result<Option<FirstUse>> {
     let damaged = |error| {
-        view.fault(Fault::new(format!(
-            "the key against duplicates {} is damaged: {error}",
-            redact::key(key.as_bytes())
-        )))
+        view.fault(Fault::new(format!("the deduplication key {} is damaged: {error}", redact::key(key.as_bytes()))))
     };
     view.record(key)?.map(|record| codec::decode(Kind::DedupKey, &record.value).map_err(damaged)).transpose()
 }
@@ -154,7 +151,7 @@ mod tests {
     use crate::testing::Pairs;
 
     #[test]
-    fn a_key_against_duplicates_has_exactly_these_bytes() {
+    fn a_deduplication_key_has_exactly_these_bytes() {
         let message = OutgoingMessage::new("f", "t", "").with_id("i").with_dedup_key("k");
         let (write, _) = Outbox::of_send(vec![message], 7, 1).unwrap().write(&Pairs::default().view(1)).unwrap();
         let Some(Operation::Put { key, put }) = write.transaction.then.first() else { panic!("{write:?}") };

@@ -24,11 +24,11 @@ const (
 	largeRequestBytes      = 64 << 10
 )
 
-// call is the retry loop of one call. It has one deadline, and as many attempts as fit into it. Each attempt gets only a part of
-// the time, so that a frozen node does not use up the whole call.
+// call is the retry loop of one request. All attempts share one deadline. Each gets only part of the time, so that a hung node
+// cannot consume all of it.
 //
-// What matters about a failed attempt of a write is whether it may have been executed. If so, the write is repeated only in a
-// session, and its error never claims that nothing happened.
+// If a failed write attempt may have been executed, the write is retried only within a session, and its error never claims that
+// nothing happened.
 type call struct {
 	client *Client
 	method *method
@@ -37,19 +37,19 @@ type call struct {
 	cancel      context.CancelFunc
 	budget      time.Duration
 
-	// toLeader is set if the leader is the best node. Otherwise the nearest is.
+	// toLeader routes the call to the leader instead of the nearest node.
 	toLeader bool
 	// preferred is tried before all others.
 	preferred *endpoint
-	// minRevision is the revision that a node needs to answer.
+	// minRevision is the revision that a node must have applied to serve the call.
 	minRevision uint64
-	// isLarge is set if the request may take long to cross a thin link. It is treated like a method that may run long.
+	// isLarge is set if the request may take long to send over a slow link. It is treated like a long-running method.
 	isLarge bool
 
 	attempts int
-	// timeouts counts the attempts that ran out of time. Each doubles the time of the next.
+	// timeouts counts the attempts that timed out. Each doubles the timeout of the next.
 	timeouts int
-	// last is the endpoint of the latest attempt, and began its start.
+	// last is the endpoint of the latest attempt, and began is its start time.
 	last  *endpoint
 	began time.Time
 	// refusals counts the attempts that failed with ErrUnauthenticated.
@@ -70,7 +70,7 @@ type failure struct {
 // sender makes one attempt at an endpoint.
 type sender func(ctx context.Context, to *endpoint) *Error
 
-// newCall begins a call that may take as long as the budget. The caller must cancel it at the end.
+// newCall starts a call with budget as its timeout. The caller must cancel it when done.
 func (c *Client) newCall(ctx context.Context, method *method, budget time.Duration) (*call, error) {
 	if c.invalid != nil {
 		return nil, c.invalid
@@ -104,7 +104,8 @@ func (c *Client) newCall(ctx context.Context, method *method, budget time.Durati
 	return begun, nil
 }
 
-// routeRead sends a read that any node can answer alone to the nearest. For a linearizable one it would have to ask the leader.
+// routeRead routes a read that any node can serve locally to the nearest node. For a linearizable read, that node would have to
+// contact the leader.
 func (c *call) routeRead(read *pb.ReadOptions) {
 	switch mode := read.GetMode().(type) {
 	case *pb.ReadOptions_StaleMaxAgeMs:
@@ -115,7 +116,7 @@ func (c *call) routeRead(read *pb.ReadOptions) {
 	}
 }
 
-// run makes attempts until one succeeds, the call fails for good, or its time is over.
+// run retries until an attempt succeeds, the call fails permanently, or the deadline expires.
 func (c *call) run(send sender) error {
 	for {
 		err := c.attempt(send)
@@ -155,14 +156,14 @@ func (c *call) attempt(send sender) *Error {
 	return err
 }
 
-// attemptContext ends when the attempt should be given up.
+// attemptContext returns a context that is cancelled when the attempt should be abandoned.
 func (c *call) attemptContext(to *endpoint) (context.Context, context.CancelFunc) {
 	timeout := doubled(clamp(c.budget/5, minAttemptTimeout, maxFirstAttemptTimeout), c.timeouts, maxDeadline)
 	if !c.method.mayRunLong && !c.isLarge {
 		return context.WithTimeout(c.ctx, timeout)
 	}
 	ctx, cancel := context.WithCancel(c.ctx)
-	// Nearly every answer arrives before the first check.
+	// Nearly every response arrives before the first check.
 	checks := time.AfterFunc(timeout/2, func() {
 		for c.canFinish(ctx, to, timeout) && sleep(ctx, timeout/2) {
 		}
@@ -180,7 +181,7 @@ func (c *call) canFinish(ctx context.Context, to *endpoint, timeout time.Duratio
 	defer cancel()
 	status, err := c.client.cluster.probe(ctx, to, timeout/2)
 	if err != nil {
-		// A node that refuses the question is alive.
+		// A node that rejects the probe is alive.
 		return err.status != nil
 	}
 	return status.LeaderId != 0 && !status.WithoutQuorum && status.Revision >= c.minRevision
@@ -206,7 +207,7 @@ func (c *call) choose() *endpoint {
 	})
 }
 
-// isLocal says whether an error is about one node, so that another may answer differently at once.
+// isLocal reports whether an error is specific to one node, so that an immediate retry on another may succeed.
 func isLocal(err *Error) bool {
 	return err.Kind == ErrTooStale || err.Kind == ErrViewTooOld || err.Kind == ErrNoLongerCovered || err.aboutAddress()
 }
@@ -233,7 +234,7 @@ func (c *call) record(err *Error) {
 		c.refusals++
 		c.last.reconnectAfterRefusal(c.began)
 	}
-	// The end of the call says less than an earlier reason, and nothing about the node.
+	// The call's own timeout or cancellation is less informative than an earlier error, and says nothing about the node.
 	if failed.last == nil || c.ctx.Err() == nil {
 		failed.last = err
 	}
@@ -257,7 +258,7 @@ func (c *call) record(err *Error) {
 	}
 }
 
-// waitToRetry waits until the next attempt is due. It returns the final error of the call if there must be none.
+// waitToRetry waits until the next attempt is due. It returns the final error of the call if it must not be retried.
 func (c *call) waitToRetry(err *Error) *Error {
 	wait := backoff(c.attempts)
 	switch {
@@ -277,11 +278,11 @@ func (c *call) waitToRetry(err *Error) *Error {
 	case !err.retryable() || c.mayHaveApplied && !c.repeatable:
 		return c.finalError(err)
 	case err.Kind == ErrResourceExhausted:
-		// The reason is worth more to the caller than a deadline that would pass meanwhile.
+		// This error is more useful to the caller than the timeout that waiting would cause.
 		if deadline, _ := c.ctx.Deadline(); err.RetryAfter > time.Until(deadline) {
 			return c.finalError(err)
 		}
-		// A full disk asks for a minute, but a compaction may free space much sooner.
+		// A full disk gives a retry-after of one minute, but a compaction may free space much sooner.
 		wait = spread(clamp(err.RetryAfter, firstBackoff, maxRetryAfter))
 	case err.leader != "" && c.attempts == 1:
 		wait = 0
@@ -298,7 +299,7 @@ func (c *call) waitToRetry(err *Error) *Error {
 	return c.interrupted()
 }
 
-// mayGetNewCredentials says whether the latest attempt was refused for credentials that the next may not have.
+// mayGetNewCredentials reports whether the latest attempt was rejected for credentials that may change before the next.
 func (c *call) mayGetNewCredentials(err *Error) bool {
 	if err.Kind == ErrUnauthenticated && c.client.config.hasCertificateCallback() && c.refusals <= len(c.client.cluster.all()) {
 		return true
@@ -306,13 +307,13 @@ func (c *call) mayGetNewCredentials(err *Error) bool {
 	return c.client.cluster.credentials.isDueToRotation(c.ctx, err, c.began)
 }
 
-// allNodesFailedLike says whether no node is left that could give a better answer than this local error.
+// allNodesFailedLike reports whether no node is left that could give a better result than this local error.
 func (c *call) allNodesFailedLike(err *Error) bool {
 	if c.client.only != nil {
 		return true
 	}
 	// A node that is down may come back with the changes that a watch needs, or be the one with the right address. But it will be
-	// stale, and have forgotten its pages.
+	// stale, and have lost its page cursors.
 	waitForOthers := err.Kind == ErrNoLongerCovered || err.aboutAddress()
 	for _, endpoint := range c.client.cluster.all() {
 		failure := c.failureAt(endpoint)
@@ -323,7 +324,7 @@ func (c *call) allNodesFailedLike(err *Error) bool {
 	return true
 }
 
-// finalError makes the error of an attempt that of the call.
+// finalError converts an attempt's error into the error that the call returns.
 func (c *call) finalError(err *Error) *Error {
 	final := *err
 	switch final.Kind {
@@ -376,12 +377,12 @@ func (c *call) describeFailures() string {
 	return strings.Join(parts, "; ")
 }
 
-// backoff is the wait after so many failed attempts. It is random, so that clients that failed together do not return together.
+// backoff returns the delay after the given number of failures. Jitter keeps clients that failed together from retrying together.
 func backoff(failures int) time.Duration {
 	return spread(doubled(firstBackoff, failures-1, maxBackoff) / 2)
 }
 
-// spread returns a random duration from the given one to twice as much.
+// spread returns a random duration between the given one and twice that.
 func spread(duration time.Duration) time.Duration {
 	return duration + time.Duration(randomID()%uint64(duration+1))
 }
@@ -403,7 +404,7 @@ func clamp(duration, least, most time.Duration) time.Duration {
 	return duration
 }
 
-// fallbackIDs numbers the ids that are made without the system's randomness.
+// fallbackIDs is a counter for IDs generated when the system's random source is unavailable.
 var fallbackIDs atomic.Uint64
 
 // randomID returns a random number other than 0. Before Go 1.20 math/rand gives all processes the same numbers.

@@ -7,12 +7,13 @@
 //	defer client.Close()
 //	_, err = client.State().Put(ctx, "greeting", []byte("hello"))
 //
-// A [Client] finds the leader, and retries each call until its deadline. It numbers its writes in a session, so that none is
-// executed twice. A write whose outcome it could not learn fails with [ErrUnknownOutcome].
+// A [Client] finds the leader, and retries each call until its deadline. It deduplicates writes through a session, so that none is
+// executed twice. A write whose outcome cannot be determined fails with [ErrUnknownOutcome].
 //
-// An [Engine] is a node of a mesh: it is present, reports its links, knows the paths to the other nodes, and has a [Mailbox].
+// An [Engine] represents a mesh node: it maintains the node's presence, reports link state, computes paths to the other nodes, and
+// has a [Mailbox].
 //
-// Calls that have no method here are in the package meshstorev1, whose clients take a Client as their connection.
+// RPCs without a method here are available in package meshstorev1, whose generated clients accept a Client as their connection.
 package meshstore
 
 import (
@@ -25,13 +26,13 @@ import (
 	pb "meshstore/meshstorev1"
 )
 
-// closeTimeout limits the calls that only tidy up. What they would remove also expires by itself.
+// closeTimeout is the timeout for cleanup calls. The resources that they release also expire automatically.
 const closeTimeout = 2 * time.Second
 
-// Client is a connection to a cluster. Many goroutines may use it at once.
+// Client is a connection to a cluster. It is safe for concurrent use.
 //
-// At and the With methods return a client with other settings, which shares the connections and the session of this one. They
-// are cheap. If a setting is invalid, every call of that client returns the error.
+// At and the With methods return a derived client with different settings that shares this client's connections and session. They
+// are cheap. If a setting is invalid, every call on that client returns the error.
 type Client struct {
 	*shared
 	deadline    time.Duration
@@ -40,15 +41,15 @@ type Client struct {
 	fence       *pb.Fence
 	only        *endpoint
 	transaction *Tx
-	// invalid is the mistake in a setting, if there is one.
+	// invalid is the validation error of a setting, if any.
 	invalid error
 }
 
 var _ grpc.ClientConnInterface = (*Client)(nil)
 
-// shared is what all clients have in common that stem from one Connect.
+// shared is the state common to all clients derived from one Connect.
 type shared struct {
-	// life ends with Close, and so ends all work in the background.
+	// life is cancelled by Close, which stops all background work.
 	life    context.Context
 	end     context.CancelFunc
 	config  Config
@@ -57,7 +58,7 @@ type shared struct {
 	cursors cursorOwners
 }
 
-// Connect connects to the cluster that a connection string names; see ParseConfig. For TLS use ConnectConfig.
+// Connect connects to the cluster specified by a connection string; see ParseConfig. For TLS use ConnectConfig.
 func Connect(ctx context.Context, connectionString string) (*Client, error) {
 	config, err := ParseConfig(connectionString)
 	if err != nil {
@@ -66,10 +67,10 @@ func Connect(ctx context.Context, connectionString string) (*Client, error) {
 	return ConnectConfig(ctx, config)
 }
 
-// ConnectConfig returns a client as soon as a node has answered. The context limits only this call.
+// ConnectConfig returns a client as soon as a node has responded. The context applies only to this call.
 //
-// Errors: ErrInvalidArgument if a setting is wrong; ErrUnauthenticated if the nodes do not accept the token or certificate;
-// ErrUnavailable if no node answers within the deadline.
+// Errors: ErrInvalidArgument if a setting is invalid; ErrUnauthenticated if the nodes do not accept the token or certificate;
+// ErrUnavailable if no node responds within the deadline.
 func ConnectConfig(ctx context.Context, config Config) (*Client, error) {
 	config, err := config.resolved()
 	if err != nil {
@@ -90,8 +91,8 @@ func ConnectConfig(ctx context.Context, config Config) (*Client, error) {
 	return client, nil
 }
 
-// Close ends the session, and closes all connections. Calls, watches, leases and engines end with ErrClosed; the leases expire
-// in the store by themselves. It always returns nil, and may be called again.
+// Close ends the session, and closes all connections. Calls, watches, leases and engines end with ErrClosed; the leases expire in
+// the store automatically. It always returns nil, and is idempotent.
 func (c *Client) Close() error {
 	c.session.close(c.plain())
 	c.end()
@@ -99,7 +100,7 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// WithDeadline returns a client whose calls may take this long, with all their retries: from 1 ms to 5 minutes.
+// WithDeadline returns a client with the given per-call timeout, including retries. It must be between 1 ms and 5 minutes.
 func (c *Client) WithDeadline(deadline time.Duration) *Client {
 	changed := *c
 	changed.deadline = deadline
@@ -116,7 +117,8 @@ func (c *Client) WithRead(mode ReadMode) *Client {
 	return &changed
 }
 
-// WithLease returns a client that attaches what it puts into a Table to this lease. The records are deleted when the lease ends.
+// WithLease returns a client that attaches the records it writes to a Table to the given lease. The records are deleted when the
+// lease ends.
 func (c *Client) WithLease(id uint64) *Client {
 	changed := *c
 	changed.lease = id
@@ -130,7 +132,7 @@ func (c *Client) WithFence(lock string, token uint64) *Client {
 	return &changed
 }
 
-// At returns a client that calls only the node with this address, as host:port. Leases are still kept alive at any node.
+// At returns a client pinned to the node at the given host:port. Lease keep-alives may still go to any node.
 func (c *Client) At(address string) *Client {
 	changed := *c
 	var err error
@@ -140,7 +142,7 @@ func (c *Client) At(address string) *Client {
 	return &changed
 }
 
-// Endpoints returns the addresses of the nodes that the client knows: those of its Config, then those that it has found.
+// Endpoints returns the addresses of all known nodes: the configured ones, followed by the discovered ones.
 func (c *Client) Endpoints() []string {
 	var addresses []string
 	for _, endpoint := range c.cluster.all() {
@@ -149,7 +151,7 @@ func (c *Client) Endpoints() []string {
 	return addresses
 }
 
-// WhoAmI tells who this client is to the cluster, why, and what it may do. It needs no permission.
+// WhoAmI returns the client's principal, how it was authenticated, and its permissions. It requires no permission.
 func (c *Client) WhoAmI(ctx context.Context) (*pb.WhoAmIResponse, error) {
 	return pb.NewPolicyClient(c).WhoAmI(ctx, &pb.WhoAmIRequest{})
 }

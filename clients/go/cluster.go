@@ -14,20 +14,20 @@ import (
 )
 
 const (
-	// refreshInterval is how often a client in use asks the nodes for the members, and measures its distance to them.
+	// refreshInterval is how often an active client refreshes the member list and measures round-trip times.
 	refreshInterval = 5 * time.Second
-	// fastRefreshInterval applies to the first refreshes, which make the distances reliable, and while fewer than fewEndpoints
-	// are known: a new cluster grows quickly, and the client would lose it if these few went away.
+	// fastRefreshInterval applies to the first refreshes, which stabilise the round-trip estimates, and while fewer than
+	// fewEndpoints are known: a new cluster grows quickly, and the client would lose it if these few went away.
 	fastRefreshInterval = time.Second
 	fastRefreshes       = 3
 	fewEndpoints        = 3
 	probeTimeout        = 5 * time.Second
-	// equallyNear is the difference of round trips below which nodes share the load.
+	// equallyNear is the difference in round-trip time below which nodes share the load.
 	equallyNear = time.Millisecond
 )
 
-// cluster is what the client knows about the nodes. The user names some; the others are learned from the nodes' lists of members,
-// and forgotten when they leave. Which node leads is a guess. A wrong one costs a hop, since followers forward writes.
+// cluster is the client's view of the nodes. Some are configured; the others are discovered from member lists, and dropped when
+// they leave. The leader is a best guess. A wrong guess costs one hop, since followers forward writes.
 type cluster struct {
 	life        context.Context
 	config      Config
@@ -38,14 +38,14 @@ type cluster struct {
 	created     time.Time
 
 	mu sync.Mutex
-	// byAddress has every endpoint that was ever named.
+	// byAddress holds every endpoint seen so far.
 	byAddress  map[string]*endpoint
 	configured []*endpoint
 	// active are the endpoints that calls choose from. The slice is replaced, never changed.
 	active []*endpoint
 	byID   map[uint64]*endpoint
 	id     string
-	// members is the newest list of members, which a node gave in term after it had applied appliedIndex.
+	// members is the latest member list. term and appliedIndex are those of the node when it reported the list.
 	members            []*pb.Member
 	term, appliedIndex uint64
 	leader             *endpoint
@@ -71,7 +71,7 @@ func newCluster(life context.Context, config Config) (*cluster, error) {
 	return c, nil
 }
 
-// connect waits until a node has answered.
+// connect waits until a node has responded.
 func (c *cluster) connect(ctx context.Context) error {
 	if ctx == nil {
 		return invalid("context", "must not be nil")
@@ -103,7 +103,7 @@ func (c *cluster) connect(ctx context.Context) error {
 		strings.Join(c.config.Endpoints, ","), reason)
 }
 
-// discover asks all endpoints for their status, until one answers. The others go on in the background.
+// discover probes all endpoints until one responds. The remaining probes continue in the background.
 func (c *cluster) discover(ctx context.Context) *Error {
 	endpoints := c.all()
 	results := make(chan *Error, len(endpoints))
@@ -124,7 +124,8 @@ func (c *cluster) discover(ctx context.Context) *Error {
 			return nil
 		}
 		reasons = append(reasons, err.Message)
-		// A node that may answer later is a reason to go on. But the nodes share their tokens and authorities.
+		// Keep trying if a node may respond later. Authentication errors take precedence, since all nodes share their tokens and
+		// CAs.
 		if worst == nil || err.Kind == ErrUnauthenticated || err.retryable() && worst.Kind != ErrUnauthenticated {
 			worst = err
 		}
@@ -134,8 +135,8 @@ func (c *cluster) discover(ctx context.Context) *Error {
 	return worst
 }
 
-// refreshIfDue asks all nodes for their status in the background. That is done even while all calls succeed, since every node
-// that the client knows may be replaced in time.
+// refreshIfDue asks all nodes for their status in the background. That is done even while all calls succeed, since every node that
+// the client knows may eventually be replaced.
 func (c *cluster) refreshIfDue() {
 	now, due := time.Since(c.created), c.nextRefresh.Load()
 	if int64(now) < due {
@@ -153,7 +154,7 @@ func (c *cluster) refreshIfDue() {
 	}
 }
 
-// probe is a question for the status of a node. All who want to know at the same time share one.
+// probe is a status request to a node. Concurrent callers share one.
 type probe struct {
 	began time.Time
 	// done is closed when status or err is set.
@@ -162,7 +163,7 @@ type probe struct {
 	err    *Error
 }
 
-// probe returns the status of a node, from a question that is under way or at most maxAge old.
+// probe returns the status of a node, from a request that is in flight or at most maxAge old.
 func (c *cluster) probe(ctx context.Context, asked *endpoint, maxAge time.Duration) (*pb.StatusResponse, *Error) {
 	probe := c.startProbe(asked, maxAge)
 	select {
@@ -205,7 +206,7 @@ func (c *cluster) askStatus(asked *endpoint) (*pb.StatusResponse, *Error) {
 	if err != nil {
 		return nil, err
 	}
-	// The connection stands, so its handshakes do not count as distance.
+	// The connection is already established, so the round-trip time excludes handshakes.
 	sent := time.Now()
 	answer, err := finishUnary(stream, nil)
 	if err != nil {
@@ -223,12 +224,12 @@ func (c *cluster) askStatus(asked *endpoint) (*pb.StatusResponse, *Error) {
 func (c *cluster) learn(from *endpoint, status *pb.StatusResponse) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// An address that the user gave works from here, while the one that the node reports may not.
+	// A configured address is reachable from this client, whereas the advertised one may not be.
 	if !contains(c.configured, c.byID[status.NodeId]) || contains(c.configured, from) {
 		c.byID[status.NodeId] = from
 	}
 	if status.ClusterId != "" && status.ClusterId != c.id {
-		// A cluster that was restored from a backup counts anew.
+		// After a restore from backup, terms and indexes are not comparable with the previous cluster's.
 		c.id, c.term, c.appliedIndex = status.ClusterId, 0, 0
 	}
 	if len(status.Members) > 0 && status.AppliedIndex >= c.appliedIndex {
@@ -307,7 +308,7 @@ func (c *cluster) setLeaderID(id uint64) {
 	}
 }
 
-// setLeaderAddress follows the hint of a node.
+// setLeaderAddress applies a node's leader hint.
 func (c *cluster) setLeaderAddress(address string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -24,31 +24,32 @@ const (
 	maxConnections    = 64
 )
 
-// Config holds the settings of a Client. Only Endpoints is required. Files are read again when they change.
+// Config holds the settings of a Client. Only Endpoints is required. Files are reloaded when they change.
 type Config struct {
-	// Endpoints are the client addresses of nodes, as host:port. One is enough to find the others. Name several so that the
+	// Endpoints are the client addresses of nodes, as host:port. One is enough to discover the others. List several so that the
 	// client can start while one is down.
 	Endpoints []string
-	// Deadline limits each call with all its retries, from 1 ms to 5 minutes. A context can only shorten it. Default: 10 s.
+	// Deadline is the timeout of each call, including retries, from 1 ms to 5 minutes. A context can only shorten it. Default: 10
+	// s.
 	Deadline time.Duration
-	// Read says how fresh reads must be. Default: Linearizable.
+	// Read is the read consistency mode. Default: Linearizable.
 	Read ReadMode
 
-	// CAFile is the certificate of the cluster's authority, in PEM. It turns on TLS.
+	// CAFile is the path of the cluster's PEM-encoded CA certificate. Setting it enables TLS.
 	CAFile string
-	// CertFile and KeyFile are a certificate that identifies the client, and its private key, in PEM. They need TLS.
+	// CertFile and KeyFile are the paths of the PEM-encoded client certificate and private key. They require TLS.
 	CertFile, KeyFile string
-	// ServerID is the SPIFFE ID that nodes must have, instead of a certificate for the host that is called. One * may stand for a
-	// segment of the path, or for a part of one: spiffe://prod/meshstore/node/*. It needs CAFile.
+	// ServerID is the SPIFFE ID that nodes must present. It replaces hostname verification. A single * matches all or part of a
+	// path segment: spiffe://prod/meshstore/node/*. It requires CAFile.
 	ServerID string
-	// TLS turns on TLS with settings of your own. The files above are added to a copy of it.
+	// TLS enables TLS with a custom configuration. The files above are added to a copy of it.
 	TLS *tls.Config
-	// Token identifies the client. TokenFile names a file with the token instead. Both need TLS.
+	// Token authenticates the client. Alternatively, TokenFile is the path of a file that contains it. Both require TLS.
 	Token, TokenFile string
 
 	// SessionTTL is how long the store keeps the session of a client that has gone silent, from 1 s to 24 h. Default: 1 minute.
 	SessionTTL time.Duration
-	// DisableExactlyOnce makes writes without a session. A write whose answer is lost then fails with ErrUnknownOutcome.
+	// DisableExactlyOnce sends writes without a session. A write whose response is lost then fails with ErrUnknownOutcome.
 	DisableExactlyOnce bool
 	// Connections is the number of connections for calls to each node, from 1 to 64. Default: 1.
 	Connections int
@@ -56,7 +57,7 @@ type Config struct {
 	DisableStreaming bool
 }
 
-// ReadMode says how fresh the data of a read or a watch must be. The zero value is Linearizable.
+// ReadMode specifies how fresh the data of a read or a watch must be. The zero value is Linearizable.
 type ReadMode struct {
 	stale, atLeast bool
 	maxAge         time.Duration
@@ -84,9 +85,9 @@ func (m ReadMode) options() (*pb.ReadOptions, error) {
 	return nil, nil
 }
 
-// ConfigFromEnv reads the variables that the meshstore command reads: MESHSTORE_ENDPOINTS (as for ParseConfig; by default ports
-// 7401 to 7403 of this machine), MESHSTORE_CA, MESHSTORE_CERT, MESHSTORE_KEY, MESHSTORE_SERVER_ID, and
-// MESHSTORE_TOKEN_FILE or else MESHSTORE_TOKEN.
+// ConfigFromEnv reads the same environment variables as the CLI: MESHSTORE_ENDPOINTS (as for ParseConfig; by default ports 7401 to
+// 7403 on localhost), MESHSTORE_CA, MESHSTORE_CERT, MESHSTORE_KEY, MESHSTORE_SERVER_ID, and MESHSTORE_TOKEN_FILE or else
+// MESHSTORE_TOKEN.
 func ConfigFromEnv() (Config, error) {
 	endpoints := os.Getenv("MESHSTORE_ENDPOINTS")
 	if endpoints == "" {
@@ -104,12 +105,12 @@ func ConfigFromEnv() (Config, error) {
 	return config, err
 }
 
-// ParseConfig parses a list of addresses with commas between them, or a connection string:
+// ParseConfig parses a comma-separated list of addresses, or a connection string:
 //
 //	meshstore://HOST[:PORT][,HOST[:PORT]...][/][?PARAMETER=VALUE[&...]]
 //
 // The parameters are read (linearizable, stale, at_least), max_age (with read=stale), revision (with read=at_least), deadline,
-// session_ttl, exactly_once, connections and streaming. Times are written like 500ms, 5s, 2m, 1h or 1d. A parameter that is
+// session_ttl, exactly_once, connections and streaming. Durations are written like 500ms, 5s, 2m, 1h or 1d. A parameter that is
 // unknown, given twice or in conflict with another is an ErrInvalidArgument.
 func ParseConfig(text string) (Config, error) {
 	// The text is not quoted in this error, since it may be meant for another database, and hold a password.

@@ -13,7 +13,7 @@ const byteOrderMark = "\ufeff"
 // descriptorPath matches the paths of file descriptors, whose numbers may later belong to other files.
 var descriptorPath = regexp.MustCompile(`^/dev/stdin$|/fd/\d+$`)
 
-// credentialFiles has what was last read from the files of a Config, usable or not.
+// credentialFiles holds the last-read contents of a Config's credential files, valid or not.
 type credentialFiles struct {
 	ca, cert, key, token credentialFile
 }
@@ -63,7 +63,7 @@ func (f *credentialFile) open(field, path string) error {
 	}
 	err := f.read(path)
 	if err != nil && (field == "key" || field == "token") {
-		// Without the path, which may be the secret by mistake.
+		// Omit the path, in case the secret itself was passed by mistake.
 		return invalid(field, "its file cannot be read: %v", errors.Unwrap(err))
 	}
 	if err == nil && canBeReadAgain(path) {

@@ -10,8 +10,8 @@ import (
 
 const (
 	reloadInterval = 2 * time.Second
-	// gracePeriod is for how long after a change of the files refusals are retried. A token may be half written, and nodes need
-	// time to reload their own files.
+	// gracePeriod is how long authentication failures are retried after the files change. A token may be half written, and nodes
+	// need time to reload their own files.
 	gracePeriod = 5 * time.Second
 	// A new client reads unusable files again, since it may have started in the middle of a rotation.
 	startRereads = 4
@@ -24,8 +24,9 @@ type credentials struct {
 	token string
 }
 
-// credentialProvider keeps the credentials of a client up to date. It reads their files in the background, and at once after a
-// refusal. Content that cannot be used, such as a new certificate beside the old key, leaves the previous one in use.
+// credentialProvider keeps the credentials of a client up to date. It reads their files in the background, and immediately after an
+// authentication failure. Content that cannot be used, such as a new certificate paired with the old key, leaves the previous one
+// in use.
 type credentialProvider struct {
 	config  Config
 	current atomic.Pointer[credentials]
@@ -40,7 +41,7 @@ type credentialProvider struct {
 	pemInUse [3]string
 }
 
-// startCredentialProvider reads the credentials, and follows their files as long as life lasts.
+// startCredentialProvider reads the credentials, and reloads their files until life is cancelled.
 func startCredentialProvider(life context.Context, config Config) (*credentialProvider, error) {
 	files, err := openCredentialFiles(config)
 	if err != nil {
@@ -65,7 +66,7 @@ func startCredentialProvider(life context.Context, config Config) (*credentialPr
 	return p, nil
 }
 
-// isDueToRotation says whether a rotation may have caused this error of an attempt, so that the next may succeed. A node checks
+// isDueToRotation reports whether a rotation may have caused this error of an attempt, so that the next may succeed. A node checks
 // credentials before it executes anything, so a refused attempt can always be repeated.
 func (p *credentialProvider) isDueToRotation(ctx context.Context, err *Error, began time.Time) bool {
 	if p.reloads == nil || err.Kind != ErrUnauthenticated && err.Field != "ca" {
@@ -87,7 +88,7 @@ func (p *credentialProvider) isDueToRotation(ctx context.Context, err *Error, be
 	return changedAt != nil && began.Before(changedAt.Add(gracePeriod))
 }
 
-// explain adds to a refusal why the client still has its previous credentials, if that is so.
+// explain extends an authentication error with the reason why the client still uses its previous credentials, if it does.
 func (p *credentialProvider) explain(refusal string) string {
 	if problem := p.problem.Load(); problem != nil && *problem != "" {
 		return refusal + "; the client's files have changed, but cannot be used: " + *problem
@@ -126,7 +127,8 @@ func (p *credentialProvider) reload() {
 	}
 }
 
-// update takes what is usable. Certificates and token are independent, so an error in one does not block the other.
+// update applies whichever credentials are valid. Certificates and token are independent, so an error in one does not block the
+// other.
 func (p *credentialProvider) update() error {
 	next := *p.current.Load()
 	settings, tlsErr := p.config.tlsSettings(p.files)

@@ -5,7 +5,7 @@ import (
 	"errors"
 )
 
-// Duplicate is an id, or the values of a unique index, that another document has.
+// Duplicate describes a uniqueness violation: an ID, or the values of a unique index, that another document already has.
 type Duplicate struct {
 	// Collection is "service.collection".
 	Collection string
@@ -13,7 +13,7 @@ type Duplicate struct {
 	Values map[string]json.RawMessage
 }
 
-// AsDuplicate returns the details of an error that refused a document because its id or a unique value is taken, and otherwise nil.
+// AsDuplicate returns the details of an error caused by a duplicate document ID or unique value. It returns nil for other errors.
 func AsDuplicate(err error) *Duplicate {
 	var refusal *Error
 	if !errors.As(err, &refusal) {

@@ -16,16 +16,16 @@ const (
 	// streamsPerConnection stays below the 64 watches and 100 calls that a node allows on one connection.
 	streamsPerConnection = 48
 	maxResponseBytes     = 64 << 20
-	// unmeasured is the round trip to a node that has not answered yet.
+	// unmeasured is the round trip to a node that has not responded yet.
 	unmeasured = time.Hour
 )
 
-// endpoint is one address of a node, with its connections and what the client has seen of it.
+// endpoint is one address of a node, with its connections and observed health.
 type endpoint struct {
 	*pool
 
 	mu sync.Mutex
-	// failures counts the attempts in a row that got no answer. After each, other endpoints are preferred for a longer time.
+	// failures counts consecutive attempts that got no response. After each, other endpoints are preferred for a longer time.
 	failures      int
 	cooldownUntil time.Time
 	roundTrips    []time.Duration
@@ -34,7 +34,7 @@ type endpoint struct {
 
 // exchange makes one attempt of a unary call.
 func (e *endpoint) exchange(ctx context.Context, method *method, body []byte, options []grpc.CallOption) ([]byte, *Error) {
-	// On a thin link, small calls and probes would queue behind a large request.
+	// On a slow link, small calls and probes would queue behind a large request.
 	if method.waits || len(body) > largeRequestBytes {
 		connection, err := e.reserve()
 		if err != nil {
@@ -87,7 +87,7 @@ func finishUnary(stream grpc.ClientStream, body []byte) ([]byte, *Error) {
 	return answer, nil
 }
 
-// heldStream is a stream on a lasting connection. It frees its place when it ends.
+// heldStream is a stream on a long-lived connection. It releases its slot when it ends.
 type heldStream struct {
 	grpc.ClientStream
 	cancel context.CancelFunc
@@ -113,7 +113,7 @@ func (e *endpoint) openStream(ctx context.Context, description *grpc.StreamDesc,
 	return &heldStream{ClientStream: stream, cancel: cancel}, nil
 }
 
-// openServerStream opens a stream of answers to one request.
+// openServerStream starts a server-streaming RPC.
 func (e *endpoint) openServerStream(ctx context.Context, path string, request any) (*heldStream, *Error) {
 	stream, err := e.openStream(ctx, &grpc.StreamDesc{ServerStreams: true}, path)
 	if err != nil {
@@ -126,7 +126,7 @@ func (e *endpoint) openServerStream(ctx context.Context, path string, request an
 	return stream, nil
 }
 
-// openLasting opens a stream that outlives the attempt. The context attempt limits open, and life the stream.
+// openLasting opens a stream that outlives the attempt. The attempt context bounds open, and the life context bounds the stream.
 func openLasting(attempt, life context.Context, open func(context.Context) (*heldStream, *Error)) (*heldStream, *Error) {
 	ctx, cancel := context.WithCancel(life)
 	var stream *heldStream
@@ -173,7 +173,7 @@ func (e *endpoint) isCoolingDown() bool {
 	return time.Now().Before(e.cooldownUntil)
 }
 
-// isAnswering is false from an attempt without an answer until the node answers again, for example in a refresh. So a leader that
+// isAnswering is false after an attempt gets no response, until the node responds again, for example in a refresh. So a leader that
 // only the other nodes can reach does not delay a call after each cooldown.
 func (e *endpoint) isAnswering() bool {
 	e.mu.Lock()
@@ -181,7 +181,7 @@ func (e *endpoint) isAnswering() bool {
 	return e.failures == 0
 }
 
-// followsLeader says whether the node had a leader when it was last asked.
+// followsLeader reports whether the node had a leader when it was last asked.
 func (e *endpoint) followsLeader() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -198,8 +198,8 @@ func (e *endpoint) addRoundTrip(roundTrip time.Duration) {
 	}
 }
 
-// roundTrip is the shortest recent one. Longer ones measure load, not distance. A node that has stopped answering counts as far
-// away, so that calls do not wait for it after each cooldown; a refresh finds it again.
+// roundTrip returns the lowest recent round-trip time. Longer ones measure load, not distance. A node that has stopped responding
+// counts as far away, so that calls do not wait for it after each cooldown; a refresh finds it again.
 func (e *endpoint) roundTrip() time.Duration {
 	e.mu.Lock()
 	defer e.mu.Unlock()

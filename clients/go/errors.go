@@ -14,52 +14,53 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// The kinds of errors, for errors.Is. A call that runs out of time matches context.DeadlineExceeded, and one that is cancelled
-// matches context.Canceled.
+// Error kinds, for use with errors.Is. A call that times out matches context.DeadlineExceeded, and one that is cancelled matches
+// context.Canceled.
 var (
 	// ErrUnknownOutcome matches every error of a write that may have been executed, in addition to the error's own kind. A write
 	// that fails with any other error has changed nothing.
 	ErrUnknownOutcome = errors.New("outcome unknown")
 
-	// ErrInvalidArgument: the request or a setting breaks a rule.
+	// ErrInvalidArgument: the request or a setting is invalid.
 	ErrInvalidArgument = errors.New("invalid argument")
-	// ErrNotFound: there is nothing to read or delete.
+	// ErrNotFound: the resource to read or delete does not exist.
 	ErrNotFound = errors.New("not found")
-	// ErrAlreadyExists: it exists, and the call does not overwrite.
+	// ErrAlreadyExists: the resource exists, and the call does not overwrite.
 	ErrAlreadyExists = errors.New("exists already")
-	// ErrConditionFailed: a condition of the call is false. Read again, then decide.
+	// ErrConditionFailed: a precondition does not hold. Read the data again before deciding whether to retry.
 	ErrConditionFailed = errors.New("condition failed")
-	// ErrFenced: the write carried the fence of a lock or a presence that has ended.
+	// ErrFenced: the write carried the fencing token of a lock or a presence that has ended.
 	ErrFenced = errors.New("fenced")
 	// ErrRefused: the stored data does not allow the change.
 	ErrRefused = errors.New("refused")
-	// ErrConflict: others changed data that the call depends on. Try again.
+	// ErrConflict: data that the call depends on was modified concurrently. Retry the call.
 	ErrConflict = errors.New("conflict")
-	// ErrTransactionAborted: nothing of the transaction was written. Begin a new one.
+	// ErrTransactionAborted: none of the transaction's writes were applied. Begin a new one.
 	ErrTransactionAborted = errors.New("transaction aborted")
 	// ErrUnauthenticated: the node does not accept the token or the certificate.
 	ErrUnauthenticated = errors.New("unauthenticated")
 	// ErrPermissionDenied: the caller lacks a grant.
 	ErrPermissionDenied = errors.New("permission denied")
-	// ErrViewTooOld: no node keeps the revision of a page cursor any more. Start the list again.
+	// ErrViewTooOld: no node retains the page cursor's revision. Restart the listing.
 	ErrViewTooOld = errors.New("view too old")
-	// ErrNoLongerCovered: no node has all changes after the revision. Watch from the current content.
+	// ErrNoLongerCovered: no node retains all changes after the revision. Restart the watch from the current state.
 	ErrNoLongerCovered = errors.New("no longer covered")
 	// ErrTooStale: no node is as fresh as the read mode requires.
 	ErrTooStale = errors.New("too stale")
 	// ErrUnavailable: no node can serve the call at the moment.
 	ErrUnavailable = errors.New("unavailable")
-	// ErrResourceExhausted: a node is too busy, a quota is used up, or something is full.
+	// ErrResourceExhausted: a node is overloaded, a quota is exceeded, or a resource is full.
 	ErrResourceExhausted = errors.New("resource exhausted")
-	// ErrFull is the ErrResourceExhausted that waiting does not cure: a full mailbox, namespace, collection or disk.
+	// ErrFull is the ErrResourceExhausted that waiting does not resolve: a full mailbox, namespace, collection or disk.
 	ErrFull = errors.New("full")
-	// ErrSessionExpired: the session ended before the outcome of a write was known. Read whether the write was executed.
+	// ErrSessionExpired: the session ended before the outcome of a write was known. Read the data to check whether the write was
+	// executed.
 	ErrSessionExpired = errors.New("session expired")
-	// ErrClaimLost is the ErrNotFound for a delivery whose claim has ended. Somebody else may have the message now.
+	// ErrClaimLost is the ErrNotFound for a delivery whose claim has ended. Another consumer may hold the message now.
 	ErrClaimLost = errors.New("claim lost")
 	// ErrLeaseLost: a lease has expired, or may have.
 	ErrLeaseLost = errors.New("lease lost")
-	// ErrUnexpected: an answer that this client does not understand.
+	// ErrUnexpected: a response that this client does not understand.
 	ErrUnexpected = errors.New("unexpected answer")
 	// ErrClosed: the client, engine or lease was closed.
 	ErrClosed = errors.New("closed")
@@ -69,22 +70,22 @@ var (
 type Error struct {
 	// Kind is one of the Err variables, context.DeadlineExceeded or context.Canceled.
 	Kind error
-	// Message says what happened.
+	// Message describes the error.
 	Message string
 	// MayHaveApplied is set if the write may have been executed, or may still be.
 	MayHaveApplied bool
 	// Field names the argument or setting of an ErrInvalidArgument.
 	Field string
-	// Resource and Name say what is missing or exists already, such as "state" and its key.
+	// Resource and Name identify the resource that is missing or already exists, such as "state" and its key.
 	Resource, Name string
-	// RetryAfter is the wait that a node asks for with ErrResourceExhausted.
+	// RetryAfter is the retry delay that a node requests with ErrResourceExhausted.
 	RetryAfter time.Duration
 
 	// leader is the address of the leader, if the node named one.
 	leader string
 	// duplicate is what AsDuplicate returns.
 	duplicate *Duplicate
-	// status is the status as a node sent it; nil if the error arose in the client or on the way.
+	// status is the status as a node sent it; nil if the error arose in the client or in transit.
 	status *status.Status
 }
 
@@ -98,7 +99,7 @@ func (e *Error) Error() string {
 // Unwrap returns Kind.
 func (e *Error) Unwrap() error { return e.Kind }
 
-// Is matches the errors that are no Kind, but follow from the details.
+// Is matches the sentinel errors that are derived from the error's details instead of its Kind.
 func (e *Error) Is(target error) bool {
 	switch target {
 	case ErrUnknownOutcome:
@@ -131,7 +132,7 @@ func (e *Error) GRPCStatus() *status.Status {
 	return status.New(code, e.Error())
 }
 
-// retryable says whether the same call may succeed later.
+// retryable reports whether the same call may succeed later.
 func (e *Error) retryable() bool {
 	switch e.Kind {
 	case ErrConflict, ErrUnavailable, ErrUnknownOutcome, ErrTooStale, context.DeadlineExceeded:
@@ -140,7 +141,7 @@ func (e *Error) retryable() bool {
 	return e.Kind == ErrResourceExhausted && !e.Is(ErrFull)
 }
 
-// aboutAddress says whether the error concerns the address that was called, so that only another address can help.
+// aboutAddress reports whether the error concerns the address that was called, so that only another address can help.
 func (e *Error) aboutAddress() bool {
 	return e.Kind == ErrInvalidArgument && (e.Field == "endpoint" || e.Field == "ca")
 }
@@ -155,7 +156,7 @@ func invalid(field, format string, arguments ...any) *Error {
 	return err
 }
 
-// unknown is the error of an attempt that was sent, and got no answer.
+// unknown is the error of an attempt that was sent, and got no response.
 func unknown(format string, arguments ...any) *Error {
 	err := errorf(ErrUnknownOutcome, format, arguments...)
 	err.MayHaveApplied = true
@@ -216,7 +217,7 @@ func fromStatus(cause error) *Error {
 		milliseconds, _ := strconv.ParseUint(facts["retry_after_ms"], 10, 64)
 		err.RetryAfter = fromMillis(milliseconds)
 	case context.DeadlineExceeded:
-		// Only a clear "no" is certain.
+		// Assume that the write may have been applied unless the node explicitly says otherwise.
 		err.MayHaveApplied = facts["may_have_applied"] != "false"
 	case ErrUnknownOutcome, ErrUnexpected:
 		err.MayHaveApplied = true
@@ -224,7 +225,7 @@ func fromStatus(cause error) *Error {
 	return err
 }
 
-// fromTransport converts a status that no node made. Its sender cannot know whether the call was executed.
+// fromTransport converts a status that did not originate from a node. Its sender cannot know whether the call was executed.
 func fromTransport(received *status.Status) *Error {
 	text := received.Message()
 	switch received.Code() {
@@ -252,7 +253,7 @@ func fromConnect(cause error) *Error {
 	return errorf(ErrUnavailable, "%s", text)
 }
 
-// fromHandshake recognises mistakes in the settings for TLS, which gRPC reports only as text. It returns nil for all else.
+// fromHandshake recognises TLS misconfiguration, which gRPC reports only as text. It returns nil for other errors.
 func fromHandshake(text string) *Error {
 	switch {
 	case strings.Contains(text, "x509: certificate signed by unknown authority"):

@@ -92,7 +92,7 @@ func TestALostAnswer(t *testing.T) {
 		record, _ := observer.State().Get(ctx, key)
 		return record.Version.Number
 	}
-	// loseAnswer makes a write that is executed, and whose answer is lost. It returns the write's error.
+	// loseAnswer makes a write that is executed, and whose response is lost. It returns the write's error.
 	loseAnswer := func(key string, change func(*meshstore.Config), then func(*Proxy, context.CancelFunc)) error {
 		config, proxies := behindProxies(t, cluster)
 		change(&config)
@@ -159,7 +159,7 @@ func TestALargeMessageWithALostAnswerIsStoredOnce(t *testing.T) {
 	client := Connect(t, config)
 	message := meshstore.Message{ID: "m", From: "a", To: "b", Content: randomBytes(1<<20 + 1)}
 	Must(client.StoreMessage(ctx, message))(t)
-	// The upload needs the node's answers for its flow control, so they are only late.
+	// The upload needs the node's responses for its flow control, so they are only delayed.
 	proxies[0].Delay(300 * time.Millisecond)
 	watch := Must(observer.WatchMessages(ctx, "", "", meshstore.Now()))(t)
 	wait := inParallel(t, 1, func(int) error { return ErrorOf(client.StoreMessage(ctx, message)) })
@@ -273,7 +273,7 @@ func TestSlowALeaseOutlivesItsTimeAndItsLeader(t *testing.T) {
 	lease := Must(client.GrantLease(ctx, ttl))(t)
 	Must(client.WithLease(lease.ID()).State().Put(ctx, "kept", nil))(t)
 
-	// The same lease without a client to renew it shows when the time is over.
+	// An identical lease that is never renewed shows when the TTL has elapsed.
 	unkept := Must(pb.NewLeaseClient(client).Grant(ctx, &pb.GrantLeaseRequest{TtlMs: uint64(ttl.Milliseconds())}))(t)
 	Must(client.WithLease(unkept.Id).State().Put(ctx, "unkept", nil))(t)
 	cluster.Kill(cluster.Leader())
@@ -303,7 +303,7 @@ func TestALeaseIsLostBeforeTheStoreEndsIt(t *testing.T) {
 	proxies[0].Heal()
 }
 
-// A session has room for 1,000 writes at once, so some of these wait for a number.
+// A session allows 1,000 concurrent writes, so some of these wait for a sequence number.
 func TestMoreWritesThanASessionHoldsWhileTheirNodeStops(t *testing.T) {
 	cluster, client := single(t)
 	const writes = 1500

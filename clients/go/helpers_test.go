@@ -9,7 +9,7 @@ import (
 	. "meshstore/internal/testcluster"
 )
 
-// single starts one node for a test that runs beside the others.
+// single starts one node for a test that runs in parallel with the others.
 func single(t *testing.T) (*Cluster, *meshstore.Client) {
 	t.Parallel()
 	cluster := Start(t, Options{})
@@ -27,7 +27,7 @@ func behindProxies(t *testing.T, cluster *Cluster) (meshstore.Config, []*Proxy) 
 	return config, proxies
 }
 
-// inParallel runs so many copies of work, and returns a function that waits for them and checks their errors.
+// inParallel runs the given number of copies of work, and returns a function that waits for them and checks their errors.
 func inParallel(t *testing.T, copies int, work func(copy int) error) (wait func()) {
 	var running sync.WaitGroup
 	errs := make([]error, copies)

@@ -16,9 +16,9 @@ import (
 // maxRequestBytes is the size of the largest request that a node reads.
 const maxRequestBytes = 4<<20 + 64<<10
 
-// Invoke makes a unary call for a generated client of the package meshstorev1. It chooses the node and retries, numbers a write
-// in the session, gives a read the client's read mode unless the request has one, and sends a page cursor to the node that made
-// it. Leave the request's Attempt empty.
+// Invoke performs a unary RPC for a generated meshstorev1 client. It selects a node, retries, assigns session sequence numbers to
+// writes, applies the client's read mode unless the request sets one, and routes page cursors to the node that issued them. Leave
+// the request's Attempt empty.
 func (c *Client) Invoke(ctx context.Context, path string, request, response any, options ...grpc.CallOption) error {
 	method, err := methodAt(path)
 	if err != nil {
@@ -82,7 +82,7 @@ func (c *Client) invoke(ctx context.Context, method *method, request, response p
 // encode returns the bytes of a request with the client's read mode, and notes which node should get it.
 func (c *call) encode(request proto.Message) ([]byte, error) {
 	if receive, ok := request.(*pb.ReceiveRequest); ok && receive != nil && receive.RequestId == 0 {
-		// With an id a retry gets the messages that a lost answer has claimed.
+		// The ID lets a retry recover the messages claimed by an attempt whose response was lost.
 		receive = proto.Clone(receive).(*pb.ReceiveRequest)
 		receive.RequestId = randomID()
 		request = receive
@@ -134,8 +134,8 @@ func encodeNumbers(message proto.Message) []byte {
 	return encoded
 }
 
-// NewStream opens a stream for a generated client of the package meshstorev1, at a node that can be reached. A stream that breaks
-// is not resumed. Watch does that for watches, and StoreMessage and GetMessage for large messages.
+// NewStream opens a stream to a reachable node for a generated meshstorev1 client. A broken stream is not resumed. For automatic
+// recovery, use Watch for watches, and StoreMessage and GetMessage for large messages.
 func (c *Client) NewStream(ctx context.Context, description *grpc.StreamDesc, path string, options ...grpc.CallOption) (grpc.ClientStream, error) {
 	method, err := methodAt(path)
 	if err != nil {

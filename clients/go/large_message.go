@@ -31,7 +31,7 @@ func (c *Client) newTransfer(ctx context.Context, path string, size int) (*call,
 	return c.newCall(ctx, method, clamp(c.deadline+time.Duration(size>>20)*timePerMiB, 0, maxDeadline))
 }
 
-// upload stores a message in chunks. It appears as a whole or not at all.
+// upload stores a message in chunks. It becomes visible atomically.
 func (c *Client) upload(ctx context.Context, message Message) (uint64, error) {
 	content := message.Content
 	message.Content = nil
@@ -66,7 +66,7 @@ func (c *Client) upload(ctx context.Context, message Message) (uint64, error) {
 		if cause == nil {
 			return nil
 		}
-		// This client made the chunks, so one that is refused was damaged on its way.
+		// This client made the chunks, so one that is refused was corrupted in transit.
 		if err = fromStatus(cause); strings.HasPrefix(err.Field, "chunk.") {
 			return damaged(err.Message)
 		}
@@ -79,7 +79,7 @@ func (c *Client) upload(ctx context.Context, message Message) (uint64, error) {
 	return written.Revision, nil
 }
 
-// sendChunks stops at the first failure, whose reason the stream then returns as its answer.
+// sendChunks stops at the first failure, whose reason the stream then returns as its response.
 func sendChunks(stream grpc.ClientStream, content []byte, header *pb.LargeMessageHeader) {
 	err := stream.SendMsg(&pb.StoreLargeMessageRequest{Frame: &pb.StoreLargeMessageRequest_Header{Header: header}})
 	for number := uint32(0); err == nil && len(content) > 0; number++ {
@@ -152,7 +152,7 @@ func damaged(how string) *Error {
 	return errorf(ErrUnavailable, "the message was damaged in transit: %s", how)
 }
 
-// withContent adds the content that an answer has left out. It finds none if the message was overwritten or deleted since.
+// withContent fetches the content that a response omitted. It finds none if the message was overwritten or deleted since.
 func (c *Client) withContent(ctx context.Context, message StoredMessage) (whole StoredMessage, found bool, err error) {
 	if message.Size == len(message.Content) {
 		return message, true, nil

@@ -12,8 +12,9 @@ import (
 
 // Lease is a lease that the client keeps alive. Records that are attached to it (see Client.WithLease) are deleted when it ends.
 //
-// It counts as lost as soon as it may have expired. The client measures from before its last answered request, and the store from
-// when that request arrived. So a program stops relying on its lease while the lease still exists.
+// A lease is considered lost as soon as it may have expired. The client measures the TTL from just before it sent the last
+// acknowledged request, and the store from when that request arrived, so the application stops relying on the lease before it
+// expires.
 type Lease struct {
 	client *Client
 	id     uint64
@@ -23,7 +24,7 @@ type Lease struct {
 }
 
 // GrantLease creates a lease with a time to live from 1 s to 30 days. It is renewed until Revoke, or until the client is closed.
-// The context limits only this call.
+// The context applies only to this call.
 func (c *Client) GrantLease(ctx context.Context, ttl time.Duration) (*Lease, error) {
 	milliseconds, err := toMillis("time to live", ttl)
 	if err != nil {
@@ -44,7 +45,7 @@ func (c *Client) GrantLease(ctx context.Context, ttl time.Duration) (*Lease, err
 		}
 	}()
 	go func() {
-		// Timers stand still while the machine is suspended, so the clock is read at least once a second.
+		// Timers stop while the machine is suspended, so the clock is read at least once per second.
 		for lease.Err() == nil {
 			sleep(lease.ending.life, clamp(time.Duration(lease.expiry.Load())-uptime(), 0, time.Second))
 		}
@@ -66,7 +67,8 @@ func (l *Lease) Err() error {
 	return l.ending.err()
 }
 
-// Revoke ends the lease, and deletes what is attached to it. It is no error if it has expired. After an error it expires by itself.
+// Revoke revokes the lease and deletes the attached records. Revoking an expired lease is not an error. If Revoke fails, the lease
+// expires automatically.
 func (l *Lease) Revoke(ctx context.Context) error {
 	l.ending.end(errorf(ErrClosed, "lease %d was revoked", l.id))
 	return l.client.revoke(ctx, l.id)
@@ -80,10 +82,10 @@ func (c *Client) revoke(ctx context.Context, id uint64) error {
 	return err
 }
 
-// keepAlive renews a lease after each third of its time, and tells renewed the uptime from before each answered request. It returns
-// true when life ends, and false if the store no longer has the lease.
+// keepAlive renews a lease every third of its TTL, and calls renewed with the uptime from just before each acknowledged request. It
+// returns true when life is cancelled, and false if the lease no longer exists.
 func (c *Client) keepAlive(life context.Context, id uint64, ttl time.Duration, renewed func(sent time.Duration)) bool {
-	// Several attempts must fit into the life of the lease, whatever the client's deadline is.
+	// Several attempts must fit into the lease's TTL, whatever the client's deadline is.
 	leases := pb.NewLeaseClient(c.WithDeadline(clamp(ttl/2, time.Second, defaultDeadline)))
 	for wait := ttl / 3; sleep(life, wait); {
 		sent := uptime()
@@ -101,7 +103,7 @@ func (c *Client) keepAlive(life context.Context, id uint64, ttl time.Duration, r
 	return true
 }
 
-// ending is the life of a lease or an engine, and the reason for its end.
+// ending tracks the lifetime of a lease or an engine, and why it ended.
 type ending struct {
 	life   context.Context
 	cancel context.CancelFunc
@@ -110,13 +112,13 @@ type ending struct {
 	reason error
 }
 
-// newEnding returns a life that ends with that of the client at the latest.
+// newEnding returns a lifetime bounded by the client's.
 func newEnding(client context.Context) *ending {
 	life, cancel := context.WithCancel(client)
 	return &ending{life: life, cancel: cancel}
 }
 
-// end does nothing if the life has ended before.
+// end is a no-op if the lifetime has already ended.
 func (e *ending) end(reason error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 	pb "meshstore/meshstorev1"
 )
 
-// maxDeletedEntries is the most entries that one call deletes.
+// maxDeletedEntries is the maximum number of entries that one call deletes.
 const maxDeletedEntries = 4096
 
 // Log is the log of a consensus group of an application. You choose the term and index of each entry; gaps are allowed.
@@ -27,7 +27,7 @@ func logEntry(entry *pb.LogEntry) LogEntry {
 	return LogEntry{entry.GetTerm(), entry.GetIndex(), json.RawMessage(entry.GetEntryJson())}
 }
 
-// Log returns the log of a group. It need not be created.
+// Log returns the log of a group. It does not need to be created first.
 func (c *Client) Log(group string) Log { return Log{c, group} }
 
 // Append encodes an entry with json.Marshal, appends it, and returns the revision. Errors: ErrRefused if the log has an entry with
@@ -48,7 +48,8 @@ func (l Log) Get(ctx context.Context, index uint64) (LogEntry, error) {
 	return convertOrFail(response.GetEntry(), err, logEntry)
 }
 
-// List returns the entries from first to last inclusive, by index, then term. For the end of the log give math.MaxUint64.
+// List returns the entries from first to last inclusive, ordered by index, then term. Pass math.MaxUint64 to read to the end of the
+// log.
 func (l Log) List(ctx context.Context, first, last uint64) ([]LogEntry, error) {
 	return l.list(ctx, first, last, 0)
 }
@@ -73,8 +74,8 @@ func (l Log) list(ctx context.Context, first, last uint64, limit int) ([]LogEntr
 	return entries, err
 }
 
-// Delete deletes the entries from first to last inclusive. It is no error if there are none. More than 4,096 are deleted in
-// several steps, the lowest first, so an error may leave the higher ones.
+// Delete deletes the entries from first to last inclusive. It is not an error if there are none. More than 4,096 are deleted in
+// several batches, lowest index first, so an error may leave the higher ones.
 func (l Log) Delete(ctx context.Context, first, last uint64) error {
 	l.client = l.client.WithRead(Linearizable())
 	if first > last {

@@ -11,7 +11,7 @@ import (
 	. "meshstore/internal/testcluster"
 )
 
-// manualProgram runs the examples one after the other, each with ctx and client.
+// manualProgram runs the examples sequentially, each with ctx and client.
 const manualProgram = `package main
 
 import (

@@ -13,17 +13,17 @@ const maxValueBytes = 1 << 20
 
 // Message is a message from one node of a mesh to another.
 type Message struct {
-	// ID, From and To have 1 to 255 bytes. A message overwrites the one with the same ID.
+	// ID, From and To are 1 to 255 bytes long. A message overwrites the one with the same ID.
 	ID   string `json:"id"`
 	From string `json:"from"`
 	To   string `json:"to"`
-	// Content has at most 64 MiB.
+	// Content is at most 64 MiB.
 	Content []byte `json:"content"`
 	// Timestamp is in whatever unit the senders use. It orders lists, but not mailboxes.
 	Timestamp int64 `json:"timestamp"`
 }
 
-// StoredMessage is a message as the store has it.
+// StoredMessage is a message read from the store.
 type StoredMessage struct {
 	Message
 	Version Version
@@ -62,8 +62,8 @@ func listedMessage(listed *pb.GetMessageResponse) StoredMessage {
 	return storedMessage(listed.GetMessage(), listed.GetVersion())
 }
 
-// StoreMessage stores a message exactly as it is given, and returns the revision. Content of more than 1 MiB is sent in chunks,
-// with one more second for each MiB; that is not possible in a transaction.
+// StoreMessage stores a message exactly as it is given, and returns the revision. Content of more than 1 MiB is sent in chunks, and
+// extends the deadline by one second per MiB; this is not supported in a transaction.
 func (c *Client) StoreMessage(ctx context.Context, message Message) (revision uint64, err error) {
 	if len(message.Content) > maxValueBytes {
 		revision, err = c.upload(ctx, message)
@@ -104,13 +104,13 @@ func (c *Client) DeleteMessage(ctx context.Context, id string) (revision uint64,
 type MessageFilter struct {
 	// From and To select the sender and the receiver.
 	From, To string
-	// Since and Until select the timestamps from Since to just before Until. 0 is no bound.
+	// Since (inclusive) and Until (exclusive) bound the timestamp. 0 means unbounded.
 	Since, Until int64
-	// Limit is the most messages to return. 0 is no limit.
+	// Limit is the maximum number of messages to return. 0 means no limit.
 	Limit int
 }
 
-// ListMessages returns messages by timestamp, then ID, all at one revision. To consume messages use a Mailbox.
+// ListMessages returns messages ordered by timestamp, then ID, all at one revision. To consume messages use a Mailbox.
 func (c *Client) ListMessages(ctx context.Context, filter MessageFilter) ([]StoredMessage, error) {
 	return collect(filter.Limit, func(page *pb.PageRequest) ([]StoredMessage, string, error) {
 		listed, err := pb.NewMeshClient(c).ListMessages(ctx, &pb.ListMessagesRequest{

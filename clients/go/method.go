@@ -11,7 +11,7 @@ import (
 	pb "meshstore/meshstorev1"
 )
 
-// method says how the client must treat a call. All of it follows from the protos, so a new call needs no code here.
+// method describes how the client handles an RPC. It is derived from the protos, so a new RPC needs no code here.
 type method struct {
 	// path is like /meshstore.v1.Mesh/PutState, and name like Mesh/PutState.
 	path, name string
@@ -24,8 +24,8 @@ type method struct {
 	takesFence bool
 	// waits is set if the call waits for an event.
 	waits bool
-	// mayRunLong is set if an attempt goes on for as long as its node shows that it is alive. Started again elsewhere, a long
-	// query would never end.
+	// mayRunLong is set if an attempt continues for as long as its node is responsive. A long query would never finish if it kept
+	// being restarted on other nodes.
 	mayRunLong bool
 }
 

@@ -19,19 +19,19 @@ import (
 const (
 	// maxMultiplexedBytes is the size of the largest request in the shared stream, and the size at which a batch ends.
 	maxMultiplexedBytes = 64 << 10
-	// plainPeriod is how long a node that does not know the service Calls gets ordinary calls. It may be upgraded meanwhile.
+	// plainPeriod is how long a node that does not support the Calls service gets ordinary calls. It may be upgraded meanwhile.
 	plainPeriod = time.Minute
 )
 
 // errNoMultiplexing means that a call was not executed, and must be made as an ordinary call.
 var errNoMultiplexing = errorf(ErrUnavailable, "the node does not know the service Calls")
 
-// connection carries small calls in one stream, since a stream for each would be most of their cost. Calls that wait to be sent
-// go in one message, and answers find their calls by number. The first call opens the stream; after it has ended, the next call
-// opens another.
+// connection multiplexes small calls over one stream, since a stream per call would dominate their cost. Queued calls are batched
+// into one message, and responses are matched to calls by number. The first call opens the stream; if it ends, the next call opens
+// another.
 type connection struct {
 	*grpc.ClientConn
-	// users counts the calls and streams that are under way. The mutex of the pool guards it.
+	// users counts the calls and streams that are in flight. The mutex of the pool guards it.
 	users int
 
 	// mu also guards the streams.
@@ -42,7 +42,7 @@ type connection struct {
 
 type callStream struct {
 	lastNumber uint64
-	// queue has the calls that are not sent yet, and givenUp the sent ones whose callers have left.
+	// queue has the calls that are not sent yet, and givenUp the sent ones whose callers have stopped waiting.
 	queue   []*pendingCall
 	givenUp []uint64
 	waiting map[uint64]*pendingCall
@@ -128,7 +128,7 @@ func (s *callStream) notify() {
 	}
 }
 
-// run opens a stream, and hands its answers to their callers until it ends.
+// run opens a stream, and hands its responses to their callers until it ends.
 func (c *connection) run(life context.Context, stream *callStream) {
 	ctx, cancel := context.WithCancel(life)
 	defer cancel()
@@ -147,7 +147,7 @@ func (c *connection) run(life context.Context, stream *callStream) {
 		}
 		switch reason := fromStatus(err); {
 		case reason.Kind == ErrUnauthenticated && reason.status != nil:
-			// The node has first answered all calls that it had begun, so the others were not executed.
+			// The node first responded to all calls that it had begun, so the others were not executed.
 			c.end(stream, reason)
 		case len(headers) > 0:
 			// The node had accepted the stream, so whatever ended it says nothing about the calls in it.
@@ -183,7 +183,7 @@ func (c *connection) sendBatches(ctx context.Context, stream *callStream, wire p
 	}
 }
 
-// nextBatch takes what is to be sent, and says whether the stream gets no more calls.
+// nextBatch takes what is to be sent, and reports whether the stream gets no more calls.
 func (c *connection) nextBatch(stream *callStream) (batch *pb.MultiplexRequest, retired bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -203,7 +203,7 @@ func (c *connection) dispatch(stream *callStream, response *pb.MultiplexResponse
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if response.Closing && c.current == stream {
-		// The node is stopping. It still answers what it gets until this side ends the stream.
+		// The node is shutting down. It keeps serving requests until the client closes the stream.
 		c.current = nil
 		stream.notify()
 	}

@@ -6,7 +6,7 @@ import (
 	pb "meshstore/meshstorev1"
 )
 
-// Op is a change or a condition, for Client.Apply and for the acknowledgement of a delivery. Both make all their changes at one
+// Op is a change or a condition, for Client.Apply and for the acknowledgement of a delivery. Both apply all their changes at one
 // revision if all their conditions hold, and otherwise none.
 type Op struct {
 	change    *pb.Change
@@ -40,13 +40,13 @@ func (t Table) PutJSONOp(key string, value any) Op {
 	return t.PutOp(key, encoded)
 }
 
-// DeleteOp deletes a record. It is no error if there is none.
+// DeleteOp deletes a record. It is not an error if there is none.
 func (t Table) DeleteOp(key string) Op {
 	return Op{change: &pb.Change{Change: &pb.Change_Delete{Delete: t.recordID(key)}}}
 }
 
-// IfUnchanged is the condition that this revision has last written the record: give its Version.ModRevision. With 0 the record
-// must not exist.
+// IfUnchanged requires that the record was last modified at the given revision, its Version.ModRevision. With 0, the record must
+// not exist.
 func (t Table) IfUnchanged(key string, modRevision uint64) Op {
 	return Op{condition: &pb.Precondition{Record: t.recordID(key), Condition: &pb.Precondition_ModRevision{ModRevision: modRevision}}}
 }
@@ -103,7 +103,7 @@ func conditionFailed() error {
 	return errorf(ErrConditionFailed, "a condition does not hold, so nothing was changed; read the records again")
 }
 
-// Apply makes 1 to 1,024 changes at one revision, and returns it. Errors: ErrConditionFailed.
+// Apply applies 1 to 1,024 changes atomically, and returns their revision. Errors: ErrConditionFailed.
 func (c *Client) Apply(ctx context.Context, ops ...Op) (revision uint64, err error) {
 	sorted, err := sortOps(ops)
 	if err != nil {

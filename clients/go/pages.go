@@ -13,11 +13,11 @@ const (
 	pageLimit = 1000
 	// listAttempts limits how often a list starts again because its revision is gone.
 	listAttempts = 3
-	// rememberedCursors is how many of the newest cursors are remembered at least.
+	// rememberedCursors is the minimum number of recent cursors that are tracked.
 	rememberedCursors = 512
 )
 
-// cursorOwners remembers which node made a page cursor. Only that node promises to keep the cursor's revision.
+// cursorOwners remembers which node issued a page cursor. Only that node is guaranteed to retain the cursor's revision.
 type cursorOwners struct {
 	mu           sync.Mutex
 	newer, older map[string]*endpoint

@@ -8,10 +8,10 @@ import (
 	pb "meshstore/meshstorev1"
 )
 
-// drained is the status of a node that carries no transit, and of a route that carries nothing.
+// drained is the status of a node that carries no transit traffic, and of a route that carries nothing.
 const drained = "STATUS_STOPPING"
 
-// Metric says what makes a path short.
+// Metric selects the weight that shortest paths minimise.
 type Metric int
 
 const (
@@ -21,19 +21,19 @@ const (
 	ByLatency
 )
 
-// Path is the shortest way to one node.
+// Path is the shortest path to one node.
 type Path struct {
 	To string
 	// Cost is the sum of the costs, or of the latencies in microseconds.
 	Cost uint64
-	// NextHops are all neighbours over which a shortest path leads, ordered by name.
+	// NextHops are all neighbours that lie on a shortest path, ordered by name.
 	NextHops []string
-	// Nodes are the names along one shortest path, with both ends.
+	// Nodes are the names along one shortest path, including both ends.
 	Nodes []string
 }
 
 // Paths are the shortest paths from one node at one revision, over configured routes between present nodes whose links are up. They
-// follow the rules of the call Presence.Paths, and so equal its answer.
+// follow the rules of the Presence.Paths RPC, and match its result.
 type Paths struct {
 	revision   uint64
 	neighbours []string
@@ -54,10 +54,10 @@ func (p *Paths) Revision() uint64 { return p.revision }
 // Changed is closed when the graph has changed, so that Engine.Paths may return other paths.
 func (p *Paths) Changed() <-chan struct{} { return p.changed }
 
-// Neighbours returns the nodes to which a configured route leads, whether or not it works, ordered by name.
+// Neighbours returns the nodes that this node has a configured route to, whether or not it is up, ordered by name.
 func (p *Paths) Neighbours() []string { return append([]string(nil), p.neighbours...) }
 
-// NextHop returns the first neighbour on the way to a node. It returns false if no path leads there, or if it is this node.
+// NextHop returns the first neighbour on the path to a node. It returns false if the destination is unreachable or is this node.
 func (p *Paths) NextHop(to string) (string, bool) {
 	if node := p.reached[to]; node != nil && len(node.nextHops) > 0 {
 		return node.nextHops[0], true
@@ -126,7 +126,7 @@ func (g *graph) report(from, about *pb.NodeInfo) *pb.LinkReport {
 	return nil
 }
 
-// weight returns the weight of the hop that a route offers from one of its ends to the other, and whether the hop counts.
+// weight returns the weight of the hop that a route offers from one of its ends to the other, and whether the hop is usable.
 func (g *graph) weight(route *pb.RouteInfo, from, to *pb.NodeInfo, metric Metric) (uint64, bool) {
 	if route.Status == drained || g.presenceOf(from.NodeId) == nil || g.presenceOf(to.NodeId) == nil {
 		return 0, false
@@ -150,7 +150,7 @@ func (g *graph) weight(route *pb.RouteInfo, from, to *pb.NodeInfo, metric Metric
 	return uint64(math.Max(1, math.Min(weight, math.MaxUint32))), true
 }
 
-// hops are the weights of the hops that count, by the names of their start and end.
+// hops are the weights of the usable hops, by the names of their start and end.
 type hops map[string]map[string]uint64
 
 func (g *graph) paths(start string, metric Metric) *Paths {

@@ -24,16 +24,16 @@ type pool struct {
 	credentials *credentials
 	// refusedAt is when connections were last retired after a refusal.
 	refusedAt time.Time
-	// shared are the connections for calls that end soon, used in rotation.
+	// shared are the connections for short calls, used round-robin.
 	shared []*connection
 	turn   int
-	// lasting are the connections for streams, large requests and calls that wait. Those would block the shared ones.
+	// lasting are the connections for streams, large requests and blocking calls. Those would block the shared ones.
 	lasting []*connection
 	// retired are the connections that get no more calls.
 	retired []*connection
 }
 
-// share returns a connection for a call that ends soon. The caller must release it.
+// share returns a connection for a short call. The caller must release it.
 func (p *pool) share() (*connection, *Error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -50,7 +50,7 @@ func (p *pool) share() (*connection, *Error) {
 	return p.shared[p.turn], nil
 }
 
-// reserve takes a place on a lasting connection, and opens one if all are full. The caller must release it.
+// reserve takes a slot on a long-lived connection, and opens one if all are full. The caller must release it.
 func (p *pool) reserve() (*connection, *Error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -70,7 +70,7 @@ func (p *pool) reserve() (*connection, *Error) {
 	return dialed, nil
 }
 
-// release frees a place. One unused lasting connection stays open for the next stream.
+// release frees a slot. One idle long-lived connection stays open for the next stream.
 func (p *pool) release(released *connection) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -85,8 +85,8 @@ func (p *pool) release(released *connection) {
 	}
 }
 
-// reconnectAfterRefusal retires the connections that a refused attempt may have used. A node verifies a certificate once for each
-// connection, so it would go on refusing these even after it has learned of their authority.
+// reconnectAfterRefusal retires the connections that a refused attempt may have used. A node verifies a certificate once per
+// connection, so it would keep rejecting these even after it has loaded their CA.
 func (p *pool) reconnectAfterRefusal(began time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -9,17 +9,17 @@ import (
 )
 
 const (
-	// sessionWindow limits the distance from the lowest unanswered sequence to the next. The store keeps 1,024 outcomes.
+	// sessionWindow limits the distance from the lowest outstanding sequence number to the next. The store keeps 1,024 outcomes.
 	sessionWindow = 1000
 	// maxSessions is how many sessions a write tries.
 	maxSessions = 4
 )
 
 // session makes retried writes safe. Each write takes the next sequence number, and keeps it for all its attempts. The store
-// answers a number that it has seen with the first outcome.
+// returns the original outcome for a duplicate number.
 //
-// A number is released when its caller has the answer or has given up. An attempt that is still on its way is refused once a
-// later write has told the store so.
+// A number is released when its caller has the response or has given up. An attempt that is still in flight is refused once a later
+// write has told the store so.
 type session struct {
 	id uint64
 	// window has an item for each number from lowest to next.
@@ -131,13 +131,13 @@ func (h *sessionHolder) forget(session *session) {
 func (h *sessionHolder) close(client *Client) {
 	if session := h.peek(); session != nil {
 		h.forget(session)
-		// If this fails, the session expires by itself.
+		// If this fails, the session expires automatically.
 		_, _ = pb.NewSessionClient(client.WithDeadline(closeTimeout)).CloseSession(client.life, &pb.CloseSessionRequest{Session: session.id})
 	}
 }
 
-// keepAlive renews the session after each third of its time. Writes cannot be relied on for that: one that changes nothing is
-// answered without a log entry.
+// keepAlive renews the session every third of its TTL. Writes cannot be relied on for that: one that changes nothing completes
+// without a log entry.
 func (h *sessionHolder) keepAlive(life context.Context, client *Client, session *session) {
 	interval := client.config.SessionTTL / 3
 	for sleep(life, interval) {

@@ -11,11 +11,11 @@ import (
 
 // Version says when a record or a message was written, and how often.
 type Version struct {
-	// Number is 1 after the creation. Each further write adds 1.
+	// Number starts at 1 and is incremented by each subsequent write.
 	Number uint64
 	// CreateRevision and ModRevision are the revisions of the store that created it and that last wrote it.
 	CreateRevision, ModRevision uint64
-	// Created and Updated are by the clock of the leader.
+	// Created and Updated come from the leader's clock.
 	Created, Updated time.Time
 }
 
@@ -55,7 +55,7 @@ func configRecord(stored *pb.GetConfigResponse) Record {
 	return Record{stored.GetKey(), []byte(stored.GetValueJson()), versionFrom(stored.GetVersion())}
 }
 
-// Table is one of the four maps of mesh storage. Values have at most 1 MiB, and 56 KiB with a lease. Writes return the revision of
+// Table is one of the four maps of mesh storage. Values are limited to 1 MiB, or 56 KiB with a lease. Writes return the revision of
 // the store that contains them.
 type Table struct {
 	client *Client
@@ -161,7 +161,7 @@ func (t Table) Delete(ctx context.Context, key string) (revision uint64, err err
 	return written.GetRevision(), err
 }
 
-// List returns the records whose keys have a prefix, in the order of the keys, all at one revision. They must fit into memory.
+// List returns the records whose keys have the given prefix, in key order, all at one revision. They must fit into memory.
 func (t Table) List(ctx context.Context, prefix string) ([]Record, error) {
 	mesh := pb.NewMeshClient(t.client)
 	return collect(0, func(page *pb.PageRequest) ([]Record, string, error) {
@@ -191,7 +191,7 @@ func withPrefix(records []Record, prefix string) []Record {
 	return kept
 }
 
-// configPage reads each value by itself, since the nodes list only the keys of the configuration.
+// configPage reads each value separately, since the nodes list only the keys of the configuration.
 func (t Table) configPage(ctx context.Context, prefix string, page *pb.PageRequest) ([]Record, string, error) {
 	mesh := pb.NewMeshClient(t.client)
 	// A transaction has its own revision.

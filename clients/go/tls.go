@@ -18,12 +18,12 @@ var serverIDSyntax = regexp.MustCompile(`^spiffe://[\w.-]+(/[\w.*-]+)+$`)
 
 func (c Config) hasTLS() bool { return c.TLS != nil || c.CAFile != "" }
 
-// hasCertificateCallback says whether the program renews its certificate itself, so that a new connection may get another.
+// hasCertificateCallback reports whether the program renews its certificate itself, so that a new connection may get another.
 func (c Config) hasCertificateCallback() bool {
 	return c.TLS != nil && c.TLS.GetClientCertificate != nil
 }
 
-// checkSecurity checks that the settings for TLS and tokens fit together.
+// checkSecurity checks that the settings for TLS and tokens are consistent.
 func (c Config) checkSecurity() error {
 	switch {
 	case !c.hasTLS() && (c.CertFile != "" || c.KeyFile != ""):
@@ -83,7 +83,7 @@ func (c Config) tlsSettings(files credentialFiles) (*tls.Config, error) {
 }
 
 // authoritiesOf returns the part of a bundle that may sign for a trust domain. If the bundle also has the CAs of other domains, as
-// helpers write it for a federation, only those count that name this one. It returns nil if there are none.
+// helpers write it for a federation, only those that name this domain are used. It returns nil if there are none.
 func authoritiesOf(domain string, bundle []byte) []byte {
 	byDomain := map[string][]byte{}
 	namesAnother := false
@@ -110,8 +110,8 @@ func trustDomainOf(certificate *x509.Certificate) string {
 	return ""
 }
 
-// requireServerID replaces the check of the host. Go can only turn that off along with the check of the chain.
-// The program's own callbacks come afterwards, and get the verified chains as usual.
+// requireServerID replaces hostname verification. Go can only turn that off along with chain verification. The program's own
+// callbacks come afterwards, and get the verified chains as usual.
 func requireServerID(settings *tls.Config, pattern string) {
 	given := settings.Clone()
 	settings.InsecureSkipVerify = true

@@ -13,12 +13,13 @@ import (
 type TxOptions struct {
 	// Timeout is the time after which the leader aborts the transaction, at most 5 minutes. Default: 30 s.
 	Timeout time.Duration
-	// ReadCommitted makes each read show the newest data, and the commit ignore what was read, so that updates can be lost. By
+	// ReadCommitted makes each read return the latest data and skips read validation at commit, so lost updates are possible. By
 	// default a transaction is serializable.
 	ReadCommitted bool
 }
 
-// Tx is a transaction, which the leader keeps. It takes no locks: it is aborted at its commit if others have changed what it read.
+// Tx is an optimistic transaction held by the leader. It takes no locks, and is aborted at commit if data that it read was modified
+// concurrently.
 type Tx struct {
 	id      string
 	outside *Client
@@ -50,7 +51,7 @@ func (c *Client) Begin(ctx context.Context, options TxOptions) (*Tx, error) {
 }
 
 // Transact runs body in a serializable transaction, and commits it unless body returns an error. If the transaction is aborted it
-// runs body again, until the client's deadline. So body should have no effects except through the client that it is given.
+// runs body again, until the client's deadline. So body should have no side effects except through the client that it is given.
 func (c *Client) Transact(ctx context.Context, body func(tx *Client) error) (revision uint64, err error) {
 	if body == nil {
 		return 0, invalid("body", "must not be nil")
@@ -85,15 +86,15 @@ func (t *Tx) Client() *Client {
 
 // Commit makes all writes visible at one revision, and returns it. The transaction has then ended, whatever the result.
 //
-// Errors: ErrTransactionAborted if others changed what it read, its time was over or its leader was lost; ErrRefused if one of its
-// writes has failed, except with ErrNotFound, ErrAlreadyExists or ErrConditionFailed, which are answers about the data.
+// Errors: ErrTransactionAborted if data that it read was modified concurrently, it timed out, or its leader was lost; ErrRefused if
+// one of its writes failed. ErrNotFound, ErrAlreadyExists and ErrConditionFailed describe the data, and do not count as failures.
 func (t *Tx) Commit(ctx context.Context) (revision uint64, err error) {
 	failure, wasOpen := t.end()
 	switch {
 	case !wasOpen:
 		return 0, errTransactionEnded()
 	case failure == nil:
-		// All refusals that the leader knows of were answers about the data.
+		// Any writes that the leader rejected were unmet conditions, not failures.
 		request := &pb.CommitTransactionRequest{Transaction: t.id, DespiteRefusals: true}
 		var written *pb.WriteResponse
 		written, err = pb.NewStorageClient(t.outside).Commit(ctx, request)
@@ -146,7 +147,7 @@ func errTransactionEnded() error {
 }
 
 // failedWrite returns the error of a write, which may be nil. In a transaction it also prevents the commit, since the leader does
-// not hear of every failure.
+// not see every failure.
 func (c *Client) failedWrite(err error) error {
 	tx := c.transaction
 	if err == nil || tx == nil || errors.Is(err, ErrNotFound) || errors.Is(err, ErrAlreadyExists) || errors.Is(err, ErrConditionFailed) {

@@ -6,8 +6,8 @@ import (
 	pb "meshstore/meshstorev1"
 )
 
-// Watch is a stream of changes. When its node is lost or falls behind, it continues at another, so its events are in order, none
-// is missing, and none comes twice. It keeps trying while no node can be reached.
+// Watch is a stream of changes. If its node fails or falls behind, it resumes on another, delivering events in order without gaps
+// or duplicates. It keeps retrying while no node is reachable.
 type Watch[C any] struct {
 	events chan Event[C]
 	stop   context.CancelFunc
@@ -16,12 +16,13 @@ type Watch[C any] struct {
 	err  error
 }
 
-// Event is what one transaction has changed, or the whole content.
+// Event holds the changes of one transaction, or a full snapshot.
 type Event[C any] struct {
-	// Revision is the revision of the transaction or the content. Another watch can continue with After(Revision).
+	// Revision is the revision of the transaction or snapshot. Another watch can resume with After(Revision).
 	Revision uint64
-	// Snapshot is set if Changes is the whole content, which replaces all that you knew. That is so for the first event of a watch
-	// from Current. It can happen to any watch if it was away for so long that no node has all changes since.
+	// Snapshot is set if Changes holds the full state, which replaces any state received earlier. The first event of a watch
+	// started with Current is a snapshot. Any watch can also receive one if it was disconnected for so long that no node retains
+	// all the changes it missed.
 	Snapshot bool
 	Changes  []C
 }
@@ -36,7 +37,7 @@ type Change[T any] struct {
 	Before *T
 }
 
-// Start says where a watch begins. The zero value is Now.
+// Start specifies where a watch begins. The zero value is Now.
 type Start struct {
 	current bool
 	after   *uint64
@@ -54,8 +55,8 @@ func After(revision uint64) Start { return Start{after: &revision} }
 // Events returns the events. The channel is closed when the watch ends; then Err says why.
 func (w *Watch[C]) Events() <-chan Event[C] { return w.events }
 
-// Err returns nil while the watch runs, and after Close. Otherwise it returns what has ended it: the error of its context,
-// ErrClosed, ErrPermissionDenied, or ErrTooStale if no node was as fresh as the read mode requires for as long as a call may take.
+// Err returns nil while the watch runs, and after Close. Otherwise it returns why the watch ended: the error of its context,
+// ErrClosed, ErrPermissionDenied, or ErrTooStale if no node was fresh enough for the read mode within the client's deadline.
 func (w *Watch[C]) Err() error {
 	if !isClosed(w.done) {
 		return nil
@@ -69,9 +70,9 @@ func (w *Watch[C]) Close() {
 	<-w.done
 }
 
-// Watch watches the records whose keys have a prefix, until the context ends. It returns when a node has begun the watch.
+// Watch watches the records whose keys have the given prefix, until the context ends. It returns once the watch is established.
 //
-// Errors: ErrNoLongerCovered if no node has all changes after the revision of the start.
+// Errors: ErrNoLongerCovered if no node retains all changes after the start revision.
 func (t Table) Watch(ctx context.Context, prefix string, start Start) (*Watch[Change[Record]], error) {
 	keys := &pb.WatchKeys{}
 	if prefix != "" {
@@ -119,7 +120,7 @@ func changeOf[From, To any](key string, now, before *From, convert func(*From) T
 	return Change[To]{Key: key, Now: converted(now), Before: converted(before)}
 }
 
-// WatchMessages watches the messages from a sender and to a receiver, like Table.Watch. An empty name stands for all.
+// WatchMessages watches the messages from a sender and to a receiver, like Table.Watch. An empty name matches all.
 func (c *Client) WatchMessages(ctx context.Context, from, to string, start Start) (*Watch[Change[StoredMessage]], error) {
 	request := &pb.WatchRequest{What: &pb.WatchRequest_Messages{Messages: &pb.WatchKeys{}}}
 	if from != "" || to != "" {

@@ -15,7 +15,7 @@ const (
 	progressGrace = 3 * time.Second
 	// leaveAtAge is the age of a node's data at which a watch moves to a node that has a leader, if there is one.
 	leaveAtAge = 5 * time.Second
-	// A watch moves to a node whose round trip is less than half as long, with farAway to spare, after stayAtLeast at its own.
+	// After at least stayAtLeast on its node, a watch moves to one with less than half the round-trip time, by a margin of farAway.
 	farAway     = 5 * time.Millisecond
 	stayAtLeast = 5 * time.Second
 )
@@ -35,7 +35,7 @@ type follower struct {
 	read  *pb.ReadOptions
 	// opened is when the current stream began.
 	opened time.Time
-	// left is a node that the watch has left because its data was old.
+	// left is a node that the watch has left because its data was stale.
 	left *endpoint
 }
 
@@ -88,7 +88,7 @@ func (f *follower) run() error {
 		case err.Kind == ErrTooStale && time.Since(staleSince) > f.client.deadline:
 			return err
 		case err.Kind == ErrUnauthenticated && worked:
-			// The credentials of this stream have ended. The next one shows whether there are new ones.
+			// The credentials of this stream are no longer valid. The next one shows whether there are new ones.
 		case !err.retryable() && err.Kind != ErrViewTooOld:
 			return err
 		}
@@ -100,7 +100,7 @@ func (f *follower) run() error {
 	}
 }
 
-// search tries nodes for as long as a call may take, and follows the first that works until its stream ends.
+// search tries nodes until the client's deadline, and follows the first that works until its stream ends.
 func (f *follower) search() (worked bool, _ *Error) {
 	call, invalid := f.client.newCall(f.life, f.method, f.client.deadline)
 	if invalid != nil {
@@ -226,8 +226,8 @@ func (f *follower) emit(event Event[*pb.WatchChange]) {
 	}
 }
 
-// checkAge returns an error if the watch should leave its node. One that is cut off gets no changes, and may not notice. But if
-// the client is cut off with it, it is the best there is.
+// checkAge returns an error if the watch should leave its node. A partitioned node gets no changes, and may not notice. But if the
+// client is on the same side of the partition, no better node is available.
 func (f *follower) checkAge(age time.Duration, node *endpoint) *Error {
 	// The node checks this itself, unless the stream began with a snapshot after lost history.
 	if stale, ok := f.request.Read.GetMode().(*pb.ReadOptions_StaleMaxAgeMs); ok && age > fromMillis(stale.StaleMaxAgeMs) {
@@ -244,8 +244,8 @@ func (f *follower) checkAge(age time.Duration, node *endpoint) *Error {
 	return nil
 }
 
-// muchNearerThan returns a working node for which the watch should leave its own, or nil. So a watch that had to leave its site
-// comes back.
+// muchNearerThan returns a healthy node that is near enough to justify moving the watch, or nil. This lets a watch return to its
+// own site after a failover.
 func (f *follower) muchNearerThan(node *endpoint) *endpoint {
 	if f.client.only != nil || time.Since(f.opened) < stayAtLeast {
 		return nil

@@ -20,7 +20,7 @@ func TestAWatchResumesWithoutGapOrRepeat(t *testing.T) {
 	defer cancel()
 	watch := Must(Connect(t, config).State().Watch(watching, "", meshstore.Now()))(t)
 	for round := 0; round < 3; round++ {
-		// The first write is under way when the connection breaks, and the second is made while there is none.
+		// The first write is in flight when the connection breaks, and the second is made while there is none.
 		first := Must(writer.State().Put(ctx, "k", nil))(t)
 		proxies[0].Cut()
 		second := Must(writer.State().Put(ctx, "k", nil))(t)

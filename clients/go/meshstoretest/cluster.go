@@ -1,7 +1,7 @@
-// Package meshstoretest runs real nodes for tests, with faults: a fixture around `meshstore dev`.
+// Package meshstoretest runs real nodes for tests, with fault injection: a fixture around `meshstore dev`.
 //
-// It runs the command that MESHSTORE_BINARY names, or else meshstore from the PATH. A fault is in force when its method returns,
-// and lasts until Heal. What cannot be done fails the test, so call the methods from the test's goroutine.
+// It runs the binary specified by MESHSTORE_BINARY, or else meshstore from the PATH. A fault is active when its method returns, and
+// lasts until Heal. Any error fails the test, so call the methods from the test's goroutine.
 package meshstoretest
 
 import (
@@ -18,7 +18,7 @@ import (
 	"meshstore"
 )
 
-// Nodes names nodes: by ids, like "2" or "1,3", or by a role.
+// Nodes selects nodes by ID, such as "2" or "1,3", or by role.
 type Nodes string
 
 // The roles are looked up when a fault is injected.
@@ -35,7 +35,7 @@ const (
 type Options struct {
 	// Nodes is the number of nodes, up to 9.
 	Nodes int
-	// TLS makes certificates and a token, and requires them.
+	// TLS generates certificates and a token, and requires them.
 	TLS bool
 	// Load has the paths of mesh files, manifests or a backup.
 	Load []string
@@ -43,7 +43,7 @@ type Options struct {
 	Settings []string
 }
 
-// Cluster is a set of nodes on free ports that ends with its test. A failed test logs its timeline.
+// Cluster is a set of nodes on free ports that is stopped when its test ends. A failed test logs its timeline.
 type Cluster struct {
 	// Dir has the nodes' data and logs.
 	Dir string
@@ -111,7 +111,7 @@ func (o Options) arguments() []string {
 	return arguments
 }
 
-// Config returns the settings of a client, which with TLS is the administrator.
+// Config returns a client configuration. With TLS, it has the administrator's credentials.
 func (c *Cluster) Config() meshstore.Config {
 	c.t.Helper()
 	var now status
@@ -123,7 +123,7 @@ func (c *Cluster) Config() meshstore.Config {
 	}
 }
 
-// Client returns a new client, which is closed with the test.
+// Client returns a new client, which is closed when the test ends.
 func (c *Cluster) Client() *meshstore.Client {
 	c.t.Helper()
 	client, err := meshstore.ConnectConfig(context.Background(), c.Config())
@@ -138,8 +138,8 @@ func (c *Cluster) Leader() Nodes {
 	return c.askForNode("leader")
 }
 
-// Partition cuts one group off from all other nodes, or several from each other. Instead of groups it takes a shape: "halves",
-// "bridge" or "ring".
+// Partition isolates one group from all other nodes, or several groups from each other. It also accepts a shape instead of groups:
+// "halves", "bridge" or "ring".
 func (c *Cluster) Partition(groups ...Nodes) {
 	c.t.Helper()
 	words := []string{"partition"}
@@ -149,7 +149,7 @@ func (c *Cluster) Partition(groups ...Nodes) {
 	c.Run(words...)
 }
 
-// PartitionOneWay lets nothing that from sends reach to.
+// PartitionOneWay blocks all traffic from the first group to the second.
 func (c *Cluster) PartitionOneWay(from, to Nodes) {
 	c.t.Helper()
 	c.Run("partition", "--one-way", string(from), string(to))
@@ -167,19 +167,19 @@ func (c *Cluster) Pause(nodes Nodes) {
 	c.Run("pause", string(nodes))
 }
 
-// Resume lets paused nodes go on.
+// Resume resumes paused nodes.
 func (c *Cluster) Resume(nodes Nodes) {
 	c.t.Helper()
 	c.Run("resume", string(nodes))
 }
 
-// Restart starts nodes again, one by one. Those that run are stopped first.
+// Restart restarts nodes one at a time. Running nodes are stopped first.
 func (c *Cluster) Restart(nodes Nodes) {
 	c.t.Helper()
 	c.Run("restart", string(nodes))
 }
 
-// Delay delays all that nodes send and receive.
+// Delay adds latency to all traffic to and from the nodes.
 func (c *Cluster) Delay(nodes Nodes, by time.Duration) {
 	c.t.Helper()
 	c.Run("delay", string(nodes), milliseconds(by))
@@ -191,25 +191,25 @@ func (c *Cluster) Skew(nodes Nodes, by time.Duration) {
 	c.Run("skew", string(nodes), milliseconds(by))
 }
 
-// SlowDisk makes each sync of nodes take longer.
+// SlowDisk adds latency to each disk sync on the nodes.
 func (c *Cluster) SlowDisk(nodes Nodes, by time.Duration) {
 	c.t.Helper()
 	c.Run("slow-disk", string(nodes), milliseconds(by))
 }
 
-// FillDisk makes nodes find their disk full.
+// FillDisk simulates a full disk on the nodes.
 func (c *Cluster) FillDisk(nodes Nodes) {
 	c.t.Helper()
 	c.Run("fill-disk", string(nodes))
 }
 
-// Lag makes nodes apply committed writes up to this late.
+// Lag delays applying committed writes on the nodes by up to the given duration.
 func (c *Cluster) Lag(nodes Nodes, by time.Duration) {
 	c.t.Helper()
 	c.Run("lag", string(nodes), milliseconds(by))
 }
 
-// DropAnswers makes nodes execute writes, and lose this share of the answers.
+// DropAnswers makes nodes execute writes but drop the given percentage of responses.
 func (c *Cluster) DropAnswers(nodes Nodes, percent int) {
 	c.t.Helper()
 	c.Run("drop-answers", string(nodes), "--percent="+strconv.Itoa(percent))
@@ -221,19 +221,19 @@ func (c *Cluster) Add() Nodes {
 	return c.askForNode("add")
 }
 
-// Remove removes a node for good.
+// Remove removes a node permanently.
 func (c *Cluster) Remove(node Nodes) {
 	c.t.Helper()
 	c.Run("remove", string(node))
 }
 
-// Heal ends all faults, starts the nodes that are down, and waits until all are ready.
+// Heal clears all faults, starts the nodes that are down, and waits until all are ready.
 func (c *Cluster) Heal() {
 	c.t.Helper()
 	c.Run("heal")
 }
 
-// Chaos injects faults by the schedule of a seed while body runs, and then heals.
+// Chaos injects faults on a seeded schedule while body runs, and then heals the cluster.
 func (c *Cluster) Chaos(seed uint64, body func()) {
 	c.t.Helper()
 	c.Run("chaos", "--seed", strconv.FormatUint(seed, 10))

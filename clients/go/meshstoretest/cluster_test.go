@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// What the faults do is tested with the command.
+// The CLI's tests cover the effects of the faults.
 func TestEveryFaultReachesTheCluster(t *testing.T) {
 	cluster := Start(t, Options{Nodes: 3, TLS: true, Settings: []string{"storage.engine=memory"}})
 	cluster.Remove(cluster.Add())

@@ -16,7 +16,7 @@ func (s *store) CreateBackup(ctx context.Context, path string) error {
 	return s.report(s.writeBackup(ctx, path), "create the backup %q", path)
 }
 
-// writeBackup gives the file its name only when it is complete and on the disk.
+// writeBackup gives the file its final name only once it is complete and synced to disk.
 func (s *store) writeBackup(ctx context.Context, path string) error {
 	if path == "" {
 		return invalid("path", "path cannot be empty")

@@ -11,13 +11,13 @@ import (
 // TypeMeshstore is the only Type of a Config.
 const TypeMeshstore = "meshstore"
 
-// Config says which cluster holds the storage, and who this program is in it.
+// Config specifies the cluster to connect to, and this application's identity in it.
 type Config struct {
 	// Type must be "meshstore" or empty.
 	Type string
 	// Meshstore has the addresses, deadlines and credentials.
 	Meshstore meshstore.Config
-	// Node is the name of the node of the topology that this program is, for GetLocalIdentity and GetMeshInfo. If it is empty, it
+	// Node is the name of the topology node that this application runs as, for GetLocalIdentity and GetMeshInfo. If it is empty, it
 	// is the node that the first of the endpoints represents, if any.
 	Node string
 	// LogGroup names the log of AppendLog. Programs with the same group share one log. Default: Node, or else "default".
@@ -25,7 +25,7 @@ type Config struct {
 	// Transactions has the timeout and the isolation of transactions. Default: 30 s, serializable.
 	Transactions meshstore.TxOptions
 
-	// err is the mistake that ConfigFromGlobal has found, which NewStorage reports.
+	// err is the error found by ConfigFromGlobal, which NewStorage returns.
 	err error
 }
 
@@ -44,8 +44,8 @@ type GlobalConfig interface {
 	Get(key string) string
 }
 
-// ConfigFromGlobal reads these keys. One that is not set, or all if global is nil, comes from the environment, as with
-// meshstore.ConfigFromEnv. NewStorage reports the mistakes.
+// ConfigFromGlobal reads the keys below. Unset keys, or all keys if global is nil, fall back to the environment, as with
+// meshstore.ConfigFromEnv. NewStorage reports invalid values.
 //
 //	storage.type                  "meshstore"
 //	storage.endpoints             a connection string, or addresses with commas between them

@@ -2,7 +2,7 @@ package storage
 
 import "reflect"
 
-// Logger is the logger of the program. The storage writes to it when it opens and closes, and when a call fails for another reason
+// Logger is the application's logger. The storage writes to it when it opens and closes, and when a call fails for a reason other
 // than a missing record. It may be
 //
 //   - a *zap.Logger, a *slog.Logger, or anything else with methods Info and Error that take a message and optional fields;
@@ -10,7 +10,7 @@ import "reflect"
 //   - anything with a method Printf, such as a *log.Logger;
 //   - nil, to log nothing.
 //
-// It is no interface with methods, because those of zap name types of zap, on which this module does not depend.
+// Logger declares no methods, because zap's method signatures use zap types, and this module does not depend on zap.
 type Logger = any
 
 // logger writes messages at two levels.

@@ -24,13 +24,13 @@ import (
 // ErrNotFound matches the error for a record that does not exist.
 var ErrNotFound = meshstore.ErrNotFound
 
-// Message is a message from one node to another. ID, From and To have 1 to 255 bytes, and Content at most 64 MiB.
+// Message is a message from one node to another. ID, From and To are 1 to 255 bytes long, and Content is at most 64 MiB.
 type Message = meshstore.Message
 
 // Records are the operations that the storage and its transactions share.
 //
 // Store and Save create or overwrite. Get and Delete fail with ErrNotFound if there is no such record. Values of the type any are
-// written with json.Marshal, and come back as json.Unmarshal makes them: as maps, slices, strings, float64 and bool.
+// written with json.Marshal, and decoded by json.Unmarshal into maps, slices, strings, float64 and bool.
 type Records interface {
 	StoreMessage(ctx context.Context, message *Message) error
 	GetMessage(ctx context.Context, id string) (*Message, error)
@@ -48,12 +48,12 @@ type Records interface {
 	AppendLog(ctx context.Context, term, index uint64, entry any) error
 	// GetLog returns the entry with the highest term at this index.
 	GetLog(ctx context.Context, index uint64) (any, error)
-	// GetLogs returns the entries from start to end inclusive, by index, then term.
+	// GetLogs returns the entries from start to end inclusive, ordered by index, then term.
 	GetLogs(ctx context.Context, start, end uint64) ([]any, error)
 
 	SaveRoute(ctx context.Context, destination string, route any) error
 	GetRoute(ctx context.Context, destination string) (any, error)
-	// GetRoutes returns all routes by their destinations.
+	// GetRoutes returns all routes, keyed by destination.
 	GetRoutes(ctx context.Context) (map[string]any, error)
 	DeleteRoute(ctx context.Context, destination string) error
 
@@ -62,14 +62,14 @@ type Records interface {
 	DeleteConfig(ctx context.Context, key string) error
 }
 
-// Interface is the storage. Many goroutines may use it at once.
+// Interface is the storage. It is safe for concurrent use.
 type Interface interface {
 	Records
 
-	// DeleteLogs deletes the entries from start to end inclusive. It is no error if there are none.
+	// DeleteLogs deletes the entries from start to end inclusive. It is not an error if there are none.
 	DeleteLogs(ctx context.Context, start, end uint64) error
 
-	// GetLocalIdentity returns the node of the topology that this program is (see Config.Node), or nil if it is none.
+	// GetLocalIdentity returns the topology node that this application runs as (see Config.Node), or nil if there is none.
 	GetLocalIdentity(ctx context.Context) (*LocalIdentity, error)
 	// GetMeshInfo returns the mesh of that node. Without one it returns the only mesh of the cluster, or nil if there is none.
 	GetMeshInfo(ctx context.Context) (*MeshInfo, error)
@@ -83,22 +83,22 @@ type Interface interface {
 
 	// CreateBackup writes a backup of the whole cluster to a new file. It needs the permission "admin cluster".
 	CreateBackup(ctx context.Context, path string) error
-	// RestoreFromBackup always fails with meshstore.ErrRefused, and names the command to run. A backup becomes a new cluster, so no
-	// client of the running one can restore it.
+	// RestoreFromBackup always fails with meshstore.ErrRefused, and names the command to run. Restoring creates a new cluster, so a
+	// client of the running cluster cannot do it.
 	RestoreFromBackup(ctx context.Context, path string) error
 
-	// Client returns the client below the storage, for mailboxes, watches and engines.
+	// Client returns the underlying client, for mailboxes, watches and engines.
 	Client() *meshstore.Client
-	// Close closes the connections, unless they were given to NewStorageWithDatabase. It may be called again.
+	// Close closes the connections, unless they were given to NewStorageWithDatabase. It is idempotent.
 	Close() error
 }
 
-// Transaction makes all its writes visible at once, or none. Its reads see its own writes. Its messages may have at most 1 MiB.
+// Transaction applies its writes atomically. Its reads see its own writes. Its messages are limited to 1 MiB each.
 type Transaction interface {
 	Records
 
-	// Commit fails with meshstore.ErrTransactionAborted if others have changed what the transaction read, if its time is over, or
-	// if the leader was lost. Nothing is written then: run the transaction again.
+	// Commit fails with meshstore.ErrTransactionAborted if data that the transaction read was modified concurrently, if it timed
+	// out, or if the leader was lost. In that case nothing is written; retry the transaction.
 	Commit() error
 	// Rollback does nothing if the transaction has ended, so it can be deferred.
 	Rollback() error
@@ -111,7 +111,7 @@ type store struct {
 	closing    sync.Once
 }
 
-// NewStorage connects to a cluster, and returns as soon as a node has answered. The context limits only this call.
+// NewStorage connects to a cluster, and returns as soon as a node has responded. The context applies only to this call.
 func NewStorage(ctx context.Context, config Config, logger Logger) (Interface, error) {
 	log, err := adaptLogger(logger)
 	if err == nil {
@@ -134,7 +134,7 @@ func NewStorageWithGlobalConfig(ctx context.Context, global GlobalConfig, logger
 	return NewStorage(ctx, ConfigFromGlobal(global), logger)
 }
 
-// NewStorageWithDatabase returns a storage that uses the connections of a client, with the defaults of Config. It makes no call.
+// NewStorageWithDatabase returns a storage that uses the connections of a client, with the defaults of Config. It sends no request.
 func NewStorageWithDatabase(_ context.Context, client *meshstore.Client, logger Logger) (Interface, error) {
 	if client == nil {
 		return nil, invalid("client", "a client is required; make one with meshstore.Connect")
@@ -190,7 +190,8 @@ func (t *transaction) Rollback() error {
 	return t.report(t.tx.Rollback(), "roll back the transaction")
 }
 
-// report logs an error, and adds what was tried. A missing record is an answer and no failure, so it stays as it is.
+// report logs an error and wraps it with the attempted action. A missing record is an expected result, so that error is returned
+// unchanged.
 func (r *records) report(err error, action string, arguments ...any) error {
 	if err == nil || errors.Is(err, ErrNotFound) {
 		return err

@@ -8,7 +8,7 @@ import (
 	pb "meshstore/meshstorev1"
 )
 
-// LocalIdentity names the node of the topology that a program is.
+// LocalIdentity identifies the topology node that an application runs as.
 type LocalIdentity struct {
 	IdentityID string `json:"identity_id"`
 }
@@ -64,7 +64,7 @@ func (s *store) GetLocalIdentity(ctx context.Context) (*LocalIdentity, error) {
 	return &LocalIdentity{IdentityID: node.NodeId}, nil
 }
 
-// localNode returns nil if this program is no node.
+// localNode returns nil if this application does not run as a topology node.
 func (s *store) localNode(ctx context.Context) (*pb.NodeInfo, error) {
 	if s.config.Node != "" {
 		return s.showNode(ctx, &pb.ShowNodeRequest{NodeName: s.config.Node})

@@ -129,7 +129,7 @@ func (c *Cluster) Address(id int) string { return c.addresses[id-1] }
 // URL returns a connection string with all nodes.
 func (c *Cluster) URL() string { return "meshstore://" + strings.Join(c.addresses, ",") }
 
-// Config returns the settings of a patient client, which with TLS is the administrator.
+// Config returns a client configuration with a long deadline. With TLS, it has the administrator's credentials.
 func (c *Cluster) Config() meshstore.Config {
 	config, err := meshstore.ParseConfig(c.URL() + "?deadline=30s")
 	Check(c.t, err)
@@ -145,7 +145,7 @@ func (c *Cluster) Client() *meshstore.Client { return Connect(c.t, c.Config()) }
 // ID returns the number of a node that the fixture has named, such as the leader.
 func (c *Cluster) ID(node meshstoretest.Nodes) int { return Must(strconv.Atoi(string(node)))(c.t) }
 
-// Command runs the meshstore command in the cluster's directory, as the administrator, and returns its output.
+// Command runs the CLI in the cluster's directory, as the administrator, and returns its output.
 func (c *Cluster) Command(arguments ...string) string {
 	c.t.Helper()
 	command := c.command(arguments)

@@ -79,7 +79,7 @@ func (p *Proxy) pass(from, to net.Conn, answers bool) {
 	}
 }
 
-// Delay makes each answer late.
+// Delay adds latency to each response.
 func (p *Proxy) Delay(delay time.Duration) { p.delay.Store(int64(delay)) }
 
 // LoseAnswers lets requests through, and drops all that comes back, until Heal.

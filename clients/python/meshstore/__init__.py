@@ -158,13 +158,13 @@ def connect(
     dates: Dates = "declared",
     **credentials: Unpack[_connecting.Credentials],
 ) -> Client:
-    """Connects to a cluster, and returns once a node has answered.
+    """Connects to a cluster, and returns once a node has responded.
 
-    `url` is like `meshstore://node-1,node-2:7402/?deadline=2s`; without it `MESHSTORE_ENDPOINTS` or `127.0.0.1:7401`.
-    `service` owns the collections that are named without a dot. With TLS give `ca`, and `token`, `token_file`, or `cert`
-    and `key`; files are read again when they change. `server_id` is a SPIFFE ID that the nodes must have.
-    `env` replaces `os.environ` as the source of what is not given.
-    With `dates="written"` a string stays a `str`, even in a field that a schema declares as `datetime` or `date`.
+    `url` has the form `meshstore://node-1,node-2:7402/?deadline=2s`, and defaults to `MESHSTORE_ENDPOINTS` or `127.0.0.1:7401`.
+    `service` owns the collections whose names have no dot. For TLS, pass `ca` with `token`, `token_file`, or `cert` and `key`;
+    files are reloaded when they change. `server_id` is a SPIFFE ID that the nodes must present. `env` replaces `os.environ` as
+    the source of defaults. With `dates="written"` a string stays a `str`, even in a field that a schema declares as `datetime` or
+    `date`.
     """
     target = _connecting.target(url, credentials, env)
     service = text("service", service)

@@ -30,7 +30,7 @@ class InsertOne(Generic[T]):
 
 @dataclass(frozen=True)
 class UpdateOne:
-    """Changes the first document that matches. With `upsert` it inserts one if none does."""
+    """Updates the first document that matches. With `upsert` it inserts one if none does."""
 
     filter: Filter
     update: Mapping[str, Any]
@@ -39,7 +39,7 @@ class UpdateOne:
 
 @dataclass(frozen=True)
 class UpdateMany:
-    """Changes all documents that match. With `upsert` it inserts one if none does."""
+    """Updates all documents that match. With `upsert` it inserts one if none does."""
 
     filter: Filter
     update: Mapping[str, Any]
@@ -81,9 +81,9 @@ class BulkWriteResult:
     modified_count: int = 0
     deleted_count: int = 0
     inserted_ids: dict[int, str] = field(default_factory=dict)
-    """By the index of the request."""
+    """Keyed by request index."""
     upserted_ids: dict[int, str] = field(default_factory=dict)
-    """By the index of the request."""
+    """Keyed by request index."""
 
     @property
     def inserted_count(self) -> int:
@@ -107,7 +107,7 @@ class _Step:
 async def bulk_write(
     link: Link[Any], target: Fields, model: type | None, requests: Iterable[WriteRequest[Any]], timeout: Seconds
 ) -> BulkWriteResult:
-    """Makes the writes in the transaction of the link, or else in one of their own. `target` names the collection."""
+    """Executes the writes in the link's transaction, or else in a new one. `target` identifies the collection."""
     steps = _steps(model, as_list("requests", requests))
     if not steps:
         return BulkWriteResult()
@@ -151,7 +151,7 @@ def _step(model: type | None, index: int, request: object) -> _Step:
 
 @contextmanager
 def _naming_requests(index: int, count: int) -> Iterator[None]:
-    """Adds to the message of an error which requests it is about."""
+    """Adds the indexes of the affected requests to an error's message."""
     try:
         yield
     except Error as error:
@@ -195,7 +195,7 @@ class _Execution:
         if found := (await self._call("Find", filter_json=filter, limit=1))["documents"]:
             [before] = found
             await self._call("Replace", id=before["id"], document_json=replacement)
-            # Only the node knows what the replacement has become, with its id and the defaults of the schema.
+            # Only the node knows the final document, with its id and the defaults of the schema.
             after = (await self._call("GetDocument", id=before["id"]))["document"]
             self._result.matched_count += 1
             self._result.modified_count += after["json"] != before["json"]

@@ -32,14 +32,14 @@ _CLOSE_TIMEOUT_MS = 2_000
 
 
 class Data(Handle[M]):
-    """The data that can be used both in a transaction and outside."""
+    """The data API that is available both inside and outside a transaction."""
 
     @overload
     def collection(self, name: str, /) -> Collection[M, dict[str, Any]]: ...
     @overload
     def collection(self, model: type[T], /, name: str | None = None) -> Collection[M, T]: ...
     def collection(self, model: str | type[T], /, name: str | None = None) -> Collection[M, Any]:
-        """A collection of dicts by its name, or of a dataclass or pydantic model, which `name` or its `__collection__` names."""
+        """A collection of dicts, given a name, or of a dataclass or pydantic model, named by `name` or its `__collection__`."""
         if isinstance(model, str) and name is None:
             return Collection(self._link, model, None)
         if isinstance(model, str) or not _models.is_model(model):
@@ -87,19 +87,19 @@ class Data(Handle[M]):
 
     @write_operation
     async def call(self, method: str, request: Fields | None = None) -> Fields:
-        """Makes any unary call of the protos, such as `Policy/PutQuota`, with retries, and a write exactly once."""
+        """Calls any unary RPC, such as `Policy/PutQuota`, with retries. Writes are executed exactly once."""
         return await self._link.call(method, {} if request is None else request)
 
 
 class Transaction(Data[M]):
-    """Reads and writes that take effect together, or not at all. Others see nothing of them before the commit."""
+    """Reads and writes that take effect atomically. Other clients do not see the writes before the commit."""
 
     revision: int | None = None
     """The revision that contains the writes, once they are committed."""
 
 
 class TransactionRequest(Scope[M, Transaction[M]]):
-    """A transaction that `with` begins, and commits unless the block raises an exception or one of its writes has failed."""
+    """A context manager that begins a transaction, and commits it unless the block raises or one of its writes fails."""
 
     def __init__(self, link: Link[M], isolation: Isolation, timeout: Seconds, *, despite_failures: bool) -> None:
         self._mode = link.mode
@@ -126,34 +126,34 @@ class Store(Data[M]):
     def lock(
         self, name: str, *, ttl: Seconds = 10, timeout: Seconds | None = None, value: bytes | str = b""
     ) -> Lock[M]:
-        """A lock for `with`, which waits up to `timeout`.
+        """A lock for use in a `with` statement, which waits up to `timeout` to acquire it.
 
         If its holder dies, it is released after `ttl`. `Lock.holder` shows `value` to others, for leader election.
         """
         return Lock(self._link, name, ttl=ttl, timeout=timeout, value=value)
 
     def lease(self, ttl: Seconds) -> LeaseRequest[M]:
-        """A lease for `with`. If this process dies, it ends after `ttl`, and its keys are deleted."""
+        """A lease for use in a `with` statement. If this process dies, it expires after `ttl` and its keys are deleted."""
         return LeaseRequest(self._link, ttl)
 
     def mailbox(
         self, name: str, *, claim_time: Seconds | None = None, lease: Lease[M] | int | None = None
     ) -> Mailbox[M]:
-        """The messages to one receiver, as a work queue. It need not be created.
+        """The messages to one receiver, as a work queue. It does not need to be created first.
 
-        Claims last for `claim_time`, or as the mailbox's settings say. With `lease` they also end when that does.
+        Claims last for `claim_time`, which defaults to the mailbox's setting. With `lease`, they also end when the lease ends.
         """
         return Mailbox(self._link, name, claim_time=claim_time, lease=lease)
 
     @property
     def mailboxes(self) -> Mailboxes[M]:
-        """The list of mailboxes, and the settings of those that have none of their own."""
+        """Lists mailboxes, and manages the default settings for those without their own."""
         return Mailboxes(self._link)
 
     def engine(
         self, mesh: str, node: str, *, ttl: Seconds = 10, state: object = None, claim_time: Seconds | None = None
     ) -> EngineRequest[M]:
-        """The engine of a node, by the names of mesh and node, for `with`. If this process dies, it is gone after `ttl`.
+        """The engine of the named mesh and node, for use in `with`. If this process dies, its presence expires after `ttl`.
 
         `state` is stored as the node state while it is present. `claim_time` is as for `mailbox`.
         """
@@ -162,9 +162,9 @@ class Store(Data[M]):
     def transaction(
         self, *, isolation: Isolation = "serializable", timeout: Seconds = 30, despite_failures: bool = False
     ) -> TransactionRequest[M]:
-        """A transaction for `with`. It raises `TransactionAborted` after a conflict, or if it takes longer than `timeout`.
+        """A transaction for use in a `with` statement. Raises `TransactionAborted` on a conflict or after `timeout`.
 
-        If the block goes on after a write has failed, nothing is committed and `with` raises `Refused`, unless
+        If the block continues after a write has failed, nothing is committed and `with` raises `Refused`, unless
         `despite_failures` is set. `AlreadyExists`, `ConditionFailed` and `NotFound` do not count as failures.
         """
         return TransactionRequest(self._link, isolation, timeout, despite_failures=despite_failures)
@@ -212,7 +212,7 @@ class Store(Data[M]):
     async def apply_manifest(self, manifest: str | Mapping[str, Any], *, dry_run: bool = False) -> Fields:
         """Declares the collections of a manifest, in YAML or as a dict, and requests the access that it asks for.
 
-        The result has an item in `collections` or `requests` for each, with an `error` if it could not be done.
+        The result has an item in `collections` or `requests` for each, with an `error` if it failed.
         """
         manifest = manifest if isinstance(manifest, str) else _json.dumps_object("manifest", manifest)
         request = {"service": self._link.service, "manifest": manifest, "dry_run": dry_run}
@@ -225,11 +225,11 @@ class Store(Data[M]):
 
     @operation
     async def whoami(self) -> Fields:
-        """Who you are to the cluster (`principal`), why (`method`, `issuer`, `subject`, `rule`), and what you may do (`held`)."""
+        """Your identity (`principal`), its origin (`method`, `issuer`, `subject`, `rule`) and your permissions (`held`)."""
         return await self._link.call("Policy/WhoAmI", {})
 
     def with_deadline(self, deadline: Seconds) -> Store[M]:
-        """Returns a handle on this connection with another deadline for each call, including its retries."""
+        """Returns a handle on this connection with a different per-call deadline, including retries."""
         ms = positive_milliseconds("deadline", deadline)
         if not 0 < ms <= _MAX_DEADLINE_MS:
             raise invalid("deadline", "must be from 1 ms to 5 minutes")
@@ -245,7 +245,7 @@ class Client(Store[M], Scope[M, "Client[M]"]):
 
     @operation
     async def close(self) -> None:
-        """Ends the watches, releases the locks, leases and engines, and closes the session: all of this process only."""
+        """Stops watches, releases locks, leases and engines, and closes the session. Affects only this process."""
         await self._exit(failed=False)
 
     async def _enter(self) -> Client[M]:
@@ -254,11 +254,11 @@ class Client(Store[M], Scope[M, "Client[M]"]):
     async def _exit(self, *, failed: bool) -> None:
         resources = self._link.resources
         self._link.connector.closed = True
-        # Errors are ignored: leases and the session expire by themselves.
+        # Errors are ignored: leases and the session expire automatically.
         with suppress(Error):
             for watch in list(resources.watches):
                 watch.close()
-            # Stop renewing all leases first, in case the cluster does not answer.
+            # Stop renewing all leases first, in case the cluster does not respond.
             releases = [guard.release() for guard in list(resources.guards)]
             resources.guards.clear()
             await self._mode.finish(*releases)

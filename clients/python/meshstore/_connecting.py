@@ -53,9 +53,9 @@ class Settings:
 
 
 class Target:
-    """A cluster, and where the credentials for it are.
+    """A cluster's address and the sources of its credentials.
 
-    Pickles end up in queues, caches and files. So that of a target names files and variables, and holds no secret.
+    Pickles end up in queues, caches and files, so a pickled target only names files and variables, and holds no secret.
     """
 
     def __init__(self, url: str, sources: Mapping[str, object], token_is_in_environment: bool) -> None:
@@ -65,7 +65,7 @@ class Target:
         self._settings: Settings | None = None
 
     def settings(self) -> Settings:
-        """Reads the credentials. They are kept, since a forked worker may have given up the right to read their files."""
+        """Reads the credentials. They are cached, since a forked worker may have dropped the privileges to read their files."""
         if self._settings is None:
             given: dict[str, Any] = dict(self._sources)
             if self._token_is_in_environment:

@@ -1,7 +1,7 @@
 """Gives a client a connection in each process that uses it.
 
-A client gets into another process by `fork` or in a pickle. There it connects at its first call, has a session of its own, and
-knows nothing of the locks, leases and watches that it has elsewhere.
+A client reaches another process through `fork` or pickling. There it connects on first use, has its own session, and does not
+inherit locks, leases or watches.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class Resources:
 
 
 class Connector:
-    """What all handles of one client share."""
+    """State shared by all handles of one client."""
 
     def __init__(self, target: Target, connection: _native.Connection | None) -> None:
         """`connection` is None for a copy from a pickle."""

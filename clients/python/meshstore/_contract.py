@@ -32,7 +32,7 @@ class Contract:
     updated_at: datetime | None = field(default=None, init=False)
 
     def to_dict(self) -> dict[str, Any]:
-        """The contract as the standard writes it."""
+        """Returns the contract in the standard's format."""
         document = {"apiVersion": _API_VERSION, "kind": "DataContract", **self.document}
         id_member, name_member = _id_and_name_keys(document)
         document.update({id_member: self.id, "version": self.version, "status": self.status})
@@ -40,7 +40,7 @@ class Contract:
 
     @classmethod
     def from_dict(cls, document: dict[str, Any]) -> Contract:
-        """The contract that a parsed file of the standard describes."""
+        """Builds a contract from a parsed file in the standard's format."""
         rest = dict(document)
         id_member, name_member = _id_and_name_keys(rest)
         members = {"id": id_member, "name": name_member, "version": "version", "status": "status"}

@@ -1,7 +1,7 @@
 """Gives values the types that a schema declares for them, whoever wrote them.
 
-A node names these fields in the `typed_fields` of its answers. A value that is not of its declared type, since it is older
-than the schema, stays as it is.
+A node names these fields in the `typed_fields` of its responses. A value that is not of its declared type, since it is older than
+the schema, stays as it is.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _UUID = re.compile(r"[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
 
 @dataclass
 class Number:
-    """A number with all its digits, until the field of a class says which type it wants."""
+    """A full-precision number, held until a model field determines its type."""
 
     text: str
     is_declared_decimal: bool = False
@@ -32,7 +32,7 @@ class Number:
 
 @dataclass
 class Text:
-    """A string that stands for a value of another type, until the field of a class says which of the two it wants."""
+    """A string that encodes a value of another type, held until a model field determines which of the two to use."""
 
     text: str
     value: object
@@ -64,7 +64,7 @@ def parse(text: str, typed_fields: Sequence[Fields]) -> Any:
 
 
 def resolve(value: object) -> object:
-    """Makes the choices that `parse` has left, as for a collection without a class."""
+    """Resolves the types that `parse` left open, as for a collection without a model."""
     if isinstance(value, Number):
         return Decimal(value.text) if value.is_declared_decimal else _json.number(value.text)
     if isinstance(value, Text):

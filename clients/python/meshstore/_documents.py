@@ -45,7 +45,7 @@ class Updated:
 
     matched: int
     modified: int
-    """How many of the matching documents have a different content now."""
+    """The number of matching documents whose content changed."""
     upserted_id: str | None = None
 
 
@@ -70,7 +70,7 @@ class Collection(Handle[M], Generic[M, T]):
         max_documents: int | None = None,
         max_bytes: int | None = None,
     ) -> str:
-        """Creates the collection, or changes what is given, and returns its full name. A limit of 0 means unlimited."""
+        """Creates the collection, or updates the given settings, and returns its full name. A limit of 0 means unlimited."""
         ttl_ms = None if ttl is None else milliseconds("ttl", ttl)
         limits = {"ttl_ms": ttl_ms, "max_documents": max_documents, "max_bytes": max_bytes}
         response = await self._call(
@@ -91,7 +91,7 @@ class Collection(Handle[M], Generic[M, T]):
 
     @write_operation
     async def insert(self, document: T) -> str:
-        """Inserts a document, and returns its id. Raises `DuplicateKey` if the id or a unique value is taken."""
+        """Inserts a document, and returns its id. Raises `DuplicateKey` if the id or a unique value already exists."""
         response = await self._call("Insert", documents_json=[document_json(self._model, document)])
         return str(response["results"][0]["id"])
 
@@ -110,7 +110,7 @@ class Collection(Handle[M], Generic[M, T]):
 
     @operation
     async def entry(self, id: Id) -> Entry[T] | None:
-        """The document with its revision and times."""
+        """The document with its revision and timestamps."""
         response = await self._get(id)
         if response is None:
             return None
@@ -165,7 +165,7 @@ class Collection(Handle[M], Generic[M, T]):
 
     @operation
     async def distinct(self, field: str, filter: Filter) -> list[Any]:
-        """The different values of a field in the documents that match. A time is a str unless the schema declares it."""
+        """The distinct values of a field in the documents that match. A timestamp is a str unless the schema declares it."""
         response = await self._call("Distinct", field=field, filter_json=filter_json(filter))
         typed_fields = _declared.fields_to_convert(response, self._link.dates)
         return [_declared.loads(value, typed_fields) for value in response["values_json"]]
@@ -189,7 +189,7 @@ class Collection(Handle[M], Generic[M, T]):
     async def update(
         self, filter: Filter, update: Mapping[str, Any], *, upsert: bool = False, if_revision: int | None = None
     ) -> Updated:
-        """Changes up to 4,000 documents that match, all or none. With `upsert` it inserts one if none matches."""
+        """Updates up to 4,000 documents that match, all or none. With `upsert` it inserts one if none matches."""
         return await self._update(update_fields(filter, update, upsert=upsert), limit=0, if_revision=if_revision)
 
     @write_operation
@@ -210,7 +210,7 @@ class Collection(Handle[M], Generic[M, T]):
         before: bool = False,
         fields: Projection | None = None,
     ) -> T | None:
-        """Changes the first document that matches, and returns it as it is now, or as it was `before`."""
+        """Updates the first matching document, and returns its new version, or with `before` its previous one."""
         change = update_fields(filter, update, upsert=upsert)
         response = await self._call(
             "FindAndUpdate", **change, sort=sort_fields(sort), before=before, projection=projection(fields)
@@ -242,9 +242,9 @@ class Collection(Handle[M], Generic[M, T]):
     async def bulk_write(
         self, requests: Iterable[WriteRequest[T]], *, ordered: Literal[True] = True, timeout: Seconds = 30
     ) -> BulkWriteResult:
-        """Makes inserts, updates, replacements and deletions in their order, all or none. Each sees those before it.
+        """Executes inserts, updates, replacements and deletions atomically and in order. Each sees the preceding ones.
 
-        Outside a transaction it makes its own, and repeats that after a conflict until `timeout`.
+        Outside a transaction, it starts its own and retries on conflict until `timeout`.
         """
         if not ordered:
             raise invalid("ordered", "must be True, since a bulk write is atomic and cannot go on after an error")
@@ -252,7 +252,7 @@ class Collection(Handle[M], Generic[M, T]):
 
     @write_operation
     async def update_in_batches(self, filter: Filter, update: Mapping[str, Any]) -> Updated:
-        """Changes any number of documents, each once, but not atomically. An error says how far it got."""
+        """Updates any number of documents, each once, but not atomically. An error says how far it got."""
         change = update_fields(filter, update, upsert=False)
         matched, modified = await self._in_batches(change["filter_json"], change["update_json"])
         return Updated(matched, modified)
@@ -279,12 +279,12 @@ class Collection(Handle[M], Generic[M, T]):
 
     @write_operation
     async def revoke(self, service: str) -> bool:
-        """Ends the grant of a service, and returns whether it had one."""
+        """Revokes a service's grant, and returns whether it had one."""
         request = {**self._target, "target_service": service}
         return await self._link.call_if_found("Broker/RevokeAccess", request, kind="grant") is not None
 
     def watch(self, filter: Filter, *, after: int | None = None, current: bool = False) -> Watch[M, T]:
-        """The changes of documents that match. One that no longer matches appears as deleted."""
+        """Watches matching documents. One that no longer matches appears as deleted."""
         query = {**self._target, "filter_json": filter_json(filter)}
         return _DocumentWatch(self._link, query, Decoder(self._model, self._link.dates), after=after, current=current)
 
@@ -295,7 +295,7 @@ class Collection(Handle[M], Generic[M, T]):
         return await self._link.call(f"Broker/{method}", {**self._target, **request})
 
     async def _complete_limits(self, limits: Fields) -> Fields | None:
-        """An older leader ignores the update mask, so limits that are None are filled in with the present ones."""
+        """An older leader ignores the update mask, so limits that are None are filled in with the current ones."""
         given = {name: limit for name, limit in limits.items() if limit is not None}
         if len(given) in (0, len(limits)):
             return given or None

@@ -37,7 +37,7 @@ class HubCalls:
             return cast("R", future.get())
         finally:
             self._mailbox.cancel(ticket)
-            # A lock that came together with a timeout is released by dropping it, and the traceback refers to the future.
+            # A lock acquired just as a timeout fires is released by dropping it, but the traceback references the future.
             future.set(None)
 
     def acquire(self, pending: Pending[R], undo: Callable[[R], Pending[Any]]) -> R:
@@ -61,7 +61,7 @@ class HubCalls:
             future.get()
 
     def _start(self, pending: Pending[Any]) -> Any:
-        """Starts a call that runs to its end, and returns its future."""
+        """Starts a call that runs to completion, and returns its future."""
         future = self._new_future()
         self._mailbox.start(pending, future)
         self._watch()
@@ -81,7 +81,7 @@ _by_hub: ProcessLocal[weakref.WeakKeyDictionary[object, HubCalls]] = ProcessLoca
 
 
 def hub_calls() -> HubCalls | None:
-    """Those of this thread; None if the caller is to block it."""
+    """The `HubCalls` of this thread, or None if the caller should block the thread."""
     # Another thread may be in the middle of importing it.
     is_patched = getattr(sys.modules.get("gevent.monkey"), "is_module_patched", None)
     if is_patched is None or not is_patched("socket"):

@@ -29,7 +29,7 @@ class Path:
     cost: int
     """The sum of the routes' costs, or of the latencies in microseconds."""
     next_hops: tuple[str, ...]
-    """All neighbours over which a shortest path leads, ordered by name."""
+    """All neighbours that lie on a shortest path, ordered by name."""
     nodes: tuple[str, ...]
     """The names along one shortest path, with both of its ends."""
 
@@ -40,7 +40,7 @@ class FoundPaths:
 
     revision: int
     paths: dict[str, Path]
-    """By the name of the destination."""
+    """Keyed by destination name."""
     unreachable: list[str]
 
 
@@ -81,7 +81,7 @@ class Graph:
         return {node["node_name"]: node for node in self._all("node")}
 
     def paths(self, metric: Metric) -> dict[str, Path]:
-        """The paths to all nodes that can be reached, including the source. None leads anywhere if that has left the mesh."""
+        """The paths to all reachable nodes, including the source. There are none if the source has left the mesh."""
         if metric not in self._paths:
             self._paths[metric] = _shortest_paths(self._hops(metric), self.source) if self.source in self.nodes else {}
         return self._paths[metric]
@@ -90,7 +90,7 @@ class Graph:
         return (item[kind] for item in self.items.values() if item[kind] is not None)
 
     def _hops(self, metric: Metric) -> dict[str, dict[str, int]]:
-        """The weights of the hops that count, by the names of their first and their second node."""
+        """The weights of usable hops, keyed by source and then target node name."""
         present = {presence["node_id"] for presence in self._all("presence")}
         names = {node["node_id"]: name for name, node in self.nodes.items() if node["node_id"] in present}
         reports = {
@@ -113,7 +113,7 @@ class Graph:
 
 
 def _weight(metric: Metric, route: Fields, reports: list[Fields]) -> int:
-    """The weight of a hop. The report of its first node comes first."""
+    """The weight of a hop. The sending node's report takes precedence."""
     if metric == "cost":
         weight = route["cost"]
     else:

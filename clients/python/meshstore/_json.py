@@ -1,7 +1,7 @@
 r"""JSON in which `datetime`, `date`, `UUID` and `Decimal` keep their types.
 
-They are stored as the plain strings and numbers that schemas, filters, indexes and other languages expect. Their type is in
-their spelling, which nodes keep byte for byte, and which makes no difference to a JSON parser:
+They are stored as the plain strings and numbers that schemas, filters, indexes and other languages expect. Their type is encoded
+in their JSON representation, which nodes keep byte for byte, and which makes no difference to a JSON parser:
 
     "2026\u002d01-31T12:00:00.000000Z"   "2026\u002d01-31"   "123e4567\u002de89b-..."   the first hyphen is escaped
     19.90E-0                                                                            the exponent is -0
@@ -137,7 +137,7 @@ def _datetime(time: datetime) -> str:
         in_utc = time.astimezone(timezone.utc).replace(tzinfo=None)
     except OverflowError:
         raise _EncodeError("a datetime must be in the years 1 to 9999 in UTC") from None
-    # One zone and one length, so that times are also in order where they are compared as strings.
+    # A fixed time zone and length make timestamps sort correctly as strings.
     return _write_marked(in_utc.isoformat(timespec="microseconds") + "Z")
 
 

@@ -37,14 +37,14 @@ def _trace_headers() -> dict[str, str]:
 
 @dataclass(frozen=True)
 class Link(Generic[M]):
-    """The way to a client's connection, with its mode (blocking or asyncio), the calling service, and any transaction."""
+    """A reference to a client's connection, with its mode (blocking or asyncio), the calling service, and any transaction."""
 
     mode: M
     connector: Connector
     service: str
     deadline_ms: int | None = None
     pinned: _native.Connection | None = None
-    """Set for what belongs to one process, such as a transaction or a lock. In a forked child it raises `Closed`."""
+    """Set for objects that belong to one process, such as a transaction or a lock. In a forked child it raises `Closed`."""
     writes: WriteTracker | None = None
     """Set inside a transaction."""
     dates: Dates = "declared"
@@ -70,7 +70,7 @@ class Link(Generic[M]):
         return self.native
 
     def pin(self, native: _native.Connection | None = None) -> Link[M]:
-        """A link that stays with the given connection, or else with that of this process."""
+        """A link pinned to the given connection, or by default to this process's connection."""
         return replace(self, pinned=native or self.native)
 
     def inside(self, transaction: str, writes: WriteTracker) -> Link[M]:

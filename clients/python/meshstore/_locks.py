@@ -135,12 +135,12 @@ class Lock(Scope[M, HeldLock[M]]):
 
     @operation
     async def acquire(self) -> HeldLock[M]:
-        """Waits for the lock. Raises `DeadlineExceeded` when its timeout is over."""
+        """Waits for the lock. Raises `DeadlineExceeded` on timeout."""
         return await self._acquire()
 
     @operation
     async def try_acquire(self) -> HeldLock[M] | None:
-        """Takes the lock if it is free and nobody waits for it."""
+        """Acquires the lock if it is free and has no waiters."""
         return await self._take(wait_ms=0)
 
     @operation

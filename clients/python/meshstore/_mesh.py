@@ -69,13 +69,13 @@ class Records(Handle[M], Generic[M, T, W]):
 
     @operation
     async def entry(self, key: str) -> Entry[T] | None:
-        """The value with its revision and times."""
+        """The value with its revision and timestamps."""
         record = await self._call_for_key("Get", key)
         return None if record is None else self._entry(record)
 
     @write_operation
     async def put(self, key: str, value: W, *, lease: Lease[M] | int | None = None) -> int:
-        """Writes a value, and returns the revision. With `lease` it is deleted when that ends."""
+        """Writes a value, and returns the revision. With `lease` it is deleted when the lease ends."""
         table = self._table
         request = {table.key: key, table.value: table.write("value", value), "lease": lease_id(lease)}
         return await self._link.write(f"Mesh/{table.put}", request)
@@ -92,7 +92,7 @@ class Records(Handle[M], Generic[M, T, W]):
     def watch(
         self, key: str | None = None, *, prefix: str | None = None, after: int | None = None, current: bool = False
     ) -> Watch[M, T]:
-        """The changes from now on, or `after` a revision, or the `current` content and then its changes."""
+        """Watches changes from now on or `after` a revision. With `current`, the current state is delivered first."""
         return Watch(
             self._link, {self._table.watch: watch_keys(key, prefix)}, self._value, after=after, current=current
         )
@@ -130,7 +130,7 @@ class Message:
     sender: str
     receiver: str
     content: bytes | None
-    """Up to 64 MiB. In lists and watches it is None if it has more than 1 MiB; `get` returns it."""
+    """Up to 64 MiB. In lists and watches it is None if it exceeds 1 MiB; `get` returns it."""
     timestamp: int = 0
     """In whatever unit the senders use. Lists are ordered by it."""
 
@@ -184,7 +184,7 @@ class Messages(Handle[M]):
         until: int | None = None,
         limit: int | None = None,
     ) -> Pages[M, Message]:
-        """The messages with `since <= timestamp < until`, the oldest first."""
+        """The messages with `since <= timestamp < until`, oldest first."""
         request = {"from": sender, "to": receiver, "since": since, "until": until}
         return Pages(self._link, "Mesh/ListMessages", request, items="messages", read=message_of, limit=limit)
 
@@ -198,7 +198,7 @@ class Messages(Handle[M]):
         after: int | None = None,
         current: bool = False,
     ) -> Watch[M, Message]:
-        """The changes from now on, or `after` a revision, or the `current` content and then its changes.
+        """Watches changes from now on or `after` a revision. With `current`, the current state is delivered first.
 
         Select messages by `id` or a `prefix` of it, or else by `sender`, `receiver` or both. A watch claims nothing.
         """

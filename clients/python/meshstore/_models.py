@@ -1,4 +1,4 @@
-"""The classes that stand for documents, dataclasses and pydantic models, and the members of their instances.
+"""Maps document models (dataclasses and pydantic models) and their instances to document members.
 
 Metadata of a dataclass's field: `name` is its name in the document, and `rest` marks the dict for all members without a field.
 """

@@ -1,7 +1,7 @@
 """One implementation of the API for both blocking (sync) and asyncio (async) callers.
 
 Each operation is written once, as a coroutine that waits only through its mode. `Asyncio` suspends it until the event loop
-delivers the outcome. `Blocking` blocks the thread, so the coroutine never suspends, and is run to its end without a loop. The
+delivers the outcome. `Blocking` blocks the thread, so the coroutine never suspends, and is run to completion without a loop. The
 mode is also a type parameter, by which a type checker knows whether a call must be awaited.
 
 Frameworks and mocks ask a method whether it is a coroutine function before they call it. So the classes as they are written
@@ -92,7 +92,7 @@ class Asyncio:
             return await future
         finally:
             mailbox.cancel(ticket)
-            # A result that came together with a cancellation, such as a lock, must not live on in the traceback.
+            # A result that raced with a cancellation, such as a lock, must not be kept alive by the traceback.
             del future
 
     @staticmethod
@@ -117,7 +117,7 @@ class Asyncio:
 
     @staticmethod
     async def wait_for_thread(future: concurrent.futures.Future[None], seconds: float) -> None:
-        """Waits until another thread completes the future, or the time is over."""
+        """Waits until another thread completes the future, or the timeout expires."""
         wrapped = asyncio.wrap_future(future)
         try:
             await asyncio.wait([wrapped], timeout=seconds)
@@ -170,7 +170,7 @@ def _relay(loop: asyncio.AbstractEventLoop, mailbox: Mailbox, descriptor: int) -
 
 
 def _start(pending: Pending[R]) -> asyncio.Future[R]:
-    """Starts work that runs to its end. Cancelling the future only discards the outcome."""
+    """Starts work that runs to completion. Cancelling the future only discards the outcome."""
     loop = asyncio.get_running_loop()
     future: asyncio.Future[R] = loop.create_future()
     _mailbox_of(loop).start(pending, future)
@@ -252,7 +252,7 @@ def asyncio_class(cls: type) -> type:
 
 
 class Scope(ModeAware[M], Generic[M, R]):
-    """A context manager for `with` or `async with`, as its mode says."""
+    """A context manager for `with` or `async with`, depending on its mode."""
 
     async def _enter(self) -> R:
         raise NotImplementedError
@@ -276,7 +276,7 @@ class Scope(ModeAware[M], Generic[M, R]):
 
 
 class Stream(ModeAware[M], Generic[M, R]):
-    """An iterator for `for` or `async for`, as its mode says."""
+    """An iterator for `for` or `async for`, depending on its mode."""
 
     async def _next(self) -> R:
         """The next item. Raises StopAsyncIteration at the end."""

@@ -1,7 +1,7 @@
-"""Paths that are answered locally: a thread keeps a copy of the mesh's graph current through one watch.
+"""Locally computed paths: a thread keeps a copy of the mesh's graph current through one watch.
 
 It is a thread in asyncio, too. So the paths belong to no event loop, and follow changes while a loop is blocked. The copy always
-shows one revision: a transaction is applied as a whole, and a resync is collected aside.
+shows one revision: a transaction is applied atomically, and a resync is buffered separately.
 """
 
 from __future__ import annotations
@@ -106,7 +106,7 @@ class GraphFollower:
 class Paths(Handle[M]):
     """The shortest paths from an engine's node, which follow every change until the engine leaves.
 
-    Only `changed` waits. While no node of the cluster can be reached, the answers are those of the last known revision.
+    Only `changed` blocks. While the cluster is unreachable, results reflect the last known revision.
     """
 
     def __init__(self, link: Link[M], follower: GraphFollower, metric: Metric) -> None:
@@ -121,16 +121,16 @@ class Paths(Handle[M]):
         return self._follower.graph.revision
 
     def next_hop(self, to: str) -> str | None:
-        """The neighbour that leads to a node; of equal ones the first by name. None without a path, and for the own node."""
+        """The next hop to a node, with ties broken by name. None if the node is unreachable or is the engine's own."""
         path = self.path(to)
         return path.next_hops[0] if path is not None and path.next_hops else None
 
     def path(self, to: str) -> Path | None:
-        """The cost, all next hops and one whole path to a node; None if no path leads there."""
+        """The cost, all next hops and one complete path to a node; None if it is unreachable."""
         return self._follower.graph.paths(self._metric).get(text("to", to))
 
     def snapshot(self) -> FoundPaths:
-        """The paths to all other nodes as they are now. It does not follow later changes, so its answers fit together."""
+        """A consistent snapshot of the paths to all other nodes. It does not reflect later changes."""
         graph = self._follower.graph
         paths = graph.paths(self._metric)
         others = sorted(graph.nodes.keys() - {graph.source})
@@ -144,7 +144,7 @@ class Paths(Handle[M]):
 
     @operation
     async def changed(self, timeout: Seconds | None = None) -> bool:
-        """Waits until the graph has changed since this last returned True, and returns whether it has within `timeout`.
+        """Waits up to `timeout` for a graph change since this method last returned True, and returns whether there was one.
 
         The paths may be the same as before. Raises the error that has ended the watch: `Closed` once the engine has left.
         """

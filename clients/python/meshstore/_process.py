@@ -11,8 +11,8 @@ T = TypeVar("T")
 class ProcessLocal(Generic[T]):
     """A value that each process creates for itself when it first needs it.
 
-    It goes by the process id, because servers that fork in C do not run the hooks of `os.register_at_fork`. It takes no lock,
-    which a child could inherit in its locked state; so threads may race to create the value, and all get that of the winner.
+    It is keyed by the process id, because servers that fork in C do not run the hooks of `os.register_at_fork`. It takes no lock,
+    which a child could inherit in its locked state; so threads may race to create the value, and all get the winner's.
     """
 
     def __init__(self, create: Callable[[], T]) -> None:

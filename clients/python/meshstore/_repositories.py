@@ -92,7 +92,7 @@ class Contracts(Repository[M]):
         notes: str = "",
         allow_breaking: bool = False,
     ) -> Contract:
-        """Makes the next version of a contract. Raises `Refused` if that would break its consumers.
+        """Creates the next version of a contract. Raises `Refused` if that would break its consumers.
 
         A `Contract` that still has the stored version gets the next patch version, unless `bump` says otherwise.
         """
@@ -159,12 +159,12 @@ class Contracts(Repository[M]):
 
     @operation
     async def list_versions(self, contract_id: str, limit: int = 50, offset: int = 0) -> Items:
-        """The versions without their contents, the newest first."""
+        """The versions without their contents, newest first."""
         return await self._list({"contract_id": contract_id}, limit, offset, "versions")
 
     @operation
     async def diff(self, contract_id: str, earlier: str, later: str = "") -> Item:
-        """The differences between two versions. Without `later`: the current one."""
+        """The differences between two versions. `later` defaults to the current version."""
         return await self._query_one("DiffContract", **{"id": contract_id, "from": earlier, "to": later})
 
     @operation
@@ -208,7 +208,7 @@ class SchemaCatalog(Repository[M]):
 
     @operation
     async def rebuild_catalog(self) -> int:
-        """Builds the catalog again from the contracts, and returns the number of schemas."""
+        """Rebuilds the catalog from the contracts, and returns the number of schemas."""
         return int(await self._execute("RebuildCatalog"))
 
 
@@ -226,7 +226,7 @@ class ItemRepository(ListableRepository[M]):
 
     @operation
     async def create(self, item: Mapping[str, Any]) -> Item:
-        """Stores an item, and returns it with its id and times."""
+        """Stores an item, and returns it with its id and timestamps."""
         return await self._create(item)
 
     @operation
@@ -247,7 +247,7 @@ class Validations(ListableRepository[M]):
 
     @operation
     async def get_stats(self, contract_id: str, days: int = 30) -> Item:
-        """Statistics of the results of the last days."""
+        """Statistics for the results of the last `days` days."""
         return await self._query_one("GetValidationStatistics", contract_id=contract_id, days=days)
 
 

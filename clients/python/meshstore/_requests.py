@@ -47,7 +47,7 @@ def projection(fields: Projection | None) -> Fields | None:
             raise invalid(f"fields.{name}", "must be 1 to include the field, or 0 to exclude it")
     include = [name for name, shown in fields.items() if shown]
     exclude = [name for name, shown in fields.items() if not shown]
-    # Beside exclusions, including `_id` only says what holds anyway.
+    # Including `_id` alongside exclusions is redundant.
     return {"include": [] if exclude and include == ["_id"] else include, "exclude": exclude}
 
 

@@ -30,7 +30,7 @@ class Entry(Generic[T]):
     revision: int
     """The revision that last wrote it. Pass it as `if_revision` to write only if nobody else has written since."""
     version: int
-    """1 after the creation; each further write adds 1."""
+    """Starts at 1 and is incremented by each subsequent write."""
     created_at: datetime
     updated_at: datetime
 
@@ -47,7 +47,7 @@ def entry_of(key: str, value: T, version: Fields) -> Entry[T]:
 
 
 class Pages(Stream[M, T]):
-    """An iterator over all items of a list, as of one revision. It reads a page when it needs one."""
+    """An iterator over all items of a list, as of one revision. Pages are fetched lazily."""
 
     def __init__(
         self,

@@ -167,7 +167,7 @@ class Topology(Handle[M]):
 
     @write_operation
     async def reject(self, revision: int) -> Fields:
-        """Undoes the change with this revision, which waits to be confirmed, and returns `revision` and `edits`."""
+        """Rolls back the unconfirmed change with this revision, and returns `revision` and `edits`."""
         return await self._change("Reject", revision=non_negative("revision", revision))
 
     @write_operation
@@ -198,7 +198,7 @@ class Topology(Handle[M]):
         return list((await self._link.call("Topology/GetRoutesForNode", {"node_id": node_id}))["routes"])
 
     def meshes(self) -> Pages[M, Fields]:
-        """All meshes, in the order of their creation."""
+        """All meshes, in creation order."""
         return Pages(self._link, "Topology/ListMeshes", {}, items="meshes", read=dict)
 
     def nodes(self, mesh_id: str) -> Pages[M, Fields]:
@@ -206,16 +206,16 @@ class Topology(Handle[M]):
         return Pages(self._link, "Topology/ListNodes", {"mesh_id": mesh_id}, items="nodes", read=dict)
 
     def regions(self) -> Pages[M, Fields]:
-        """All regions, in the order of their creation."""
+        """All regions, in creation order."""
         return Pages(self._link, "Topology/ListRegions", {}, items="regions", read=dict)
 
     def history(self, *, after: int = 0) -> Pages[M, Fields]:
-        """The changes after a revision, the oldest first."""
+        """The changes after a revision, oldest first."""
         return Pages(self._link, "Topology/History", {"since_revision": after}, items="entries", read=dict)
 
     @operation
     async def diff(self, earlier: int, later: int | None = None) -> list[Fields]:
-        """Each item that differs between two revisions, `before` and `after`. Without `later`: the current one."""
+        """Each item that differs between two revisions, with `before` and `after`. `later` defaults to the current revision."""
         response = await self._link.call("Topology/Diff", {"from_revision": earlier, "to_revision": later})
         return list(response["edits"])
 
@@ -248,7 +248,7 @@ class Topology(Handle[M]):
     ) -> FoundPaths:
         """Asks the store for the shortest paths from a node `to` others, or to all others. Nodes are given by their names.
 
-        It answers as if `without_nodes` and `without_routes` had failed. `assume_up` ignores presence and link reports.
+        Paths are computed as if `without_nodes` and `without_routes` had failed. `assume_up` ignores presence and link reports.
         """
         destinations = None if to is None else as_list("to", to)
         request = {
@@ -269,7 +269,7 @@ class Topology(Handle[M]):
         return FoundPaths(response["header"]["revision"], paths, response["unreachable"])
 
     def watch(self, *, after: int | None = None) -> Watch[M, Fields]:
-        """The entries of the history, from now on or `after` a revision."""
+        """Watches history entries from now on or `after` a revision."""
         return Watch(self._link, {"topology": {}}, dict, after=after, current=False)
 
     async def _change(self, method: str, **request: object) -> Fields:

@@ -30,7 +30,7 @@ _UNIONS = (Union, getattr(types, "UnionType", Union))
 
 
 class Decoder(Generic[T]):
-    """Reads the documents or values in the answers to one request."""
+    """Reads the documents or values in the responses to one request."""
 
     def __init__(self, model: type[T] | None, dates: Dates) -> None:
         self._model = model
@@ -74,7 +74,7 @@ def _read(hint: Any, value: Any, path: str) -> Any:
     if isinstance(origin, type) and dataclasses.is_dataclass(origin) and isinstance(value, dict):
         return _read_instance(origin, value, path)
     if origin not in (*_CHECKED, Any, Literal) and not isinstance(origin, EnumMeta):
-        # A `NewType`, `TypedDict` or `Mapping` is not checked, but a `str` in it still comes before the schema.
+        # A `NewType`, `TypedDict` or `Mapping` is not checked, but a `str` in it still takes precedence over the schema.
         value = _prepare([hint], value, _choose_text)
     try:
         return _read_scalar(origin, arguments, value)

@@ -39,7 +39,7 @@ class Namespace(Handle[M]):
 
     @operation
     async def entry(self, key: str) -> Entry[Any] | None:
-        """The value with its revision and times."""
+        """The value with its revision and timestamps."""
         response = await self._link.call_if_found("Storage/Get", {"namespace": self.name, "key": key})
         return None if response is None else _entry(response["entry"])
 
@@ -60,9 +60,10 @@ class Namespace(Handle[M]):
         lease: Lease[M] | int | None = None,
         ttl: Seconds | None = None,
     ) -> int:
-        """Writes a value, and returns the revision. It is deleted after `ttl`; without that it stays, even if it had one.
+        """Writes a value, and returns the revision. It expires after `ttl`; omitting `ttl` clears any existing expiry.
 
-        Raises `DuplicateKey` without `overwrite` if there is one, and `ConditionFailed` unless `if_revision` last wrote it.
+        Raises `DuplicateKey` if the key exists and `overwrite` is false, and `ConditionFailed` if the value was not last modified
+        at `if_revision`.
         """
         change = {
             "key": key,
@@ -155,7 +156,7 @@ class Namespace(Handle[M]):
     def watch(
         self, key: str | None = None, *, prefix: str | None = None, after: int | None = None, current: bool = False
     ) -> Watch[M, Any]:
-        """The changes from now on, or `after` a revision, or the `current` content and then its changes."""
+        """Watches changes from now on or `after` a revision. With `current`, the current state is delivered first."""
         target = {"values": {"namespace": self.name, "keys": watch_keys(key, prefix)}}
         return Watch(self._link, target, _value, after=after, current=current)
 

@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class Change(Generic[T]):
-    """A change of one record, or a mark in the stream, which has no key.
+    """A change to one record, or a stream marker, which has no key.
 
     `put` and `delete` concern a record. `current`: the current content is complete. `clear`: all records are gone.
     `reset`: deletions were missed; discard any cached records, and read them again.
@@ -67,7 +67,7 @@ class Watch(Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
 
     @property
     def revision(self) -> int | None:
-        """All changes up to this revision have been returned; continue with `after=`. None while there is no such revision."""
+        """All changes up to this revision have been returned; resume with `after=`. None while there is no such revision."""
         return self._revision if self._changes else self._next_revision
 
     @operation
@@ -79,7 +79,7 @@ class Watch(Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
         """Ends the watch, and every loop over it. Any thread may call it."""
         self._closed = True
         if self._stream is not None:
-            # In a forked child the stream is that of the parent, and goes on.
+            # In a forked child, the stream belongs to the parent and stays open.
             with suppress(Closed):
                 self._stream.close()
 

@@ -1,6 +1,6 @@
 """Keeps a transaction in which a write has failed from committing the rest.
 
-The client has to remember such writes. The node never hears of a value that could not be encoded, and does not know whether the
+The client has to remember such writes. The node never sees a value that could not be encoded, and does not know whether the
 caller gave up on a call.
 """
 
@@ -65,7 +65,7 @@ class WriteTracker:
             self._indivisible_in_flight.remove(write)
 
     def check(self, *, despite_failures: bool) -> None:
-        """Raises an exception if a write has failed or is still in flight. An unmet condition is no failure."""
+        """Raises an exception if a write has failed or is still in flight. An unmet condition is not a failure."""
         failure = self._partial_write if despite_failures else self._failure or self._partial_write
         if isinstance(failure, TransactionAborted):
             raise failure

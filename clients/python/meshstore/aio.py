@@ -161,7 +161,7 @@ def connect(
     dates: Dates = "declared",
     **credentials: Unpack[_connecting.Credentials],
 ) -> Connecting:
-    """Like `meshstore.connect`, for `await` or `async with`."""
+    """Like `meshstore.connect`, for use with `await` or `async with`."""
     return Connecting(_connecting.target(url, credentials, env), text("service", service), check_dates(dates))
 
 

@@ -40,7 +40,7 @@ class CollectionNotFoundError(DataClientError):
 
 
 class AOLDataClient:
-    """The collections of a service. It connects when it is first used. A call takes up to 30 seconds, a query 60."""
+    """The collections of a service. It connects when it is first used. Calls time out after 30 seconds, queries after 60."""
 
     def __init__(
         self,
@@ -50,7 +50,7 @@ class AOLDataClient:
         dates: Dates = "declared",
         **credentials: Unpack[_connecting.Credentials],
     ) -> None:
-        """`aol_core_endpoint` is `host:port`, several of them with commas, or a `meshstore://` URL."""
+        """`aol_core_endpoint` is `host:port`, a comma-separated list of these, or a `meshstore://` URL."""
         with _translate_errors(""):
             target = _connecting.target(aol_core_endpoint, credentials)
             connector = Connector(target, _native.Connection.lazy(target.settings()))
@@ -121,7 +121,7 @@ class AOLDataClient:
             await self._calls.collection(collection).grant(target_service, permission)
 
     async def revoke_access(self, collection: str, target_service: str) -> None:
-        """Ends the access of another service. It is not an error if it had none."""
+        """Revokes the access of another service. It is not an error if it had none."""
         with _translate_errors(collection):
             await self._calls.collection(collection).revoke(target_service)
 

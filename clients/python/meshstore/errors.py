@@ -1,4 +1,4 @@
-"""The exceptions, one for each thing that a caller can do next.
+"""Exceptions, classified by how the caller can recover.
 
 Nothing was changed unless the exception is an `OutcomeUnknown`, or comes from a call that works in batches.
 """
@@ -40,7 +40,7 @@ class AlreadyExists(Error):
 
 
 class DuplicateKey(AlreadyExists):
-    """The key, the id, or a value that must be unique is taken."""
+    """The key, the id, or a unique value already exists."""
 
     collection: str = ""
     """The full name; empty for the key of a namespace."""
@@ -55,11 +55,11 @@ class Refused(Error):
 
 
 class ConditionFailed(Error):
-    """A condition that you set is false. Read again, and decide anew."""
+    """A precondition does not hold. Read the data again before deciding whether to retry."""
 
 
 class Conflict(Error):
-    """Somebody else changed what the call relied on. Try again."""
+    """Data that the call depends on was modified concurrently. Retry the call."""
 
 
 class TransactionAborted(Conflict):
@@ -71,11 +71,11 @@ class LockLost(Error):
 
 
 class RevisionGone(Error):
-    """The nodes no longer keep the revision. Start the list or the watch again."""
+    """The nodes no longer retain the revision. Restart the listing or the watch."""
 
 
 class Misfit(Error):
-    """A stored document does not fit the class of its collection. Correct one of them."""
+    """A stored document does not match its collection's model. Fix the document or the model."""
 
 
 class PermissionDenied(Error):
@@ -87,10 +87,10 @@ class Unauthenticated(Error):
 
 
 class QuotaExceeded(Error):
-    """A quota is used up, or a queue or a disk is full. Try again after `retry_after`."""
+    """A quota is exceeded, or a queue or a disk is full. Retry after `retry_after`."""
 
     retry_after: float | None = None
-    """Seconds to wait; None if waiting does not help, because somebody must make room."""
+    """Seconds to wait; None if waiting does not help, because space must be freed first."""
 
 
 class Unavailable(Error):
@@ -102,7 +102,7 @@ class DeadlineExceeded(Unavailable, TimeoutError):
 
 
 class OutcomeUnknown(Error):
-    """The write may have been applied, or may still be. Read before you repeat it."""
+    """The write may have been applied, or may still be. Read the data before retrying."""
 
 
 class Closed(Error):
@@ -110,7 +110,7 @@ class Closed(Error):
 
 
 def invalid(field: str, rule: str, kind: type[InvalidArgument] = InvalidArgument) -> InvalidArgument:
-    """The exception for an argument that breaks a rule, in the words that nodes use."""
+    """The exception for an invalid argument, worded like the server's errors."""
     error = kind(f"invalid {field}: {rule}")
     error.field = field
     return error

@@ -28,7 +28,7 @@ def meshstore_client(meshstore_node: LocalCluster) -> Iterator[meshstore.Client]
 
 @pytest.fixture
 def meshstore_cluster() -> Iterator[Cluster]:
-    """Three real, empty nodes for one test, with faults such as `partition` and `chaos`. A failed test shows their timeline."""
+    """Three real, empty nodes for one test. Supports faults such as `partition` and `chaos`; a failed test shows the timeline."""
     with Cluster() as cluster:
         yield cluster
         # The test may have stopped it.

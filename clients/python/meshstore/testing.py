@@ -1,4 +1,4 @@
-"""Real nodes for tests, with faults: a fixture around `meshstore dev`."""
+"""Real nodes for tests, with fault injection: a fixture around `meshstore dev`."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _PORTS = range(10_100, 20_000)
 
 
 def command() -> str:
-    """The path of the command: `MESHSTORE_BINARY`, the one of this package, or the one on the PATH."""
+    """The path of the binary: `MESHSTORE_BINARY`, the one bundled with this package, or the one on the PATH."""
     if named := os.environ.get("MESHSTORE_BINARY"):
         return named
     with suppress(metadata.PackageNotFoundError):
@@ -48,8 +48,8 @@ def command() -> str:
 class Cluster:
     """Nodes on free ports, with temporary data. They run during a `with` block, and never outlive this process.
 
-    A fault is in force when its method returns, and lasts until `heal`. Times are seconds or a `timedelta`. What cannot be done
-    raises `RuntimeError`.
+    A fault is active when its method returns, and lasts until `heal`. Durations are seconds or a `timedelta`. Failed operations
+    raise `RuntimeError`.
     """
 
     directory: Path
@@ -76,14 +76,14 @@ class Cluster:
 
     @property
     def env(self) -> dict[str, str]:
-        """The variables by which another program finds the cluster."""
+        """The environment variables that point another process at the cluster."""
         if not self._environment:
             raise RuntimeError("the cluster has no addresses before it is started")
         return dict(self._environment)
 
     @property
     def endpoint(self) -> str:
-        """`host:port` of each node, with commas between them."""
+        """A comma-separated list of each node's `host:port`."""
         return self.env["MESHSTORE_ENDPOINTS"]
 
     @property
@@ -92,11 +92,11 @@ class Cluster:
         return f"meshstore://{self.endpoint}"
 
     def connect(self, *, service: str = "") -> meshstore.Client:
-        """A client, whatever credentials the environment has. With `tls=True` it is the administrator."""
+        """Returns a client, ignoring credentials in the environment. With `tls=True` it authenticates as the administrator."""
         return meshstore.connect(self.url, service=service, env=self.env)
 
     def start(self) -> None:
-        """Starts the cluster, or heals it if it runs, and waits until all nodes are ready."""
+        """Starts the cluster, or heals it if it is running, and waits until all nodes are ready."""
         if self._supervisor:
             self.heal()
             return
@@ -141,7 +141,7 @@ class Cluster:
         return int(self._ask("leader")["nodes"][0])
 
     def partition(self, *groups: Nodes, one_way: bool = False) -> None:
-        """Cuts one group off from all other nodes, or several from each other; with `one_way`, only what the first sends.
+        """Isolates one group from all other nodes, or several from each other. `one_way` blocks only what the first sends.
 
         A group may be `"clients"`. Instead of groups it takes a shape: `"halves"`, `"bridge"` or `"ring"`.
         """
@@ -156,15 +156,15 @@ class Cluster:
         self.run("pause", _nodes(nodes))
 
     def resume(self, nodes: Nodes = "all") -> None:
-        """Lets paused nodes go on."""
+        """Resumes paused nodes."""
         self.run("resume", _nodes(nodes))
 
     def restart(self, nodes: Nodes) -> None:
-        """Starts nodes again, one by one. Those that run are stopped first."""
+        """Restarts nodes one at a time. Running nodes are stopped first."""
         self.run("restart", _nodes(nodes))
 
     def delay(self, nodes: Nodes, by: float | timedelta) -> None:
-        """Delays all that nodes send and receive."""
+        """Adds latency to all traffic to and from the nodes."""
         self.run("delay", _nodes(nodes), _time(by))
 
     def skew(self, nodes: Nodes, by: float | timedelta) -> None:
@@ -172,19 +172,19 @@ class Cluster:
         self.run("skew", _nodes(nodes), _time(by))
 
     def slow_disk(self, nodes: Nodes, by: float | timedelta) -> None:
-        """Makes each sync of nodes take longer."""
+        """Adds latency to each disk sync on the nodes."""
         self.run("slow-disk", _nodes(nodes), _time(by))
 
     def fill_disk(self, nodes: Nodes = "all") -> None:
-        """Makes nodes find their disk full."""
+        """Simulates a full disk on the nodes."""
         self.run("fill-disk", _nodes(nodes))
 
     def lag(self, nodes: Nodes, by: float | timedelta) -> None:
-        """Makes nodes apply committed writes up to this late."""
+        """Delays applying committed writes on the nodes by up to the given duration."""
         self.run("lag", _nodes(nodes), _time(by))
 
     def drop_answers(self, nodes: Nodes = "all", *, percent: int = 100) -> None:
-        """Makes nodes execute writes, and lose this share of the answers."""
+        """Makes nodes execute writes but drop the given percentage of responses."""
         self.run("drop-answers", _nodes(nodes), f"--percent={percent}")
 
     def add(self) -> int:
@@ -194,17 +194,17 @@ class Cluster:
         return int(added["nodes"][0])
 
     def remove(self, node: int | str) -> None:
-        """Removes a node for good."""
+        """Removes a node permanently."""
         self.run("remove", _nodes(node))
         self._adopt(self._ask("status"))
 
     def heal(self) -> None:
-        """Ends all faults, starts the nodes that are down, and waits until all are ready."""
+        """Clears all faults, starts the nodes that are down, and waits until all are ready."""
         self.run("heal")
 
     @contextmanager
     def chaos(self, seed: int, *, faults: Iterable[str] = ()) -> Iterator[None]:
-        """Injects faults by the schedule of a seed during a `with` block, and then heals. `faults` limits them to these names."""
+        """Injects faults on a seeded schedule during a `with` block, then heals the cluster. `faults` restricts them by name."""
         names = faults if isinstance(faults, str) else ",".join(faults)
         self.run("chaos", f"--seed={seed}", *([f"--faults={names}"] if names else []))
         try:
@@ -261,7 +261,7 @@ class LocalCluster(Cluster):
         self._size = size
 
     def start(self) -> None:
-        """Starts the cluster, or heals it if it runs, and waits until all nodes are ready."""
+        """Starts the cluster, or heals it if it is running, and waits until all nodes are ready."""
         # Node 1 has its data in `1` and its log in `1.log`. `meshstore dev` finds them through links.
         for id in range(1, self._size + 1):
             (self.directory / str(id)).mkdir(mode=0o700, exist_ok=True)
@@ -271,7 +271,7 @@ class LocalCluster(Cluster):
         super().start()
 
     def _claim_address(self) -> str:
-        """A free address that no other cluster chooses while this object lives, also while its nodes are down.
+        """A free address that no other cluster chooses while this object lives, even while its nodes are down.
 
         As in `meshstore dev`, the claim is a UDP socket with the number of the TCP port.
         """

@@ -41,15 +41,15 @@ _DATABASE = "griot_registry"
 
 @dataclass
 class Settings:
-    """Where the registry is."""
+    """Connection settings for the registry."""
 
     mongodb_uri: str | None = field(default=None, repr=False)
-    """A `meshstore://` URL. The variable `MESHSTORE_ENDPOINTS` takes the place of a `mongodb://` one, or of none."""
+    """A `meshstore://` URL. If it is unset or a `mongodb://` URL, `MESHSTORE_ENDPOINTS` is used instead."""
     mongodb_database: str = _DATABASE
     """A cluster has one registry, so no other name is accepted."""
     credentials: Credentials = field(default_factory=Credentials, repr=False)
     acting_as: str = ""
-    """The name in which changes are made; empty: yours."""
+    """The user on whose behalf changes are made. Defaults to the caller if empty."""
 
 
 async def create_storage(settings: Settings) -> MeshstoreStorage:

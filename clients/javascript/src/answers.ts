@@ -1,17 +1,17 @@
-// The `{ success, ... }` answers of the storage contract.
+// The `{ success, ... }` results of the storage contract.
 
 import { Aborted, MeshstoreError, refused } from './errors.js';
 import type { Scope } from './scope.js';
 import type { Abortable } from './types.js';
 
-/** The fields of `Result` after a success. After a failure the error, and the fields that the contract demands all the same. */
+/** On success, the fields of `Result`. On failure, the error and the fields that the contract always requires. */
 export type Answer<Result, Empty = object> =
   | ({ success: true; error?: undefined } & Result)
   | ({ success: false; error: MeshstoreError } & Empty & { [Field in Exclude<keyof Result, keyof Empty>]?: undefined });
 
 export type KeyAnswer = { success: true; error?: undefined } | { success: false; error: MeshstoreError };
 
-/** The answer to a write of several keys. It is a success only if each key is. */
+/** The result of a multi-key write. It succeeds only if every key does. */
 export interface BatchAnswer {
   success: boolean;
   results: Map<string, KeyAnswer>;
@@ -20,7 +20,10 @@ export interface BatchAnswer {
   error?: MeshstoreError;
 }
 
-/** Runs a call that throws, and wraps its result or its `MeshstoreError`. Other errors, as of a caller's getter, are rethrown. */
+/**
+ * Runs a call that throws, and wraps its result or its `MeshstoreError`. Other errors, such as from a caller's getter, are
+ * rethrown.
+ */
 export async function answer<Result, Empty>(
   scope: Scope,
   call: () => Promise<Result>,
@@ -42,7 +45,7 @@ export async function answer<Result, Empty>(
   }
 }
 
-/** Makes the answer for several keys. `given` is the caller's argument, which names the keys if the whole call has failed. */
+/** Builds a multi-key result. `given` is the caller's argument, which names the keys if the whole call has failed. */
 export function batchAnswer(
   scope: Scope,
   outcome: Answer<{ keys: { key: string; error?: string }[] }>,

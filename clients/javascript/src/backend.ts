@@ -16,7 +16,7 @@ import type { WatchRequest, WatchResponse } from './generated/meshstore/v1/watch
 import { abortable, onAbort, throwIfAborted, type Signals } from './waiting.js';
 import { WriteTracker } from './writes.js';
 
-/** What a backend can do besides values, namespaces, metadata and queries. */
+/** A backend's capabilities beyond values, namespaces, metadata and queries. */
 export interface Abilities {
   transactions: boolean;
   indexes: boolean;
@@ -29,12 +29,12 @@ export interface Abilities {
   durable: boolean;
 }
 
-/** The most items that a node puts on a page. */
+/** The maximum number of items that a node puts on a page. */
 export const PAGE_LIMIT = 1_000;
 
-/** What only some calls have. */
+/** Optional per-call controls. */
 export interface CallControl {
-  /** Nobody waits for the answer any more. A backend that retries makes no further attempt; others may ignore it. */
+  /** Aborted when the caller stops waiting. A backend that retries makes no further attempt; others may ignore it. */
   signal?: AbortSignal;
   /** A write is refused unless this lock is held. Only with `abilities.locks`. */
   fence?: Fence;
@@ -50,7 +50,7 @@ export interface CallContext {
 export interface Backend {
   readonly name: string;
   readonly abilities: Abilities;
-  /** The most items that a page may have. */
+  /** The maximum number of items that a page may have. */
   readonly pageLimit: number;
 
   /** Makes a call, in a transaction if one is given. A write is executed at most once. Throws `MeshstoreError`. */
@@ -64,7 +64,7 @@ export interface Backend {
   /** Streams `started`, and then each change once and in order, until the signal ends it. Absent without `abilities.watch`. */
   watch?(request: WatchRequest, signal: AbortSignal): AsyncGenerator<WatchResponse, void>;
 
-  /** Is called once, when no call is in progress. */
+  /** Called once, when no call is in progress. */
   close(): Promise<void>;
 }
 
@@ -84,7 +84,7 @@ export class Connection {
     return this.#closed !== undefined;
   }
 
-  /** Is aborted by `close`, which still waits for the calls that its listeners make. */
+  /** Aborted by `close`, which still waits for the calls that its listeners make. */
   get closing(): AbortSignal {
     return this.#closing.signal;
   }
@@ -102,8 +102,8 @@ export class Connection {
   }
 
   /**
-   * Makes a call whose caller stops waiting with a signal, or when the store is closed. The call runs to its end, and its
-   * late result goes to `undo`, for which `close` waits.
+   * Makes a call that a signal, or closing the store, can interrupt for the caller. The call still runs to completion, and its
+   * late result is passed to `undo`, which `close` waits for.
    */
   interruptible<R>(
     call: () => Promise<R>,
@@ -154,7 +154,7 @@ export class Connection {
   }
 }
 
-/** Whether a call changes data. Only those have an `attempt`, by which a node recognises a repetition. */
+/** Whether a call changes data. Only those have an `attempt`, which nodes use to deduplicate retries. */
 export function isWrite(method: DescMethodUnary): boolean {
   return 'attempt' in method.input.field;
 }

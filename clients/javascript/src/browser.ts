@@ -1,4 +1,4 @@
-// The entry for browsers, and for other runtimes that have `fetch`. Nothing that it imports needs Node.js.
+// The entry point for browsers, and for other runtimes that have `fetch`. Nothing that it imports needs Node.js.
 
 import { ConnectBackend } from './backends/connect/backend.js';
 import { openIndexedDb } from './backends/databases/indexeddb.js';

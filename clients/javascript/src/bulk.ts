@@ -18,15 +18,15 @@ export type BulkOperation<T> =
   | { deleteOne: { filter: DocumentFilter<T> } }
   | { deleteMany: { filter: DocumentFilter<T> } };
 
-/** With the names that MongoDB's driver has. */
+/** Field names match those of the MongoDB driver. */
 export interface BulkResult {
   insertedCount: number;
   matchedCount: number;
-  /** A replaced document always counts. */
+  /** A replaced document always counts as modified. */
   modifiedCount: number;
   deletedCount: number;
   upsertedCount: number;
-  /** By the index of the operation. */
+  /** Keyed by operation index. */
   insertedIds: Record<number, string>;
   upsertedIds: Record<number, string>;
 }
@@ -76,7 +76,7 @@ function wantedId(filter: unknown): string | undefined {
   return typeof id === 'string' || typeof id === 'number' ? String(id) : undefined;
 }
 
-/** Adds to the text, so that its numbers and dates keep their spelling. */
+/** Edits the JSON text directly, to preserve the representation of its numbers and dates. */
 function withId(json: string, id: string | undefined, argument: string): string {
   if (id === undefined) return json;
   const document = JSON.parse(json) as { _id?: unknown };
@@ -118,7 +118,7 @@ export const bulkStep: Check<Step> = (given, argument) => {
   return only;
 };
 
-/** Makes the steps in their order. An error names the one that failed. */
+/** Runs the steps in order. An error names the one that failed. */
 export async function runSteps(steps: Step[], scope: Scope, collection: CollectionName): Promise<BulkResult> {
   const outcomes: StepOutcome[] = [];
   for (const [index, step] of steps.entries()) {

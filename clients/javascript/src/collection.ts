@@ -1,4 +1,4 @@
-// JSON documents in a collection, with filters and updates in the notation of MongoDB.
+// JSON documents in a collection, with filters and updates in MongoDB syntax.
 
 import { inBatches } from './batches.js';
 import { bulkStep, runSteps, type BulkOperation, type BulkResult } from './bulk.js';
@@ -59,7 +59,7 @@ export class Collection<T extends object = Record<string, unknown>> {
     this.#collection = { service, collection };
   }
 
-  /** Creates the collection, or changes what is given. Returns whether it is new. */
+  /** Creates the collection, or updates the given settings. Returns whether it is new. */
   declare(options: Declaration = {}): Promise<boolean> {
     return this.#scope.write(async () => {
       const { scope, description, schema, schemaHint, indexes, ...limits } = this.#scope.forCall(
@@ -94,7 +94,7 @@ export class Collection<T extends object = Record<string, unknown>> {
     });
   }
 
-  /** Inserts a document, and returns its id. Throws `AlreadyExists` if the id or a unique value is taken. */
+  /** Inserts a document, and returns its id. Throws `AlreadyExists` if the id or a unique value already exists. */
   insert(document: T | JsonText, options: AbortableOrIndex = {}): Promise<string> {
     return this.#scope.write(async () => {
       return expected((await this.#insert([jsonObject(document, 'document')], options))[0]);
@@ -118,7 +118,7 @@ export class Collection<T extends object = Record<string, unknown>> {
     return unlessMissing(this.get(id, options));
   }
 
-  /** Reads a document with its revision and times. */
+  /** Reads a document with its revision and timestamps. */
   async getEntry(id: string, options: AbortableOrIndex = {}): Promise<DocumentEntry<T>> {
     const answer = await this.#scope
       .until(options)
@@ -164,7 +164,7 @@ export class Collection<T extends object = Record<string, unknown>> {
     return Number((await this.#scope.until(options).call(method.countDocuments, request)).count);
   }
 
-  /** The different values of a field in the matching documents, in their order; at most 10,000. */
+  /** The distinct values of a field in the matching documents, sorted; at most 10,000. */
   async distinct<Field extends (keyof Stored<T> & string) | `${string}.${string}`>(
     field: Field,
     filter: DocumentFilter<T>,
@@ -191,14 +191,14 @@ export class Collection<T extends object = Record<string, unknown>> {
     });
   }
 
-  /** Changes all matching documents at one revision; at most 4,000. */
+  /** Updates all matching documents at one revision; at most 4,000. */
   update(filter: DocumentFilter<T>, update: Update<T>, options: UpdateOptions = {}): Promise<Updated> {
     return this.#scope.write(async () => {
       return this.#update(filter, update, this.#scope.forCall(options, { ...UPDATE_ONE, limit: positive }));
     });
   }
 
-  /** Changes the first matching document, in the order of the ids. */
+  /** Updates the first matching document, in the order of the ids. */
   updateOne(
     filter: DocumentFilter<T>,
     update: Update<T>,
@@ -209,7 +209,7 @@ export class Collection<T extends object = Record<string, unknown>> {
     });
   }
 
-  /** Changes the first matching document, and returns it as it is now; `undefined` if there is none. */
+  /** Updates the first matching document, and returns the updated version, or `undefined` if none matches. */
   findAndUpdate<const P extends Projection<T, P> | undefined = undefined>(
     filter: DocumentFilter<T>,
     update: Update<T>,
@@ -248,14 +248,14 @@ export class Collection<T extends object = Record<string, unknown>> {
     });
   }
 
-  /** Deletes the first matching document, in the order of the ids, and returns the number of deleted documents. */
+  /** Deletes the first matching document, in id order, and returns the number of deleted documents. */
   deleteOne(filter: DocumentFilter<T>, options: Omit<ChangeOptions, 'limit'> = {}): Promise<number> {
     return this.#scope.write(async () => {
       return this.#delete(filter, { ...this.#scope.forCall(options, DELETE_ONE), limit: 1n });
     });
   }
 
-  /** Makes inserts, updates and deletions in their order, all or none. `details.operation` of an error is the one that failed. */
+  /** Executes inserts, updates and deletions atomically and in order. On error, `details.operation` identifies the failed one. */
   bulkWrite(operations: readonly BulkOperation<T>[], options: Abortable = {}): Promise<BulkResult> {
     const { transactionId: outer } = this.#scope.settings;
     // In the caller's transaction every error blocks the commit, which would write the operations before it.
@@ -269,7 +269,7 @@ export class Collection<T extends object = Record<string, unknown>> {
     });
   }
 
-  /** Changes any number of documents, each once, but not atomically. `details.after` of an error says how far it got. */
+  /** Updates any number of documents, each once, but not atomically. `details.after` of an error says how far it got. */
   updateInBatches(
     filter: DocumentFilter<T>,
     update: Update<T>,
@@ -317,7 +317,7 @@ export class Collection<T extends object = Record<string, unknown>> {
     });
   }
 
-  /** Ends the grant of a service, and returns whether it had one. */
+  /** Revokes a service's grant, and returns whether it had one. */
   async revoke(service: string, options: Abortable = {}): Promise<boolean> {
     const revoking = this.#scope.write(async () => {
       const request = { ...this.#collection, targetService: nonEmptyText(service, 'service') };
@@ -345,12 +345,15 @@ export class Collection<T extends object = Record<string, unknown>> {
     });
   }
 
-  /** The scope of a call whose results the store computes. Nobody wrote them, so by default the schema says what is a date. */
+  /**
+   * The scope of a call whose results the store computes. No client wrote them, so by default the schema determines which are
+   * dates.
+   */
   #computing(options: Abortable): Scope {
     return this.#scope.until(options).with({ dates: this.#scope.settings.dates ?? 'declared' });
   }
 
-  /** An older leader ignores the update mask, so the limits that are not given are filled in with the present ones. */
+  /** An older leader ignores the update mask, so the limits that are not given are filled in with the current ones. */
   async #completeLimits(scope: Scope, limits: object): Promise<object | undefined> {
     if (Object.keys(limits).length === 0) return undefined;
     const present = await unlessMissing(scope.call(method.showCollection, { ...this.#collection, read: LINEARIZABLE }));

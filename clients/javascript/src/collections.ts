@@ -17,7 +17,7 @@ const STATES = {
   [RequestState.DENIED]: 'denied',
 } as const;
 
-/** What became of a manifest. An item with an `error` was left out. */
+/** The result of applying a manifest. Items with an `error` were skipped. */
 export interface AppliedManifest {
   collections: {
     name: string;
@@ -29,7 +29,7 @@ export interface AppliedManifest {
   }[];
   /** The requests for access to collections of other services. */
   requests: { collection: string; state: 'granted' | 'pending' | 'denied' | 'failed'; error?: string }[];
-  /** What is allowed, but looks like a mistake. */
+  /** Warnings about input that is valid but probably a mistake. */
   warnings: string[];
 }
 
@@ -45,7 +45,7 @@ export class Collections {
     this.#service = service;
   }
 
-  /** The collections that you may read, in the order of their names. */
+  /** The collections that you may read, ordered by name. */
   async list(options: Abortable = {}): Promise<CollectionInfo[]> {
     const scope = this.#scope.until(options);
     return allPages(async (page) => {

@@ -1,4 +1,4 @@
-// `meshstore/data`: tables that are declared in TypeScript, and typed statements on them, with the meaning that they have in SQL.
+// `meshstore/data`: tables that are declared in TypeScript, and typed statements on them, with SQL semantics.
 //
 // `data/schema` has the tables and their translation to schemas, `data/query` the builders, and `data/run` the calls of
 // collections that a statement becomes.

@@ -3,7 +3,10 @@
 import { invalid } from './errors.js';
 import { nonEmptyText, type Check } from './input.js';
 
-/** An `@` behind the hosts is refused. It belongs to a password with `/`, `?` or `#`, of which a driver would take a part for the host. */
+/**
+ * An `@` after the hosts is refused. It belongs to a password with `/`, `?` or `#`, part of which a driver would mistake for the
+ * host.
+ */
 const PARTS =
   /^(?<scheme>[a-z+]+):\/\/(?:(?<user>[^:/?#]*)(?::(?<password>[^/?#]*))?@)?(?<place>[^@?]*)(?<query>\?[^@]*)?$/;
 const SECRET_PARAMETER = /[?&][^=&]*(?:password|secret|token|properties)[^=&]*=([^&]*)/gi;
@@ -30,7 +33,7 @@ export function publicUrl(url: string): string {
   return `${scheme}://${user ? `${user}@` : ''}${place}`;
 }
 
-/** The passwords in a URL, as they are written there and as they are meant. */
+/** The passwords in a URL, in both encoded and decoded form. */
 export function secretsOf(url: string): string[] {
   const { password = '', query = '' } = PARTS.exec(url)?.groups ?? {};
   const written = [password, ...Array.from(query.matchAll(SECRET_PARAMETER), ([, value = '']) => value)];

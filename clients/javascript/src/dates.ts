@@ -1,8 +1,8 @@
 // A `Date` in JSON.
 //
-// It is stored as the plain string that schemas, filters, indexes and other languages expect. Its type is in its spelling, which
-// stores keep byte for byte: the first hyphen is escaped, as in "2026\u002D01-31T12:00:00.000000Z". No encoder spells a string
-// like that, so one that only looks like a date stays a string.
+// It is stored as the plain string that schemas, filters, indexes and other languages expect. Its type is encoded in its JSON
+// representation, which stores keep byte for byte: the first hyphen is escaped, as in "2026\u002D01-31T12:00:00.000000Z". No
+// encoder spells a string like that, so one that only looks like a date stays a string.
 //
 // The Python client marks a `datetime` with \u002d, in lower case. That becomes a `Date` only on request, so that a program which
 // writes no `Date` can rely on reading strings.
@@ -10,12 +10,12 @@
 import type { TypedField } from './generated/meshstore/v1/broker_pb.js';
 
 const HYPHEN = String.raw`\u002D`;
-/** A whole string that is no member's name. A quote that follows no backslash and precedes a digit can only open a string. */
+/** A whole string that is not a member name. A quote that follows no backslash and precedes a digit can only open a string. */
 const MARKED = /(?<!\\)"\d{4}\\u002D\d\d-\d\dT[\d:.]+Z"(?!\s*:)/g;
 const MARKED_BY_ANY_CLIENT = new RegExp(MARKED, 'gi');
 const RFC_3339 = /^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d)(?:\.(\d{1,3})(\d*))?(Z|[+-]\d\d:\d\d)$/i;
 
-/** The digits beyond milliseconds of dates that were read. Without them such a date would not find its own document. */
+/** The sub-millisecond digits of parsed dates. Without them, a filter on such a date would not match its own document. */
 const FINER_DIGITS = new WeakMap<Date, { timeMs: number; digits: string }>();
 
 /** Also true for a date from another realm, such as a frame or a test runner. */
@@ -23,7 +23,7 @@ export function isDate(value: unknown): value is Date {
   return Object.prototype.toString.call(value) === '[object Date]';
 }
 
-/** One zone and one length, so that dates are also in order where they are compared as strings. */
+/** A fixed time zone and length make dates sort correctly as strings. */
 export function dateJson(date: Date): string {
   const finer = FINER_DIGITS.get(date);
   const digits = finer?.timeMs === date.getTime() ? finer.digits : '';
@@ -68,7 +68,7 @@ function hasMembers(value: unknown): value is Record<string, unknown> {
   return typeof value === 'object' && value !== null;
 }
 
-/** A text that is no point in time stays as it is. */
+/** A string that is not a valid timestamp is returned unchanged. */
 export function toDate(text: string): Date | string {
   const [, day, time, milliseconds = '', digits = '', zone] = RFC_3339.exec(text) ?? [];
   if (zone === undefined) return text;

@@ -1,4 +1,4 @@
-// What a collection is besides its documents: schema, indexes, limits and grants.
+// Collection settings: schema, indexes, limits and grants.
 
 import { create } from '@bufbuild/protobuf';
 
@@ -23,16 +23,16 @@ import { sort } from './requests.js';
 import { date, type Parse } from './results.js';
 import type { Abortable, Sort } from './types.js';
 
-/** What is not given stays as it is. */
+/** Omitted settings are left unchanged. */
 export interface Declaration extends Abortable {
   description?: string;
-  /** The rules that documents must fit, like `{ fields: { email: { type: 'string', required: true } } }`. */
+  /** The rules that documents must satisfy, like `{ fields: { email: { type: 'string', required: true } } }`. */
   schema?: object;
-  /** Describes the fields for people. It is not checked. */
+  /** A human-readable description of the fields. It is not enforced. */
   schemaHint?: object;
   /** Indexes to add. */
   indexes?: readonly DocumentIndex[];
-  /** Documents are deleted so long after their last write; at least 1,000. 0: they stay. */
+  /** Documents expire this many milliseconds after their last write; at least 1,000. 0 disables expiry. */
   ttlMs?: number;
   /** 0: no limit. */
   maxDocuments?: number;
@@ -47,9 +47,9 @@ export interface DocumentIndex {
   unique?: boolean;
   /** The index holds only the documents that match. */
   filter?: object;
-  /** Of a text index: the language whose forms of a word are found as one, or `none`. Default: `english`. */
+  /** For a text index: the stemming language, or `none`. Default: `english`. */
   language?: string;
-  /** Of a text index: how much a word counts in each field, 1 to 1,000. Default: 1. */
+  /** For a text index: the weight of each field, 1 to 1,000. Default: 1. */
   weights?: Readonly<Record<string, number>>;
 }
 
@@ -69,12 +69,12 @@ export interface CollectionInfo {
   createdAt: Date;
 }
 
-/** `write` includes `read`. `admin` also allows to declare, drop and grant. */
+/** `write` includes `read`. `admin` also allows declaring, dropping and granting. */
 export type Permission = 'read' | 'write' | 'admin';
 
 export interface GrantOptions extends Abortable {
   reason?: string;
-  /** The grant ends after this time, from 1,000 to 30 days. Default: it stays until it is revoked. */
+  /** The grant expires after this time, from 1,000 ms to 30 days. Default: valid until revoked. */
   ttlMs?: number;
 }
 

@@ -86,7 +86,7 @@ type FieldsWith<P, Choice> = { [Field in keyof P]: P[Field] extends Choice ? Fie
 type FirstName<Path> = Path extends `${infer Name}.${string}` ? Name : Path;
 type Without<T, Names> = { [Field in keyof T as Exclude<Field, Names>]: T[Field] };
 
-/** What the projection `P` leaves of a document. Of a path only the first name counts. */
+/** A document after the projection `P`. Only the first segment of a path is considered. */
 type Projected<T, P> = [P] extends [undefined]
   ? Stored<T>
   : string extends keyof P
@@ -129,9 +129,9 @@ export interface UpdateOptions extends ChangeOptions {
 }
 
 export interface ChangeOptions extends Abortable {
-  /** Changes at most so many documents, in the order of their ids. Default: all. */
+  /** Changes at most this many documents, in id order. Default: all. */
   limit?: number;
-  /** Throws `ConditionFailed` unless this revision last wrote each of the documents. */
+  /** Throws `ConditionFailed` unless every document was last modified at this revision. */
   ifRevision?: bigint;
 }
 

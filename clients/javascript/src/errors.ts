@@ -1,13 +1,13 @@
-// The errors of the package: one class for each thing that a caller does next, the same on every backend.
+// Error classes, one for each way that a caller can recover. They are the same on every backend.
 
 import { fromBinary } from '@bufbuild/protobuf';
 
 import { BadRequestSchema, ErrorInfoSchema, ResourceInfoSchema } from './generated/google/rpc/details_pb.js';
 
-/** The parts of an error, for programs: `field`, `rule`, `kind`, `name`, `retry_after_ms` and others. */
+/** Machine-readable error details: `field`, `rule`, `kind`, `name`, `retry_after_ms` and others. */
 export type Details = Readonly<Record<string, string>>;
 
-/** What an insert or an update has found taken. */
+/** The uniqueness violation that an insert or an update caused. */
 export interface Duplicate {
   /** `service.collection`. */
   collection: string;
@@ -30,7 +30,7 @@ export class MeshstoreError extends Error {
     Object.defineProperty(this, 'message', { enumerable: true });
   }
 
-  /** Whether the write may have been made although the call failed. */
+  /** Whether the write may have been applied although the call failed. */
   get mayHaveApplied(): boolean {
     return false;
   }
@@ -52,7 +52,7 @@ export class MeshstoreError extends Error {
   }
 }
 
-/** The call breaks a rule, and will do so again. `details.field` names the argument. */
+/** An argument is invalid, so retrying does not help. `details.field` names the argument. */
 export class InvalidArgument extends MeshstoreError {
   override readonly name = 'InvalidArgument';
 }
@@ -62,7 +62,7 @@ export class NotFound extends MeshstoreError {
   override readonly name = 'NotFound';
 }
 
-/** The key, the name, or a value that must be unique is taken. */
+/** The key, the name, or a unique value already exists. */
 export class AlreadyExists extends MeshstoreError {
   override readonly name = 'AlreadyExists';
   /** Only for documents. */
@@ -77,7 +77,7 @@ export class AlreadyExists extends MeshstoreError {
   }
 }
 
-/** The condition of the write is false. Read again, then decide. */
+/** The write's precondition does not hold. Read the data again before deciding whether to retry. */
 export class ConditionFailed extends MeshstoreError {
   override readonly name = 'ConditionFailed';
 }
@@ -87,7 +87,7 @@ export class Refused extends MeshstoreError {
   override readonly name = 'Refused';
 }
 
-/** Others changed data that the call relied on. Try again. */
+/** Data that the call depends on was modified concurrently. Retry the call. */
 export class Conflict extends MeshstoreError {
   override readonly name = 'Conflict';
 }
@@ -107,7 +107,7 @@ export class PermissionDenied extends MeshstoreError {
   override readonly name = 'PermissionDenied';
 }
 
-/** The revision of a cursor is no longer kept. Start the list again. */
+/** The cursor's revision is no longer retained. Restart the listing. */
 export class ViewTooOld extends MeshstoreError {
   override readonly name = 'ViewTooOld';
 }
@@ -126,14 +126,14 @@ export class Unavailable extends MeshstoreError {
 export class QuotaExceeded extends MeshstoreError {
   override readonly name = 'QuotaExceeded';
 
-  /** When to try again, in milliseconds; `Infinity` if somebody must make room first. */
+  /** The retry delay in milliseconds; `Infinity` if space must be freed first. */
   get retryAfterMs(): number {
     const afterMs = Number(this.details['retry_after_ms']);
     return afterMs < LONGEST_DEADLINE_MS ? afterMs : Infinity;
   }
 }
 
-/** The deadline has passed. `mayHaveApplied` says whether the outcome of a write is unknown. */
+/** The deadline has passed. `mayHaveApplied` reports whether the outcome of a write is unknown. */
 export class DeadlineExceeded extends MeshstoreError {
   override readonly name = 'DeadlineExceeded';
 
@@ -142,7 +142,7 @@ export class DeadlineExceeded extends MeshstoreError {
   }
 }
 
-/** The answer was lost or cannot be read. Read the data to learn whether the write was made. */
+/** The response was lost or cannot be read. Read the data to learn whether the write was applied. */
 export class OutcomeUnknown extends MeshstoreError {
   override readonly name = 'OutcomeUnknown';
 
@@ -156,7 +156,7 @@ export class LockLost extends MeshstoreError {
   override readonly name = 'LockLost';
 }
 
-/** The error in a `{ success }` answer whose signal was aborted. `cause` is the signal's reason, which the other calls throw. */
+/** The error in a `{ success }` result whose signal was aborted. `cause` is the signal's reason, which the other calls throw. */
 export class Aborted extends MeshstoreError {
   override readonly name = 'Aborted';
 
@@ -208,7 +208,7 @@ export function fromStatus(message: string, encoded: Iterable<readonly [string, 
   return new (CLASSES.get(details['reason'] ?? '') ?? OutcomeUnknown)(message, details);
 }
 
-/** The error for an argument that breaks a rule. It never shows the value, which may be a secret. */
+/** The error for an invalid argument. It never shows the value, which may be a secret. */
 export function invalid(field: string, rule: string): InvalidArgument {
   return new InvalidArgument(`invalid ${field}: ${rule}`, { field, rule });
 }
@@ -221,7 +221,7 @@ export function refused(text: string): Refused {
   return new Refused(`refused: ${text}`, { text });
 }
 
-/** An error of the same class that says more. Other errors than ours stay as they are. */
+/** Returns an error of the same class with added context. Errors from outside this package are returned unchanged. */
 export function withContext(error: unknown, context: string, details: Details): unknown {
   if (!(error instanceof MeshstoreError)) return error;
   return new (error.constructor as typeof MeshstoreError)(`${error.message}; ${context}`, {

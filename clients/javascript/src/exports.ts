@@ -1,4 +1,4 @@
-// What the entries for Node.js and for browsers export besides `open`.
+// What the Node.js and browser entry points export besides `open`.
 
 export { compareStores, type CompareOptions, type StoreComparison, type Difference } from './copy/compare.js';
 export { copyStore, type CopyOptions, type CopyReport, type Omission } from './copy/copy.js';

@@ -1,4 +1,4 @@
-// Who the caller is to a cluster.
+// The caller's identity in a cluster.
 
 import { refused } from './errors.js';
 import { Policy } from './generated/meshstore/v1/policy_pb.js';
@@ -7,7 +7,7 @@ import type { Scope } from './scope.js';
 export interface Identity {
   /** Such as `service/cart`, `person/ada` or `anonymous`. */
   principal: string;
-  /** What you have shown: `none`, `certificate`, `spiffe`, `token`, `jwt` or `password`. */
+  /** The authentication method: `none`, `certificate`, `spiffe`, `token`, `jwt` or `password`. */
   method: string;
   /** The issuer of your JWT, or your trust domain. */
   issuer?: string;
@@ -18,11 +18,14 @@ export interface Identity {
   expiresAt?: Date;
   /** The groups in your JWT. */
   groups: string[];
-  /** Present if your JWT has a reference in place of its groups, as issuers send if there are too many. They give no roles then. */
+  /**
+   * Set if your JWT has a reference instead of its groups, as issuers send when there are too many. The groups then grant no
+   * roles.
+   */
   groupsOmitted?: true;
   /** The roles that `cluster.toml` gives to these groups. */
   roles: string[];
-  /** What you may do, through which grant or role, and to whom that was given. */
+  /** Your permissions, each with the grant or role that confers it and its grantee. */
   held: { rule: string; through: string; to: string }[];
 }
 

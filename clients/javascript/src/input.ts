@@ -50,7 +50,7 @@ export const headerValue: Check<string> = (value, argument) => {
   return given;
 };
 
-/** A string stands for its UTF-8. */
+/** A string is encoded as UTF-8. */
 export function bytes(value: unknown, argument: string): Uint8Array {
   if (isBytes(value)) return value;
   if (typeof value === 'string') return new TextEncoder().encode(text(value, argument));

@@ -1,6 +1,6 @@
 // Loads what must not be bundled: the native module, and optional packages. For Node.js.
 //
-// Bundlers follow every `import`, `require` and `createRequire` that they recognise, and fail if the target is missing or no
+// Bundlers follow every `import`, `require` and `createRequire` that they recognise, and fail if the target is missing or is not
 // JavaScript. They also move this code away from its package. So the files are looked up when the program runs.
 
 import Module from 'node:module';

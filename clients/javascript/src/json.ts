@@ -4,7 +4,7 @@ import { dateJson, isDate } from './dates.js';
 import { invalid } from './errors.js';
 import { isPlainObject, kindOf, text, type Check } from './input.js';
 
-/** The deepest nesting that a store takes. */
+/** The maximum nesting depth that a store accepts. */
 const MAX_DEPTH = 64;
 
 const BRAND = Symbol.for('meshstore.JsonText');
@@ -33,8 +33,8 @@ export class JsonText {
 }
 
 /**
- * Converts a value to JSON, without the members that are `undefined`. The error names the type and the place of the first part
- * that JSON does not have.
+ * Converts a value to JSON, without the members that are `undefined`. The error names the type and the path of the first part
+ * that JSON cannot represent.
  */
 export const json: Check<string> = (value, argument) => encode(value, argument, 'data');
 

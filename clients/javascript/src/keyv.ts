@@ -15,20 +15,20 @@ import type { Storage } from './storage.js';
 
 /** How many keys one call deletes. */
 const BATCH = 1_000;
-/** The longest time to live that a store takes. With a longer one the value stays. */
+/** The maximum TTL that a store accepts. A value with a longer TTL is stored without expiry. */
 const LONGEST_TTL_MS = 3_650 * 86_400_000;
 
 export class KeyvMeshstore implements KeyvStoreAdapter {
   /** keyv offers `iterator` only for the dialects on a list of its own, and uses the name for nothing else. */
   readonly opts = { dialect: 'etcd' };
-  /** The namespace of keyv, which sets it. */
+  /** The keyv namespace, set by keyv. */
   namespace: string | undefined;
   #isInUse = false;
   /** The namespaces of the other instances of Keyv that use this adapter. */
   readonly #earlierNamespaces = new Set<string | undefined>();
   readonly #values: Namespace;
 
-  /** `namespace` is the one of the store in which all keys are kept. Default: `keyv`. You close the store yourself. */
+  /** `namespace` is the store namespace that holds all keys. Default: `keyv`. The caller is responsible for closing the store. */
   constructor(storage: Storage, options: { namespace?: string } = {}) {
     this.#values = storage.namespace(members(options, { namespace: nonEmptyText }).namespace ?? 'keyv');
   }

@@ -1,7 +1,7 @@
 // Leases, and the timers that keep them alive.
 //
-// A lease counts as lost as soon as it may have expired. The client counts from before it sent the last request that was
-// answered, the store from when that arrived. So the client stops relying on a lease while it still exists.
+// A lease is considered lost as soon as it may have expired. The client measures the TTL from just before it sent the last
+// acknowledged request, and the store from when that request arrived, so the client stops relying on the lease before it expires.
 
 import type { Connection } from './backend.js';
 import { LockLost, NotFound, unlessMissing } from './errors.js';
@@ -54,12 +54,12 @@ export class Lease {
     return this.signal.aborted;
   }
 
-  /** Is aborted with `LockLost` when the lease is lost or released. Pass it to the work that depends on the lease. */
+  /** Aborted with `LockLost` when the lease is lost or released. Pass it to the work that depends on the lease. */
   get signal(): AbortSignal {
     return this.#ended.signal;
   }
 
-  /** Ends the lease, and deletes its values. It is no error if it has ended already. */
+  /** Revokes the lease, and deletes its values. It is not an error if it has ended already. */
   async release(options: Abortable = {}): Promise<void> {
     const scope = this.#scope.until(options);
     this.#end('was released');
@@ -98,7 +98,7 @@ export class Lease {
   }
 }
 
-/** Reads both clocks: the monotonic one stands still while the machine sleeps, and the other may be set back. */
+/** Reads both clocks: the monotonic one stops while the machine sleeps, and the wall clock may be set back. */
 function stopwatch(): Stopwatch {
   const monotonicMs = performance.now();
   const wallMs = Date.now();

@@ -1,7 +1,7 @@
 // Distributed locks with fencing tokens.
 //
 // Each holder and each waiter has a lease of its own. Ending the lease releases the lock or leaves its queue, so a caller that
-// stops waiting leaves nothing behind, even if its last request is still under way.
+// stops waiting leaves nothing behind, even if its last request is still in flight.
 
 import { create } from '@bufbuild/protobuf';
 
@@ -20,14 +20,14 @@ import { abortable, backoffMs, LONGEST_TIMER_MS, sleep } from './waiting.js';
 const { method } = Service;
 
 export interface LockOptions {
-  /** If the holder dies, the lock is released after this time. From 1,000; default: 10,000. */
+  /** If the holder dies, the lock is released after this time. Minimum: 1,000; default: 10,000. */
   ttlMs?: number;
   /** What `holder` shows to others, such as the address of an elected leader. A string is stored in UTF-8. */
   value?: Uint8Array | string;
 }
 
 export interface AcquireOptions extends Abortable {
-  /** Throws `DeadlineExceeded` after this time. Default: waits for as long as it takes. */
+  /** Throws `DeadlineExceeded` after this time. Default: waits indefinitely. */
   waitMs?: number;
 }
 
@@ -50,7 +50,7 @@ export interface Holder {
 /** The last waiter of each store for each lock. */
 const LAST_WAITERS = new WeakMap<Connection, Map<string, Promise<unknown>>>();
 
-/** A lock. It need not be created, and is not reentrant. */
+/** A lock. It does not need to be created first, and is not reentrant. */
 export class Lock {
   readonly name: string;
   readonly #scope: Scope;
@@ -80,7 +80,7 @@ export class Lock {
     }
   }
 
-  /** Waits for the lock, also while the cluster cannot be reached. */
+  /** Waits for the lock, even while the cluster cannot be reached. */
   async acquire(options: AcquireOptions = {}): Promise<HeldLock> {
     const { scope, waitMs } = this.#scope.forCall(options, { waitMs: between(1, LONGEST_TIMER_MS) });
     const timeout = new AbortController();
@@ -100,7 +100,7 @@ export class Lock {
     }
   }
 
-  /** Takes the lock if it is free and nobody waits for it. */
+  /** Acquires the lock if it is free and has no waiters. */
   async tryAcquire(options: Abortable = {}): Promise<HeldLock | undefined> {
     return this.#request(this.#scope.until(options), { onlyIfFree: true });
   }
@@ -113,7 +113,9 @@ export class Lock {
     return this.#scope.result({ token, lease, principal, value: new Uint8Array(value), since: date(sinceMs) });
   }
 
-  /** One waiter of a store at a time asks the cluster. More would take all of a browser's connections, and starve the holder. */
+  /**
+   * Only one waiter per store contacts the cluster at a time. More would exhaust a browser's connections and starve the holder.
+   */
   #waitInTurn(scope: Scope): Promise<HeldLock> {
     const lastWaiters = LAST_WAITERS.get(scope.connection) ?? new Map<string, Promise<unknown>>();
     LAST_WAITERS.set(scope.connection, lastWaiters);
@@ -132,7 +134,7 @@ export class Lock {
         const held = await this.#request(scope, { onlyIfFree: false });
         if (held) return held;
       } catch (error) {
-        // `NotFound` means that the lease has expired, and with it the place in the queue.
+        // `NotFound` means that the lease has expired, and with it the position in the queue.
         if (![NotFound, Unavailable, DeadlineExceeded, OutcomeUnknown].some((kind) => error instanceof kind))
           throw error;
       }

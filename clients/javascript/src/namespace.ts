@@ -50,7 +50,7 @@ export class Namespace<T = unknown> {
     return unlessMissing(this.get(key, options));
   }
 
-  /** Reads a value with its version, times and revisions. */
+  /** Reads a value with its version, timestamps and revisions. */
   async getEntry(key: string, options: t.GetOptions = {}): Promise<t.Entry<T>> {
     const { scope, ...checked } = this.#scope.forCall(options, { includeMetadata: flag, asOfRevision: uint64 });
     const { entry } = await scope.call(method.get, { ...this.#keyRequest(key), ...checked });
@@ -105,7 +105,7 @@ export class Namespace<T = unknown> {
     return this.#scope.result(new Map(entries.map(({ key, value }) => [key, value])));
   }
 
-  /** Like `getMany`, with versions, times and revisions. */
+  /** Like `getMany`, with versions, timestamps and revisions. */
   async getEntries(
     keys: readonly string[],
     options: t.GetManyOptions = {},
@@ -171,7 +171,7 @@ export class Namespace<T = unknown> {
     return allPages((page) => this.listPage({ ...rest, ...page }), { pageLimit: this.#scope.pageLimit, limit, offset });
   }
 
-  /** One page of `list`. With `keepRevision`, `getEntries` can read at its revision for some seconds. */
+  /** One page of `list`. With `keepRevision`, `getEntries` can read at its revision for a few seconds. */
   async listPage(options: t.ListOptions & t.Cursor & { keepRevision?: boolean } = {}): Promise<t.Page<string>> {
     const {
       scope,
@@ -200,7 +200,7 @@ export class Namespace<T = unknown> {
     return this.#scope.result(results.page(this.#entries(answer), answer));
   }
 
-  /** One page of `query`, and how its values were found. */
+  /** One page of `query`, with its query plan. */
   async explain(
     filter: t.Filter,
     options: t.QueryOptions & t.Cursor = {},
@@ -238,7 +238,7 @@ export class Namespace<T = unknown> {
     });
   }
 
-  /** The versions of a value that the namespace keeps, the newest first. */
+  /** The versions of a value that the namespace keeps, newest first. */
   async history(key: string, options: t.AbortableOrIndex = {}): Promise<t.Version<T>[]> {
     this.#scope.connection.need('history');
     const versions: t.Version<T>[] = [];
@@ -251,7 +251,7 @@ export class Namespace<T = unknown> {
     return versions;
   }
 
-  /** Writes a value and its metadata again as they were at a revision. */
+  /** Restores a value and its metadata to their state at a revision, as a new write. */
   restore(key: string, revision: bigint, options: t.ConditionOptions = {}): Promise<t.Saved> {
     return this.#scope.write(async () => {
       const { scope, ...checked } = this.#scope.forCall(options, { condition });

@@ -56,7 +56,7 @@ export class Namespaces {
     return results.namespace(expected(answer.namespace), this.#scope);
   }
 
-  /** All namespaces, in the order of their names. */
+  /** All namespaces, ordered by name. */
   async list(options: Abortable = {}): Promise<NamespaceInfo[]> {
     const checked = members(options, { signal });
     return allPages(({ limit, cursor }) => this.listPage({ ...checked, limit, cursor }), {

@@ -1,4 +1,4 @@
-// The entry for Node.js.
+// The entry point for Node.js.
 
 import { openDatabase } from './backends/databases/open.js';
 import { openNative } from './backends/native.js';

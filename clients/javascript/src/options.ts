@@ -20,14 +20,14 @@ import {
 
 /** Certificates and keys in PEM: their content, not their paths. */
 export interface Tls {
-  /** The certificate of the cluster's authority. */
+  /** The cluster's CA certificate. */
   ca: string | Uint8Array;
-  /** Your certificate, instead of a token. Needs `key`. */
+  /** A client certificate, as an alternative to a token. Requires `key`. */
   cert?: string | Uint8Array;
   key?: string | Uint8Array;
 }
 
-/** The paths of the files that {@link Tls} describes. They are read again when they change. */
+/** The paths of the files that {@link Tls} describes. They are reloaded when they change. */
 export interface TlsFiles {
   ca: string;
   cert?: string;
@@ -46,51 +46,52 @@ export interface ClusterOptions extends CommonOptions {
   backend: 'cluster';
   /** The client addresses of nodes: `host:port`, `http://host:port` or `https://host:port`. */
   addresses?: readonly string[];
-  /** Instead of `addresses`: a connection string like `meshstore://node-1,node-2/?read=stale`. Not in browsers. */
+  /** Instead of `addresses`: a connection string like `meshstore://node-1,node-2/?read=stale`. Not available in browsers. */
   url?: string;
-  /** How long a call may take with all its attempts, at most 300,000. Default: 10,000. */
+  /** The timeout of each call in milliseconds, including retries; at most 300,000. Default: 10,000. */
   deadlineMs?: number;
   /** Your token. It is sent only over TLS. */
   token?: string;
-  /** Instead of `token`: the path of a file, which is read again when it changes. Not in browsers. */
+  /** Instead of `token`: the path of a file, which is reloaded when it changes. Not available in browsers. */
   tokenFile?: string;
   /**
-   * Instead of `token`, in the entry for browsers. It is called for each request, so it should cache the token. After a refusal
-   * it is called once more, with `refresh`. If it throws, it is retried until the deadline, unless it throws `Unauthenticated`.
+   * Instead of `token`, in the browser entry point. It is called for each request, so it should cache the token. If the token is
+   * rejected, it is called once more, with `refresh`. If it throws, it is retried until the deadline, unless it throws
+   * `Unauthenticated`.
    */
   getToken?: (request: { refresh: boolean }) => string | Promise<string>;
-  /** Not in browsers, which have their own trusted authorities. */
+  /** Not available in browsers, which use their own trusted CAs. */
   tls?: Tls;
   /** Instead of `tls`. */
   tlsFiles?: TlsFiles;
-  /** The SPIFFE ID that nodes must have instead of a certificate for their host, like `spiffe://prod/meshstore/node/*`. */
+  /** The SPIFFE ID that nodes must present, such as `spiffe://prod/meshstore/node/*`. It replaces hostname verification. */
   serverId?: string;
-  /** The service whose collections are meant by names without a dot. Default: the one that your token or certificate names. */
+  /** The service that owns collections whose names have no dot. Default: the service in your token or certificate. */
   service?: string;
-  /** Returns the W3C header `traceparent` of your current span, if there is one. The nodes' spans then appear below it. */
+  /** Returns the W3C header `traceparent` of your current span, if there is one. The nodes' spans then become its children. */
   traceparent?: () => string | undefined;
   /** Returns the W3C header `tracestate` that goes with `traceparent`. */
   tracestate?: () => string | undefined;
 }
 
 interface EmbeddedOptions extends CommonOptions {
-  /** The service whose collections are meant by names without a dot. */
+  /** The service that owns collections whose names have no dot. */
   service?: string;
 }
 
 interface MemoryOptions extends EmbeddedOptions {
-  /** The most values in all namespaces together. A write beyond it throws `QuotaExceeded`. Default: no limit. */
+  /** The maximum number of values across all namespaces. A write beyond it throws `QuotaExceeded`. Default: no limit. */
   capacity?: number;
 }
 
-/** A store inside a database that you have. It needs the package `pg`, `mongodb` or `redis`. */
+/** A store inside an existing database. Requires the package `pg`, `mongodb` or `redis`. */
 export interface DatabaseOptions extends CommonOptions {
   backend: 'postgresql' | 'mongodb' | 'redis';
   /** The connection string, as the driver takes it. */
   url: string;
-  /** The name of the store's table or collection, or the beginning of its keys. Default: `meshstore`. */
+  /** The name of the store's table or collection, or its key prefix. Default: `meshstore`. */
   name?: string;
-  /** How long a call may take with all its attempts, at most 300,000. Default: 10,000. */
+  /** The timeout of each call in milliseconds, including retries; at most 300,000. Default: 10,000. */
   deadlineMs?: number;
 }
 
@@ -195,7 +196,7 @@ function onDisk(backend: 'file' | 'sqlite'): (given: unknown) => Options {
   };
 }
 
-/** It becomes part of SQL statements, and PostgreSQL cuts long names off. */
+/** It becomes part of SQL statements, and PostgreSQL truncates long names. */
 const storeName: Check<string> = (value, argument) => {
   const name = nonEmptyText(value, argument);
   if (!/^[\w-]{1,48}$/.test(name)) throw invalid(argument, 'must have at most 48 of the characters A-Z a-z 0-9 _ -');

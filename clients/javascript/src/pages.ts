@@ -9,9 +9,9 @@ export interface PageRequest {
 }
 
 interface PagingOptions {
-  /** The most items on one page. */
+  /** The maximum number of items on one page. */
   pageLimit: number;
-  /** The most items on all pages together. */
+  /** The maximum number of items on all pages together. */
   limit?: number;
   offset?: bigint;
 }
@@ -39,7 +39,7 @@ export async function allPages<T>(read: Read<T>, options: PagingOptions): Promis
   return all.flat();
 }
 
-/** The items of all pages, one by one. Nothing happens, and no argument is checked, before the first is asked for. */
+/** Iterates over the items of all pages. Nothing runs, not even argument validation, until the first item is requested. */
 export function resultsOf<T>(start: () => AsyncIterable<T[]>): Results<T> {
   async function* flatten(): AsyncGenerator<T, void> {
     for await (const page of start()) yield* page;

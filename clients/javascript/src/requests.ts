@@ -23,7 +23,7 @@ import {
 } from './input.js';
 import { filterJson, json, jsonObject, updateJson, JsonText } from './json.js';
 
-/** The store refuses filters that are half as deep. This bound only stops those that contain themselves. */
+/** The store refuses filters that are half as deep. This bound only stops cyclic ones. */
 const FILTER_DEPTH = 32;
 
 /** For a read on which a write depends, whatever the client's read mode is. */

@@ -1,4 +1,4 @@
-// Converts parts of answers to what callers get.
+// Converts response fields to the public result types.
 
 import { parseWithDates, parseWithDeclaredDates } from './dates.js';
 import { expected } from './errors.js';
@@ -33,7 +33,7 @@ export function parser({ raw, dates }: ScopeOptions): Parse {
 
 export function value<T>(wire: v1.StorageEntry | undefined, parse: Parse): T {
   const stored = expected(wire?.value).value;
-  // The copy is a plain Uint8Array on every backend, and does not hold on to the whole answer.
+  // The copy is a plain Uint8Array on every backend, and does not hold on to the whole response.
   return stored.case === 'json' ? parse(stored.value) : (new Uint8Array(expected(stored.value)) as T);
 }
 

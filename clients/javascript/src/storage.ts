@@ -1,7 +1,7 @@
 // An open store. The API has two forms: the methods here, which return `{ success, ... }` as the storage contract demands,
 // and the handles from `namespace`, `namespaces`, `collection`, `transactions` and others, which throw (the "throwing form").
 //
-// Each method of this facade calls the throwing form, and wraps its result or its error in an answer.
+// Each method of this facade calls the throwing form, and wraps its result or its error in an `Answer`.
 
 import { answer, batchAnswer, type Answer, type BatchAnswer } from './answers.js';
 import { Connection, type Backend } from './backend.js';
@@ -102,13 +102,13 @@ export class Storage {
     return new Collections(this.#scope, this.#service);
   }
 
-  /** This store, with the collections of another service. Closing one closes both. */
+  /** A handle on this store that uses another service's collections. Closing either closes both. */
   asService(service: string): Storage {
     const options = { ...this.#options, service: nonEmptyText(service, 'service') };
     return new Storage(this.#scope.connection.backend, options, this.#scope);
   }
 
-  /** Who you are to the cluster, why, and what you may do. Only on a cluster. */
+  /** Returns your principal, how you were authenticated, and your permissions. Only on a cluster. */
   async whoami(options: t.Abortable = {}): Promise<Identity> {
     return identityOf(this.#scope.until(options));
   }
@@ -123,12 +123,12 @@ export class Storage {
     );
   }
 
-  /** Grants a lease, and keeps it alive. If this process dies, it ends after `ttlMs`, at least 1,000. Only on a cluster. */
+  /** Grants a lease, and keeps it alive. If this process dies, it expires after `ttlMs`, at least 1,000. Only on a cluster. */
   async lease(ttlMs: number, options: t.Abortable = {}): Promise<Lease> {
     return Lease.grant(this.#scope.until(options), ttlMs);
   }
 
-  /** The messages to one receiver, as a work queue. It need not be created. Only on a cluster. */
+  /** The messages to one receiver, as a work queue. It does not need to be created first. Only on a cluster. */
   mailbox(name: string, options: ConsumerOptions = {}): Mailbox {
     return new Mailbox(this.#scope, name, options);
   }
@@ -143,7 +143,7 @@ export class Storage {
     return this.#scope.connection.close();
   }
 
-  /** Reads a value. A key without one is a failure with `NotFound`. */
+  /** Reads a value. A missing key fails with `NotFound`. */
   get<T = unknown>(
     key: string,
     options: CallOptions & t.GetOptions = {},
@@ -160,7 +160,7 @@ export class Storage {
     return this.#write(options, (values, rest) => values.set(key, value, rest));
   }
 
-  /** Deletes a value. It is no failure if there is none. */
+  /** Deletes a value. Succeeds even if the key does not exist. */
   delete(key: string, options: CallOptions & t.ConditionOptions = {}): Promise<Answer<{ deleted: boolean }>> {
     return this.#write(options, async (values, rest) => ({ deleted: await values.delete(key, rest) }));
   }
@@ -183,7 +183,7 @@ export class Storage {
     return this.#write(options, async (values, rest) => ({ data: await values.increment(key, by, rest) }));
   }
 
-  /** The milliseconds until a value expires; `null` if it stays. A key without a value is a failure with `NotFound`. */
+  /** The milliseconds until a value expires, or `null` if it never does. A missing key fails with `NotFound`. */
   timeToLive(key: string, options: CallOptions = {}): Promise<Answer<{ ttlMs: number | null }>> {
     const read = async (): Promise<{ ttlMs: number | null }> => {
       const values = this.#namespaceOf(options);
@@ -311,7 +311,7 @@ export class Storage {
     );
   }
 
-  /** Reads the metadata that callers have set, and in `info` what the store knows. */
+  /** Reads the user-defined metadata, and the system metadata in `info`. */
   getMetadata(key: string, options: CallOptions = {}): Promise<Answer<{ metadata: t.Metadata; info: t.Info }>> {
     return answer(this.#scope, () => this.#namespaceOf(options).getMetadata(key), {}, options);
   }
@@ -329,7 +329,7 @@ export class Storage {
     return this.#answerWrite(options, async () => {
       members(options, { namespace: unchecked, signal: unchecked });
       const { signal } = options;
-      // `{ namespace: undefined }` is most likely a variable that was not set, and must not cost all data.
+      // `{ namespace: undefined }` is most likely a variable that was not set, and must not delete all data.
       const target = 'namespace' in options ? this.namespace(text(options.namespace, 'namespace')) : undefined;
       return { revision: await (target ? target.clear({ signal }) : this.namespaces().clearAll({ signal })) };
     });

@@ -1,4 +1,4 @@
-// Real nodes for tests, with faults: a fixture around `meshstore dev`. For Node.js.
+// Real nodes for tests, with fault injection: a fixture around `meshstore dev`. For Node.js.
 
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -17,7 +17,7 @@ export type Group = Nodes | 'clients';
 export interface StartOptions {
   /** The number of nodes, up to 9. Default: 3. */
   nodes?: number;
-  /** Makes certificates and a token, and requires them. */
+  /** Generates certificates and a token, and requires them. */
   tls?: boolean;
   /** Paths of mesh files, manifests or a backup. */
   load?: readonly string[];
@@ -32,8 +32,8 @@ interface Status {
 }
 
 /**
- * Nodes on free ports, with temporary data, which never outlive this process. A fault is in force when its promise resolves,
- * and lasts until `heal`.
+ * Nodes on free ports, with temporary data, which never outlive this process. A fault is active when its promise resolves, and
+ * lasts until `heal`.
  */
 export class Cluster {
   readonly #binary: string;
@@ -46,7 +46,7 @@ export class Cluster {
     this.#stop = stop;
   }
 
-  /** Starts a cluster with the command that `MESHSTORE_BINARY` names, or else with `meshstore` from the `PATH`. */
+  /** Starts a cluster with the binary specified by `MESHSTORE_BINARY`, or else with `meshstore` from the `PATH`. */
   static async start(options: StartOptions = {}): Promise<Cluster> {
     const binary = process.env['MESHSTORE_BINARY'] || 'meshstore';
     const supervisor = spawn(binary, ['dev', '--json', '--until-stdin', ...flagsOf(options)]);
@@ -68,13 +68,13 @@ export class Cluster {
     return this.#status.directory;
   }
 
-  /** The variables by which another program finds the cluster. */
+  /** The environment variables that point another process at the cluster. */
   get env(): Record<string, string> {
     const variables = Object.entries(this.#status.environment);
     return Object.fromEntries(variables.filter((pair): pair is [string, string] => pair[1] !== null));
   }
 
-  /** The options for `open`. With `tls` they are the administrator's. */
+  /** The options for `open`. With `tls` they include the administrator's credentials. */
   get options(): ClusterOptions {
     const { MESHSTORE_CA: ca, MESHSTORE_TOKEN_FILE: token } = this.env;
     const credentials = ca && token ? { tls: { ca: readFileSync(ca) }, token: readFileSync(token, 'utf8') } : {};
@@ -86,7 +86,7 @@ export class Cluster {
     return Number(await this.run('leader'));
   }
 
-  /** Cuts one group off from all other nodes, or several from each other. */
+  /** Isolates one group from all other nodes, or several groups from each other. */
   async partition(...groups: [Group, ...Group[]] | ['halves' | 'bridge' | 'ring']): Promise<void> {
     await this.run('partition', ...groups.map(String));
   }
@@ -106,17 +106,17 @@ export class Cluster {
     await this.run('pause', String(nodes));
   }
 
-  /** Lets paused nodes go on. */
+  /** Resumes paused nodes. */
   async resume(nodes: Nodes): Promise<void> {
     await this.run('resume', String(nodes));
   }
 
-  /** Starts nodes again, one by one. Those that run are stopped first. */
+  /** Restarts nodes one at a time. Running nodes are stopped first. */
   async restart(nodes: Nodes): Promise<void> {
     await this.run('restart', String(nodes));
   }
 
-  /** Delays all that nodes send and receive. */
+  /** Adds latency to all traffic to and from the nodes. */
   async delay(nodes: Nodes, byMs: number): Promise<void> {
     await this.run('delay', String(nodes), `${byMs}ms`);
   }
@@ -126,22 +126,22 @@ export class Cluster {
     await this.run('skew', String(nodes), `${byMs}ms`);
   }
 
-  /** Makes each sync of nodes take longer. */
+  /** Adds latency to each disk sync on the nodes. */
   async slowDisk(nodes: Nodes, byMs: number): Promise<void> {
     await this.run('slow-disk', String(nodes), `${byMs}ms`);
   }
 
-  /** Makes nodes find their disk full. */
+  /** Simulates a full disk on the nodes. */
   async fillDisk(nodes: Nodes = 'all'): Promise<void> {
     await this.run('fill-disk', String(nodes));
   }
 
-  /** Makes nodes apply committed writes up to this late. */
+  /** Delays applying committed writes on the nodes by up to the given duration. */
   async lag(nodes: Nodes, byMs: number): Promise<void> {
     await this.run('lag', String(nodes), `${byMs}ms`);
   }
 
-  /** Makes nodes execute writes, and lose this share of the answers. */
+  /** Makes nodes execute writes but drop the given percentage of responses. */
   async dropAnswers(nodes: Nodes = 'all', percent = 100): Promise<void> {
     await this.run('drop-answers', String(nodes), `--percent=${percent}`);
   }
@@ -153,18 +153,18 @@ export class Cluster {
     return nodes[0];
   }
 
-  /** Removes a node for good. */
+  /** Removes a node permanently. */
   async remove(node: number | 'leader' | 'follower'): Promise<void> {
     await this.run('remove', String(node));
     await this.#refresh();
   }
 
-  /** Ends all faults, starts the nodes that are down, and waits until all are ready. */
+  /** Clears all faults, starts the nodes that are down, and waits until all are ready. */
   async heal(): Promise<void> {
     await this.run('heal');
   }
 
-  /** Injects faults by the schedule of a seed while `body` runs, and then heals. If it throws, the timeline is printed. */
+  /** Injects faults on a seeded schedule while `body` runs, and then heals the cluster. If it throws, the timeline is printed. */
   async chaos<T>(seed: number, body: () => Promise<T>): Promise<T> {
     await this.run('chaos', `--seed=${seed}`);
     try {
@@ -202,7 +202,7 @@ export class Cluster {
   }
 }
 
-/** The command checks the values. */
+/** The CLI validates the values. */
 function flagsOf({ nodes = 3, tls, load = [], settings = {}, ...others }: StartOptions): string[] {
   const [unknown] = Object.keys(others);
   if (unknown) throw new TypeError(`there is no option ${unknown}; there are nodes, tls, load and settings`);

@@ -20,7 +20,7 @@ const isolation = oneOf({
 });
 const BEGIN = { isolation, timeoutMs: positive };
 
-/** The transactions of a store. Calls become part of one by the option `transactionId`. */
+/** The transactions of a store. Pass the `transactionId` option to include a call in one. */
 export class Transactions {
   readonly #scope: Scope;
 
@@ -67,9 +67,9 @@ export class Transactions {
   }
 
   /**
-   * Runs `body` in a transaction, commits it, and returns what `body` returned. If `body` throws, or one of its writes has
-   * failed (see `commit`), nothing is written. If the transaction is aborted, `body` runs again after a pause, until the
-   * deadline; so it must have no other effects. Its argument is the options for the calls in the transaction.
+   * Runs `body` in a transaction, commits it, and returns what `body` returned. If `body` throws, or one of its writes has failed
+   * (see `commit`), nothing is written. If the transaction is aborted, `body` is retried with backoff until the deadline, so it
+   * must have no other side effects. Its argument is the options for the calls in the transaction.
    */
   async run<R>(
     body: (scope: { transactionId: string } & Abortable) => Promise<R>,
@@ -101,7 +101,7 @@ export class Transactions {
   }
 }
 
-/** A transaction that begins after its caller has stopped waiting is rolled back, since a node keeps only so many open. */
+/** A transaction that begins after its caller has stopped waiting is rolled back, since a node limits open transactions. */
 function beginUnlessAborted({ connection, signals }: Scope, request: object): Promise<BeginTransactionResponse> {
   const begin = (): Promise<BeginTransactionResponse> => connection.call(method.beginTransaction, request);
   if (signals.length === 0) return begin();

@@ -6,7 +6,7 @@ import type { Lease } from './leases.js';
 /** The attributes that callers attach to a value or a namespace: any JSON object. */
 export type Metadata = Record<string, unknown>;
 
-/** What the store knows about a value. */
+/** The system metadata of a value. */
 export interface Info {
   createdAt: Date;
   updatedAt: Date;
@@ -16,7 +16,7 @@ export interface Info {
   revision: bigint;
   /** The revision that last wrote the metadata; 0 if there is none, or it was not asked for. */
   metadataRevision: bigint;
-  /** 1 after the creation; each further write adds 1. */
+  /** Starts at 1 and is incremented by each subsequent write. */
   version: number;
   /** The caller that last wrote the value. */
   principal: string;
@@ -35,11 +35,11 @@ export type Version<T> = ({ deleted: false } & Entry<T>) | { deleted: true; revi
 
 export interface Saved {
   revision: bigint;
-  /** 0 in a transaction, and if only the fact of an earlier attempt is known. */
+  /** 0 in a transaction, or if an earlier attempt is known to have been applied but its result is unavailable. */
   version: number;
 }
 
-/** A condition on the present value. Version and revision 0 mean that there is none. */
+/** A condition on the current value. Version and revision 0 mean that there is none. */
 export type Condition = { exists: boolean } | { version: number } | { revision: bigint };
 
 export type Operator =
@@ -65,17 +65,19 @@ export type Sort = SortField | readonly SortField[] | Readonly<Record<string, 1 
 export type AbortableOrIndex = Abortable | number;
 
 export interface Abortable {
-  /** Ends the wait for the answer, and the retries. A write that was sent may still be applied. */
+  /** Stops waiting for the response, and cancels retries. A write that was sent may still be applied. */
   signal?: AbortSignal | undefined;
 }
 
-/** Items for `for await`, which are read as the loop needs them. */
+/** Items for use with `for await`, fetched lazily. */
 export interface Results<T> extends AsyncGenerator<T, void> {
-  /** Reads all that are left. */
+  /** Reads all remaining items. */
   toArray(): Promise<T[]>;
 }
 
-/** What is read as a `Date`: that which was `written` as one; also what a schema or Python has `declared` a `datetime`; or `none`. */
+/**
+ * Which values are read as a `Date`: those `written` as one; also those `declared` a `datetime` by a schema or Python; or `none`.
+ */
 export type Dates = 'written' | 'declared' | 'none';
 
 export interface ScopeOptions extends Abortable {
@@ -95,7 +97,7 @@ export interface GetOptions extends Abortable {
 
 export interface GetManyOptions extends Abortable {
   includeMetadata?: boolean;
-  /** Reads at the revision of a page that was listed with `keepRevision` some seconds ago. */
+  /** Reads at the revision of a page that was listed with `keepRevision` a few seconds ago. */
   revision?: bigint;
 }
 
@@ -107,11 +109,11 @@ export interface SetOptions extends ValueOptions, ConditionOptions {}
 
 /** How a value is written. */
 export interface ValueOptions {
-  /** Is merged into the metadata that the value has. */
+  /** Merged into the value's existing metadata. */
   metadata?: Metadata | JsonText;
   /** Default: true. */
   overwrite?: boolean;
-  /** The value is deleted after this time, at most 10 years. Default: it stays, even if it had a time to live before. */
+  /** The value expires after this time, at most 10 years. Default: no expiry, which clears any existing TTL. */
   ttlMs?: number;
   /** The value is deleted when this lease ends. Only on a cluster. */
   lease?: Lease | bigint;
@@ -122,7 +124,7 @@ export interface IncrementOptions extends Abortable {
   ttlMs?: number;
 }
 
-/** One of several values to write. What it says wins over the options of the call. */
+/** One of several values to write. Its options override those of the call. */
 export interface SetEntry<T> extends ValueOptions {
   key: string;
   value: T;
@@ -159,7 +161,7 @@ export interface Range extends Abortable {
 }
 
 export interface ListOptions extends Range {
-  /** `*` stands for any characters, `\*` for a star. */
+  /** `*` matches any characters, and `\*` a literal asterisk. */
   pattern?: string;
 }
 
@@ -181,7 +183,7 @@ export interface Page<T> {
   revision: bigint;
 }
 
-/** How the values of a page were found. */
+/** The query plan of a page. */
 export interface Explanation {
   access: 'scan' | 'keys' | 'index';
   index?: { name: string; fields: number; ranges: number; ordered: boolean };
@@ -194,7 +196,7 @@ export interface Explanation {
 }
 
 export interface SetMetadataOptions extends Abortable {
-  /** Whether members that are not named stay. Default: true. */
+  /** Whether to keep existing members that are not specified. Default: true. */
   merge?: boolean;
   /** Writes only if this is the `metadataRevision` of the value. */
   ifMetadataRevision?: bigint;

@@ -1,4 +1,4 @@
-// Pauses, and waiting that an `AbortSignal` ends.
+// Delays and waits that an `AbortSignal` can cancel.
 
 /** The signals of a call: that of its handle, and its own. Each of them ends it. */
 export type Signals = readonly AbortSignal[];
@@ -26,7 +26,9 @@ export function throwIfAborted(signals: Signals): void {
   for (const signal of signals) signal.throwIfAborted();
 }
 
-/** Starts `work` unless a signal is aborted, and throws the reason as soon as one is. `work` is told by a signal of its own. */
+/**
+ * Starts `work` unless a signal is aborted, and throws the reason as soon as one is. `work` is notified through its own signal.
+ */
 export function abortable<R>(signals: Signals, work: (signal: AbortSignal) => Promise<R>): Promise<R> {
   return new Promise((resolve, reject) => {
     throwIfAborted(signals);
@@ -49,7 +51,9 @@ export function sleep(ms: number, signals: Signals = []): Promise<void> {
   });
 }
 
-/** The pause after so many failures in a row. It doubles from 20 ms to a second, and is random so that rivals spread out. */
+/**
+ * The backoff after this many consecutive failures. It doubles from 20 ms to 1 s, with jitter to spread out competing clients.
+ */
 export function backoffMs(failures: number): number {
   return Math.min(20 * 2 ** failures, 1_000) * (0.5 + Math.random() / 2);
 }

@@ -23,7 +23,7 @@ export type Change<T> =
   | { type: 'clear'; revision: bigint };
 
 export interface WatchOptions {
-  /** Begins with what is stored now, as changes of the type `set`. */
+  /** Delivers the current state first, as `set` changes. */
   current?: boolean;
   /** Begins with the changes after this revision. Only on a cluster. */
   after?: bigint;

@@ -1,14 +1,14 @@
-// The writes of open transactions, so that a commit does not write the rest after one of them has failed.
+// Tracks the writes of open transactions, to prevent a partial commit after one of them has failed.
 //
-// The client has to remember them. The store never hears of a value that is no JSON, and does not know whether the caller gave up on
-// a call. This is above the backends, so it holds on all of them.
+// The client has to remember them. The store never sees a value that is not valid JSON, and does not know whether the caller gave
+// up on a call. This is above the backends, so it holds on all of them.
 
 import { AlreadyExists, ConditionFailed, NotFound } from './errors.js';
 
 /** No transaction is open for longer, so older records are of transactions that nobody has ended. */
 const RETENTION_MS = 300_000;
 
-/** What became of the writes of a transaction. */
+/** The outcome of a transaction's writes. */
 export interface Outcome {
   /** The first write that failed. */
   failure?: { error: unknown };
@@ -23,7 +23,7 @@ interface TransactionWrites extends Outcome {
 }
 
 export class WriteTracker {
-  /** By the ids of the transactions, the oldest first. */
+  /** Keyed by transaction id, oldest first. */
   readonly #transactions = new Map<string, TransactionWrites>();
 
   /**
@@ -39,7 +39,7 @@ export class WriteTracker {
     return this.#track(transactionId, write, () => false);
   }
 
-  /** Waits for the writes that are under way. */
+  /** Waits for the writes that are in flight. */
   async outcome(transactionId: string): Promise<Outcome> {
     const tracked = this.#transactions.get(transactionId);
     while (tracked?.pending.size) await Promise.allSettled(tracked.pending);

@@ -89,7 +89,7 @@ function nativeControl({ signal, fence }: CallControl = {}): NativeCallControl |
   return control;
 }
 
-/** Returns an answer of the native module, or throws it if it is an error. */
+/** Returns a result of the native module, or throws it if it is an error. */
 function unwrap<T extends object | null | undefined>(answer: T | Refusal): T {
   if (!answer || !('status' in answer)) return answer;
   const { details } = fromBinary(StatusSchema, answer.status);

@@ -1,8 +1,8 @@
 // Watches for the stores inside this process, which have no stream of changes.
 //
-// Such a store has a single handle, so all its writes pass through here. While a watch is open they are serialised,
-// and the watched keys that a write names are read before and after it. So a watch sees each change once and in order, and
-// nothing of a write that was refused. Without a watch, writes run side by side as usual.
+// Such a store has a single handle, so all its writes pass through here. While a watch is open they are serialised, and the
+// watched keys that a write names are read before and after it. So a watch sees each change once and in order, and nothing of a
+// write that was refused. Without a watch, writes run concurrently as usual.
 
 import {
   create,
@@ -113,7 +113,7 @@ export class Observed implements Backend {
       const changes = distinct.map((one, index) => ({ ...one, before: before[index], now: now[index] }));
       for (const observer of observers) observer.notify(revision, changes);
     } catch (error) {
-      // The write was made, so its caller gets the answer. The watches would miss it, so they end.
+      // The write was applied, so its caller gets the response. The watches would miss it, so they end.
       for (const observer of observers) observer.fail(error);
     }
     return answer;

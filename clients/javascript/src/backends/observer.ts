@@ -12,7 +12,7 @@ import {
   type WatchValues,
 } from '../generated/meshstore/v1/watch_pb.js';
 
-/** The most writes that may wait for a reader. */
+/** The maximum number of writes that may wait for a reader. */
 const MAX_BACKLOG = 10_000;
 
 /** What a write may change. Without a key it deletes all values of the namespace, and without a namespace those of all. */

@@ -11,7 +11,7 @@ import type { Abortable } from '../types.js';
 import { lookUp, readExpiries, readKeys, readNamespaces, readValues, scopeOf, type Value } from './reading.js';
 
 const LISTED_DIFFERENCES = 100;
-/** Two stores have two clocks, and a copy takes time. Values that expire within so long of each other count as equal. */
+/** The stores' clocks differ, and copying takes time. Expiry times within this tolerance are considered equal. */
 const EXPIRY_TOLERANCE_MS = 10_000;
 
 export interface CompareOptions extends Abortable {
@@ -47,7 +47,7 @@ export const COMPARE = { namespaces: listOf(nonEmptyText), signal };
 
 /**
  * Compares values and metadata byte for byte, times to live, and the settings of namespaces. `history` and indexes count only if
- * both stores support them. Versions, revisions, times of writes and collections are not compared.
+ * both stores support them. Versions, revisions, timestamps of writes and collections are not compared.
  */
 export async function compareStores(
   source: Storage,

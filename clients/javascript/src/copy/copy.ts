@@ -24,11 +24,11 @@ import { lookUp, readNamespaces, readValues, scopeOf, type Value } from './readi
 
 const { method } = Service;
 
-/** A batch takes no further value once it has so many bytes. That leaves room for the target's index entries. */
+/** A batch is closed once it reaches this size, which leaves space for the target's index entries. */
 const BATCH_BYTES = 1 << 20;
 
 export interface CopyOptions extends CompareOptions {
-  /** Copies into namespaces that have values, and replaces those that differ. Values that only the target has stay. */
+  /** Allows copying into non-empty namespaces, replacing values that differ. Values that exist only in the target are kept. */
   overwrite?: boolean;
 }
 
@@ -37,7 +37,7 @@ export interface Omission {
   kind: 'index' | 'history' | 'lease' | 'collection';
   /** Absent for a collection. */
   namespace?: string;
-  /** What it is and why, for people. */
+  /** A human-readable description of what was omitted and why. */
   message: string;
 }
 
@@ -50,7 +50,8 @@ export interface CopyReport extends StoreComparison {
 }
 
 /**
- * Copies namespaces with their settings and indexes, and values with their metadata and remaining time to live. Then it compares.
+ * Copies namespaces with their settings and indexes, and values with their metadata and remaining time to live. Then compares the
+ * stores.
  *
  * Throws `Refused` and changes nothing if one of the namespaces has values in the target, unless `overwrite` is set. The copy is
  * not atomic: after a failure, repeat it with `overwrite`.
@@ -62,7 +63,7 @@ export async function copyStore(source: Storage, target: Storage, options: CopyO
   const originals = await readNamespaces(stores.source, names);
   const unknown = names?.find((name) => !originals.has(name));
   if (unknown !== undefined) throw notFound('namespace', unknown);
-  // Every store has this namespace. If the source has never used it, the target's is none of the copy's business.
+  // Every store has this namespace. If the source has never used it, the target's is left untouched.
   if (!names && !originals.get('default')?.version?.version) originals.delete('default');
   const namespaces = [...originals.keys()];
   const present = await readNamespaces(stores.target, namespaces);

@@ -21,7 +21,7 @@ export interface Value {
   key: string;
   content: StorageValue;
   metadataJson: string;
-  /** By `performance.now()`; `Infinity` without a time to live. */
+  /** Relative to `performance.now()`; `Infinity` without a time to live. */
   expiresAtMs: number;
   hasLease: boolean;
 }
@@ -47,7 +47,7 @@ export async function readNamespaces(store: Scope, names: string[] | undefined):
   return new Map(found.map((namespace) => [namespace.name, namespace]));
 }
 
-/** Yields the values of a namespace, some at a time. */
+/** Yields the values of a namespace, in batches. */
 export async function* readValues(store: Scope, namespace: string): AsyncGenerator<Value[], void> {
   const read = async (part: PageRequest): Promise<Page<StorageEntry>> => {
     const answer = await store.call(method.query, { namespace, includeMetadata: true, ...part });

@@ -1,4 +1,4 @@
-// The object with which statements begin: `db`, or the `tx` of a transaction.
+// The entry point for statements: `db`, or a transaction's `tx`.
 
 import { expected, invalid, MeshstoreError } from '../errors.js';
 import { kindOf, members, object, oneOf, signal } from '../input.js';
@@ -24,11 +24,11 @@ const ISOLATION_LEVELS = {
 } as const;
 
 export interface TransactionConfig extends Omit<RunOptions, 'isolation'> {
-  /** The least isolation that you need. Every transaction is serializable, which meets all. */
+  /** The minimum isolation level required. All transactions are serializable, which satisfies every level. */
   isolationLevel?: keyof typeof ISOLATION_LEVELS;
 }
 
-/** What `db.transaction` throws after `tx.rollback()`. */
+/** Thrown by `db.transaction` after `tx.rollback()`. */
 export class TransactionRollbackError extends MeshstoreError {
   override readonly name = 'TransactionRollbackError';
 }
@@ -95,8 +95,8 @@ export class Database {
   }
 
   /**
-   * Commits if `body` returns, and rolls back if it throws or one of its statements has failed. If others have changed
-   * what it has read, `body` runs again; so it must have no other effects.
+   * Commits if `body` returns, and rolls back if it throws or one of its statements has failed. `body` is retried if data that it
+   * read was modified concurrently, so it must have no other side effects.
    */
   async transaction<R>(body: (tx: Transaction) => PromiseLike<R>, config: TransactionConfig = {}): Promise<R> {
     const { isolationLevel = 'serializable', ...options } = object(config, 'config');
@@ -125,7 +125,7 @@ export class Database {
 }
 
 export class Transaction extends Database {
-  /** With this option, other calls of the store become a part of the transaction. */
+  /** Pass this as the `transactionId` option to include other store calls in the transaction. */
   get transactionId(): string {
     return expected(this.session.transactionId);
   }
@@ -137,7 +137,9 @@ export class Transaction extends Database {
     throw error;
   }
 
-  /** Runs `body` as a part of this transaction. There are no savepoints: if it throws, nothing of the whole is committed. */
+  /**
+   * Runs `body` as a part of this transaction. There are no savepoints: if it throws, no part of the transaction is committed.
+   */
   override async transaction<R>(body: (tx: Transaction) => PromiseLike<R>, config: TransactionConfig = {}): Promise<R> {
     members(config, { isolationLevel: oneOf(ISOLATION_LEVELS) });
     try {

@@ -1,7 +1,7 @@
-// Tells the objects of the data layer from the values of users.
+// Distinguishes data layer objects from user values.
 //
-// The mark is a symbol, which no parsed request can contain. It is a registered one, since `instanceof` fails if a program has two
-// copies of the package: an ES module beside CommonJS, or after a hot reload.
+// The mark is a symbol, which no parsed request can contain. It is a registered one, since `instanceof` fails if a program has
+// two copies of the package: an ES module alongside CommonJS, or after a hot reload.
 
 import { invalid } from '../errors.js';
 import { kindOf } from '../input.js';

@@ -1,4 +1,4 @@
-// What users of Drizzle look for, and this layer does not have. A call is a compile error and throws; both say what to use.
+// Drizzle features that this layer does not support. Calling one fails to compile and throws; both errors name an alternative.
 
 import { refused } from '../errors.js';
 

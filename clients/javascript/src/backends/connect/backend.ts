@@ -13,7 +13,9 @@ import { ResumingWatch } from './watch.js';
 
 /** How many sessions one write tries, if each turns out to have expired. */
 const MAX_SESSIONS = 3;
-/** The largest request that a node takes. It may close the connection on a larger one, which would look like a lost answer. */
+/**
+ * The largest request that a node accepts. It may close the connection on a larger one, which would look like a lost response.
+ */
 const MAX_REQUEST_BYTES = (4 << 20) + (64 << 10);
 
 export class ConnectBackend implements Backend {
@@ -37,7 +39,7 @@ export class ConnectBackend implements Backend {
     this.#nodes = nodes;
   }
 
-  /** Returns once a node has answered. */
+  /** Returns once a node has responded. */
   static async open(options: ClusterOptions): Promise<ConnectBackend> {
     const nodes = new Nodes(options);
     try {
@@ -86,7 +88,7 @@ export class ConnectBackend implements Backend {
   async close(): Promise<void> {
     const session = await this.#session;
     if (!session) return;
-    // A session that cannot be closed expires by itself, so the caller has nothing to do about it.
+    // A session that cannot be closed expires automatically, so the caller has nothing to do about it.
     const closing = this.#nodes.send(
       Sessions.method.closeSession,
       () => ({ session: session.id }),

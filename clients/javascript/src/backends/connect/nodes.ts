@@ -47,11 +47,11 @@ export interface Node {
 
 /** The progress of one call, over all its attempts. */
 export interface Call extends CallControl {
-  /** By `performance.now()`. */
+  /** Relative to `performance.now()`. */
   deadlineAt: number;
   /** Whether the call changes data. */
   writes: boolean;
-  /** Whether an attempt that was not answered may have changed it. */
+  /** Whether an attempt that got no response may have changed it. */
   mayHaveApplied: boolean;
   transactionId?: string;
 }
@@ -103,7 +103,7 @@ export class Nodes {
     return { deadlineAt: performance.now() + this.deadlineMs, mayHaveApplied: false, ...kind };
   }
 
-  /** Repeats a call until it is answered or its deadline has passed. `request` makes the message of each attempt. */
+  /** Retries a call until it gets a response or its deadline expires. `request` builds the message for each attempt. */
   async send<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     request: () => MessageInitShape<I>,
@@ -122,7 +122,7 @@ export class Nodes {
       call.signal?.throwIfAborted();
       const node = this.current;
       const silenceMs = (waits ? FIRST_SILENCE_OF_WAITS_MS : FIRST_SILENCE_MS) * 2 ** silences;
-      // Once an attempt was given up, one that leaves too little time for a longer one gets all that is left.
+      // After a timeout, an attempt gets all the remaining time if too little would be left for a longer one.
       const isLast = silences > 0 && remainingMs(call) < 2 * silenceMs;
       const attempt = new AbortController();
       const stopListening = onAbort(signalsOf(call), (reason) => attempt.abort(reason));
@@ -163,7 +163,7 @@ export class Nodes {
   }
 }
 
-/** Converts what a transport has thrown. Without the details of a node nobody knows whether the request has arrived. */
+/** Converts a transport error. Without error details from a node, it is unknown whether the request arrived. */
 export function errorAt({ url }: Node, thrown: unknown): MeshstoreError {
   if (thrown instanceof MeshstoreError) return thrown;
   const { code, rawMessage, details } = ConnectError.from(thrown);
@@ -190,7 +190,7 @@ export function isSessionExpired(error: unknown): boolean {
   return error instanceof MeshstoreError && error.details['reason'] === 'SESSION_EXPIRED';
 }
 
-/** The code alone does not tell: it also stands for the 404 of a proxy, which may pass. */
+/** The code alone is ambiguous: it is also used for a proxy's 404, which may be transient. */
 function isUnknownCall(thrown: unknown): boolean {
   const { code, rawMessage } = ConnectError.from(thrown);
   return code === Code.Unimplemented && rawMessage.startsWith('unknown method');

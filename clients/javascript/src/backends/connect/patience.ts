@@ -1,17 +1,20 @@
 // Decides when an attempt has waited long enough to be sent again.
 //
-// A plain timeout also fires if this process was too busy to read the answer, or if the request is still queued behind others.
+// A plain timeout also fires if this process was too busy to read the response, or if the request is still queued behind others.
 // Sending it again makes both worse. So time counts in ticks, of which a busy process has fewer; and the count starts again while
-// the node is answering requests that are as old as this one.
+// the node is responding to requests that are as old as this one.
 
 const TICK_MS = 250;
 
 /** The attempts that wait for one node. */
 export class Patience {
-  /** For each attempt: the number of the last one that was sent along with it, and how long none of those was answered. */
+  /**
+   * For each attempt: the number of the last one that was sent along with it, and how long all of those have gone without a
+   * response.
+   */
   readonly #waiting = new Map<AbortController, { lastPeer: number; silentMs: number; limitMs: number }>();
   #sent = 0;
-  /** The lowest number of the attempts that were answered since the last tick. */
+  /** The lowest number of the attempts that got a response since the last tick. */
   #oldestAnswered = Infinity;
   #ticker: ReturnType<typeof setInterval> | undefined;
 

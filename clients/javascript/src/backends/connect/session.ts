@@ -1,7 +1,7 @@
 // A client session, for deduplication: a write is executed exactly once, however often it is retried.
 //
 // Each write has a sequence number, which it keeps for all its attempts. The store remembers the outcomes from the lowest
-// unanswered number up, but only 1,024 of them; so a write waits while it is too far ahead of the oldest one.
+// outstanding number up, but only 1,024 of them; so a write waits while it is too far ahead of the oldest one.
 
 import { create } from '@bufbuild/protobuf';
 

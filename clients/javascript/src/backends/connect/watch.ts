@@ -1,7 +1,7 @@
 // A watch that resumes at another node when its own stops, falls silent or is partitioned from the others.
 //
-// It continues after the last revision that it has passed on completely. So the parts of a transaction, and those of the current
-// content, are held back until the last one has arrived: nothing is missing, and nothing comes twice.
+// It resumes after the last fully delivered revision. The parts of a transaction or of the initial snapshot are buffered until
+// the last one arrives, so there are no gaps or duplicates.
 
 import { createClient } from '@connectrpc/connect';
 
@@ -36,7 +36,9 @@ export class ResumingWatch {
     this.#request = { ...request, progressMs: BigInt(PROGRESS_MS) };
   }
 
-  /** The start has the deadline of a call. After it, the watch waits for as long as the cluster cannot be reached. */
+  /**
+   * The call deadline applies only to starting the watch. After that, the watch waits indefinitely for an unreachable cluster.
+   */
   async *messages(signal: AbortSignal): AsyncGenerator<WatchResponse, void> {
     const start = this.#nodes.begin();
     while (!signal.aborted) {
@@ -62,7 +64,7 @@ export class ResumingWatch {
     if (error instanceof NoLongerCovered) {
       if (this.#compactedNodes.size === 0) this.#firstCompactedAt = performance.now();
       this.#compactedNodes.add(node);
-      // Nodes that do not answer may have the changes. They are waited for as long as a call may take.
+      // Unresponsive nodes may still have the changes, so wait for them for up to the call deadline.
       return (
         this.#compactedNodes.size < this.#nodes.count &&
         performance.now() - this.#firstCompactedAt < this.#nodes.deadlineMs
@@ -71,7 +73,7 @@ export class ResumingWatch {
     return isTransient(error) || error instanceof ViewTooOld || this.#token.refreshAfter(error);
   }
 
-  /** Passes on what is complete, and notes where to continue. */
+  /** Delivers complete revisions, and records where to resume. */
   async *#completeRevisions(stream: AsyncIterable<WatchResponse>): AsyncGenerator<WatchResponse, void> {
     const parts: WatchResponse[] = [];
     for await (const message of stream) {

@@ -113,7 +113,7 @@ export class MongoDb implements Database {
   }
 
   async commit({ parent, head, changes }: Commit): Promise<boolean> {
-    // All that race for one parent stage at the same revision, so the winner can delete what the others leave behind.
+    // All commits that race for one parent stage at the same revision, so the winner can delete what the others leave behind.
     const revision = Number(revisionOf(parent)) + 1;
     await this.#records.insertMany(
       splitChanges(changes).puts.map(({ key, value }, position) => ({
@@ -166,7 +166,7 @@ export class MongoDb implements Database {
   /** Whatever the URL says: each step must survive a crash before the next is made, and reads must see it. */
   #collection<D extends mongodb.Document>(): mongodb.Collection<D> {
     return this.#client.db().collection(this.#collectionName, {
-      // A standalone server that is asked for a majority answers without waiting for its journal.
+      // A standalone server that is asked for a majority responds without waiting for its journal.
       writeConcern: { w: this.#isStandalone ? 1 : 'majority', journal: true },
       readConcern: { level: 'local' },
       readPreference: 'primary',
@@ -203,7 +203,7 @@ export class MongoDb implements Database {
   }
 
   async #help(head: Head): Promise<void> {
-    // A read may show a decision that a crash would take back. Once this write is acknowledged, it is safe to act on.
+    // A read may show a decision that a crash would undo. Once this write is acknowledged, it is safe to act on.
     const filter = { _id: HEAD_ID, head, unfinished: { $exists: true } };
     const decided = await this.#heads.findOneAndUpdate(filter, { $inc: { helpers: 1 } });
     if (decided) await this.#finish(decided);

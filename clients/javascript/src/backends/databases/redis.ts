@@ -15,7 +15,7 @@ import {
 } from '../layered/database.js';
 import { loadDriver, refusalOf, type Reason, type ServerSettings } from './server.js';
 
-/** Begins each script. Redis may evict one of the two keys, and half a store must not pass for a whole one. */
+/** Begins each script. Redis may evict one of the two keys, and half a store must not be mistaken for a whole one. */
 const READ_HEAD = `
   local records, order = KEYS[1], KEYS[2]
   local head, size = redis.call('HGET', records, ''), redis.call('HLEN', records)
@@ -85,7 +85,7 @@ export class Redis implements Database {
 
   async open(): Promise<{ isDurable: boolean }> {
     await this.get([]);
-    // A user who may not ask gets no promise.
+    // If the user may not run INFO, durability is not assumed.
     const info = await this.#send<Buffer>(['INFO']).then(String, () => '');
     const mayEvict = /^maxmemory_policy:allkeys/m.test(info) && !/^maxmemory:0\b/m.test(info);
     return { isDurable: /^aof_enabled:1/m.test(info) && !mayEvict };

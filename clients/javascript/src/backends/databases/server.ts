@@ -1,13 +1,13 @@
-// What the databases with a server have in common: their settings, their drivers, and the reasons for which they refuse.
+// Code shared by the server-based databases: settings, drivers and error reasons.
 
 import { PermissionDenied, QuotaExceeded, Unauthenticated, Unavailable, type MeshstoreError } from '../../errors.js';
 import { requireInstalled } from '../../installed.js';
 
 export interface ServerSettings {
   url: string;
-  /** The table, the collection, or the beginning of the keys. It needs no escaping. */
+  /** The table, the collection, or the key prefix. It needs no escaping. */
   name: string;
-  /** A connection that does not answer for so long is given up. */
+  /** A connection that does not respond within this time is dropped. */
   timeoutMs: number;
 }
 

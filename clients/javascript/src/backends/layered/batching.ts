@@ -4,7 +4,7 @@
 import type { Database, Reading } from './database.js';
 
 const REQUESTS_AT_ONCE = 4;
-/** A request takes no further reads once it has so many keys. */
+/** A request takes no further reads once it has this many keys. */
 const REQUEST_KEYS = 100;
 
 interface Read {

@@ -12,7 +12,7 @@ export const EMPTY_HEAD: Head = 'meshstore1:0:0';
 /** The new values of records. `undefined` deletes one. Keys are not empty, and may contain any character. */
 export type Changes = ReadonlyMap<string, Uint8Array | undefined>;
 
-/** The keys from `from` up to, but without, `to`, in the order of their bytes in UTF-8. */
+/** The keys from `from` (inclusive) to `to` (exclusive), in UTF-8 byte order. */
 export interface Range {
   from: string;
   to: string;
@@ -33,7 +33,7 @@ export interface Commit {
   parent: Head;
   head: Head;
   changes: Changes;
-  /** It deletes data, so a database that is full should take it nevertheless. */
+  /** The commit deletes data, so even a full database should accept it. */
   makesRoom: boolean;
 }
 
@@ -55,7 +55,7 @@ export interface Database {
   /** Makes all changes and moves the head, if the head is still `parent`. Otherwise changes nothing, and returns false. */
   commit(commit: Commit): Promise<boolean>;
 
-  /** Changes records that are no part of any state: hints and garbage. It need not be atomic. */
+  /** Changes records that are not part of any state: hints and garbage. It need not be atomic. */
   write(changes: Changes): Promise<void>;
 
   /** Translates an error after which nothing was changed, and which would happen again. All others count as a lost connection. */

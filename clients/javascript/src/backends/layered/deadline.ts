@@ -1,4 +1,4 @@
-// The time that a call may take, and what its caller is told when that is over.
+// The deadline of a call, and the error that is reported when it expires.
 
 import { DeadlineExceeded, OutcomeUnknown, type MeshstoreError } from '../../errors.js';
 import { ConnectionLost } from './failures.js';
@@ -13,7 +13,7 @@ export class Deadline {
   failure: ConnectionLost | undefined;
   #error: MeshstoreError | undefined;
 
-  /** Runs `work`, and stops waiting for it after so many milliseconds, or with the signal. */
+  /** Runs `work`, and stops waiting for it after this many milliseconds, or with the signal. */
   static run<R>(deadlineMs: number, work: (deadline: Deadline) => Promise<R>, signal?: AbortSignal): Promise<R> {
     const deadline = new Deadline();
     let expire: () => void;
@@ -33,12 +33,12 @@ export class Deadline {
     return this.#error !== undefined;
   }
 
-  /** Ends work for which nobody waits any more. */
+  /** Aborts work whose caller has stopped waiting. */
   check(): void {
     if (this.#error) throw new DeadlineExceeded(this.#error.message);
   }
 
-  /** Repeats a read until the database answers. */
+  /** Retries a read until the database responds. */
   async retry<R>(read: () => Promise<R>): Promise<R> {
     for (;;) {
       this.check();
@@ -65,7 +65,7 @@ export function outcomeUnknown(reason: string): OutcomeUnknown {
   return new OutcomeUnknown(`the write may have been made, so read the data before you repeat it: ${reason}`);
 }
 
-/** The length is random, so that processes do not act in step. */
+/** Jitter keeps processes from acting in lockstep. */
 export function pauseUpTo(longestMs: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, Math.random() * longestMs));
 }

@@ -3,7 +3,7 @@
 import { MeshstoreError, Unavailable } from '../../errors.js';
 import type { Database } from './database.js';
 
-/** The database has not answered, or not for good. A read can be repeated; a commit may have been made. */
+/** The database did not respond, or failed transiently. A read can be retried; a commit may have been applied. */
 export class ConnectionLost extends Unavailable {}
 
 /** The same database, throwing only `MeshstoreError`. The driver's error is not kept as a cause, since it may hold a secret. */

@@ -10,7 +10,7 @@ import type { Tables } from './tables.js';
 import type { Writer } from './writer.js';
 
 const INTERVAL_MS = 5_000;
-/** How long `stop` lets a sweep go on, so that programs which only run for a moment clean up, too. */
+/** How long `stop` lets a sweep continue, so that short-lived processes clean up, too. */
 const GRACE_MS = 1_000;
 
 export class Sweeper {
@@ -33,7 +33,7 @@ export class Sweeper {
   /** Removes the data of namespaces that were cleared or deleted. */
   async removeGarbage(): Promise<void> {
     for await (const key of this.#keys(withPrefix(GARBAGE))) {
-      // Only after this is all of the commit that made the mark sure to be visible.
+      // Only after this read is the commit that wrote the marker guaranteed to be fully visible.
       await this.#database.get([]);
       await this.#removeRange(withPrefix(textIn(key, GARBAGE, 0)));
       await this.#remove([key]);

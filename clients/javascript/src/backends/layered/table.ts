@@ -98,7 +98,7 @@ export class Table {
     return expected((await this.entries([value]).next()).value ?? undefined);
   }
 
-  /** Yields the keys that have a prefix, in order and some at a time. `from` is the first that matters. */
+  /** Yields the keys that have a prefix, in order and in batches. `from` is the first that matters. */
   async *keys({ prefix = '', from = prefix }: { prefix?: string; from?: string }): AsyncGenerator<string[], void> {
     const range = { ...layout.withPrefix(this.recordKey(prefix)), from: this.recordKey(from) };
     const start = this.recordKey('').length;

@@ -6,7 +6,7 @@ import { compareTexts, NAMESPACES, withPrefix } from './records/layout.js';
 import { scan } from './records/view.js';
 import { DEFAULT_NAMESPACE, Table, type CallContext } from './table.js';
 
-/** What a call is about: some keys of a namespace, a whole namespace, or without one all namespaces. */
+/** The data that a call accesses: some keys of a namespace, a whole namespace, or without one all namespaces. */
 export interface Footprint {
   namespace?: string;
   keys?: string[];

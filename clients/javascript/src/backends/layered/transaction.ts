@@ -11,7 +11,7 @@ import type { CallContext } from './table.js';
 import { Tables, type Footprint } from './tables.js';
 import type { Writer } from './writer.js';
 
-/** For each thing that a call is about, by its name in errors: a text that changes whenever the thing does. */
+/** For each item that a call accesses, keyed by its name in errors: a string that changes whenever the item does. */
 type Fingerprints = Map<string, string>;
 
 export class Transaction {

@@ -1,4 +1,4 @@
-// The transactions of an open store, by their ids: how they begin and end, and that the calls of each run one after the other.
+// Tracks the transactions of an open store by id, begins and ends them, and serialises the calls of each.
 
 import { invalid, QuotaExceeded, refused, TransactionAborted } from '../../errors.js';
 import { Isolation, type BeginTransactionRequest } from '../../generated/meshstore/v1/storage_pb.js';
@@ -13,7 +13,7 @@ import type { Writer } from './writer.js';
 const DEFAULT_TIMEOUT_MS = 30_000n;
 const LONGEST_TIMEOUT_MS = 300_000n;
 const MAX_OPEN = 1_024;
-/** Of so many transactions it is remembered how they have ended. */
+/** The number of finished transactions whose outcome is retained. */
 const REMEMBERED = 4_096;
 
 interface Open {

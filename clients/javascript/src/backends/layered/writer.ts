@@ -1,7 +1,7 @@
 // Commits the writes of this process. It runs those that are waiting on the newest snapshot, each with a revision of its own, and
 // commits them together. If another process has committed meanwhile, it runs them again.
 //
-// A commit is sent once, so no write is made twice. If the answer is lost, the undo log tells what became of it.
+// A commit is sent once, so no write is applied twice. If the response is lost, the undo log reveals the outcome.
 
 import { QuotaExceeded, ViewTooOld } from '../../errors.js';
 import { revisionOf, type Commit, type Database } from './database.js';
@@ -13,10 +13,10 @@ import type { Snapshots, Workspace } from './records/snapshot.js';
 import { Turn } from './records/turn.js';
 import { namespaceKeys, Tables, type Footprint, type Work } from './tables.js';
 
-/** A commit takes no further writes once it has so many keys or bytes. */
+/** A commit takes no further writes once it has this many keys or bytes. */
 const GROUP_KEYS = 256;
 const GROUP_BYTES = 1 << 20;
-/** The longest pause before looking again whose turn it is. */
+/** The maximum delay before checking again whose turn it is. */
 const TURN_PAUSE_MS = 8;
 
 export interface Write<R> {
@@ -40,7 +40,7 @@ interface Job extends Write<unknown> {
 
 /** The writes of one commit, after they have run. */
 interface Group {
-  /** Gives each its answer. A refusal waits for the commit, too, since it may be caused by an earlier write of the group. */
+  /** Delivers each job's result. A refusal waits for the commit, too, since it may be caused by an earlier write of the group. */
   answers: Map<Job, () => void>;
   /** Those that have changed something. */
   changing: Job[];
@@ -94,7 +94,7 @@ export class Writer {
     return jobs;
   }
 
-  /** Returns whether jobs were answered. */
+  /** Returns whether any jobs were completed. */
   async #attempt(jobs: Job[], turn: Turn): Promise<boolean> {
     const workspace = await this.#snapshots.newest([TURN, ...namespaceKeys(jobs.flatMap((job) => job.footprints))]);
     if (!(await turn.admits(workspace))) {
@@ -132,13 +132,13 @@ export class Writer {
     return isMade;
   }
 
-  /** Returns whether a commit without an answer was made. If that stays unknown, its jobs fail, and are not run again. */
+  /** Returns whether a commit without a response was made. If that stays unknown, its jobs fail, and are not run again. */
   async #learnOutcome(commit: Commit, jobs: Job[]): Promise<boolean> {
     while (jobs.some(({ deadline }) => !deadline.isOver)) {
       try {
         const { snapshot, draft, nowMs } = await this.#snapshots.newest();
         if (snapshot.head === commit.parent) {
-          // The commit may still be on its way. After an empty one in its place it can no longer succeed.
+          // The commit may still be in flight. An empty commit on the same parent ensures that it can no longer succeed.
           const options = { parent: commit.parent, revision: snapshot.revision + 1n, nowMs, makesRoom: true };
           await this.#database.commit(await commitOf(draft, options));
           continue;
@@ -168,7 +168,7 @@ export class Writer {
   }
 }
 
-/** Runs jobs one after the other on the draft, as many as fit into a commit. */
+/** Runs jobs sequentially on the draft, as many as fit into a commit. */
 async function runGroup(workspace: Workspace, jobs: Job[]): Promise<Group> {
   const group: Group = { answers: new Map(), changing: [] };
   const newestRevision = (): bigint => workspace.snapshot.revision + BigInt(group.changing.length);

@@ -13,7 +13,7 @@ type ColumnOf<Tables extends string, Data = unknown> = Column<Data, boolean, Tab
 
 export class Aggregate<Data = unknown, NotNull extends boolean = boolean, Tables extends string = string> {
   readonly [KIND] = 'aggregate';
-  /** Only for the compiler. */
+  /** Used only for type inference. */
   declare readonly _: { data: Data; notNull: NotNull; table: Tables };
   /** @internal */
   readonly name: AggregateName;

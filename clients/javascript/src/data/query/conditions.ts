@@ -11,7 +11,7 @@ import { junction, membership, negation, type ArrayTest, type Operator, type Pre
 /** A condition on the columns of the tables with these names. */
 export interface Condition<Tables extends string = AnyTables> {
   readonly [KIND]: 'condition';
-  /** Only for the compiler. */
+  /** Used only for type inference. */
   readonly _?: { table: Tables };
   /** @internal */
   readonly predicate: Predicate;
@@ -21,7 +21,7 @@ export interface Condition<Tables extends string = AnyTables> {
 
 type Data<E extends Expression> = E['_']['data'];
 type On<E extends Expression> = Condition<E['_']['table']>;
-/** A column may be compared with one whose `$type` is another. */
+/** A column may be compared with one whose `$type` differs. */
 type Widened<T> = T extends string ? string : T extends number ? number : T;
 type TablesOf<C> = C extends Condition<infer Tables> ? Tables : never;
 
@@ -51,7 +51,7 @@ export const and = ((...parts) => (parts.every(isOmitted) ? undefined : combine(
 export const or = ((...parts) =>
   parts.length > 0 && parts.every(isOmitted) ? undefined : combine('or', parts)) as Junction;
 
-/** `%` stands for any text, `_` for one character, and a backslash takes the next character as it is. */
+/** `%` matches any string, `_` matches one character, and a backslash escapes the next character. */
 export const like: Like = (column, pattern) => matching(column, pattern, 'like');
 export const ilike: Like = (column, pattern) => matching(column, pattern, 'ilike');
 export const notLike: Like = (column, pattern) => not(like(column, pattern));
@@ -61,7 +61,7 @@ export const notIlike: Like = (column, pattern) => not(ilike(column, pattern));
 export const arrayContains = arrayComparison('arrayContains');
 /** The array has no other values. */
 export const arrayContained = arrayComparison('arrayContained');
-/** The array has one of the values. */
+/** The array contains at least one of the values. */
 export const arrayOverlaps = arrayComparison('arrayOverlaps');
 
 export function not<Tables extends string>(condition: Condition<Tables>): Condition<Tables> {

@@ -18,7 +18,7 @@ export type AnyTables = any;
 /** A row while a query runs: values by the labels of their expressions, and the ids of its documents. What is missing is null. */
 export type Row = ReadonlyMap<string, Value | null>;
 
-/** Where a row has the id of its document of this table. */
+/** The label under which a row holds its document id for this table. */
 export function idLabel(table: TableDefinition): string {
   return `id(${table.name})`;
 }

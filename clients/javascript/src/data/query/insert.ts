@@ -37,13 +37,13 @@ export class Insert<T extends Table, Result = WriteResult> extends Write<Result>
     this.#rows = Array.isArray(rows) ? [...rows] : [rows];
   }
 
-  /** Skips rows whose values are taken: those of `target`, or of any unique key. */
+  /** Skips rows that conflict on `target`, or by default on any unique key. */
   onConflictDoNothing(options: { target?: UniqueKey<T> } = {}): this {
     this.#onConflict = { key: members(options, { target: uniqueKeyOf(this.table) }).target };
     return this;
   }
 
-  /** Updates the row that has the values of `target` already, if it meets `setWhere`. */
+  /** Updates the existing row that conflicts on `target`, if it satisfies `setWhere`. */
   onConflictDoUpdate(options: {
     target: UniqueKey<T>;
     set: ConflictAssignments<T>;
@@ -68,7 +68,7 @@ export class Insert<T extends Table, Result = WriteResult> extends Write<Result>
   protected compileWrite(target: Target): (session: Session) => Promise<Written> {
     const proposed = this.#rows.map((row) => valuesOf(this.table, row));
     const onConflict = this.#onConflict;
-    // A mistake in `set` must not wait for the first conflict.
+    // Report an invalid `set` now instead of at the first conflict.
     if (proposed[0]) onConflict?.update?.changeFor(proposed[0]);
     return (session) => insertRows(session, target, proposed, onConflict);
   }

@@ -73,7 +73,7 @@ export class Select<
     return this.#join('inner', table, on);
   }
 
-  /** Like `innerJoin`, but keeps rows without a partner. */
+  /** Like `innerJoin`, but keeps rows without a match. */
   leftJoin<T extends Table>(
     table: T,
     on: Condition<NameOf<From | Joined | NoInfer<T>>> | undefined,

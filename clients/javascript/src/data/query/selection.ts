@@ -28,7 +28,7 @@ type Member<M, Optional extends string> = M extends Aggregate
 
 type NullIf<Name, Optional> = Name extends Optional ? null : never;
 
-/** That of the tables which has all members of an object. */
+/** The table that all members of an object belong to. */
 type OnlyTableOf<M, Name extends string> = Name extends unknown
   ? M[keyof M] extends Column<unknown, boolean, Name>
     ? Name
@@ -40,7 +40,7 @@ export interface Shape {
   resultOf(row: Row): unknown;
 }
 
-/** A nested object whose members are all of one `optional` table is null if the row has no partner in that table. */
+/** A nested object whose members are all of one `optional` table is null if the row has no match in that table. */
 export function shapeOf(selection: unknown, argument: string, optional: readonly TableDefinition[] = []): Shape {
   const members = Object.entries(object(selection, argument)).map(([name, member]) => {
     return { name, ...memberShape(member, `${argument}.${name}`, optional) };

@@ -1,4 +1,4 @@
-// What all builders share. Their methods change them and return them; they run each time that they are awaited.
+// The base of all builders. Methods mutate and return the builder, and the statement runs each time it is awaited.
 
 import { members, signal } from '../../input.js';
 import type { Session } from '../run/session.js';

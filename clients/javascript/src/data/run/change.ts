@@ -1,4 +1,4 @@
-// Runs updates and deletes: in one call if the store's answer says enough, and otherwise in a transaction.
+// Runs updates and deletes: in one call if the store's response has enough information, and otherwise in a transaction.
 
 import { refused } from '../../errors.js';
 import { columnsOf, type Row } from '../query/expression.js';
@@ -10,9 +10,9 @@ import { pushDown } from './filter.js';
 import type { Session } from './session.js';
 import { idFilters, type Change, type TableRows } from './table-rows.js';
 
-/** The most documents that the store changes at one revision. */
+/** The maximum number of documents that the store changes at one revision. */
 const MAX_CHANGED_ROWS = 4_000;
-/** A transaction has room for fewer, since its commit checks each row several times. */
+/** A transaction can hold fewer, since its commit checks each row several times. */
 const ROWS_PER_TRANSACTION = 1_000;
 
 export interface Target {

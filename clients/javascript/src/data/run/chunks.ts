@@ -1,10 +1,10 @@
-// Splits what is too much for one call.
+// Splits input that is too large for one call.
 
-/** The most values of an `$in`. One call can also insert so many documents. */
+/** The maximum number of values of an `$in`. One call can also insert this many documents. */
 export const MAX_ITEMS = 1_000;
 /** For a longer list of values the store uses no index. */
 const MAX_KEYS = 256;
-/** So many characters of keys leave room for other conditions in a filter of 256 KiB. */
+/** Limiting keys to this many characters leaves space for other conditions in a 256 KiB filter. */
 const MAX_KEY_CHARACTERS = 48_000;
 
 export function chunks<T>(items: readonly T[], size: number): T[][] {

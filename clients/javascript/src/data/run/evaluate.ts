@@ -1,4 +1,4 @@
-// Tests rows in this process, for conditions that are no filter of one collection.
+// Evaluates conditions on the client when they cannot be expressed as a filter on one collection.
 
 import { valueIn, type Row } from '../query/expression.js';
 import type { Operator, Predicate, Test } from '../query/predicate.js';
@@ -57,7 +57,9 @@ function valueTestOf(test: Test): (value: Value) => boolean {
   }
 }
 
-/** The first place of each inner segment is as good as any. A lookahead commits to it, or many `%` would take exponential time. */
+/**
+ * The first match of each inner segment is as good as any. A lookahead commits to it, or many `%` would take exponential time.
+ */
 function withoutBacktracking([first, ...others]: readonly string[]): string {
   const last = others.pop();
   const inner = others.map((segment, at) => `(?=(.*?${segment}))\\${at + 1}`);

@@ -66,7 +66,10 @@ function idFilter(predicate: Predicate): Filter | undefined {
   return is(subject, 'column') && subject.isId ? isAmong('_id', values.map(String)) : undefined;
 }
 
-/** Follows from an equality. A query must say it to use a partial index, such as a unique one of several nullable columns. */
+/**
+ * Filters implied by an equality. A query must state them to use a partial index, such as a unique index on several nullable
+ * columns.
+ */
 function impliedFilters(predicate: Predicate): Filter[] {
   if (predicate.test !== 'in' || !is(predicate.subject, 'column') || predicate.subject.notNull) return [];
   return [{ [predicate.subject.name]: { $ne: null } }];

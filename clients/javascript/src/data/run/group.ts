@@ -1,7 +1,7 @@
 // Groups and aggregates.
 //
 // The input is partial groups: single rows, or what the store has grouped. Those of the store are merged like rows, because it
-// tells null from a missing field.
+// distinguishes null from a missing field.
 
 import Big from 'big.js';
 

@@ -1,4 +1,4 @@
-// Runs a select. The store does what it can; the rest is done here, on a stream of rows that ends as soon as the answer is known.
+// Runs a select. The store does what it can; the rest is done here, on a stream of rows that ends as soon as the result is known.
 // A query that needs several searches makes them in one transaction, so that it shows one revision.
 
 import { belongsTo, columnsOf, type Expression, type Row } from '../query/expression.js';
@@ -62,7 +62,7 @@ async function readRows(session: Session, plan: Plan): Promise<Row[]> {
   const collect = async (reader: Session): Promise<Row[]> => {
     const rows: Row[] = [];
     for await (const row of matchingRows(reader, plan, bounded)) {
-      // Rows that the store's order does not tell from the last wanted one may yet come before it.
+      // Rows that tie with the last wanted row in the store's order may still sort before it.
       const last = rows[wanted - 1];
       if (last && compareRows(prefix, last, row) !== 0) break;
       rows.push(row);

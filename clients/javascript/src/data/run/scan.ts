@@ -1,7 +1,7 @@
 // Reads the first table of a query, in as much of the query's order as the store can give.
 //
-// The store sorts null first, PostgreSQL last. So if the first key is nullable, the rows with and without a value are read apart.
-// A later nullable key, an enum, or a column of another table ends the part of the order that the store sorts by.
+// The store sorts null first, PostgreSQL last. So if the first key is nullable, the rows with and without a value are read
+// separately. A later nullable key, an enum, or a column of another table ends the part of the order that the store sorts by.
 
 import { belongsTo, type Row } from '../query/expression.js';
 import type { Ordering } from '../query/ordering.js';
@@ -10,7 +10,7 @@ import type { TableDefinition } from '../schema/table.js';
 import { matchAll } from './filter.js';
 import type { Search, TableRows } from './table-rows.js';
 
-/** The most fields that the store sorts by. */
+/** The maximum number of fields that the store sorts by. */
 const MAX_SORT_FIELDS = 8;
 
 export type ColumnOrdering = Ordering & { expression: Column };
@@ -27,7 +27,7 @@ export function sortablePrefix(order: readonly Ordering[], table: TableDefinitio
   return prefix;
 }
 
-/** The searches whose results, one after the other, are in this order. */
+/** The searches whose concatenated results are in this order. */
 export function searchesInOrder(search: Search, order: readonly ColumnOrdering[]): Search[] {
   const [first] = order;
   if (!first) return [search];

@@ -32,8 +32,8 @@ export class Session {
   }
 
   /**
-   * Runs a statement, which may be several calls. So those of a transaction run one after the other, and after one has failed
-   * half way, neither another one nor the commit may follow.
+   * Runs a statement, which may be several calls. So those of a transaction run sequentially, and after one has failed half way,
+   * neither another one nor the commit may follow.
    */
   async statement<R>(body: Body<R>, signal = this.#signal): Promise<R> {
     const session = new Session(this.storage, { transactionId: this.transactionId, signal });
@@ -66,7 +66,7 @@ export class Session {
     }
   }
 
-  /** Keeps the transaction, if there is one, from going on. */
+  /** Marks the transaction, if any, as failed so that it cannot continue. */
   fail(error: unknown): void {
     this.#failure ??= { error };
   }

@@ -82,7 +82,7 @@ export class TableRows {
     return (await this.#collection.update(filter as {}, updateOf(change))).matched;
   }
 
-  /** Changes the first row that matches, and returns it as it is then. */
+  /** Updates the first row that matches, and returns it as it is then. */
   async updateFirst(filter: Filter, change: Change): Promise<Row[]> {
     const document = await this.#collection.findAndUpdate(filter as {}, updateOf(change));
     return document ? [this.#rowOf(document, this.#table.columns)] : [];

@@ -39,7 +39,7 @@ export interface ColumnSettings {
 /** Each method returns a new definition, so tables can share one. */
 export class ColumnBuilder<Data = unknown, NotNull extends boolean = boolean, HasDefault extends boolean = boolean> {
   readonly [KIND] = 'column definition';
-  /** Only for the compiler. */
+  /** Used only for type inference. */
   declare readonly _: { data: Data; notNull: NotNull; hasDefault: HasDefault };
   /** @internal */
   readonly settings: ColumnSettings;
@@ -93,7 +93,7 @@ export class ColumnBuilder<Data = unknown, NotNull extends boolean = boolean, Ha
     return this.#with({ storeDefault: 'random', isGenerated: true });
   }
 
-  /** A default that this program computes. Other clients do not get it. */
+  /** A default computed by this client. It does not apply to other clients. */
   $defaultFn(make: () => Data): ColumnBuilder<Data, NotNull, true> {
     callback(make, '$defaultFn');
     return this.#with({ makeDefault: make });
@@ -104,7 +104,7 @@ export class ColumnBuilder<Data = unknown, NotNull extends boolean = boolean, Ha
     return this.$defaultFn(make);
   }
 
-  /** A value that this program sets in each update, and in insertions if there is no default. */
+  /** A value that this client sets in each update, and in insertions if there is no default. */
   $onUpdateFn(make: () => Data | null): ColumnBuilder<Data, NotNull, true> {
     callback(make, '$onUpdateFn');
     return this.#with({ makeOnUpdate: make });
@@ -135,7 +135,7 @@ export class ColumnBuilder<Data = unknown, NotNull extends boolean = boolean, Ha
 
 export class Column<Data = unknown, NotNull extends boolean = boolean, TableName extends string = string> {
   readonly [KIND] = 'column';
-  /** Only for the compiler. */
+  /** Used only for type inference. */
   declare readonly _: { data: Data; notNull: NotNull; table: TableName };
   /** The name of its field in the store. */
   readonly name: string;

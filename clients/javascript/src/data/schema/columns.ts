@@ -1,4 +1,4 @@
-// The functions that begin the definition of a column. Without a name, a column is called as its property.
+// Column builders. A column's name defaults to its property name.
 
 import { invalid } from '../../errors.js';
 import * as input from '../../input.js';
@@ -69,7 +69,7 @@ export function bigint<Mode extends 'number' | 'bigint'>(
   return column(given, checks, ({ mode }) => input.required(mode, 'mode'));
 }
 
-/** An exact number of `precision` digits, of which `scale` are behind the point. */
+/** An exact number of `precision` digits, of which `scale` are after the decimal point. */
 export function numeric<Mode extends 'string' | 'number' = 'string'>(
   ...given: Arguments<{ precision?: number; scale?: number; mode?: Mode }>
 ): NewColumn<Modes[Mode]> {
@@ -98,7 +98,7 @@ export interface PgEnum<Values extends readonly string[]> {
   readonly enumValues: Values;
 }
 
-/** Makes a type of columns with these values, which sort in this order. */
+/** Defines an enum column type with these values, which sort in this order. */
 export function pgEnum<const Values extends readonly string[]>(name: string, values: Values): PgEnum<Values> {
   const type = types.enumType(input.nonEmptyText(name, 'name'), enumValues(values, 'values'));
   return Object.assign(withoutOptions<Values[number]>(type), { enumName: name, enumValues: values });

@@ -4,15 +4,15 @@ import Big from 'big.js';
 
 import type { Check } from '../../input.js';
 
-/** A value as the store has it, except that an exact number is the string of its digits. */
+/** A value in its stored form, except that an exact number is the string of its digits. */
 export type Value = string | number | boolean | object;
 
 export interface DataType {
   /** The rules of the field in the schema of the collection. */
   readonly rules: { readonly type?: string; readonly [rule: string]: unknown };
-  /** Checks and converts a value of the program. */
+  /** Validates and encodes an application value. */
   readonly encode: Check<Value>;
-  /** Converts a value for the program. Default: unchanged. */
+  /** Decodes a value for the application. Default: unchanged. */
   decode?(value: Value): unknown;
   /** Rounds a value that is written. One that is only compared keeps its digits. */
   round?(value: Value): Value;

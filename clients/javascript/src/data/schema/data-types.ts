@@ -144,7 +144,7 @@ const timestampInUtc: Check<string> = (value, argument) => {
   return instant.replace('000Z', `${fraction.padEnd(3, '0')}Z`);
 };
 
-/** The types of the store that JSON Schema, in which the rules of elements are written, calls differently. */
+/** Store types that have different names in JSON Schema, which is used for array element rules. */
 const JSON_SCHEMA_TYPES: Record<string, object> = {
   uuid: { type: 'string', pattern: UUID_FORM.source },
   datetime: { type: 'string', format: 'date-time' },

@@ -16,7 +16,7 @@ import { definitionOf, type TableDefinition } from './table.js';
 
 const SIGNS = { $eq: '=', $ne: '!=', $gt: '>', $gte: '>=', $lt: '<', $lte: '<=' };
 
-/** The command reads this, too. Schemas and filters are JSON texts, so that their numbers keep all digits. */
+/** The CLI reads this, too. Schemas and filters are JSON texts, so that their numbers keep all digits. */
 export interface TableDeclaration {
   name: string;
   schema: string;

@@ -1,4 +1,4 @@
-// The type of the functions that answer calls.
+// The type of request handlers.
 
 import type { DescMessage, MessageInitShape, MessageShape } from '@bufbuild/protobuf';
 

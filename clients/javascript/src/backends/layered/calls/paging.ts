@@ -1,4 +1,4 @@
-// Cuts pages from lists. A cursor says all that the next page needs, so any process can continue it.
+// Pagination of lists. Cursors are self-contained, so any process can serve the next page.
 
 import { base64Decode, base64Encode } from '@bufbuild/protobuf/wire';
 

@@ -1,4 +1,4 @@
-// Filters and sorts, with the meaning that they have on a node. One difference: numbers are compared as JavaScript's.
+// Filters and sorts, with the same semantics as on a node. One difference: numbers are compared as JavaScript numbers.
 
 import { expected, invalid, refused } from '../../../errors.js';
 import {
@@ -21,7 +21,7 @@ export interface Row {
   $metadata: unknown;
 }
 
-/** What decides the place of a value in a sorted list. */
+/** The key that determines a value's position in a sorted list. */
 export interface SortKey {
   key: string;
   fields: unknown[];

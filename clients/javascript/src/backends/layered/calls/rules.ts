@@ -15,7 +15,7 @@ const KEY_BYTES = 1_024;
 const NAME_BYTES = 255;
 const VALUE_BYTES = 1 << 20;
 const METADATA_BYTES = 64 << 10;
-/** What each value counts in the size of its namespace, besides key and content. */
+/** The per-value overhead that counts towards a namespace's size, in addition to key and content. */
 const OVERHEAD_BYTES = 64;
 
 const encoder = new TextEncoder();

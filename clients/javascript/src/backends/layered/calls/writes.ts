@@ -210,7 +210,7 @@ async function deleteValue(context: CallContext, table: Table, deletion: Conditi
   return present !== undefined;
 }
 
-/** A revision as the caller has seen it. The writes of a transaction had none yet when it made its conditions. */
+/** A revision as the caller saw it. A transaction's writes had no revision yet when its conditions were specified. */
 function asSeen(context: CallContext, revision: bigint): bigint {
   return revision === context.revision ? UNCOMMITTED : revision;
 }

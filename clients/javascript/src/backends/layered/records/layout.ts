@@ -28,7 +28,7 @@ export const PAST = 'p/';
 export const HOLDS = 'h/';
 export const TURN = 't';
 
-/** The value of a record whose key says everything. */
+/** The value of a record whose key holds all its information. */
 export const MARK = new Uint8Array(1);
 
 const DIGITS = 16;
@@ -65,7 +65,7 @@ export function below(prefix: string, number: bigint): Range {
 export function withPrefix(prefix: string): Range {
   const points = Array.from(prefix.replace(/\u{10ffff}+$/u, ''));
   const last = points.pop()?.codePointAt(0) ?? 0;
-  // The surrogates are no characters.
+  // Surrogates are not characters.
   return { from: prefix, to: points.join('') + String.fromCodePoint(last === 0xd7ff ? 0xe000 : last + 1) };
 }
 
@@ -74,7 +74,9 @@ export function successor(key: string): string {
   return `${key}\0`;
 }
 
-/** Compares by code points, which is the order of the bytes in UTF-8. `<` compares by UTF-16 units, which is another. */
+/**
+ * Compares by code points, which is the order of the bytes in UTF-8. `<` compares by UTF-16 units, which gives a different order.
+ */
 export function compareTexts(left: string, right: string): number {
   for (let index = 0; index < left.length && index < right.length; index += 1) {
     if (left[index] !== right[index]) return (left.codePointAt(index) ?? 0) - (right.codePointAt(index) ?? 0);

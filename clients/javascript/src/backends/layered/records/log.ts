@@ -1,5 +1,5 @@
-// The undo log. Each commit stores which records it changes and what they held, so that others can go on reading the revision
-// before it, and so that a process which has lost the answer can learn whether its commit was made.
+// The undo log. Each commit stores which records it changes and what they held, so that others can keep reading the revision
+// before it, and so that a process which has lost the response can learn whether its commit was applied.
 
 import { create, fromBinary, toBinary } from '@bufbuild/protobuf';
 

@@ -1,4 +1,4 @@
-// The records as they were at one head. A snapshot reads what the database has now, and takes back what the undo log says was
+// The records as they were at one head. A snapshot reads what the database has now, and reverts what the undo log says was
 // changed since. It holds no lock and no connection. If the log no longer reaches back to it, it throws `ViewTooOld`.
 
 import { ViewTooOld } from '../../../errors.js';

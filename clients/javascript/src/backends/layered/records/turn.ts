@@ -1,5 +1,5 @@
 // Fairness between processes. Of those that race to commit, the nearest and quickest would always win. So a loser asks for the
-// next turn, and the one that has waited longest gets it. This is only a hint: the compare-and-swap alone keeps commits apart.
+// next turn, and the one that has waited longest gets it. This is only a hint: the compare-and-swap alone serialises commits.
 
 import { create, fromBinary, toBinary } from '@bufbuild/protobuf';
 

@@ -3,7 +3,7 @@
 import type { Database, Range } from '../database.js';
 import { compareTexts, successor } from './layout.js';
 
-/** The most records in one request to a database. */
+/** The maximum number of records in one request to a database. */
 export const STEP = 500;
 
 export interface View {
@@ -18,7 +18,7 @@ export interface Slice extends Range {
   keys: string[];
 }
 
-/** Yields all keys of a range, some at a time. */
+/** Yields all keys of a range, in batches. */
 export async function* scan(view: Pick<View, 'firstKeys'>, range: Range): AsyncGenerator<string[], void> {
   for (let { from } = range; compareTexts(from, range.to) < 0;) {
     const slice = await view.firstKeys({ from, to: range.to });

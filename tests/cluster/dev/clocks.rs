@@ -50,8 +50,8 @@ async fn documents(client: &Client, name: &str) -> usize {
 
 /// The number of inserts into `week` that the audit trail has. It keeps them for 90 days.
 async fn audited_inserts(client: &Client) -> usize {
-    let trail = client.audit().list_all(&AuditFilter::default()).await.unwrap();
-    trail.iter().filter(|audited| audited.entry.operation == "insert" && audited.entry.collection == "week").count()
+    let filter = AuditFilter { operation: "insert".into(), collection: "shop.week".into(), ..AuditFilter::default() };
+    client.audit().list_all(&filter).await.unwrap().len()
 }
 
 /// Writes under both limits, and waits until the sweeps have deleted what may stay for a moment. Returns the timestamp.

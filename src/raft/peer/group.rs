@@ -56,7 +56,7 @@ where
         if self.hold.refuses(&request) {
             return self.vote_refusal().await;
         }
-        let own = self.raft.with_raft_state(|state| *state.vote_ref()).await?;
+        let own = self.read_state(|state| *state.vote_ref()).await?;
         self.raft.vote(request.for_voter(own)).await.map_err(fatal)
     }
 
@@ -108,14 +108,24 @@ where
     async fn vote_refusal(&self) -> Result<VoteResponse, Fatal<TypeConfig>> {
         let answer =
             |state: &RaftState<TypeConfig>| VoteResponse::new(state.vote_ref(), state.log_ids.last().copied(), false);
-        self.raft.with_raft_state(answer).await
+        self.read_state(answer).await
     }
 
     /// `entry`, if the log has it.
     async fn if_in_log(&self, entry: Option<LogId>) -> Result<Option<LogId>, Fatal<TypeConfig>> {
         let find =
             move |state: &RaftState<TypeConfig>| entry.filter(|entry| state.log_ids.get(entry.index) == Some(*entry));
-        self.raft.with_raft_state(find).await
+        self.read_state(find).await
+    }
+
+    /// Like openraft's `with_raft_state`, but logs no error if Raft stops or the request is cancelled. Both are normal here.
+    async fn read_state<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&RaftState<TypeConfig>) -> T + Send + 'static,
+    ) -> Result<T, Fatal<TypeConfig>> {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        self.raft.external_request(|state| drop(sender.send(read(state)))).await?;
+        receiver.await.map_err(|_| Fatal::Stopped)
     }
 }
 

@@ -42,7 +42,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     last.oneof_index = None;
     last.default_value = Some(u64::MAX.to_string());
     delete.oneof_decl.clear();
-    let builder = tonic_prost_build::configure().bytes(".").build_server(env::var_os("CARGO_FEATURE_SERVER").is_some());
+    let builder = tonic_prost_build::configure()
+        .bytes(".")
+        // Ordered, so that all attempts of a request have the same hash.
+        .btree_map(".meshstore.v1.Envelope.headers")
+        .build_server(env::var_os("CARGO_FEATURE_SERVER").is_some());
 
     let successors = successors::Successors::find(compiler.descriptor_pool());
     let latest = directory.join("latest");

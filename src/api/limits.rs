@@ -29,7 +29,21 @@ pub const CLAIM_MIN_MS: u64 = 100;
 pub const CLAIM_MAX_MS: u64 = 43_200_000;
 /// Length of a claim unless consumer or mailbox say otherwise, in milliseconds of log time.
 pub const CLAIM_DEFAULT_MS: u64 = 30_000;
-/// Longest delay before a message is delivered again, in milliseconds of log time.
+/// Most headers of a message.
+pub const MESSAGE_HEADERS: usize = 64;
+/// Most bytes in the names and values of these headers together.
+pub const MESSAGE_HEADER_BYTES: usize = 8 << 10;
+/// How often a message with a destination may be forwarded unless its sender says otherwise.
+pub const HOP_LIMIT_DEFAULT: u32 = 64;
+/// Most tokens of a subject.
+pub const SUBJECT_TOKENS: usize = 16;
+/// Most subscriptions of one mailbox, and of one lease.
+pub const SUBSCRIPTIONS: usize = 256;
+/// The number of messages at which a mailbox misses publications unless its subscription says otherwise.
+pub const SUBSCRIPTION_PENDING_DEFAULT: u64 = 100_000;
+/// Most messages that the publications of one call may result in.
+pub const PUBLISHED_COPIES: usize = 10_000;
+/// Longest delay of a message, in milliseconds of log time.
 pub const DELAY_MAX_MS: u64 = 2_592_000_000;
 /// Shortest time for which a deduplication key is remembered, in milliseconds of log time.
 pub const DEDUP_WINDOW_MIN_MS: u64 = 1_000;
@@ -227,6 +241,7 @@ const _: () = assert!(UPLOADS * UPLOAD_CHUNKS * MESSAGE_CHUNK_BYTES * 2 <= QUEUE
 const _: () = assert!(UPLOAD_TTL_MS >= 2 * DEADLINE_MAX_MS);
 const _: () = assert!(QUERIES_PER_PRINCIPAL < QUERIES);
 const _: () = assert!(CHANGES <= LAYER_OPERATIONS);
+const _: () = assert!(PUBLISHED_COPIES + 5 * MAILBOX_BATCH + CHANGES <= LAYER_OPERATIONS);
 const _: () = assert!(TRANSACTION_RECORDS <= LAYER_OPERATIONS);
 const _: () = assert!(TRANSACTION_BYTES <= OPEN_TRANSACTIONS_BYTES);
 const _: () = assert!(TRANSACTION_TIMEOUT_DEFAULT_MS <= TRANSACTION_TIMEOUT_MAX_MS);

@@ -15,7 +15,12 @@ use crate::calls::{PACKAGE, camel_case, snake_case};
 const ADDED: &[&str] = &[
     "ConfigureMailboxRequest.update_mask",
     "ConfigureRegistryRequest.update_mask",
+    "DeadLetter.envelope",
+    "Delivery.envelope",
     "ExplainPolicyResponse.by_groups",
+    "MailboxStatus.blocked",
+    "MailboxStatus.discarded",
+    "MailboxTotals.discarded",
     "PutQuotaRequest.update_mask",
     "PutRoleRequest.update_mask",
     "RequestCollectionRequest.update_mask",

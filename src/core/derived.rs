@@ -22,7 +22,7 @@ pub(crate) fn pairs(record_key: &Key, record: &Record) -> BTreeMap<Bytes, Bytes>
         let scope = ScopeId::new(keyspace::ENTRIES, entry.scope);
         // Copied, because it may be a slice of a whole log entry.
         let payload = Bytes::copy_from_slice(&entry.payload);
-        let pair_key = match entry.is_queued() {
+        let pair_key = match entry.is_ordered_by_arrival() {
             true => joined(scope, &queue::stamped(&entry.key, record.mod_revision), record_key.as_bytes()),
             false => joined(scope, &entry.key, record_key.as_bytes()),
         };

@@ -60,6 +60,8 @@ pub const ROLE: &str = "role";
 pub const QUOTA: &str = "quota";
 /// A lease.
 pub const LEASE: &str = "lease";
+/// A mailbox's subscription to a subject.
+pub const SUBSCRIPTION: &str = "subscription";
 /// A lock that is held, or waited for.
 pub const LOCK: &str = "lock";
 /// A contract of the registry.
@@ -115,6 +117,7 @@ pub fn known(name: &str) -> &'static str {
         ROLE,
         QUOTA,
         LEASE,
+        SUBSCRIPTION,
         LOCK,
         CONTRACT,
         CONTRACT_VERSION,

@@ -20,7 +20,7 @@ impl OutgoingMessage {
         Message { from: from.into(), to: to.into(), content: content.into(), ..Message::default() }.into()
     }
 
-    /// Sets the id. A message with the same id is overwritten.
+    /// Sets the id. It overwrites a message with the same id from or to the sender; any other makes the request fail.
     #[must_use]
     pub fn with_id(mut self, id: impl Into<String>) -> Self {
         self.message.id = id.into();
@@ -165,7 +165,7 @@ pub struct MailboxStatus {
     pub ready: u64,
     /// Messages that consumers have.
     pub claimed: u64,
-    /// Messages that were given back with a delay.
+    /// Messages that wait for the end of a delay, or for an earlier one with their ordering key.
     pub delayed: u64,
     /// Messages that are no longer delivered.
     pub dead_letters: u64,
@@ -189,7 +189,7 @@ pub struct MailboxTotals {
     pub ready: u64,
     /// Messages that consumers have.
     pub claimed: u64,
-    /// Messages that were given back with a delay.
+    /// Messages that wait for the end of a delay, or for an earlier one with their ordering key.
     pub delayed: u64,
     /// Messages that are no longer delivered.
     pub dead_letters: u64,

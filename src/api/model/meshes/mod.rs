@@ -1,6 +1,7 @@
 //! What a mesh stores: messages and state, its topology, what is observed in it, and the logs of its consensus groups.
 
 pub mod consensus_log;
+pub mod mail;
 pub mod mailbox;
 pub mod mesh;
 pub mod paths;

@@ -35,6 +35,7 @@ pub const LEVELS: &[(u32, &str)] = &[
     (ERASURE, "erasure"),
     (RESULTS, "results of any size for retried writes, and renaming fields whose value is null"),
     (BOUNDED_APPLY, "large deletions in bounded memory"),
+    (MAIL, "envelopes, subjects and node names per mesh"),
 ];
 /// Messages with large content, and retention rules for messages.
 pub const LARGE_MESSAGES: u32 = 2;
@@ -84,8 +85,11 @@ pub const RESULTS: u32 = 22;
 pub const NULL_RENAMES: u32 = RESULTS;
 /// Deletions of any size without a reservation of memory for their keys, since every member spills them to disk.
 pub const BOUNDED_APPLY: u32 = 23;
+/// Messages with envelopes or without list indexes, subscriptions, counters of discarded mail, and nodes whose address is not their
+/// name.
+pub const MAIL: u32 = 24;
 /// The highest level that this binary supports.
-pub const LEVEL: u32 = BOUNDED_APPLY;
+pub const LEVEL: u32 = MAIL;
 
 /// A short description of what a level introduced.
 pub fn describe_level(level: u32) -> &'static str {

@@ -130,6 +130,15 @@ pub const PRESENCE: Keyspace = 0x53;
 /// All link reports of a node, by its id. They reference its presence.
 pub const LINK_REPORTS: Keyspace = 0x54;
 
+/// Subscriptions: `subject | 0x00 | mailbox`. Those that are not durable reference their lease.
+pub const SUBSCRIPTIONS: Keyspace = 0x55;
+/// The content and envelope that the copies of a publication share, by its id. The ids of the copies begin with that.
+pub const PUBLICATIONS: Keyspace = 0x56;
+/// Counters of the messages that no consumer will get (i64): `cause u8 | mailbox`. The empty name counts all mailboxes.
+pub const DISCARDED_MAIL: Keyspace = 0x57;
+/// What is still to be done with the mail of renamed and removed nodes: `revision u64 BE | ordinal u32 BE`.
+pub const MAIL_MOVES: Keyspace = 0x58;
+
 /// The first keyspace to which transactions may write records; [`LAST_RECORD`] is the last.
 pub const FIRST_RECORD: Keyspace = 0x10;
 /// See [`FIRST_RECORD`].
@@ -183,6 +192,17 @@ pub const INDEX_ROUTE_SOURCE: u32 = 7;
 pub const INDEX_ROUTE_TARGET: u32 = 8;
 /// Index: messages whose content is an upload: `upload id`.
 pub const INDEX_MESSAGE_UPLOAD: u32 = 9;
+/// Index: recent messages that are not yet in the four indexes above: `escaped to | timestamp` -> `escaped from`.
+pub const INDEX_MESSAGE_UNLISTED: u32 = 10;
+/// Index: messages that expire: `milliseconds since 1970 u64 BE`.
+pub const INDEX_MESSAGE_EXPIRY: u32 = 11;
+/// Index: subscriptions by mailbox: `escaped mailbox`.
+pub const INDEX_SUBSCRIPTION_MAILBOX: u32 = 12;
+
+/// Indexes that are ordered by arrival like the [`QUEUE_INDEXES`], but not counted. An entry key ends with `ordinal u32 BE`.
+pub const ARRIVAL_INDEXES: std::ops::Range<u32> = 256..QUEUE_INDEXES.start;
+/// Arrival index: messages with an ordering key that are not dead letters: `escaped to | escaped ordering key | ordinal`.
+pub const INDEX_MESSAGE_ORDER: u32 = 256;
 
 /// Indexes that are ordered by arrival, and counted. An entry key is `escaped queue | anything | ordinal u32 BE`. The core stores
 /// it with the `mod_revision` of its record (u64 BE) before the ordinal, and counts the entries of each queue.
@@ -194,16 +214,18 @@ pub const QUEUE_INDEXES: std::ops::Range<u32> = 512..FIRST_DYNAMIC_SCOPE;
 pub const INDEX_MESSAGE_READY: u32 = 512;
 /// Queue index: messages that a consumer has: `escaped to | log time u64 BE at which the claim runs out | ordinal`.
 pub const INDEX_MESSAGE_CLAIMED: u32 = 513;
-/// Queue index: messages that were given back with a delay: `escaped to | log time u64 BE at which it ends | ordinal`.
+/// Queue index: messages that wait for the end of a delay: `escaped to | log time u64 BE at which it ends | ordinal`.
 pub const INDEX_MESSAGE_DELAYED: u32 = 514;
 /// Queue index: dead letters: `escaped to | ordinal`.
 pub const INDEX_MESSAGE_DEAD: u32 = 515;
+/// Queue index: messages that wait for an earlier one with their ordering key: `escaped to | escaped ordering key | ordinal`.
+pub const INDEX_MESSAGE_BLOCKED: u32 = 516;
 
 /// Unique: names of meshes.
 pub const UNIQUE_MESH_NAME: u32 = 1;
 /// Unique: names of regions.
 pub const UNIQUE_REGION_NAME: u32 = 2;
-/// Unique: names of nodes.
+/// Unique: addresses of nodes.
 pub const UNIQUE_NODE_NAME: u32 = 3;
 /// Unique: routes by source and target: `escaped source id | target id`.
 pub const UNIQUE_ROUTE_ENDS: u32 = 4;
@@ -263,6 +285,10 @@ pub fn name(keyspace: Keyspace) -> Option<&'static str> {
         LEASE_LOADS => Some("lease_loads"),
         PRESENCE => Some("mesh_presence"),
         LINK_REPORTS => Some("mesh_link_reports"),
+        SUBSCRIPTIONS => Some("mesh_subscriptions"),
+        PUBLICATIONS => Some("mesh_publications"),
+        DISCARDED_MAIL => Some("mesh_discarded_mail"),
+        MAIL_MOVES => Some("mesh_mail_moves"),
         _ => None,
     }
 }

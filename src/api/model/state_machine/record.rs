@@ -70,6 +70,12 @@ impl Entry {
         !self.unique && keyspace::QUEUE_INDEXES.contains(&self.scope)
     }
 
+    /// Whether the core orders the entry by the revision of its record.
+    #[doc(hidden)]
+    pub fn is_ordered_by_arrival(&self) -> bool {
+        !self.unique && (keyspace::ARRIVAL_INDEXES.start..keyspace::QUEUE_INDEXES.end).contains(&self.scope)
+    }
+
     /// The name of the queue that the entry is in; `None` for an entry of another kind of index.
     pub fn queue(&self) -> Option<Vec<u8>> {
         let (queue, _) = self.is_queued().then(|| unescape(&self.key))??;

@@ -376,6 +376,8 @@ impl Operation {
         match self {
             // Consumers must be able to claim messages, or they could not free space.
             Self::Reindex { key, .. } if key.scope().keyspace == keyspace::MESSAGES => false,
+            // So must the deletion of old mail be able to count it.
+            Self::Add { key, .. } if key.scope().keyspace == keyspace::DISCARDED_MAIL => false,
             // Compacting a history, or erasing, frees space.
             Self::Put { key, .. }
                 if matches!(key.scope().keyspace, keyspace::HISTORIES | keyspace::ETCD | keyspace::ERASURE) =>

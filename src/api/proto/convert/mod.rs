@@ -18,6 +18,7 @@ pub mod insight;
 pub mod kv;
 pub mod large;
 pub mod lease;
+mod mail;
 mod mailbox;
 pub mod migrations;
 pub mod policy;
@@ -34,7 +35,7 @@ use bytes::Bytes;
 
 pub use self::macros::list;
 use self::macros::{optional, present};
-use super::v1;
+use super::{latest, v1};
 use crate::{
     Error, Result,
     model::{

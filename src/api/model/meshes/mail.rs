@@ -1,0 +1,356 @@
+//! Mail: messages with an envelope, how they are sent, forwarded and published, and subscriptions to subjects.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::model::{
+    mailbox::{Ack, Claim, ClaimedMessage, DeadLetter, MailboxStatus, MailboxTotals, OutgoingMessage, SentMessage},
+    mesh::{Message, Transaction},
+    millis,
+};
+
+/// What a message carries besides its content. It stays with the message when that is forwarded. Empty texts and zeros are unset.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Envelope {
+    /// Headers. The node adds the W3C trace context of a sender that is in a span, unless `traceparent` is set.
+    pub headers: BTreeMap<String, String>,
+    /// The first sender. The node sets it when the message has a destination or is forwarded.
+    pub origin: String,
+    /// The final receiver. The store does not route by it.
+    pub destination: String,
+    /// A message that is forwarded more often arrives as a dead letter. With a destination, the default is 64.
+    pub hop_limit: u32,
+    /// How often the message was forwarded.
+    pub hops: u32,
+    /// When the message expires, in milliseconds since 1970.
+    pub expires_at_ms: u64,
+    /// The mailbox to which replies should go.
+    pub reply_to: String,
+    /// Relates a reply to its request.
+    pub correlation_id: String,
+    /// Messages with the same key are delivered one at a time, in the order of their arrival.
+    pub ordering_key: String,
+    /// The subject of a publication.
+    pub subject: String,
+}
+
+impl Envelope {
+    /// Whether nothing is set.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// A message to be sent, forwarded or published.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Mail {
+    /// As in [`OutgoingMessage`]. A publication has neither an id nor a receiver.
+    pub message: Message,
+    /// As in [`OutgoingMessage`].
+    pub dedup_key: String,
+    /// The envelope. That of forwarded mail may only have headers, which replace those with the same names.
+    pub envelope: Envelope,
+    /// The message is not delivered for this long, in milliseconds.
+    pub delay_ms: u64,
+    /// The message expires this long after it is sent, in milliseconds; 0: as the envelope says.
+    pub ttl_ms: u64,
+    /// The id of the message that this one forwards, and that the same transaction acknowledges. Empty: none.
+    pub forwards: String,
+    /// Whether forwarded mail has content and an id of its own.
+    pub replaces_content: bool,
+}
+
+impl Mail {
+    /// A message whose id and timestamp the store sets.
+    pub fn new(from: impl Into<String>, to: impl Into<String>, content: impl Into<Bytes>) -> Self {
+        OutgoingMessage::new(from, to, content).into()
+    }
+
+    /// A publication: each mailbox that subscribes to the subject gets a message.
+    pub fn publication(from: impl Into<String>, subject: impl Into<String>, content: impl Into<Bytes>) -> Self {
+        let envelope = Envelope { subject: subject.into(), ..Envelope::default() };
+        Self { envelope, ..Self::new(from, "", content) }
+    }
+
+    /// Passes a received message on, with its id, content and envelope. The same transaction must acknowledge it.
+    pub fn forwarding(received: &Message, to: impl Into<String>) -> Self {
+        Self { forwards: received.id.clone(), ..Self::new(&received.to, to, Bytes::new()) }
+    }
+
+    /// Replaces the content. Forwarded mail then gets a new id.
+    #[must_use]
+    pub fn with_content(mut self, content: impl Into<Bytes>) -> Self {
+        self.message.content = content.into();
+        self.replaces_content = !self.forwards.is_empty();
+        self
+    }
+
+    /// Sets the id. It overwrites a message with the same id from or to the sender; any other makes the request fail.
+    #[must_use]
+    pub fn with_id(mut self, id: impl Into<String>) -> Self {
+        self.message.id = id.into();
+        self
+    }
+
+    /// Sets the deduplication key.
+    #[must_use]
+    pub fn with_dedup_key(self, key: impl Into<String>) -> Self {
+        Self { dedup_key: key.into(), ..self }
+    }
+
+    /// Sets a header.
+    #[must_use]
+    pub fn with_header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.envelope.headers.insert(name.into(), value.into());
+        self
+    }
+
+    /// Sets the final receiver.
+    #[must_use]
+    pub fn with_destination(mut self, destination: impl Into<String>) -> Self {
+        self.envelope.destination = destination.into();
+        self
+    }
+
+    /// Sets how often the message may be forwarded.
+    #[must_use]
+    pub fn with_hop_limit(mut self, hop_limit: u32) -> Self {
+        self.envelope.hop_limit = hop_limit;
+        self
+    }
+
+    /// Sets the mailbox to which replies should go.
+    #[must_use]
+    pub fn with_reply_to(mut self, mailbox: impl Into<String>) -> Self {
+        self.envelope.reply_to = mailbox.into();
+        self
+    }
+
+    /// Sets the id that relates a reply to its request.
+    #[must_use]
+    pub fn with_correlation_id(mut self, id: impl Into<String>) -> Self {
+        self.envelope.correlation_id = id.into();
+        self
+    }
+
+    /// Sets the ordering key.
+    #[must_use]
+    pub fn with_ordering_key(mut self, key: impl Into<String>) -> Self {
+        self.envelope.ordering_key = key.into();
+        self
+    }
+
+    /// Delays the first delivery.
+    #[must_use]
+    pub fn with_delay(self, delay: Duration) -> Self {
+        Self { delay_ms: millis(delay), ..self }
+    }
+
+    /// Makes the message expire this long after it is sent, wherever it is by then.
+    #[must_use]
+    pub fn with_ttl(self, ttl: Duration) -> Self {
+        Self { ttl_ms: millis(ttl).max(1), ..self }
+    }
+
+    /// Whether an [`OutgoingMessage`] could express it.
+    pub fn is_plain(&self) -> bool {
+        self.envelope.is_empty() && self.delay_ms == 0 && self.ttl_ms == 0 && self.forwards.is_empty()
+    }
+}
+
+impl From<OutgoingMessage> for Mail {
+    fn from(OutgoingMessage { message, dedup_key }: OutgoingMessage) -> Self {
+        Self { message, dedup_key, ..Self::default() }
+    }
+}
+
+/// What became of a [`Mail`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MailReceipt {
+    /// The id of the message; of a duplicate, the id of the first. The copies of a publication have ids that begin with it.
+    pub id: String,
+    /// Whether it was dropped, because its deduplication key was used before.
+    pub duplicate: bool,
+    /// The number of subscribers that got a publication.
+    pub subscribers: u32,
+    /// The number of subscribers that missed it because their mailboxes were full.
+    pub missed: u32,
+}
+
+impl From<SentMessage> for MailReceipt {
+    fn from(SentMessage { id, duplicate }: SentMessage) -> Self {
+        Self { id, duplicate, ..Self::default() }
+    }
+}
+
+impl From<MailReceipt> for SentMessage {
+    fn from(MailReceipt { id, duplicate, .. }: MailReceipt) -> Self {
+        Self { id, duplicate }
+    }
+}
+
+/// Acknowledgements, mail and changes of other records that take effect in one transaction.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MailTransaction {
+    /// The claims whose messages are deleted.
+    pub claims: Vec<Claim>,
+    /// The messages to send, forward or publish.
+    pub mail: Vec<Mail>,
+    /// Preconditions, and changes of other records. It may be empty.
+    pub transaction: Transaction,
+}
+
+impl MailTransaction {
+    /// Adds the acknowledgement of a message.
+    #[must_use]
+    pub fn ack(mut self, claim: Claim) -> Self {
+        self.claims.push(claim);
+        self
+    }
+
+    /// Adds a message to send, forward or publish.
+    #[must_use]
+    pub fn send(mut self, mail: impl Into<Mail>) -> Self {
+        self.mail.push(mail.into());
+        self
+    }
+}
+
+impl From<Transaction> for MailTransaction {
+    fn from(transaction: Transaction) -> Self {
+        Self { transaction, ..Self::default() }
+    }
+}
+
+impl From<Vec<Mail>> for MailTransaction {
+    fn from(mail: Vec<Mail>) -> Self {
+        Self { mail, ..Self::default() }
+    }
+}
+
+impl From<Ack> for MailTransaction {
+    fn from(Ack { claims, send, transaction }: Ack) -> Self {
+        Self { claims, mail: send.into_iter().map(Mail::from).collect(), transaction }
+    }
+}
+
+/// A message that a consumer has claimed, with its envelope.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClaimedMail {
+    /// The message and the claim.
+    pub claimed: ClaimedMessage,
+    /// The envelope.
+    pub envelope: Envelope,
+}
+
+/// A dead letter with its envelope.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DeadMail {
+    /// The dead letter.
+    pub dead_letter: DeadLetter,
+    /// The envelope.
+    pub envelope: Envelope,
+}
+
+impl DeadMail {
+    /// Combines the two.
+    pub fn new(dead_letter: DeadLetter, envelope: Envelope) -> Self {
+        Self { dead_letter, envelope }
+    }
+}
+
+/// A mailbox's interest in subjects.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Subscription {
+    /// The mailbox. It gets each publication once, however many of its subscriptions match.
+    pub mailbox: String,
+    /// A subject in which the token `*` matches any one token, and a final `>` one or more.
+    pub subject: String,
+    /// A lease with which the subscription ends; 0: it is durable.
+    pub lease: u64,
+    /// The mailbox misses publications while it has this many messages; 0: 100,000.
+    pub max_pending: u64,
+}
+
+impl Subscription {
+    /// A durable subscription.
+    pub fn new(mailbox: impl Into<String>, subject: impl Into<String>) -> Self {
+        Self { mailbox: mailbox.into(), subject: subject.into(), ..Self::default() }
+    }
+
+    /// Makes it end with a lease.
+    #[must_use]
+    pub fn with_lease(self, lease: u64) -> Self {
+        Self { lease, ..self }
+    }
+
+    /// Sets the number of messages at which the mailbox misses publications.
+    #[must_use]
+    pub fn with_max_pending(self, max_pending: u64) -> Self {
+        Self { max_pending, ..self }
+    }
+}
+
+/// Counters of the messages that no consumer will get.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DiscardedMail {
+    /// Deleted because the mailbox had more than its `max_messages`.
+    pub dropped: u64,
+    /// Deleted because of their own expiry, or the mailbox's `max_age_ms`.
+    pub expired: u64,
+    /// Publications that were not stored because the mailbox was full.
+    pub missed: u64,
+}
+
+/// The status of a mailbox, and what it has discarded.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MailboxReport {
+    /// The messages, counted by their state.
+    pub status: MailboxStatus,
+    /// Those of the delayed messages that wait for an earlier one with their ordering key.
+    pub blocked: u64,
+    /// The messages that no consumer will get.
+    pub discarded: DiscardedMail,
+}
+
+/// The status of all mailboxes together, and what they have discarded.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TotalsReport {
+    /// The messages, counted by their state.
+    pub totals: MailboxTotals,
+    /// The messages that no consumer will get.
+    pub discarded: DiscardedMail,
+}
+
+/// How a mailbox is consumed. Rates are moving averages over about ten seconds. A new leader starts from zero.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct MailboxActivity {
+    /// The name.
+    pub mailbox: String,
+    /// The receive calls that are waiting, or whose messages are still claimed.
+    pub consumers: u64,
+    /// Deliveries, including redeliveries.
+    pub deliveries_per_second: f64,
+    /// Acknowledged messages.
+    pub acknowledgements_per_second: f64,
+    /// Deliveries of messages that were delivered before.
+    pub redeliveries_per_second: f64,
+}
+
+/// The address of a node whose name was taken by a node of another mesh. That of every other node is its name. The address names
+/// the node's mailbox, state, presence and grants.
+pub fn qualified_address(mesh: &str, node: &str) -> String {
+    format!("{mesh}/{node}")
+}
